@@ -38,6 +38,12 @@ number!(
     /// The index of a record in the slab. Slots are reused, so a reference also needs a [`Serial`].
     Slot(u32)
 );
+
+impl Slot {
+    /// The null value in links between records.
+    pub(crate) const NONE: Self = Self(u32::MAX);
+}
+
 number!(
     /// A record's creation number, which is never reused (P8.1). For a task, it is the incarnation.
     Serial(u64)

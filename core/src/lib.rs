@@ -24,6 +24,8 @@ pub mod frame;
 pub mod grant;
 pub mod id;
 #[cfg(feature = "node")]
+pub mod invariant;
+#[cfg(feature = "node")]
 pub mod leader;
 pub mod limits;
 #[cfg(feature = "node")]

@@ -41,7 +41,7 @@ impl Sampler {
         } else {
             // Followers export zeros. Prometheus then sees their first counts as an increase.
             for (token, run, _) in &changes.opened {
-                state.sample_seen(*token, run.slot.0, &mut self.samples);
+                state.sample_seen(*token, run.slot, &mut self.samples);
             }
         }
     }

@@ -6,17 +6,13 @@ use alloc::format;
 use alloc::string::String;
 
 use super::State;
-use crate::id::InstanceId;
-use crate::state::digest::{Digest, record_hash, seed};
+use crate::id::{InstanceId, Slot};
+use crate::state::digest::{Digest, Sign};
 use crate::state::index::queues::QueueId;
 use crate::state::index::table::id_hash;
-use crate::state::outbox::BacklogSize;
-use crate::state::rows::codec;
-use crate::state::rows::grants::put_named_grant;
-use crate::state::rows::limits::put_limits;
 use crate::state::rows::record::{Phase, Record, flag};
 use crate::state::rows::run_conditions::Dependency;
-use crate::state::rows::tags::kind;
+use crate::state::tables::RecordTotals;
 use crate::state::view::RunCause;
 
 /// Returns early with a formatted finding unless the condition holds.
@@ -32,10 +28,11 @@ impl State {
     /// Checks every invariant that must hold between entries, in time linear in the state's size.
     /// Fails with a description of the first violation.
     pub fn check_consistency(&self) -> Result<(), String> {
-        demand!(self.dirty.is_empty(), "{} records are still touched", self.dirty.len());
+        let touched = self.records.touched().len();
+        demand!(touched == 0, "{touched} records are still touched");
         let mut counts = RecordCounts::default();
-        for slot in 0..self.slab.end() {
-            if let Some(record) = self.slab.get(slot) {
+        for slot in self.records.slab().slots() {
+            if let Some(record) = self.records.get(slot) {
                 self.verify_record(slot, record, &mut counts)?;
             }
         }
@@ -51,9 +48,12 @@ impl State {
 
     /// Upholds S10: a run with dependencies waits for an unfinished task, or has a due alarm.
     fn verify_run_conditions(&self) -> Result<(), String> {
-        demand!(self.run_conditions.is_consistent(), "alarms, waits or results are miscounted");
-        for (slot, course) in self.run_conditions.all() {
-            let run = self.slab.get(slot).filter(|run| !run.has(flag::RECURRING));
+        demand!(
+            self.records.all_conditions().is_consistent(),
+            "alarms, waits or results are miscounted"
+        );
+        for (slot, course) in self.records.all_conditions().all() {
+            let run = self.records.get(slot).filter(|run| !run.has(flag::RECURRING));
             demand!(run.is_some(), "slot {slot} has run conditions but no run");
             let mut awaited =
                 course.dependencies().iter().filter_map(Dependency::awaits).peekable();
@@ -69,7 +69,7 @@ impl State {
 
     fn verify_record(
         &self,
-        slot: u32,
+        slot: Slot,
         record: &Record,
         into: &mut RecordCounts,
     ) -> Result<(), String> {
@@ -79,32 +79,41 @@ impl State {
         demand!(record.last_token < meta.next_token, "{name:?}: its token was never issued");
         demand!(!record.has(flag::TOUCHED), "{name:?}: touched between entries");
         demand!(record.change <= self.changes(), "{name:?}: its change has no number");
-        let profile = self.profiles.get(record.profile);
+        let profile = self.records.profiles().get(record.profile);
         demand!(profile.is_some(), "{name:?}: its profile is gone");
         let retries = profile.map_or(0, |held| held.profile.retry.max_retries);
         demand!(record.failures <= retries, "S14: {name:?} counts {} failures", record.failures);
         *into.profiles.entry(record.profile).or_default() += 1;
         into.records += 1;
-        into.bytes += record.body.bytes().len() as u64;
+        into.totals.bytes += record.body.bytes().len() as u64;
         // Upholds S10: an unfinished record is in exactly one structure that will advance it.
         match record.phase {
             Phase::Waiting { .. } => into.waiting += 1,
             // Upholds S32: a run is queued if and only if nothing holds it.
             Phase::Ready { .. } => {
-                demand!(self.hold_of(slot, record).is_none(), "S32: {name:?} is queued and held");
+                demand!(
+                    self.records.hold_of(slot, record).is_none(),
+                    "S32: {name:?} is queued and held"
+                );
                 into.ready += 1;
-                if let Some(run) = self.keyed_run(slot) {
+                if let Some(run) = self.records.keyed_run(slot) {
                     let own = self.classes.keys.queued(run.key).any(|other| other == slot);
                     demand!(own, "S32: {name:?} is queued but not in the key index");
                     into.keys[0] += 1;
                 }
             }
             Phase::Held => {
-                demand!(self.hold_of(slot, record).is_some(), "S32: nothing holds {name:?}");
+                demand!(
+                    self.records.hold_of(slot, record).is_some(),
+                    "S32: nothing holds {name:?}"
+                );
             }
             Phase::BehindKey => {
-                demand!(self.hold_of(slot, record).is_none(), "S32: {name:?} waits, and is held");
-                let Some(run) = self.keyed_run(slot) else {
+                demand!(
+                    self.records.hold_of(slot, record).is_none(),
+                    "S32: {name:?} waits, and is held"
+                );
+                let Some(run) = self.records.keyed_run(slot) else {
                     return Err(format!("S32: {name:?} waits for a key but has none"));
                 };
                 let keys = &self.classes.keys;
@@ -128,27 +137,30 @@ impl State {
                 }
             }
             Phase::Scheduled => {
-                let schedule = self.schedules.get(slot);
+                let schedule = self.records.series(slot);
                 let moves = schedule.is_some_and(|s| {
                     s.next_run_at.is_some() || !s.live.is_empty() || s.backfill.is_some()
                 });
                 demand!(moves, "S10: {name:?} has neither a fire time nor a run");
             }
-            Phase::Done(_) => into.pinned.add_record(record.body.bytes().len() as u64),
+            Phase::Done(_) => {
+                into.totals.finished += 1;
+                into.totals.finished_bytes += record.body.bytes().len() as u64;
+            }
         }
         demand!(self.is_debounce_indexed(slot), "{name:?}: it is not indexed for debounce");
-        let extras = self.extras.get(&slot);
+        let extras = self.records.extras(slot);
         demand!(
             extras.is_some() == record.has(flag::EXTRAS),
             "{name:?}: its extras are {extras:?}"
         );
         for kept in extras.iter().flat_map(|extras| &extras.retained) {
-            let own = kept.hash == self.digest.content(&kept.payload);
+            let own = kept.hash == self.records.payload_hash(&kept.payload);
             demand!(own, "{name:?}: the payload that runs {:?} keep has changed", kept.runs);
         }
         into.extras += usize::from(extras.is_some());
-        into.bytes += extras.map_or(0, |extras| extras.bytes());
-        if let Some(schedule) = self.schedules.get(slot) {
+        into.totals.bytes += extras.map_or(0, |extras| extras.bytes());
+        if let Some(schedule) = self.records.series(slot) {
             let paused = extras.is_some_and(|extras| extras.paused.is_some());
             demand!(
                 schedule.is_paused == paused,
@@ -157,7 +169,7 @@ impl State {
             );
         }
         if record.has(flag::RECURRING) {
-            demand!(self.schedules.get(slot).is_some(), "{name:?}: its schedule is missing");
+            demand!(self.records.series(slot).is_some(), "{name:?}: its schedule is missing");
             into.schedules += 1;
         }
         if record.has(flag::RUN) {
@@ -165,12 +177,12 @@ impl State {
             let parent = self.record(head.parent);
             demand!(parent.is_some(), "{name:?}: its task {:?} is gone", head.parent);
             let live =
-                self.schedules.get(head.parent.slot.0).and_then(|s| s.live.get(&head.number.0));
+                self.records.series(head.parent.slot).and_then(|s| s.live.get(&head.number.0));
             let listed = live == Some(&slot);
             demand!(listed != record.is_done(), "{name:?}: listed as unfinished: {listed}");
-            *into.children.entry(head.parent.slot.0).or_default() += 1;
+            *into.children.entry(head.parent.slot).or_default() += 1;
         } else {
-            into.live += u64::from(!record.is_done());
+            into.totals.live_tasks += u64::from(!record.is_done());
             let hash = id_hash(self.key, record.body.id_bytes());
             let named = !record.has(flag::ID_RELEASED);
             into.tasks += 1;
@@ -188,18 +200,23 @@ impl State {
                     .attempts
                     .get(record.last_token)
                     .is_some_and(|last| last.change > self.stored())
-                || self.schedules.get(slot).is_some_and(|schedule| schedule.children > 0);
+                || self.records.series(slot).is_some_and(|schedule| schedule.children > 0);
             demand!(unstored, "{name:?}: terminal and stored, but in memory");
         }
         Ok(())
     }
 
     fn verify_counts(&self, counts: &RecordCounts) -> Result<(), String> {
-        demand!(counts.records == self.slab.len(), "the slab counts {}", self.slab.len());
+        demand!(
+            counts.records == self.records.slab().len(),
+            "the slab counts {}",
+            self.records.slab().len()
+        );
         let named = counts.tasks - counts.nameless;
         demand!(named == self.ids.live_len(), "the ids hold {}", self.ids.live_len());
         demand!(counts.tasks == self.ids.tasks_len(), "the ids count {}", self.ids.tasks_len());
-        demand!(counts.live == self.live_tasks, "live tasks are {}", self.live_tasks);
+        let totals = self.records.totals();
+        demand!(counts.totals == totals, "P9.5: {totals:?} are counted, not {:?}", counts.totals);
         let counted = self.classes.queues.all_open();
         demand!(counts.open == counted, "{:?} are open, {counted:?} counted", counts.open);
         let shared = self.classes.keys.counts();
@@ -207,41 +224,53 @@ impl State {
         let waiting: u64 = self.classes.keys.waiting().values().sum();
         demand!(waiting == shared[1] as u64, "{waiting} wait behind others of their key");
         demand!(self.classes.keys.is_settled(), "a key is still touched");
-        demand!(counts.extras == self.extras.len(), "{} extras", self.extras.len());
-        demand!(counts.schedules == self.schedules.len(), "{} schedules", self.schedules.len());
-        demand!(counts.profiles.len() == self.profiles.len(), "{} profiles", self.profiles.len());
+        demand!(
+            counts.extras == self.records.all_extras().len(),
+            "{} extras",
+            self.records.all_extras().len()
+        );
+        demand!(
+            counts.schedules == self.records.schedules().len(),
+            "{} schedules",
+            self.records.schedules().len()
+        );
+        demand!(
+            counts.profiles.len() == self.records.profiles().len(),
+            "{} profiles",
+            self.records.profiles().len()
+        );
         for (&number, &count) in &counts.profiles {
-            let refs = self.profiles.refs(number);
+            let refs = self.records.profiles().refs(number);
             demand!(refs == count, "profile {number} counts {refs}, {count} name it");
         }
-        for slot in 0..self.slab.end() {
-            let Some(schedule) = self.schedules.get(slot) else { continue };
+        for slot in self.records.slab().slots() {
+            let Some(schedule) = self.records.series(slot) else { continue };
             let children = counts.children.get(&slot).copied().unwrap_or(0);
             demand!(schedule.children == children, "slot {slot} counts {} runs", schedule.children);
             for (&number, &run) in &schedule.recorded {
-                let head = self.slab.get(run).map(|run| run.body.run_head());
-                let fits = head.is_some_and(|it| it.parent.slot.0 == slot && it.number.0 == number);
+                let head = self.records.get(run).map(|run| run.body.run_head());
+                let fits = head.is_some_and(|it| it.parent.slot == slot && it.number.0 == number);
                 demand!(fits, "slot {slot} has lost its recorded run {number}");
             }
-            let runs = schedule.live.values().filter_map(|run| self.slab.get(*run));
+            let runs = schedule.live.values().filter_map(|run| self.records.get(*run));
             let again = runs.filter(|run| run.body.run_head().cause == RunCause::Backfill).count();
             demand!(schedule.backfilling as usize == again, "slot {slot} backfills {again} runs");
         }
-        for queue in self.pauses.keys().chain(self.limits.keys()) {
+        for queue in self.cluster.pauses.keys().chain(self.cluster.limits.keys()) {
             let found = self.classes.queues.find(queue).and_then(|it| self.classes.queues.get(it));
             let (is, shown) = (self.gate_of(queue), found.map(|queue| queue.gate));
             demand!(shown == Some(is), "queue {queue} has the gate {shown:?}; its rows say {is:?}");
         }
         let indexed = self.ids.live_len() + self.ids.dedup_len();
         demand!(indexed == self.ids.index_len(), "the id index holds {}", self.ids.index_len());
-        for (known, judged) in self.schedules.expected_sets() {
+        for (known, judged) in self.records.schedules().expected_sets() {
             demand!(*known == judged, "{judged:?} fail, lag or backfill, {known:?} are known");
         }
-        let planned = self.schedules.due().count();
-        demand!(planned == self.schedules.due_len(), "the schedules' order differs");
-        for (next, serial, slot) in self.schedules.due() {
-            let planned = self.schedules.get(slot).and_then(|schedule| schedule.next_run_at);
-            let known = self.slab.get(slot).is_some_and(|record| record.serial == serial);
+        let planned = self.records.schedules().due().count();
+        demand!(planned == self.records.schedules().due_len(), "the schedules' order differs");
+        for (next, serial, slot) in self.records.schedules().due() {
+            let planned = self.records.series(slot).and_then(|schedule| schedule.next_run_at);
+            let known = self.records.get(slot).is_some_and(|record| record.serial == serial);
             demand!(known && planned == Some(next), "slot {slot} is planned for {next}");
         }
         Ok(())
@@ -272,10 +301,10 @@ impl State {
     }
 
     fn verify_timers(&self, counts: &RecordCounts) -> Result<(), String> {
-        let len = self.timers.len();
+        let len = self.records.timers().len();
         demand!(len == counts.waiting, "S10: {} wait, {len} timers", counts.waiting);
-        for (place, due, slot) in self.timers.positions() {
-            let matches = self.slab.get(slot).is_some_and(|record| {
+        for (place, due, slot) in self.records.timers().positions() {
+            let matches = self.records.get(slot).is_some_and(|record| {
                 matches!(record.phase, Phase::Waiting { until, position, .. }
                     if until == due && position as usize == place)
             });
@@ -287,8 +316,7 @@ impl State {
     fn verify_attempts(&self, counts: &RecordCounts) -> Result<(), String> {
         let open = self.attempts.open_len();
         demand!(open == counts.running, "S11: {} run, {open} are open", counts.running);
-        let (mut token, mut held, mut bytes) = (0, BTreeMap::new(), counts.bytes);
-        let mut pinned = counts.pinned;
+        let (mut token, mut held, mut bytes) = (0, BTreeMap::new(), 0);
         while let Some((found, attempt)) = self.attempts.first_from(token) {
             token = found + 1;
             demand!(found < self.meta.next_token, "S11: token {found} was never issued");
@@ -297,110 +325,63 @@ impl State {
             entry.1 += 1;
             if let Some(ending) = &attempt.result {
                 bytes += ending.bytes();
-                pinned.add_attempt(ending.bytes());
             }
-            let own = self.slab.get(attempt.slot).is_some_and(|r| r.serial == attempt.serial);
+            let own = self.records.get(attempt.slot).is_some_and(|r| r.serial == attempt.serial);
             demand!(own, "attempt {found}: its run has left memory before it");
-            let last =
-                self.slab.get(attempt.slot).is_some_and(|r| r.is_done() && r.last_token == found);
+            let last = self
+                .records
+                .get(attempt.slot)
+                .is_some_and(|r| r.is_done() && r.last_token == found);
             let unstored = attempt.result.is_none() || attempt.change > self.stored() || last;
             demand!(unstored, "attempt {found}: closed and stored, but in memory");
         }
-        for (number, entry) in &self.journal {
+        demand!(bytes == self.attempts.bytes(), "P9.5: the attempts hold {bytes} bytes");
+        for number in self.journal.entries().keys() {
             let unstored = (self.stored() + 1..=self.changes()).contains(number);
             demand!(unstored, "journal entry {number}: stored, but in memory");
-            pinned.add_attempt(entry.bytes());
         }
-        demand!(bytes == self.held_bytes, "{} bytes are held, not {bytes}", self.held_bytes);
-        demand!(
-            pinned == self.backlog,
-            "P9.5: {:?} wait for history, not {pinned:?}",
-            self.backlog
-        );
-        for (id, known) in self.instances.all() {
-            let (open, all) = held.get(&id).copied().unwrap_or_default();
+        let bytes: u64 = self.journal.entries().values().map(|entry| entry.bytes()).sum();
+        demand!(bytes == self.journal.bytes(), "P9.5: the journal holds {bytes} bytes");
+        let instances = self.attempts.instances();
+        for (id, known) in instances.iter() {
+            let (open, all) = held.get(id).copied().unwrap_or_default();
             demand!(known.open == open && known.attempts == all, "instance {id} counts {known:?}");
         }
         let names =
-            held.keys().all(|&id| id == InstanceId::SCHEDULER || self.instances.get(id).is_some());
+            held.keys().all(|&id| id == InstanceId::SCHEDULER || instances.contains_key(&id));
         demand!(names, "an attempt's instance is unknown");
         Ok(())
     }
 
     fn verify_digest(&self) -> Result<(), String> {
-        let mut digest = Digest::new(seed(self.key));
-        for slot in 0..self.slab.end() {
-            let Some(record) = self.slab.get(slot) else { continue };
-            let row = record_hash(
-                &mut digest,
-                &self.profiles,
-                (&self.schedules, &self.extras),
-                slot,
-                record,
-            );
-            digest.add(row);
-            let row = digest.body(slot, record.serial, &record.body);
-            digest.add(row);
+        let mut digest = Digest::new(self.key);
+        for slot in self.records.slab().slots() {
+            if let Some(record) = self.records.get(slot) {
+                self.records.add_rows_to(&mut digest, slot, record);
+            }
         }
         let mut token = 0;
         while let Some((found, attempt)) = self.attempts.first_from(token) {
             token = found + 1;
-            let row = digest.attempt(found, attempt);
-            digest.add(row);
+            digest.attempt(Sign::Add, found, attempt);
         }
-        for (id, known) in self.instances.all() {
-            let row = digest.row(kind::INSTANCE, |out| codec::put_instance(out, id, known));
-            digest.add(row);
+        for table in self.small_tables() {
+            table.visit(&mut |kind, put| digest.row(Sign::Add, kind, put));
         }
-        for (&node, member) in &self.members {
-            let row = digest.row(kind::MEMBER, |out| codec::put_member(out, node, member));
-            digest.add(row);
-        }
-        for (queue, limits) in &self.limits {
-            let row = digest.row(kind::LIMIT, |out| put_limits(out, queue, limits));
-            digest.add(row);
-        }
-        for (name, pass) in &self.grants {
-            let row = digest.row(kind::GRANT, |out| put_named_grant(out, name, pass));
-            digest.add(row);
-        }
-        if let Some(settings) = &self.settings {
-            let row = digest.row(kind::SETTINGS, |out| settings.put(out));
-            digest.add(row);
-        }
-        for (&number, entry) in &self.journal {
-            let row = digest.journal_entry(number, entry);
-            digest.add(row);
-        }
-        for (slot, course) in self.run_conditions.all() {
-            let rows = digest.run_conditions(slot, course);
-            digest.add(rows);
-        }
-        if let Some(through) = self.skips_through {
-            let row = digest.skips(through);
-            digest.add(row);
-        }
-        for (queue, at) in &self.resumed {
-            let row = digest.resumed(queue, *at);
-            digest.add(row);
-        }
-        for (queue, pause) in &self.pauses {
-            let row = digest.row(kind::PAUSE, |out| codec::put_queue_pause(out, queue, pause));
-            digest.add(row);
+        for (&number, entry) in self.journal.entries() {
+            digest.row(Sign::Add, entry.kind(), |out| entry.put(out, number));
         }
         let table = self.ids.table();
         for partition in table.partitions() {
             let entries = table.positions(partition).filter_map(|it| table.get(partition, it));
             for (number, ended) in entries {
-                let row = digest.dedup_entry(number, &ended);
-                digest.add(row);
+                digest.dedup_entry(Sign::Add, number, &ended);
             }
         }
         for (partition, mark) in table.marks() {
-            let row = digest.eviction_mark(partition, mark);
-            digest.add(row);
+            digest.eviction_mark(Sign::Add, partition, mark);
         }
-        demand!(digest.sum == self.digest.sum, "the digest differs from the rows'");
+        demand!(digest.sum() == self.rows_digest(), "the digest differs from the rows'");
         Ok(())
     }
 }
@@ -411,7 +392,7 @@ struct RecordCounts {
     records: usize,
     tasks: usize,
     nameless: usize,
-    live: u64,
+
     waiting: usize,
     ready: usize,
     running: usize,
@@ -420,8 +401,7 @@ struct RecordCounts {
     open: BTreeMap<QueueId, u32>,
     /// Runs with a concurrency key that are queued, waiting and running.
     keys: [usize; 3],
-    bytes: u64,
-    pinned: BacklogSize,
+    totals: RecordTotals,
     profiles: BTreeMap<u32, u32>,
-    children: BTreeMap<u32, u32>,
+    children: BTreeMap<Slot, u32>,
 }

@@ -46,7 +46,8 @@ impl State {
 
     /// Whether `to` is the next level and all these members have announced support for it.
     pub fn may_raise(&self, to: u32, members: &[NodeId]) -> bool {
-        let knows = |id: &NodeId| self.members.get(id).is_some_and(|it| it.levels.supports(to));
+        let knows =
+            |id: &NodeId| self.cluster.members.get(id).is_some_and(|it| it.levels.supports(to));
         to == self.meta.level.saturating_add(1) && !members.is_empty() && members.iter().all(knows)
     }
 

@@ -79,6 +79,9 @@ pub fn main(program: Program, version: String) -> ExitCode {
     if let Some(code) = dtask_worker::watchdog::intercept() {
         return code;
     }
+    if !cfg!(debug_assertions) {
+        dtask_server::host::invariants::report_instead_of_panicking();
+    }
     let mut argv: Vec<OsString> = std::env::args_os().collect();
     if let Some((_, verb)) = program.alias() {
         argv.insert(argv.len().min(1), verb.into());

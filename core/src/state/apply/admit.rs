@@ -3,22 +3,99 @@
 //! Whether a run is held is computed from replicated rows, not tracked in a counter. It is
 //! recomputed after each event that can change it, and recomputing it twice is harmless.
 
-use crate::id::{InstanceId, Token};
+use crate::id::{InstanceId, Slot, Token};
 use crate::seeded_bugs::Bug;
 use crate::spec::Overlap;
 use crate::state::State;
 use crate::state::apply::Changes;
 use crate::state::index::keys::KeyedRun;
 use crate::state::rows::meta::FIRST_SEQUENCE;
-use crate::state::rows::record::{Hold, NONE, Phase, Record, RunHead, flag};
+use crate::state::rows::record::{Hold, Phase, Record, RunHead, flag};
 use crate::state::rows::schedules::RunSeries;
+use crate::state::tables::Records;
 use crate::state::view::RunCause;
 
 impl State {
+    /// Moves a touched, unlinked run to its ready queue, unless something holds it. If the worker
+    /// `open` accepts attempts and the queue has capacity, starts an attempt on it instead (P2.2).
+    pub(super) fn admit(
+        &mut self,
+        slot: Slot,
+        open: Option<InstanceId>,
+        changes: &mut Changes,
+    ) -> Option<Token> {
+        let record = self.records.require(slot)?;
+        if self.records.hold_of(slot, record).is_some() {
+            self.edit(slot).set_phase(Phase::Held);
+            return None;
+        }
+        let interned = self.records.profile(record.profile)?;
+        let (class, open) = (interned.class, open.filter(|_| interned.plain));
+        let member = self.records.keyed_run(slot);
+        // The run must not overtake a queued run with the same concurrency key.
+        let alone = |run: KeyedRun| self.classes.keys.queued(run.key).next().is_none();
+        let open = open.filter(|_| member.is_none_or(alone));
+        if let Some(member) = member.filter(|member| self.must_wait_for_key(member)) {
+            self.edit(slot).set_phase(Phase::BehindKey);
+            self.classes.keys.add_waiter(member);
+            return None;
+        }
+        if let Some(instance) = open
+            && self.attempts.accepts(instance)
+            && self.class_capacity(class, self.meta.at) > 0
+        {
+            self.replace_older_tasks(slot, changes);
+            return Some(self.start_attempt(slot, Some(self.meta.at), instance, changes));
+        }
+        let sequence = self.meta.next_sequence;
+        self.meta.next_sequence += 1;
+        self.edit(slot).enqueue(class, sequence);
+        if let Some(member) = member {
+            self.classes.keys.add_queued(member);
+        }
+        None
+    }
+
+    /// Moves a touched run that was just queued to the front of its ready queue (P17.5). Runs with
+    /// a concurrency key stay in place, which preserves the round-robin order of keys.
+    pub(super) fn move_to_front(&mut self, slot: Slot) {
+        if let Some(Phase::Ready { sequence, .. }) = self.records.require(slot).map(|run| run.phase)
+            && let Some(front) =
+                (2 * FIRST_SEQUENCE - 1).checked_sub(sequence).filter(|front| *front < sequence)
+            && let Some(class) =
+                self.records.class_at(slot).filter(|_| self.records.keyed_run(slot).is_none())
+        {
+            self.edit(slot).unlink();
+            self.edit(slot).enqueue_first(class, front);
+        }
+    }
+
+    /// Admits the oldest held run of a touched task, once no other run blocks it.
+    pub(super) fn admit_next_run(&mut self, task: Slot, changes: &mut Changes) {
+        let Some(schedule) = self.records.series(task) else { return };
+        let stops = self.records.require(task).is_none_or(|task| task.has(flag::CANCEL));
+        if stops
+            || schedule.allows_overlap()
+            || self.records.first_active_run(schedule, None).is_some()
+        {
+            return;
+        }
+        let free = |(slot, run): &(Slot, &Record)| {
+            run.phase == Phase::Held && self.records.hold_of(*slot, run).is_none()
+        };
+        let next = self.records.exclusive_runs(schedule).find(free).map(|(slot, _)| slot);
+        if let Some(next) = next {
+            self.touch_run(next);
+            self.admit(next, None, changes);
+        }
+    }
+}
+
+impl Records {
     /// Returns what keeps a due run out of its ready queue, if anything does.
-    pub(in crate::state) fn hold_of(&self, slot: u32, record: &Record) -> Option<Hold> {
+    pub(in crate::state) fn hold_of(&self, slot: Slot, record: &Record) -> Option<Hold> {
         let upstream =
-            self.run_conditions.get(slot).is_some_and(|it| it.head.waits).then_some(Hold::Upstream);
+            self.conditions(slot).is_some_and(|it| it.head.waits).then_some(Hold::Upstream);
         if !record.has(flag::RUN) {
             let paused = record.has(flag::EXTRAS) && self.is_paused(slot);
             return paused.then_some(Hold::Pause).or(upstream);
@@ -33,17 +110,22 @@ impl State {
     /// Whether the task's pause applies to this run. It does not apply to manual runs, because
     /// operators pause a schedule in order to test it manually.
     fn is_held_by_pause(&self, head: &RunHead<'_>) -> bool {
-        !is_manual_cause(head.cause) && self.is_paused(head.parent.slot.0)
+        !is_manual_cause(head.cause) && self.is_paused(head.parent.slot)
     }
 
-    fn is_paused(&self, task: u32) -> bool {
-        self.extras.get(&task).is_some_and(|extras| extras.paused.is_some())
+    fn is_paused(&self, task: Slot) -> bool {
+        self.extras(task).is_some_and(|extras| extras.paused.is_some())
     }
 
     /// The slot of the run that this run must wait for. A started run never waits. Upholds S35:
     /// unless the overlap policy allows more, only one run of a task is queued or started.
-    fn blocking_predecessor(&self, slot: u32, record: &Record, head: &RunHead<'_>) -> Option<u32> {
-        let schedule = self.schedules.get(head.parent.slot.0)?;
+    fn blocking_predecessor(
+        &self,
+        slot: Slot,
+        record: &Record,
+        head: &RunHead<'_>,
+    ) -> Option<Slot> {
+        let schedule = self.series(head.parent.slot)?;
         let alone = schedule.live.len() <= 1 || record.attempts > 0 || head.concurrent;
         if alone || schedule.allows_overlap() {
             None
@@ -53,7 +135,7 @@ impl State {
     }
 
     /// The task's first run other than `except` that is queued, waits for its key or has started.
-    fn first_active_run(&self, schedule: &RunSeries, except: Option<u32>) -> Option<u32> {
+    fn first_active_run(&self, schedule: &RunSeries, except: Option<Slot>) -> Option<Slot> {
         let mut others = self.exclusive_runs(schedule).filter(|(slot, run)| {
             Some(*slot) != except && !(Bug::RunOverlapsStoppingRun.is_on() && run.has(flag::CANCEL))
         });
@@ -70,83 +152,9 @@ impl State {
     pub(super) fn exclusive_runs<'a>(
         &'a self,
         schedule: &'a RunSeries,
-    ) -> impl DoubleEndedIterator<Item = (u32, &'a Record)> {
-        let runs = schedule.live.values().filter_map(|&slot| Some((slot, self.slab.get(slot)?)));
+    ) -> impl DoubleEndedIterator<Item = (Slot, &'a Record)> {
+        let runs = schedule.live.values().filter_map(|&slot| Some((slot, self.require(slot)?)));
         runs.filter(|(_, run)| !run.body.run_head().concurrent)
-    }
-
-    /// Moves a touched, unlinked run to its ready queue, unless something holds it. If the worker
-    /// `open` accepts attempts and the queue has capacity, starts an attempt on it instead (P2.2).
-    pub(super) fn admit(
-        &mut self,
-        slot: u32,
-        open: Option<InstanceId>,
-        changes: &mut Changes,
-    ) -> Option<Token> {
-        let record = self.slab.get(slot)?;
-        if self.hold_of(slot, record).is_some() {
-            self.slab.get_mut(slot)?.phase = Phase::Held;
-            return None;
-        }
-        let interned = self.profiles.get(record.profile)?;
-        let (class, open) = (interned.class, open.filter(|_| interned.plain));
-        let member = self.keyed_run(slot);
-        // The run must not overtake a queued run with the same concurrency key.
-        let alone = |run: KeyedRun| self.classes.keys.queued(run.key).next().is_none();
-        let open = open.filter(|_| member.is_none_or(alone));
-        if let Some(member) = member.filter(|member| self.must_wait_for_key(member)) {
-            self.slab.get_mut(slot)?.phase = Phase::BehindKey;
-            self.classes.keys.add_waiter(member);
-            return None;
-        }
-        if let Some(instance) = open
-            && self.instances.accepts(instance)
-            && self.class_capacity(class, self.meta.at) > 0
-        {
-            self.replace_older_tasks(slot, changes);
-            return Some(self.start_attempt(slot, Some(self.meta.at), instance, changes));
-        }
-        let sequence = self.meta.next_sequence;
-        self.meta.next_sequence += 1;
-        self.slab.get_mut(slot)?.phase = Phase::Ready { sequence, prev: NONE, next: NONE };
-        self.classes.push(&mut self.slab, class, slot);
-        if let Some(member) = member {
-            self.classes.keys.add_queued(member);
-        }
-        None
-    }
-
-    /// Moves a touched run that was just queued to the front of its ready queue (P17.5). Runs with
-    /// a concurrency key stay in place, which preserves the round-robin order of keys.
-    pub(super) fn move_to_front(&mut self, slot: u32) {
-        if let Some(Phase::Ready { sequence, .. }) = self.slab.get(slot).map(|run| run.phase)
-            && let Some(front) =
-                (2 * FIRST_SEQUENCE - 1).checked_sub(sequence).filter(|front| *front < sequence)
-            && let Some(class) = self.class_at(slot).filter(|_| self.keyed_run(slot).is_none())
-        {
-            self.unlink(slot);
-            if let Some(run) = self.slab.get_mut(slot) {
-                run.phase = Phase::Ready { sequence: front, prev: NONE, next: NONE };
-            }
-            self.classes.push_front(&mut self.slab, class, slot);
-        }
-    }
-
-    /// Admits the oldest held run of a touched task, once no other run blocks it.
-    pub(super) fn admit_next_run(&mut self, task: u32, changes: &mut Changes) {
-        let Some(schedule) = self.schedules.get(task) else { return };
-        let stops = self.slab.get(task).is_none_or(|task| task.has(flag::CANCEL));
-        if stops || schedule.allows_overlap() || self.first_active_run(schedule, None).is_some() {
-            return;
-        }
-        let free = |(slot, run): &(u32, &Record)| {
-            run.phase == Phase::Held && self.hold_of(*slot, run).is_none()
-        };
-        let next = self.exclusive_runs(schedule).find(free).map(|(slot, _)| slot);
-        if let Some(next) = next {
-            self.touch_run(next);
-            self.admit(next, None, changes);
-        }
     }
 
     /// Whether the overlap policy would let a new run of the task start immediately.

@@ -6,7 +6,8 @@ use alloc::format;
 use bytes::Bytes;
 
 use super::conditions::alarms::deadline;
-use crate::id::{InstanceId, RecordRef, Token};
+use crate::id::{InstanceId, RecordRef, Slot, Token};
+use crate::invariant::Assume;
 use crate::limits;
 use crate::member::LEVEL_2;
 use crate::rng::mix;
@@ -41,14 +42,14 @@ enum AfterAttempt {
 impl State {
     pub(super) fn open(&mut self, open: &Open, changes: &mut Changes) -> Result<Applied, Refusal> {
         let slot = self.check_start(open.target)?;
-        let record = self.slab.get(slot);
-        let has_steps = !self.profiles.are_plain()
+        let record = self.records.require(slot);
+        let has_steps = !self.records.profiles().are_plain()
             && self.profile_of(open.target).is_some_and(Profile::has_steps);
         let attempts = record.map_or(0, |record| record.attempts);
         if open.attempt != attempts.saturating_add(1) || has_steps {
             return Err(Refusal::Stale);
         }
-        if !self.instances.accepts(open.instance) {
+        if !self.attempts.accepts(open.instance) {
             return Err(Refusal::UnknownInstance);
         }
         let token = self.start_queued(slot, open.instance, changes);
@@ -56,7 +57,7 @@ impl State {
     }
 
     /// Checks that a run is queued and may start, and returns its slot.
-    pub(super) fn check_start(&self, target: RecordRef) -> Result<u32, Refusal> {
+    pub(super) fn check_start(&self, target: RecordRef) -> Result<Slot, Refusal> {
         let (slot, phase, _) = self.locate(target)?;
         match phase {
             Phase::Ready { .. } => {}
@@ -71,8 +72,8 @@ impl State {
         }
         // Upholds S44 and S21: the command may have been planned before the queue was paused, or
         // before the queue or the concurrency key reached its limit.
-        let record = self.slab.get(slot);
-        let interned = record.and_then(|record| self.profiles.get(record.profile));
+        let record = self.records.require(slot);
+        let interned = record.and_then(|record| self.records.profile(record.profile));
         let interned =
             interned.filter(|_| !(Bug::OpenIgnoresPause.is_on() && self.pause_of("").is_some()));
         if interned.is_some_and(|it| {
@@ -94,12 +95,12 @@ impl State {
             return Err(Refusal::Malformed);
         }
         if self.is_at_hard_quota(slot)
-            && data.len() > self.run_conditions.get(slot).map_or(0, |it| it.head.checkpoint.len())
+            && data.len() > self.records.conditions(slot).map_or(0, |it| it.head.checkpoint.len())
         {
             return Err(Refusal::NamespaceFull);
         }
         let data = if Bug::CheckpointLost.is_on() { &[] } else { data };
-        self.edit_conditions_head(slot, |head| head.checkpoint = Bytes::copy_from_slice(data));
+        self.edit(slot).conditions_head(|head| head.checkpoint = Bytes::copy_from_slice(data));
         Ok(Applied::Done)
     }
 
@@ -116,7 +117,7 @@ impl State {
 
     pub(super) fn close_open(
         &mut self,
-        slot: u32,
+        slot: Slot,
         close: &Close<'_>,
         changes: &mut Changes,
     ) -> Result<Applied, Refusal> {
@@ -127,7 +128,7 @@ impl State {
             return Err(Refusal::StaleToken);
         };
         changes.closed.push((close.token, instance));
-        let target = self.reference(slot);
+        let target = self.records.reference(slot);
         let retried = match self.after_attempt(slot, &bounded) {
             AfterAttempt::Finish(status) => {
                 self.finish(slot, status, changes);
@@ -138,13 +139,10 @@ impl State {
                 false
             }
             AfterAttempt::Retry { wait, counts } => {
-                if let Some(record) = self.slab.get_mut(slot)
-                    && counts
-                {
-                    record.failures += 1;
-                }
+                self.edit(slot).record(|record| record.failures += u16::from(counts));
                 if wait > 0 {
-                    self.make_wait(slot, self.meta.at.plus_micros(wait), true);
+                    let until = self.meta.at.plus_micros(wait);
+                    self.edit(slot).make_wait(until, true);
                 } else {
                     self.admit(slot, None, changes);
                     if !counts && close.started_at.is_some() {
@@ -152,8 +150,8 @@ impl State {
                     }
                 }
                 // A paused retry no longer blocks a manual run of the same task.
-                if let Some(task) = self.parent_of(slot) {
-                    self.admit_next_run(task.slot.0, changes);
+                if let Some(task) = self.records.parent_of(slot) {
+                    self.admit_next_run(task.slot, changes);
                 }
                 true
             }
@@ -163,18 +161,7 @@ impl State {
 
     /// Moves an attempt from the open table to the closed one.
     fn end_attempt(&mut self, token: u64, close: &BoundedClose<'_>) -> Option<InstanceId> {
-        self.keep_attempt_image(token);
-        let mut attempt = self.attempts.take_open(token)?;
-        if let Some(class) = self.class_at(attempt.slot)
-            && attempt.instance != InstanceId::SCHEDULER
-        {
-            self.classes.closed(class);
-        }
-        if let Some(member) = self.keyed_run(attempt.slot) {
-            self.classes.keys.closed(member);
-        }
-        let row = self.digest.attempt(token, &attempt);
-        self.digest.subtract(row);
+        let instance = self.release_capacity(token).assume("an attempt that closes is open")?;
         let finished_at = match close.outcome {
             AttemptOutcome::Lost => Some(self.meta.at),
             AttemptOutcome::Succeeded
@@ -186,30 +173,33 @@ impl State {
         let times = (close.reported.started_at, finished_at);
         let texts = (close.error, close.output, close.tail);
         let ending = AttemptEnd::new(close.outcome, times, close.reported.exit_code, texts);
-        self.held_bytes += ending.bytes();
-        self.backlog.add_attempt(ending.bytes());
-        attempt.result = Some(Box::new(ending));
-        attempt.change = self.outbox.push(ChangeRef::Attempt { token });
-        let instance = attempt.instance;
-        self.add_attempt(token, attempt);
-        if let Some(instance) = self.instances.get_mut(instance) {
-            instance.open -= 1;
+        let change = self.outbox.push(ChangeRef::Attempt { token });
+        self.attempts.edit(token, &mut self.walk, |attempt| {
+            (attempt.result, attempt.change) = (Some(Box::new(ending)), change);
+        });
+        Some(instance)
+    }
+
+    /// Stops counting an open attempt against its queue and its key, and returns its worker.
+    pub(super) fn release_capacity(&mut self, token: u64) -> Option<InstanceId> {
+        let &Attempt { slot, instance, .. } = self.attempts.open(token)?;
+        if let Some(class) = self.records.class_at(slot)
+            && instance != InstanceId::SCHEDULER
+        {
+            self.classes.closed(class);
+        }
+        if let Some(member) = self.records.keyed_run(slot) {
+            self.classes.keys.closed(member);
         }
         Some(instance)
     }
 
-    fn add_attempt(&mut self, token: u64, attempt: Attempt) {
-        let row = self.digest.attempt(token, &attempt);
-        self.digest.add(row);
-        self.attempts.insert(token, attempt);
-    }
-
     /// Decides what follows an attempt, from replicated state only. Upholds S13 and S14.
-    fn after_attempt(&self, slot: u32, close: &BoundedClose<'_>) -> AfterAttempt {
-        let Some(record) = self.slab.get(slot) else {
+    fn after_attempt(&self, slot: Slot, close: &BoundedClose<'_>) -> AfterAttempt {
+        let Some(record) = self.records.require(slot) else {
             return AfterAttempt::Finish(TaskStatus::Failed);
         };
-        let Some(profile) = self.profiles.get(record.profile).map(|interned| &interned.profile)
+        let Some(profile) = self.records.profile(record.profile).map(|interned| &interned.profile)
         else {
             return AfterAttempt::Finish(TaskStatus::Failed);
         };

@@ -6,7 +6,7 @@ use xxhash_rust::xxh3::{xxh3_64_with_seed, xxh3_128_with_seed};
 
 use super::EntryProfiles;
 use crate::cursor::Put;
-use crate::id::{InstanceId, RecordRef, Token};
+use crate::id::{InstanceId, RecordRef, Slot, Token};
 use crate::limits;
 use crate::seeded_bugs::Bug;
 use crate::spec::Recurrence;
@@ -14,7 +14,7 @@ use crate::spec::codec::{put_profile, put_recurrence};
 use crate::spec::steps::StepTask;
 use crate::state::apply::Changes;
 use crate::state::index::table::id_hash;
-use crate::state::rows::record::{NONE, PackedBody, Phase, Record, flag};
+use crate::state::rows::record::{PackedBody, Phase, Record, flag};
 use crate::state::rows::schedules::RunSeries;
 use crate::state::rows::tags::start;
 use crate::state::view::TaskStatus;
@@ -48,11 +48,12 @@ impl State {
         self.check_live_task_limit()?;
         self.check_record_limit()?;
         self.check_quota(profile)?;
-        let upstreams =
-            match self.profiles.are_plain() || matches!(create.start, Start::Recurring { .. }) {
-                true => None,
-                false => Some(self.resolve_upstreams(profile, &create.archived_upstreams)?),
-            };
+        let upstreams = match self.records.profiles().are_plain()
+            || matches!(create.start, Start::Recurring { .. })
+        {
+            true => None,
+            false => Some(self.resolve_upstreams(profile, &create.archived_upstreams)?),
+        };
         if let Some(deleted) = deleted {
             self.release_id(deleted);
         }
@@ -81,8 +82,10 @@ impl State {
         }
         let mut bytes = Vec::new();
         put_profile(&mut bytes, &work.profile);
-        let profile =
-            self.profiles.retain(&bytes, &mut self.classes).map_err(|_| Refusal::Malformed)?;
+        let profile = self
+            .records
+            .retain_profile(&bytes, &mut self.classes)
+            .map_err(|_| Refusal::Malformed)?;
         let create = Create {
             id,
             name,
@@ -98,8 +101,8 @@ impl State {
         };
         let slot = self.insert_task(&create, profile, id_hash(self.key, id.as_bytes()));
         self.release_profile(profile);
-        let made = self.reference(slot?);
-        self.admit(made.slot.0, None, changes);
+        let made = self.records.reference(slot?);
+        self.admit(made.slot, None, changes);
         changes.spawned.push(made);
         Ok(made)
     }
@@ -109,8 +112,8 @@ impl State {
         if self.is_at_quota(profile) { Err(Refusal::NamespaceFull) } else { Ok(()) }
     }
 
-    pub(super) fn check_quota_of(&self, task: u32) -> Result<(), Refusal> {
-        self.slab.get(task).map_or(Ok(()), |task| self.check_quota(task.profile))
+    pub(super) fn check_quota_of(&self, task: Slot) -> Result<(), Refusal> {
+        self.records.require(task).map_or(Ok(()), |task| self.check_quota(task.profile))
     }
 
     /// Checks that an id and a name fit in a record.
@@ -123,14 +126,16 @@ impl State {
     /// immediately (P8.2). Otherwise the reply would be "accepted" and nothing would ever run.
     fn look_up_id(&self, create: &Create<'_>, profile: u32, hash: u64) -> IdLookup {
         let stored = self.ids.live(hash, |slot| {
-            self.slab.get(slot).is_some_and(|stored| stored.body.id_bytes() == create.id.as_bytes())
+            self.records
+                .require(slot)
+                .is_some_and(|stored| stored.body.id_bytes() == create.id.as_bytes())
         });
-        let known = match stored.and_then(|slot| Some((slot, self.slab.get(slot)?))) {
+        let known = match stored.and_then(|slot| Some((slot, self.records.require(slot)?))) {
             Some((slot, record)) => {
                 // Compare lengths first, so that a small submit cannot make us hash 1 MiB.
                 let same_len = record.body.payload().len() == create.payload.len();
                 let spec = same_len.then(|| self.spec_hash(slot, record));
-                let first = self.extras.get(&slot).and_then(|extras| extras.first_spec);
+                let first = self.records.extras(slot).and_then(|extras| extras.first_spec);
                 Some(((spec, first), record.has(flag::DELETED), Some(record.reference(slot))))
             }
             None => self.ids.finished(hash).map(|it| ((Some(it.spec), None), it.deleted, None)),
@@ -161,7 +166,7 @@ impl State {
         create: &Create<'_>,
         profile: u32,
         hash: u64,
-    ) -> Result<u32, Refusal> {
+    ) -> Result<Slot, Refusal> {
         let at = self.meta.at;
         let (flags, scheduled_for) = match &create.start {
             Start::Ready => (0, at),
@@ -184,23 +189,23 @@ impl State {
             flags,
         })?;
         self.ids.insert_task(hash, slot);
-        self.live_tasks += 1;
+
         Ok(slot)
     }
 
     fn start_task(
         &mut self,
-        slot: u32,
+        slot: Slot,
         create: &Create<'_>,
         changes: &mut Changes,
     ) -> Result<Applied, Refusal> {
-        let task = self.reference(slot);
+        let task = self.records.reference(slot);
         let mut opened = None;
         match &create.start {
             Start::Ready | Start::At(_) => opened = self.start_one_off(slot, create.open, changes),
             Start::Recurring { recurrence, next } => {
                 let schedule = RunSeries::new(Some(Recurrence::clone(recurrence)), *next);
-                self.add_schedule(slot, task.serial.0, schedule);
+                self.edit(slot).add_series(schedule);
                 if next.is_none() {
                     // The rule has no fire time, so the task finishes immediately as skipped.
                     self.finish(slot, TaskStatus::Skipped, changes);
@@ -213,15 +218,15 @@ impl State {
     /// Debounces a new one-off task, and then admits it or makes it wait until it is due.
     fn start_one_off(
         &mut self,
-        slot: u32,
+        slot: Slot,
         open: Option<InstanceId>,
         changes: &mut Changes,
     ) -> Option<Token> {
-        let due = self.slab.get(slot)?.scheduled_for;
+        let due = self.records.require(slot)?.scheduled_for;
         match self.apply_debounce(slot, changes) {
             None => self.finish(slot, TaskStatus::Skipped, changes),
             Some(latest) if due.min(latest) > self.meta.at => {
-                self.make_wait(slot, due.min(latest), false);
+                self.edit(slot).make_wait(due.min(latest), false);
             }
             Some(_) => return self.admit(slot, open, changes),
         }
@@ -229,7 +234,7 @@ impl State {
     }
 
     /// Stores a record under the next serial and marks it as touched.
-    pub(super) fn insert_record(&mut self, mut record: Record) -> Result<u32, Refusal> {
+    pub(super) fn insert_record(&mut self, mut record: Record) -> Result<Slot, Refusal> {
         record.serial = self.meta.next_serial;
         let slot = self.insert_with_serial(record)?;
         self.meta.next_serial += 1;
@@ -237,34 +242,15 @@ impl State {
     }
 
     /// Stores a record under its existing serial and marks it as touched.
-    pub(super) fn insert_with_serial(&mut self, mut record: Record) -> Result<u32, Refusal> {
-        let serial = record.serial;
-        record.flags |= flag::TOUCHED;
-        let profile = record.profile;
-        let bytes = record.body.bytes().len() as u64;
-        let slot = self.store_record(record).ok_or(Refusal::Full)?;
-        self.profiles.retain_number(profile);
-        self.held_bytes += bytes;
-        let change = self.outbox.push(crate::state::outbox::ChangeRef::Record { slot, serial });
-        if let Some(record) = self.slab.get_mut(slot) {
-            record.change = change;
-            let row = self.digest.body(slot, serial, &record.body);
-            self.digest.add(row);
-        }
-        self.dirty.push(slot);
+    pub(super) fn insert_with_serial(&mut self, record: Record) -> Result<Slot, Refusal> {
+        let slot = self.records.vacant_slot().ok_or(Refusal::Full)?;
+        self.edit(slot).insert(record);
         Ok(slot)
     }
 
-    pub(super) fn reference(&self, slot: u32) -> RecordRef {
-        match self.slab.get(slot) {
-            Some(record) => record.reference(slot),
-            None => RecordRef { slot: crate::id::Slot(NONE), serial: crate::id::Serial(0) },
-        }
-    }
-
     /// The hash of every field that the client submitted.
-    pub(in crate::state) fn spec_hash(&self, slot: u32, record: &Record) -> u64 {
-        let when = match self.schedules.get(slot) {
+    pub(in crate::state) fn spec_hash(&self, slot: Slot, record: &Record) -> u64 {
+        let when = match self.records.series(slot) {
             Some(RunSeries { recurrence: Some(recurrence), .. }) => {
                 SpecTiming::Recurring(recurrence)
             }
@@ -275,8 +261,8 @@ impl State {
         self.hash_spec(texts, record.priority, record.profile, &when)
     }
 
-    pub(super) fn first_spec_hash(&self, slot: u32, record: &Record) -> u64 {
-        let first = self.extras.get(&slot).and_then(|extras| extras.first_spec);
+    pub(super) fn first_spec_hash(&self, slot: Slot, record: &Record) -> u64 {
+        let first = self.records.extras(slot).and_then(|extras| extras.first_spec);
         first.unwrap_or_else(|| self.spec_hash(slot, record))
     }
 
@@ -304,7 +290,7 @@ impl State {
     ) -> u64 {
         let seed = digest::seed(self.key);
         let payload = xxh3_128_with_seed(texts.1, seed);
-        let profile = self.profiles.get(profile).map_or(0, |stored| stored.hash);
+        let profile = self.records.profile(profile).map_or(0, |stored| stored.hash);
         if let ("", SpecTiming::Now) = (texts.0, when) {
             // A fast path for plain tasks: the same bytes as below, without an allocation.
             let mut row = [0; 36];
@@ -339,7 +325,7 @@ enum IdLookup {
     /// Neither a task in memory nor a dedup entry has the id.
     Unknown,
     /// The id is available because its task was deleted. That task may still be in `slot`.
-    Deleted { slot: Option<u32> },
+    Deleted { slot: Option<Slot> },
 }
 
 /// A name that equals the id counts as no name, because history cannot tell the two apart.

@@ -1,5 +1,6 @@
 //! Evicts entries from the dedup table, and decides what the absence of an id then proves (P8.2).
 
+use crate::invariant::Assume;
 use crate::member::{LEVEL_2, LEVEL_3};
 use crate::seeded_bugs::Bug;
 use crate::state::index::table::id_hash;
@@ -44,10 +45,10 @@ impl State {
         let mut run: Option<(PartitionId, EvictionMark)> = None;
         for _ in 0..limits::ROWS_PER_COMMAND_MAX {
             let Some(partition) = self.ids.table().next_to_evict(capacity, at) else { break };
-            self.keep_dedup_image(partition);
-            let Some((number, removed)) = self.ids.evict(partition) else { break };
-            let row = self.digest.dedup_entry(number, &removed);
-            self.digest.subtract(row);
+            let evicted = self.ids.evict(partition, &mut self.walk);
+            let Some((number, removed)) = evicted.assume("the partition has an entry") else {
+                break;
+            };
             let early_through = if removed.is_out_of_window(at) {
                 Timestamp::default()
             } else {
@@ -64,20 +65,13 @@ impl State {
         }
     }
 
-    fn record_evictions(&mut self, partition: PartitionId, mut mark: EvictionMark) {
+    fn record_evictions(&mut self, partition: PartitionId, mark: EvictionMark) {
         if self.meta.level < LEVEL_2 {
             self.ids.raise_floor(mark.below);
             self.meta.evicted_through = self.meta.evicted_through.max(mark.early_through);
             return;
         }
-        if let Some(before) = self.ids.table().mark(partition) {
-            let row = self.digest.eviction_mark(partition, before);
-            self.digest.subtract(row);
-            mark = mark.max(before);
-        }
-        let row = self.digest.eviction_mark(partition, mark);
-        self.digest.add(row);
-        self.ids.set_mark(partition, mark);
+        self.ids.raise_mark(partition, mark);
     }
 
     /// The evictions that can have affected this task id.

@@ -6,16 +6,20 @@ use alloc::vec::Vec;
 
 use super::EntryProfiles;
 use super::rerun::check_not_step;
-use crate::id::RunNumber;
+use crate::id::Slot;
 use crate::limits;
 use crate::member::LEVEL_2;
 use crate::seeded_bugs::Bug;
 use crate::spec::Recurrence;
 use crate::state::apply::Changes;
-use crate::state::rows::extras::{RetainedPayload, TaskExtras};
+use crate::state::rows::extras::TaskExtras;
 use crate::state::rows::record::{PackedBody, Phase, Record, flag};
+use crate::state::tables::Records;
 use crate::state::{Applied, Refusal, Start, State, Update};
 use crate::time::Timestamp;
+
+/// A payload, and the numbers of the runs that use it.
+type PayloadForRuns = (Box<[u8]>, Vec<u32>);
 
 impl State {
     pub(super) fn update(
@@ -34,7 +38,7 @@ impl State {
         if matches!(phase, Phase::Done(_)) || flags & flag::CANCEL != 0 {
             return Err(Refusal::Terminal);
         }
-        let id = self.slab.get(slot).map_or("", |record| record.body.id());
+        let id = self.records.require(slot).map_or("", |record| record.body.id());
         Self::check_names(id, update.name)?;
         check_not_step(id)?;
         let profile = table.resolve(self, update.profile)?;
@@ -43,13 +47,13 @@ impl State {
             return Ok(Applied::Done);
         }
         // Upholds S34: of two edits based on the same revision, only one succeeds.
-        if self.revision(slot) != update.revision && !Bug::StaleRevisionAccepted.is_on() {
+        if self.records.revision(slot) != update.revision && !Bug::StaleRevisionAccepted.is_on() {
             return Err(Refusal::RevisionMismatch);
         }
         // P18.6: upstream tasks always predate their dependents, which rules out cycles.
         if self
-            .slab
-            .get(slot)
+            .records
+            .require(slot)
             .is_some_and(|task| !self.upstream_ids(task.profile).eq(self.upstream_ids(profile)))
         {
             return Err(Refusal::UpstreamsChanged);
@@ -74,9 +78,9 @@ impl State {
         due: Option<Timestamp>,
         changes: &mut Changes,
     ) -> Result<Applied, Refusal> {
-        let slot = update.target.slot.0;
-        let Some(record) = self.slab.get(slot) else { return Err(Refusal::NotFound) };
-        if self.schedules.get(slot).is_some_and(|schedule| schedule.recurrence.is_some()) {
+        let slot = update.target.slot;
+        let Some(record) = self.records.require(slot) else { return Err(Refusal::NotFound) };
+        if self.records.series(slot).is_some_and(|schedule| schedule.recurrence.is_some()) {
             return Err(Refusal::Malformed);
         }
         // Upholds S33: a started run keeps its spec.
@@ -84,20 +88,21 @@ impl State {
             return Err(Refusal::AlreadyStarted);
         }
         let at = self.meta.at;
-        self.touch(slot);
-        self.unlink(slot);
+        self.edit(slot).touch();
+        self.edit(slot).unlink();
         self.unindex_debounced(slot);
         self.replace_spec(slot, update, profile);
         self.index_debounced(slot);
-        let extras = self.extras_mut(slot);
-        extras.edits = extras.edits.saturating_add(1);
-        let Some(record) = self.slab.get_mut(slot) else { return Err(Refusal::NotFound) };
-        record.flags = record.flags & !flag::HAS_AT | if due.is_some() { flag::HAS_AT } else { 0 };
-        // A task that was due later is due now, and its deadline counts from now.
-        record.scheduled_for =
-            due.unwrap_or(record.scheduled_for.clamp(record.created_at.min(at), at));
+        self.edit(slot).extras(|extras| extras.edits = extras.edits.saturating_add(1));
+        self.edit(slot).record(|record| {
+            record.flags =
+                record.flags & !flag::HAS_AT | if due.is_some() { flag::HAS_AT } else { 0 };
+            // A task that was due later is due now, and its deadline counts from now.
+            record.scheduled_for =
+                due.unwrap_or(record.scheduled_for.clamp(record.created_at.min(at), at));
+        });
         match due {
-            Some(due) if due > at => self.make_wait(slot, due, false),
+            Some(due) if due > at => self.edit(slot).make_wait(due, false),
             Some(_) | None => {
                 self.admit(slot, None, changes);
             }
@@ -114,12 +119,12 @@ impl State {
         changes: &mut Changes,
     ) -> Result<Applied, Refusal> {
         let task = update.target;
-        let slot = task.slot.0;
-        let Some(stored) = self.schedules.get(slot).filter(|stored| stored.recurrence.is_some())
+        let slot = task.slot;
+        let Some(stored) = self.records.series(slot).filter(|stored| stored.recurrence.is_some())
         else {
             return Err(Refusal::Malformed);
         };
-        self.check_type_and_queue(slot, profile)?;
+        self.records.check_type_and_queue(slot, profile)?;
         // Upholds S34: an edit that keeps the rule keeps the next fire time. A change of the rule
         // is refused while a fire time is due, unless the edit records it as skipped.
         let new_rule = stored.is_rescheduled_by(recurrence);
@@ -139,13 +144,13 @@ impl State {
             }
             None => None,
         };
-        let kept = self.payload_to_retain(slot, update.payload)?;
-        self.touch(slot);
-        if let Some(kept) = kept {
-            self.retain_payload(slot, kept);
+        let kept = self.records.payload_to_retain(slot, update.payload)?;
+        self.edit(slot).touch();
+        if let Some((payload, runs)) = kept {
+            self.edit(slot).retain_payload(payload, runs);
         }
         self.replace_spec(slot, update, profile);
-        self.revise_schedule(slot, recurrence);
+        self.edit(slot).revise(recurrence);
         if new_rule {
             self.stop_backfill(task);
         }
@@ -155,7 +160,7 @@ impl State {
             None => {}
         }
         // The phase that was just kept belongs to the old rule.
-        if let Some(schedule) = self.schedules.get_mut(slot).filter(|_| !is_same_interval) {
+        if let Some(schedule) = self.edit(slot).series().filter(|_| !is_same_interval) {
             schedule.phase = None;
         }
         self.apply_details(slot);
@@ -165,75 +170,82 @@ impl State {
     }
 
     /// Applies an edit to the unstarted runs, which go to the back of their new ready queue.
-    fn update_runs(&mut self, task: u32, priority: u8, profile: u32, changes: &mut Changes) {
-        let has_started = |run: u32| self.slab.get(run).is_none_or(|record| record.attempts > 0);
-        let mut runs = self.unfinished_slots(task);
+    fn update_runs(&mut self, task: Slot, priority: u8, profile: u32, changes: &mut Changes) {
+        let has_started =
+            |run: Slot| self.records.require(run).is_none_or(|record| record.attempts > 0);
+        let mut runs = self.records.unfinished_slots(task);
         runs.retain(|run| !has_started(*run));
         // Unlink all runs first, so that a new overlap policy admits only the oldest.
         for &run in &runs {
             self.touch_run(run);
             // A run that is not due yet keeps its timer.
             let waits = |record: &Record| matches!(record.phase, Phase::Waiting { .. });
-            let waits = self.slab.get(run).is_some_and(waits);
+            let waits = self.records.require(run).is_some_and(waits);
             if !waits {
-                self.unlink(run);
+                self.edit(run).unlink();
             }
-            self.set_profile(run, profile);
-            if let Some(record) = self.slab.get_mut(run) {
+            self.edit(run).set_profile(profile);
+            self.edit(run).record(|record| {
                 record.priority = priority;
                 record.phase = if waits { record.phase } else { Phase::Held };
-            }
+            });
         }
         for run in runs {
-            if self.slab.get(run).is_some_and(|record| record.phase == Phase::Held) {
+            if self.records.require(run).is_some_and(|record| record.phase == Phase::Held) {
                 self.admit(run, None, changes);
             }
         }
     }
 
     /// Gives a touched, unlinked task its new spec, except for its start time or recurrence.
-    fn replace_spec(&mut self, slot: u32, update: &Update<'_>, profile: u32) {
-        let Some(record) = self.slab.get(slot) else { return };
+    fn replace_spec(&mut self, slot: Slot, update: &Update<'_>, profile: u32) {
+        let Some(record) = self.records.require(slot) else { return };
         let first = self.spec_hash(slot, record);
         let body =
             PackedBody::task(record.body.id(), update.name, record.body.trace(), update.payload);
-        self.replace_body(slot, body);
-        if let Some(record) = self.slab.get_mut(slot) {
-            record.priority = update.priority;
-        }
-        self.set_profile(slot, profile);
+        self.edit(slot).replace_body(body);
+        self.edit(slot).record(|record| record.priority = update.priority);
+        self.edit(slot).set_profile(profile);
         let edited_at = (self.meta.level >= LEVEL_2).then_some(self.meta.at);
-        let extras = self.extras_mut(slot);
-        extras.first_spec.get_or_insert(first);
-        extras.edited_at = edited_at;
+        self.edit(slot).extras(|extras| {
+            extras.first_spec.get_or_insert(first);
+            extras.edited_at = edited_at;
+        });
     }
 
+    fn same_spec(&self, slot: Slot, update: &Update<'_>, profile: u32) -> bool {
+        let Some(record) = self.records.require(slot) else { return false };
+        let texts = (record.body.id(), update.name, update.payload);
+        let new = self.spec_hash_of(texts, update.priority, profile, &update.start);
+        self.spec_hash(slot, record) == new
+    }
+}
+
+impl Records {
     /// Refuses a change of type or queue while an unstarted run has its own payload. That payload
     /// was authorized for the old type and queue. The edit could otherwise run another client's
     /// payload as a command, or on other machines.
-    fn check_type_and_queue(&self, slot: u32, profile: u32) -> Result<(), Refusal> {
-        let (Some(extras), Some(schedule)) = (self.extras.get(&slot), self.schedules.get(slot))
-        else {
+    fn check_type_and_queue(&self, slot: Slot, profile: u32) -> Result<(), Refusal> {
+        let (Some(extras), Some(schedule)) = (self.extras(slot), self.series(slot)) else {
             return Ok(());
         };
-        let kind =
-            |profile| self.profiles.get(profile).map(|it| (&it.profile.kind, &it.profile.queue));
+        let kind = |profile| self.profile(profile).map(|it| (&it.profile.kind, &it.profile.queue));
         let own = schedule.live.iter().filter(|(run, _)| extras.retained_for(**run).is_some());
-        let mut own = own.filter_map(|(_, run)| self.slab.get(*run));
+        let mut own = own.filter_map(|(_, run)| self.require(*run));
         let changes = own.any(|run| run.attempts == 0 && kind(run.profile) != kind(profile));
         if changes { Err(Refusal::TypeOrQueueChanged) } else { Ok(()) }
     }
 
     /// The old payload and the started runs that must retain it, if an edit changes the payload.
-    fn payload_to_retain(&self, slot: u32, new: &[u8]) -> Result<Option<RetainedPayload>, Refusal> {
-        let Some(payload) = self.slab.get(slot).map(|record| record.body.payload()) else {
+    fn payload_to_retain(&self, slot: Slot, new: &[u8]) -> Result<Option<PayloadForRuns>, Refusal> {
+        let Some(payload) = self.require(slot).map(|record| record.body.payload()) else {
             return Err(Refusal::NotFound);
         };
-        let Some(schedule) = self.schedules.get(slot).filter(|_| payload != new) else {
+        let Some(schedule) = self.series(slot).filter(|_| payload != new) else {
             return Ok(None);
         };
-        let extras = self.extras.get(&slot).map(Box::as_ref);
-        let has_started = |run: u32| self.slab.get(run).is_some_and(|record| record.attempts > 0);
+        let extras = self.extras(slot);
+        let has_started = |run: Slot| self.require(run).is_some_and(|record| record.attempts > 0);
         let own = |run: u32| extras.is_none_or(|extras| extras.retained_for(run).is_none());
         let runs = schedule.live.iter().filter(|&(&run, &slot)| has_started(slot) && own(run));
         let runs: Vec<u32> = runs.map(|(run, _)| *run).collect();
@@ -243,50 +255,6 @@ impl State {
         if extras.map_or(0, TaskExtras::bytes) + payload.len() as u64 > limits::KEPT_PAYLOADS_MAX {
             return Err(Refusal::RetainedPayloadsFull);
         }
-        Ok(Some(RetainedPayload {
-            hash: self.digest.content(payload),
-            payload: payload.into(),
-            runs,
-        }))
-    }
-
-    /// Gives a run of a touched task its own payload, which edits do not change.
-    pub(super) fn retain_own_payload(&mut self, task: u32, run: RunNumber, own: &[u8]) {
-        let hash = self.digest.content(own);
-        let kept = RetainedPayload { hash, payload: own.into(), runs: alloc::vec![run.0] };
-        self.retain_payload(task, kept);
-    }
-
-    /// The extras of a touched task, created on first use.
-    pub(in crate::state) fn extras_mut(&mut self, slot: u32) -> &mut TaskExtras {
-        if let Some(record) = self.slab.get_mut(slot) {
-            record.flags |= flag::EXTRAS;
-        }
-        self.extras.entry(slot).or_default()
-    }
-
-    /// Removes a touched task's extras if they are empty.
-    pub(in crate::state) fn drop_empty_extras(&mut self, slot: u32) {
-        if self.extras.get(&slot).is_some_and(|extras| extras.is_empty()) {
-            self.extras.remove(&slot);
-            if let Some(record) = self.slab.get_mut(slot) {
-                record.flags &= !flag::EXTRAS;
-            }
-        }
-    }
-
-    fn same_spec(&self, slot: u32, update: &Update<'_>, profile: u32) -> bool {
-        let Some(record) = self.slab.get(slot) else { return false };
-        let texts = (record.body.id(), update.name, update.payload);
-        let new = self.spec_hash_of(texts, update.priority, profile, &update.start);
-        self.spec_hash(slot, record) == new
-    }
-
-    /// The revision of a task's spec, which starts at 1 and increases with each edit.
-    pub(in crate::state) fn revision(&self, slot: u32) -> u32 {
-        match self.schedules.get(slot) {
-            Some(schedule) => schedule.revision,
-            None => 1 + self.extras.get(&slot).map_or(0, |extras| extras.edits),
-        }
+        Ok(Some((payload.into(), runs)))
     }
 }

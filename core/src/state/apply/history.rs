@@ -1,5 +1,6 @@
 //! Frees finished records, attempts and journal entries once history has stored them (P9.1).
 
+use crate::invariant::Assume;
 use crate::limits;
 use crate::state::outbox::ChangeRef;
 use crate::state::rows::meta::DroppedRows;
@@ -54,7 +55,7 @@ impl State {
         let tasks = self.ids.tasks_len() as u64;
         DroppedRows {
             tasks,
-            runs: self.slab.len() as u64 - tasks,
+            runs: self.records.slab().len() as u64 - tasks,
             attempts: self.attempts.closed_len() as u64,
         }
     }
@@ -64,11 +65,12 @@ impl State {
             if self.outbox.stored() >= through {
                 break;
             }
-            let Some((number, change)) = self.outbox.pop() else { break };
+            let oldest = self.outbox.pop().assume("the outbox has every change that is not stored");
+            let Some((number, change)) = oldest else { break };
             match change {
                 ChangeRef::Record { slot, serial } => self.free_if_stored(slot, serial, number),
                 ChangeRef::Attempt { token } => self.attempt_stored(token, number),
-                ChangeRef::Journal => self.journal_entry_stored(number),
+                ChangeRef::Journal => self.journal.remove(number, &mut self.walk),
                 ChangeRef::Superseded => {}
             }
         }
@@ -84,25 +86,11 @@ impl State {
         let (slot, serial) = (attempt.slot, attempt.serial);
         // A finished run's last attempt holds its error, so it is freed with the run. A delete can
         // make history write the run's row again after the attempt's row was stored.
-        let last = self.slab.get(slot).is_some_and(|run| run.is_done() && run.last_token == token);
+        let last =
+            self.records.get(slot).is_some_and(|run| run.is_done() && run.last_token == token);
         if !last {
-            self.drop_attempt(token);
+            self.attempts.remove(token, &mut self.walk);
         }
         self.free_if_stored(slot, serial, number);
-    }
-
-    pub(super) fn drop_attempt(&mut self, token: u64) {
-        self.keep_attempt_image(token);
-        let Some(attempt) = self.attempts.take_closed(token) else { return };
-        let row = self.digest.attempt(token, &attempt);
-        self.digest.subtract(row);
-        if let Some(ending) = &attempt.result {
-            self.held_bytes -= ending.bytes();
-            self.backlog.remove_attempt(ending.bytes());
-        }
-        if let Some(instance) = self.instances.get_mut(attempt.instance) {
-            instance.attempts -= 1;
-        }
-        self.drop_instance_if_unused(attempt.instance);
     }
 }

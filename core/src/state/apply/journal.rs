@@ -1,5 +1,6 @@
-//! Adds audit and wait entries to the journal, and frees them once history has stored them.
+//! Adds audit and wait entries to the journal.
 
+use crate::id::Slot;
 use crate::member::LEVEL_2;
 use crate::state::outbox::ChangeRef;
 use crate::state::rows::journal::JournalEntry;
@@ -8,7 +9,7 @@ use crate::state::{Applied, AuditAction, AuditEntry, NO_ACTOR, State, WaitEntry,
 impl State {
     pub(super) fn append_to_journal(&mut self, entry: JournalEntry) {
         let number = self.outbox.push(ChangeRef::Journal);
-        self.insert_journal_entry(number, entry);
+        self.journal.insert(number, entry);
     }
 
     /// Records an observation of the leader (P9.7). A leader's entry gets the time of its log entry,
@@ -23,18 +24,12 @@ impl State {
     }
 
     /// Audits a pause of the task in `slot` that no client requested.
-    pub(super) fn audit_automatic_pause(&mut self, slot: u32, note: &str) {
-        let Some(task) = self.slab.get(slot).filter(|_| self.meta.level >= LEVEL_2) else { return };
+    pub(super) fn audit_automatic_pause(&mut self, slot: Slot, note: &str) {
+        let Some(task) = self.records.require(slot).filter(|_| self.meta.level >= LEVEL_2) else {
+            return;
+        };
         let entry =
             AuditEntry::new(self.meta.at, NO_ACTOR, AuditAction::Pause, task.body.id(), note);
         self.append_to_journal(JournalEntry::Audit(entry));
-    }
-
-    pub(super) fn journal_entry_stored(&mut self, number: u64) {
-        self.keep_journal_image(number);
-        let Some(entry) = self.journal.remove(&number) else { return };
-        let row = self.digest.journal_entry(number, &entry);
-        self.digest.subtract(row);
-        self.backlog.remove_attempt(entry.bytes());
     }
 }

@@ -11,11 +11,13 @@ use bytes::Bytes;
 
 use super::{Changes, EntryProfiles};
 use crate::cursor::{Cursor, DecodeError, Put};
+use crate::id::Slot;
 use crate::member::LEVEL_1;
 use crate::spec::AttemptOutcome;
 use crate::state::command::codec::read_command;
 use crate::state::command::entry::{EntryHeader, EntryRef};
 use crate::state::index::table::id_hash;
+use crate::state::rows::extras::TaskExtras;
 use crate::state::rows::meta::DroppedRows;
 use crate::state::rows::record::{PackedBody, flag};
 use crate::state::rows::tags::command;
@@ -59,12 +61,12 @@ impl State {
             self.ignores_quotas = false;
             self.release_table(table);
         }
-        for slot in self.dirty.clone() {
-            if self.slab.get(slot).is_some_and(|record| record.has(flag::TOUCHED)) {
+        for slot in self.records.touched().to_vec() {
+            if self.records.get(slot).is_some_and(|record| record.has(flag::TOUCHED)) {
                 self.normalize_legacy_record(slot);
             }
         }
-        self.rehash_touched();
+        self.records.rehash_touched();
     }
 
     fn apply_legacy_command(
@@ -83,7 +85,7 @@ impl State {
                 return self.requeue_at_back(close, changes).unwrap_or_else(Applied::Refused);
             }
             // With `overlap: skip`, every unfinished run caused a skip, also a manual one.
-            Command::Fire(fire) if self.has_exclusive_run(fire.target.slot.0) => {
+            Command::Fire(fire) if self.has_exclusive_run(fire.target.slot) => {
                 fire.skip = fire.skip.or(Some("overlap"));
             }
             // A manual run never waited for the other runs of its task.
@@ -116,8 +118,10 @@ impl State {
     }
 
     /// Returns whether the task in `slot` forbids overlapping runs and has an unfinished one.
-    fn has_exclusive_run(&self, slot: u32) -> bool {
-        self.schedules.get(slot).is_some_and(|task| !task.allows_overlap() && !task.live.is_empty())
+    fn has_exclusive_run(&self, slot: Slot) -> bool {
+        self.records
+            .series(slot)
+            .is_some_and(|task| !task.allows_overlap() && !task.live.is_empty())
     }
 
     /// Closes an interrupted attempt. Its run goes to the back of the queue, without a backoff.
@@ -129,9 +133,9 @@ impl State {
         let sequence = self.meta.next_sequence;
         let answer = self.close(close, changes)?;
         if let Applied::Closed { target, retried: true, .. } = answer {
-            self.unlink(target.slot.0);
+            self.edit(target.slot).unlink();
             self.meta.next_sequence = sequence;
-            self.admit(target.slot.0, None, changes);
+            self.admit(target.slot, None, changes);
         }
         Ok(answer)
     }
@@ -139,23 +143,25 @@ impl State {
     /// A task that was loaded from history kept no hash of its original spec.
     fn forget_first_spec(&mut self, id: &str) {
         let Some(slot) = self.slot_of(id.as_bytes()) else { return };
-        if self.extras.contains_key(&slot) {
-            self.touch(slot);
-            self.extras.remove(&slot);
-            if let Some(record) = self.slab.get_mut(slot) {
-                record.flags &= !flag::EXTRAS;
-            }
+        if self.records.extras(slot).is_some() {
+            self.edit(slot).extras(|extras| *extras = TaskExtras::default());
         }
     }
 
     /// Removes from a touched record what a snapshot of a33e213 could not have stored.
-    fn normalize_legacy_record(&mut self, slot: u32) {
-        if let Some(run) = self.schedules.get_mut(slot).and_then(|task| task.last_run.as_mut()) {
+    fn normalize_legacy_record(&mut self, slot: Slot) {
+        if self.records.series(slot).is_some()
+            && let Some(run) = self.edit(slot).series().and_then(|task| task.last_run.as_mut())
+        {
             (run.token, run.started_at, run.finished_at) = (None, None, None);
             run.cause = legacy_cause(run.cause);
         }
         self.mark_concurrent_runs(slot);
-        if self.slab.get(slot).is_some_and(|record| record.has(flag::RUN) && record.is_done()) {
+        if self
+            .records
+            .require(slot)
+            .is_some_and(|record| record.has(flag::RUN) && record.is_done())
+        {
             self.rewrite_run(slot, false);
             self.adopt_attempts(slot);
         }
@@ -163,10 +169,11 @@ impl State {
 
     /// Sets `concurrent` on those queued runs of the task in `slot` that level 1 would hold back
     /// behind another run, and clears it on all others. In a33e213 these manual runs did not wait.
-    pub(in crate::state) fn mark_concurrent_runs(&mut self, slot: u32) {
-        let Some(task) = self.schedules.get(slot) else { return };
+    pub(in crate::state) fn mark_concurrent_runs(&mut self, slot: Slot) {
+        let Some(task) = self.records.series(slot) else { return };
         let exclusive = !task.allows_overlap();
-        let has_started = |run: u32| self.slab.get(run).is_some_and(|record| record.attempts > 0);
+        let has_started =
+            |run: Slot| self.records.require(run).is_some_and(|record| record.attempts > 0);
         let runs: Vec<_> = task.live.values().map(|&run| (run, has_started(run))).collect();
         let any_started = runs.iter().any(|(_, started)| *started);
         for (position, (run, started)) in runs.into_iter().enumerate() {
@@ -176,8 +183,8 @@ impl State {
 
     /// Rewrites a run's cause and `concurrent` flag. The body keeps its length and is a digest row
     /// of its own, so the record takes no change number.
-    fn rewrite_run(&mut self, slot: u32, concurrent: bool) {
-        let Some(record) = self.slab.get(slot) else { return };
+    fn rewrite_run(&mut self, slot: Slot, concurrent: bool) {
+        let Some(record) = self.records.require(slot) else { return };
         let head = record.body.run_head();
         let cause = legacy_cause(head.cause);
         if (head.concurrent, head.cause) == (concurrent, cause) {
@@ -185,20 +192,13 @@ impl State {
         }
         let body = PackedBody::run(head.parent, head.number, (cause, head.retry_of), head.reason);
         let body = if concurrent { body.concurrent() } else { body };
-        let before = self.digest.body(slot, record.serial, &record.body);
-        let after = self.digest.body(slot, record.serial, &body);
-        self.keep_record_image(slot);
-        self.digest.subtract(before);
-        self.digest.add(after);
-        if let Some(record) = self.slab.derived_mut(slot) {
-            record.body = body;
-        }
+        self.edit(slot).replace_body_untouched(body);
     }
 
     /// When the first run of a one-off task became a record of its own, all its attempts moved to
     /// that record. Level 1 moves only the last one.
-    fn adopt_attempts(&mut self, slot: u32) {
-        let Some(record) = self.slab.get(slot) else { return };
+    fn adopt_attempts(&mut self, slot: Slot) {
+        let Some(record) = self.records.require(slot) else { return };
         let (run, chain) = (record.reference(slot), self.attempts.chain(record.last_token));
         let left: Vec<u64> =
             chain.filter(|(_, attempt)| attempt.slot != slot).map(|(token, _)| token).collect();

@@ -1,7 +1,8 @@
 //! Applies committed log entries to the state, and dispatches each command (P2.1, P2.2, P2.5).
 //!
 //! The code below this module is deterministic and must not panic or read anything but the state
-//! and the entry. A command that does not fit the current state is refused and changes nothing.
+//! and the entry. A command that does not fit the current state is refused and changes nothing. A
+//! case that no command can cause is reported through [`crate::invariant`].
 
 mod admit;
 mod attempt;
@@ -32,6 +33,7 @@ pub use reconcile::{HistoryPosition, ReconcileReport, Reconciler, UncommittedTai
 use alloc::vec::Vec;
 
 use super::{Command, NO_ACTOR, State};
+use crate::id::Slot;
 use crate::limits;
 use crate::member::LEVEL_2;
 use crate::state::command::entry::EntryRef;
@@ -106,7 +108,7 @@ impl State {
         }
         self.run_alarms(changes);
         self.rehearse();
-        self.rehash_touched();
+        self.records.rehash_touched();
         Ok(())
     }
 
@@ -173,12 +175,12 @@ impl State {
     /// Admits waiting runs that are due, ordered by due time and then by serial (P2.1).
     fn wake(&mut self, changes: &mut Changes) {
         for _ in 0..limits::ROWS_PER_COMMAND_MAX {
-            let Some((due, slot)) = self.timers.first() else { return };
+            let Some((due, slot)) = self.records.timers().first() else { return };
             if due > self.meta.at {
                 return;
             }
             self.touch_run(slot);
-            self.timers.remove(&mut self.slab, slot);
+            self.edit(slot).unlink();
             self.admit(slot, None, changes);
         }
     }
@@ -190,13 +192,13 @@ impl State {
     }
 
     pub(in crate::state) fn release_profile(&mut self, number: u32) {
-        self.profiles.release(number, &mut self.classes);
+        self.records.release_profile(number, &mut self.classes);
     }
 
     /// The slot, phase and flags of a command's target, if the slot still holds that incarnation.
-    fn locate(&self, target: crate::id::RecordRef) -> Result<(u32, Phase, u8), Refusal> {
-        let slot = target.slot.0;
-        match self.slab.get(slot) {
+    fn locate(&self, target: crate::id::RecordRef) -> Result<(Slot, Phase, u8), Refusal> {
+        let slot = target.slot;
+        match self.records.get(slot) {
             Some(record) if record.serial == target.serial.0 => {
                 Ok((slot, record.phase, record.flags))
             }
@@ -224,8 +226,10 @@ impl<'a> EntryProfiles<'a> {
             return Ok(held);
         }
         let bytes = self.bytes.get(usize::from(number)).ok_or(Refusal::Malformed)?;
-        let held =
-            state.profiles.retain(bytes, &mut state.classes).map_err(|_| Refusal::Malformed)?;
+        let held = state
+            .records
+            .retain_profile(bytes, &mut state.classes)
+            .map_err(|_| Refusal::Malformed)?;
         *position = Some(held);
         Ok(held)
     }

@@ -71,7 +71,7 @@ impl State {
 
     pub(super) fn remember_in(&mut self, partition: PartitionId, id: u64, spec: u64) {
         let at = self.meta.at;
-        let entry = DedupEntry {
+        self.ids.push(DedupEntry {
             id,
             spec,
             serial: 0,
@@ -80,10 +80,7 @@ impl State {
             status: TaskStatus::Running,
             deleted: false,
             partition,
-        };
-        let number = self.ids.push(entry);
-        let row = self.digest.dedup_entry(number, &entry);
-        self.digest.add(row);
+        });
     }
 
     /// The leading zero byte separates request ids from task ids, which never start with one.

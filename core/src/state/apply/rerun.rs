@@ -3,7 +3,8 @@
 
 use super::EntryProfiles;
 use super::schedules::recurring::NewRun;
-use crate::id::{RecordRef, RunNumber};
+use crate::id::{RecordRef, RunNumber, Slot};
+use crate::invariant::Assume;
 use crate::limits;
 use crate::member::{LEVEL_2, LEVEL_3};
 use crate::spec::steps;
@@ -78,7 +79,7 @@ impl State {
                 self.insert_archived(archived, table)?
             }
         };
-        let target = self.reference(slot);
+        let target = self.records.reference(slot);
         // Upholds S9: the id may belong to another incarnation by now.
         if target.serial == archived.serial { Ok(target) } else { Err(Refusal::Stale) }
     }
@@ -134,12 +135,12 @@ impl State {
         &mut self,
         archived: &ArchivedTaskRef<'_>,
         table: &mut EntryProfiles<'_>,
-    ) -> Result<u32, Refusal> {
+    ) -> Result<Slot, Refusal> {
         let profile = table.resolve(self, archived.profile)?;
         let serial = archived.serial.0;
         let at = if archived.at.is_some() { flag::HAS_AT } else { 0 };
         let body = PackedBody::task(archived.id, archived.name, archived.trace, archived.payload);
-        let bytes = body.bytes().len() as u64;
+
         let slot = self.insert_with_serial(Record {
             serial,
             change: 0,
@@ -155,10 +156,9 @@ impl State {
             priority: archived.priority,
             flags: flag::RECURRING | at,
         })?;
-        self.exclude_from_snapshot(slot);
+
         let hash = id_hash(self.key, archived.id.as_bytes());
         self.ids.insert_task(hash, slot);
-        self.backlog.add_record(bytes);
         let mut schedule = RunSeries::new(archived.recurrence.as_deref().cloned(), None);
         schedule.revision = archived.revision;
         schedule.runs = archived.runs;
@@ -169,49 +169,55 @@ impl State {
         if self.meta.level >= LEVEL_3 {
             schedule.set_progress(archived.progress);
         }
-        self.add_schedule(slot, serial, schedule);
+        self.edit(slot).add_series(schedule);
         self.restore_first_spec(slot, hash);
         Ok(slot)
     }
 
     /// Upholds S9: history has only the current spec, but a resent submit has the original one.
-    fn restore_first_spec(&mut self, slot: u32, hash: u64) {
-        let Some(record) = self.slab.get(slot) else { return };
+    fn restore_first_spec(&mut self, slot: Slot, hash: u64) {
+        let Some(record) = self.records.require(slot) else { return };
         let known = self.ids.finished(hash).filter(|ended| ended.serial == record.serial);
         if let Some(ended) = known.filter(|ended| ended.spec != self.spec_hash(slot, record)) {
-            self.extras_mut(slot).first_spec = Some(ended.spec);
+            self.edit(slot).extras(|extras| extras.first_spec = Some(ended.spec));
         }
     }
 
     /// Creates a new run of a finished task and reactivates the task.
     pub(super) fn rerun_finished(
         &mut self,
-        slot: u32,
+        slot: Slot,
         rerun: &Rerun<'_>,
         changes: &mut Changes,
     ) -> Result<Applied, Refusal> {
-        check_not_step(self.slab.get(slot).map_or("", |task| task.body.id()))?;
+        check_not_step(self.records.require(slot).map_or("", |task| task.body.id()))?;
         let retry_of = self.retried_run(slot, rerun)?;
         self.check_record_limit()?;
         self.check_live_task_limit()?;
         self.check_own_payload(slot, rerun.own_payload())?;
-        self.touch(slot);
+        self.edit(slot).touch();
         self.split_first_run(slot, changes)?;
         let at = self.meta.at;
-        let Some(record) = self.slab.get_mut(slot) else { return Err(Refusal::NotFound) };
-        record.phase = Phase::Scheduled;
-        record.updated_at = at;
-        record.flags &= !flag::CANCEL;
-        let task = record.reference(slot);
-        self.backlog.remove_record(record.body.bytes().len() as u64);
-        self.live_tasks += 1;
+        let task = self.reactivate(slot);
         self.new_run(task, &NewRun::manual(rerun, retry_of, at), rerun.open, changes)
     }
 
+    /// Lets a finished or cancelled task with child runs get runs again. Runs that are still stopping
+    /// have their own flag, and stay cancelled.
+    pub(super) fn reactivate(&mut self, slot: Slot) -> RecordRef {
+        let at = self.meta.at;
+        self.edit(slot).record(|record| {
+            record.phase = Phase::Scheduled;
+            record.updated_at = at;
+            record.flags &= !flag::CANCEL;
+        });
+        self.records.reference(slot)
+    }
+
     /// Checks a run's own payload against the size limit and the task's limit on retained payloads.
-    pub(super) fn check_own_payload(&self, slot: u32, own: Option<&[u8]>) -> Result<(), Refusal> {
+    pub(super) fn check_own_payload(&self, slot: Slot, own: Option<&[u8]>) -> Result<(), Refusal> {
         check_payload(own)?;
-        let kept = self.extras.get(&slot).map_or(0, |extras| extras.bytes());
+        let kept = self.records.extras(slot).map_or(0, |extras| extras.bytes());
         let own = own.map_or(0, |own| own.len() as u64);
         if own > 0 && kept + own > limits::KEPT_PAYLOADS_MAX {
             return Err(Refusal::RetainedPayloadsFull);
@@ -222,16 +228,16 @@ impl State {
     /// The finished run that a retry repeats, or `None` for a trigger.
     pub(super) fn retried_run(
         &self,
-        slot: u32,
+        slot: Slot,
         rerun: &Rerun<'_>,
     ) -> Result<Option<RunNumber>, Refusal> {
-        let retry_of = match self.schedules.get(slot) {
+        let retry_of = match self.records.series(slot) {
             Some(schedule) => {
                 repeated_run(rerun.kind, schedule.runs, |run| schedule.live.contains_key(&run))?
             }
             None => repeated_run(rerun.kind, 1, |_| false)?,
         };
-        self.check_original(rerun, retry_of, self.revision(slot))?;
+        self.check_original(rerun, retry_of, self.records.revision(slot))?;
         Ok(retry_of)
     }
 
@@ -253,35 +259,36 @@ impl State {
 
     /// A one-off task's record is also its first run. Before the second run, this moves the first
     /// run and its outcome to a child record.
-    fn split_first_run(&mut self, slot: u32, changes: &mut Changes) -> Result<(), Refusal> {
-        let Some(record) = self.slab.get(slot) else { return Err(Refusal::NotFound) };
-        let (serial, ended_at) = (record.serial, record.updated_at);
+    fn split_first_run(&mut self, slot: Slot, changes: &mut Changes) -> Result<(), Refusal> {
+        let Some(record) = self.records.require(slot) else { return Err(Refusal::NotFound) };
+        let ended_at = record.updated_at;
         let held = (record.last_token, record.failures);
         if record.has(flag::RECURRING) {
             // A one-off task that was loaded from history has no record of its first run either.
-            let first = self.schedules.get(slot).filter(|schedule| schedule.recurrence.is_none());
+            let first = self.records.series(slot).filter(|schedule| schedule.recurrence.is_none());
             let run = first.and_then(|schedule| schedule.last_run.clone());
             return match run.filter(|run| run.cause == RunCause::Submit) {
                 Some(run) => self.insert_first_run(slot, &run, (0, 0)).map(drop),
                 None => Ok(()),
             };
         }
-        let Some(run) = self.run_view(slot) else { return Err(Refusal::NotFound) };
-        self.drop_conditions(slot);
+        let run = self.run_view(slot).assume("a one-off task is a run").ok_or(Refusal::NotFound)?;
+        self.edit(slot).drop_conditions();
         let ended = |status| (run.status == status).then_some(ended_at);
         let mut schedule = RunSeries::new(None, None);
-        schedule.revision = self.revision(slot);
+        schedule.revision = self.records.revision(slot);
         schedule.runs = 1;
         schedule.last_success_at = ended(TaskStatus::Succeeded);
         schedule.last_failure_at = ended(TaskStatus::Failed);
         schedule.failures = u32::from(run.status == TaskStatus::Failed);
         schedule.last_run = Some(run.clone());
-        self.add_schedule(slot, serial, schedule);
-        if let Some(record) = self.slab.get_mut(slot) {
+        self.edit(slot).add_series(schedule);
+        self.edit(slot).record(|record| {
             record.flags |= flag::RECURRING;
             (record.attempts, record.failures, record.last_token) = (0, 0, 0);
-        }
-        let (task, child) = (self.reference(slot), self.insert_first_run(slot, &run, held)?);
+        });
+        let (task, child) =
+            (self.records.reference(slot), self.insert_first_run(slot, &run, held)?);
         if let Some(finished) = changes.finished.iter_mut().rfind(|it| it.target == task) {
             finished.record = child;
         }
@@ -292,18 +299,18 @@ impl State {
     /// newest attempt in memory, or 0.
     fn insert_first_run(
         &mut self,
-        parent: u32,
+        parent: Slot,
         run: &RunView,
         (last_token, failures): (u64, u16),
     ) -> Result<RecordRef, Refusal> {
-        let Some(task) = self.slab.get(parent) else { return Err(Refusal::NotFound) };
+        let Some(task) = self.records.require(parent) else { return Err(Refusal::NotFound) };
         let body = PackedBody::run(
             task.reference(parent),
             run.run,
             (run.cause, run.retry_of),
             &run.reason,
         );
-        let bytes = body.bytes().len() as u64;
+
         let child = self.insert_record(Record {
             serial: 0,
             change: 0,
@@ -319,12 +326,11 @@ impl State {
             priority: task.priority,
             flags: flag::RUN,
         })?;
-        self.backlog.add_record(bytes);
-        if let Some(schedule) = self.schedules.get_mut(parent) {
-            schedule.children += 1;
+
+        let child = self.records.reference(child);
+        if self.attempts.get(last_token).is_some() {
+            self.move_attempt(last_token, child);
         }
-        let child = self.reference(child);
-        self.move_attempt(last_token, child);
         Ok(child)
     }
 
@@ -333,14 +339,9 @@ impl State {
     /// rows. During a history outage there can be thousands of 1 MiB each, and rehashing them all
     /// in one command would stall every node (P1.5).
     pub(super) fn move_attempt(&mut self, token: u64, to: RecordRef) {
-        self.keep_attempt_image(token);
-        let Some(attempt) = self.attempts.closed_mut(token) else { return };
-        let old = self.digest.attempt(token, attempt);
-        attempt.slot = to.slot.0;
-        attempt.serial = to.serial.0;
-        let new = self.digest.attempt(token, attempt);
-        self.digest.subtract(old);
-        self.digest.add(new);
+        self.attempts.edit(token, &mut self.walk, |attempt| {
+            (attempt.slot, attempt.serial) = (to.slot, to.serial.0);
+        });
     }
 }
 

@@ -1,7 +1,7 @@
 //! Revives a cancelled schedule. It keeps its id, incarnation, runs and history, and fires again from now on.
 
 use super::EntryProfiles;
-use crate::state::rows::record::{Phase, flag};
+use crate::state::rows::record::flag;
 use crate::state::{Applied, ArchivedTaskRef, Refusal, State};
 use crate::time::Timestamp;
 
@@ -29,31 +29,21 @@ impl State {
         self.check_quota(profile)?;
         self.check_live_task_limit()?;
         let task = self.load_archived(archived, None, table)?;
-        let (slot, phase, flags) = self.locate(task)?;
+        let (slot, _, flags) = self.locate(task)?;
         if flags & flag::DELETED != 0 {
             return Err(Refusal::NotFound);
         }
         if !self.has_stopped_firing(task) {
             return Ok(Applied::Done);
         }
-        let is_used_up = self.schedules.get(slot).is_some_and(|schedule| schedule.is_used_up());
-        if self.revision(slot) != archived.revision || is_used_up {
+        let is_used_up = self.records.series(slot).is_some_and(|schedule| schedule.is_used_up());
+        if self.records.revision(slot) != archived.revision || is_used_up {
             return Err(Refusal::Stale);
         }
         self.check_next_fire(slot, Some(next))?;
-        self.touch(slot);
-        let at = self.meta.at;
-        let Some(record) = self.slab.get_mut(slot) else { return Err(Refusal::NotFound) };
-        record.phase = Phase::Scheduled;
-        record.updated_at = at;
-        // Runs that are still stopping have their own flag, and stay cancelled.
-        record.flags &= !flag::CANCEL;
-        if matches!(phase, Phase::Done(_)) {
-            self.backlog.remove_record(record.body.bytes().len() as u64);
-            self.live_tasks += 1;
-        }
+        self.reactivate(slot);
         // History does not keep `notified`, so reset it even if the task never left memory.
-        if let Some(schedule) = self.schedules.get_mut(slot) {
+        if let Some(schedule) = self.edit(slot).series() {
             schedule.notified = Default::default();
         }
         self.reset_next_fire(slot, Some(next));

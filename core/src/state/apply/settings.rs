@@ -3,27 +3,10 @@
 use crate::spec::conditions::KEEP_FOREVER;
 use crate::spec::{Conditions, NotifyEvent, QuotasUpdate, SettingsUpdate};
 use crate::state::rows::settings::SettingsRow;
-use crate::state::rows::tags::kind;
 use crate::state::{Applied, Refusal, State};
 use crate::time::Timestamp;
 
 impl State {
-    /// Changes the settings row, which is created if it is missing, and keeps the digest current.
-    pub(in crate::state) fn edit_settings<T>(
-        &mut self,
-        edit: impl FnOnce(&mut SettingsRow) -> T,
-    ) -> T {
-        if let Some(before) = &self.settings {
-            let row = self.digest.row(kind::SETTINGS, |out| before.put(out));
-            self.digest.subtract(row);
-        }
-        let settings = self.settings.get_or_insert_default();
-        let result = edit(settings);
-        let row = self.digest.row(kind::SETTINGS, |out| settings.put(out));
-        self.digest.add(row);
-        result
-    }
-
     pub(super) fn update_settings(&mut self, update: &SettingsUpdate) -> Applied {
         let Some(quotas) = self.quotas().updated(&update.quotas) else {
             return Applied::Refused(Refusal::Full);
@@ -34,7 +17,7 @@ impl State {
         let late = |row: &SettingsRow| {
             row.values.notify.url(NotifyEvent::Late).map(|_| row.values.late_after_ms)
         };
-        self.edit_settings(|row| {
+        self.cluster.edit_settings(|row| {
             let (late_before, had_retention) = (late(row), row.retention().is_some());
             row.values.update(update, quotas);
             if let Some(former) = former {

@@ -2,7 +2,8 @@
 
 use alloc::vec::Vec;
 
-use crate::id::{InstanceId, RecordRef, Token};
+use crate::id::{InstanceId, RecordRef, Slot, Token};
+use crate::invariant::Assume;
 use crate::spec::StopReason;
 use crate::state::apply::Changes;
 use crate::state::outbox::ChangeRef;
@@ -30,14 +31,14 @@ impl State {
         changes: &mut Changes,
     ) -> Result<Applied, Refusal> {
         let Some(attempt) = self.attempts.open(token.0) else { return Err(Refusal::StaleToken) };
-        if attempt.slot != target.slot.0
+        if attempt.slot != target.slot
             || attempt.serial != target.serial.0
             || attempt.instance == InstanceId::SCHEDULER
         {
             return Err(Refusal::StaleToken);
         }
         if attempt.stop.is_none() {
-            self.touch_run(target.slot.0);
+            self.touch_run(target.slot);
             self.stop_attempt(token.0, StopReason::TimedOut, changes);
         }
         Ok(Applied::Stopping { target, token })
@@ -60,10 +61,7 @@ impl State {
         if !cancel && self.has_running(slot, phase) {
             return Err(Refusal::Running);
         }
-        self.touch(slot);
-        if let Some(record) = self.slab.get_mut(slot) {
-            record.flags |= flag::DELETED;
-        }
+        self.edit(slot).record(|record| record.flags |= flag::DELETED);
         Ok(if done {
             Applied::Done
         } else {
@@ -71,15 +69,15 @@ impl State {
         })
     }
 
-    fn has_running(&self, slot: u32, phase: Phase) -> bool {
-        let running = |slot: u32| {
-            self.slab.get(slot).is_some_and(|record| matches!(record.phase, Phase::Running))
+    fn has_running(&self, slot: Slot, phase: Phase) -> bool {
+        let running = |slot: Slot| {
+            self.records.require(slot).is_some_and(|record| matches!(record.phase, Phase::Running))
         };
         match phase {
             Phase::Running => true,
             Phase::Scheduled => self
-                .schedules
-                .get(slot)
+                .records
+                .series(slot)
                 .is_some_and(|schedule| schedule.live.values().any(|&run| running(run))),
             Phase::Waiting { .. }
             | Phase::Held
@@ -93,22 +91,20 @@ impl State {
     /// running attempt is asked to stop, and keeps its worker slot until it closes.
     pub(super) fn stop(
         &mut self,
-        slot: u32,
+        slot: Slot,
         target: RecordRef,
         why: StopReason,
         changes: &mut Changes,
     ) -> Applied {
         self.touch_run(slot);
-        if let Some(record) = self.slab.get_mut(slot) {
-            record.flags |= flag::CANCEL;
-        }
-        let phase = self.slab.get(slot).map(|record| (record.phase, record.last_token));
+        self.edit(slot).record(|record| record.flags |= flag::CANCEL);
+        let phase = self.records.require(slot).map(|record| (record.phase, record.last_token));
         match phase {
             Some((
                 Phase::Waiting { .. } | Phase::Held | Phase::BehindKey | Phase::Ready { .. },
                 _,
             )) => {
-                self.unlink(slot);
+                self.edit(slot).unlink();
                 self.finish(slot, TaskStatus::Cancelled, changes);
                 Applied::Done
             }
@@ -122,16 +118,14 @@ impl State {
     }
 
     /// Stops a schedule. `UNFINISHED_RUNS_MAX` keeps the work within the limit of P1.5.
-    fn stop_recurring(&mut self, slot: u32, target: RecordRef, changes: &mut Changes) -> Applied {
+    fn stop_recurring(&mut self, slot: Slot, target: RecordRef, changes: &mut Changes) -> Applied {
         self.set_next_fire(slot, None);
         self.stop_backfill(target);
-        let runs: Vec<u32> = match self.schedules.get(slot) {
-            Some(schedule) => schedule.live.values().copied().collect(),
-            None => Vec::new(),
-        };
+        let series = self.records.require_series(slot);
+        let runs: Vec<Slot> = series.iter().flat_map(|it| it.live.values().copied()).collect();
         let mut answer = Applied::Done;
         for run in runs {
-            let named = self.reference(run);
+            let named = self.records.reference(run);
             let stopped = self.stop(run, named, StopReason::Cancelled, changes);
             if matches!(stopped, Applied::Stopping { .. }) {
                 answer = stopped;
@@ -145,19 +139,11 @@ impl State {
     /// timeout, so that the run is not retried. Nothing replaces `Terminated`.
     pub(super) fn stop_attempt(&mut self, token: u64, why: StopReason, changes: &mut Changes) {
         let is_recorded = |stop| stop == why || stop == StopReason::Terminated;
-        if self.attempts.open(token).is_none_or(|attempt| attempt.stop.is_some_and(is_recorded)) {
-            return;
-        }
-        self.keep_attempt_image(token);
+        let open = self.attempts.open(token).assume("a running run has an open attempt");
+        let Some(open) = open.filter(|open| !open.stop.is_some_and(is_recorded)) else { return };
+        let (slot, instance) = (open.slot, open.instance);
         let change = self.outbox.push(ChangeRef::Attempt { token });
-        let Some(attempt) = self.attempts.open_mut(token) else { return };
-        let old = self.digest.attempt(token, attempt);
-        attempt.stop = Some(why);
-        attempt.change = change;
-        let new = self.digest.attempt(token, attempt);
-        let (slot, instance) = (attempt.slot, attempt.instance);
-        self.digest.subtract(old);
-        self.digest.add(new);
+        self.attempts.edit(token, &mut self.walk, |it| (it.stop, it.change) = (Some(why), change));
         if instance == InstanceId::SCHEDULER {
             self.alarm_now(slot);
         } else {

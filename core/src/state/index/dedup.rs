@@ -13,7 +13,7 @@ use crate::state::rows::dedup::{DedupEntry, EvictionMark, PartitionId};
 use crate::time::Timestamp;
 
 /// Entries per page. A partition wastes less than two pages.
-pub(super) const PAGE: u64 = 128;
+pub(crate) const PAGE: u64 = 128;
 
 #[derive(Debug)]
 pub(crate) struct DedupTable {
@@ -81,7 +81,7 @@ impl DedupTable {
     }
 
     /// The entry at a place, with its number.
-    pub(super) fn at(&self, place: u32) -> Option<(u64, DedupEntry)> {
+    pub(crate) fn at(&self, place: u32) -> Option<(u64, DedupEntry)> {
         let page = self.pages.get((place / PAGE as u32) as usize)?;
         page.get((place % PAGE as u32) as usize).copied()
     }
@@ -101,7 +101,7 @@ impl DedupTable {
     }
 
     /// Appends an entry and returns its place. Numbers must increase within a partition.
-    pub(super) fn push(&mut self, number: u64, entry: DedupEntry) -> u32 {
+    pub(crate) fn push(&mut self, number: u64, entry: DedupEntry) -> u32 {
         let id = entry.partition;
         let partition = self.partitions.entry(id).or_default();
         let offset = partition.positions.end % PAGE;
@@ -158,7 +158,7 @@ impl DedupTable {
     }
 
     /// Removes the oldest entry of a partition. Returns its place, its number and the entry.
-    pub(super) fn pop(&mut self, id: PartitionId) -> Option<(u32, u64, DedupEntry)> {
+    pub(crate) fn pop(&mut self, id: PartitionId) -> Option<(u32, u64, DedupEntry)> {
         let partition = self.partitions.get(&id)?;
         let place = partition.place(partition.positions.start)?;
         let successor = partition.place(partition.positions.start + 1).and_then(|it| self.at(it));
@@ -184,7 +184,7 @@ impl DedupTable {
         Some((place, number, entry))
     }
 
-    pub(super) const fn raise_floor(&mut self, floor: u64) {
+    pub(crate) const fn raise_floor(&mut self, floor: u64) {
         self.floor = floor;
     }
 
@@ -196,7 +196,7 @@ impl DedupTable {
         self.partitions.iter().filter_map(|(id, partition)| Some((*id, partition.mark?)))
     }
 
-    pub(super) fn set_mark(&mut self, partition: PartitionId, mark: EvictionMark) {
+    pub(crate) fn set_mark(&mut self, partition: PartitionId, mark: EvictionMark) {
         self.partitions.entry(partition).or_default().mark = Some(mark);
         self.next = self.next.max(mark.below);
     }

@@ -10,7 +10,7 @@ use alloc::collections::{BTreeMap, BTreeSet, btree_map};
 use alloc::vec::Vec;
 
 use super::queues::{ClassId, QueueId};
-use crate::id::RecordRef;
+use crate::id::{RecordRef, Slot};
 use crate::seeded_bugs::Bug;
 use crate::spec::Overlap;
 
@@ -42,7 +42,7 @@ pub(crate) struct KeyedRun {
     pub(crate) class: ClassId,
     pub(crate) priority: u8,
     pub(crate) serial: u64,
-    pub(crate) slot: u32,
+    pub(crate) slot: Slot,
     pub(crate) is_debounced: bool,
 }
 
@@ -53,18 +53,18 @@ pub(crate) struct KeyIndex {
     free: Vec<u32>,
     by_name: BTreeMap<(QueueId, Box<str>), KeyId>,
     /// The slot of the queued run of each group.
-    queued: BTreeMap<KeyGroup, u32>,
+    queued: BTreeMap<KeyGroup, Slot>,
     /// The slots of the waiting runs of each group, ordered by serial.
-    waiters: BTreeMap<(KeyGroup, u64), u32>,
+    waiters: BTreeMap<(KeyGroup, u64), Slot>,
     /// Groups with waiting runs but no queued run. A key can have too many groups to scan.
     vacant: BTreeSet<KeyGroup>,
     /// The number of waiting runs in each queue.
     waiting: BTreeMap<QueueId, u64>,
-    running: BTreeSet<(KeyId, u32)>,
+    running: BTreeSet<(KeyId, Slot)>,
     /// The latest debounced task of each key and policy. Callers must check if it is stale.
     newest: BTreeMap<(KeyId, Overlap), RecordRef>,
     /// The slots of the unfinished debounced tasks, by key and serial.
-    debounced: BTreeMap<(KeyId, u64), u32>,
+    debounced: BTreeMap<(KeyId, u64), Slot>,
     /// Keys to re-evaluate, in the order in which they were touched.
     touched: Vec<KeyId>,
 }
@@ -199,7 +199,7 @@ impl KeyIndex {
     }
 
     /// The slots of the unfinished debounced tasks that have this run's key and are older.
-    pub(crate) fn debounced_before(&self, run: KeyedRun) -> impl Iterator<Item = u32> + '_ {
+    pub(crate) fn debounced_before(&self, run: KeyedRun) -> impl Iterator<Item = Slot> + '_ {
         self.debounced.range((run.key, 0)..(run.key, run.serial)).map(|(_, slot)| *slot)
     }
 
@@ -248,7 +248,7 @@ impl KeyIndex {
     }
 
     /// The slots of a key's queued runs, one per group.
-    pub(crate) fn queued(&self, key: KeyId) -> impl Iterator<Item = u32> + '_ {
+    pub(crate) fn queued(&self, key: KeyId) -> impl Iterator<Item = Slot> + '_ {
         let all = (key, ClassId(0), 0)..=(key, ClassId(u32::MAX), u8::MAX);
         self.queued.range(all).map(|(_, slot)| *slot)
     }
@@ -258,7 +258,7 @@ impl KeyIndex {
     }
 
     /// The first waiting run of each group of this key that has no queued run.
-    pub(crate) fn promotable(&self, key: KeyId) -> impl Iterator<Item = u32> + '_ {
+    pub(crate) fn promotable(&self, key: KeyId) -> impl Iterator<Item = Slot> + '_ {
         let all = (key, ClassId(0), 0)..=(key, ClassId(u32::MAX), u8::MAX);
         self.vacant.range(all).filter_map(|rank| self.waiters(*rank).next())
     }
@@ -269,8 +269,8 @@ impl KeyIndex {
     }
 
     /// The slot of a run that blocks this one: a running one, or else the queued one of its group.
-    pub(crate) fn blocker(&self, run: &KeyedRun) -> Option<u32> {
-        let running = self.running.range((run.key, 0)..=(run.key, u32::MAX)).next();
+    pub(crate) fn blocker(&self, run: &KeyedRun) -> Option<Slot> {
+        let running = self.running.range((run.key, Slot(0))..=(run.key, Slot::NONE)).next();
         running.map(|(_, slot)| *slot).or_else(|| self.queued.get(&run.group()).copied())
     }
 
@@ -305,12 +305,12 @@ impl KeyedRun {
 
 /// An iterator over the slots of the runs that wait behind others of their key, class and priority.
 #[derive(Clone, Debug)]
-pub struct KeyWaiters<'a>(btree_map::Range<'a, (KeyGroup, u64), u32>);
+pub struct KeyWaiters<'a>(btree_map::Range<'a, (KeyGroup, u64), Slot>);
 
 impl Iterator for KeyWaiters<'_> {
-    type Item = u32;
+    type Item = Slot;
 
-    fn next(&mut self) -> Option<u32> {
+    fn next(&mut self) -> Option<Slot> {
         self.0.next().map(|(_, slot)| *slot)
     }
 }

@@ -3,7 +3,6 @@
 
 pub(super) mod dedup;
 pub(super) mod fifo;
-pub(super) mod ids;
 pub(super) mod keys;
 pub(super) mod profiles;
 pub(super) mod queues;

@@ -11,6 +11,7 @@ use hashbrown::HashTable;
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
 use crate::cursor::DecodeError;
+use crate::invariant::Assume;
 use crate::spec::{Profile, codec};
 use crate::state::index::keys::KeyId;
 use crate::state::index::queues::ClassId;
@@ -107,15 +108,16 @@ impl Profiles {
     }
 
     pub(crate) fn retain_number(&mut self, number: u32) {
-        if let Some(Some(interned)) = self.interned.get_mut(number as usize) {
+        let place = self.interned.get_mut(number as usize).and_then(Option::as_mut);
+        if let Some(interned) = place.assume("a retained profile is interned") {
             interned.refs += 1;
         }
     }
 
     /// Drops a reference. The last one frees the profile and its number.
     pub(crate) fn release(&mut self, number: u32, classes: &mut Classes) {
-        let Some(place) = self.interned.get_mut(number as usize) else { return };
-        let Some(interned) = place else { return };
+        let place = self.interned.get_mut(number as usize).and_then(Option::as_mut);
+        let Some(interned) = place.assume("a released profile is interned") else { return };
         interned.refs -= 1;
         if interned.refs > 0 {
             return;
@@ -123,7 +125,7 @@ impl Profiles {
         let (hash, class, key) = (interned.hash as u64, interned.class, interned.key);
         self.special -= usize::from(!interned.plain);
         classes.usage.subtract(&interned.profile.queue, Cost::of_profile(interned.bytes.len()));
-        *place = None;
+        self.interned[number as usize] = None;
         if let Ok(entry) = self.by_hash.find_entry(hash, |&other| other == number) {
             entry.remove();
         }

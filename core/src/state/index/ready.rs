@@ -13,9 +13,10 @@ use super::queues::{ClassId, QueueId, QueueIndex, QueueState};
 use super::slab::Slab;
 use super::usage::NamespaceUsage;
 use crate::change_list::ChangeList;
-use crate::id::RecordRef;
+use crate::id::{RecordRef, Slot};
+use crate::invariant::Assume;
 use crate::spec::WorkerRequirements;
-use crate::state::rows::record::{NONE, Phase};
+use crate::state::rows::record::Phase;
 use crate::time::Timestamp;
 
 /// Priorities range from 0 to 9.
@@ -23,8 +24,8 @@ pub(crate) const PRIORITIES: usize = 10;
 
 #[derive(Clone, Copy, Debug)]
 struct ListEnds {
-    head: u32,
-    tail: u32,
+    head: Slot,
+    tail: Slot,
 }
 
 /// The ready runs that share a queue, a type and worker requirements.
@@ -79,7 +80,7 @@ impl Classes {
         let queue = self.queues.add_class(queue, &sort, class);
         let (kind, needs) = sort;
         self.generation += 1;
-        let lists = [ListEnds { head: NONE, tail: NONE }; PRIORITIES];
+        let lists = [ListEnds { head: Slot::NONE, tail: Slot::NONE }; PRIORITIES];
         let new =
             MatchClass { queue, kind, needs, len: 0, generation: self.generation, lists, refs: 1 };
         self.classes[number as usize] = Some(new);
@@ -88,7 +89,7 @@ impl Classes {
 
     /// Drops a profile's reference. A class without references has no runs and is removed.
     pub(crate) fn release(&mut self, class: ClassId) {
-        let Some(entry) = self.get_mut(class) else { return };
+        let Some(entry) = self.get_mut(class).assume("a profile's class exists") else { return };
         entry.refs -= 1;
         if entry.refs > 0 {
             return;
@@ -119,13 +120,13 @@ impl Classes {
     }
 
     /// Appends a run to its list. Its phase must be `Ready`, with the sequence set.
-    pub(crate) fn push(&mut self, slab: &mut Slab, class: ClassId, slot: u32) {
-        let Some(record) = slab.get(slot) else { return };
+    pub(crate) fn push(&mut self, slab: &mut Slab, class: ClassId, slot: Slot) {
+        let Some(record) = slab.get(slot).assume("a queued run exists") else { return };
         let priority = usize::from(record.priority).min(PRIORITIES - 1);
-        let Some(entry) = self.get_mut(class) else { return };
+        let Some(entry) = self.get_mut(class).assume("a profile's class exists") else { return };
         let before = entry.lists[priority].tail;
         entry.lists[priority].tail = slot;
-        if before == NONE {
+        if before == Slot::NONE {
             entry.lists[priority].head = slot;
         }
         entry.len += 1;
@@ -135,13 +136,14 @@ impl Classes {
         }
         self.changes.record(class.0 as usize);
         link(slab, before, |_, next| *next = slot);
-        link(slab, slot, |prev, next| (*prev, *next) = (before, NONE));
+        link(slab, slot, |prev, next| (*prev, *next) = (before, Slot::NONE));
     }
 
-    pub(crate) fn push_front(&mut self, slab: &mut Slab, class: ClassId, slot: u32) {
-        let Some(record) = slab.get(slot) else { return };
+    pub(crate) fn push_front(&mut self, slab: &mut Slab, class: ClassId, slot: Slot) {
+        let Some(record) = slab.get(slot).assume("a queued run exists") else { return };
         let priority = usize::from(record.priority).min(PRIORITIES - 1);
-        let Some(entry) = self.get_mut(class).filter(|entry| entry.lists[priority].head != NONE)
+        let Some(entry) =
+            self.get_mut(class).filter(|entry| entry.lists[priority].head != Slot::NONE)
         else {
             return self.push(slab, class, slot);
         };
@@ -149,19 +151,19 @@ impl Classes {
         entry.len += 1;
         self.changes.record(class.0 as usize);
         link(slab, behind, |prev, _| *prev = slot);
-        link(slab, slot, |prev, next| (*prev, *next) = (NONE, behind));
+        link(slab, slot, |prev, next| (*prev, *next) = (Slot::NONE, behind));
     }
 
     /// Removes a run from any position in its list.
-    pub(crate) fn remove(&mut self, slab: &mut Slab, class: ClassId, slot: u32) {
-        let Some(record) = slab.get(slot) else { return };
+    pub(crate) fn remove(&mut self, slab: &mut Slab, class: ClassId, slot: Slot) {
+        let Some(record) = slab.get(slot).assume("a queued run exists") else { return };
         let Phase::Ready { prev, next, .. } = record.phase else { return };
         let priority = usize::from(record.priority).min(PRIORITIES - 1);
-        let Some(entry) = self.get_mut(class) else { return };
-        if prev == NONE {
+        let Some(entry) = self.get_mut(class).assume("a profile's class exists") else { return };
+        if prev == Slot::NONE {
             entry.lists[priority].head = next;
         }
-        if next == NONE {
+        if next == Slot::NONE {
             entry.lists[priority].tail = prev;
         }
         entry.len -= 1;
@@ -179,11 +181,11 @@ impl Classes {
         &'a self,
         slab: &'a Slab,
         class: ClassId,
-    ) -> impl Iterator<Item = u32> + 'a {
+    ) -> impl Iterator<Item = Slot> + 'a {
         self.heads(class).into_iter().rev().flat_map(move |head| {
-            core::iter::successors((head != NONE).then_some(head), move |&slot| {
+            core::iter::successors((head != Slot::NONE).then_some(head), move |&slot| {
                 match slab.get(slot)?.phase {
-                    Phase::Ready { next, .. } if next != NONE => Some(next),
+                    Phase::Ready { next, .. } if next != Slot::NONE => Some(next),
                     Phase::Ready { .. }
                     | Phase::Waiting { .. }
                     | Phase::Held
@@ -197,8 +199,8 @@ impl Classes {
     }
 
     /// The slot of the first run of each priority, indexed by priority.
-    pub(crate) fn heads(&self, class: ClassId) -> [u32; PRIORITIES] {
-        self.get(class).map_or([NONE; PRIORITIES], |entry| entry.lists.map(|list| list.head))
+    pub(crate) fn heads(&self, class: ClassId) -> [Slot; PRIORITIES] {
+        self.get(class).map_or([Slot::NONE; PRIORITIES], |entry| entry.lists.map(|list| list.head))
     }
 
     pub(crate) fn queue_of(&self, class: ClassId) -> Option<&QueueState> {
@@ -224,8 +226,8 @@ impl Classes {
     }
 }
 
-fn link(slab: &mut Slab, slot: u32, change: impl FnOnce(&mut u32, &mut u32)) {
-    if let Some(record) = slab.derived_mut(slot)
+fn link(slab: &mut Slab, slot: Slot, change: impl FnOnce(&mut Slot, &mut Slot)) {
+    if let Some(record) = slab.get_mut(slot)
         && let Phase::Ready { prev, next, .. } = &mut record.phase
     {
         change(prev, next);

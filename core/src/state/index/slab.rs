@@ -4,7 +4,8 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-use crate::state::rows::record::{Record, flag};
+use crate::id::Slot;
+use crate::state::rows::record::Record;
 
 const PAGE: usize = 256;
 const WORD: usize = 64;
@@ -28,55 +29,43 @@ impl Slab {
         (self.pages.len() * PAGE) as u32
     }
 
-    /// Stores a record in the lowest free slot. Returns `None` if no slot number is left.
-    pub(crate) fn insert(&mut self, record: Record) -> Option<u32> {
-        let slot = match self.free.lowest() {
-            Some(slot) => slot,
-            None => {
-                self.grow()?;
-                self.free.lowest()?
-            }
-        };
-        self.put(slot, record);
-        Some(slot)
+    /// Every slot that may be in use.
+    pub(crate) fn slots(&self) -> impl Iterator<Item = Slot> + use<> {
+        (0..self.end()).map(Slot)
     }
 
-    /// Stores a record in a specific slot, for a snapshot. Returns false if it is occupied.
-    pub(crate) fn insert_at(&mut self, slot: u32, record: Record) -> bool {
+    /// The lowest free slot, or `None` if no slot number is left.
+    pub(crate) fn vacant(&mut self) -> Option<Slot> {
+        if self.free.lowest().is_none() {
+            self.grow()?;
+        }
+        self.free.lowest().map(Slot)
+    }
+
+    /// Stores a record. Returns `None` if the slot is occupied.
+    pub(crate) fn insert(&mut self, Slot(slot): Slot, record: Record) -> Option<&Record> {
         while self.end() <= slot {
-            if self.grow().is_none() {
-                return false;
-            }
+            self.grow()?;
         }
-        if self.get(slot).is_some() {
-            return false;
+        let page = &mut self.pages[slot as usize / PAGE];
+        if page.is_empty() {
+            *page = core::iter::repeat_with(|| None).take(PAGE).collect();
         }
-        self.put(slot, record);
-        true
+        let place = Some(&mut page[slot as usize % PAGE]).filter(|place| place.is_none())?;
+        self.free.clear(slot);
+        self.len += 1;
+        Some(place.insert(record))
     }
 
-    pub(crate) fn get(&self, slot: u32) -> Option<&Record> {
-        self.pages.get(slot as usize / PAGE)?.get(slot as usize % PAGE)?.as_ref()
-    }
-
-    /// Mutable access to a record, which must have been passed to `State::touch` in this entry.
-    pub(crate) fn get_mut(&mut self, slot: u32) -> Option<&mut Record> {
-        let record = self.derived_mut(slot)?;
-        debug_assert!(
-            record.has(flag::TOUCHED),
-            "record {} in slot {slot} changes, and its old row is still in the digest",
-            record.serial
-        );
-        Some(record)
-    }
-
-    /// Mutable access without a touch, for fields that are not in the record's row: links, heap
-    /// positions and the touched flag.
-    pub(crate) fn derived_mut(&mut self, slot: u32) -> Option<&mut Record> {
+    pub(crate) fn get_mut(&mut self, Slot(slot): Slot) -> Option<&mut Record> {
         self.pages.get_mut(slot as usize / PAGE)?.get_mut(slot as usize % PAGE)?.as_mut()
     }
 
-    pub(crate) fn remove(&mut self, slot: u32) -> Option<Record> {
+    pub(crate) fn get(&self, Slot(slot): Slot) -> Option<&Record> {
+        self.pages.get(slot as usize / PAGE)?.get(slot as usize % PAGE)?.as_ref()
+    }
+
+    pub(crate) fn remove(&mut self, Slot(slot): Slot) -> Option<Record> {
         let record =
             self.pages.get_mut(slot as usize / PAGE)?.get_mut(slot as usize % PAGE)?.take()?;
         self.free.set(slot);
@@ -88,18 +77,6 @@ impl Slab {
     pub(crate) fn dismantle(&mut self, pages: usize) -> bool {
         self.pages.truncate(self.pages.len().saturating_sub(pages));
         !self.pages.is_empty()
-    }
-
-    fn put(&mut self, slot: u32, record: Record) {
-        let page = &mut self.pages[slot as usize / PAGE];
-        if page.is_empty() {
-            let mut fresh = Vec::with_capacity(PAGE);
-            fresh.resize_with(PAGE, || None);
-            *page = fresh.into_boxed_slice();
-        }
-        page[slot as usize % PAGE] = Some(record);
-        self.free.clear(slot);
-        self.len += 1;
     }
 
     fn grow(&mut self) -> Option<()> {

@@ -8,7 +8,9 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use super::slab::Slab;
-use crate::state::rows::record::{NONE, Phase};
+use crate::id::Slot;
+use crate::invariant::violated;
+use crate::state::rows::record::Phase;
 use crate::time::Timestamp;
 
 const ARITY: usize = 4;
@@ -17,7 +19,7 @@ const CHUNK: usize = 4_096;
 #[derive(Clone, Copy, Debug)]
 struct TimerEntry {
     due: Timestamp,
-    slot: u32,
+    slot: Slot,
 }
 
 /// The min-heap of waiting runs.
@@ -33,12 +35,12 @@ impl TimerHeap {
     }
 
     /// The earliest due time and the slot of its run.
-    pub(crate) fn first(&self) -> Option<(Timestamp, u32)> {
+    pub(crate) fn first(&self) -> Option<(Timestamp, Slot)> {
         (self.len > 0).then(|| (self.at(0).due, self.at(0).slot))
     }
 
     /// The slots of the runs that are due by `at`, unordered. The rest of the heap is not visited.
-    pub(crate) fn due(&self, at: Timestamp) -> impl Iterator<Item = u32> + '_ {
+    pub(crate) fn due(&self, at: Timestamp) -> impl Iterator<Item = Slot> + '_ {
         let mut places = alloc::vec![0];
         core::iter::from_fn(move || {
             while let Some(index) = places.pop() {
@@ -58,7 +60,7 @@ impl TimerHeap {
         slab: &'a Slab,
         after: Option<(Timestamp, u64)>,
         mut max: usize,
-    ) -> impl Iterator<Item = Option<u32>> + 'a {
+    ) -> impl Iterator<Item = Option<Slot>> + 'a {
         let key = move |index| {
             let timer: TimerEntry = self.at(index);
             (timer.due, slab.get(timer.slot).map_or(0, |record| record.serial))
@@ -91,13 +93,13 @@ impl TimerHeap {
     }
 
     /// Adds a record whose phase is `Waiting`.
-    pub(crate) fn insert(&mut self, slab: &mut Slab, slot: u32) {
+    pub(crate) fn insert(&mut self, slab: &mut Slab, slot: Slot) {
         let Some(Phase::Waiting { until, .. }) = slab.get(slot).map(|record| record.phase) else {
-            return;
+            return violated("a run that gets a timer is waiting");
         };
         let timer = TimerEntry { due: until, slot };
         if self.len == self.chunks.len() * CHUNK {
-            let blank = TimerEntry { due: Timestamp::MAX, slot: NONE };
+            let blank = TimerEntry { due: Timestamp::MAX, slot: Slot::NONE };
             self.chunks.push(alloc::vec![blank; CHUNK].into_boxed_slice());
         }
         let index = self.len;
@@ -106,14 +108,14 @@ impl TimerHeap {
     }
 
     /// Removes a waiting record from any position in the heap.
-    pub(crate) fn remove(&mut self, slab: &mut Slab, slot: u32) {
+    pub(crate) fn remove(&mut self, slab: &mut Slab, slot: Slot) {
         let Some(Phase::Waiting { position, .. }) = slab.get(slot).map(|record| record.phase)
         else {
-            return;
+            return violated("a run that loses its timer is waiting");
         };
         let index = position as usize;
         if index >= self.len || self.at(index).slot != slot {
-            return;
+            return violated("a waiting run is at its position in the timer heap");
         }
         self.len -= 1;
         let last = self.at(self.len);
@@ -136,7 +138,7 @@ impl TimerHeap {
 
     fn set(&mut self, slab: &mut Slab, index: usize, timer: TimerEntry) {
         self.chunks[index / CHUNK][index % CHUNK] = timer;
-        if let Some(record) = slab.derived_mut(timer.slot)
+        if let Some(record) = slab.get_mut(timer.slot)
             && let Phase::Waiting { position, .. } = &mut record.phase
         {
             *position = index as u32;
@@ -179,7 +181,7 @@ impl TimerHeap {
     }
 
     /// The position, due time and slot of every timer, for the consistency check.
-    pub(crate) fn positions(&self) -> impl Iterator<Item = (usize, Timestamp, u32)> + '_ {
+    pub(crate) fn positions(&self) -> impl Iterator<Item = (usize, Timestamp, Slot)> + '_ {
         (0..self.len).map(|index| (index, self.at(index).due, self.at(index).slot))
     }
 }

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::{AttemptRow, AuditRow, ChangeRef, HistoryBatch, HistoryGap, RunRow, TaskRow, WaitRow};
-use crate::id::{ClusterId, RecordRef, RunNumber, Token};
+use crate::id::{ClusterId, RecordRef, RunNumber, Slot, Token};
 use crate::limits;
 use crate::state::State;
 use crate::state::rows::journal::JournalEntry;
@@ -89,7 +89,7 @@ impl State {
                 }
                 Some(ChangeRef::Record { slot, serial }) => {
                     let ended = |run: &Record| run.has(flag::RUN) && run.is_done();
-                    if self.slab.get(slot).is_some_and(ended) {
+                    if self.records.get(slot).is_some_and(ended) {
                         self.add_record_row(number, slot, serial, &mut batch);
                     }
                 }
@@ -182,7 +182,7 @@ impl State {
             ChangeRef::Attempt { token } => self.attempts.get(token)?.slot,
             ChangeRef::Journal | ChangeRef::Superseded => return None,
         };
-        self.task_of(self.slab.get(slot)?.reference(slot))
+        self.task_of(self.records.get(slot)?.reference(slot))
     }
 
     /// Adds the row for a change number, and returns its size including the task row that it may
@@ -194,7 +194,7 @@ impl State {
             }
             Some(ChangeRef::Attempt { token }) => self.add_attempt_row(number, token, batch),
             Some(ChangeRef::Journal) => {
-                let entry = self.journal.get(&number)?;
+                let entry = self.journal.entries().get(&number)?;
                 match entry.clone() {
                     JournalEntry::Audit(entry) => {
                         batch.audit_entries.push(AuditRow { number, entry })
@@ -210,12 +210,12 @@ impl State {
     fn add_record_row(
         &self,
         number: u64,
-        slot: u32,
+        slot: Slot,
         serial: u64,
         batch: &mut HistoryBatch,
     ) -> Option<usize> {
         let stored = |record: &&Record| record.serial == serial && record.change == number;
-        let record = self.slab.get(slot).filter(stored)?;
+        let record = self.records.get(slot).filter(stored)?;
         if !record.has(flag::RUN) {
             let view = self.stored_view(record.reference(slot))?;
             batch.tasks.push(TaskRow { number, deleted: record.has(flag::DELETED), view });
@@ -224,7 +224,7 @@ impl State {
         let task = self.record(record.body.run_head().parent)?;
         let view = self.run_view(slot)?;
         let (task_id, incarnation) = (task.body.id().into(), task.serial);
-        let queue = self.profiles.get(record.profile)?.profile.queue.clone();
+        let queue = self.records.profile(record.profile)?.profile.queue.clone();
         let payload = self.own_payload(record);
         let size = task.body.bytes().len() + payload.bytes();
         batch.runs.push(RunRow { number, task_id, incarnation, queue, view, payload });
@@ -237,7 +237,7 @@ impl State {
         let attempt = self.attempts.get(token).filter(|attempt| attempt.change == number)?;
         let ending = attempt.result.as_deref()?;
         let record =
-            self.slab.get(attempt.slot).filter(|stored| stored.serial == attempt.serial)?;
+            self.records.get(attempt.slot).filter(|stored| stored.serial == attempt.serial)?;
         let (task_id, run) = match record.has(flag::RUN) {
             true => {
                 let head = record.body.run_head();
@@ -269,10 +269,10 @@ impl State {
     fn add_attempt_row(&self, number: u64, token: u64, batch: &mut HistoryBatch) -> Option<usize> {
         let attempt = self.attempts.get(token).filter(|attempt| attempt.change == number)?;
         let record =
-            self.slab.get(attempt.slot).filter(|stored| stored.serial == attempt.serial)?;
+            self.records.get(attempt.slot).filter(|stored| stored.serial == attempt.serial)?;
         let task = self.record(self.task_of(record.reference(attempt.slot))?)?;
         let view = self.attempt_view(token, attempt)?;
-        let queue = self.profiles.get(record.profile)?.profile.queue.clone();
+        let queue = self.records.profile(record.profile)?.profile.queue.clone();
         let size = task.body.bytes().len() + view.output.len() + view.tail.len();
         batch.attempts.push(AttemptRow {
             number,
@@ -290,7 +290,7 @@ impl State {
     fn stored_view(&self, task: RecordRef) -> Option<TaskView> {
         let mut view = self.task_view(task)?;
         if view.recurrence.is_some() && view.paused.is_none() && self.pause_of("").is_some() {
-            view.next_run_at = self.schedules.get(task.slot.0).and_then(|it| it.next_run_at);
+            view.next_run_at = self.records.series(task.slot).and_then(|it| it.next_run_at);
         }
         Some(view)
     }

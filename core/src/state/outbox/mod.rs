@@ -8,16 +8,16 @@ mod backlog;
 mod batch;
 mod rows;
 
-pub(super) use backlog::BacklogSize;
 pub use rows::{AttemptRow, AuditRow, HistoryBatch, HistoryGap, RunRow, TaskRow, WaitRow};
 
+use crate::id::Slot;
 use crate::state::index::fifo::Fifo;
 
 /// The row that a change number refers to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ChangeRef {
     Record {
-        slot: u32,
+        slot: Slot,
         serial: u64,
     },
     Attempt {

@@ -14,18 +14,18 @@ use crate::state::rows::record::flag;
 impl State {
     pub fn assignment(&self, run: RecordRef, token: Token) -> Option<Assignment> {
         let attempt = self.attempts.open(token.0)?;
-        if attempt.slot != run.slot.0 || attempt.serial != run.serial.0 {
+        if attempt.slot != run.slot || attempt.serial != run.serial.0 {
             return None;
         }
         let record = self.record(run)?;
         let task = self.record(self.task_of(run)?)?;
-        let profile = &self.profiles.get(record.profile)?.profile;
+        let profile = &self.records.profile(record.profile)?.profile;
         let number =
             if record.has(flag::RUN) { record.body.run_head().number } else { RunNumber(1) };
         let (id, name) = (task.body.id(), task.body.name());
-        let payload = self.payload_of(run.slot.0);
+        let payload = self.records.payload_of(run.slot);
         let (mut step, mut upstreams, mut workflow) = (None, Bytes::new(), None);
-        if !self.run_conditions.is_empty() {
+        if !self.records.all_conditions().is_empty() {
             step = steps::parse_id(id).map(|(_, step)| step);
             upstreams = self.upstreams_of(run, step.is_some()).into();
             workflow = self.run_of_step(id);
@@ -54,8 +54,8 @@ impl State {
             step: step.unwrap_or_default().into(),
             upstreams,
             saved: self
-                .run_conditions
-                .get(run.slot.0)
+                .records
+                .conditions(run.slot)
                 .map(|it| it.head.checkpoint.clone())
                 .unwrap_or_default(),
             timezone: self.zone_of(workflow.unwrap_or(run)).unwrap_or_default().into(),
@@ -67,12 +67,12 @@ impl State {
 
     fn run_of_step(&self, id: &str) -> Option<RecordRef> {
         let slot = self.attempts.open(steps::run_token(id)?.0)?.slot;
-        Some(self.slab.get(slot)?.reference(slot))
+        Some(self.records.get(slot)?.reference(slot))
     }
 
     /// The time zone of the cron schedule that a run belongs to.
     fn zone_of(&self, run: RecordRef) -> Option<&str> {
-        match &self.recurrence(self.parent_of(run.slot.0)?)?.rule {
+        match &self.recurrence(self.records.parent_of(run.slot)?)?.rule {
             RecurrenceRule::Cron { zone, .. } => Some(zone),
             RecurrenceRule::Every { .. } => None,
         }

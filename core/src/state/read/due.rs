@@ -24,17 +24,22 @@ impl State {
 
     /// The earliest due time of a waiting run, an alarm or a notification summary.
     pub fn next_wake(&self) -> Option<Timestamp> {
-        let runs = self.timers.first().into_iter().chain(self.run_conditions.first_alarm());
+        let runs = self
+            .records
+            .timers()
+            .first()
+            .into_iter()
+            .chain(self.records.all_conditions().first_alarm());
         runs.map(|(due, _)| due).chain(self.settings().and_then(|row| row.summary_due())).min()
     }
 
     /// For each waiting run that is due by `at`, its queue and type if it could start then.
     pub fn waking(&self, at: Timestamp) -> impl Iterator<Item = Option<(&str, &str)>> {
-        self.timers.due(at).map(move |slot| {
-            let record = self.slab.get(slot)?;
-            let interned = self.profiles.get(record.profile)?;
-            let starts =
-                self.class_capacity(interned.class, at) > 0 && self.hold_of(slot, record).is_none();
+        self.records.timers().due(at).map(move |slot| {
+            let record = self.records.get(slot)?;
+            let interned = self.records.profile(record.profile)?;
+            let starts = self.class_capacity(interned.class, at) > 0
+                && self.records.hold_of(slot, record).is_none();
             starts.then_some((&*interned.profile.queue, &*interned.profile.kind))
         })
     }
@@ -74,11 +79,13 @@ impl State {
             .filter(|&(_, task)| wanted(task))
             .take(max)
             .filter_map(|(fire_time, task)| {
-                let schedule = self.schedules.get(task.slot.0)?;
+                let schedule = self.records.series(task.slot)?;
                 let recurrence = schedule.recurrence.clone()?;
-                let starts = self.starts_at_once(schedule) && recurrence.details.jitter_ms == 0;
+                let starts =
+                    self.records.starts_at_once(schedule) && recurrence.details.jitter_ms == 0;
                 let revision = schedule.revision;
-                let skips_through = self.skips_through.filter(|through| fire_time <= *through);
+                let skips_through =
+                    self.cluster.skips_through().filter(|through| fire_time <= *through);
                 Some(DueSchedule { task, revision, fire_time, recurrence, starts, skips_through })
             })
             .collect()
@@ -87,10 +94,10 @@ impl State {
     /// The backfills that may create another run. Empty while the cluster is paused.
     pub fn due_backfills(&self) -> impl Iterator<Item = DueBackfill<'_>> {
         let paused = self.pause_of("").is_some();
-        let free = self.schedules.backfills().take_while(move |_| !paused);
+        let free = self.records.schedules().backfills().take_while(move |_| !paused);
         free.filter_map(|(slot, schedule)| {
             Some(DueBackfill {
-                task: self.slab.get(slot)?.reference(slot),
+                task: self.records.require(slot)?.reference(slot),
                 revision: schedule.revision,
                 recurrence: schedule.recurrence.as_ref()?,
                 cursor: schedule.backfill?,
@@ -99,39 +106,39 @@ impl State {
     }
 
     pub fn unfinished_runs(&self, task: RecordRef) -> usize {
-        self.schedules.get(task.slot.0).map_or(0, |schedule| schedule.live.len())
+        self.records.series(task.slot).map_or(0, |schedule| schedule.live.len())
     }
 
     /// Whether the overlap policy would let a new run of the task start immediately.
     pub fn would_start(&self, task: RecordRef) -> bool {
-        self.schedules.get(task.slot.0).is_none_or(|schedule| self.starts_at_once(schedule))
+        self.records.series(task.slot).is_none_or(|schedule| self.records.starts_at_once(schedule))
     }
 
     pub fn recurrence(&self, task: RecordRef) -> Option<&Recurrence> {
         self.record(task)?;
-        self.schedules.get(task.slot.0)?.recurrence.as_ref()
+        self.records.series(task.slot)?.recurrence.as_ref()
     }
 
     /// Whether an edit to `new` resets the schedule's next fire time.
     pub fn edit_reschedules(&self, task: RecordRef, new: &Recurrence) -> bool {
-        self.schedules.get(task.slot.0).is_some_and(|schedule| schedule.is_rescheduled_by(new))
+        self.records.series(task.slot).is_some_and(|schedule| schedule.is_rescheduled_by(new))
     }
 
     /// The task's next fire time, if it is due by `at`.
     pub fn due_time(&self, task: RecordRef, at: Timestamp) -> Option<Timestamp> {
         self.record(task)?;
-        self.schedules.get(task.slot.0)?.next_run_at.filter(|due| *due <= at)
+        self.records.series(task.slot)?.next_run_at.filter(|due| *due <= at)
     }
 
     /// The latest fire time that has fired or was skipped.
     pub fn last_fire_time(&self, task: RecordRef) -> Option<Timestamp> {
         self.record(task)?;
-        self.schedules.get(task.slot.0)?.last_fire_time
+        self.records.series(task.slot)?.last_fire_time
     }
 
     /// Whether a schedule fires when it is due, because neither it nor the cluster is paused.
     pub fn is_firing(&self, task: RecordRef) -> bool {
-        let stands = self.schedules.get(task.slot.0).is_none_or(|schedule| schedule.is_paused);
+        let stands = self.records.series(task.slot).is_none_or(|schedule| schedule.is_paused);
         !stands && self.pause_of("").is_none()
     }
 }

@@ -35,7 +35,7 @@ impl State {
 
     /// The number of unfinished tasks, not counting child runs.
     pub const fn live_tasks(&self) -> u64 {
-        self.live_tasks
+        self.records.totals().live_tasks
     }
 
     /// The number of fencing tokens issued so far.
@@ -49,19 +49,19 @@ impl State {
 
     /// The number of tasks and runs in memory, including finished ones.
     pub const fn records(&self) -> usize {
-        self.slab.len()
+        self.records.slab().len()
     }
 
     /// The size of all record bodies, retained payloads and attempt results in memory.
     pub const fn held_bytes(&self) -> u64 {
-        self.held_bytes
+        self.records.totals().bytes + self.attempts.bytes()
     }
 
     /// The task with this id, if it is in memory. A finished task stays until history has stored
     /// it. A deleted task is not found once it has stopped.
     pub fn find(&self, id: &str) -> Option<RecordRef> {
         let slot = self.slot_of(id.as_bytes())?;
-        let record = self.slab.get(slot)?;
+        let record = self.records.get(slot)?;
         (!(record.is_done() && record.has(flag::DELETED))).then(|| record.reference(slot))
     }
 
@@ -99,7 +99,7 @@ impl State {
     /// Whether the newest incarnation of this id was deleted. History may learn of the delete
     /// later, so its row can be older than the reply that the client received.
     pub fn is_deleted(&self, id: &str) -> bool {
-        match self.slot_of(id.as_bytes()).and_then(|slot| self.slab.get(slot)) {
+        match self.slot_of(id.as_bytes()).and_then(|slot| self.records.get(slot)) {
             Some(record) => record.is_done() && record.has(flag::DELETED),
             None => self.finished_task(id).is_some_and(|ended| ended.deleted),
         }
@@ -108,10 +108,10 @@ impl State {
     /// The unfinished child run with this number. For a one-off task, run 1 is the task itself.
     pub fn live_run(&self, task: RecordRef, run: crate::id::RunNumber) -> Option<RecordRef> {
         let record = self.record(task)?;
-        match self.schedules.get(task.slot.0) {
+        match self.records.series(task.slot) {
             Some(schedule) => {
                 let slot = *schedule.live.get(&run.0)?;
-                self.slab.get(slot).map(|stored| stored.reference(slot))
+                self.records.require(slot).map(|stored| stored.reference(slot))
             }
             None => (run.0 == 1 && !record.has(flag::RUN)).then_some(task),
         }
@@ -120,7 +120,7 @@ impl State {
     /// The task of a record: itself, or the parent of a child run.
     pub fn task_of(&self, record: RecordRef) -> Option<RecordRef> {
         self.record(record)?;
-        Some(self.parent_of(record.slot.0).unwrap_or(record))
+        Some(self.records.parent_of(record.slot).unwrap_or(record))
     }
 
     /// Calls `each` for the tasks from slot `from` on, until it returns false or `scan` slots were
@@ -133,13 +133,13 @@ impl State {
         mut each: impl FnMut(RecordRef) -> bool,
     ) -> Option<u64> {
         let first = u32::try_from(from).ok()?;
-        let end = self.slab.end();
-        for slot in (first..end).take(scan) {
-            let Some(record) = self.slab.get(slot) else { continue };
+        let end = self.records.slab().end();
+        for slot in (first..end).map(Slot).take(scan) {
+            let Some(record) = self.records.get(slot) else { continue };
             let hidden = record.has(flag::RUN | flag::ID_RELEASED)
                 || record.is_done() && record.has(flag::DELETED);
             if !hidden && !each(record.reference(slot)) {
-                return Some(u64::from(slot) + 1).filter(|&next| next < u64::from(end));
+                return Some(u64::from(slot.0) + 1).filter(|&next| next < u64::from(end));
             }
         }
         let next = from.saturating_add(scan as u64);
@@ -155,16 +155,16 @@ impl State {
         mut each: impl FnMut(RecordRef) -> bool,
     ) -> Option<u64> {
         let mut left = scan;
-        for slot in self.schedules.slots(u32::try_from(from).ok()?, failing) {
+        for slot in self.records.schedules().slots(Slot(u32::try_from(from).ok()?), failing) {
             if left == 0 {
-                return Some(u64::from(slot));
+                return Some(u64::from(slot.0));
             }
             left -= 1;
-            let Some(record) = self.slab.get(slot) else { continue };
+            let Some(record) = self.records.require(slot) else { continue };
             let hidden =
                 record.has(flag::ID_RELEASED) || record.is_done() && record.has(flag::DELETED);
             if !hidden && !each(record.reference(slot)) {
-                return Some(u64::from(slot) + 1);
+                return Some(u64::from(slot.0) + 1);
             }
         }
         None
@@ -173,12 +173,12 @@ impl State {
     /// The queue and type of a record.
     pub fn class_of(&self, record: RecordRef) -> Option<(&str, &str)> {
         let profile = self.record(record)?.profile;
-        self.profiles.get(profile).map(|stored| (&*stored.profile.queue, &*stored.profile.kind))
+        self.records.profile(profile).map(|stored| (&*stored.profile.queue, &*stored.profile.kind))
     }
 
     /// The revision of a task's spec, or 0 if the task is not in memory.
     pub fn revision_of(&self, task: RecordRef) -> u32 {
-        self.record(task).map_or(0, |_| self.revision(task.slot.0))
+        self.record(task).map_or(0, |_| self.records.revision(task.slot))
     }
 
     /// All open attempts, oldest first.
@@ -191,11 +191,13 @@ impl State {
     }
 
     fn open_view(&self, token: u64, attempt: &Attempt) -> OpenAttempt {
-        let profile =
-            self.slab.get(attempt.slot).and_then(|stored| self.profiles.get(stored.profile));
+        let profile = self
+            .records
+            .require(attempt.slot)
+            .and_then(|stored| self.records.profile(stored.profile));
         OpenAttempt {
             token: Token(token),
-            target: RecordRef { slot: Slot(attempt.slot), serial: Serial(attempt.serial) },
+            target: RecordRef { slot: attempt.slot, serial: Serial(attempt.serial) },
             instance: attempt.instance,
             opened_at: attempt.opened_at,
             run_timeout_ms: profile.map_or(0, |stored| stored.profile.run_timeout_ms),
@@ -206,13 +208,17 @@ impl State {
 
     /// The name of a registered worker instance.
     pub fn instance(&self, instance: InstanceId) -> Option<&str> {
-        self.instances.get(instance).filter(|known| !known.retired).map(|known| &*known.name)
+        self.attempts
+            .instances()
+            .get(&instance)
+            .filter(|known| !known.retired)
+            .map(|known| &*known.name)
     }
 
     /// The lease duration of a worker instance. It is replicated, so that a new leader never cuts
     /// short a lease that an earlier one granted.
     pub fn lease_of(&self, instance: InstanceId) -> Duration {
-        match self.instances.get(instance).map_or(0, |known| known.lease_ms) {
+        match self.attempts.instances().get(&instance).map_or(0, |known| known.lease_ms) {
             0 => limits::LEASE_TTL,
             ms => Duration::from_millis(ms.into()),
         }
@@ -220,17 +226,17 @@ impl State {
 
     /// The id, name and number of open attempts of each registered worker instance, in order of id.
     pub fn instances(&self) -> impl Iterator<Item = (InstanceId, &str, u32)> {
-        let registered = self.instances.all().filter(|(_, known)| !known.retired);
-        registered.map(|(id, known)| (id, &*known.name, known.open))
+        let registered = self.attempts.instances().iter().filter(|(_, known)| !known.retired);
+        registered.map(|(&id, known)| (id, &*known.name, known.open))
     }
 
     pub fn member(&self, node: NodeId) -> Option<&NodeInfo> {
-        self.members.get(&node)
+        self.cluster.members.get(&node)
     }
 
     /// The nodes that have announced their addresses.
     pub fn members(&self) -> impl Iterator<Item = NodeId> + '_ {
-        self.members.keys().copied()
+        self.cluster.members.keys().copied()
     }
 
     pub fn addresses(&self, node: NodeId) -> Option<(&str, &str)> {
@@ -258,14 +264,14 @@ impl State {
     }
 
     /// The slot of the task with this id, even if it was deleted.
-    pub(crate) fn slot_of(&self, id: &[u8]) -> Option<u32> {
+    pub(crate) fn slot_of(&self, id: &[u8]) -> Option<Slot> {
         self.ids.live(id_hash(self.key, id), |slot| {
-            self.slab.get(slot).is_some_and(|stored| stored.body.id_bytes() == id)
+            self.records.get(slot).is_some_and(|stored| stored.body.id_bytes() == id)
         })
     }
 
     pub(crate) fn record(&self, record: RecordRef) -> Option<&Record> {
-        self.slab.get(record.slot.0).filter(|stored| stored.serial == record.serial.0)
+        self.records.get(record.slot).filter(|stored| stored.serial == record.serial.0)
     }
 }
 

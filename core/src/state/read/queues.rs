@@ -5,6 +5,7 @@ use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::vec::Vec;
 
+use crate::id::Slot;
 use crate::member::LEVEL_3;
 use crate::seeded_bugs::Bug;
 use crate::spec::{Rate, WorkerRequirements, steps};
@@ -66,11 +67,11 @@ impl State {
     /// The pause of a queue. The empty name is the whole cluster.
     pub fn pause_of(&self, queue: &str) -> Option<&PauseView> {
         // This is a fast path: there are usually no pauses.
-        if self.pauses.is_empty() { None } else { self.pauses.get(queue) }
+        if self.cluster.pauses.is_empty() { None } else { self.cluster.pauses.get(queue) }
     }
 
     pub(crate) fn has_pauses_or_limits(&self) -> bool {
-        !(self.pauses.is_empty() && self.limits.is_empty())
+        !(self.cluster.pauses.is_empty() && self.cluster.limits.is_empty())
     }
 
     /// How many runs of this queue may start now, given its pause and limits.
@@ -134,19 +135,21 @@ impl State {
         let keys = &self.classes.keys;
         let full = keys.running().filter(|key| self.is_key_full(Some(*key)));
         let mut blocked = BTreeMap::new();
-        for run in full.flat_map(|key| keys.queued(key)).filter_map(|slot| self.keyed_run(slot)) {
+        for run in
+            full.flat_map(|key| keys.queued(key)).filter_map(|slot| self.records.keyed_run(slot))
+        {
             *blocked.entry(run.class).or_default() += 1;
         }
         blocked
     }
 
-    pub(super) fn wait_for_key(&self, slot: u32, since: Timestamp) -> Option<WaitView> {
-        let member = self.keyed_run(slot)?;
+    pub(super) fn wait_for_key(&self, slot: Slot, since: Timestamp) -> Option<WaitView> {
+        let member = self.records.keyed_run(slot)?;
         let key = self.classes.keys.get(member.key)?;
         let limits = self.classes.queues.get(key.queue)?.gate.limits;
-        let holder = self.classes.keys.blocker(&member).and_then(|slot| self.slab.get(slot));
+        let holder = self.classes.keys.blocker(&member).and_then(|slot| self.records.get(slot));
         let task = holder.map(|run| match run.has(flag::RUN) {
-            true => self.slab.get(run.body.run_head().parent.slot.0).map_or("", |it| it.body.id()),
+            true => self.records.get(run.body.run_head().parent.slot).map_or("", |it| it.body.id()),
             false => run.body.id(),
         });
         let limit = match limits.per_key {
@@ -168,8 +171,8 @@ impl State {
 
     /// A queue's pause and limits, from the replicated rows.
     pub(crate) fn gate_of(&self, queue: &str) -> QueueGate {
-        let paused = self.pauses.contains_key(queue);
-        QueueGate { paused, limits: self.limits.get(queue).copied().unwrap_or_default() }
+        let paused = self.cluster.pauses.contains_key(queue);
+        QueueGate { paused, limits: self.cluster.limits.get(queue).copied().unwrap_or_default() }
     }
 
     /// The queues that are paused or limited, or have running or ready runs, sorted by name.
@@ -179,7 +182,7 @@ impl State {
         for class in self.nonempty_classes() {
             types.entry(class.queue).or_default().extend(self.type_view(&class, &blocked));
         }
-        for queue in self.pauses.keys().chain(self.limits.keys()) {
+        for queue in self.cluster.pauses.keys().chain(self.cluster.limits.keys()) {
             types.entry(queue).or_default();
         }
         let behind = self.key_waiters_by_queue(&blocked);
@@ -268,7 +271,7 @@ impl State {
     }
 
     /// Adds the wait reasons that come from a queue, a concurrency key or a cluster pause.
-    pub(super) fn explain_pause(&self, task: u32, mut view: TaskView) -> TaskView {
+    pub(super) fn explain_pause(&self, task: Slot, mut view: TaskView) -> TaskView {
         if let (Some(_), Some(pause)) = (&view.recurrence, self.pause_of("")) {
             let waits = view.status == TaskStatus::Waiting && view.paused.is_none();
             let why = waits.then(|| paused(WaitCode::PausedCluster, "the cluster", pause));
@@ -285,8 +288,8 @@ impl State {
 
     /// Why a queued run cannot start on any worker. A run that has started before stays in its
     /// original queue, even if its task was moved.
-    pub(super) fn explain_queued(&self, run: u32, since: Timestamp) -> Option<WaitView> {
-        let entry = self.profiles.get(self.slab.get(run)?.profile)?;
+    pub(super) fn explain_queued(&self, run: Slot, since: Timestamp) -> Option<WaitView> {
+        let entry = self.records.profile(self.records.get(run)?.profile)?;
         let key = entry.key.filter(|_| !Bug::FullKeyNotReported.is_on());
         let full = || self.is_key_full(key).then(|| self.wait_for_key(run, since)).flatten();
         self.explain_queue(&entry.profile.queue, since).or_else(full)

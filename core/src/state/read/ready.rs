@@ -2,7 +2,7 @@
 //! strings however many queues there are.
 
 use crate::change_list::ChangeList;
-use crate::id::RecordRef;
+use crate::id::{RecordRef, Slot};
 use crate::limits;
 use crate::spec::WorkerRequirements;
 use crate::state::State;
@@ -10,7 +10,7 @@ use crate::state::index::keys::{KeyId, KeyWaiters};
 use crate::state::index::queues::{ClassId, QueueId};
 use crate::state::index::ready::{PRIORITIES, ReadyClass, ReadyRun};
 use crate::state::rows::limits::AHEAD_MICROS;
-use crate::state::rows::record::{NONE, Phase, Record};
+use crate::state::rows::record::{Phase, Record};
 use crate::time::Timestamp;
 
 /// A match class with runs that may start now.
@@ -24,7 +24,7 @@ pub struct ReadyQueue {
 
 /// A planner's position in one class: for each priority, the first run that it has not assigned.
 #[derive(Clone, Copy, Debug)]
-pub struct ReadyCursor([u32; PRIORITIES]);
+pub struct ReadyCursor([Slot; PRIORITIES]);
 
 impl State {
     /// The classes with ready runs that may start now, in order of id.
@@ -51,23 +51,23 @@ impl State {
 
     /// The ready runs of a class, by descending priority and then oldest first.
     pub fn ready(&self, class: ClassId) -> impl Iterator<Item = ReadyRun> + '_ {
-        self.classes.walk(&self.slab, class).filter_map(|slot| self.ready_run(slot))
+        self.classes.walk(self.records.slab(), class).filter_map(|slot| self.ready_run(slot))
     }
 
-    fn ready_run(&self, slot: u32) -> Option<ReadyRun> {
-        let record = self.slab.get(slot)?;
+    fn ready_run(&self, slot: Slot) -> Option<ReadyRun> {
+        let record = self.records.get(slot)?;
         let Phase::Ready { sequence, .. } = record.phase else { return None };
         Some(self.run_of_record(slot, record, sequence))
     }
 
-    fn run_of_record(&self, slot: u32, record: &Record, sequence: u64) -> ReadyRun {
+    fn run_of_record(&self, slot: Slot, record: &Record, sequence: u64) -> ReadyRun {
         ReadyRun {
             target: record.reference(slot),
             attempt: record.attempts.saturating_add(1),
             priority: record.priority,
             sequence,
             since: record.updated_at,
-            key: self.profiles.get(record.profile).and_then(|entry| entry.key),
+            key: self.records.profile(record.profile).and_then(|entry| entry.key),
         }
     }
 
@@ -78,7 +78,7 @@ impl State {
     /// The class in whose ready queue the run is.
     pub fn ready_class_of(&self, run: RecordRef) -> Option<ClassId> {
         let record = self.record(run).filter(|it| matches!(it.phase, Phase::Ready { .. }))?;
-        Some(self.profiles.get(record.profile)?.class)
+        Some(self.records.profile(record.profile)?.class)
     }
 
     /// All classes with ready runs, including those of paused or full queues, in order of id.
@@ -155,19 +155,19 @@ impl State {
     /// The position of a task's queued run, from 1. `None` if it has none within `POSITION_MAX`.
     pub fn position_of(&self, task: RecordRef) -> Option<u32> {
         self.record(task)?;
-        let run = self.queued_run(task.slot.0)?;
-        let class = self.profiles.get(self.slab.get(run)?.profile)?.class;
-        let mut line = self.classes.walk(&self.slab, class).take(limits::POSITION_MAX);
+        let run = self.queued_run(task.slot)?;
+        let class = self.records.profile(self.records.get(run)?.profile)?.class;
+        let mut line = self.classes.walk(self.records.slab(), class).take(limits::POSITION_MAX);
         let before = line.position(|slot| slot == run)?;
         u32::try_from(before + 1).ok()
     }
 
     /// The slot of the task's newest queued run.
-    pub(super) fn queued_run(&self, task: u32) -> Option<u32> {
-        let ready = |slot: &u32| {
-            self.slab.get(*slot).is_some_and(|run| matches!(run.phase, Phase::Ready { .. }))
+    pub(super) fn queued_run(&self, task: Slot) -> Option<Slot> {
+        let ready = |slot: &Slot| {
+            self.records.get(*slot).is_some_and(|run| matches!(run.phase, Phase::Ready { .. }))
         };
-        match self.schedules.get(task) {
+        match self.records.series(task) {
             Some(schedule) => schedule.live.values().copied().rfind(ready),
             None => Some(task).filter(ready),
         }
@@ -184,13 +184,13 @@ impl State {
 
     /// The oldest remaining run of the highest priority.
     pub fn first_of(&self, cursor: &ReadyCursor) -> Option<ReadyRun> {
-        let first = cursor.0.iter().rev().find(|slot| **slot != NONE);
+        let first = cursor.0.iter().rev().find(|slot| **slot != Slot::NONE);
         first.and_then(|slot| self.ready_run(*slot))
     }
 
     /// The oldest remaining run of any priority.
     pub fn oldest_of(&self, cursor: &ReadyCursor) -> Option<ReadyRun> {
-        let heads = cursor.0.iter().filter(|slot| **slot != NONE);
+        let heads = cursor.0.iter().filter(|slot| **slot != Slot::NONE);
         heads.filter_map(|slot| self.ready_run(*slot)).min_by_key(|run| run.sequence)
     }
 
@@ -200,14 +200,14 @@ impl State {
     }
 
     /// A run that waits for its key, as it will appear once it is queued.
-    pub fn key_waiter(&self, slot: u32) -> Option<ReadyRun> {
-        let record = self.slab.get(slot).filter(|record| record.phase == Phase::BehindKey)?;
+    pub fn key_waiter(&self, slot: Slot) -> Option<ReadyRun> {
+        let record = self.records.get(slot).filter(|record| record.phase == Phase::BehindKey)?;
         Some(self.run_of_record(slot, record, 0))
     }
 
     /// Advances the cursor past `run`, which must be the first of its priority.
     pub fn advance_cursor(&self, cursor: &mut ReadyCursor, run: &ReadyRun) {
-        let next = match self.slab.get(run.target.slot.0).map(|record| record.phase) {
+        let next = match self.records.get(run.target.slot).map(|record| record.phase) {
             Some(Phase::Ready { next, .. }) => next,
             Some(
                 Phase::Waiting { .. }
@@ -217,7 +217,7 @@ impl State {
                 | Phase::Scheduled
                 | Phase::Done(_),
             )
-            | None => NONE,
+            | None => Slot::NONE,
         };
         cursor.0[usize::from(run.priority).min(PRIORITIES - 1)] = next;
     }

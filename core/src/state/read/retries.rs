@@ -68,8 +68,8 @@ impl State {
     /// The inputs of one run of a task, as far as memory has them.
     pub fn run_input(&self, task: RecordRef, run: RunNumber) -> Option<RunInput> {
         self.record(task)?;
-        let slot = match self.schedules.get(task.slot.0) {
-            None => (run.0 == 1).then_some(task.slot.0)?,
+        let slot = match self.records.series(task.slot) {
+            None => (run.0 == 1).then_some(task.slot)?,
             Some(series) => match series.recorded.get(&run.0).or(series.live.get(&run.0)) {
                 Some(&slot) => slot,
                 None => {
@@ -78,13 +78,13 @@ impl State {
                 }
             },
         };
-        let payload = self.own_payload(self.slab.get(slot)?);
+        let payload = self.own_payload(self.records.get(slot)?);
         Some(RunInput::of(task.serial.0, &self.run_view(slot)?, payload))
     }
 
     pub(in crate::state) fn own_payload(&self, run: &Record) -> OwnPayload {
         let recorded = run.has(flag::RUN).then(|| run.body.run_head().own_payload).flatten();
-        match recorded.zip(self.profiles.get(run.profile)) {
+        match recorded.zip(self.records.profile(run.profile)) {
             None => OwnPayload::Unrecorded,
             Some(([], _)) => OwnPayload::Absent,
             Some((bytes, interned)) => OwnPayload::Given {
@@ -98,7 +98,7 @@ impl State {
     /// Whether a task has a schedule that will not fire again: it was cancelled, or has no fire time left.
     pub fn has_stopped_firing(&self, task: RecordRef) -> bool {
         let cancelled = self.record(task).is_some_and(|record| record.has(flag::CANCEL));
-        self.schedules.get(task.slot.0).is_some_and(|series| {
+        self.records.series(task.slot).is_some_and(|series| {
             series.recurrence.is_some()
                 && series.next_run_at.is_none()
                 && (cancelled || !series.awaits_run_end)

@@ -5,7 +5,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use crate::id::Token;
+use crate::id::{Slot, Token};
 use crate::spec::{AttemptOutcome, Profile};
 use crate::state::State;
 use crate::state::rows::record::flag;
@@ -41,7 +41,7 @@ impl State {
     /// only if the run does not repeat a past fire time, as backfills and manual retries do.
     pub(crate) fn sample_opened(&self, token: Token) -> Option<AttemptSample> {
         let attempt = self.attempts.get(token.0)?;
-        let run = self.slab.get(attempt.slot).filter(|run| run.serial == attempt.serial)?;
+        let run = self.records.get(attempt.slot).filter(|run| run.serial == attempt.serial)?;
         let repeats = run.has(flag::RUN)
             && matches!(run.body.run_head().cause, RunCause::Backfill | RunCause::Retry);
         let event = match attempt.number == 1 && !repeats {
@@ -50,7 +50,7 @@ impl State {
         };
         Some(AttemptSample {
             token,
-            profile: self.profiles.get(run.profile)?.profile.clone(),
+            profile: self.records.profile(run.profile)?.profile.clone(),
             event,
         })
     }
@@ -58,19 +58,20 @@ impl State {
     pub(crate) fn sample_closed(&self, token: Token) -> Option<AttemptSample> {
         let attempt = self.attempts.get(token.0)?;
         let ending = attempt.result.as_deref()?;
-        let run = self.slab.get(attempt.slot).filter(|run| run.serial == attempt.serial)?;
+        let run = self.records.get(attempt.slot).filter(|run| run.serial == attempt.serial)?;
         let duration = ending.started_at.zip(ending.finished_at).map(|(from, to)| to.since(from));
         let event = AttemptEvent::Finished { outcome: ending.outcome, duration };
         Some(AttemptSample {
             token,
-            profile: self.profiles.get(run.profile)?.profile.clone(),
+            profile: self.records.profile(run.profile)?.profile.clone(),
             event,
         })
     }
 
     /// Adds an [`AttemptEvent::Seen`] for a run, unless the previous sample has the same profile.
-    pub(crate) fn sample_seen(&self, token: Token, slot: u32, samples: &mut Vec<AttemptSample>) {
-        let Some(interned) = self.slab.get(slot).and_then(|run| self.profiles.get(run.profile))
+    pub(crate) fn sample_seen(&self, token: Token, slot: Slot, samples: &mut Vec<AttemptSample>) {
+        let Some(interned) =
+            self.records.get(slot).and_then(|run| self.records.profile(run.profile))
         else {
             return;
         };

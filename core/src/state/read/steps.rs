@@ -5,7 +5,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use crate::id::{RecordRef, Token};
+use crate::id::{RecordRef, Slot, Token};
 use crate::namespace;
 use crate::seeded_bugs::Bug;
 use crate::spec::Profile;
@@ -14,63 +14,44 @@ use crate::spec::text::JsonString;
 use crate::state::State;
 use crate::state::rows::record::flag;
 use crate::state::rows::run_conditions::{Dependency, RunConditions};
+use crate::state::tables::Records;
 use crate::state::view::{TaskStatus, WaitCode, WaitView};
 use crate::time::Timestamp;
 
 impl State {
     pub fn profile_of(&self, record: RecordRef) -> Option<&Profile> {
-        Some(&self.profiles.get(self.record(record)?.profile)?.profile)
+        Some(&self.records.profile(self.record(record)?.profile)?.profile)
     }
 
     /// Whether no task has conditions or steps.
     pub const fn is_plain(&self) -> bool {
-        self.profiles.are_plain()
+        self.records.profiles().are_plain()
     }
 
     /// Whether alarms are due that the last entry could not handle.
     pub fn has_overdue_alarms(&self) -> bool {
-        self.run_conditions.first_alarm().is_some_and(|(at, _)| at <= self.meta.at)
+        self.records.all_conditions().first_alarm().is_some_and(|(at, _)| at <= self.meta.at)
     }
 
     /// How many runs wait for this task, or for this run's task, to finish.
     pub fn dependents_len(&self, record: RecordRef) -> usize {
-        if self.run_conditions.is_empty() {
+        if self.records.all_conditions().is_empty() {
             return 0;
         }
         self.task_of(record)
-            .and_then(|task| self.run_conditions.dependents(task.serial))
+            .and_then(|task| self.records.all_conditions().dependents(task.serial))
             .map_or(0, BTreeSet::len)
     }
 
     pub fn steps_len(&self, run: RecordRef) -> usize {
-        self.step_rows(run.slot.0).len()
-    }
-
-    /// The payload that a run uses. Upholds S33: a started run keeps its payload.
-    pub(in crate::state) fn payload_of(&self, slot: u32) -> &[u8] {
-        let Some(run) = self.slab.get(slot) else { return &[] };
-        if !run.has(flag::RUN) {
-            return run.body.payload();
-        }
-        let head = run.body.run_head();
-        let kept =
-            self.extras.get(&head.parent.slot.0).and_then(|own| own.retained_for(head.number.0));
-        let kept = kept.filter(|_| !Bug::EditChangesStartedRun.is_on());
-        kept.or_else(|| Some(self.record(head.parent)?.body.payload())).unwrap_or_default()
-    }
-
-    /// The table of steps of a workflow run. A broadcast has none.
-    pub(in crate::state) fn step_rows(&self, slot: u32) -> Vec<StepRow<'_>> {
-        let interned = self.slab.get(slot).and_then(|run| self.profiles.get(run.profile));
-        let own = interned.filter(|interned| *interned.profile.kind == *steps::KIND);
-        own.and_then(|_| steps::rows(self.payload_of(slot)).ok()).unwrap_or_default()
+        self.records.step_rows(run.slot).len()
     }
 
     /// The outcomes of a run's dependencies as JSON, or an empty string if it has none.
     pub(super) fn upstreams_of(&self, run: RecordRef, is_step: bool) -> String {
         let before = match is_step {
             true => self.step_dependencies(run),
-            false => self.run_conditions.get(run.slot.0).map(|it| it.upstreams().iter().collect()),
+            false => self.records.conditions(run.slot).map(|it| it.upstreams().iter().collect()),
         };
         let items: Vec<String> = before.into_iter().flatten().filter_map(upstream_json).collect();
         if items.is_empty() { String::new() } else { format!("{{{}}}", items.join(",")) }
@@ -78,8 +59,8 @@ impl State {
 
     /// The dependencies of a step. A step without predecessors gets those of its workflow.
     fn step_dependencies(&self, step: RecordRef) -> Option<Vec<&Dependency>> {
-        let &(slot, index) = self.run_conditions.dependents(step.serial)?.first()?;
-        let (conditions, rows) = (self.run_conditions.get(slot)?, self.step_rows(slot));
+        let &(slot, index) = self.records.all_conditions().dependents(step.serial)?.first()?;
+        let (conditions, rows) = (self.records.conditions(slot)?, self.records.step_rows(slot));
         let row = rows.get(index.checked_sub(conditions.upstreams().len())?);
         let before: Vec<&Dependency> = row
             .into_iter()
@@ -90,16 +71,19 @@ impl State {
     }
 
     /// The status of a run's steps, as the JSON of a `Graph` and as lines of text.
-    pub(in crate::state) fn graph(&self, slot: u32, token: Token) -> (String, String) {
+    pub(in crate::state) fn graph(&self, slot: Slot, token: Token) -> (String, String) {
         let (steps, rows) = (
-            self.run_conditions.get(slot).map_or(&[][..], RunConditions::steps),
-            self.step_rows(slot),
+            self.records.conditions(slot).map_or(&[][..], RunConditions::steps),
+            self.records.step_rows(slot),
         );
-        let task =
-            self.slab.get(slot).and_then(|run| self.id_of(run.reference(slot))).unwrap_or_default();
+        let task = self
+            .records
+            .get(slot)
+            .and_then(|run| self.id_of(run.reference(slot)))
+            .unwrap_or_default();
         let (mut items, mut lines) = (Vec::new(), String::new());
         for (index, step) in steps.iter().enumerate() {
-            let live = step.awaits().and_then(|task| self.run_view(task.slot.0));
+            let live = step.awaits().and_then(|task| self.run_view(task.slot));
             let (status, execution) = match (&step.outcome, live) {
                 (Some(end), _) => (end.outcome.into(), end.execution),
                 (None, Some(run)) => (run.status, run.token),
@@ -129,9 +113,9 @@ impl State {
         (format!(r#"{{"steps":[{}]}}"#, items.join(",")), lines)
     }
 
-    pub(super) fn wait_for_upstream(&self, slot: u32, since: Timestamp) -> Option<WaitView> {
+    pub(super) fn wait_for_upstream(&self, slot: Slot, since: Timestamp) -> Option<WaitView> {
         let mut left =
-            self.run_conditions.get(slot)?.upstreams().iter().filter(|it| it.outcome.is_none());
+            self.records.conditions(slot)?.upstreams().iter().filter(|it| it.outcome.is_none());
         let message = match (left.next(), left.count()) {
             (None, _) => "the upstream tasks have just finished".into(),
             (Some(one), 0) => format!("waiting for upstream task {} to finish", one.name),
@@ -140,6 +124,27 @@ impl State {
             }
         };
         Some(WaitView { code: WaitCode::Dependency, message, since, until: None, position: None })
+    }
+}
+
+impl Records {
+    /// The payload that a run uses. Upholds S33: a started run keeps its payload.
+    pub(in crate::state) fn payload_of(&self, slot: Slot) -> &[u8] {
+        let Some(run) = self.require(slot) else { return &[] };
+        if !run.has(flag::RUN) {
+            return run.body.payload();
+        }
+        let head = run.body.run_head();
+        let kept = self.extras(head.parent.slot).and_then(|own| own.retained_for(head.number.0));
+        let kept = kept.filter(|_| !Bug::EditChangesStartedRun.is_on());
+        kept.or_else(|| Some(self.require(head.parent.slot)?.body.payload())).unwrap_or_default()
+    }
+
+    /// The table of steps of a workflow run. A broadcast has none.
+    pub(in crate::state) fn step_rows(&self, slot: Slot) -> Vec<StepRow<'_>> {
+        let interned = self.get(slot).and_then(|run| self.profile(run.profile));
+        let own = interned.filter(|interned| *interned.profile.kind == *steps::KIND);
+        own.and_then(|_| steps::rows(self.payload_of(slot)).ok()).unwrap_or_default()
     }
 }
 

@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::queues::paused;
-use crate::id::{InstanceId, RecordRef, RunNumber, Token};
+use crate::id::{InstanceId, RecordRef, RunNumber, Slot, Token};
 use crate::spec::{AttemptOutcome, TraceContext};
 use crate::state::State;
 use crate::state::rows::attempts::{Attempt, AttemptEnd};
@@ -23,7 +23,7 @@ use crate::time::Timestamp;
 impl State {
     /// The number of unpaused schedules that have a next fire time.
     pub fn active_schedules(&self) -> u64 {
-        self.schedules.due_len() as u64
+        self.records.schedules().due_len() as u64
     }
 
     /// The view of a task, or of a child run's task. `wait` has only the reasons that the state
@@ -37,9 +37,9 @@ impl State {
     /// Like [`Self::task_view`] without the payload, which keeps lists cheap.
     pub fn task_brief(&self, record: RecordRef) -> Option<TaskView> {
         let task = self.task_of(record)?;
-        let slot = task.slot.0;
+        let slot = task.slot;
         let record = self.record(task)?;
-        let view = match self.schedules.get(slot) {
+        let view = match self.records.series(slot) {
             Some(schedule) => self.recurring_view(slot, record, schedule),
             None => self.one_off_view(slot, record),
         };
@@ -56,7 +56,7 @@ impl State {
         self.profile_of(task).is_some_and(|it| it.debounce.is_some() || it.conditions.is_some())
     }
 
-    fn one_off_view(&self, slot: u32, record: &Record) -> Option<TaskView> {
+    fn one_off_view(&self, slot: Slot, record: &Record) -> Option<TaskView> {
         let status = status_of(record.phase);
         let ended = |wanted| (status == wanted).then_some(record.updated_at);
         let due = match record.phase {
@@ -85,12 +85,12 @@ impl State {
 
     pub fn task_summary(&self, task: RecordRef) -> Option<TaskSummary<'_>> {
         let record = self.record(task)?;
-        let schedule = self.schedules.get(task.slot.0);
+        let schedule = self.records.series(task.slot);
         let name = record.body.name();
         Some(TaskSummary {
             id: record.body.id(),
             name: if name.is_empty() { record.body.id() } else { name },
-            profile: &self.profiles.get(record.profile)?.profile,
+            profile: &self.records.profile(record.profile)?.profile,
             status: match schedule {
                 Some(schedule) => self.recurring_status(record, schedule),
                 None => status_of(record.phase),
@@ -107,7 +107,7 @@ impl State {
         if let Phase::Done(status) = record.phase {
             return status;
         }
-        let runs = schedule.live.values().filter_map(|&slot| self.slab.get(slot));
+        let runs = schedule.live.values().filter_map(|&slot| self.records.require(slot));
         let mut status = TaskStatus::Waiting;
         for run in runs {
             match run.phase {
@@ -123,11 +123,16 @@ impl State {
         status
     }
 
-    pub(super) fn task_pause(&self, slot: u32) -> Option<&PauseView> {
-        self.extras.get(&slot)?.paused.as_ref()
+    pub(super) fn task_pause(&self, slot: Slot) -> Option<&PauseView> {
+        self.records.extras(slot)?.paused.as_ref()
     }
 
-    fn recurring_view(&self, slot: u32, record: &Record, schedule: &RunSeries) -> Option<TaskView> {
+    fn recurring_view(
+        &self,
+        slot: Slot,
+        record: &Record,
+        schedule: &RunSeries,
+    ) -> Option<TaskView> {
         let pause = self.task_pause(slot);
         let status = self.recurring_status(record, schedule);
         let latest_live = schedule.live.last_key_value();
@@ -139,12 +144,12 @@ impl State {
         };
         let wait = match (status, latest_live) {
             (TaskStatus::Waiting, Some((_, &slot))) => {
-                self.slab.get(slot).and_then(|run| self.wait_of(slot, run, pause))
+                self.records.get(slot).and_then(|run| self.wait_of(slot, run, pause))
             }
             // One run is running, and the latest one may be waiting for it.
             (TaskStatus::Running, Some((_, &slot))) => {
                 let waits = |run: &&Record| matches!(run.phase, Phase::Held | Phase::BehindKey);
-                let latest = self.slab.get(slot).filter(waits);
+                let latest = self.records.get(slot).filter(waits);
                 latest.and_then(|run| self.wait_of(slot, run, None))
             }
             (TaskStatus::Waiting, None) => match pause {
@@ -184,7 +189,7 @@ impl State {
     /// The wait reason of a run, as far as the state knows it.
     pub(super) fn wait_of(
         &self,
-        slot: u32,
+        slot: Slot,
         record: &Record,
         pause: Option<&PauseView>,
     ) -> Option<WaitView> {
@@ -200,7 +205,7 @@ impl State {
                 until: Some(until),
                 position: None,
             }),
-            Phase::Held => match self.hold_of(slot, record)? {
+            Phase::Held => match self.records.hold_of(slot, record)? {
                 Hold::Pause => pause.map(|pause| paused(WaitCode::PausedTask, "the task", pause)),
                 Hold::Upstream => self.wait_for_upstream(slot, record.updated_at),
                 Hold::Previous(before) => self.waits_for(record, before),
@@ -210,8 +215,8 @@ impl State {
         }
     }
 
-    fn waits_for(&self, run: &Record, before: u32) -> Option<WaitView> {
-        let before = self.slab.get(before)?;
+    fn waits_for(&self, run: &Record, before: Slot) -> Option<WaitView> {
+        let before = self.records.get(before)?;
         let (run, before, since) =
             (run.body.run_head().number, before.body.run_head().number, run.updated_at);
         let message = format!("run {run} is waiting for run {before} to finish");
@@ -219,14 +224,14 @@ impl State {
     }
 
     /// The fields that one-off tasks and schedules share.
-    fn base_view(&self, slot: u32, record: &Record) -> Option<TaskView> {
+    fn base_view(&self, slot: Slot, record: &Record) -> Option<TaskView> {
         let id = record.body.id();
         let name = record.body.name();
         Some(TaskView {
             id: id.into(),
             serial: record.serial,
             name: if name.is_empty() { id.into() } else { name.into() },
-            profile: self.profiles.get(record.profile)?.profile.clone(),
+            profile: self.records.profile(record.profile)?.profile.clone(),
             payload: Bytes::new(),
             priority: record.priority,
             recurrence: None,
@@ -239,35 +244,35 @@ impl State {
             last_failure_at: None,
             consecutive_failures: 0,
             streak_start: None,
-            edited_at: self.extras.get(&slot).and_then(|extras| extras.edited_at),
-            revision: self.revision(slot),
+            edited_at: self.records.extras(slot).and_then(|extras| extras.edited_at),
+            revision: self.records.revision(slot),
             created_at: record.created_at,
             updated_at: record.updated_at,
             next_run_at: None,
             finished_at: record.is_done().then_some(record.updated_at),
             paused: self.task_pause(slot).cloned(),
-            backfill: self.schedules.get(slot).and_then(|schedule| schedule.backfill),
+            backfill: self.records.series(slot).and_then(|schedule| schedule.backfill),
             trace: TraceContext::from_stored(record.body.trace()),
             progress: Default::default(),
         })
     }
 
     /// The view of the run in `slot`, or `None` for a task that has child runs.
-    pub(crate) fn run_view(&self, slot: u32) -> Option<RunView> {
-        let record = self.slab.get(slot).filter(|record| !record.has(flag::RECURRING))?;
+    pub(crate) fn run_view(&self, slot: Slot) -> Option<RunView> {
+        let record = self.records.get(slot).filter(|record| !record.has(flag::RECURRING))?;
         let status = status_of(record.phase);
         let (run, cause, retry_of, reason) = if record.has(flag::RUN) {
             let head = record.body.run_head();
             (head.number, head.cause, head.retry_of, head.reason)
         } else {
             // Without a reason in its conditions, a one-off task is skipped only by debounce.
-            let skipped = self.debounce_of(slot).filter(|_| status == TaskStatus::Skipped);
+            let skipped = self.records.debounce_of(slot).filter(|_| status == TaskStatus::Skipped);
             let why = skipped.map_or("", |(_, debounce)| debounce.reason(record.attempts > 0));
             (RunNumber(1), RunCause::Submit, None, why)
         };
         let why = self
-            .run_conditions
-            .get(slot)
+            .records
+            .conditions(slot)
             .and_then(|run_conditions| run_conditions.head.finish_reason);
         let reason = why.map_or(reason, |why| why.code());
         let latest = match status {
@@ -295,7 +300,7 @@ impl State {
     /// The task id and view of a run, or `None` for a task that has child runs.
     pub fn run_of(&self, run: RecordRef) -> Option<(Box<str>, RunView)> {
         let task = self.record(self.task_of(run)?)?;
-        Some((task.body.id().into(), self.run_view(run.slot.0)?))
+        Some((task.body.id().into(), self.run_view(run.slot)?))
     }
 
     fn reason(&self, record: &Record, status: TaskStatus, reason: &str) -> Box<str> {
@@ -325,8 +330,8 @@ impl State {
         if self.record(record).is_none() {
             return Vec::new();
         }
-        let Some(schedule) = self.schedules.get(record.slot.0) else {
-            return self.run_view(record.slot.0).into_iter().collect();
+        let Some(schedule) = self.records.series(record.slot) else {
+            return self.run_view(record.slot).into_iter().collect();
         };
         let live = schedule.live.values().filter_map(|&slot| self.run_view(slot));
         let mut runs: Vec<RunView> = live.chain(schedule.last_run.clone()).collect();
@@ -350,7 +355,7 @@ impl State {
             return Vec::new();
         }
         let mut attempts = Vec::new();
-        match self.schedules.get(record.slot.0) {
+        match self.records.series(record.slot) {
             Some(schedule) => {
                 for &slot in schedule.live.values() {
                     self.add_attempts(slot, &with_output, &mut attempts);
@@ -359,7 +364,7 @@ impl State {
                 let last = schedule.last_run.as_ref().and_then(|run| run.token);
                 self.add_chain(last.map_or(0, |token| token.0), &with_output, &mut attempts);
             }
-            None => self.add_attempts(record.slot.0, &with_output, &mut attempts),
+            None => self.add_attempts(record.slot, &with_output, &mut attempts),
         }
         attempts.sort_by_key(|attempt| attempt.token);
         attempts
@@ -367,11 +372,11 @@ impl State {
 
     fn add_attempts(
         &self,
-        slot: u32,
+        slot: Slot,
         with_output: &impl Fn(Token) -> bool,
         into: &mut Vec<AttemptView>,
     ) {
-        if let Some(record) = self.slab.get(slot) {
+        if let Some(record) = self.records.get(slot) {
             self.add_chain(record.last_token, with_output, into);
         }
     }
@@ -403,9 +408,9 @@ impl State {
     }
 
     fn attempt_brief(&self, token: u64, attempt: &Attempt) -> Option<AttemptView> {
-        let record = self.slab.get(attempt.slot)?;
+        let record = self.records.get(attempt.slot)?;
         let ending = attempt.result.as_deref();
-        let name = self.instances.get(attempt.instance).map_or("", |known| &known.name);
+        let name = self.attempts.instances().get(&attempt.instance).map_or("", |known| &known.name);
         let number =
             if record.has(flag::RUN) { record.body.run_head().number } else { RunNumber(1) };
         Some(AttemptView {

@@ -56,7 +56,7 @@ impl State {
         if record.has(flag::RUN) && self.recurrence(record.body.run_head().parent).is_some() {
             return None;
         }
-        let profile = &self.profiles.get(record.profile)?.profile;
+        let profile = &self.records.profile(record.profile)?.profile;
         Some(OneOffRun {
             queue: &profile.queue,
             kind: &profile.kind,
@@ -74,27 +74,29 @@ impl State {
 
     /// How many schedules have a missed fire time as their latest run.
     pub fn missed_len(&self) -> usize {
-        self.schedules.missed().len()
+        self.records.schedules().missed().len()
     }
 
     /// The id and skipped run of each active schedule among the first `max` whose latest run is a
     /// missed fire time.
     pub fn missed(&self, max: usize) -> impl Iterator<Item = (&str, &RunView)> {
-        self.schedules.missed().iter().take(max).filter_map(|&slot| {
-            let (record, schedule) = (self.slab.get(slot)?, self.schedules.get(slot)?);
+        self.records.schedules().missed().iter().take(max).filter_map(|&slot| {
+            let (record, schedule) =
+                (self.records.require(slot)?, self.records.require_series(slot)?);
             let is_active = !record.is_done() && !schedule.is_paused;
             Some((record.body.id(), schedule.last_run.as_ref().filter(|_| is_active)?))
         })
     }
 
     pub fn failing_len(&self) -> usize {
-        self.schedules.failing().len()
+        self.records.schedules().failing().len()
     }
 
     /// The unfinished schedules whose latest runs have failed.
     pub fn failing(&self) -> impl Iterator<Item = FailingSchedule<'_>> {
-        self.schedules.failing().iter().filter_map(|&slot| {
-            let (record, schedule) = (self.slab.get(slot)?, self.schedules.get(slot)?);
+        self.records.schedules().failing().iter().filter_map(|&slot| {
+            let (record, schedule) =
+                (self.records.require(slot)?, self.records.require_series(slot)?);
             let since = match schedule.failures {
                 1 => schedule.last_failure_at,
                 _ => schedule.streak_start.or(schedule.last_success_at),
@@ -109,14 +111,16 @@ impl State {
     }
 
     pub fn busy_len(&self) -> usize {
-        self.schedules.busy().len()
+        self.records.schedules().busy().len()
     }
 
     /// The schedules whose oldest unfinished run has outlasted a later fire time.
     pub fn busy(&self) -> impl Iterator<Item = BusySchedule<'_>> {
-        self.schedules.busy().iter().filter_map(|&slot| {
-            let (record, schedule) = (self.slab.get(slot)?, self.schedules.get(slot)?);
-            let mut runs = schedule.live.iter().map(|(number, run)| (*number, self.slab.get(*run)));
+        self.records.schedules().busy().iter().filter_map(|&slot| {
+            let (record, schedule) =
+                (self.records.require(slot)?, self.records.require_series(slot)?);
+            let mut runs =
+                schedule.live.iter().map(|(number, run)| (*number, self.records.require(*run)));
             // A concurrent run, such as a backfill run, blocks no other run.
             let (number, run) = runs.find_map(|(number, run)| {
                 let run = run.filter(|run| !run.body.run_head().concurrent)?;
@@ -136,15 +140,15 @@ impl State {
 
     /// The paused tasks among the first `max` with extras, and whether more have extras.
     pub fn paused_tasks(&self, max: usize) -> (Vec<(&str, &PauseView)>, bool) {
-        let paused = self.extras.iter().take(max).filter_map(|(&slot, extras)| {
-            Some((self.slab.get(slot)?.body.id(), extras.paused.as_ref()?))
+        let paused = self.records.all_extras().iter().take(max).filter_map(|(&slot, extras)| {
+            Some((self.records.require(slot)?.body.id(), extras.paused.as_ref()?))
         });
-        (paused.collect(), self.extras.len() > max)
+        (paused.collect(), self.records.all_extras().len() > max)
     }
 
     /// All paused queues. The empty name is the whole cluster.
     pub fn paused_queues(&self) -> impl Iterator<Item = (&str, &PauseView)> {
-        self.pauses.iter().map(|(queue, pause)| (&**queue, pause))
+        self.cluster.pauses.iter().map(|(queue, pause)| (&**queue, pause))
     }
 
     /// When the oldest run of a class became ready, ignoring runs whose key is at its limit.

@@ -1,6 +1,6 @@
 //! Lists upcoming work in order of time: schedules by next fire time, and delayed one-off tasks.
 
-use crate::id::{RecordRef, Serial, Slot};
+use crate::id::{RecordRef, Serial};
 use crate::spec::Recurrence;
 use crate::state::State;
 use crate::state::rows::record::{Phase, flag};
@@ -22,7 +22,7 @@ pub struct StoredFire<'a> {
 
 impl State {
     pub fn stored_fire(&self, task: RecordRef) -> Option<StoredFire<'_>> {
-        let (record, schedule) = (self.record(task)?, self.schedules.get(task.slot.0)?);
+        let (record, schedule) = (self.record(task)?, self.records.series(task.slot)?);
         Some(StoredFire {
             recurrence: schedule.recurrence.as_ref()?,
             next: schedule.next_run_at?,
@@ -38,9 +38,9 @@ impl State {
         after: Option<DuePosition>,
     ) -> impl Iterator<Item = (DuePosition, RecordRef)> + '_ {
         let after = after.map(|(at, serial)| (at, serial.0));
-        self.schedules.due_after(after).map(|(at, serial, slot)| {
+        self.records.schedules().due_after(after).map(|(at, serial, slot)| {
             let serial = Serial(serial);
-            ((at, serial), RecordRef { slot: Slot(slot), serial })
+            ((at, serial), RecordRef { slot, serial })
         })
     }
 
@@ -52,9 +52,9 @@ impl State {
         max: usize,
     ) -> impl Iterator<Item = Option<(DuePosition, RecordRef)>> + '_ {
         let after = after.map(|(at, serial)| (at, serial.0));
-        self.timers.in_order(&self.slab, after, max).filter_map(|slot| {
+        self.records.timers().in_order(self.records.slab(), after, max).filter_map(|slot| {
             let Some(slot) = slot else { return Some(None) };
-            let record = self.slab.get(slot)?;
+            let record = self.records.get(slot)?;
             // A retry's backoff is not a start time that a client chose.
             let Phase::Waiting { until, backoff: false, .. } = record.phase else { return None };
             let hidden = record.has(flag::RUN | flag::ID_RELEASED);

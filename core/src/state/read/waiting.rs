@@ -1,25 +1,24 @@
 //! Queries on waiting runs that are cheap enough to repeat often, as forecasts and the leader's
 //! samples do.
 
-use crate::id::RecordRef;
-use crate::state::rows::record::NONE;
+use crate::id::{RecordRef, Slot};
 use crate::state::view::WaitCode;
 use crate::state::{ClassId, State};
 
 impl State {
     /// Why a run waits, unless the reason depends on workers.
     pub(crate) fn wait_code(&self, run: RecordRef) -> Option<WaitCode> {
-        let (slot, record) = (run.slot.0, self.record(run)?);
+        let (slot, record) = (run.slot, self.record(run)?);
         let wait = match self.is_ready(run) {
             true => self.explain_queued(slot, record.updated_at),
-            false => self.wait_of(slot, record, self.task_pause(self.task_of(run)?.slot.0)),
+            false => self.wait_of(slot, record, self.task_pause(self.task_of(run)?.slot)),
         };
         wait.map(|wait| wait.code)
     }
 
     /// The lowest priority among the ready runs of a class.
     pub(crate) fn lowest_priority(&self, class: ClassId) -> Option<u8> {
-        (0..).zip(self.classes.heads(class)).find(|(_, head)| *head != NONE).map(|it| it.0)
+        (0..).zip(self.classes.heads(class)).find(|(_, head)| *head != Slot::NONE).map(|it| it.0)
     }
 
     /// The queues and names of the full concurrency keys that runs wait for, among the first

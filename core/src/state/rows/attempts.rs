@@ -7,9 +7,8 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use crate::cursor::Put;
-use crate::id::InstanceId;
+use crate::id::{InstanceId, Slot};
 use crate::spec::{AttemptOutcome, StopReason};
-use crate::state::rows::token_map::TokenMap;
 use crate::time::Timestamp;
 
 /// One try of a run on one worker, either open or closed.
@@ -17,7 +16,7 @@ use crate::time::Timestamp;
 pub(crate) struct Attempt {
     /// The slot of the run. When a one-off task is rerun, only the last attempt of its first run
     /// moves to the new child record.
-    pub(crate) slot: u32,
+    pub(crate) slot: Slot,
     pub(crate) serial: u64,
     /// The attempt's number within its run, from 1.
     pub(crate) number: u16,
@@ -94,81 +93,5 @@ impl AttemptEnd {
 
     pub(crate) fn tail(&self) -> &[u8] {
         self.texts.get(self.error_len as usize + self.output_len as usize..).unwrap_or(&[])
-    }
-}
-
-/// All attempts in memory, with open and closed ones in separate maps.
-#[derive(Debug, Default)]
-pub(crate) struct Attempts {
-    open: TokenMap<Attempt>,
-    closed: TokenMap<Attempt>,
-}
-
-impl Attempts {
-    pub(crate) fn insert(&mut self, token: u64, attempt: Attempt) {
-        if attempt.result.is_none() {
-            self.open.insert(token, attempt);
-        } else {
-            self.closed.insert(token, attempt);
-        }
-    }
-
-    pub(crate) fn open(&self, token: u64) -> Option<&Attempt> {
-        self.open.get(token)
-    }
-
-    pub(crate) fn open_mut(&mut self, token: u64) -> Option<&mut Attempt> {
-        self.open.get_mut(token)
-    }
-
-    /// Finds an attempt, whether it is open or closed.
-    pub(crate) fn get(&self, token: u64) -> Option<&Attempt> {
-        self.closed.get(token).or_else(|| self.open.get(token))
-    }
-
-    pub(crate) fn take_open(&mut self, token: u64) -> Option<Attempt> {
-        self.open.take(token)
-    }
-
-    pub(crate) fn take_closed(&mut self, token: u64) -> Option<Attempt> {
-        self.closed.take(token)
-    }
-
-    pub(crate) fn closed_mut(&mut self, token: u64) -> Option<&mut Attempt> {
-        self.closed.get_mut(token)
-    }
-
-    /// Open attempts, oldest first.
-    pub(crate) fn all_open(&self) -> impl Iterator<Item = (u64, &Attempt)> {
-        self.open.range_from(0)
-    }
-
-    /// The first attempt, open or closed, with this token or a later one.
-    pub(crate) fn first_from(&self, token: u64) -> Option<(u64, &Attempt)> {
-        let open = self.open.range_from(token).next();
-        let closed = self.closed.range_from(token).next();
-        match (open, closed) {
-            (Some(a), Some(b)) => Some(if a.0 < b.0 { a } else { b }),
-            (one, other) => one.or(other),
-        }
-    }
-
-    /// The attempts in memory that lead up to the token `last`, newest first.
-    pub(crate) fn chain(&self, last: u64) -> impl Iterator<Item = (u64, &Attempt)> {
-        let mut token = last;
-        core::iter::from_fn(move || {
-            let attempt = self.get(token)?;
-            let named = token;
-            token = attempt.previous;
-            Some((named, attempt))
-        })
-    }
-
-    pub(crate) fn closed_len(&self) -> usize {
-        self.closed.len()
-    }
-
-    pub(crate) fn open_len(&self) -> usize {
-        self.open.len()
     }
 }

@@ -12,7 +12,7 @@ use super::record::{NONE, PackedBody, Phase, Record, flag};
 use super::schedules::{Notified, RunSeries};
 use super::tags::{self, phase, series};
 use crate::cursor::{Cursor, DecodeError, Put};
-use crate::id::{InstanceId, NodeId, RunNumber, Token};
+use crate::id::{InstanceId, NodeId, RunNumber, Slot, Token};
 use crate::member::{FeatureLevels, NodeInfo};
 use crate::spec::ScheduleDetails;
 use crate::spec::codec::{put_recurrence, read_outcome, read_recurrence};
@@ -22,12 +22,12 @@ use crate::time::Timestamp;
 /// Appends a record's row, without its body, profile and retained payloads.
 pub(crate) fn put_record(
     out: &mut Vec<u8>,
-    slot: u32,
+    slot: Slot,
     record: &Record,
     (schedule, extras): (Option<&RunSeries>, Option<&TaskExtras>),
 ) {
     out.put_fixed::<58>(|out| {
-        out.put_u32(slot);
+        out.put_u32(slot.0);
         out.put_u64(record.serial);
         out.put_u64(record.change);
         out.put_time(record.created_at);
@@ -66,11 +66,11 @@ pub(crate) fn put_record(
     }
 }
 
-pub(crate) type RecordRow = (u32, Record, Option<RunSeries>, Option<TaskExtras>);
+pub(crate) type RecordRow = (Slot, Record, Option<RunSeries>, Option<TaskExtras>);
 
 /// Reads what [`put_record`] wrote. The caller must fill in the retained payloads.
 pub(crate) fn read_record(from: &mut Cursor<'_>) -> Result<RecordRow, DecodeError> {
-    let slot = from.u32()?;
+    let slot = Slot(from.u32()?);
     let mut record = Record {
         serial: from.u64()?,
         change: from.u64()?,
@@ -93,7 +93,7 @@ pub(crate) fn read_record(from: &mut Cursor<'_>) -> Result<RecordRow, DecodeErro
         phase::WAITING => {
             Phase::Waiting { until: from.time()?, backoff: from.flag()?, position: NONE }
         }
-        phase::READY => Phase::Ready { sequence: from.u64()?, prev: NONE, next: NONE },
+        phase::READY => Phase::Ready { sequence: from.u64()?, prev: Slot::NONE, next: Slot::NONE },
         phase::RUNNING => Phase::Running,
         phase::SCHEDULED => Phase::Scheduled,
         phase::DONE => Phase::Done(read_status(from)?),
@@ -307,7 +307,7 @@ pub(crate) fn read_status(from: &mut Cursor<'_>) -> Result<TaskStatus, DecodeErr
 pub(crate) fn put_attempt(out: &mut Vec<u8>, token: u64, attempt: &Attempt) {
     out.put_fixed::<55>(|out| {
         out.put_u64(token);
-        out.put_u32(attempt.slot);
+        out.put_u32(attempt.slot.0);
         out.put_u64(attempt.serial);
         out.put_u16(attempt.number);
         out.put_u64(attempt.instance.0);
@@ -333,7 +333,7 @@ pub(crate) fn put_attempt(out: &mut Vec<u8>, token: u64, attempt: &Attempt) {
 pub(crate) fn read_attempt(from: &mut Cursor<'_>) -> Result<(u64, Attempt), DecodeError> {
     let token = from.u64()?;
     let attempt = Attempt {
-        slot: from.u32()?,
+        slot: Slot(from.u32()?),
         serial: from.u64()?,
         number: from.u16()?,
         instance: InstanceId(from.u64()?),

@@ -5,11 +5,12 @@ use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
+use crate::id::Slot;
 use crate::state::view::PauseView;
 use crate::time::Timestamp;
 
 /// The extras of all tasks, by slot.
-pub(crate) type AllExtras = BTreeMap<u32, Box<TaskExtras>>;
+pub(crate) type AllExtras = BTreeMap<Slot, Box<TaskExtras>>;
 
 /// The optional fields of one task. They are stored as part of the record's row.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -11,7 +11,7 @@ use crate::spec::TraceContext;
 use crate::state::view::{RunCause, TaskStatus};
 use crate::time::Timestamp;
 
-/// The null value for slots in links, and for heap positions.
+/// The null value for heap positions and profile numbers.
 pub(crate) const NONE: u32 = u32::MAX;
 
 /// A task or a child run. It is kept small so that a node can hold 10 million.
@@ -72,7 +72,7 @@ pub(crate) enum Phase {
     /// Waits for a start time or a backoff. `position` is its index in the timer heap.
     Waiting { until: Timestamp, position: u32, backoff: bool },
     /// Waits for a worker, linked into its class's ready queue.
-    Ready { sequence: u64, prev: u32, next: u32 },
+    Ready { sequence: u64, prev: Slot, next: Slot },
     /// Due, but not queued because of a [`Hold`].
     Held,
     /// Due, but not queued because other runs with its concurrency key are ahead.
@@ -93,7 +93,7 @@ pub(crate) enum Hold {
     /// An upstream task has not finished.
     Upstream,
     /// The overlap policy makes it wait for the run in this slot.
-    Previous(u32),
+    Previous(Slot),
 }
 
 impl Record {
@@ -118,8 +118,8 @@ impl Record {
         if repeats { self.created_at } else { self.scheduled_for }
     }
 
-    pub(crate) const fn reference(&self, slot: u32) -> RecordRef {
-        RecordRef { slot: Slot(slot), serial: Serial(self.serial) }
+    pub(crate) const fn reference(&self, slot: Slot) -> RecordRef {
+        RecordRef { slot, serial: Serial(self.serial) }
     }
 }
 

@@ -67,11 +67,11 @@ pub(crate) struct Dependency {
 /// The conditions of all runs, indexed by slot, by alarm and by awaited task.
 #[derive(Debug, Default)]
 pub(crate) struct RunConditionsTable {
-    by_slot: BTreeMap<u32, Box<RunConditions>>,
+    by_slot: BTreeMap<Slot, Box<RunConditions>>,
     /// Ordered by time, serial and slot. Derived.
-    alarms: BTreeSet<(Timestamp, Serial, u32)>,
+    alarms: BTreeSet<(Timestamp, Serial, Slot)>,
     /// For each awaited task's serial, the slot and dependency index of each waiting run. Derived.
-    awaited: BTreeMap<Serial, BTreeSet<(u32, usize)>>,
+    awaited: BTreeMap<Serial, BTreeSet<(Slot, usize)>>,
     /// The total size of all results. Derived.
     result_bytes: usize,
 }
@@ -203,26 +203,26 @@ impl RunConditionsTable {
         self.by_slot.is_empty()
     }
 
-    pub(crate) fn get(&self, slot: u32) -> Option<&RunConditions> {
+    pub(crate) fn get(&self, slot: Slot) -> Option<&RunConditions> {
         self.by_slot.get(&slot).map(Box::as_ref)
     }
 
-    pub(crate) fn all(&self) -> impl Iterator<Item = (u32, &RunConditions)> {
+    pub(crate) fn all(&self) -> impl Iterator<Item = (Slot, &RunConditions)> {
         self.by_slot.iter().map(|(slot, conditions)| (*slot, &**conditions))
     }
 
     /// The earliest alarm and the slot of its run.
-    pub(crate) fn first_alarm(&self) -> Option<(Timestamp, u32)> {
+    pub(crate) fn first_alarm(&self) -> Option<(Timestamp, Slot)> {
         self.alarms.first().map(|&(at, _, slot)| (at, slot))
     }
 
     /// The slot and dependency index of each run that waits for this task.
-    pub(crate) fn dependents(&self, task: Serial) -> Option<&BTreeSet<(u32, usize)>> {
+    pub(crate) fn dependents(&self, task: Serial) -> Option<&BTreeSet<(Slot, usize)>> {
         self.awaited.get(&task)
     }
 
     /// How many more bytes of results a run may hold (P18.4).
-    pub(crate) fn result_capacity(&self, slot: u32) -> usize {
+    pub(crate) fn result_capacity(&self, slot: Slot) -> usize {
         let own = self.get(slot).map_or(0, |conditions| conditions.result_bytes);
         let all = limits::UPSTREAM_BYTES_TOTAL_MAX.saturating_sub(self.result_bytes);
         limits::UPSTREAM_BYTES_PER_RUN_MAX.saturating_sub(own).min(all)
@@ -230,16 +230,16 @@ impl RunConditionsTable {
 
     /// Replaces the head of a run's conditions, which are created on first use.
     pub(crate) fn set_head(&mut self, run: RecordRef, head: ConditionsHead) {
-        let conditions = self.by_slot.entry(run.slot.0).or_default();
+        let conditions = self.by_slot.entry(run.slot).or_default();
         if let Some(at) = conditions.head.alarm {
-            self.alarms.remove(&(at, run.serial, run.slot.0));
+            self.alarms.remove(&(at, run.serial, run.slot));
         }
-        self.alarms.extend(head.alarm.map(|at| (at, run.serial, run.slot.0)));
+        self.alarms.extend(head.alarm.map(|at| (at, run.serial, run.slot)));
         conditions.head = head;
     }
 
     /// Replaces the dependency at `index`, or appends it.
-    pub(crate) fn set_dependency(&mut self, slot: u32, index: usize, dependency: Dependency) {
+    pub(crate) fn set_dependency(&mut self, slot: Slot, index: usize, dependency: Dependency) {
         self.unindex_dependency(slot, index);
         let Some(conditions) = self.by_slot.get_mut(&slot) else { return };
         conditions.result_bytes += dependency.bytes();
@@ -254,7 +254,7 @@ impl RunConditionsTable {
     }
 
     pub(crate) fn remove(&mut self, run: RecordRef) {
-        let slot = run.slot.0;
+        let slot = run.slot;
         for index in 0..self.get(slot).map_or(0, |conditions| conditions.dependencies.len()) {
             self.unindex_dependency(slot, index);
         }
@@ -264,7 +264,7 @@ impl RunConditionsTable {
     }
 
     /// Removes a dependency from the derived indexes and totals.
-    fn unindex_dependency(&mut self, slot: u32, index: usize) {
+    fn unindex_dependency(&mut self, slot: Slot, index: usize) {
         let Some(conditions) = self.by_slot.get_mut(&slot) else { return };
         let Some(dependency) = conditions.dependencies.get(index) else { return };
         conditions.result_bytes -= dependency.bytes();

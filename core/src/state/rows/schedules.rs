@@ -4,6 +4,7 @@ use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::ops::Bound;
 
+use crate::id::Slot;
 use crate::limits;
 use crate::spec::Recurrence;
 use crate::spec::schedule::is_misfire;
@@ -43,13 +44,13 @@ pub(crate) struct RunSeries {
     /// The task is paused, so it does not fire. Derived.
     pub(crate) is_paused: bool,
     /// The slots of the unfinished child runs, by run number. Derived.
-    pub(crate) live: BTreeMap<u32, u32>,
+    pub(crate) live: BTreeMap<u32, Slot>,
     /// How many of the unfinished runs belong to a backfill. Derived.
     pub(crate) backfilling: u32,
     /// The number of child records in memory, including finished ones. Derived.
     pub(crate) children: u32,
     /// Slots of the child records that record their payload, by run number. Derived.
-    pub(crate) recorded: BTreeMap<u32, u32>,
+    pub(crate) recorded: BTreeMap<u32, Slot>,
 }
 
 /// For each kind of skip, whether the current streak has had its notification.
@@ -70,7 +71,7 @@ impl RunSeries {
         self.live.len() == self.backfilling as usize
     }
 
-    pub(crate) fn add_live(&mut self, number: u32, slot: u32, cause: RunCause) {
+    pub(crate) fn add_live(&mut self, number: u32, slot: Slot, cause: RunCause) {
         self.live.insert(number, slot);
         self.backfilling += u32::from(cause == RunCause::Backfill);
     }
@@ -126,21 +127,21 @@ impl RunSeries {
 /// The series of all tasks, by slot and by next fire time.
 #[derive(Debug, Default)]
 pub(crate) struct Schedules {
-    by_slot: BTreeMap<u32, Box<RunSeries>>,
+    by_slot: BTreeMap<Slot, Box<RunSeries>>,
     /// The next fire time, serial and slot of each unpaused schedule. Derived.
-    due: BTreeSet<(Timestamp, u64, u32)>,
+    due: BTreeSet<(Timestamp, u64, Slot)>,
     /// The slots of the backfills that may create a run. The leader visits no others. Derived.
-    backfills: BTreeSet<u32>,
+    backfills: BTreeSet<Slot>,
     /// The slots of the failing schedules. Derived.
-    failing: BTreeSet<u32>,
+    failing: BTreeSet<Slot>,
     /// The slots of the schedules that do not keep up with their fire times. Derived.
-    busy: BTreeSet<u32>,
+    busy: BTreeSet<Slot>,
     /// Slots of the schedules whose latest run is a missed fire time. Derived.
-    missed: BTreeSet<u32>,
+    missed: BTreeSet<Slot>,
 }
 
 impl Schedules {
-    pub(crate) fn insert(&mut self, slot: u32, serial: u64, schedule: RunSeries) {
+    pub(crate) fn insert(&mut self, slot: Slot, serial: u64, schedule: RunSeries) {
         if let Some(next) = schedule.next_run_at
             && !schedule.is_paused
         {
@@ -151,9 +152,9 @@ impl Schedules {
     }
 
     /// Updates the derived sets for a schedule. Call it after changing its failures or runs.
-    pub(crate) fn reindex(&mut self, slot: u32) {
+    pub(crate) fn reindex(&mut self, slot: Slot) {
         let schedule = self.by_slot.get(&slot);
-        let update = |set: &mut BTreeSet<u32>, belongs: bool| match belongs {
+        let update = |set: &mut BTreeSet<Slot>, belongs: bool| match belongs {
             true => set.insert(slot),
             false => set.remove(&slot),
         };
@@ -163,20 +164,20 @@ impl Schedules {
         update(&mut self.backfills, schedule.is_some_and(|schedule| schedule.may_backfill()));
     }
 
-    pub(crate) const fn failing(&self) -> &BTreeSet<u32> {
+    pub(crate) const fn failing(&self) -> &BTreeSet<Slot> {
         &self.failing
     }
 
-    pub(crate) const fn busy(&self) -> &BTreeSet<u32> {
+    pub(crate) const fn busy(&self) -> &BTreeSet<Slot> {
         &self.busy
     }
 
-    pub(crate) const fn missed(&self) -> &BTreeSet<u32> {
+    pub(crate) const fn missed(&self) -> &BTreeSet<Slot> {
         &self.missed
     }
 
     /// The actual and expected contents of each derived set, for the consistency check.
-    pub(crate) fn expected_sets(&self) -> [(&BTreeSet<u32>, BTreeSet<u32>); 4] {
+    pub(crate) fn expected_sets(&self) -> [(&BTreeSet<Slot>, BTreeSet<Slot>); 4] {
         let those = |is: fn(&RunSeries) -> bool| {
             self.by_slot
                 .iter()
@@ -192,17 +193,17 @@ impl Schedules {
         ]
     }
 
-    pub(crate) fn set_backfill(&mut self, slot: u32, cursor: Option<BackfillView>) {
+    pub(crate) fn set_backfill(&mut self, slot: Slot, cursor: Option<BackfillView>) {
         let Some(schedule) = self.by_slot.get_mut(&slot) else { return };
         schedule.backfill = cursor;
         self.reindex(slot);
     }
 
-    pub(crate) fn backfills(&self) -> impl Iterator<Item = (u32, &RunSeries)> {
+    pub(crate) fn backfills(&self) -> impl Iterator<Item = (Slot, &RunSeries)> {
         self.backfills.iter().filter_map(|&slot| Some((slot, self.get(slot)?)))
     }
 
-    pub(crate) fn remove(&mut self, slot: u32, serial: u64) {
+    pub(crate) fn remove(&mut self, slot: Slot, serial: u64) {
         if let Some(removed) = self.by_slot.remove(&slot)
             && let Some(next) = removed.next_run_at
         {
@@ -211,12 +212,12 @@ impl Schedules {
         self.reindex(slot);
     }
 
-    pub(crate) fn get(&self, slot: u32) -> Option<&RunSeries> {
+    pub(crate) fn get(&self, slot: Slot) -> Option<&RunSeries> {
         self.by_slot.get(&slot).map(Box::as_ref)
     }
 
     /// The slots from `from` on, ascending: of all series, or only of failing schedules.
-    pub(crate) fn slots(&self, from: u32, failing: bool) -> impl Iterator<Item = u32> + '_ {
+    pub(crate) fn slots(&self, from: Slot, failing: bool) -> impl Iterator<Item = Slot> + '_ {
         let all = (!failing).then(|| self.by_slot.range(from..).map(|(slot, _)| *slot));
         let failing = failing.then(|| self.failing.range(from..).copied());
         all.into_iter().flatten().chain(failing.into_iter().flatten())
@@ -224,11 +225,11 @@ impl Schedules {
 
     /// Do not change `next_run_at` or `backfill` through this. Call [`Self::reindex`] after
     /// changing failures or runs.
-    pub(crate) fn get_mut(&mut self, slot: u32) -> Option<&mut RunSeries> {
+    pub(crate) fn get_mut(&mut self, slot: Slot) -> Option<&mut RunSeries> {
         self.by_slot.get_mut(&slot).map(Box::as_mut)
     }
 
-    pub(crate) fn set_next(&mut self, slot: u32, serial: u64, next: Option<Timestamp>) {
+    pub(crate) fn set_next(&mut self, slot: Slot, serial: u64, next: Option<Timestamp>) {
         let Some(schedule) = self.by_slot.get_mut(&slot) else { return };
         if let Some(old) = core::mem::replace(&mut schedule.next_run_at, next) {
             self.due.remove(&(old, serial, slot));
@@ -240,7 +241,7 @@ impl Schedules {
         }
     }
 
-    pub(crate) fn set_paused(&mut self, slot: u32, serial: u64, is_paused: bool) {
+    pub(crate) fn set_paused(&mut self, slot: Slot, serial: u64, is_paused: bool) {
         let Some(schedule) = self.by_slot.get_mut(&slot) else { return };
         schedule.is_paused = is_paused;
         let Some(next) = schedule.next_run_at else { return };
@@ -252,7 +253,7 @@ impl Schedules {
     }
 
     /// The next fire time, serial and slot of each unpaused schedule, earliest first.
-    pub(crate) fn due(&self) -> impl Iterator<Item = (Timestamp, u64, u32)> + '_ {
+    pub(crate) fn due(&self) -> impl Iterator<Item = (Timestamp, u64, Slot)> + '_ {
         self.due.iter().copied()
     }
 
@@ -260,8 +261,8 @@ impl Schedules {
     pub(crate) fn due_after(
         &self,
         after: Option<(Timestamp, u64)>,
-    ) -> impl Iterator<Item = (Timestamp, u64, u32)> + '_ {
-        let after = after.map(|(at, serial)| (at, serial, u32::MAX));
+    ) -> impl Iterator<Item = (Timestamp, u64, Slot)> + '_ {
+        let after = after.map(|(at, serial)| (at, serial, Slot::NONE));
         self.due.range((after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded)).copied()
     }
 

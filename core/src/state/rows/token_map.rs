@@ -33,10 +33,6 @@ impl<T> TokenMap<T> {
         self.chunks.get(&(token / CHUNK))?[place(token)].as_ref()
     }
 
-    pub(crate) fn get_mut(&mut self, token: u64) -> Option<&mut T> {
-        self.chunks.get_mut(&(token / CHUNK))?[place(token)].as_mut()
-    }
-
     pub(crate) fn insert(&mut self, token: u64, value: T) {
         let chunk = self.chunks.entry(token / CHUNK);
         let chunk = chunk.or_insert_with(|| Box::new([const { None }; CHUNK as usize]));
@@ -91,7 +87,7 @@ mod tests {
                         model.insert(token, step);
                     }
                     1 => prop_assert_eq!(map.take(token), model.remove(&token)),
-                    _ => prop_assert_eq!(map.get_mut(token), model.get_mut(&token)),
+                    _ => prop_assert_eq!(map.get(token), model.get(&token)),
                 }
                 prop_assert_eq!((map.len(), map.get(token)), (model.len(), model.get(&token)));
                 let stored: Vec<_> = map.range_from(token).collect();

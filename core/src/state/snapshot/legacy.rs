@@ -9,12 +9,12 @@ use bytes::Bytes;
 
 use super::{SnapshotError, SnapshotLoader};
 use crate::cursor::{Cursor, DecodeError, Put};
-use crate::id::IndexKey;
+use crate::id::{IndexKey, Slot};
 use crate::limits::SNAPSHOT_CHUNK_BYTES;
 use crate::member::{LEVEL_1, release};
 use crate::spec::codec::read_recurrence;
 use crate::state::State;
-use crate::state::digest::{Digest, seed};
+use crate::state::digest::{Digest, Sign};
 use crate::state::rows::meta::FIRST_SEQUENCE;
 use crate::state::rows::record::flag;
 use crate::state::rows::tags::{kind, phase};
@@ -37,7 +37,7 @@ pub fn is_legacy(start: &[u8]) -> bool {
 /// Converts a whole snapshot into pieces. Fails if it is malformed or does not match its digest.
 pub fn convert(snapshot: &[u8]) -> Result<Vec<Bytes>, SnapshotError> {
     let mut state = load(snapshot)?;
-    let schedules: Vec<u32> = state.schedules.slots(0, false).collect();
+    let schedules: Vec<Slot> = state.records.schedules().slots(Slot(0), false).collect();
     for slot in schedules {
         state.mark_concurrent_runs(slot);
     }
@@ -107,13 +107,13 @@ impl<'a> LegacyHeader<'a> {
 
     /// The digest of a state with these rows, `ended` dedup entries and the counters `meta`.
     fn digest_with(&self, rows: &mut Digest, ended: u64, meta: &[u8]) -> u128 {
-        let own = rows.row(kind::META, |out| {
+        let own = rows.hash(kind::META, |out| {
             out.raw(&self.key.0);
             out.raw(meta);
             out.raw(self.changes);
             out.put_u64(self.first_ended.wrapping_add(ended));
         });
-        rows.sum.wrapping_add(own)
+        rows.sum().wrapping_add(own)
     }
 
     /// The header item at level 1.
@@ -147,7 +147,7 @@ struct ConvertedRows {
 
 impl ConvertedRows {
     fn new(key: IndexKey) -> Self {
-        let (old, new) = (Digest::new(seed(key)), Digest::new(seed(key)));
+        let (old, new) = (Digest::new(key), Digest::new(key));
         Self { out: Vec::new(), old, new, profiles: Vec::new(), dedup_len: 0 }
     }
 
@@ -196,11 +196,10 @@ impl ConvertedRows {
     /// Adds a row to both digests. `prefix` precedes both of its encodings.
     fn hash(&mut self, kind: u8, prefix: &[u8], old: &[u8], new: &[u8]) {
         for (digest, bytes) in [(&mut self.old, old), (&mut self.new, new)] {
-            let row = digest.row(kind, |out| {
+            digest.row(Sign::Add, kind, |out| {
                 out.raw(prefix);
                 out.raw(bytes);
             });
-            digest.add(row);
         }
     }
 }

@@ -4,29 +4,30 @@
 //! the end if they need sorting or are faster to build in bulk. The state is used only if it matches
 //! the stream's digest.
 
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use super::{SnapshotError, VERSION};
 use crate::cursor::{Cursor, DecodeError};
-use crate::id::{IndexKey, InstanceId};
+use crate::id::{IndexKey, InstanceId, Slot};
 use crate::member::FeatureLevels;
 use crate::seeded_bugs::Bug;
 use crate::state::State;
-use crate::state::index::ids::{IdIndex, IdLoader};
 use crate::state::index::table::id_hash;
 use crate::state::outbox::{ChangeRef, HistoryOutbox};
 use crate::state::rows::codec;
 use crate::state::rows::codec::read_lease;
 use crate::state::rows::dedup::{EvictionMark, PartitionId};
-use crate::state::rows::grants::{put_named_grant, read_grant};
+use crate::state::rows::grants::read_grant;
 use crate::state::rows::instances::Instance;
 use crate::state::rows::journal::JournalEntry;
-use crate::state::rows::limits::{put_limits, read_limits};
+use crate::state::rows::limits::read_limits;
 use crate::state::rows::meta::Meta;
 use crate::state::rows::record::{PackedBody, Phase, flag};
 use crate::state::rows::run_conditions::RunConditions;
 use crate::state::rows::settings::SettingsRow;
 use crate::state::rows::tags::kind;
+use crate::state::tables::{IdIndex, IdLoader};
 use crate::{limits, member};
 
 /// The size of an item's kind and length.
@@ -53,9 +54,9 @@ pub struct SnapshotLoader {
     /// The state's number for each profile of the stream. Each holds a reference until the end.
     profiles: Vec<u32>,
     ids: IdLoader,
-    ready: Vec<(u64, u32)>,
-    runs: Vec<u32>,
-    behind: Vec<u32>,
+    ready: Vec<(u64, Slot)>,
+    runs: Vec<Slot>,
+    behind: Vec<Slot>,
     newest: u64,
     /// The outbox references found in the rows. The outbox is built last, so that the digest
     /// exposes a wrong length in the header before memory is allocated for it.
@@ -108,33 +109,33 @@ impl SnapshotLoader {
         for number in core::mem::take(&mut self.profiles) {
             state.release_profile(number);
         }
-        link_runs(&mut state, &self.runs)?;
+        for &slot in &self.runs {
+            state.records.link_run(slot).ok_or(SnapshotError::Inconsistent("a run has no task"))?;
+        }
         let open: Vec<_> =
             state.attempts.all_open().map(|(_, it)| (it.slot, it.instance)).collect();
         for (slot, instance) in open {
-            let profile =
-                state.slab.get(slot).and_then(|record| state.profiles.get(record.profile));
-            if let Some(class) = profile.map(|held| held.class) {
+            if let Some(class) = state.records.get(slot).and_then(|_| state.records.class_at(slot))
+            {
                 if instance != InstanceId::SCHEDULER && !Bug::SnapshotLosesOpenCount.is_on() {
                     state.classes.opened(class);
                 }
-                if let Some(member) = state.keyed_run(slot) {
+                if let Some(member) = state.records.keyed_run(slot) {
                     state.classes.keys.opened(member);
                 }
             }
         }
         self.ready.sort_unstable();
         for &(_, slot) in &self.ready {
-            let class = state.slab.get(slot).and_then(|record| state.profiles.get(record.profile));
-            if let Some(class) = class.map(|held| held.class) {
-                state.classes.push(&mut state.slab, class, slot);
+            if let Some(class) = state.records.class_at(slot) {
+                state.edit(slot).link_ready(class);
             }
-            if let Some(member) = state.keyed_run(slot) {
+            if let Some(member) = state.records.keyed_run(slot) {
                 state.classes.keys.add_queued(member);
             }
         }
         for &slot in &self.behind {
-            if let Some(member) = state.keyed_run(slot) {
+            if let Some(member) = state.records.keyed_run(slot) {
                 state.classes.keys.add_waiter(member);
             }
         }
@@ -168,15 +169,28 @@ impl SnapshotLoader {
                 self.change(change, ChangeRef::Attempt { token })?;
             }
             kind::INSTANCE => load_instance(self.state()?, &mut from)?,
-            kind::MEMBER => load_member(self.state()?, &mut from)?,
-            kind::PAUSE => load_pause(self.state()?, &mut from)?,
-            kind::RESUMED => self.state()?.set_resumed(from.text()?, Some(from.time()?)),
-            kind::SKIPS => self.state()?.set_skips(from.time()?),
-            kind::LIMIT => load_limits(self.state()?, &mut from)?,
-            kind::GRANT => load_grant(self.state()?, &mut from)?,
+            kind::MEMBER => {
+                let (node, member) = codec::read_member(&mut from)?;
+                self.state()?.cluster.members.insert(node, member);
+            }
+            kind::PAUSE => {
+                let (queue, pause) = codec::read_queue_pause(&mut from)?;
+                self.state()?.put_pause(&queue, Some(pause));
+            }
+            kind::RESUMED => {
+                self.state()?.cluster.resumed.insert(from.text()?.into(), from.time()?)
+            }
+            kind::SKIPS => self.state()?.cluster.skips.insert((), from.time()?),
+            kind::LIMIT => {
+                let (queue, limits) = read_limits(&mut from)?;
+                self.state()?.put_limits(queue, limits);
+            }
+            kind::GRANT => {
+                self.state()?.cluster.grants.insert(from.text()?.into(), read_grant(&mut from)?)
+            }
             kind::SETTINGS => {
                 let loaded = SettingsRow::read(&mut from)?;
-                self.state()?.edit_settings(|row| *row = loaded);
+                self.state()?.cluster.settings.insert((), Box::new(loaded));
             }
             kind::AUDIT | kind::WAIT => {
                 let (number, entry) = JournalEntry::read(kind, &mut from)?;
@@ -229,7 +243,7 @@ impl SnapshotLoader {
         if ended_first > u64::MAX / 2 {
             return Err(DecodeError::Range("an ended id's number").into());
         }
-        state.ids = IdIndex::starting_at(ended_first);
+        state.ids = IdIndex::starting_at(state.key, ended_first);
         state.outbox = HistoryOutbox::after(stored);
         self.newest = newest;
         self.digest = from.u128()?;
@@ -244,7 +258,7 @@ impl SnapshotLoader {
         if stream_number as usize != expected {
             return Err(SnapshotError::Inconsistent("a profile is out of order"));
         }
-        let number = state.profiles.retain(bytes, &mut state.classes)?;
+        let number = state.records.retain_profile(bytes, &mut state.classes)?;
         self.profiles.push(number);
         Ok(())
     }
@@ -272,13 +286,13 @@ impl SnapshotLoader {
         let state = self.state.as_mut().ok_or(NO_HEADER)?;
         for kept in extras.iter_mut().flat_map(|extras| &mut extras.retained) {
             kept.payload = from.bytes()?.into();
-            if kept.hash != state.digest.content(&kept.payload) {
+            if kept.hash != state.records.payload_hash(&kept.payload) {
                 return Err(SnapshotError::Inconsistent(
                     "a retained payload does not match its reference",
                 ));
             }
         }
-        if slot as usize >= 4 * limits::LIVE_TASKS_CEILING as usize
+        if slot.0 as usize >= 4 * limits::LIVE_TASKS_CEILING as usize
             || record.serial >= state.meta.next_serial
             || record.last_token >= state.meta.next_token
             || record.has(flag::RECURRING) != schedule.is_some()
@@ -288,39 +302,30 @@ impl SnapshotLoader {
         }
         let (serial, phase, change) = (record.serial, record.phase, record.change);
         let hash = id_hash(state.key, record.body.id_bytes());
-        state.held_bytes += record.body.bytes().len() as u64;
-        state.live_tasks += u64::from(!is_run && !record.is_done());
-        if record.is_done() {
-            state.backlog.add_record(record.body.bytes().len() as u64);
-        }
-        state.profiles.retain_number(record.profile);
-        if !state.store_record_at(slot, record) {
-            return Err(SnapshotError::Inconsistent("two records use the same slot"));
-        }
         if let Some(schedule) = &mut schedule {
             schedule.is_paused = extras.as_ref().is_some_and(|extras| extras.paused.is_some());
         }
-        if let Some(extras) = extras {
-            state.add_extras(slot, extras);
-        }
-        if let Some(schedule) = schedule {
-            state.add_schedule(slot, serial, schedule);
-        }
+        state
+            .edit(slot)
+            .load(record, schedule, extras)
+            .ok_or(SnapshotError::Inconsistent("two records use the same slot"))?;
         if nameless {
             state.ids.add_released();
         } else if !is_run {
             self.ids.add_task(hash, slot);
         }
         state.index_debounce_candidate(slot);
-        add_record_rows(state, slot);
+
         from.trailing(|from| load_conditions(state, slot, from))?;
         self.change(change, ChangeRef::Record { slot, serial })?;
-        let state = self.state()?;
         match phase {
-            Phase::Waiting { .. } => state.timers.insert(&mut state.slab, slot),
             Phase::Ready { sequence, .. } => self.ready.push((sequence, slot)),
             Phase::BehindKey => self.behind.push(slot),
-            Phase::Held | Phase::Running | Phase::Scheduled | Phase::Done(_) => {}
+            Phase::Waiting { .. }
+            | Phase::Held
+            | Phase::Running
+            | Phase::Scheduled
+            | Phase::Done(_) => {}
         }
         if is_run {
             self.runs.push(slot);
@@ -336,44 +341,15 @@ fn item_size(bytes: &[u8]) -> Result<usize, DecodeError> {
     (len <= ITEM_BYTES_MAX).then(|| ITEM_HEAD + len).ok_or(DecodeError::Range("an item's length"))
 }
 
-fn add_record_rows(state: &mut State, slot: u32) {
-    let Some(row) = state.record_row(slot) else { return };
-    state.digest.add(row);
-    let Some(record) = state.slab.get(slot) else { return };
-    let row = state.digest.body(slot, record.serial, &record.body);
-    state.digest.add(row);
-}
-
-fn load_conditions(state: &mut State, slot: u32, from: &mut Cursor<'_>) -> Result<(), DecodeError> {
+fn load_conditions(
+    state: &mut State,
+    slot: Slot,
+    from: &mut Cursor<'_>,
+) -> Result<(), DecodeError> {
     let (head, parts) = RunConditions::read(from)?;
-    state.edit_conditions_head(slot, |stored| *stored = head);
+    state.edit(slot).conditions_head(|stored| *stored = head);
     for (place, part) in parts.into_iter().enumerate() {
-        state.set_dependency(slot, place, part);
-    }
-    Ok(())
-}
-
-fn link_runs(state: &mut State, runs: &[u32]) -> Result<(), SnapshotError> {
-    for &slot in runs {
-        let Some(record) = state.slab.get(slot) else { continue };
-        let done = record.is_done();
-        let head = record.body.run_head();
-        let (parent, number) = (head.parent, head.number.0);
-        let stored =
-            state.slab.get(parent.slot.0).is_some_and(|stored| stored.serial == parent.serial.0);
-        match state.schedules.get_mut(parent.slot.0) {
-            Some(schedule) if stored => {
-                schedule.children += 1;
-                if head.own_payload.is_some() {
-                    schedule.recorded.insert(number, slot);
-                }
-                if !done {
-                    schedule.add_live(number, slot, head.cause);
-                }
-            }
-            Some(_) | None => return Err(SnapshotError::Inconsistent("a run has no task")),
-        }
-        state.schedules.reindex(parent.slot.0);
+        state.edit(slot).set_dependency(place, part);
     }
     Ok(())
 }
@@ -384,19 +360,12 @@ fn load_attempt(state: &mut State, from: &mut Cursor<'_>) -> Result<(u64, u64), 
     if token >= state.meta.next_token || attempt.previous >= token {
         return Err(SnapshotError::Inconsistent("a token is out of range"));
     }
-    if let Some(instance) = state.instances.get_mut(attempt.instance) {
-        instance.attempts += 1;
-        instance.open += u32::from(attempt.result.is_none());
-    } else if attempt.instance != InstanceId::SCHEDULER {
+    if attempt.instance != InstanceId::SCHEDULER
+        && !state.attempts.instances().contains_key(&attempt.instance)
+    {
         return Err(SnapshotError::Inconsistent("an attempt's worker is missing"));
     }
     let change = attempt.change;
-    if let Some(ending) = &attempt.result {
-        state.held_bytes += ending.bytes();
-        state.backlog.add_attempt(ending.bytes());
-    }
-    let row = state.digest.attempt(token, &attempt);
-    state.digest.add(row);
     state.attempts.insert(token, attempt);
     Ok((change, token))
 }
@@ -404,44 +373,7 @@ fn load_attempt(state: &mut State, from: &mut Cursor<'_>) -> Result<(u64, u64), 
 fn load_instance(state: &mut State, from: &mut Cursor<'_>) -> Result<(), SnapshotError> {
     let id = InstanceId(from.u64()?);
     let (name, retired) = (from.text()?, from.flag()?);
-    let known = Instance::new(name, read_lease(from)?, retired);
-    let row = state.digest.row(kind::INSTANCE, |out| codec::put_instance(out, id, &known));
-    state.digest.add(row);
-    state.instances.insert(id, known);
-    Ok(())
-}
-
-fn load_member(state: &mut State, from: &mut Cursor<'_>) -> Result<(), SnapshotError> {
-    let (node, member) = codec::read_member(from)?;
-    let row = state.digest.row(kind::MEMBER, |out| codec::put_member(out, node, &member));
-    state.digest.add(row);
-    state.members.insert(node, member);
-    Ok(())
-}
-
-fn load_pause(state: &mut State, from: &mut Cursor<'_>) -> Result<(), SnapshotError> {
-    let (queue, pause) = codec::read_queue_pause(from)?;
-    let row = state.digest.row(kind::PAUSE, |out| codec::put_queue_pause(out, &queue, &pause));
-    state.digest.add(row);
-    state.pauses.insert(queue.clone(), pause);
-    state.classes.queues.set_gate(&queue, state.gate_of(&queue));
-    Ok(())
-}
-
-fn load_limits(state: &mut State, from: &mut Cursor<'_>) -> Result<(), SnapshotError> {
-    let (queue, limits) = read_limits(from)?;
-    let row = state.digest.row(kind::LIMIT, |out| put_limits(out, queue, &limits));
-    state.digest.add(row);
-    state.limits.insert(queue.into(), limits);
-    state.classes.queues.set_gate(queue, state.gate_of(queue));
-    Ok(())
-}
-
-fn load_grant(state: &mut State, from: &mut Cursor<'_>) -> Result<(), SnapshotError> {
-    let (name, pass) = (from.text()?, read_grant(from)?);
-    let row = state.digest.row(kind::GRANT, |out| put_named_grant(out, name, &pass));
-    state.digest.add(row);
-    state.grants.insert(name.into(), pass);
+    state.attempts.add_instance(id, Instance::new(name, read_lease(from)?, retired));
     Ok(())
 }
 
@@ -450,10 +382,10 @@ fn load_journal_entry(
     number: u64,
     entry: JournalEntry,
 ) -> Result<(), SnapshotError> {
-    if number <= state.outbox.stored() || state.journal.contains_key(&number) {
+    if number <= state.outbox.stored() || state.journal.entries().contains_key(&number) {
         return Err(SnapshotError::Inconsistent("an audit or wait entry is out of range"));
     }
-    state.insert_journal_entry(number, entry);
+    state.journal.insert(number, entry);
     Ok(())
 }
 
@@ -474,8 +406,7 @@ fn load_dedup_entry(
     if !is_next {
         return Err(SnapshotError::Inconsistent("finished task ids are out of order"));
     }
-    let row = state.digest.dedup_entry(number, &ended);
-    state.digest.add(row);
+
     ids.add_finished(&mut state.ids, number, ended);
     Ok(())
 }
@@ -488,8 +419,6 @@ fn load_eviction_mark(state: &mut State, from: &mut Cursor<'_>) -> Result<(), Sn
     {
         return Err(SnapshotError::Inconsistent("an eviction mark is out of range"));
     }
-    let row = state.digest.eviction_mark(partition, mark);
-    state.digest.add(row);
-    state.ids.set_mark(partition, mark);
+    state.ids.raise_mark(partition, mark);
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Snapshots (P10.1): `walk` encodes the state while entries are applied, and `load` decodes it.
+//! Snapshots (P10.1): a `SnapshotWalk` encodes the state between entries, and `load` decodes it.
 //!
 //! The stream is a sequence of items `kind u8, len u32, bytes`. The header and the small tables
 //! come first. Records, attempts, dedup entries and audit entries follow, interleaved because
@@ -10,10 +10,8 @@
 
 pub mod legacy;
 mod load;
-mod walk;
 
 pub use load::SnapshotLoader;
-pub use walk::SnapshotWalk;
 
 use alloc::boxed::Box;
 
@@ -22,11 +20,8 @@ use bytes::Bytes;
 use super::State;
 use crate::cursor::{DecodeError, Put};
 use crate::member::{FeatureLevels, release};
-use crate::state::rows::codec;
-use crate::state::rows::dedup::PartitionId;
-use crate::state::rows::grants::put_named_grant;
-use crate::state::rows::limits::put_limits;
 use crate::state::rows::tags::kind;
+use crate::state::tables::SnapshotWalk;
 
 /// The version of the stream's layout.
 const VERSION: u8 = 1;
@@ -87,29 +82,8 @@ impl State {
             out.put_u64(self.ids.table().floor());
             out.put_u128(self.digest());
         });
-        for (id, known) in self.instances.all() {
-            walk.hashed_item(kind::INSTANCE, |out| codec::put_instance(out, id, known));
-        }
-        for (&node, member) in &self.members {
-            walk.hashed_item(kind::MEMBER, |out| codec::put_member(out, node, member));
-        }
-        for (queue, pause) in &self.pauses {
-            walk.hashed_item(kind::PAUSE, |out| codec::put_queue_pause(out, queue, pause));
-        }
-        for (queue, at) in &self.resumed {
-            walk.hashed_item(kind::RESUMED, |out| codec::put_resumed(out, queue, *at));
-        }
-        if let Some(through) = self.skips_through {
-            walk.hashed_item(kind::SKIPS, |out| out.put_time(through));
-        }
-        for (queue, limits) in &self.limits {
-            walk.hashed_item(kind::LIMIT, |out| put_limits(out, queue, limits));
-        }
-        for (name, pass) in &self.grants {
-            walk.hashed_item(kind::GRANT, |out| put_named_grant(out, name, pass));
-        }
-        if let Some(settings) = &self.settings {
-            walk.hashed_item(kind::SETTINGS, |out| settings.put(out));
+        for table in self.small_tables() {
+            table.visit(&mut |kind, put| walk.hashed_item(kind, put));
         }
         for (partition, mark) in self.ids.table().marks() {
             walk.hashed_item(kind::EVICTIONS, |out| mark.put(out, partition));
@@ -125,7 +99,10 @@ impl State {
         let done = walk.advance(self, bytes);
         let data = Bytes::from(walk.take_output());
         if done {
-            walk.verify()?;
+            let (walked, expected) = walk.digests();
+            if walked != expected {
+                return Err(SnapshotError::Diverged { walked, expected });
+            }
         } else {
             self.walk = Some(walk);
         }
@@ -143,44 +120,5 @@ impl State {
 
     pub const fn is_snapshotting(&self) -> bool {
         self.walk.is_some()
-    }
-
-    /// Saves a record's before-image. Call it before the record changes or is freed.
-    pub(super) fn keep_record_image(&mut self, slot: u32) {
-        if let Some(mut walk) = self.walk.take() {
-            walk.keep_record(self, slot);
-            self.walk = Some(walk);
-        }
-    }
-
-    /// Excludes a record with an old serial that was loaded after the snapshot began.
-    pub(super) fn exclude_from_snapshot(&mut self, slot: u32) {
-        if let Some(walk) = &mut self.walk {
-            walk.exclude(slot);
-        }
-    }
-
-    /// Saves an attempt's before-image. Call it before the attempt changes or is freed.
-    pub(super) fn keep_attempt_image(&mut self, token: u64) {
-        if let Some(mut walk) = self.walk.take() {
-            walk.keep_attempt(self, token);
-            self.walk = Some(walk);
-        }
-    }
-
-    /// Saves the oldest journal entry before it is removed.
-    pub(super) fn keep_journal_image(&mut self, number: u64) {
-        if let Some(mut walk) = self.walk.take() {
-            walk.keep_journal_entry(self, number);
-            self.walk = Some(walk);
-        }
-    }
-
-    /// Saves the oldest dedup entry of a partition before it is evicted.
-    pub(super) fn keep_dedup_image(&mut self, partition: PartitionId) {
-        if let Some(mut walk) = self.walk.take() {
-            walk.keep_oldest_dedup_entry(self, partition);
-            self.walk = Some(walk);
-        }
     }
 }

@@ -9,6 +9,7 @@ mod edits;
 mod grants;
 mod history;
 mod ids;
+mod invariants;
 mod journal;
 mod keys;
 mod legacy;

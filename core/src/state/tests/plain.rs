@@ -32,11 +32,13 @@ fn plain_submit_has_a_fixed_encoding() {
 fn plain_task_row_has_no_optional_fields() {
     let mut rig = StateFixture::new();
     let task = rig.submit("a");
-    let record = rig.state.slab.get(task.slot.0).expect("task exists");
+    let record = rig.state.records.get(task.slot).expect("task exists");
     let mut out = Vec::new();
-    put_record(&mut out, task.slot.0, record, (None, None));
+    put_record(&mut out, task.slot, record, (None, None));
     // Slot, serial, change, 3 times, token, 2 counts, priority, flags, and the phase with its
     // sequence.
     assert_eq!(out.len(), 4 + 8 + 8 + 3 * 8 + 8 + 2 + 2 + 1 + 1 + (1 + 8));
-    assert!(rig.state.extras.is_empty() && rig.state.schedules.get(task.slot.0).is_none());
+    assert!(
+        rig.state.records.all_extras().is_empty() && rig.state.records.series(task.slot).is_none()
+    );
 }

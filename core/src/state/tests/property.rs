@@ -47,7 +47,7 @@ fn compare(state: &State, model: &ReferenceModel) -> Result<(), TestCaseError> {
             ModelPhase::Running(_) => TaskStatus::Running,
             ModelPhase::Done(status) => status,
         };
-        if let Some(run) = state.run_view(named.slot.0) {
+        if let Some(run) = state.run_view(named.slot) {
             prop_assert_eq!(run.status, expected, "{:?}", entity);
             prop_assert_eq!(run.attempts, entity.attempts);
             prop_assert_eq!(run.run, model.run_number(serial));

@@ -96,7 +96,7 @@ fn schedule_still_fires_after_its_quota_is_lowered_far_below_its_use() {
     let start = recurring(Overlap::Allow, Some(rig.at));
     let schedule = Command::Create(Create { start, ..create("shop/report") });
     let target = created(rig.run_with(&of("shop/default"), &[schedule])[0]);
-    while rig.state.usage_of(target.slot.0).bytes <= 2 * limits::NAMESPACE_QUOTA {
+    while rig.state.usage_of(target.slot).bytes <= 2 * limits::NAMESPACE_QUOTA {
         let name = format!("shop/{}", rig.index);
         let new_type = Profile { kind: format!("t{}", rig.index).into(), ..of("shop/q") };
         created(rig.run_unchecked(&new_type, Command::Create(create(&name))));

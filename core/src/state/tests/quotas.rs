@@ -59,7 +59,7 @@ fn further_queue_of_a_type_costs_4_kib_from_level_2() {
     let kept = submit(&mut rig, of("shop/b"));
     // Each task and its profile add more than 1 KiB and less than 1.5 KiB.
     let class_kib = |rig: &StateFixture, tasks: u64| {
-        (rig.state.usage_of(kept.slot.0).bytes - tasks * (1 << 10)) >> 12 << 2
+        (rig.state.usage_of(kept.slot).bytes - tasks * (1 << 10)) >> 12 << 2
     };
     assert_eq!(class_kib(&rig, 2), 200);
     rig.one(announce(1, FeatureLevels::SUPPORTED));
@@ -92,7 +92,7 @@ fn frequent_schedule_costs_more() {
         }
         let schedule = Command::Create(Create { start, ..create("shop/a") });
         let task = created(rig.run_with(&of("shop/default"), &[schedule])[0]);
-        rig.state.usage_of(task.slot.0).bytes
+        rig.state.usage_of(task.slot).bytes
     };
     let every = |period_ms| cost(RecurrenceRule::Every { period_ms, start: None });
     let cron = |expr: &str| {

@@ -168,7 +168,7 @@ fn old_payload_does_not_run_under_a_new_type() {
     let task = rig.state.find("r").expect("task restored");
     assert_eq!(rig.state.profile_of(task).map(|it| &*it.kind), Some("shell"));
     let run = rig.state.live_run(task, RunNumber(1)).expect("its attempt is open");
-    assert_ne!(rig.state.payload_of(run.slot.0), b"rm -r /");
+    assert_ne!(rig.state.records.payload_of(run.slot), b"rm -r /");
 }
 
 #[test]

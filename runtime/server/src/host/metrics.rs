@@ -128,6 +128,8 @@ pub struct Metrics {
     leases_expired: Counter,
     fenced: Counter,
     violations: Counter,
+    /// How many of the broken invariants of this process `violations` includes.
+    broken_invariants: AtomicU64,
     snapshot_bytes: Gauge,
     term: Gauge,
     is_leader: Gauge,
@@ -168,6 +170,7 @@ impl Metrics {
             leases_expired: Counter::default(),
             fenced: Counter::default(),
             violations: Counter::default(),
+            broken_invariants: AtomicU64::new(0),
             snapshot_bytes: Gauge::default(),
             term: Gauge::default(),
             is_leader: Gauge::default(),
@@ -287,6 +290,8 @@ impl Metrics {
     pub fn render(&self, reading: GaugeValues, format: Format) -> String {
         // Hold the lock throughout, or a concurrent scrape could miss the series that are reset.
         let registry = self.registry.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        let broken = super::invariants::total();
+        self.violations.inc_by(broken - self.broken_invariants.swap(broken, Ordering::Relaxed));
         self.health.set(&reading);
         self.term.set(signed(reading.term));
         self.is_leader.set(i64::from(reading.is_leader));
@@ -387,6 +392,16 @@ mod tests {
             assert!(page.contains(line), "{line} is missing in\n{page}");
         }
         assert!(page.ends_with("# EOF\n"));
+
+        // This is not a test of its own, because the count belongs to the process.
+        metrics.violation();
+        for _ in 0..3 {
+            crate::host::invariants::report(std::panic::Location::caller(), "this is a test");
+        }
+        for _ in 0..2 {
+            let page = metrics.render(GaugeValues::default(), Format::OpenMetrics);
+            assert!(page.contains("dtask_invariant_violations_total 4\n"), "{page}");
+        }
     }
 
     #[test]

@@ -4,6 +4,7 @@
 mod backup;
 pub mod event_loop;
 pub mod inbox;
+pub mod invariants;
 pub mod memory;
 pub mod metrics;
 pub mod peers;

@@ -6,6 +6,7 @@
 
 use core::time::Duration;
 
+use crate::id::Slot;
 use crate::limits;
 use crate::seeded_bugs::Bug;
 use crate::spec::{NotifyEvent, Profile, StopReason};
@@ -28,70 +29,76 @@ struct AlarmTimes {
 impl State {
     /// Sets the alarms of the runs that the entry touched, and checks the runs whose alarm is due.
     pub(in crate::state::apply) fn run_alarms(&mut self, changes: &mut Changes) {
-        if self.profiles.are_plain() && self.run_conditions.is_empty() && !self.has_default_late() {
+        if self.records.profiles().are_plain()
+            && self.records.all_conditions().is_empty()
+            && !self.has_default_late()
+        {
             return;
         }
         let (mut watched, mut work) = (0, 0);
         loop {
-            while let Some(&slot) = self.dirty.get(watched) {
+            while let Some(&slot) = self.records.touched().get(watched) {
                 self.set_alarm(slot);
                 watched += 1;
             }
-            let due = self.run_conditions.first_alarm().filter(|(at, _)| *at <= self.meta.at);
+            let due =
+                self.records.all_conditions().first_alarm().filter(|(at, _)| *at <= self.meta.at);
             let Some((_, slot)) = due.filter(|_| work < limits::ROWS_PER_COMMAND_MAX) else {
                 return;
             };
             // Visiting 16 dependencies costs about as much as touching one record.
             work += 1 + self
-                .run_conditions
-                .get(slot)
+                .records
+                .conditions(slot)
                 .map_or(0, |run_conditions| run_conditions.dependencies().len() / 16);
             let reported = changes.resolved_dependencies;
-            self.edit_conditions_head(slot, |head| head.alarm = None);
+            self.edit(slot).conditions_head(|head| head.alarm = None);
             self.check_conditions(slot, changes);
             self.promote_touched_keys();
             self.set_alarm(slot);
-            work += self.dirty.len() - watched + changes.resolved_dependencies - reported;
+            work +=
+                self.records.touched().len() - watched + changes.resolved_dependencies - reported;
         }
     }
 
     /// Makes a run's alarm due now, because something that it may wait for has happened.
-    pub(in crate::state::apply) fn alarm_now(&mut self, slot: u32) {
+    pub(in crate::state::apply) fn alarm_now(&mut self, slot: Slot) {
         let at = self.meta.at;
-        self.edit_conditions_head(slot, |head| {
-            head.alarm = Some(head.alarm.map_or(at, |set| set.min(at)))
-        });
+        self.edit(slot)
+            .conditions_head(|head| head.alarm = Some(head.alarm.map_or(at, |set| set.min(at))));
     }
 
     /// Advances a run's alarm to the earliest time that its conditions need.
-    pub(in crate::state::apply) fn set_alarm(&mut self, slot: u32) {
+    pub(in crate::state::apply) fn set_alarm(&mut self, slot: Slot) {
         let Some(AlarmTimes { since, queue_timeout, deadline, late }) = self.alarm_times(slot)
         else {
             return;
         };
         let held = self
-            .run_conditions
-            .get(slot)
+            .records
+            .conditions(slot)
             .map_or((None, None), |it| (it.head.alarm, it.head.queued_since));
         let alarm = [held.0, queue_timeout, deadline, late].into_iter().flatten().min();
         if held != (alarm, since) {
-            self.edit_conditions_head(slot, |head| {
-                (head.alarm, head.queued_since) = (alarm, since)
-            });
+            self.edit(slot)
+                .conditions_head(|head| (head.alarm, head.queued_since) = (alarm, since));
         }
     }
 
     /// Enforces a run's conditions at the current time. Upholds S41.
-    fn check_conditions(&mut self, slot: u32, changes: &mut Changes) {
+    fn check_conditions(&mut self, slot: Slot, changes: &mut Changes) {
         let Some(times) = self.alarm_times(slot) else { return };
         let at = self.meta.at;
         let is_due = |time: Option<Timestamp>| time.is_some_and(|time| time <= at);
         if is_due(times.late) {
-            self.edit_conditions_head(slot, |head| head.late_notified = true);
+            self.edit(slot).conditions_head(|head| head.late_notified = true);
             self.notify(slot, NotifyEvent::Late, changes);
         }
-        let open =
-            self.slab.get(slot).filter(|run| run.phase == Phase::Running).map(|run| run.last_token);
+        let open = self
+            .records
+            .require(slot)
+            .filter(|run| run.phase == Phase::Running)
+            .map(|run| run.last_token);
         match open {
             Some(token) => {
                 if is_due(times.deadline) {
@@ -116,28 +123,29 @@ impl State {
     /// Finishes a run that has no open attempt, and records the reason.
     pub(in crate::state::apply) fn finish_with_reason(
         &mut self,
-        slot: u32,
+        slot: Slot,
         status: TaskStatus,
         reason: FinishReason,
         changes: &mut Changes,
     ) {
         self.touch_run(slot);
-        self.unlink(slot);
-        self.edit_conditions_head(slot, |head| head.finish_reason = Some(reason));
+        self.edit(slot).unlink();
+        self.edit(slot).conditions_head(|head| head.finish_reason = Some(reason));
         self.finish(slot, status, changes);
     }
 
     /// Returns `None` unless `slot` holds an unfinished run.
-    fn alarm_times(&self, slot: u32) -> Option<AlarmTimes> {
-        let run = self.slab.get(slot).filter(|run| !run.is_done() && !run.has(flag::RECURRING))?;
-        let profile = &self.profiles.get(run.profile)?.profile;
+    fn alarm_times(&self, slot: Slot) -> Option<AlarmTimes> {
+        let run =
+            self.records.get(slot).filter(|run| !run.is_done() && !run.has(flag::RECURRING))?;
+        let profile = &self.records.profile(run.profile)?.profile;
         let conditions = profile.conditions();
-        let head = self.run_conditions.get(slot).map(|run_conditions| &run_conditions.head);
+        let head = self.records.conditions(slot).map(|run_conditions| &run_conditions.head);
         // During a resume the run can be `Held` without a cause, until its predecessor is admitted.
         let queues = || {
             run.is_runnable()
                 || run.phase == Phase::Held
-                    && matches!(self.hold_of(slot, run), None | Some(Hold::Previous(_)))
+                    && matches!(self.records.hold_of(slot, run), None | Some(Hold::Previous(_)))
         };
         let timeout = conditions.queue_timeout_ms.filter(|_| queues());
         let since =
@@ -169,20 +177,22 @@ impl State {
             let earliest = self.meta.at + timeout;
             return earliest.plus_micros(MINUTE - earliest.as_micros().rem_euclid(MINUTE));
         }
-        let resumed = [queue, ""].into_iter().filter_map(|name| self.resumed.get(name).copied());
+        let resumed =
+            [queue, ""].into_iter().filter_map(|name| self.cluster.resumed.get(name).copied());
         resumed.fold(since, Timestamp::max) + timeout
     }
 
     /// Records when a queue or the cluster resumed. Keeps the newest `QUEUES_PAUSED_MAX` times.
     pub(in crate::state::apply) fn note_resumed(&mut self, queue: &str) {
-        if self.run_conditions.is_empty() {
+        if self.records.all_conditions().is_empty() {
             return;
         }
-        self.set_resumed(queue, Some(self.meta.at));
-        if self.resumed.len() > limits::QUEUES_PAUSED_MAX
-            && let Some((earliest, _)) = self.resumed.iter().min_by_key(|(_, at)| **at)
+        let resumed = &mut self.cluster.resumed;
+        resumed.insert(queue.into(), self.meta.at);
+        if resumed.len() > limits::QUEUES_PAUSED_MAX
+            && let Some((earliest, _)) = resumed.iter().min_by_key(|(_, at)| **at)
         {
-            self.set_resumed(&earliest.clone(), None);
+            resumed.remove(&earliest.clone());
         }
     }
 }

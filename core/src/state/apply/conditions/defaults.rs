@@ -5,7 +5,7 @@ use core::time::Duration;
 
 use super::message;
 use super::notify::work;
-use crate::id::RecordRef;
+use crate::id::{RecordRef, Slot};
 use crate::spec::{NotifyEvent, TaskMetadata};
 use crate::state::apply::Changes;
 use crate::state::rows::settings::{ClusterFault, FAULTS_MAX, NotifyWindow, SettingsRow};
@@ -28,17 +28,17 @@ impl State {
 
     /// After how long the default `late` notification is due for a run. One-off tasks get none,
     /// because a backlog would need an alarm for each of its tasks.
-    pub(super) fn default_late_after(&self, slot: u32) -> Option<Duration> {
+    pub(super) fn default_late_after(&self, slot: Slot) -> Option<Duration> {
         if !self.has_default_late() {
             return None;
         }
-        let run = self.parent_of(slot).map(|_| self.reference(slot))?;
+        let run = self.records.parent_of(slot).map(|_| self.records.reference(slot))?;
         let row = self.defaults_for(run).filter(|row| run.serial.0 >= row.late_from_serial)?;
         self.belongs_to_schedule(run).then(|| Duration::from_millis(row.values.late_after_ms))
     }
 
     fn belongs_to_schedule(&self, source: RecordRef) -> bool {
-        let task = self.task_of(source).and_then(|task| self.schedules.get(task.slot.0));
+        let task = self.task_of(source).and_then(|task| self.records.series(task.slot));
         task.is_some_and(|task| task.recurrence.is_some())
     }
 
@@ -46,7 +46,7 @@ impl State {
     pub(super) fn admit_default(&mut self, source: RecordRef, event: NotifyEvent) -> bool {
         let schedule = self.task_of(source).filter(|_| self.belongs_to_schedule(source));
         let (start, schedule) = (self.meta.at, schedule.map(|task| task.serial.0));
-        self.edit_settings(|row| {
+        self.cluster.edit_settings(|row| {
             let window =
                 row.window.get_or_insert(NotifyWindow { start, ..NotifyWindow::default() });
             if window.admit(schedule) {
@@ -65,7 +65,7 @@ impl State {
         let Some(window) = window.filter(|window| window.end() <= self.meta.at).cloned() else {
             return;
         };
-        let settings = self.edit_settings(|row| {
+        let settings = self.cluster.edit_settings(|row| {
             row.window = None;
             row.values.clone()
         });
@@ -99,7 +99,7 @@ impl State {
         if is_full || !self.post_for_cluster(event, payload, changes) {
             return Err(Refusal::Full);
         }
-        self.edit_settings(|row| {
+        self.cluster.edit_settings(|row| {
             row.faults.retain(|known| *known != fault);
             row.faults.extend(active.then_some(fault));
         });

@@ -7,7 +7,8 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::message::{self, Notice};
-use crate::id::RecordRef;
+use crate::id::{RecordRef, Slot};
+use crate::invariant::Assume;
 use crate::member::{LEVEL_2, LEVEL_3};
 use crate::namespace;
 use crate::seeded_bugs::Bug;
@@ -34,11 +35,11 @@ impl State {
     /// counted in its task's failure streak.
     pub(in crate::state::apply) fn notify_of_finish(
         &mut self,
-        slot: u32,
+        slot: Slot,
         status: TaskStatus,
         changes: &mut Changes,
     ) {
-        let task = self.parent_of(slot).and_then(|task| self.schedules.get(task.slot.0));
+        let task = self.records.parent_of(slot).and_then(|task| self.records.series(task.slot));
         let was_failing = task.is_some_and(|task| task.failures > 0);
         if status == TaskStatus::Failed && (!was_failing || Bug::EveryFailureNotifies.is_on()) {
             self.notify(slot, NotifyEvent::Failure, changes);
@@ -49,11 +50,11 @@ impl State {
 
     pub(in crate::state::apply) fn notify(
         &mut self,
-        slot: u32,
+        slot: Slot,
         event: NotifyEvent,
         changes: &mut Changes,
     ) {
-        let named = self.reference(slot);
+        let named = self.records.reference(slot);
         let Some(url) = self.notify_url(named, event) else { return };
         let Some(run) = self.run_view(slot).filter(|run| run.cause != RunCause::Backfill) else {
             return;
@@ -83,12 +84,11 @@ impl State {
             return true;
         }
         // P12.10: a notification can cost 100 times as much as its task.
-        if !is_default && self.is_at_hard_quota(source.slot.0) {
+        if !is_default && self.is_at_hard_quota(source.slot) {
             return false;
         }
-        let (Some(own), Some(task)) = (self.profile_of(source), self.id_of(source)) else {
-            return false;
-        };
+        let found = self.profile_of(source).zip(self.id_of(source));
+        let Some((own, task)) = found.assume("the source of a notice exists") else { return false };
         let context = (self.meta.level >= LEVEL_2).then(|| message::MessageContext {
             ui_url: self.settings().map_or("", |row| &row.values.ui_url),
             output: notice.run.token.map_or(&[], |token| self.tail_of(token)),

@@ -8,6 +8,7 @@ use core::time::Duration;
 
 use super::message::Notice;
 use crate::id::{RecordRef, Serial};
+use crate::invariant::Assume;
 use crate::member::LEVEL_2;
 use crate::spec::NotifyEvent;
 use crate::spec::schedule::SKIPPED_MISFIRE;
@@ -40,7 +41,7 @@ impl State {
         if self.meta.level < LEVEL_2 {
             return None;
         }
-        let schedule = self.schedules.get(fire.target.slot.0)?;
+        let schedule = self.records.series(fire.target.slot)?;
         let is_silent = self.profile_of(fire.target)?.conditions().notify.is_empty()
             && self.defaults_for(fire.target).is_none();
         if is_silent && schedule.notified == Notified::default() {
@@ -57,8 +58,11 @@ impl State {
     }
 
     fn blocking_run(&self, schedule: &RunSeries) -> Option<RunView> {
-        let (oldest, _) =
-            self.exclusive_runs(schedule).next().filter(|_| self.loses_fire_time(schedule))?;
+        let (oldest, _) = self
+            .records
+            .exclusive_runs(schedule)
+            .next()
+            .filter(|_| self.records.loses_fire_time(schedule))?;
         Some(RunView { reason: "overlap".into(), ..self.run_view(oldest)? })
     }
 
@@ -69,8 +73,8 @@ impl State {
         skip: StreakEvent,
         changes: &mut Changes,
     ) {
-        let slot = skip.task.slot.0;
-        let Some(schedule) = self.schedules.get(slot) else { return };
+        let slot = skip.task.slot;
+        let Some(schedule) = self.records.require_series(slot) else { return };
         let Notified { missed, overlap } = schedule.notified;
         let notified = match &skip.cause {
             SkipCause::None => Notified::default(),
@@ -86,7 +90,7 @@ impl State {
                     || self.post_skip(&skip, NotifyEvent::Overlap, run.clone(), changes),
             },
         };
-        if let Some(schedule) = self.schedules.get_mut(slot) {
+        if let Some(schedule) = self.edit(slot).series() {
             schedule.notified = notified;
         }
     }
@@ -98,9 +102,8 @@ impl State {
         run: RunView,
         changes: &mut Changes,
     ) -> bool {
-        let Some(conditions) = self.profile_of(skip.task).map(|own| own.conditions()) else {
-            return false;
-        };
+        let own = self.profile_of(skip.task).assume("a schedule that fires exists");
+        let Some(conditions) = own.map(|own| own.conditions()) else { return false };
         let late_after = self
             .defaults_for(skip.task)
             .map_or(conditions.late_after(), |row| Duration::from_millis(row.values.late_after_ms));

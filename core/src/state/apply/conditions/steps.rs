@@ -13,6 +13,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use crate::id::{InstanceId, RecordRef, Slot, Token};
+use crate::invariant::Assume;
 use crate::limits;
 use crate::seeded_bugs::Bug;
 use crate::spec::conditions::WORKER_LABEL;
@@ -47,7 +48,7 @@ impl State {
         }
         let profiles: Vec<Profile> =
             workers.iter().map(|worker| broadcast_profile(profile, worker)).collect();
-        let payload = Bytes::copy_from_slice(self.payload_of(slot));
+        let payload = Bytes::copy_from_slice(self.records.payload_of(slot));
         // Input that the API would have refused gives no steps, so the run fails.
         let parts = match workers {
             [] => steps::rows(&payload)
@@ -61,13 +62,13 @@ impl State {
         let token = self.start_queued(slot, InstanceId::SCHEDULER, changes);
         self.alarm_now(slot);
         let first = self
-            .run_conditions
-            .get(slot)
+            .records
+            .conditions(slot)
             .map_or(0, |run_conditions| run_conditions.dependencies().len());
         for (index, part) in (first..).zip(parts) {
-            self.set_dependency(slot, index, part);
+            self.edit(slot).set_dependency(index, part);
         }
-        let priority = self.slab.get(slot).map_or(0, |run| run.priority);
+        let priority = self.records.require(slot).map_or(0, |run| run.priority);
         for (index, profile) in (first..).zip(profiles) {
             let work =
                 StepTask { priority, profile, payload: payload.clone(), reused_result: None };
@@ -78,16 +79,16 @@ impl State {
 
     /// Starts, skips or stops the steps of a run if its open attempt is a workflow, and closes the
     /// attempt after the last step. Upholds S36.
-    pub(super) fn advance_workflow(&mut self, slot: u32, token: u64, changes: &mut Changes) {
+    pub(super) fn advance_workflow(&mut self, slot: Slot, token: u64, changes: &mut Changes) {
         let own = self.attempts.open(token).filter(|open| open.instance == InstanceId::SCHEDULER);
         let (Some(stop), Some(run_conditions)) =
-            (own.map(|open| open.stop), self.run_conditions.get(slot))
+            (own.map(|open| open.stop), self.records.conditions(slot))
         else {
             return;
         };
         let first = run_conditions.upstreams().len();
         for (step, action) in
-            step_actions(&self.step_rows(slot), run_conditions.steps(), stop.is_some())
+            step_actions(&self.records.step_rows(slot), run_conditions.steps(), stop.is_some())
         {
             match action {
                 StepAction::Start(work) => {
@@ -107,7 +108,7 @@ impl State {
     }
 
     /// Whether a worker has started any step of this run.
-    pub(super) fn has_started_step(&self, slot: u32) -> bool {
+    pub(super) fn has_started_step(&self, slot: Slot) -> bool {
         self.steps_of(slot).iter().any(|step| match (step.task, &step.outcome) {
             (None, _) => false,
             (Some(_), Some(end)) => end.execution.is_some(),
@@ -115,23 +116,24 @@ impl State {
         })
     }
 
-    fn steps_of(&self, slot: u32) -> &[Dependency] {
-        self.run_conditions.get(slot).map_or(&[], RunConditions::steps)
+    fn steps_of(&self, slot: Slot) -> &[Dependency] {
+        self.records.conditions(slot).map_or(&[], RunConditions::steps)
     }
 
     fn begin_step(
         &mut self,
-        (slot, index): (u32, usize),
+        (slot, index): (Slot, usize),
         token: Token,
         work: &StepTask,
         changes: &mut Changes,
     ) {
         let Some(part) =
-            self.run_conditions.get(slot).and_then(|it| it.dependencies().get(index)).cloned()
+            self.records.conditions(slot).and_then(|it| it.dependencies().get(index)).cloned()
         else {
             return;
         };
-        let task = self.id_of(self.reference(slot)).unwrap_or_default();
+        let task =
+            self.id_of(self.records.reference(slot)).assume("a run has a task").unwrap_or_default();
         // Unlike the id, the name is the same in every run.
         let (id, name) = (steps::id_of(task, token, &part.name), format!("{task}~{}", part.name));
         let made = match self.is_at_hard_quota(slot) {
@@ -141,7 +143,9 @@ impl State {
             }
         };
         match made {
-            Ok(made) => self.set_dependency(slot, index, Dependency { task: Some(made), ..part }),
+            Ok(made) => {
+                self.edit(slot).set_dependency(index, Dependency { task: Some(made), ..part })
+            }
             Err(why) => {
                 self.resolve_dependency(
                     (slot, index),
@@ -153,7 +157,7 @@ impl State {
         }
     }
 
-    fn stop_steps(&mut self, slot: u32, why: StopReason, changes: &mut Changes) {
+    fn stop_steps(&mut self, slot: Slot, why: StopReason, changes: &mut Changes) {
         let why = if why == StopReason::Terminated { why } else { StopReason::Cancelled };
         let needs_stop = |step: &RecordRef| {
             let open = self.record(*step).and_then(|step| self.attempts.open(step.last_token));
@@ -162,14 +166,14 @@ impl State {
         let steps: Vec<_> =
             self.steps_of(slot).iter().filter_map(Dependency::awaits).filter(needs_stop).collect();
         for step in steps {
-            self.stop(step.slot.0, step, why, changes);
+            self.stop(step.slot, step, why, changes);
         }
     }
 
     /// Closes a workflow's attempt, with the outcome of each step as its result.
     fn close_workflow(
         &mut self,
-        slot: u32,
+        slot: Slot,
         token: Token,
         stop: Option<StopReason>,
         changes: &mut Changes,
@@ -191,7 +195,7 @@ impl State {
         };
         let (output, tail) = self.graph(slot, token);
         let close = Close {
-            slot: Slot(slot),
+            slot,
             token,
             outcome,
             started_at: self.attempts.open(token.0).map(|open| open.opened_at),

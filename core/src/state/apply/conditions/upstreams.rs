@@ -4,7 +4,8 @@
 use alloc::vec::Vec;
 
 use crate::cursor::Cursor;
-use crate::id::Token;
+use crate::id::{Slot, Token};
+use crate::invariant::Assume;
 use crate::limits;
 use crate::spec::upstream::read_archived_upstreams;
 use crate::spec::{ArchivedUpstreams, UpstreamOutcome, UpstreamResult};
@@ -41,7 +42,7 @@ impl State {
     }
 
     pub(in crate::state::apply) fn upstream_ids(&self, profile: u32) -> impl Iterator<Item = &str> {
-        let held = self.profiles.get(profile).into_iter();
+        let held = self.records.profile(profile).into_iter();
         held.flat_map(|held| &held.profile.conditions().after).map(|id| &**id)
     }
 
@@ -58,34 +59,33 @@ impl State {
         if self.dependents_len(task) >= limits::DEPENDENTS_MAX {
             return Err(Refusal::TooManyDependents);
         }
-        let outcome = self.outcome_for_dependents(task.slot.0);
+        let outcome = self.outcome_for_dependents(task.slot);
         Ok(Dependency { task: Some(task), outcome, ..Dependency::named(id) })
     }
 
     pub(in crate::state::apply) fn hold_for_upstreams(
         &mut self,
-        slot: u32,
+        slot: Slot,
         upstreams: Vec<Dependency>,
     ) {
         if upstreams.is_empty() {
             return;
         }
-        self.edit_conditions_head(slot, |head| {
-            (head.upstreams, head.waits) = (upstreams.len() as u16, true)
-        });
+        self.edit(slot)
+            .conditions_head(|head| (head.upstreams, head.waits) = (upstreams.len() as u16, true));
         for (index, dependency) in upstreams.into_iter().enumerate() {
             let outcome =
                 dependency.outcome.map(|outcome| outcome.within(&mut self.result_capacity(slot)));
-            self.set_dependency(slot, index, Dependency { outcome, ..dependency });
+            self.edit(slot).set_dependency(index, Dependency { outcome, ..dependency });
         }
         self.alarm_now(slot);
     }
 
     /// Once all upstream tasks have finished, releases the run or finishes it according to its
     /// failure policy. A manual run is always released.
-    pub(super) fn check_upstreams(&mut self, slot: u32, changes: &mut Changes) {
+    pub(super) fn check_upstreams(&mut self, slot: Slot, changes: &mut Changes) {
         let Some(conditions) =
-            self.run_conditions.get(slot).filter(|conditions| conditions.head.waits)
+            self.records.conditions(slot).filter(|conditions| conditions.head.waits)
         else {
             return;
         };
@@ -94,15 +94,15 @@ impl State {
         else {
             return;
         };
-        let Some(run) = self.slab.get(slot) else { return };
-        let own = self.profiles.get(run.profile).filter(|_| !run.has(flag::RUN));
+        let Some(run) = self.records.require(slot) else { return };
+        let own = self.records.profile(run.profile).filter(|_| !run.has(flag::RUN));
         let held = run.phase == Phase::Held;
         if let Some(fate) = own.and_then(|own| {
             own.profile.conditions().on_failure.outcome_without_running(fates.into_iter())
         }) {
             return self.finish_with_reason(slot, fate.into(), FinishReason::of(fate), changes);
         }
-        self.edit_conditions_head(slot, |head| head.waits = false);
+        self.edit(slot).conditions_head(|head| head.waits = false);
         if held {
             self.touch_run(slot);
             self.admit(slot, None, changes);
@@ -112,15 +112,16 @@ impl State {
     /// Passes the outcome of a touched, finished record to its dependents and drops its conditions.
     pub(in crate::state::apply) fn notify_dependents(
         &mut self,
-        slot: u32,
+        slot: Slot,
         status: TaskStatus,
         changes: &mut Changes,
     ) {
-        let parent = self.parent_of(slot);
-        let task = parent.unwrap_or_else(|| self.reference(slot));
+        let parent = self.records.parent_of(slot);
+        let task = parent.unwrap_or_else(|| self.records.reference(slot));
         // A skipped fire time does not resolve a dependency on the schedule.
         let counts = parent.is_none() || status != TaskStatus::Skipped;
-        if let Some(runs) = self.run_conditions.dependents(task.serial).filter(|_| counts).cloned()
+        if let Some(runs) =
+            self.records.all_conditions().dependents(task.serial).filter(|_| counts).cloned()
             && let Some(end) = self.outcome_for_dependents(slot)
         {
             let reason = self.run_view(slot).map(|run| run.reason).unwrap_or_default();
@@ -133,10 +134,10 @@ impl State {
             }
         }
         let why =
-            self.run_conditions.get(slot).and_then(|conditions| conditions.head.finish_reason);
-        self.drop_conditions(slot);
+            self.records.conditions(slot).and_then(|conditions| conditions.head.finish_reason);
+        self.edit(slot).drop_conditions();
         if why.is_some() {
-            self.edit_conditions_head(slot, |head| head.finish_reason = why);
+            self.edit(slot).conditions_head(|head| head.finish_reason = why);
         }
     }
 
@@ -144,39 +145,34 @@ impl State {
     /// upstream task may leave memory.
     pub(super) fn resolve_dependency(
         &mut self,
-        (slot, index): (u32, usize),
+        (slot, index): (Slot, usize),
         outcome: &UpstreamResult,
         reason: &str,
     ) {
-        let Some(dependency) =
-            self.run_conditions.get(slot).and_then(|it| it.dependencies().get(index))
-        else {
-            return;
-        };
+        let dependency = self.records.conditions(slot).and_then(|it| it.dependencies().get(index));
+        let Some(dependency) = dependency.assume("a resolved dependency exists") else { return };
         let outcome = Some(outcome.within(&mut self.result_capacity(slot)));
-        self.set_dependency(
-            slot,
-            index,
-            Dependency { outcome, reason: reason.into(), ..dependency.clone() },
-        );
+        let resolved = Dependency { outcome, reason: reason.into(), ..dependency.clone() };
+        self.edit(slot).set_dependency(index, resolved);
     }
 
     /// How many more bytes of upstream results a run may hold. Each namespace has its own limit, so
     /// that it cannot use up the cluster's.
-    fn result_capacity(&self, slot: u32) -> usize {
+    fn result_capacity(&self, slot: Slot) -> usize {
         let handed = self.usage_of(slot).result_bytes as usize;
-        self.run_conditions
+        self.records
+            .all_conditions()
             .result_capacity(slot)
             .min(limits::UPSTREAM_BYTES_PER_NAMESPACE_MAX.saturating_sub(handed))
     }
 
-    fn outcome_for_dependents(&self, slot: u32) -> Option<UpstreamResult> {
-        let record = self.slab.get(slot)?;
+    fn outcome_for_dependents(&self, slot: Slot) -> Option<UpstreamResult> {
+        let record = self.records.require(slot)?;
         let Phase::Done(status) = record.phase else { return None };
         let reason =
-            self.run_conditions.get(slot).and_then(|conditions| conditions.head.finish_reason);
+            self.records.conditions(slot).and_then(|conditions| conditions.head.finish_reason);
         let fate: UpstreamOutcome = status.fate(reason.map_or("", FinishReason::code))?;
-        let token = match self.schedules.get(slot) {
+        let token = match self.records.series(slot) {
             Some(schedule) => schedule.last_run.as_ref().and_then(|run| run.token),
             None => Some(Token(record.last_token)).filter(|token| token.0 > 0),
         };

@@ -8,18 +8,8 @@ use alloc::vec::Vec;
 use crate::state::State;
 use crate::state::index::keys::{KeyId, KeyedRun};
 use crate::state::index::queues::QueueId;
-use crate::state::rows::record::{NONE, Phase};
 
 impl State {
-    /// The run's entry in the key index, or `None` if it has no concurrency key.
-    pub(in crate::state) fn keyed_run(&self, slot: u32) -> Option<KeyedRun> {
-        let record = self.slab.get(slot)?;
-        let interned = self.profiles.get(record.profile)?;
-        let (key, class, priority) = (interned.key?, interned.class, record.priority);
-        let is_debounced = self.debounce_of(slot).is_some();
-        Some(KeyedRun { key, class, priority, serial: record.serial, slot, is_debounced })
-    }
-
     /// Whether a run that is being admitted must wait for others with its concurrency key.
     pub(in crate::state::apply) fn must_wait_for_key(&self, run: &KeyedRun) -> bool {
         !self.classes.keys.is_group_empty(run) || self.key_capacity(run.key) == 0
@@ -40,17 +30,16 @@ impl State {
     /// Queues the first waiting run of each class and priority that has none queued. Runs are
     /// queued in order of creation, because class ids differ between nodes.
     fn promote_key(&mut self, key: KeyId) {
-        let firsts = self.classes.keys.promotable(key).filter_map(|slot| self.keyed_run(slot));
+        let firsts =
+            self.classes.keys.promotable(key).filter_map(|slot| self.records.keyed_run(slot));
         let mut next: Vec<KeyedRun> = firsts.collect();
         next.sort_unstable_by_key(|run| run.serial);
         for run in next {
             self.touch_run(run.slot);
-            let Some(record) = self.slab.get_mut(run.slot) else { continue };
             let sequence = self.meta.next_sequence;
-            record.phase = Phase::Ready { sequence, prev: NONE, next: NONE };
             self.meta.next_sequence += 1;
             self.classes.keys.promote(run);
-            self.classes.push(&mut self.slab, run.class, run.slot);
+            self.edit(run.slot).enqueue(run.class, sequence);
         }
     }
 

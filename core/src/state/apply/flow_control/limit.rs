@@ -7,8 +7,7 @@ use core::ops::Bound;
 
 use crate::state::command::limits::{LimitsPatch, Patch};
 use crate::state::index::queues::ClassId;
-use crate::state::rows::limits::{QueueLimits, UNLIMITED, put_limits};
-use crate::state::rows::tags::kind;
+use crate::state::rows::limits::{QueueLimits, UNLIMITED};
 use crate::state::{Applied, Refusal, State};
 use crate::{limits, namespace};
 
@@ -26,7 +25,7 @@ impl State {
         if queue.is_empty() || queue.len() > 4 * limits::NAME_CHARS_MAX || is_invalid {
             return Err(Refusal::Malformed);
         }
-        let before = self.limits.get(queue).copied();
+        let before = self.cluster.limits.get(queue).copied();
         let mut wanted = before.unwrap_or_default();
         wanted.concurrency = concurrency.apply_to(wanted.concurrency);
         if rate != Patch::Keep {
@@ -38,7 +37,7 @@ impl State {
             Patch::Set(max) => max,
         };
         let more = before.is_none() && !wanted.is_empty();
-        if more && !has_room(&self.limits, queue, limits::QUEUES_LIMITED_MAX) {
+        if more && !has_room(&self.cluster.limits, queue, limits::QUEUES_LIMITED_MAX) {
             return Err(Refusal::Full);
         }
         self.put_limits(queue, wanted);
@@ -52,7 +51,7 @@ impl State {
 
     /// Counts an attempt against its queue's rate limit. Retries count like first attempts.
     pub(in crate::state::apply) fn count_start(&mut self, class: ClassId) {
-        if self.limits.is_empty() {
+        if self.cluster.limits.is_empty() {
             return;
         }
         let rated = self.classes.queue_of(class).filter(|it| it.gate.limits.rate.is_some());
@@ -62,15 +61,11 @@ impl State {
         }
     }
 
-    fn put_limits(&mut self, queue: &str, limits: QueueLimits) {
-        if let Some(before) = self.limits.remove(queue) {
-            let row = self.digest.row(kind::LIMIT, |out| put_limits(out, queue, &before));
-            self.digest.subtract(row);
-        }
-        if !limits.is_empty() {
-            let row = self.digest.row(kind::LIMIT, |out| put_limits(out, queue, &limits));
-            self.digest.add(row);
-            self.limits.insert(queue.into(), limits);
+    pub(in crate::state) fn put_limits(&mut self, queue: &str, limits: QueueLimits) {
+        if limits.is_empty() {
+            self.cluster.limits.remove(queue);
+        } else {
+            self.cluster.limits.insert(queue.into(), limits);
         }
         self.classes.queues.set_gate(queue, self.gate_of(queue));
     }

@@ -3,18 +3,14 @@
 //! A paused task holds its runs and does not fire. A paused queue or cluster starts no attempts and
 //! touches no task, so the pause costs one row however many runs wait.
 
-use alloc::vec::Vec;
-
 use super::limit::has_room;
-use crate::id::RecordRef;
+use crate::id::{RecordRef, Slot};
 use crate::limits;
 use crate::spec::schedule::SKIPPED_PAUSED;
 use crate::state::apply::Changes;
 use crate::state::apply::attempt::skip_reason;
 use crate::state::apply::schedules::recurring::NewRun;
-use crate::state::rows::codec::put_queue_pause;
 use crate::state::rows::record::{Phase, Record, flag};
-use crate::state::rows::tags::kind;
 use crate::state::view::PauseView;
 use crate::state::{Applied, Refusal, ResumePoint, SkippedFires, State};
 use crate::time::Timestamp;
@@ -33,13 +29,12 @@ impl State {
         if matches!(phase, Phase::Done(_)) || flags & flag::CANCEL != 0 {
             return Err(Refusal::Terminal);
         }
-        self.touch(slot);
         let at = self.meta.at;
-        let extras = self.extras_mut(slot);
-        let since = extras.paused.as_ref().map_or(at, |paused| paused.since);
-        extras.paused = Some(PauseView { since, note: note.into() });
-        self.schedules.set_paused(slot, target.serial.0, true);
-        for run in self.unfinished_slots(slot) {
+        self.edit(slot).extras(|extras| {
+            let since = extras.paused.as_ref().map_or(at, |paused| paused.since);
+            extras.paused = Some(PauseView { since, note: note.into() });
+        });
+        for run in self.records.unfinished_slots(slot) {
             self.hold_if_blocked(run);
         }
         // A manual run may have been waiting for a run that is now held.
@@ -48,14 +43,12 @@ impl State {
     }
 
     /// Takes a run out of its ready queue if something now holds it.
-    pub(in crate::state::apply) fn hold_if_blocked(&mut self, slot: u32) {
-        let Some(record) = self.slab.get(slot) else { return };
-        if record.is_runnable() && self.hold_of(slot, record).is_some() {
+    pub(in crate::state::apply) fn hold_if_blocked(&mut self, slot: Slot) {
+        let Some(record) = self.records.require(slot) else { return };
+        if record.is_runnable() && self.records.hold_of(slot, record).is_some() {
             self.touch_run(slot);
-            self.unlink(slot);
-            if let Some(record) = self.slab.get_mut(slot) {
-                record.phase = Phase::Held;
-            }
+            self.edit(slot).unlink();
+            self.edit(slot).set_phase(Phase::Held);
         }
         // A run that was already held is not touched, but its `queue_timeout` may stop or restart.
         self.set_alarm(slot);
@@ -76,19 +69,18 @@ impl State {
         if matches!(phase, Phase::Done(_)) || flags & flag::CANCEL != 0 {
             return Err(Refusal::Terminal);
         }
-        if self.extras.get(&slot).is_none_or(|extras| extras.paused.is_none()) {
+        if self.records.extras(slot).is_none_or(|extras| extras.paused.is_none()) {
             return Ok(Applied::Done);
         }
         let resume_point = resume_point.filter(|_| self.due_fire_time(slot).is_some());
         if let Some(ResumePoint { revision, next, skipped }) = resume_point {
             // P2.2: the next fire time must come from the current rule.
-            if revision != self.revision(slot) {
+            if revision != self.records.revision(slot) {
                 return Err(Refusal::Stale);
             }
             self.check_next_fire(slot, next)?;
             self.check_skipped_fires(slot, skipped)?;
         }
-        self.touch(slot);
         self.unpause(slot);
         if let Some(resume_point) = resume_point {
             self.skip_fires(
@@ -99,16 +91,16 @@ impl State {
                 changes,
             )?;
         }
-        let runs = self.unfinished_slots(slot);
+        let runs = self.records.unfinished_slots(slot);
         // A started run continues, so the other runs must wait for it again.
         for &run in &runs {
             self.hold_if_blocked(run);
         }
         for run in runs {
             let free = |record: &Record| {
-                record.phase == Phase::Held && self.hold_of(run, record).is_none()
+                record.phase == Phase::Held && self.records.hold_of(run, record).is_none()
             };
-            if self.slab.get(run).is_some_and(free) {
+            if self.records.require(run).is_some_and(free) {
                 self.touch_run(run);
                 self.admit(run, None, changes);
             }
@@ -116,25 +108,22 @@ impl State {
         Ok(Applied::Done)
     }
 
-    /// Clears the pause of a touched task. The caller must admit its runs.
-    pub(in crate::state::apply) fn unpause(&mut self, slot: u32) {
-        let Some(serial) = self.slab.get(slot).map(|record| record.serial) else { return };
-        self.extras_mut(slot).paused = None;
-        self.drop_empty_extras(slot);
-        self.schedules.set_paused(slot, serial, false);
+    /// Clears the pause of a task. The caller must admit its runs.
+    pub(in crate::state::apply) fn unpause(&mut self, slot: Slot) {
+        self.edit(slot).extras(|extras| extras.paused = None);
     }
 
-    pub(in crate::state::apply) fn due_fire_time(&self, slot: u32) -> Option<Timestamp> {
-        self.schedules.get(slot)?.next_run_at.filter(|next| *next <= self.meta.at)
+    pub(in crate::state::apply) fn due_fire_time(&self, slot: Slot) -> Option<Timestamp> {
+        self.records.series(slot)?.next_run_at.filter(|next| *next <= self.meta.at)
     }
 
     /// P2.2: a new next fire time must be in the future and after the last one that fired.
     pub(in crate::state::apply) fn check_next_fire(
         &self,
-        slot: u32,
+        slot: Slot,
         next: Option<Timestamp>,
     ) -> Result<(), Refusal> {
-        let Some(schedule) = self.schedules.get(slot) else { return Err(Refusal::Malformed) };
+        let schedule = self.records.require_series(slot).ok_or(Refusal::Malformed)?;
         let later = |next: Timestamp| next > self.meta.at && Some(next) > schedule.last_fire_time;
         if next.is_none_or(later) { Ok(()) } else { Err(Refusal::Stale) }
     }
@@ -143,7 +132,7 @@ impl State {
     /// `Fire` has consumed it, the count is wrong.
     pub(in crate::state::apply) fn check_skipped_fires(
         &self,
-        slot: u32,
+        slot: Slot,
         passed: SkippedFires,
     ) -> Result<(), Refusal> {
         if self.due_fire_time(slot) == Some(passed.due) {
@@ -166,26 +155,18 @@ impl State {
         let SkippedFires { due, also_missed } = passed;
         let reason = skip_reason(why, also_missed);
         let new = NewRun::scheduled(due, Some(&reason));
-        self.set_next_fire(task.slot.0, next);
-        if let Some(schedule) = self.schedules.get_mut(task.slot.0) {
+        self.set_next_fire(task.slot, next);
+        if let Some(schedule) = self.edit(task.slot).series() {
             schedule.last_fire_time = Some(due);
         }
         self.new_run(task, &new, None, changes).map(|_| ())
-    }
-
-    /// The slots of a task's unfinished runs. A one-off task is its own run.
-    pub(in crate::state::apply) fn unfinished_slots(&self, slot: u32) -> Vec<u32> {
-        match self.schedules.get(slot) {
-            Some(schedule) => schedule.live.values().copied().collect(),
-            None => alloc::vec![slot],
-        }
     }
 
     /// Resumes the cluster and marks all fire times up to now as skipped. The leader records the
     /// skips later, one schedule at a time. A resend finds no pause, so it skips nothing more.
     pub(in crate::state::apply) fn skip_ahead(&mut self) -> Result<Applied, Refusal> {
         if self.pause_of("").is_some() {
-            self.set_skips(self.meta.at);
+            self.cluster.skips.insert((), self.meta.at);
         }
         self.set_queue_pause("", None)
     }
@@ -200,27 +181,25 @@ impl State {
         if long || queue.len() > 4 * limits::NAME_CHARS_MAX {
             return Err(Refusal::Malformed);
         }
-        let before = self.pauses.get(queue).cloned();
+        let before = self.cluster.pauses.get(queue).map(|pause| pause.since);
         // The cluster can always be paused.
         let is_new = pause.is_some() && before.is_none() && !queue.is_empty();
-        if is_new && !has_room(&self.pauses, queue, limits::QUEUES_PAUSED_MAX) {
+        if is_new && !has_room(&self.cluster.pauses, queue, limits::QUEUES_PAUSED_MAX) {
             return Err(Refusal::Full);
         }
-        if let Some(before) = &before {
-            let row = self.digest.row(kind::PAUSE, |out| put_queue_pause(out, queue, before));
-            self.digest.subtract(row);
-        }
-        if self.pauses.remove(queue).is_some() && pause.is_none() {
+        if before.is_some() && pause.is_none() {
             self.note_resumed(queue);
         }
-        if let Some(note) = pause {
-            let since = before.map_or(self.meta.at, |before| before.since);
-            let pause = PauseView { since, note: note.into() };
-            let row = self.digest.row(kind::PAUSE, |out| put_queue_pause(out, queue, &pause));
-            self.digest.add(row);
-            self.pauses.insert(queue.into(), pause);
+        let since = before.unwrap_or(self.meta.at);
+        self.put_pause(queue, pause.map(|note| PauseView { since, note: note.into() }));
+        Ok(Applied::Done)
+    }
+
+    pub(in crate::state) fn put_pause(&mut self, queue: &str, pause: Option<PauseView>) {
+        match pause {
+            Some(pause) => self.cluster.pauses.insert(queue.into(), pause),
+            None => drop(self.cluster.pauses.remove(queue)),
         }
         self.classes.queues.set_gate(queue, self.gate_of(queue));
-        Ok(Applied::Done)
     }
 }

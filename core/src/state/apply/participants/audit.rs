@@ -103,7 +103,7 @@ impl State {
             Command::Update(update) => update.target,
             Command::Delete { target, .. } => *target,
             Command::DeleteArchived { archived, .. } => {
-                self.reference(self.slot_of(archived.id.as_bytes())?)
+                self.records.reference(self.slot_of(archived.id.as_bytes())?)
             }
             _ => return None,
         };

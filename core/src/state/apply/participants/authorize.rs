@@ -46,7 +46,7 @@ impl State {
     ) -> Result<(), Refusal> {
         let Some(hash) = principal.hash else { return Ok(()) };
         let (required, scope) = self.required_access(command, table)?;
-        let grant = self.grants.get(principal.name).filter(|grant| grant.hash == hash);
+        let grant = self.cluster.grants.get(principal.name).filter(|grant| grant.hash == hash);
         let grant = grant.filter(|grant| grant.is_valid(self.meta.at)).ok_or(Refusal::Forbidden)?;
         // Upholds P12.10: a client must not occupy an id in another team's namespace.
         if !reserved_ids(command).into_iter().flatten().all(|id| grant.covers_id(id)) {
@@ -72,12 +72,12 @@ impl State {
         let Some(task) = self.task_of(task).filter(|_| grant.is_scoped()) else { return true };
         let sees = |queue: &str, kind: &str| grant.can_access(queue, kind);
         self.profile_of(task)
-            .is_none_or(|own| steps::all_classes(own, self.payload_of(task.slot.0), sees))
+            .is_none_or(|own| steps::all_classes(own, self.records.payload_of(task.slot), sees))
     }
 
     /// The grant must cover all that the task starts, and all its upstream tasks (P18.8).
     fn may_start(&self, grant: &TokenGrant, (profile, payload): (u32, &[u8])) -> bool {
-        let Some(held) = self.profiles.get(profile) else { return true };
+        let Some(held) = self.records.profile(profile) else { return true };
         let is_covered = |it: &Profile| MissingAccess::to_start(grant, it).is_none();
         let mut before = self.upstream_ids(profile).filter_map(|id| self.find(id));
         steps::all_profiles(&held.profile, payload, is_covered)

@@ -3,8 +3,6 @@
 use crate::grant::TokenGrant;
 use crate::limits;
 use crate::state::apply::Changes;
-use crate::state::rows::grants::put_named_grant;
-use crate::state::rows::tags::kind;
 use crate::state::{Applied, Refusal, State};
 
 impl State {
@@ -20,22 +18,17 @@ impl State {
         if !named || grant.is_some_and(|grant| !grant.is_within_limits()) {
             return Err(Refusal::Malformed);
         }
-        match (self.grants.get(name), grant) {
+        match (self.cluster.grants.get(name), grant) {
             (Some(stored), Some(grant)) if stored.hash == grant.hash => return Ok(Applied::Done),
             (Some(_), Some(_)) => return Err(Refusal::IdConflict),
-            (None, Some(_)) if self.grants.len() >= limits::GRANTS_MAX => {
+            (None, Some(_)) if self.cluster.grants.len() >= limits::GRANTS_MAX => {
                 return Err(Refusal::Full);
             }
             (None, Some(_)) | (_, None) => {}
         }
-        if let Some(removed) = self.grants.remove(name) {
-            let row = self.digest.row(kind::GRANT, |out| put_named_grant(out, name, &removed));
-            self.digest.subtract(row);
-        }
-        if let Some(grant) = grant {
-            let row = self.digest.row(kind::GRANT, |out| put_named_grant(out, name, grant));
-            self.digest.add(row);
-            self.grants.insert(name.into(), grant.clone());
+        match grant {
+            Some(grant) => self.cluster.grants.insert(name.into(), grant.clone()),
+            None => drop(self.cluster.grants.remove(name)),
         }
         changes.grants_changed = true;
         Ok(Applied::Done)

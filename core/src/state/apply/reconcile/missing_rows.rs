@@ -37,10 +37,11 @@ impl State {
     /// The unfinished tasks whose latest change a database at change `through` has passed.
     pub(super) fn tasks_stored_by(&self, through: u64) -> Vec<RecordRef> {
         let task = |slot| {
-            let record = self.slab.get(slot).filter(|it| !it.is_done() && it.change <= through)?;
+            let record =
+                self.records.get(slot).filter(|it| !it.is_done() && it.change <= through)?;
             (!record.has(flag::RUN)).then(|| record.reference(slot))
         };
-        (0..self.slab.end()).filter_map(task).collect()
+        self.records.slab().slots().filter_map(task).collect()
     }
 
     /// Keeps a task without a row from running, and says so.
@@ -48,7 +49,7 @@ impl State {
         let Some(view) = self.task_brief(task) else { return };
         let (changes, note) = (&mut Changes::default(), stored_text::RESTORED_WITHOUT_ROW);
         // This also writes the row again, even if the task is being stopped and cannot be paused.
-        self.touch(task.slot.0);
+        self.edit(task.slot).touch();
         let is_deleted = self.record(task).is_some_and(|it| it.has(flag::DELETED));
         if is_deleted
             || self
@@ -64,13 +65,13 @@ impl State {
             self.stop_backfill(task);
             warn("its backfill is stopped; start it again for the fire times that have no run");
         }
-        for slot in self.unfinished_slots(task.slot.0).into_iter().rev() {
+        for slot in self.records.unfinished_slots(task.slot).into_iter().rev() {
             if let Some(run) = self.run_view(slot).filter(|run| is_manual_cause(run.cause)) {
-                self.stop(slot, self.reference(slot), StopReason::Cancelled, changes);
+                self.stop(slot, self.records.reference(slot), StopReason::Cancelled, changes);
                 warn(&format!("run {} is cancelled; retry it unless it had finished", run.run));
             }
         }
-        self.finish_schedule_if_done(task.slot.0, changes);
+        self.finish_schedule_if_done(task.slot, changes);
         self.promote_touched_keys();
     }
 }

@@ -27,7 +27,7 @@ use self::evict::OwnedRows;
 use self::plan::{TaskPlan, TaskRows};
 use self::relink::DependencyLinks;
 pub use self::tail::UncommittedTail;
-use crate::id::{RecordRef, RunNumber, Token};
+use crate::id::{RecordRef, RunNumber, Slot, Token};
 use crate::limits;
 use crate::seeded_bugs::Bug;
 use crate::spec::conditions::KEEP_FOREVER;
@@ -127,9 +127,13 @@ impl Reconciler {
         let base_change = state.changes();
         // The cursor skips a change that a later one superseded, and the later one may be lost.
         let passed = stored + 1..=position.through;
-        for slot in 0..state.slab.end() {
-            if state.slab.get(slot).is_some_and(|it| !it.is_done() && passed.contains(&it.change)) {
-                state.touch(slot);
+        for slot in state.records.slab().slots() {
+            if state
+                .records
+                .get(slot)
+                .is_some_and(|it| !it.is_done() && passed.contains(&it.change))
+            {
+                state.edit(slot).touch();
             }
         }
         let (owned, plans, report) =
@@ -175,7 +179,7 @@ impl Reconciler {
         if view.status.is_terminal() || !(begun || plan::has_runs(view)) {
             return None;
         }
-        let schedule = self.state.same_task(view).and_then(|slot| self.state.schedules.get(slot));
+        let schedule = self.state.same_task(view).and_then(|slot| self.state.records.series(slot));
         let first = schedule.map(|it| it.live.keys().next().map_or(it.runs, |first| *first));
         Some(RunNumber(first.unwrap_or(1)))
     }
@@ -197,7 +201,7 @@ impl Reconciler {
     ) -> Result<(), RestoreError> {
         let (id, serial) = (row.view.id.clone(), row.view.serial);
         let held = self.state.slot_of(id.as_bytes());
-        let record = held.and_then(|slot| self.state.slab.get(slot));
+        let record = held.and_then(|slot| self.state.records.require(slot));
         let known =
             record.map(|it| it.serial).or(self.state.finished_task(&id).map(|it| it.serial));
         // A deleted task that is still stopping may have a newer row than its id's new owner.
@@ -241,8 +245,8 @@ impl Reconciler {
     /// their rows are. Unfinished runs depend on them.
     pub fn wanted(&self) -> BTreeSet<Box<str>> {
         let state = &self.state;
-        let held = (0..state.slab.end()).filter_map(|slot| {
-            let task = state.slab.get(slot).filter(|it| !it.is_done())?.reference(slot);
+        let held = state.records.slab().slots().filter_map(|slot| {
+            let task = state.records.get(slot).filter(|it| !it.is_done())?.reference(slot);
             state.profile_of(task).filter(|it| !it.is_plain()).and_then(|_| state.task_brief(task))
         });
         let mut wanted: BTreeSet<_> = held.flat_map(|task| self.links.awaited_by(&task)).collect();
@@ -335,12 +339,12 @@ impl Reconciler {
             state.hold_missing(task, &mut self.report.warnings);
         }
         if self.settings_changed && state.settings().is_some_and(|row| row.retention().is_some()) {
-            state.edit_settings(|row| row.values.retain_ms = KEEP_FOREVER);
+            state.cluster.edit_settings(|row| row.values.retain_ms = KEEP_FOREVER);
             let doubt = "the settings changed after the backup, so its default retention is turned \
                          off; set it again with `dtask cluster settings --retain DURATION`";
             self.report.warnings.push(doubt.into());
         }
-        state.rehash_touched();
+        state.records.rehash_touched();
         state.pause_and_clear_members(note)?;
         state
             .check_consistency()
@@ -363,9 +367,9 @@ impl Reconciler {
 
 impl State {
     /// The slot of the task with the same id and incarnation.
-    fn same_task(&self, view: &TaskView) -> Option<u32> {
+    fn same_task(&self, view: &TaskView) -> Option<Slot> {
         let slot = self.slot_of(view.id.as_bytes())?;
-        (self.slab.get(slot)?.serial == view.serial).then_some(slot)
+        (self.records.require(slot)?.serial == view.serial).then_some(slot)
     }
 }
 

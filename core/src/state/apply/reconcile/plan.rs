@@ -85,7 +85,7 @@ impl Reconciler {
     }
 
     fn series_in_backup(&self, view: &TaskView) -> Option<&RunSeries> {
-        self.state.schedules.get(self.state.same_task(view)?)
+        self.state.records.series(self.state.same_task(view)?)
     }
 
     /// Plans an unfinished task, and reports what the operator must check.
@@ -225,16 +225,16 @@ impl UnfinishedRun {
         let open = own().find(|it| running && it.attempt == view.attempts && it.outcome.is_none());
         let waits = view.status == TaskStatus::Waiting && task.status == TaskStatus::Waiting;
         let slot = state.same_task(task);
-        let held = slot.and_then(|slot| state.schedules.get(slot)?.live.get(&view.run.0));
-        let held = held.and_then(|&run| state.slab.get(run));
-        let kept = slot.and_then(|slot| state.extras.get(&slot)?.retained_for(view.run.0));
+        let held = slot.and_then(|slot| state.records.series(slot)?.live.get(&view.run.0));
+        let held = held.and_then(|&run| state.records.require(run));
+        let kept = slot.and_then(|slot| state.records.extras(slot)?.retained_for(view.run.0));
         // Upholds S33: a started run keeps its payload.
         let begun = slot.filter(|_| held.is_some_and(|run| run.attempts > 0));
-        let begun = begun.and_then(|slot| state.slab.get(slot)).map(|it| it.body.payload());
+        let begun = begun.and_then(|slot| state.records.require(slot)).map(|it| it.body.payload());
         let payload = kept.or(begun.filter(|it| *it != &*task.payload));
         // Upholds S22: a recreated run gets its task's current type and queue, for which its
         // payload was never authorized.
-        let was = held.and_then(|run| state.profiles.get(run.profile)).map(|it| &it.profile);
+        let was = held.and_then(|run| state.records.profile(run.profile)).map(|it| &it.profile);
         let moved =
             was.is_some_and(|it| it.kind != task.profile.kind || it.queue != task.profile.queue);
         // A manual run may have had its own payload, which these rows do not contain.

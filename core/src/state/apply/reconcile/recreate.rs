@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 use core::mem::replace;
 
 use super::plan::{TaskPlan, UnfinishedRun};
-use crate::id::InstanceId;
+use crate::id::{InstanceId, Slot};
 use crate::limits;
 use crate::member::{LEVEL_2, LEVEL_3};
 use crate::spec::StopReason;
@@ -38,19 +38,19 @@ impl State {
             } else if run.skip.is_some()
                 || run.open.as_ref().is_some_and(|open| open.stop_requested)
             {
-                self.stop(slot, self.reference(slot), StopReason::Cancelled, changes);
+                self.stop(slot, self.records.reference(slot), StopReason::Cancelled, changes);
             }
         }
-        self.schedules.reindex(task);
+        self.edit(task).reindex();
         self.finish_schedule_if_done(task, changes);
         if plan.row.deleted {
-            self.delete(self.reference(task), true, changes)
+            self.delete(self.records.reference(task), true, changes)
                 .map_err(|_| "the task cannot be deleted")?;
         }
         Ok(())
     }
 
-    fn recreate_task(&mut self, plan: &TaskPlan) -> Result<u32, &'static str> {
+    fn recreate_task(&mut self, plan: &TaskPlan) -> Result<Slot, &'static str> {
         let view = &plan.row.view;
         self.check_record_limit().map_err(|_| FULL)?;
         let profile = self.retain_profile_of(view)?;
@@ -80,36 +80,39 @@ impl State {
         let slot = slot.map_err(|_| FULL)?;
         let hash = id_hash(self.key, view.id.as_bytes());
         self.ids.insert_task(hash, slot);
-        self.live_tasks += 1;
+
         match &plan.schedule {
             Some(schedule) => {
                 let mut schedule = (**schedule).clone();
                 schedule.streak_start = view.streak_start.filter(|_| is_second);
                 let keeps_phase = self.meta.level >= LEVEL_3 && schedule.next_run_at.is_none();
                 schedule.phase = view.progress.phase.filter(|_| keeps_phase);
-                self.add_schedule(slot, view.serial, schedule);
+                self.edit(slot).add_series(schedule);
             }
-            None => self.extras_mut(slot).edits = view.revision.saturating_sub(1),
+            None => self.edit(slot).extras(|it| it.edits = view.revision.saturating_sub(1)),
         }
         // Upholds S9: the id belongs to this incarnation, and its submit may still be resent.
         match self.ids.finished(hash) {
             Some(other) if other.serial != view.serial => {
-                self.push_dedup_entry(DedupEntry { deleted: true, ..other });
+                self.ids.push(DedupEntry { deleted: true, ..other });
             }
-            Some(own) if view.revision > 1 => self.extras_mut(slot).first_spec = Some(own.spec),
+            Some(own) if view.revision > 1 => {
+                self.edit(slot).extras(|it| it.first_spec = Some(own.spec))
+            }
             Some(_) | None => {}
         }
-        self.extras_mut(slot).edited_at = view.edited_at.filter(|_| is_second);
-        self.extras_mut(slot).paused.clone_from(&view.paused);
-        self.schedules.set_paused(slot, view.serial, view.paused.is_some());
+        self.edit(slot).extras(|extras| {
+            extras.edited_at = view.edited_at.filter(|_| is_second);
+            extras.paused.clone_from(&view.paused);
+        });
         // The task has already been debounced, and must not be replaced now.
         self.exempt_from_debounce(slot);
-        self.drop_empty_extras(slot);
+
         Ok(slot)
     }
 
-    fn recreate_run(&mut self, task: u32, run: &UnfinishedRun) -> Result<u32, &'static str> {
-        let (view, parent) = (&run.view, self.slab.get(task).ok_or(FULL)?);
+    fn recreate_run(&mut self, task: Slot, run: &UnfinishedRun) -> Result<Slot, &'static str> {
+        let (view, parent) = (&run.view, self.records.require(task).ok_or(FULL)?);
         let why = if view.status.is_terminal() { &view.reason } else { run.skip.unwrap_or("") };
         let why = &why[..why.floor_char_boundary(limits::ERROR_BYTES_MAX)];
         let body =
@@ -126,52 +129,46 @@ impl State {
             ..*parent
         });
         let slot = slot.map_err(|_| FULL)?;
-        if let Some(schedule) = self.schedules.get_mut(task) {
-            schedule.children += 1;
-            schedule.add_live(view.run.0, slot, view.cause);
-            if run.recorded.is_some() {
-                schedule.recorded.insert(view.run.0, slot);
-            }
-        }
-        self.schedules.reindex(task);
+
         if let Some(payload) = &run.payload {
-            self.retain_own_payload(task, view.run, payload);
+            self.edit(task).retain_payload(payload.clone(), alloc::vec![view.run.0]);
         }
         Ok(slot)
     }
 
     /// Recreates a finished run, so that history gets its end. The task's row already counts it, so
     /// this bypasses `finish`, and notifies nobody.
-    fn record_finished(&mut self, task: u32, run: &UnfinishedRun) -> Result<(), &'static str> {
+    fn record_finished(&mut self, task: Slot, run: &UnfinishedRun) -> Result<(), &'static str> {
         let (view, slot) = (&run.view, self.recreate_run(task, run)?);
-        let record = self.slab.get_mut(slot).ok_or(FULL)?;
-        record.phase = Phase::Done(view.status);
-        record.attempts = view.attempts;
-        record.updated_at = view.finished_at.unwrap_or(self.meta.at);
-        self.backlog.add_record(record.body.bytes().len() as u64);
-        if let Some(schedule) = self.schedules.get_mut(task) {
+        let finished_at = view.finished_at.unwrap_or(self.meta.at);
+        self.edit(slot).record(|record| {
+            record.phase = Phase::Done(view.status);
+            record.attempts = view.attempts;
+            record.updated_at = finished_at;
+        });
+        if let Some(schedule) = self.edit(task).series() {
             schedule.remove_live(view.run.0, view.cause);
         }
-        self.release_payload(task, view.run.0);
+        self.edit(task).release_payload(view.run.0);
         Ok(())
     }
 
     /// Returns a run to the phase that its row shows.
     fn restore_phase(
         &mut self,
-        slot: u32,
+        slot: Slot,
         run: &UnfinishedRun,
         changes: &mut Changes,
     ) -> Result<(), &'static str> {
         let running = run.view.status == TaskStatus::Running;
-        if let Some(record) = self.slab.get_mut(slot) {
+        self.edit(slot).record(|record| {
             record.attempts = run.view.attempts.saturating_sub(running.into());
             record.failures = run.failures;
-        }
+        });
         match run.until.filter(|until| *until > self.meta.at) {
             _ if running => return self.reopen(slot, run, changes),
             _ if run.skip.is_some() => {}
-            Some(until) => self.make_wait(slot, until, run.view.attempts > 0),
+            Some(until) => self.edit(slot).make_wait(until, run.view.attempts > 0),
             None => drop(self.admit(slot, None, changes)),
         }
         Ok(())
@@ -181,7 +178,7 @@ impl State {
     /// retry policy decides what follows. Upholds S14: an at-most-once task does not run again.
     fn reopen(
         &mut self,
-        slot: u32,
+        slot: Slot,
         run: &UnfinishedRun,
         changes: &mut Changes,
     ) -> Result<(), &'static str> {

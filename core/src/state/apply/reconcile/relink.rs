@@ -11,7 +11,6 @@ use alloc::vec::Vec;
 use crate::id::{InstanceId, RecordRef, RunNumber, Serial, Slot, Token};
 use crate::spec::{UpstreamOutcome, UpstreamResult, steps};
 use crate::state::State;
-use crate::state::rows::record::NONE;
 use crate::state::rows::run_conditions::{ConditionsHead, Dependency, RunConditions};
 use crate::state::view::{TaskStatus, TaskView};
 use crate::stored_text;
@@ -30,14 +29,16 @@ pub(super) struct DependencyLinks {
 impl DependencyLinks {
     pub(super) fn of(state: &State) -> Self {
         let courses = state
-            .run_conditions
+            .records
+            .all_conditions()
             .all()
             .filter_map(|(slot, it)| Some((state.run_identity(slot)?, it.clone())));
         let mut conditions: BTreeMap<_, _> = courses.collect();
         // A rerun leaves out the upstream tasks that no longer exist. If that is all of them, it
         // has no conditions, and must not start to wait now.
-        for slot in 0..state.slab.end() {
-            let profile = state.profile_of(state.reference(slot));
+        for slot in state.records.slab().slots() {
+            let profile =
+                state.records.get(slot).and_then(|it| state.profile_of(it.reference(slot)));
             if profile.is_some_and(|it| !it.conditions().after.is_empty())
                 && let Some(run) = state.run_identity(slot).filter(|run| run.1 > RunNumber(1))
             {
@@ -94,7 +95,7 @@ impl DependencyLinks {
             }
             .into();
             Some(Dependency {
-                task: Some(RecordRef { slot: Slot(NONE), serial }),
+                task: Some(RecordRef { slot: Slot::NONE, serial }),
                 outcome: Some(end),
                 reason,
                 name: id.into(),
@@ -104,11 +105,12 @@ impl DependencyLinks {
     }
 
     /// The steps of a workflow run that has started.
-    fn steps(&self, state: &State, slot: u32, before: &[Dependency]) -> Option<Vec<Dependency>> {
-        let token = state.slab.get(slot)?.last_token;
+    fn steps(&self, state: &State, slot: Slot, before: &[Dependency]) -> Option<Vec<Dependency>> {
+        let token = state.records.require(slot)?.last_token;
         state.attempts.open(token).filter(|open| open.instance == InstanceId::SCHEDULER)?;
-        let prefix = steps::id_of(state.id_of(state.reference(slot))?, Token(token), "");
-        let mut names: Vec<&str> = state.step_rows(slot).iter().map(|row| row.name).collect();
+        let prefix = steps::id_of(state.id_of(state.records.reference(slot))?, Token(token), "");
+        let mut names: Vec<&str> =
+            state.records.step_rows(slot).iter().map(|row| row.name).collect();
         // A broadcast creates all steps at once, so a missing one would be awaited forever.
         let end = names.is_empty().then(|| UpstreamResult::bare(UpstreamOutcome::Cancelled));
         let unknown = |name| Dependency { outcome: end.clone(), ..Dependency::named(name) };
@@ -129,15 +131,12 @@ impl State {
     /// Rebuilds the run conditions of every unfinished run that needs them.
     pub(super) fn relink(&mut self, links: &DependencyLinks, warnings: &mut Vec<String>) {
         let none = RunConditions::default();
-        for slot in 0..self.slab.end() {
-            let (Some(run), Some(profile)) =
-                (self.run_identity(slot), self.profile_of(self.reference(slot)))
-            else {
-                continue;
-            };
+        for slot in self.records.slab().slots() {
+            let Some(run) = self.run_identity(slot) else { continue };
+            let Some(profile) = self.profile_of(self.records.reference(slot)) else { continue };
             let before = links.conditions.get(&run);
             // A workflow that is being stopped may have the plain definition of a later edit.
-            if before.is_none() && profile.is_plain() && self.run_conditions.get(slot).is_none() {
+            if before.is_none() && profile.is_plain() && self.records.conditions(slot).is_none() {
                 continue;
             }
             let after = profile.conditions().after.clone();
@@ -145,7 +144,7 @@ impl State {
                 before.map_or(!after.is_empty(), |run_conditions| run_conditions.head.waits);
             let (waits, before) =
                 (waited && !links.released.contains(&run.0), before.unwrap_or(&none));
-            self.drop_conditions(slot);
+            self.edit(slot).drop_conditions();
             let mut parts = Vec::new();
             for id in &after {
                 // P18.6: a task created after this one only reuses the id of its upstream task.
@@ -153,7 +152,7 @@ impl State {
                     run.1 > RunNumber(1) || part.task.is_none_or(|task| task.serial < run.0)
                 };
                 let part = links.dependency(self, before.upstreams(), (id, id)).filter(came_before);
-                let task = self.id_of(self.reference(slot)).unwrap_or_default();
+                let task = self.id_of(self.records.reference(slot)).unwrap_or_default();
                 if waits
                     && part.as_ref().is_some_and(|part| self.has_missed_upstream_run(slot, part))
                 {
@@ -176,9 +175,9 @@ impl State {
             let head =
                 ConditionsHead { upstreams: parts.len() as u16, waits, ..before.head.clone() };
             parts.extend(links.steps(self, slot, before.steps()).unwrap_or_default());
-            self.edit_conditions_head(slot, |held| *held = head);
+            self.edit(slot).conditions_head(|held| *held = head);
             for (index, part) in parts.into_iter().enumerate() {
-                self.set_dependency(slot, index, part);
+                self.edit(slot).set_dependency(index, part);
             }
             self.hold_if_blocked(slot);
             self.promote_touched_keys();
@@ -187,14 +186,14 @@ impl State {
     }
 
     /// Whether a run waits for a schedule that has finished a run since this one was created.
-    fn has_missed_upstream_run(&self, slot: u32, part: &Dependency) -> bool {
-        let schedule = part.awaits().and_then(|task| self.schedules.get(task.slot.0));
+    fn has_missed_upstream_run(&self, slot: Slot, part: &Dependency) -> bool {
+        let schedule = part.awaits().and_then(|task| self.records.series(task.slot));
         let ended = schedule.and_then(|it| it.last_success_at.max(it.last_failure_at));
-        ended > self.slab.get(slot).map(|run| run.created_at)
+        ended > self.records.require(slot).map(|run| run.created_at)
     }
 
-    fn run_identity(&self, slot: u32) -> Option<(Serial, RunNumber)> {
+    fn run_identity(&self, slot: Slot) -> Option<(Serial, RunNumber)> {
         let run = self.run_view(slot).filter(|run| !run.status.is_terminal())?;
-        Some((self.task_of(self.reference(slot))?.serial, run.run))
+        Some((self.task_of(self.records.reference(slot))?.serial, run.run))
     }
 }

@@ -24,7 +24,7 @@ impl State {
         }
         let (slot, phase, flags) = self.locate(backfill.target)?;
         let recurs = |schedule: &&RunSeries| schedule.recurrence.is_some();
-        let Some(schedule) = self.schedules.get(slot).filter(recurs) else {
+        let Some(schedule) = self.records.series(slot).filter(recurs) else {
             return Err(Refusal::Malformed);
         };
         if matches!(phase, Phase::Done(_)) || flags & flag::CANCEL != 0 {
@@ -46,8 +46,7 @@ impl State {
             }
             self.check_quota_of(slot)?;
         }
-        self.touch(slot);
-        self.schedules.set_backfill(slot, backfill.cursor);
+        self.edit(slot).set_backfill(backfill.cursor);
         self.finish_schedule_if_done(slot, changes);
         self.remember_request(backfill.key);
         Ok(Applied::Done)
@@ -66,7 +65,7 @@ impl State {
         if self.pause_of("").is_some() {
             return Err(Refusal::Paused);
         }
-        let Some(schedule) = self.schedules.get(slot) else { return Err(Refusal::Malformed) };
+        let Some(schedule) = self.records.series(slot) else { return Err(Refusal::Malformed) };
         let Some(cursor) = schedule.backfill else { return Err(Refusal::Stale) };
         let later = fire.next.is_none_or(|next| next > fire.fire_time && next < cursor.end);
         if schedule.revision != fire.revision
@@ -77,8 +76,7 @@ impl State {
             return Err(Refusal::Stale);
         }
         self.check_record_limit()?;
-        self.touch(slot);
-        self.schedules.set_backfill(slot, fire.next.map(|next| BackfillView { next, ..cursor }));
+        self.edit(slot).set_backfill(fire.next.map(|next| BackfillView { next, ..cursor }));
         let new = NewRun {
             cause: RunCause::Backfill,
             concurrent: !Bug::BackfillCountsAsOverlap.is_on(),
@@ -89,6 +87,6 @@ impl State {
 
     /// Removes the backfill cursor of a touched schedule.
     pub(in crate::state::apply) fn stop_backfill(&mut self, task: RecordRef) {
-        self.schedules.set_backfill(task.slot.0, None);
+        self.edit(task.slot).set_backfill(None);
     }
 }

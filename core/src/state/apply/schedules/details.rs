@@ -1,7 +1,7 @@
 //! Applies a schedule's optional settings: `max_runs`, periods that count from the end of a run,
 //! pausing after failures, and jitter.
 
-use crate::id::RecordRef;
+use crate::id::{RecordRef, Slot};
 use crate::member::LEVEL_3;
 use crate::rng::mix;
 use crate::spec::{Recurrence, RecurrenceRule, ScheduleDetails};
@@ -52,23 +52,23 @@ impl RunSeries {
 impl State {
     /// Sets the next fire time of a touched schedule. Upholds S39: an interval that stops firing
     /// keeps its phase.
-    pub(in crate::state::apply) fn set_next_fire(&mut self, slot: u32, next: Option<Timestamp>) {
-        let serial = self.slab.get(slot).map_or(0, |task| task.serial);
-        let Some(schedule) = self.schedules.get_mut(slot) else { return };
-        let keeps = next.is_none() && self.meta.level >= LEVEL_3 && schedule.needs_phase();
+    pub(in crate::state::apply) fn set_next_fire(&mut self, slot: Slot, next: Option<Timestamp>) {
+        let keeps = next.is_none() && self.meta.level >= LEVEL_3;
+        let Some(schedule) = self.edit(slot).series() else { return };
+        let keeps = keeps && schedule.needs_phase();
         schedule.phase = schedule.next_run_at.or(schedule.phase).filter(|_| keeps);
-        self.schedules.set_next(slot, serial, next);
+        self.edit(slot).set_next_run(next);
     }
 
     /// Counts a fire time of a touched schedule, and returns the next fire time to store. `next` is
     /// the rule's next occurrence, and `runs` is false if the fire time was skipped.
     pub(super) fn advance_schedule(
         &mut self,
-        slot: u32,
+        slot: Slot,
         next: Option<Timestamp>,
         runs: bool,
     ) -> Option<Timestamp> {
-        let schedule = self.schedules.get_mut(slot)?;
+        let schedule = self.edit(slot).series()?;
         let (counts, from_finish) =
             schedule.details().map_or((false, false), |it| (it.max_runs.is_some(), it.from_finish));
         schedule.counted += u32::from(runs && counts && !schedule.is_used_up());
@@ -79,42 +79,41 @@ impl State {
 
     /// Sets the next fire time of a touched schedule whose period counts from the end of a run,
     /// once no such run is unfinished.
-    pub(in crate::state::apply) fn start_period_after_run(&mut self, slot: u32) {
-        let stops = self.slab.get(slot).is_none_or(|task| task.has(flag::CANCEL));
+    pub(in crate::state::apply) fn start_period_after_run(&mut self, slot: Slot) {
+        let stops = self.records.require(slot).is_none_or(|task| task.has(flag::CANCEL));
         if !self
-            .schedules
-            .get(slot)
+            .records
+            .series(slot)
             .is_some_and(|it| it.awaits_run_end && it.has_only_backfill_runs())
         {
             return;
         }
-        let Some(schedule) = self.schedules.get_mut(slot) else { return };
+        let at = self.meta.at;
+        let Some(schedule) = self.edit(slot).series() else { return };
         schedule.awaits_run_end = false;
         let Some(recurrence) = &schedule.recurrence else { return };
         let RecurrenceRule::Every { period_ms, .. } = recurrence.rule else { return };
         let period = i64::try_from(period_ms).unwrap_or(i64::MAX).saturating_mul(1_000);
-        let next = self.meta.at.plus_micros(period);
+        let next = at.plus_micros(period);
         let over = stops || recurrence.details.ends_at.is_some_and(|end| next > end);
         self.set_next_fire(slot, (!over).then_some(next));
     }
 
     /// Sets the next fire time of a touched schedule after an edit or revival. If the period counts
     /// from the end of a run that is in progress, it is set only when that run finishes.
-    pub(in crate::state::apply) fn reset_next_fire(&mut self, slot: u32, next: Option<Timestamp>) {
-        let Some(schedule) = self.schedules.get(slot) else { return };
+    pub(in crate::state::apply) fn reset_next_fire(&mut self, slot: Slot, next: Option<Timestamp>) {
+        let Some(schedule) = self.edit(slot).series() else { return };
         let from_finish = schedule.details().is_some_and(|details| details.from_finish);
         let rests =
             from_finish && schedule.next_run_at.is_none() && !schedule.has_only_backfill_runs();
-        if let Some(schedule) = self.schedules.get_mut(slot) {
-            schedule.awaits_run_end = rests;
-        }
+        schedule.awaits_run_end = rests;
         self.set_next_fire(slot, next.filter(|_| !rests));
     }
 
     /// Updates a touched schedule after an edit of its details, which may reset its run count or
     /// lower `max_runs` to it.
-    pub(in crate::state::apply) fn apply_details(&mut self, slot: u32) {
-        let Some(schedule) = self.schedules.get_mut(slot) else { return };
+    pub(in crate::state::apply) fn apply_details(&mut self, slot: Slot) {
+        let Some(schedule) = self.edit(slot).series() else { return };
         let details = schedule.details().map(|it| (it.max_runs.is_some(), it.from_finish));
         let (counts, from_finish) = details.unwrap_or_default();
         if !counts {
@@ -133,13 +132,13 @@ impl State {
         task: RecordRef,
         changes: &mut Changes,
     ) {
-        let Some(schedule) = self.schedules.get(task.slot.0) else { return };
+        let Some(schedule) = self.records.require_series(task.slot) else { return };
         let max = schedule.details().and_then(|details| details.pause_after_failures);
         if !schedule.is_paused && max.is_some_and(|max| schedule.failures >= max) {
             let note = stored_text::failures_note(schedule.failures);
             // The pause is refused if the schedule has finished or is stopping.
             if self.pause(task, &note, changes).is_ok() {
-                self.audit_automatic_pause(task.slot.0, &note);
+                self.audit_automatic_pause(task.slot, &note);
             }
         }
     }
@@ -151,7 +150,7 @@ impl State {
         task: RecordRef,
         fire_time: Timestamp,
     ) -> Timestamp {
-        let details = self.schedules.get(task.slot.0).and_then(RunSeries::details);
+        let details = self.records.series(task.slot).and_then(RunSeries::details);
         let jitter = details.map_or(0, |details| details.jitter_ms).saturating_mul(1_000);
         if jitter == 0 {
             return fire_time;

@@ -3,6 +3,7 @@
 
 use alloc::vec::Vec;
 
+use crate::id::Slot;
 use crate::limits;
 use crate::spec::Overlap;
 use crate::state::State;
@@ -10,9 +11,50 @@ use crate::state::apply::Changes;
 use crate::state::apply::admit::is_manual_cause;
 use crate::state::rows::record::{PackedBody, Record};
 use crate::state::rows::schedules::RunSeries;
+use crate::state::tables::Records;
 use crate::state::view::TaskStatus;
 
 impl State {
+    /// Applies a replacing overlap policy for the run in slot `new` of a touched task. Earlier runs
+    /// are skipped if they have not started, and may be stopped if they have. A run that waits for
+    /// a retry counts as started.
+    pub(super) fn displace_earlier_runs(&mut self, task: Slot, new: Slot, changes: &mut Changes) {
+        let Some(schedule) = self.records.require_series(task) else { return };
+        let Some(overlap) = schedule.recurrence.as_ref().map(|it| it.overlap) else { return };
+        if !overlap.replaces() {
+            return;
+        }
+        // Go from newest to oldest, so that no run is admitted just before it is replaced.
+        let others = self.records.exclusive_runs(schedule).rev().filter(|(slot, _)| *slot != new);
+        let others: Vec<_> = others.map(|(slot, run)| (slot, run.attempts > 0)).collect();
+        for (run, has_started) in others {
+            match (has_started, overlap.stops()) {
+                (false, _) => self.skip_replaced_run(run, changes),
+                (true, Some(why)) => {
+                    let named = self.records.reference(run);
+                    self.stop(run, named, why, changes);
+                }
+                (true, None) => {}
+            }
+        }
+    }
+
+    fn skip_replaced_run(&mut self, slot: Slot, changes: &mut Changes) {
+        let Some(record) = self.records.require(slot) else { return };
+        let head = record.body.run_head();
+        if is_manual_cause(head.cause) {
+            return;
+        }
+        let body =
+            PackedBody::run(head.parent, head.number, (head.cause, head.retry_of), "replaced");
+        self.touch_run(slot);
+        self.edit(slot).unlink();
+        self.edit(slot).replace_body(body);
+        self.finish(slot, TaskStatus::Skipped, changes);
+    }
+}
+
+impl Records {
     /// Whether the overlap policy skips a fire time that is due now.
     pub(super) fn overlaps(&self, schedule: &RunSeries, overlap: Overlap) -> bool {
         let mut others = self.exclusive_runs(schedule);
@@ -38,43 +80,5 @@ impl State {
             || overlap.replaces()
                 && self.exclusive_runs(schedule).next().is_some_and(|(_, run)| run.attempts > 0)
                 && self.exclusive_runs(schedule).any(|(_, run)| is_replaced(run))
-    }
-
-    /// Applies a replacing overlap policy for the run in slot `new` of a touched task. Earlier runs
-    /// are skipped if they have not started, and may be stopped if they have. A run that waits for
-    /// a retry counts as started.
-    pub(super) fn displace_earlier_runs(&mut self, task: u32, new: u32, changes: &mut Changes) {
-        let Some(schedule) = self.schedules.get(task) else { return };
-        let Some(overlap) = schedule.recurrence.as_ref().map(|it| it.overlap) else { return };
-        if !overlap.replaces() {
-            return;
-        }
-        // Go from newest to oldest, so that no run is admitted just before it is replaced.
-        let others = self.exclusive_runs(schedule).rev().filter(|(slot, _)| *slot != new);
-        let others: Vec<_> = others.map(|(slot, run)| (slot, run.attempts > 0)).collect();
-        for (run, has_started) in others {
-            match (has_started, overlap.stops()) {
-                (false, _) => self.skip_replaced_run(run, changes),
-                (true, Some(why)) => {
-                    let named = self.reference(run);
-                    self.stop(run, named, why, changes);
-                }
-                (true, None) => {}
-            }
-        }
-    }
-
-    fn skip_replaced_run(&mut self, slot: u32, changes: &mut Changes) {
-        let Some(record) = self.slab.get(slot) else { return };
-        let head = record.body.run_head();
-        if is_manual_cause(head.cause) {
-            return;
-        }
-        let body =
-            PackedBody::run(head.parent, head.number, (head.cause, head.retry_of), "replaced");
-        self.touch_run(slot);
-        self.unlink(slot);
-        self.replace_body(slot, body);
-        self.finish(slot, TaskStatus::Skipped, changes);
     }
 }

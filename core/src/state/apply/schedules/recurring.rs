@@ -1,6 +1,6 @@
 //! Creates child runs, for fire times (P6.3) and for manual triggers and retries (P8.5).
 
-use crate::id::{InstanceId, RecordRef, RunNumber};
+use crate::id::{InstanceId, RecordRef, RunNumber, Slot};
 use crate::limits;
 use crate::member::LEVEL_2;
 use crate::spec::steps;
@@ -66,7 +66,7 @@ impl State {
         changes: &mut Changes,
     ) -> Result<Applied, Refusal> {
         let (slot, phase, _) = self.locate(fire.target)?;
-        let Some(schedule) = self.schedules.get(slot) else { return Err(Refusal::Malformed) };
+        let Some(schedule) = self.records.series(slot) else { return Err(Refusal::Malformed) };
         let Some(recurrence) = &schedule.recurrence else { return Err(Refusal::Malformed) };
         if matches!(phase, Phase::Done(_)) {
             return Err(Refusal::Terminal);
@@ -80,12 +80,12 @@ impl State {
             || schedule.next_run_at != Some(fire.fire_time)
             || fire.fire_time > self.meta.at
             || fire.next.is_some_and(|next| next <= fire.fire_time)
-            || fire.skip.is_none() && Some(fire.fire_time) <= self.skips_through
+            || fire.skip.is_none() && Some(fire.fire_time) <= self.cluster.skips_through()
         {
             return Err(Refusal::Stale);
         }
         let unfinished = schedule.live.len();
-        let overlaps = self.overlaps(schedule, recurrence.overlap);
+        let overlaps = self.records.overlaps(schedule, recurrence.overlap);
         let reason = if let Some(why) = fire.skip {
             Some(skip_reason(why, fire.also_missed))
         } else if overlaps {
@@ -99,10 +99,10 @@ impl State {
         };
         self.check_record_limit()?;
         let skip = self.classify_skip(fire);
-        self.touch(slot);
+        self.edit(slot).touch();
         let next = self.advance_schedule(slot, fire.next, reason.is_none());
         self.set_next_fire(slot, next);
-        if let Some(schedule) = self.schedules.get_mut(slot) {
+        if let Some(schedule) = self.edit(slot).series() {
             schedule.last_fire_time = Some(fire.fire_time);
         }
         let new = NewRun::scheduled(fire.fire_time, reason.as_deref());
@@ -123,14 +123,14 @@ impl State {
             return Err(Refusal::Malformed);
         }
         let (slot, ..) = self.locate(target)?;
-        let Some(schedule) = self.schedules.get(slot) else { return Err(Refusal::Malformed) };
+        let Some(schedule) = self.records.series(slot) else { return Err(Refusal::Malformed) };
         if schedule.revision != revision
             || schedule.next_run_at != Some(from)
             || Some(to) <= schedule.last_fire_time
         {
             return Err(Refusal::Stale);
         }
-        self.touch(slot);
+        self.edit(slot).touch();
         self.set_next_fire(slot, Some(to));
         Ok(Applied::Done)
     }
@@ -164,7 +164,7 @@ impl State {
                     self.unpause(slot);
                 }
                 self.exempt_from_debounce(slot);
-                self.unlink(slot);
+                self.edit(slot).unlink();
                 let opened = self.admit(slot, open, changes);
                 Ok(Applied::Fired { run: Some(target), opened })
             }
@@ -183,13 +183,13 @@ impl State {
                     return self.trigger(only, rerun, changes);
                 }
                 let retry_of = self.retried_run(slot, rerun)?;
-                let unfinished = self.schedules.get(slot).map_or(0, |it| it.live.len());
+                let unfinished = self.records.series(slot).map_or(0, |it| it.live.len());
                 if unfinished >= limits::UNFINISHED_RUNS_MAX {
                     return Err(Refusal::Full);
                 }
                 self.check_record_limit()?;
                 self.check_own_payload(slot, rerun.own_payload())?;
-                self.touch(slot);
+                self.edit(slot).touch();
                 let new = NewRun::manual(rerun, retry_of, self.meta.at);
                 self.new_run(target, &new, open, changes)
             }
@@ -197,13 +197,13 @@ impl State {
     }
 
     /// The unfinished run of a one-off task that was rerun.
-    pub(in crate::state::apply) fn only_run(&self, slot: u32) -> Option<RecordRef> {
-        let schedule = self.schedules.get(slot).filter(|it| it.recurrence.is_none())?;
-        schedule.live.values().next().map(|&run| self.reference(run))
+    pub(in crate::state::apply) fn only_run(&self, slot: Slot) -> Option<RecordRef> {
+        let schedule = self.records.series(slot).filter(|it| it.recurrence.is_none())?;
+        schedule.live.values().next().map(|&run| self.records.reference(run))
     }
 
     pub(in crate::state::apply) fn check_record_limit(&self) -> Result<(), Refusal> {
-        let full = self.slab.len() as u64 >= self.records_max();
+        let full = self.records.slab().len() as u64 >= self.records_max();
         if full { Err(Refusal::Full) } else { Ok(()) }
     }
 
@@ -215,10 +215,10 @@ impl State {
         open: Option<InstanceId>,
         changes: &mut Changes,
     ) -> Result<Applied, Refusal> {
-        let parent = task.slot.0;
-        let Some(record) = self.slab.get(parent) else { return Err(Refusal::NotFound) };
+        let parent = task.slot;
+        let Some(record) = self.records.require(parent) else { return Err(Refusal::NotFound) };
         let (profile, priority) = (record.profile, record.priority);
-        let Some(schedule) = self.schedules.get_mut(parent) else { return Err(Refusal::Malformed) };
+        let Some(schedule) = self.edit(parent).series() else { return Err(Refusal::Malformed) };
         schedule.runs = schedule.runs.saturating_add(1);
         let number = RunNumber(schedule.runs);
         let at = self.meta.at;
@@ -243,22 +243,15 @@ impl State {
             priority,
             flags: flag::RUN,
         })?;
-        if let Some(schedule) = self.schedules.get_mut(parent) {
-            schedule.children += 1;
-            schedule.add_live(number.0, slot, new.cause);
-            if records {
-                schedule.recorded.insert(number.0, slot);
-            }
-        }
-        self.schedules.reindex(parent);
+
         if new.skip.is_some() {
             self.finish(slot, TaskStatus::Skipped, changes);
             return Ok(Applied::Fired { run: None, opened: None });
         }
         if let Some(payload) = new.payload {
-            self.retain_own_payload(parent, number, payload);
+            self.edit(parent).retain_payload(payload.into(), alloc::vec![number.0]);
         }
-        if !self.profiles.are_plain() && self.recurrence(task).is_none() {
+        if !self.records.profiles().are_plain() && self.recurrence(task).is_none() {
             self.hold_for_upstreams(
                 slot,
                 self.resolve_upstreams_for_rerun(profile, new.archived_upstreams),
@@ -269,7 +262,7 @@ impl State {
             RunCause::Submit | RunCause::Trigger | RunCause::Retry | RunCause::Backfill => at,
         };
         let opened = if due > at {
-            self.make_wait(slot, due, false);
+            self.edit(slot).make_wait(due, false);
             None
         } else {
             self.admit(slot, open, changes)
@@ -278,6 +271,6 @@ impl State {
             // Do this only after the new run exists, or the schedule could finish for lack of runs.
             self.displace_earlier_runs(parent, slot, changes);
         }
-        Ok(Applied::Fired { run: Some(self.reference(slot)), opened })
+        Ok(Applied::Fired { run: Some(self.records.reference(slot)), opened })
     }
 }

@@ -165,7 +165,7 @@ fn compare(id: &str, state: &State, lost: &State) -> Result<(), TestCaseError> {
         Some((view.serial, view.revision, view.runs_count, view.paused, spec, runs))
     };
     prop_assert_eq!(facts(state), facts(lost), "{}", id);
-    let [is, was] = [state, lost].map(|it| it.schedules.get(it.find(id)?.slot.0));
+    let [is, was] = [state, lost].map(|it| it.records.series(it.find(id)?.slot));
     if let Some((is, was)) = is.zip(was) {
         prop_assert!(is.next_run_at.is_none_or(|next| Some(next) > was.last_fire_time), "S15");
         if was.next_run_at.is_some() && !was.is_paused {

@@ -63,7 +63,7 @@ impl Metrics {
         );
         r.register(
             "invariant_violations",
-            "Internal consistency violations; any value above 0 needs investigation",
+            "Broken internal invariants and divergences from other nodes; above 0 indicates a bug",
             self.violations.clone(),
         );
         let help = "Offset of this node's clock from the voters' median; positive means ahead";

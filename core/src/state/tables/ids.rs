@@ -5,9 +5,12 @@
 
 use alloc::vec::Vec;
 
-use super::dedup::{DedupTable, PAGE};
-use super::table::{HashIndex, HashIndexBuilder};
+use super::RunningSnapshot;
+use crate::id::{IndexKey, Slot};
 use crate::limits;
+use crate::state::digest::{Digest, Sign};
+use crate::state::index::dedup::{DedupTable, PAGE};
+use crate::state::index::table::{HashIndex, HashIndexBuilder};
 use crate::state::rows::dedup::{DedupEntry, EvictionMark, PartitionId};
 
 /// Marks an index value as the place of a dedup entry, not a slot.
@@ -23,6 +26,7 @@ const _: () = assert!(2 * limits::DEDUP_IDS_CEILING + UNUSED_PLACES_MAX < DEDUP_
 #[derive(Debug)]
 pub(crate) struct IdIndex {
     finished: DedupTable,
+    digest: Digest,
     /// Keyed by id hash. Derived.
     index: HashIndex,
     /// How many index entries are tasks in memory. Derived.
@@ -41,14 +45,14 @@ pub(crate) struct IdLoader {
 }
 
 impl IdLoader {
-    pub(crate) fn add_task(&mut self, hash: u64, slot: u32) {
-        self.index.push(hash, slot);
+    pub(crate) fn add_task(&mut self, hash: u64, slot: Slot) {
+        self.index.push(hash, slot.0);
         self.live += 1;
     }
 
     /// Appends a dedup entry to `ids`, under a number that is above the others of its partition.
     pub(crate) fn add_finished(&mut self, ids: &mut IdIndex, number: u64, ended: DedupEntry) {
-        let place = ids.finished.push(number, ended);
+        let place = ids.append(number, ended);
         self.index.push(ended.id, place | DEDUP_BIT);
     }
 
@@ -60,8 +64,9 @@ impl IdLoader {
 }
 
 impl IdIndex {
-    pub(crate) fn starting_at(first: u64) -> Self {
+    pub(crate) fn starting_at(key: IndexKey, first: u64) -> Self {
         Self {
+            digest: Digest::new(key),
             finished: DedupTable::starting_at(first),
             index: HashIndex::default(),
             live: 0,
@@ -88,23 +93,29 @@ impl IdIndex {
     }
 
     /// The first slot with this id hash that `same` accepts.
-    pub(crate) fn live(&self, hash: u64, mut same: impl FnMut(u32) -> bool) -> Option<u32> {
+    pub(crate) fn live(&self, hash: u64, mut same: impl FnMut(Slot) -> bool) -> Option<Slot> {
         debug_assert!(self.pending.is_empty(), "ends were not settled");
-        self.index.find(hash, |number| number < DEDUP_BIT && same(number))
+        self.index.find(hash, |number| number < DEDUP_BIT && same(Slot(number))).map(Slot)
     }
 
-    pub(crate) fn insert_task(&mut self, hash: u64, slot: u32) {
-        self.index.insert(hash, slot);
+    pub(crate) fn insert_task(&mut self, hash: u64, slot: Slot) {
+        self.index.insert(hash, slot.0);
         self.live += 1;
     }
 
-    /// Moves a task's id to the dedup table and returns the entry's number. Call [`IdIndex::flush`]
-    /// before the next lookup.
-    pub(crate) fn retire(&mut self, slot: u32, ended: DedupEntry) -> u64 {
-        let number = self.finished.next_number();
-        let place = self.finished.push(number, ended);
-        self.pending.push((ended.id, slot, place));
-        number
+    /// Moves a task's id to the dedup table. Call [`IdIndex::flush`] before the next lookup.
+    pub(crate) fn retire(&mut self, slot: Slot, ended: DedupEntry) {
+        let place = self.append(self.finished.next_number(), ended);
+        self.pending.push((ended.id, slot.0, place));
+    }
+
+    fn append(&mut self, number: u64, ended: DedupEntry) -> u32 {
+        self.digest.dedup_entry(Sign::Add, number, &ended);
+        self.finished.push(number, ended)
+    }
+
+    pub(crate) const fn sum(&self) -> u128 {
+        self.digest.sum()
     }
 
     /// Applies the pending index updates. They come in thousands and their cache lines are cold, so
@@ -120,12 +131,10 @@ impl IdIndex {
         }
     }
 
-    /// Appends a dedup entry for an id that has no task in memory, and returns its number.
-    pub(crate) fn push(&mut self, ended: DedupEntry) -> u64 {
-        let number = self.finished.next_number();
-        let place = self.finished.push(number, ended);
+    /// Appends a dedup entry for an id that has no task in memory.
+    pub(crate) fn push(&mut self, ended: DedupEntry) {
+        let place = self.append(self.finished.next_number(), ended);
         self.index.insert(ended.id, place | DEDUP_BIT);
-        number
     }
 
     pub(crate) const fn dedup_len(&self) -> usize {
@@ -170,8 +179,16 @@ impl IdIndex {
     }
 
     /// Evicts the oldest entry of a partition. The caller must then raise the floor or the mark.
-    pub(crate) fn evict(&mut self, partition: PartitionId) -> Option<(u64, DedupEntry)> {
+    pub(crate) fn evict(
+        &mut self,
+        partition: PartitionId,
+        walk: &mut RunningSnapshot,
+    ) -> Option<(u64, DedupEntry)> {
+        if let Some(walk) = walk {
+            walk.keep_oldest_dedup_entry(&self.finished, partition);
+        }
         let (place, number, ended) = self.finished.pop(partition)?;
+        self.digest.dedup_entry(Sign::Subtract, number, &ended);
         self.index.remove(ended.id, place | DEDUP_BIT);
         Some((number, ended))
     }
@@ -180,7 +197,13 @@ impl IdIndex {
         self.finished.raise_floor(floor);
     }
 
-    pub(crate) fn set_mark(&mut self, partition: PartitionId, mark: EvictionMark) {
+    /// Raises the eviction mark of a partition to at least `mark`.
+    pub(crate) fn raise_mark(&mut self, partition: PartitionId, mut mark: EvictionMark) {
+        if let Some(before) = self.finished.mark(partition) {
+            self.digest.eviction_mark(Sign::Subtract, partition, before);
+            mark = mark.max(before);
+        }
+        self.digest.eviction_mark(Sign::Add, partition, mark);
         self.finished.set_mark(partition, mark);
     }
 

@@ -1,0 +1,18 @@
+//! The owners of the replicated rows. Each keeps its part of the digest and its byte counts, and
+//! gives a running snapshot the before-image of a row. Their fields are private to this module, so
+//! a command cannot change a row in any other way.
+
+mod attempts;
+mod editor;
+mod ids;
+mod journal;
+mod records;
+mod small;
+mod walk;
+
+pub(super) use attempts::Attempts;
+pub(super) use ids::{IdIndex, IdLoader};
+pub(super) use journal::Journal;
+pub(super) use records::{RecordTotals, Records};
+pub(super) use small::ClusterTables;
+pub(super) use walk::{RunningSnapshot, SnapshotWalk};
