@@ -80,10 +80,11 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: The state of {{ $labels.instance }} differs from that of the other nodes
+          summary: The state of {{ $labels.instance }} has diverged or breaks an invariant
           description: >-
-            The node serves no requests. Keep a copy of its data directory for a bug report and
-            restart it. If it diverges again, replace it.
+            Keep a copy of the node's data directory and its log for a bug report. If
+            dtask_state_diverged is 1, the node serves no requests: restart it, and replace it if it
+            diverges again. Otherwise it continues, but a task may have the wrong state.
 
       - alert: DTaskClusterPaused
         expr: max by (job) (dtask_cluster_paused) == 1
