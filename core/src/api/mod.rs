@@ -16,7 +16,7 @@ pub use doctor::{ClusterHealth, Finding, NodeHealth, is_history_late};
 pub use error_pattern::pattern;
 pub use failures::{FailingType, RecentFailures};
 pub use mutation::{ArchivedTask, BackfillRange, ExpectedVersion, Mutation};
-pub use rejection::Rejection;
+pub use rejection::{Limit, Rejection};
 pub use reply::{Accepted, Joined, ProgressView, Reply};
 pub use request::{MembershipRequest, Request, Requester, TaskFilter};
 pub use resend::{ResendVerdict, StoredId};

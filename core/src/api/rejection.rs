@@ -57,9 +57,28 @@ pub enum Rejection {
     /// The task depends on a task that is not in memory. The history database may have its outcome.
     UpstreamUnknown,
     /// A limit is reached. HTTP 429.
-    Full { what: Box<str>, retry_after_ms: u64 },
+    Full { limit: Limit, what: Box<str>, retry_after_ms: u64 },
     /// The request failed for a temporary reason, such as a shutdown. HTTP 503.
     Unavailable { reason: Box<str> },
     /// The request is invalid, or does not apply to this task. HTTP 400.
     Invalid { field: Box<str>, detail: Box<str> },
+}
+
+impl Rejection {
+    /// A [`Self::Full`] for a limit that no code needs to recognize.
+    pub fn full(what: impl Into<Box<str>>, retry_after_ms: u64) -> Self {
+        Self::Full { limit: Limit::Other, what: what.into(), retry_after_ms }
+    }
+}
+
+/// The limit that a [`Rejection::Full`] describes in words.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Limit {
+    /// Too much is in memory that the history database has not stored.
+    HistoryBacklog,
+    /// The setting `live_tasks_max`.
+    LiveTasks,
+    /// The namespace's own entry in the setting `namespace_quotas`.
+    OwnQuota,
+    Other,
 }

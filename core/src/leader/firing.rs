@@ -23,7 +23,7 @@ use crate::id::{RecordRef, Serial};
 use crate::limits;
 use crate::member::LEVEL_2;
 use crate::spec::schedule::{self, FireTimes, ParsedRule};
-use crate::spec::{DstFold, DstGap, Recurrence, RecurrenceRule, cron, zone};
+use crate::spec::{DstFold, DstGap, ReasonCode, Recurrence, RecurrenceRule, cron, zone};
 use crate::state::{
     Command, DueBackfill, DueSchedule, Fire, Reschedule, ResumePoint, SkippedFires, State,
     StoredFire,
@@ -120,7 +120,7 @@ impl ScheduleEvaluator {
             revision: moved.revision,
             fire_time: moved.from,
             next: Some(moved.to),
-            skip: Some(schedule::SKIPPED_MOVED),
+            skip: Some(ReasonCode::Moved.as_str()),
             also_missed: 0,
             open: None,
             is_backfill: false,
@@ -153,7 +153,7 @@ impl ScheduleEvaluator {
             ),
             None => schedule::decide(recurrence, work, *fire_time, at),
         });
-        let why = skips_through.map_or(schedule::SKIPPED_MISFIRE, |_| schedule::SKIPPED_PAUSED);
+        let why = skips_through.map_or(ReasonCode::Misfire, |_| ReasonCode::Paused).as_str();
         let Some(decision) = decision else {
             self.blocked.insert(due.task.serial);
             return None;

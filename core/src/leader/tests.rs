@@ -68,7 +68,7 @@ pub(super) fn create(id: &str, open: Option<InstanceId>) -> Create<'_> {
 #[test]
 fn limit_rejection_names_the_limit_and_the_remedy() {
     let reply = refused("a", Refusal::Full, None, &one_attempt());
-    let Reply::Rejected(Rejection::Full { what, retry_after_ms }) = reply else {
+    let Reply::Rejected(Rejection::Full { what, retry_after_ms, .. }) = reply else {
         panic!("{reply:?}")
     };
     assert!(what.contains("400 unfinished runs") && what.contains("cancel"), "{what}");

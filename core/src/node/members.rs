@@ -107,9 +107,8 @@ impl Node {
             }
             return self.membership_requests.pending.push((ticket, request, since));
         }
-        let what =
-            format!("{PENDING_MAX} membership changes are already pending; try again later").into();
-        out.push(Effect::reject(ticket, Rejection::Full { what, retry_after_ms: 1_000 }));
+        let what = format!("{PENDING_MAX} membership changes are already pending; try again later");
+        out.push(Effect::reject(ticket, Rejection::full(what, 1_000)));
     }
 
     /// Why a request is invalid, if it is. The membership must be confirmed as current.
@@ -269,14 +268,13 @@ impl Node {
                 };
                 match membership.learners().find(is_former) {
                     Some(former) => MembershipAction::Propose(MembershipChange::Remove(former)),
-                    None if membership.nodes.len() >= NODES_MAX => MembershipAction::Refuse(Rejection::Full {
-                        what: format!(
+                    None if membership.nodes.len() >= NODES_MAX => {
+                        let what = format!(
                             "the cluster already has the maximum of {NODES_MAX} members; `dtask \
                              cluster doctor` lists unreachable nodes that you can remove"
-                        )
-                        .into(),
-                        retry_after_ms: 10_000,
-                    }),
+                        );
+                        MembershipAction::Refuse(Rejection::full(what, 10_000))
+                    }
                     None => MembershipAction::Propose(MembershipChange::AddLearner(*incarnation)),
                 }
             }

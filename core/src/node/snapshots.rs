@@ -361,7 +361,7 @@ impl Node {
         } else {
             return None;
         };
-        Some(Rejection::Full { what: what.into(), retry_after_ms: 200 })
+        Some(Rejection::full(what, 200))
     }
 
     fn abort_own(&mut self, out: &mut Outbox<Effect>) {

@@ -40,15 +40,14 @@ impl Waits {
             return state.task_view(task).map(|view| Reply::Task(Box::new(view)));
         }
         if self.tasks.len() >= limits::WAITERS_MAX {
-            return Some(Reply::Rejected(Rejection::Full {
-                what: alloc::format!(
+            return Some(Reply::Rejected(Rejection::full(
+                alloc::format!(
                     "{} clients are already waiting for tasks on this node, which is the limit; \
                      try another node",
                     limits::WAITERS_MAX
-                )
-                .into(),
-                retry_after_ms: 1_000,
-            }));
+                ),
+                1_000,
+            )));
         }
         let first = || TaskWaiters { id: id.into(), waiters: Vec::new() };
         self.by_task.entry(task).or_insert_with(first).waiters.push((ticket, run));

@@ -19,6 +19,7 @@ pub mod overlap;
 pub mod qualify;
 pub mod quotas;
 pub mod rate;
+mod reason;
 pub mod schedule;
 pub mod secret;
 pub mod settings;
@@ -41,6 +42,7 @@ pub use outcome::{AttemptOutcome, StopReason};
 pub use overlap::{Debounce, Overlap};
 pub use quotas::{Quotas, QuotasDraft, QuotasUpdate};
 pub use rate::Rate;
+pub use reason::ReasonCode;
 pub use settings::{ClusterSettings, NotifyTargets, SettingsDraft, SettingsUpdate};
 pub use strict_dedup::StrictDedup;
 pub use task::{

@@ -3,6 +3,7 @@
 
 use alloc::vec::Vec;
 
+use super::ReasonCode;
 use super::error::FieldError;
 use super::outcome::StopReason;
 use super::text::check_duration;
@@ -90,10 +91,10 @@ impl Debounce {
     }
 
     /// The reason recorded for a task that this policy skips, before or after its first attempt.
-    pub const fn reason(self, has_started: bool) -> &'static str {
+    pub const fn reason(self, has_started: bool) -> ReasonCode {
         match self {
-            Self::BufferOne if !has_started => "overlap",
-            Self::BufferOne | Self::BufferLatest { .. } => "replaced",
+            Self::BufferOne if !has_started => ReasonCode::Overlap,
+            Self::BufferOne | Self::BufferLatest { .. } => ReasonCode::Replaced,
         }
     }
 

@@ -14,20 +14,6 @@ use crate::limits::{FIRE_ALL_MAX, FIRE_ON_TIME_MS, FIRES_COUNTED_MAX};
 use crate::seeded_bugs::Bug;
 use crate::time::Timestamp;
 
-/// The reason of a run that was skipped because its fire time was missed.
-pub const SKIPPED_MISFIRE: &str = "misfire";
-/// The reason of a run that was skipped because the task was resumed without catching up.
-pub const SKIPPED_PAUSED: &str = "paused";
-/// The reason of a skipped run that only moves a fire time after a time zone table update. The
-/// occurrence itself still runs. Used at feature level 1, which has no `Reschedule` command.
-pub const SKIPPED_MOVED: &str = "moved by a time zone update";
-
-/// Whether a skipped run's reason has the code [`SKIPPED_MISFIRE`]. A reason is a code, optionally
-/// followed by `;` and a count of further fire times.
-pub fn is_misfire(reason: &str) -> bool {
-    reason.split(';').next() == Some(SKIPPED_MISFIRE)
-}
-
 /// A parsed [`RecurrenceRule`], which the leader caches.
 #[derive(Clone, Debug)]
 pub enum ParsedRule {
@@ -142,7 +128,7 @@ pub struct FireDecision {
     pub fire_time: Timestamp,
     /// The following fire time, after any missed ones. `None` ends the schedule.
     pub next: Option<Timestamp>,
-    /// Record the fire time as skipped with [`SKIPPED_MISFIRE`] instead of running it.
+    /// Record the fire time as skipped with the reason `misfire` instead of running it.
     pub skip: bool,
     /// The number of further fire times between `fire_time` and `next` that are skipped too.
     pub also_missed: u32,

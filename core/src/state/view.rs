@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use crate::id::{RunNumber, Token};
 use crate::spec::codec::{put_profile, put_recurrence};
-use crate::spec::{AttemptOutcome, Profile, Recurrence, TraceContext, UpstreamOutcome};
+use crate::spec::{AttemptOutcome, Profile, ReasonCode, Recurrence, TraceContext, UpstreamOutcome};
 use crate::time::Timestamp;
 
 /// The status of a task or run (docs/reference/task.md). A task's status derives from its runs.
@@ -59,7 +59,9 @@ impl TaskStatus {
             Self::Succeeded => Some(UpstreamOutcome::Succeeded),
             Self::Failed => Some(UpstreamOutcome::Failed),
             Self::Cancelled => Some(UpstreamOutcome::Cancelled),
-            Self::Skipped if reason == "not_needed" => Some(UpstreamOutcome::NotNeeded),
+            Self::Skipped if reason == ReasonCode::NotNeeded.as_str() => {
+                Some(UpstreamOutcome::NotNeeded)
+            }
             Self::Skipped => Some(UpstreamOutcome::Skipped),
         }
     }
@@ -310,6 +312,16 @@ pub struct RunView {
     /// When that attempt started, or `None` while the run waits.
     pub started_at: Option<Timestamp>,
     pub finished_at: Option<Timestamp>,
+}
+
+impl RunView {
+    /// The code in `reason`, unless that is a handler's error or a sentence.
+    pub fn reason_code(&self) -> Option<ReasonCode> {
+        match self.status == TaskStatus::Skipped {
+            true => ReasonCode::of_skipped(&self.reason),
+            false => ReasonCode::parse(&self.reason),
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

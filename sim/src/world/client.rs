@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use dtask_core::api::{Mutation, Rejection, Reply, Request};
+use dtask_core::api::{Limit, Mutation, Rejection, Reply, Request};
 use dtask_core::limits;
 use dtask_core::rng::Rng;
 use dtask_core::spec::NewTask;
@@ -210,10 +210,10 @@ impl World {
                             self.probes.hit(Probe::ConflictRefused)
                         }
                         Err(Rejection::Forgotten) => self.probes.hit(Probe::ForgottenRefused),
-                        Err(Rejection::Full { what, .. }) if what.contains("live_tasks_max") => {
+                        Err(Rejection::Full { limit: Limit::LiveTasks, .. }) => {
                             self.probes.hit(Probe::TaskLimitRefused);
                         }
-                        Err(Rejection::Full { what, .. }) if what.contains("namespace_quotas.") => {
+                        Err(Rejection::Full { limit: Limit::OwnQuota, .. }) => {
                             self.probes.hit(Probe::OwnQuotaRefused);
                         }
                         Ok(_) | Err(_) => {}
@@ -245,9 +245,7 @@ impl World {
             | Rejection::NotLeader { .. }
             | Rejection::Unavailable { .. }
             | Rejection::Full { .. } => {
-                if let Rejection::Full { what, .. } = rejection
-                    && what.contains("history")
-                {
+                if let Rejection::Full { limit: Limit::HistoryBacklog, .. } = rejection {
                     self.probes.hit(Probe::RefusedForHistory);
                 }
                 // This try had no effect, but an earlier one with the same id may still be in

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use dtask_core::api::{Mutation, Request};
 use dtask_core::rng::Rng;
+use dtask_core::spec::ReasonCode;
 use dtask_core::spec::steps;
 use dtask_core::state::view::{RunView, TaskStatus};
 use dtask_core::time::Timestamp;
@@ -46,7 +47,8 @@ pub struct FinishedRun {
 
 impl FinishedRun {
     fn new(key: String, run: &RunView) -> Self {
-        let is_alarm = matches!(&*run.reason, "deadline" | "queue_timeout");
+        let is_alarm =
+            matches!(run.reason_code(), Some(ReasonCode::Deadline | ReasonCode::QueueTimeout));
         let has_reason = is_alarm || run.status == TaskStatus::Skipped;
         Self {
             finished: run.finished_at.map(tick),
@@ -196,7 +198,9 @@ impl World {
             figures.failed += u64::from(run.status == TaskStatus::Failed);
             if run.status == TaskStatus::Skipped {
                 figures.skipped += 1;
-                if let Some(end) = run.finished_at.filter(|_| &*run.reason == "replaced") {
+                if let Some(end) =
+                    run.finished_at.filter(|_| run.reason_code() == Some(ReasonCode::Replaced))
+                {
                     let since = *replaced_since.entry(id).or_insert(run.scheduled_for);
                     figures.longest_wait = (tick(end) - tick(since)).max(figures.longest_wait);
                 }

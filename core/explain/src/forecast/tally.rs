@@ -9,6 +9,7 @@ use core::time::Duration;
 
 use dtask_core::id::RecordRef;
 use dtask_core::leader::Leader;
+use dtask_core::spec::ReasonCode;
 use dtask_core::state::view::{RunCause, RunView, TaskStatus, WaitCode};
 use dtask_core::state::{Applied, Changes, State};
 use dtask_core::time::Timestamp;
@@ -223,10 +224,10 @@ impl<'m> Tally<'m> {
         match run.status {
             TaskStatus::Skipped => {
                 figures.runs += u64::from(waiting.is_none());
-                // A reason is a code, optionally followed by `;` and a count of further fire times.
-                let code = run.reason.split(';').next().unwrap_or_default();
+                let (code, _) = ReasonCode::split(&run.reason);
                 *figures.skipped.entry(code.into()).or_default() += 1;
-                let is_replaced = code == "replaced" && run.cause == RunCause::Schedule;
+                let is_replaced = run.reason_code() == Some(ReasonCode::Replaced)
+                    && run.cause == RunCause::Schedule;
                 if let Some(waiting) = waiting.filter(|_| is_replaced) {
                     self.count_replaced(waiting, state.at());
                 }

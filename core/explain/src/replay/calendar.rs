@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 
 use dtask_core::id::RecordRef;
 use dtask_core::leader::firing::ScheduleEvaluator;
-use dtask_core::spec::schedule::{SKIPPED_MISFIRE, SKIPPED_MOVED, SKIPPED_PAUSED};
+use dtask_core::spec::ReasonCode;
 use dtask_core::state::command::entry::EntryRef;
 use dtask_core::state::{Applied, Changes, Command, DueSchedule, State};
 use dtask_core::time::Timestamp;
@@ -55,12 +55,12 @@ pub(super) fn recompute(
             Some(correction)
         } else if let Some(due) = due.iter().find(|it| it.task == task) {
             // The leader may have planned the command before a resume of the cluster was applied.
-            let was_paused = decision.skip == Some(SKIPPED_PAUSED);
+            let was_paused = decision.skip == Some(ReasonCode::Paused.as_str());
             let skips_through = due.skips_through.filter(|_| was_paused);
             firing.fire(&DueSchedule { skips_through, ..due.clone() }, at).map(Command::Fire)
         } else {
             // The log moves a future fire time, and this binary would leave it where it is.
-            (decision.skip == Some(SKIPPED_MOVED)).then_some(())?;
+            (decision.skip == Some(ReasonCode::Moved.as_str())).then_some(())?;
             let kept = FireDecision { skip: None, also_missed: 0, next: Some(fire_time) };
             let recomputed = Some(kept);
             return Some(Comparison { position, task, fire_time, recorded: decision, recomputed });
@@ -109,8 +109,11 @@ impl Recorded {
             }
             // Level 1 records the same decision as a skipped run.
             Command::Reschedule(it) => {
-                let decision =
-                    FireDecision { skip: Some(SKIPPED_MOVED), also_missed: 0, next: Some(it.to) };
+                let decision = FireDecision {
+                    skip: Some(ReasonCode::Moved.as_str()),
+                    also_missed: 0,
+                    next: Some(it.to),
+                };
                 (it.target, it.revision, it.from, false, decision)
             }
             _ => return None,
@@ -121,6 +124,7 @@ impl Recorded {
 
 /// Maps a recorded reason to a constant, so that no text from the log reaches a trace.
 pub(super) fn skip_reason(recorded: &str) -> &'static str {
-    let known = [SKIPPED_MISFIRE, SKIPPED_PAUSED, SKIPPED_MOVED];
+    let known =
+        [ReasonCode::Misfire, ReasonCode::Paused, ReasonCode::Moved].map(ReasonCode::as_str);
     known.into_iter().find(|reason| *reason == recorded).unwrap_or("other")
 }

@@ -11,7 +11,7 @@ use alloc::vec::Vec;
 use core::ops::Range;
 use core::time::Duration;
 
-use dtask_core::spec::{AttemptOutcome, Backoff, Overlap};
+use dtask_core::spec::{AttemptOutcome, Backoff, Overlap, ReasonCode};
 use dtask_core::state::outbox::AttemptRow;
 use dtask_core::state::view::{AttemptView, RunCause, RunView, TaskStatus, WaitCode};
 use dtask_core::time::Timestamp;
@@ -212,7 +212,10 @@ impl<'a> Causes<'a> {
         }
         // Such a run was skipped as it was created, so it never waited for anything else.
         let is_fire = run.cause == RunCause::Schedule;
-        if is_fire && run.status == TaskStatus::Skipped && *run.reason != *"replaced" {
+        if is_fire
+            && run.status == TaskStatus::Skipped
+            && run.reason_code() != Some(ReasonCode::Replaced)
+        {
             return Err(Vec::new());
         }
         let (Some(spec), Some(timer)) = (self.spec_at(reader, at), timer) else {
@@ -388,7 +391,8 @@ fn is_key_limit(span: &Span) -> bool {
 
 /// Whether a run was unfinished at `at`, and may have counted for its task's overlap policy.
 pub(super) fn may_block(run: &RunView, at: Timestamp) -> bool {
-    let was_queued = run.status != TaskStatus::Skipped || *run.reason == *"replaced";
+    let was_queued =
+        run.status != TaskStatus::Skipped || run.reason_code() == Some(ReasonCode::Replaced);
     was_queued
         && run.cause != RunCause::Backfill
         && run.scheduled_for <= at

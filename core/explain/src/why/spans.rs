@@ -4,7 +4,7 @@ use alloc::format;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use dtask_core::spec::AttemptOutcome;
+use dtask_core::spec::{AttemptOutcome, ReasonCode};
 use dtask_core::state::outbox::AttemptRow;
 use dtask_core::state::view::{AttemptView, RunCause, TaskStatus, WaitCode};
 use dtask_core::time::Timestamp;
@@ -55,8 +55,8 @@ impl RunFacts {
         }
         let mut others = Vec::new();
         if task.recurrence.is_some() {
-            let before =
-                if view.reason.starts_with("overlap") { OVERLAP_RUNS } else { RUNS_BEFORE };
+            let overlaps = view.reason_code() == Some(ReasonCode::Overlap);
+            let before = if overlaps { OVERLAP_RUNS } else { RUNS_BEFORE };
             let through = view.run.0.saturating_add(RUNS_AFTER).min(task.runs_count);
             others = reader.runs(through, before + RUNS_AFTER).await?;
             others.retain(|other| other.view.run != view.run && !reader.is_stale(other));
@@ -91,7 +91,7 @@ impl RunFacts {
             || !run.status.is_terminal()
             || attempt.outcome == Some(AttemptOutcome::Lost)
             || run.status == TaskStatus::Cancelled && !attempt.stop_requested
-            || *run.reason == *"queue_timeout"
+            || run.reason_code() == Some(ReasonCode::QueueTimeout)
     }
 
     /// When an attempt ended, if that is known. `limit` is when the run next changed.
@@ -113,7 +113,10 @@ impl RunFacts {
         let ends_run = matches!(outcome, AttemptOutcome::Succeeded | AttemptOutcome::Cancelled)
             || is_prompt && !self.waited_after(attempt)
             || run.status == TaskStatus::Failed
-                && !matches!(&*run.reason, "queue_timeout" | "deadline");
+                && !matches!(
+                    run.reason_code(),
+                    Some(ReasonCode::QueueTimeout | ReasonCode::Deadline)
+                );
         if is_last && ends_run && run.finished_at.is_some() { Some(limit) } else { reported }
     }
 }

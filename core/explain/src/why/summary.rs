@@ -3,9 +3,8 @@
 use alloc::format;
 use alloc::string::String;
 
-use dtask_core::spec::RecurrenceRule;
-use dtask_core::spec::schedule::{SKIPPED_MISFIRE, SKIPPED_PAUSED};
 use dtask_core::spec::text::format_duration_ms;
+use dtask_core::spec::{ReasonCode, RecurrenceRule};
 use dtask_core::state::view::{RunCause, TaskStatus, WaitCode};
 use dtask_core::stored_text;
 use dtask_core::time::Timestamp;
@@ -53,10 +52,10 @@ fn outcome(question: &Question<'_>, facts: &RunFacts, last: Option<&Span>) -> St
         attempts => format!(" after {attempts} attempts"),
     };
     // A failed run's reason is otherwise the handler's error, which may span many lines.
-    let reason = match &*run.reason {
-        "queue_timeout" => ": it waited for longer than its `queue_timeout`",
-        "deadline" => ": it reached its `deadline`",
-        "upstream" => ": an upstream task did not succeed",
+    let reason = match run.reason_code() {
+        Some(ReasonCode::QueueTimeout) => ": it waited for longer than its `queue_timeout`",
+        Some(ReasonCode::Deadline) => ": it reached its `deadline`",
+        Some(ReasonCode::Upstream) => ": an upstream task did not succeed",
         _ => "",
     };
     match run.status {
@@ -87,20 +86,25 @@ fn outcome(question: &Question<'_>, facts: &RunFacts, last: Option<&Span>) -> St
 
 fn skipped(question: &Question<'_>, facts: &RunFacts) -> String {
     let run = &facts.run.view;
-    // A reason is a code, optionally followed by `;` and a count of further fire times.
-    let (code, more) = run.reason.split_at(run.reason.find(';').unwrap_or(run.reason.len()));
-    let why: String = match (code, run.cause) {
-        ("overlap", RunCause::Submit) => "a task with the same key was already waiting".into(),
-        ("replaced", RunCause::Submit) => "a later task with the same key replaced it".into(),
-        ("overlap", _) => overlap(question, facts),
-        ("replaced", _) => "a later run replaced it before it started".into(),
-        (SKIPPED_MISFIRE, _) => {
+    let (code, more) = ReasonCode::split(&run.reason);
+    let why: String = match (run.reason_code(), run.cause) {
+        (Some(ReasonCode::Overlap), RunCause::Submit) => {
+            "a task with the same key was already waiting".into()
+        }
+        (Some(ReasonCode::Replaced), RunCause::Submit) => {
+            "a later task with the same key replaced it".into()
+        }
+        (Some(ReasonCode::Overlap), _) => overlap(question, facts),
+        (Some(ReasonCode::Replaced), _) => "a later run replaced it before it started".into(),
+        (Some(ReasonCode::Misfire), _) => {
             format!("the scheduler reached it {} late", words::between(facts.start, facts.end))
         }
-        (SKIPPED_PAUSED, _) => "the task or the cluster was paused".into(),
-        ("edited", _) => "the rule was edited before the scheduler reached it".into(),
-        ("upstream", _) => "an upstream task did not succeed".into(),
-        ("not_needed", _) => "it runs only if an upstream task fails".into(),
+        (Some(ReasonCode::Paused), _) => "the task or the cluster was paused".into(),
+        (Some(ReasonCode::Edited), _) => {
+            "the rule was edited before the scheduler reached it".into()
+        }
+        (Some(ReasonCode::Upstream), _) => "an upstream task did not succeed".into(),
+        (Some(ReasonCode::NotNeeded), _) => "it runs only if an upstream task fails".into(),
         _ => return format!("was skipped: {}", stored_text::display(&run.reason)),
     };
     format!("was skipped ({code}): {why}{more}")

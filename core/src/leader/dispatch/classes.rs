@@ -4,9 +4,10 @@
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
+use super::ids::{PoolId, RouteId};
 use super::order::Rank;
-use super::pools::{Pool, PoolId, Pools};
-use super::routes::{RouteId, Routes};
+use super::pools::{Pool, Pools};
+use super::routes::Routes;
 use super::slots::SlotTable;
 use crate::state::{ClassId, QueueId, State};
 use crate::time::Timestamp;

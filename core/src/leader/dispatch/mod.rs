@@ -12,6 +12,7 @@ mod begin;
 mod classes;
 pub(super) mod dispatcher;
 mod eligible;
+mod ids;
 pub mod observer;
 mod order;
 mod pairing;
@@ -30,9 +31,10 @@ use crate::id::{InstanceId, RecordRef};
 use crate::state::{ClassId, KeyId, State};
 use crate::time::{Instant, Timestamp};
 use classes::ClassIndex;
+use ids::{GroupId, RouteId};
 use pools::Pools;
-use routes::{RouteId, Routes};
-use slots::{GroupId, SlotEvent, SlotTable};
+use routes::Routes;
+use slots::{SlotEvent, SlotTable};
 use waitlist::Awaited;
 
 /// The assignment of a ready run to a worker.

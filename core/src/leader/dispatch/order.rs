@@ -7,7 +7,7 @@ use alloc::collections::{BTreeMap, BinaryHeap};
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 
-use super::pools::PoolId;
+use super::ids::PoolId;
 use crate::seeded_bugs::Bug;
 use crate::state::{ClassId, KeyId, KeyWaiters, QueueId, ReadyCursor, ReadyRun, State};
 use crate::time::Timestamp;

@@ -11,10 +11,11 @@ use core::time::Duration;
 
 use super::classes::ClassIndex;
 use super::eligible::WorkerSource;
+use super::ids::{GroupId, PoolId, WorkerId};
 use super::order::{Candidate, DispatchOrder, Rank};
-use super::pools::{Pool, PoolId, Pools};
+use super::pools::{Pool, Pools};
 use super::routes::Routes;
-use super::slots::{GroupId, SlotTable, WorkerId};
+use super::slots::SlotTable;
 use super::waitlist::Awaited;
 use super::{Pairing, Planner};
 use crate::id::{InstanceId, RecordRef};

@@ -12,9 +12,10 @@ use core::ops::{Bound, Index};
 use slab::Slab;
 
 use super::eligible::{EligibleWorkers, WorkerSource};
+use super::ids::{PoolId, RouteId};
 use super::order::Rank;
 use super::ranking::replace;
-use super::routes::{RouteId, Routes};
+use super::routes::Routes;
 use super::slots::{SlotTable, Worker};
 use super::waitlist::{Anchor, Awaited, Waitlist};
 use crate::id::RecordRef;
@@ -25,9 +26,6 @@ use crate::state::ClassId;
 /// Pools without ready runs that are kept. A pool often empties after each run, and ranking its
 /// workers again is linear in their number.
 const IDLE_POOLS_MAX: usize = 1_000;
-
-/// A position in the table of pools. It is reused once the pool is evicted.
-pub(super) type PoolId = usize;
 
 /// All pools, and the lists in which plans find them. Only [`Pools::edit`] changes the lists.
 #[derive(Debug, Default)]

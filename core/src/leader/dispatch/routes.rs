@@ -12,17 +12,14 @@ use core::ops::{Index, IndexMut};
 
 use slab::Slab;
 
-use super::pools::PoolId;
+use super::ids::{GroupId, PoolId, RouteId};
 use super::ranking::{Ranking, replace};
-use super::slots::{FreeShare, GroupId, SlotTable};
+use super::slots::{FreeShare, SlotTable};
 use super::waitlist::remove_from;
 use crate::leader::workers::groups::Capabilities;
 use crate::spec::WorkerRequirements;
 use crate::state::QueueId;
 use crate::time::Timestamp;
-
-/// A position in the table of routes. It is reused once the route has no pools.
-pub(super) type RouteId = usize;
 
 /// All routes, and the worker groups that serve them.
 #[derive(Debug, Default)]

@@ -11,17 +11,13 @@ use core::cmp::{Ordering, Reverse};
 use slab::Slab;
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::ids::{GroupId, WorkerId};
 use crate::change_list::ChangeList;
 use crate::id::{InstanceId, SessionId};
 use crate::leader::workers::groups::Capabilities;
 use crate::leader::workers::sessions::{Sessions, WorkerSession};
 use crate::spec::conditions::WORKER_LABEL;
 use crate::time::Instant;
-
-/// A position in the table of workers. It is reused once the worker's session has ended.
-pub(super) type WorkerId = usize;
-/// The number in a `WorkerGroupId`.
-pub(super) type GroupId = usize;
 
 /// The hash of a label. It only narrows a search, so a collision costs one needless comparison.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

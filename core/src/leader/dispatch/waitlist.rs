@@ -3,8 +3,7 @@
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
-use super::pools::PoolId;
-use super::routes::RouteId;
+use super::ids::{PoolId, RouteId};
 use super::slots::LabelHash;
 
 /// The event for which a pool waits.

@@ -219,7 +219,7 @@ impl Admission {
                 max >> 10
             ),
         };
-        Some(Rejection::Full { what: what.into(), retry_after_ms: FULL_RETRY_MS })
+        Some(Rejection::full(what, FULL_RETRY_MS))
     }
 
     pub fn take_mutations(&mut self) -> Vec<PendingMutation> {

@@ -3,7 +3,7 @@
 use alloc::boxed::Box;
 
 use super::admission::{InflightQuota, PendingMutation};
-use crate::api::{Rejection, Reply, Requester};
+use crate::api::{Limit, Rejection, Reply, Requester};
 use crate::effect::Effect;
 use crate::fair_queue::Principal;
 use crate::id::{RecordRef, Serial, Ticket};
@@ -84,7 +84,11 @@ impl Leader {
             bytes >> 10,
             max >> 10
         );
-        Some(Rejection::Full { what: what.into(), retry_after_ms: 1_000 })
+        Some(Rejection::Full {
+            limit: Limit::HistoryBacklog,
+            what: what.into(),
+            retry_after_ms: 1_000,
+        })
     }
 
     /// A task's view, including the wait reasons that only the leader knows.

@@ -3,7 +3,7 @@
 use alloc::boxed::Box;
 use alloc::format;
 
-use crate::api::{Accepted, Rejection, Reply};
+use crate::api::{Accepted, Limit, Rejection, Reply};
 use crate::id::RecordRef;
 use crate::leader::Leader;
 use crate::spec::Profile;
@@ -25,8 +25,8 @@ pub(in crate::leader) fn rejection_if_refused(
     if refusal != Refusal::Full {
         return Some(refused(name, refusal, None, state));
     }
-    let what = format!("the limit of {limit} {objects} is reached").into();
-    Some(Reply::Rejected(Rejection::Full { what, retry_after_ms: 10_000 }))
+    let what = format!("the limit of {limit} {objects} is reached");
+    Some(Reply::Rejected(Rejection::full(what, 10_000)))
 }
 
 pub(in crate::leader) fn accepted(
@@ -87,15 +87,14 @@ pub(in crate::leader) fn refused(
         Refusal::IdConflict => Rejection::IdConflict { id: id.into() },
         Refusal::Full => full(id, state),
         Refusal::NamespaceFull => namespace_full(id, state),
-        Refusal::RetainedPayloadsFull => Rejection::Full {
-            what: format!(
+        Refusal::RetainedPayloadsFull => Rejection::full(
+            format!(
                 "unfinished runs still use {} MiB of this task's earlier payloads, which is the \
                  limit; update the task again after they finish",
                 limits::KEPT_PAYLOADS_MAX >> 20
-            )
-            .into(),
-            retry_after_ms: 10_000,
-        },
+            ),
+            10_000,
+        ),
         Refusal::Backfilling => Rejection::Backfilling,
         Refusal::OwnPayload => Rejection::Invalid {
             field: "payload".into(),
@@ -167,14 +166,15 @@ fn awaited() -> Rejection {
              again later",
         limits::DEPENDENTS_MAX
     );
-    Rejection::Full { what: what.into(), retry_after_ms: 10_000 }
+    Rejection::full(what, 10_000)
 }
 
 /// The rejection for a task whose namespace has reached its quota.
 fn namespace_full(id: &str, state: &State) -> Rejection {
     let (quotas, name) = (state.quotas(), namespace::of(id));
     let size = format_size(quotas.quota_of(name));
-    let quota = if quotas.namespace_quotas.contains_key(name) {
+    let is_own = quotas.namespace_quotas.contains_key(name);
+    let quota = if is_own {
         format!("of {size}, the setting namespace_quotas.{name}")
     } else if name.is_empty() && !quotas.namespace_quotas.is_empty() {
         // Only the task's queue is in the namespace.
@@ -189,7 +189,8 @@ fn namespace_full(id: &str, state: &State) -> Rejection {
         limits::RECORD_COST,
         limits::CLASS_COST >> 10
     );
-    Rejection::Full { what: what.into(), retry_after_ms: 10_000 }
+    let limit = if is_own { Limit::OwnQuota } else { Limit::Other };
+    Rejection::Full { limit, what: what.into(), retry_after_ms: 10_000 }
 }
 
 /// The rejection that names which limit keeps a task from getting another run.
@@ -206,14 +207,15 @@ fn full(id: &str, state: &State) -> Rejection {
         "the task has {runs} unfinished runs, which is the limit; wait for them, or cancel some"
     );
     // This limit lasts as long as the task's runs, so the retry delay is longer.
-    Rejection::Full { what: what.into(), retry_after_ms: 10_000 }
+    Rejection::full(what, 10_000)
 }
 
 /// The rejection that names which of the cluster's limits on tasks and runs is reached. A later
 /// command of the same entry may have finished tasks, so the count can be below the limit again.
 fn cluster_full(state: &State) -> Rejection {
     let (records, records_max) = (state.records() as u64, state.records_max());
-    let what = if records >= records_max && !state.is_at_task_limit() {
+    let is_backlog = records >= records_max && !state.is_at_task_limit();
+    let what = if is_backlog {
         format!(
             "{records} tasks and runs are in memory until the history database stores them, and \
              the limit is {records_max}; check the database with `dtask cluster doctor`"
@@ -225,7 +227,8 @@ fn cluster_full(state: &State) -> Rejection {
             state.quotas().live_tasks_max
         )
     };
-    Rejection::Full { what: what.into(), retry_after_ms: 1_000 }
+    let limit = if is_backlog { Limit::HistoryBacklog } else { Limit::LiveTasks };
+    Rejection::Full { limit, what: what.into(), retry_after_ms: 1_000 }
 }
 
 /// The result for a repeated submit: the current status of the original task.

@@ -10,7 +10,7 @@ use crate::id::Slot;
 use crate::limits;
 use crate::member::LEVEL_2;
 use crate::seeded_bugs::Bug;
-use crate::spec::Recurrence;
+use crate::spec::{ReasonCode, Recurrence};
 use crate::state::apply::Changes;
 use crate::state::rows::extras::TaskExtras;
 use crate::state::rows::record::{PackedBody, Phase, Record, flag};
@@ -155,7 +155,7 @@ impl State {
             self.stop_backfill(task);
         }
         match skipped {
-            Some(skipped) => self.skip_fires(task, skipped, next, "edited", changes)?,
+            Some(skipped) => self.skip_fires(task, skipped, next, ReasonCode::Edited, changes)?,
             None if new_rule => self.reset_next_fire(slot, next),
             None => {}
         }

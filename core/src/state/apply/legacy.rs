@@ -13,7 +13,7 @@ use super::{Changes, EntryProfiles};
 use crate::cursor::{Cursor, DecodeError, Put};
 use crate::id::Slot;
 use crate::member::LEVEL_1;
-use crate::spec::AttemptOutcome;
+use crate::spec::{AttemptOutcome, ReasonCode};
 use crate::state::command::codec::read_command;
 use crate::state::command::entry::{EntryHeader, EntryRef};
 use crate::state::index::table::id_hash;
@@ -86,7 +86,7 @@ impl State {
             }
             // With `overlap: skip`, every unfinished run caused a skip, also a manual one.
             Command::Fire(fire) if self.has_exclusive_run(fire.target.slot) => {
-                fire.skip = fire.skip.or(Some("overlap"));
+                fire.skip = fire.skip.or(Some(ReasonCode::Overlap.as_str()));
             }
             // A manual run never waited for the other runs of its task.
             Command::Trigger { rerun, .. } | Command::Rerun { rerun, .. } => {

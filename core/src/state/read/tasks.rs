@@ -267,7 +267,8 @@ impl State {
         } else {
             // Without a reason in its conditions, a one-off task is skipped only by debounce.
             let skipped = self.records.debounce_of(slot).filter(|_| status == TaskStatus::Skipped);
-            let why = skipped.map_or("", |(_, debounce)| debounce.reason(record.attempts > 0));
+            let why =
+                skipped.map_or("", |(_, debounce)| debounce.reason(record.attempts > 0).as_str());
             (RunNumber(1), RunCause::Submit, None, why)
         };
         let why = self

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use crate::cursor::{Cursor, DecodeError, Put};
 use crate::id::{RecordRef, Serial, Slot};
 use crate::limits;
-use crate::spec::{UpstreamOutcome, UpstreamResult};
+use crate::spec::{ReasonCode, UpstreamOutcome, UpstreamResult};
 use crate::time::Timestamp;
 
 /// The dependencies, alarm and checkpoint of one run.
@@ -87,13 +87,14 @@ impl FinishReason {
 
     /// The public reason code, as listed in docs/reference/task.md.
     pub(crate) const fn code(self) -> &'static str {
-        match self {
-            Self::QueueTimeout => "queue_timeout",
-            Self::Deadline => "deadline",
-            Self::OutcomeUnknown => "outcome_unknown",
-            Self::Upstream => "upstream",
-            Self::NotNeeded => "not_needed",
-        }
+        let code = match self {
+            Self::QueueTimeout => ReasonCode::QueueTimeout,
+            Self::Deadline => ReasonCode::Deadline,
+            Self::OutcomeUnknown => ReasonCode::OutcomeUnknown,
+            Self::Upstream => ReasonCode::Upstream,
+            Self::NotNeeded => ReasonCode::NotNeeded,
+        };
+        code.as_str()
     }
 }
 

@@ -6,8 +6,7 @@ use core::ops::Bound;
 
 use crate::id::Slot;
 use crate::limits;
-use crate::spec::Recurrence;
-use crate::spec::schedule::is_misfire;
+use crate::spec::{ReasonCode, Recurrence};
 use crate::state::view::{BackfillView, RunCause, RunView, TaskStatus};
 use crate::time::Timestamp;
 
@@ -89,7 +88,8 @@ impl RunSeries {
     /// The latest run is a fire time that the misfire policy skipped.
     fn has_missed(&self) -> bool {
         let latest = self.last_run.as_ref().filter(|run| run.run.0 == self.runs);
-        latest.is_some_and(|run| run.status == TaskStatus::Skipped && is_misfire(&run.reason))
+        let skipped = latest.filter(|run| run.status == TaskStatus::Skipped);
+        skipped.and_then(RunView::reason_code) == Some(ReasonCode::Misfire)
     }
 
     /// Whether a schedule has created runs after one that is still unfinished.

@@ -105,7 +105,7 @@ pub fn rejected(rejection: Rejection) -> ApiError {
                  was restored from an older backup, or was unavailable for too long); the task was \
                  not changed. Submit a new task instead",
         ),
-        Rejection::Full { what, retry_after_ms } => {
+        Rejection::Full { what, retry_after_ms, .. } => {
             ApiError::new(Code::ResourceExhausted, Reason::QueueFull, what)
                 .retry_after_ms(i64::try_from(retry_after_ms).unwrap_or(i64::MAX))
         }
@@ -136,7 +136,7 @@ mod tests {
 
     #[test]
     fn full_queue_has_a_retry_delay() {
-        let full = Rejection::Full { what: "in-flight bytes 64 MiB".into(), retry_after_ms: 1_500 };
+        let full = Rejection::full("in-flight bytes 64 MiB", 1_500);
         let error = rejected(full);
         assert_eq!((error.http_status(), error.0.retry_after), (429, Some(1_500)));
     }

@@ -64,6 +64,6 @@ pub(crate) fn refusal(request: &Request) -> Option<Rejection> {
                     | Mutation::Backfill { range: Some(_), .. }
             )
     );
-    let what = adds_work.then(shortage)??.to_string().into();
-    Some(Rejection::Full { what, retry_after_ms: RETRY_AFTER_MS })
+    let what = adds_work.then(shortage)??.to_string();
+    Some(Rejection::full(what, RETRY_AFTER_MS))
 }

@@ -20,7 +20,7 @@ use crate::service::Service;
 async fn node(mut inbox: Inbox) {
     let why = |retry| match retry {
         true => Rejection::Forgotten,
-        false => Rejection::Full { what: "enough".into(), retry_after_ms: 1 },
+        false => Rejection::full("enough", 1),
     };
     while let Some(arrival) = inbox.arrivals.recv().await {
         let HostMessage::Request { request, reply_to: ReplySender::Once(answer), .. } = arrival

@@ -3,8 +3,7 @@
 use dtask_core::id::RecordRef;
 use dtask_core::limits;
 use dtask_core::member::LEVEL_3;
-use dtask_core::spec::Profile;
-use dtask_core::spec::schedule::SKIPPED_MOVED;
+use dtask_core::spec::{Profile, ReasonCode};
 use dtask_core::state::view::RunCause;
 use dtask_core::state::{Applied, Fire};
 use dtask_core::stored_text::TOO_MANY_RUNS;
@@ -109,7 +108,11 @@ impl Ledger {
         hold!("S15", *next == Some(time), "{id} fires at {time}; its next is {next:?}");
         hold!("S15", consumed.insert(time), "{id} fires twice at {time}");
         hold!("S16", entry.at >= time, "{id} fires at {}, before {time}", entry.at);
-        hold!("S15", fire.skip != Some(SKIPPED_MOVED), "{id}: the correct time {time} is moved");
+        hold!(
+            "S15",
+            fire.skip != Some(ReasonCode::Moved.as_str()),
+            "{id}: the correct time {time} is moved"
+        );
         let ahead = self.skips_through.filter(|through| time <= *through);
         // A misfire that was planned just before the cluster skipped ahead keeps its reason.
         let was_planned = fire.skip == Some("misfire") && Some(fired_before) <= ahead;

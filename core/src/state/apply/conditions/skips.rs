@@ -10,8 +10,7 @@ use super::message::Notice;
 use crate::id::{RecordRef, Serial};
 use crate::invariant::Assume;
 use crate::member::LEVEL_2;
-use crate::spec::NotifyEvent;
-use crate::spec::schedule::SKIPPED_MISFIRE;
+use crate::spec::{NotifyEvent, ReasonCode};
 use crate::state::apply::Changes;
 use crate::state::rows::schedules::{Notified, RunSeries};
 use crate::state::view::RunView;
@@ -48,7 +47,7 @@ impl State {
             return None;
         }
         let cause = match fire.skip {
-            Some(SKIPPED_MISFIRE) => SkipCause::Misfire,
+            Some(why) if why == ReasonCode::Misfire.as_str() => SkipCause::Misfire,
             // An operator asked for any other skip.
             Some(_) => return None,
             None => self.blocking_run(schedule).map_or(SkipCause::None, SkipCause::Overlap),
@@ -63,7 +62,7 @@ impl State {
             .exclusive_runs(schedule)
             .next()
             .filter(|_| self.records.loses_fire_time(schedule))?;
-        Some(RunView { reason: "overlap".into(), ..self.run_view(oldest)? })
+        Some(RunView { reason: ReasonCode::Overlap.as_str().into(), ..self.run_view(oldest)? })
     }
 
     /// Sends the notification that starts a streak, or ends the streak. The task is touched, and the

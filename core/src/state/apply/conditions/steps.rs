@@ -20,7 +20,7 @@ use crate::spec::conditions::WORKER_LABEL;
 use crate::spec::steps::{self, StepRow, StepTask};
 use crate::spec::task::defaults;
 use crate::spec::{
-    AttemptOutcome, Conditions, Profile, StopReason, UpstreamOutcome, UpstreamResult,
+    AttemptOutcome, Conditions, Profile, ReasonCode, StopReason, UpstreamOutcome, UpstreamResult,
     WorkerRequirements,
 };
 use crate::state::apply::Changes;
@@ -238,7 +238,7 @@ fn step_actions(
             }
             None => match row.work() {
                 Ok(StepTask { reused_result: Some(end), .. }) => {
-                    StepAction::Finish(end, "taken_over")
+                    StepAction::Finish(end, ReasonCode::TakenOver.as_str())
                 }
                 Ok(work) => StepAction::Start(Box::new(work)),
                 Err(_) => StepAction::Finish(

@@ -6,7 +6,7 @@
 use super::limit::has_room;
 use crate::id::{RecordRef, Slot};
 use crate::limits;
-use crate::spec::schedule::SKIPPED_PAUSED;
+use crate::spec::ReasonCode;
 use crate::state::apply::Changes;
 use crate::state::apply::attempt::skip_reason;
 use crate::state::apply::schedules::recurring::NewRun;
@@ -87,7 +87,7 @@ impl State {
                 target,
                 resume_point.skipped,
                 resume_point.next,
-                SKIPPED_PAUSED,
+                ReasonCode::Paused,
                 changes,
             )?;
         }
@@ -149,11 +149,11 @@ impl State {
         task: RecordRef,
         passed: SkippedFires,
         next: Option<Timestamp>,
-        why: &str,
+        why: ReasonCode,
         changes: &mut Changes,
     ) -> Result<(), Refusal> {
         let SkippedFires { due, also_missed } = passed;
-        let reason = skip_reason(why, also_missed);
+        let reason = skip_reason(why.as_str(), also_missed);
         let new = NewRun::scheduled(due, Some(&reason));
         self.set_next_fire(task.slot, next);
         if let Some(schedule) = self.edit(task.slot).series() {

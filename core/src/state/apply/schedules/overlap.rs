@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 
 use crate::id::Slot;
 use crate::limits;
-use crate::spec::Overlap;
+use crate::spec::{Overlap, ReasonCode};
 use crate::state::State;
 use crate::state::apply::Changes;
 use crate::state::apply::admit::is_manual_cause;
@@ -45,8 +45,12 @@ impl State {
         if is_manual_cause(head.cause) {
             return;
         }
-        let body =
-            PackedBody::run(head.parent, head.number, (head.cause, head.retry_of), "replaced");
+        let body = PackedBody::run(
+            head.parent,
+            head.number,
+            (head.cause, head.retry_of),
+            ReasonCode::Replaced.as_str(),
+        );
         self.touch_run(slot);
         self.edit(slot).unlink();
         self.edit(slot).replace_body(body);

@@ -3,6 +3,7 @@
 use crate::id::{InstanceId, RecordRef, RunNumber, Slot};
 use crate::limits;
 use crate::member::LEVEL_2;
+use crate::spec::ReasonCode;
 use crate::spec::steps;
 use crate::state::apply::Changes;
 use crate::state::apply::attempt::skip_reason;
@@ -89,7 +90,7 @@ impl State {
         let reason = if let Some(why) = fire.skip {
             Some(skip_reason(why, fire.also_missed))
         } else if overlaps {
-            Some(skip_reason("overlap", fire.also_missed))
+            Some(skip_reason(ReasonCode::Overlap.as_str(), fire.also_missed))
         } else if unfinished >= limits::UNFINISHED_RUNS_MAX {
             Some(skip_reason(stored_text::TOO_MANY_RUNS, fire.also_missed))
         } else if self.is_at_hard_quota(slot) {

@@ -77,8 +77,8 @@ async fn act(calls: &Api, request: v1::ActOnTasksRequest) -> v1::ActOnTasksRespo
 async fn task_at_its_run_limit_does_not_delay_the_others() {
     let tasks = ["a", "b", "c"].map(|id| old(id, TaskStatus::Failed));
     let full = |id: &str| {
-        let what = "it has 400 unfinished runs".into();
-        (id == "b").then_some(Rejection::Full { what, retry_after_ms: 10_000 })
+        let what = "it has 400 unfinished runs";
+        (id == "b").then_some(Rejection::full(what, 10_000))
     };
     let done = act(&api(tasks.into(), None, full), all(Act::Retry)).await;
     assert_eq!((done.done, done.refused, &*done.next_page_token), (2, 1, ""));
