@@ -48,11 +48,9 @@ impl State {
 
     /// Upholds S10: a run with dependencies waits for an unfinished task, or has a due alarm.
     fn verify_run_conditions(&self) -> Result<(), String> {
-        demand!(
-            self.records.all_conditions().is_consistent(),
-            "alarms, waits or results are miscounted"
-        );
-        for (slot, course) in self.records.all_conditions().all() {
+        let conditions = self.records.all_conditions();
+        demand!(conditions.is_consistent(), "alarms, waits or results are miscounted");
+        for (slot, course) in conditions.all() {
             let run = self.records.get(slot).filter(|run| !run.has(flag::RECURRING));
             demand!(run.is_some(), "slot {slot} has run conditions but no run");
             let mut awaited =
@@ -86,15 +84,13 @@ impl State {
         *into.profiles.entry(record.profile).or_default() += 1;
         into.records += 1;
         into.totals.bytes += record.body.bytes().len() as u64;
+        let is_held = || self.records.hold_of(slot, record).is_some();
         // Upholds S10: an unfinished record is in exactly one structure that will advance it.
         match record.phase {
             Phase::Waiting { .. } => into.waiting += 1,
             // Upholds S32: a run is queued if and only if nothing holds it.
             Phase::Ready { .. } => {
-                demand!(
-                    self.records.hold_of(slot, record).is_none(),
-                    "S32: {name:?} is queued and held"
-                );
+                demand!(!is_held(), "S32: {name:?} is queued and held");
                 into.ready += 1;
                 if let Some(run) = self.records.keyed_run(slot) {
                     let own = self.classes.keys.queued(run.key).any(|other| other == slot);
@@ -103,16 +99,10 @@ impl State {
                 }
             }
             Phase::Held => {
-                demand!(
-                    self.records.hold_of(slot, record).is_some(),
-                    "S32: nothing holds {name:?}"
-                );
+                demand!(is_held(), "S32: nothing holds {name:?}");
             }
             Phase::BehindKey => {
-                demand!(
-                    self.records.hold_of(slot, record).is_none(),
-                    "S32: {name:?} waits, and is held"
-                );
+                demand!(!is_held(), "S32: {name:?} waits, and is held");
                 let Some(run) = self.records.keyed_run(slot) else {
                     return Err(format!("S32: {name:?} waits for a key but has none"));
                 };
@@ -207,11 +197,7 @@ impl State {
     }
 
     fn verify_counts(&self, counts: &RecordCounts) -> Result<(), String> {
-        demand!(
-            counts.records == self.records.slab().len(),
-            "the slab counts {}",
-            self.records.slab().len()
-        );
+        demand!(counts.records == self.records(), "the slab counts {}", self.records());
         let named = counts.tasks - counts.nameless;
         demand!(named == self.ids.live_len(), "the ids hold {}", self.ids.live_len());
         demand!(counts.tasks == self.ids.tasks_len(), "the ids count {}", self.ids.tasks_len());

@@ -196,11 +196,9 @@ impl State {
 
     /// Decides what follows an attempt, from replicated state only. Upholds S13 and S14.
     fn after_attempt(&self, slot: Slot, close: &BoundedClose<'_>) -> AfterAttempt {
-        let Some(record) = self.records.require(slot) else {
-            return AfterAttempt::Finish(TaskStatus::Failed);
-        };
-        let Some(profile) = self.records.profile(record.profile).map(|interned| &interned.profile)
-        else {
+        let record = self.records.require(slot);
+        let interned = record.and_then(|record| self.records.profile(record.profile));
+        let Some((record, profile)) = record.zip(interned.map(|it| &it.profile)) else {
             return AfterAttempt::Finish(TaskStatus::Failed);
         };
         let next = self.after_attempt_by_retry_policy(record, profile, close);

@@ -14,7 +14,7 @@ use crate::spec::codec::{put_profile, put_recurrence};
 use crate::spec::steps::StepTask;
 use crate::state::apply::Changes;
 use crate::state::index::table::id_hash;
-use crate::state::rows::record::{PackedBody, Phase, Record, flag};
+use crate::state::rows::record::{PackedBody, Record, flag};
 use crate::state::rows::schedules::RunSeries;
 use crate::state::rows::tags::start;
 use crate::state::view::TaskStatus;
@@ -82,10 +82,7 @@ impl State {
         }
         let mut bytes = Vec::new();
         put_profile(&mut bytes, &work.profile);
-        let profile = self
-            .records
-            .retain_profile(&bytes, &mut self.classes)
-            .map_err(|_| Refusal::Malformed)?;
+        let profile = self.retain_profile(&bytes).map_err(|_| Refusal::Malformed)?;
         let create = Create {
             id,
             name,
@@ -173,21 +170,9 @@ impl State {
             Start::At(due) => (flag::HAS_AT, *due),
             Start::Recurring { .. } => (flag::RECURRING, at),
         };
-        let slot = self.insert_record(Record {
-            serial: 0,
-            change: 0,
-            created_at: at,
-            updated_at: at,
-            scheduled_for,
-            last_token: 0,
-            body: PackedBody::task(create.id, create.name, create.trace, create.payload),
-            phase: Phase::Scheduled,
-            profile,
-            attempts: 0,
-            failures: 0,
-            priority: create.priority,
-            flags,
-        })?;
+        let body = PackedBody::task(create.id, create.name, create.trace, create.payload);
+        let record = Record::new(body, profile, create.priority, at);
+        let slot = self.insert_record(Record { scheduled_for, flags, ..record })?;
         self.ids.insert_task(hash, slot);
 
         Ok(slot)

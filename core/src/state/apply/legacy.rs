@@ -119,9 +119,7 @@ impl State {
 
     /// Returns whether the task in `slot` forbids overlapping runs and has an unfinished one.
     fn has_exclusive_run(&self, slot: Slot) -> bool {
-        self.records
-            .series(slot)
-            .is_some_and(|task| !task.allows_overlap() && !task.live.is_empty())
+        self.records.series(slot).is_some_and(|it| !it.allows_overlap() && !it.live.is_empty())
     }
 
     /// Closes an interrupted attempt. Its run goes to the back of the queue, without a backoff.
@@ -157,11 +155,7 @@ impl State {
             run.cause = legacy_cause(run.cause);
         }
         self.mark_concurrent_runs(slot);
-        if self
-            .records
-            .require(slot)
-            .is_some_and(|record| record.has(flag::RUN) && record.is_done())
-        {
+        if self.records.require(slot).is_some_and(|it| it.has(flag::RUN) && it.is_done()) {
             self.rewrite_run(slot, false);
             self.adopt_attempts(slot);
         }

@@ -102,7 +102,7 @@ impl State {
         });
         let Some((target, child)) = finished else { return };
         self.unindex_debounced(slot);
-        if !self.records.profiles().are_plain() || !self.records.all_conditions().is_empty() {
+        if !self.records.are_plain() {
             self.notify_dependents(slot, status, changes);
             self.notify_of_finish(slot, status, changes);
         } else if self.settings().is_some() {
@@ -113,7 +113,6 @@ impl State {
             if self.records.extras(slot).is_some_and(|extras| extras.paused.is_some()) {
                 self.unpause(slot);
             }
-
             let run = self.records.series(slot).map_or(1, |schedule| schedule.runs);
             let run = RunNumber(run);
             changes.finished.push(Finished { target, record: target, task: target, run, status });

@@ -191,10 +191,6 @@ impl State {
         }
     }
 
-    pub(in crate::state) fn release_profile(&mut self, number: u32) {
-        self.records.release_profile(number, &mut self.classes);
-    }
-
     /// The slot, phase and flags of a command's target, if the slot still holds that incarnation.
     fn locate(&self, target: crate::id::RecordRef) -> Result<(Slot, Phase, u8), Refusal> {
         let slot = target.slot;
@@ -226,10 +222,7 @@ impl<'a> EntryProfiles<'a> {
             return Ok(held);
         }
         let bytes = self.bytes.get(usize::from(number)).ok_or(Refusal::Malformed)?;
-        let held = state
-            .records
-            .retain_profile(bytes, &mut state.classes)
-            .map_err(|_| Refusal::Malformed)?;
+        let held = state.retain_profile(bytes).map_err(|_| Refusal::Malformed)?;
         *position = Some(held);
         Ok(held)
     }

@@ -143,18 +143,11 @@ impl State {
 
         let slot = self.insert_with_serial(Record {
             serial,
-            change: 0,
-            created_at: archived.created_at,
             updated_at: archived.finished_at,
             scheduled_for: archived.at.unwrap_or(archived.created_at),
-            last_token: 0,
-            body,
             phase: Phase::Done(archived.status),
-            profile,
-            attempts: 0,
-            failures: 0,
-            priority: archived.priority,
             flags: flag::RECURRING | at,
+            ..Record::new(body, profile, archived.priority, archived.created_at)
         })?;
 
         let hash = id_hash(self.key, archived.id.as_bytes());
@@ -312,19 +305,14 @@ impl State {
         );
 
         let child = self.insert_record(Record {
-            serial: 0,
-            change: 0,
-            created_at: task.created_at,
-            updated_at: task.updated_at,
             scheduled_for: run.scheduled_for,
             last_token,
             body,
             phase: Phase::Done(run.status),
-            profile: task.profile,
             attempts: run.attempts,
             failures,
-            priority: task.priority,
             flags: flag::RUN,
+            ..*task
         })?;
 
         let child = self.records.reference(child);

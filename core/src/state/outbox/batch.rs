@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::{AttemptRow, AuditRow, ChangeRef, HistoryBatch, HistoryGap, RunRow, TaskRow, WaitRow};
-use crate::id::{ClusterId, RecordRef, RunNumber, Slot, Token};
+use crate::id::{RecordRef, RunNumber, Slot, Token};
 use crate::limits;
 use crate::state::State;
 use crate::state::rows::journal::JournalEntry;
@@ -28,18 +28,8 @@ impl State {
         if after < self.stored() || after >= last {
             return None;
         }
-        let mut batch = HistoryBatch {
-            cluster: ClusterId(0),
-            epoch: self.meta.epoch,
-            after,
-            through: after,
-            gap: None,
-            tasks: Vec::new(),
-            runs: Vec::new(),
-            attempts: Vec::new(),
-            audit_entries: Vec::new(),
-            waits: Vec::new(),
-        };
+        let mut batch =
+            HistoryBatch { epoch: self.meta.epoch, after, through: after, ..Default::default() };
         // Most changes are one-off tasks and their attempts, in equal numbers. Rows are large, and
         // growing these vectors would take half of this function's time.
         let expected = max.min((last - after) as usize) / 2 + 1;
@@ -67,21 +57,7 @@ impl State {
     pub fn history_counts(&self, after: u64, max: usize) -> HistoryBatch {
         let first = after.max(self.stored());
         let through = self.changes().min(first.saturating_add(max as u64));
-        let (cluster, gap) = (ClusterId(0), None);
-        let (tasks, runs, attempts, audit_entries) =
-            (Vec::new(), Vec::new(), Vec::new(), Vec::new());
-        let mut batch = HistoryBatch {
-            cluster,
-            epoch: 0,
-            after,
-            through,
-            gap,
-            tasks,
-            runs,
-            attempts,
-            audit_entries,
-            waits: Vec::new(),
-        };
+        let mut batch = HistoryBatch { after, through, ..Default::default() };
         for number in first + 1..=through {
             match self.outbox.get(number) {
                 Some(ChangeRef::Attempt { token }) => {
@@ -135,16 +111,12 @@ impl State {
         });
         let last = next.is_none();
         let batch = HistoryBatch {
-            cluster: ClusterId(0),
             epoch: self.meta.epoch,
             after,
             through: if last { to } else { after },
             gap: last.then_some(gap),
             tasks,
-            runs: Vec::new(),
-            attempts: Vec::new(),
-            audit_entries: Vec::new(),
-            waits: Vec::new(),
+            ..Default::default()
         };
         (batch, next)
     }

@@ -12,7 +12,7 @@ use crate::state::rows::waits::WaitEntry;
 use crate::state::view::{AttemptView, RunCause, RunView, TaskView};
 
 /// Rows to be stored in one transaction that also moves the cursor from `after` to `through`.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct HistoryBatch {
     /// The cluster that must own the database.
     pub cluster: ClusterId,

@@ -24,12 +24,8 @@ impl State {
 
     /// The earliest due time of a waiting run, an alarm or a notification summary.
     pub fn next_wake(&self) -> Option<Timestamp> {
-        let runs = self
-            .records
-            .timers()
-            .first()
-            .into_iter()
-            .chain(self.records.all_conditions().first_alarm());
+        let alarm = self.records.all_conditions().first_alarm();
+        let runs = self.records.timers().first().into_iter().chain(alarm);
         runs.map(|(due, _)| due).chain(self.settings().and_then(|row| row.summary_due())).min()
     }
 

@@ -191,10 +191,7 @@ impl State {
     }
 
     fn open_view(&self, token: u64, attempt: &Attempt) -> OpenAttempt {
-        let profile = self
-            .records
-            .require(attempt.slot)
-            .and_then(|stored| self.records.profile(stored.profile));
+        let profile = self.records.profile_at(attempt.slot);
         OpenAttempt {
             token: Token(token),
             target: RecordRef { slot: attempt.slot, serial: Serial(attempt.serial) },
@@ -208,11 +205,8 @@ impl State {
 
     /// The name of a registered worker instance.
     pub fn instance(&self, instance: InstanceId) -> Option<&str> {
-        self.attempts
-            .instances()
-            .get(&instance)
-            .filter(|known| !known.retired)
-            .map(|known| &*known.name)
+        let known = self.attempts.instances().get(&instance)?;
+        (!known.retired).then_some(&*known.name)
     }
 
     /// The lease duration of a worker instance. It is replicated, so that a new leader never cuts

@@ -76,11 +76,8 @@ impl State {
             self.records.conditions(slot).map_or(&[][..], RunConditions::steps),
             self.records.step_rows(slot),
         );
-        let task = self
-            .records
-            .get(slot)
-            .and_then(|run| self.id_of(run.reference(slot)))
-            .unwrap_or_default();
+        let run = self.records.get(slot).map(|run| run.reference(slot));
+        let task = run.and_then(|run| self.id_of(run)).unwrap_or_default();
         let (mut items, mut lines) = (Vec::new(), String::new());
         for (index, step) in steps.iter().enumerate() {
             let live = step.awaits().and_then(|task| self.run_view(task.slot));

@@ -97,6 +97,25 @@ pub(crate) enum Hold {
 }
 
 impl Record {
+    /// A record without attempts, flags or a serial, which is created and due at `at`.
+    pub(crate) const fn new(body: PackedBody, profile: u32, priority: u8, at: Timestamp) -> Self {
+        Self {
+            serial: 0,
+            change: 0,
+            created_at: at,
+            updated_at: at,
+            scheduled_for: at,
+            last_token: 0,
+            body,
+            phase: Phase::Scheduled,
+            profile,
+            attempts: 0,
+            failures: 0,
+            priority,
+            flags: 0,
+        }
+    }
+
     pub(crate) const fn has(&self, bits: u8) -> bool {
         self.flags & bits != 0
     }

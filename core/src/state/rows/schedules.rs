@@ -11,7 +11,7 @@ use crate::state::view::{BackfillView, RunCause, RunView, TaskStatus};
 use crate::time::Timestamp;
 
 /// The recurrence, next fire time and run counters of a task with child runs, stored in its row.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct RunSeries {
     /// `None` for a one-off task that was rerun (P8.5).
     pub(crate) recurrence: Option<Recurrence>,
@@ -98,29 +98,8 @@ impl RunSeries {
         self.recurrence.is_some() && first.is_some_and(|first| first < self.runs)
     }
 
-    pub(crate) const fn new(recurrence: Option<Recurrence>, next: Option<Timestamp>) -> Self {
-        Self {
-            recurrence,
-            revision: 1,
-            next_run_at: next,
-            last_fire_time: None,
-            phase: None,
-            runs: 0,
-            last_success_at: None,
-            last_failure_at: None,
-            failures: 0,
-            streak_start: None,
-            last_run: None,
-            counted: 0,
-            awaits_run_end: false,
-            backfill: None,
-            notified: Notified { missed: false, overlap: false },
-            is_paused: false,
-            live: BTreeMap::new(),
-            backfilling: 0,
-            children: 0,
-            recorded: BTreeMap::new(),
-        }
+    pub(crate) fn new(recurrence: Option<Recurrence>, next: Option<Timestamp>) -> Self {
+        Self { recurrence, revision: 1, next_run_at: next, ..Self::default() }
     }
 }
 

@@ -258,7 +258,7 @@ impl SnapshotLoader {
         if stream_number as usize != expected {
             return Err(SnapshotError::Inconsistent("a profile is out of order"));
         }
-        let number = state.records.retain_profile(bytes, &mut state.classes)?;
+        let number = state.retain_profile(bytes)?;
         self.profiles.push(number);
         Ok(())
     }

@@ -7,6 +7,7 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use super::{Records, RunningSnapshot};
+use crate::cursor::DecodeError;
 use crate::id::Slot;
 use crate::invariant::Assume;
 use crate::spec::Recurrence;
@@ -36,6 +37,15 @@ impl State {
     pub(crate) const fn edit(&mut self, slot: Slot) -> RecordEditor<'_> {
         let Self { meta, records, classes, outbox, walk, .. } = self;
         RecordEditor { slot, at: meta.at, records, classes, outbox, walk }
+    }
+
+    /// Interns an encoded profile. The caller must release it.
+    pub(crate) fn retain_profile(&mut self, bytes: &[u8]) -> Result<u32, DecodeError> {
+        self.records.profiles.retain(bytes, &mut self.classes)
+    }
+
+    pub(crate) fn release_profile(&mut self, number: u32) {
+        self.records.profiles.release(number, &mut self.classes);
     }
 }
 

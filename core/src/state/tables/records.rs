@@ -7,7 +7,7 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-use crate::cursor::{DecodeError, Put};
+use crate::cursor::Put;
 use crate::id::{IndexKey, RecordRef, Serial, Slot};
 use crate::invariant::Assume;
 use crate::spec::Debounce;
@@ -15,7 +15,6 @@ use crate::state::digest::{Digest, Sign, seed};
 use crate::state::index::keys::{KeyId, KeyedRun};
 use crate::state::index::profiles::{InternedProfile, Profiles};
 use crate::state::index::queues::ClassId;
-use crate::state::index::ready::Classes;
 use crate::state::index::slab::Slab;
 use crate::state::index::timers::TimerHeap;
 use crate::state::rows::codec;
@@ -95,6 +94,18 @@ impl Records {
         self.schedules.get(slot)
     }
 
+    /// The profile of the record in a slot that cannot be empty.
+    #[inline]
+    #[track_caller]
+    pub(crate) fn profile_at(&self, slot: Slot) -> Option<&InternedProfile> {
+        self.profile(self.require(slot)?.profile)
+    }
+
+    /// Whether no record has conditions or steps, so that `apply` can skip them.
+    pub(crate) fn are_plain(&self) -> bool {
+        self.profiles.are_plain() && self.conditions.is_empty()
+    }
+
     /// The series of a task that must have child runs. `None` is reported like a missing record.
     #[track_caller]
     pub(crate) fn require_series(&self, slot: Slot) -> Option<&RunSeries> {
@@ -148,19 +159,6 @@ impl Records {
     /// The hash by which a row refers to a retained payload.
     pub(crate) fn payload_hash(&self, payload: &[u8]) -> u128 {
         self.digest.content(payload)
-    }
-
-    /// Interns an encoded profile. The caller must release it.
-    pub(crate) fn retain_profile(
-        &mut self,
-        bytes: &[u8],
-        classes: &mut Classes,
-    ) -> Result<u32, DecodeError> {
-        self.profiles.retain(bytes, classes)
-    }
-
-    pub(crate) fn release_profile(&mut self, number: u32, classes: &mut Classes) {
-        self.profiles.release(number, classes);
     }
 
     /// The slot for a new record, or `None` if no slot number is left.
@@ -230,7 +228,7 @@ impl Records {
     }
 
     pub(crate) fn class_at(&self, slot: Slot) -> Option<ClassId> {
-        self.profile(self.require(slot)?.profile).map(|held| held.class)
+        self.profile_at(slot).map(|held| held.class)
     }
 
     /// The revision of a task's spec, which starts at 1 and increases with each edit.

@@ -29,10 +29,7 @@ struct AlarmTimes {
 impl State {
     /// Sets the alarms of the runs that the entry touched, and checks the runs whose alarm is due.
     pub(in crate::state::apply) fn run_alarms(&mut self, changes: &mut Changes) {
-        if self.records.profiles().are_plain()
-            && self.records.all_conditions().is_empty()
-            && !self.has_default_late()
-        {
+        if self.records.are_plain() && !self.has_default_late() {
             return;
         }
         let (mut watched, mut work) = (0, 0);
@@ -94,12 +91,8 @@ impl State {
             self.edit(slot).conditions_head(|head| head.late_notified = true);
             self.notify(slot, NotifyEvent::Late, changes);
         }
-        let open = self
-            .records
-            .require(slot)
-            .filter(|run| run.phase == Phase::Running)
-            .map(|run| run.last_token);
-        match open {
+        let running = self.records.require(slot).filter(|run| run.phase == Phase::Running);
+        match running.map(|run| run.last_token) {
             Some(token) => {
                 if is_due(times.deadline) {
                     self.touch_run(slot);

@@ -57,11 +57,8 @@ impl State {
     }
 
     fn blocking_run(&self, schedule: &RunSeries) -> Option<RunView> {
-        let (oldest, _) = self
-            .records
-            .exclusive_runs(schedule)
-            .next()
-            .filter(|_| self.records.loses_fire_time(schedule))?;
+        let oldest = self.records.exclusive_runs(schedule).next();
+        let (oldest, _) = oldest.filter(|_| self.records.loses_fire_time(schedule))?;
         Some(RunView { reason: ReasonCode::Overlap.as_str().into(), ..self.run_view(oldest)? })
     }
 

@@ -33,9 +33,7 @@ impl State {
     }
 
     pub(in crate::state::apply) fn retire(&mut self, id: InstanceId) -> Result<Applied, Refusal> {
-        let Some(known) = self.attempts.instances().get(&id) else {
-            return Err(Refusal::UnknownInstance);
-        };
+        let known = self.attempts.instances().get(&id).ok_or(Refusal::UnknownInstance)?;
         if known.open > 0 {
             return Err(Refusal::Running);
         }

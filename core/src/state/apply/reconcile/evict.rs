@@ -94,8 +94,6 @@ impl State {
     pub(super) fn retain_profile_of(&mut self, view: &TaskView) -> Result<u32, &'static str> {
         let mut bytes = Vec::new();
         put_profile(&mut bytes, &view.profile);
-        self.records
-            .retain_profile(&bytes, &mut self.classes)
-            .map_err(|_| "the task definition cannot be decoded")
+        self.retain_profile(&bytes).map_err(|_| "the task definition cannot be decoded")
     }
 }

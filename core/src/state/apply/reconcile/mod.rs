@@ -128,11 +128,8 @@ impl Reconciler {
         // The cursor skips a change that a later one superseded, and the later one may be lost.
         let passed = stored + 1..=position.through;
         for slot in state.records.slab().slots() {
-            if state
-                .records
-                .get(slot)
-                .is_some_and(|it| !it.is_done() && passed.contains(&it.change))
-            {
+            let record = state.records.get(slot);
+            if record.is_some_and(|it| !it.is_done() && passed.contains(&it.change)) {
                 state.edit(slot).touch();
             }
         }

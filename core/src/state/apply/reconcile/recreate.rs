@@ -61,20 +61,13 @@ impl State {
         let own = plan.runs.first().filter(|_| plan.schedule.is_none());
         let due = view.at.or(own.map(|run| run.view.scheduled_for));
         let timed = if view.at.is_some() { flag::HAS_AT } else { 0 };
+        let body = PackedBody::task(&view.id, name, trace, &view.payload);
         let slot = self.insert_with_serial(Record {
             serial: view.serial,
-            change: 0,
-            created_at: view.created_at,
             updated_at: self.meta.at,
             scheduled_for: due.unwrap_or(view.created_at),
-            last_token: 0,
-            body: PackedBody::task(&view.id, name, trace, &view.payload),
-            phase: Phase::Scheduled,
-            profile,
-            attempts: 0,
-            failures: 0,
-            priority: view.priority,
             flags: if plan.schedule.is_some() { timed | flag::RECURRING } else { timed },
+            ..Record::new(body, profile, view.priority, view.created_at)
         });
         self.release_profile(profile);
         let slot = slot.map_err(|_| FULL)?;

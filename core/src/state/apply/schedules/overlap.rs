@@ -45,12 +45,8 @@ impl State {
         if is_manual_cause(head.cause) {
             return;
         }
-        let body = PackedBody::run(
-            head.parent,
-            head.number,
-            (head.cause, head.retry_of),
-            ReasonCode::Replaced.as_str(),
-        );
+        let why = ReasonCode::Replaced.as_str();
+        let body = PackedBody::run(head.parent, head.number, (head.cause, head.retry_of), why);
         self.touch_run(slot);
         self.edit(slot).unlink();
         self.edit(slot).replace_body(body);

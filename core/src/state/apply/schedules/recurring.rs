@@ -229,20 +229,12 @@ impl State {
         // A table of steps is computed again for each retry.
         let own = new.payload.filter(|payload| !steps::is_table(payload)).unwrap_or_default();
         let body = if records { body.with_own_payload(own) } else { body };
+        let body = if new.concurrent { body.concurrent() } else { body };
+        let record = Record::new(body, profile, priority, at);
         let slot = self.insert_record(Record {
-            serial: 0,
-            change: 0,
-            created_at: at,
-            updated_at: at,
             scheduled_for: new.scheduled_for,
-            last_token: 0,
-            body: if new.concurrent { body.concurrent() } else { body },
-            phase: Phase::Scheduled,
-            profile,
-            attempts: 0,
-            failures: 0,
-            priority,
             flags: flag::RUN,
+            ..record
         })?;
 
         if new.skip.is_some() {
