@@ -372,6 +372,10 @@ fn load_attempt(state: &mut State, from: &mut Cursor<'_>) -> Result<(u64, u64), 
 
 fn load_instance(state: &mut State, from: &mut Cursor<'_>) -> Result<(), SnapshotError> {
     let id = InstanceId(from.u64()?);
+    // A second copy would match the digest, but reset the worker's counts of attempts.
+    if state.attempts.instances().contains_key(&id) {
+        return Err(SnapshotError::Inconsistent("a worker is listed twice"));
+    }
     let (name, retired) = (from.text()?, from.flag()?);
     state.attempts.add_instance(id, Instance::new(name, read_lease(from)?, retired));
     Ok(())
