@@ -132,6 +132,9 @@ fn run(program: Program, argv: &[OsString], version: String) -> Result<(), Failu
         unsafe { dtask_worker::watchdog::fork_if_pid_1() }
             .map_err(process::serve::startup_failure)?;
     }
+    if !matches!(line.command, Command::Serve(_) | Command::Work(_) | Command::Dev(_)) {
+        process::log::start_for_invariants()?;
+    }
     match line.command {
         Command::Serve(args) => args.run(to.credentials.clone()),
         Command::Work(args) => {

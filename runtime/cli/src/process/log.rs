@@ -46,6 +46,11 @@ pub(crate) fn start(options: &LogOptions) -> Result<(), Failure> {
     start_at(&options.log, options.log_format)
 }
 
+/// Logs only broken invariants, for a command that has no logging options.
+pub(crate) fn start_for_invariants() -> Result<(), Failure> {
+    start_at("dtask_server::host::invariants=error", LogFormat::Text)
+}
+
 /// Starts logging with a filter in the syntax of `--log`. Fails if the filter is invalid.
 pub(crate) fn start_at(filter: &str, format: LogFormat) -> Result<(), Failure> {
     let filter = filter.parse::<Targets>().map_err(|error| {

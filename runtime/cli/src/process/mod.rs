@@ -2,7 +2,7 @@
 
 pub(super) mod bench;
 pub(super) mod dev;
-mod log;
+pub(super) mod log;
 mod log_aliases;
 mod secrets;
 pub(super) mod serve;
