@@ -11,6 +11,8 @@ use crate::id::{RecordRef, Token};
 use crate::invariant::{self, Handler};
 use crate::spec::AttemptOutcome;
 use crate::state::rows::record::Phase;
+use crate::state::rows::tags::kind;
+use crate::state::snapshot::{SnapshotError, SnapshotLoader};
 use crate::state::view::TaskStatus;
 use crate::state::{Applied, Command};
 
@@ -62,4 +64,21 @@ fn broken_invariant_is_reported_to_the_handler_and_apply_continues() {
     // A refusal is not reported: the handler would now panic.
     let cancel = Command::Cancel { target: task, key: None };
     assert!(matches!(rig.run_unchecked(&profile(3), cancel), Applied::Refused(_)));
+}
+
+#[test]
+fn snapshot_that_lists_a_worker_twice_is_refused() {
+    let mut rig = StateFixture::new();
+    rig.state.begin_snapshot();
+    let stream = rig.state.step_snapshot(1 << 20).expect("it is small").data;
+    let (mut rest, mut loader) = (&stream[..], SnapshotLoader::new());
+    loop {
+        let len = u32::from_le_bytes(rest[1..5].try_into().expect("an item's length"));
+        let item = rest.split_off(..5 + len as usize).expect("a whole item");
+        loader.push(item).expect("the first copy is valid");
+        if item[0] == kind::INSTANCE {
+            let twice = SnapshotError::Inconsistent("a worker is listed twice");
+            return assert_eq!(loader.push(item).err(), Some(twice));
+        }
+    }
 }

@@ -8,7 +8,9 @@ use dtask_client::api::{ApiError, Reason, json};
 use dtask_core::id::{RunNumber, Token};
 use dtask_core::limits;
 use dtask_core::spec::steps::{self, WorkflowStep};
-use dtask_core::spec::{ArchivedUpstreams, NewTask, Profile, UpstreamOutcome, UpstreamResult};
+use dtask_core::spec::{
+    ArchivedUpstreams, NewTask, Profile, ReasonCode, UpstreamOutcome, UpstreamResult,
+};
 use dtask_core::state::RerunKind;
 use dtask_core::state::view::TaskView;
 use dtask_proto::v1::{self, TaskStatus};
@@ -115,7 +117,7 @@ impl Api {
         }
         let is_good = |it: &&v1::StepState| {
             it.status() == TaskStatus::Succeeded
-                || it.status() == TaskStatus::Skipped && it.reason == "not_needed"
+                || it.status() == TaskStatus::Skipped && it.reason == ReasonCode::NotNeeded.as_str()
         };
         let good: BTreeMap<&str, _> =
             graph.steps.iter().filter(is_good).map(|it| (&*it.name, it)).collect();
