@@ -23,6 +23,12 @@ const CONVERT: Record<string, (value: any) => unknown> = {
 
 /** Returns the options that are given, or throws unless they describe exactly one kind of `When`. */
 export function checkWhen(call: string, when: unknown): When {
+  const misplaced = Object.entries(when ?? {}).find(([name, it]) => name in POLICIES && it !== undefined);
+  if (misplaced) {
+    throw new TypeError(
+      `${call}: unknown option ${misplaced[0]} among the times; pass it in the last argument`,
+    );
+  }
   checkOptions(call, when, WHEN);
   // A configuration file has `null` for an option that is not set.
   const given = Object.entries(when ?? {}).filter(([, value]) => value !== undefined && value !== null);

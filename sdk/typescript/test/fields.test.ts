@@ -84,6 +84,8 @@ test('an error names the option, not its field', async () => {
   await assert.rejects(client.submit(reindex, 1, { retries: 2.7 }), { message: /^retries: 2.7 is not/ });
   await assert.rejects(client.submit(reindex, 1, { backoff: { max: NaN } }), { message: /^backoff.max: / });
   await assert.rejects(client.schedule('wrong', { cron: 5 as never }, reindex, 1), { message: /^cron: / });
+  const misplaced = { cron: '@daily', overlap: 'allow' };
+  await assert.rejects(client.schedule('wrong', misplaced, reindex, 1), /overlap .* last argument/);
 });
 
 test('a debounce runs the latest task no later than postponeMax', async () => {

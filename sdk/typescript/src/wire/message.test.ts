@@ -19,6 +19,10 @@ test('values that the encoder would change are refused', () => {
   for (const maxRetries of [1.5, Infinity, NaN]) {
     assert.throws(() => spec.encode({ maxRetries }), / retries: .* is not an integer/);
   }
+  assert.throws(() => spec.encode({ maxRetries: 2 ** 32 + 1 }), /retries: 4294967297 is too large/);
+  assert.throws(() => spec.encode({ maxRuns: -1 }), /maxRuns: -1 is too small/);
+  assert.throws(() => spec.encode({ noRetryExit: [2 ** 31] }), /noRetryExit: 2147483648 is too large/);
+  assert.throws(() => spec.encode({ broadcast: 'false' as never }), /broadcast: expected a boolean/);
   assert.throws(() => spec.encode({ tags: { a: 1 as never } }), /tags: expected a string/);
   assert.throws(() => spec.encode({ backoff: 'linear' as never }), /expected one of fixed, exponential/);
 });

@@ -74,9 +74,29 @@ function single({ name, type, resolvedType }: protobuf.Field, value: unknown): u
     if (typeof value === 'string') return value.toWellFormed();
     throw new TypeError(`${optionOf(name)}: expected a string, got ${typeof value}`);
   }
-  if (type === 'bytes' || type === 'bool' || Number.isSafeInteger(value)) return value;
-  throw new RangeError(`${optionOf(name)}: ${value} is not an integer below 2^53`);
+  if (type === 'bytes') return value;
+  if (typeof value === 'string') {
+    const expected = type === 'bool' ? 'a boolean' : 'a number';
+    throw new TypeError(`${optionOf(name)}: expected ${expected}, got the string ${JSON.stringify(value)}`);
+  }
+  if (type === 'bool') return value;
+  if (!Number.isSafeInteger(value)) {
+    throw new RangeError(`${optionOf(name)}: ${value} is not an integer below 2^53`);
+  }
+  const [min, max] = RANGES[type] ?? [-Infinity, Infinity];
+  if ((value as number) >= min && (value as number) <= max) return value;
+  throw new RangeError(
+    `${optionOf(name)}: ${value} is ${(value as number) < min ? 'too small' : 'too large'}`,
+  );
 }
+
+/** The encoder would wrap an integer that is outside the range of its type. */
+const RANGES: Record<string, [min: number, max: number]> = {
+  int32: [-(2 ** 31), 2 ** 31 - 1],
+  sint32: [-(2 ** 31), 2 ** 31 - 1],
+  uint32: [0, 2 ** 32 - 1],
+  uint64: [0, Infinity],
+};
 
 /** The name by which a program knows a field, such as `retries` for `maxRetries`. */
 function optionOf(name: string): string {
