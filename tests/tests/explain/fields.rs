@@ -100,12 +100,27 @@ fn every_field_survives_submit_update_export_audit_and_history() -> Result<()> {
         run(&cluster, &format!("submit render --id {id} {}", options(&all)?))?;
         has_examples(&get("")?, &all, "submit")?;
 
+        for name in ["Other", "Report"] {
+            run(&cluster, &format!("task update {id} --name {name}"))?;
+        }
+        has_examples(&get("")?, &all, "update of another field")?;
+
         let exported = run(&cluster, &format!("export {id}"))?;
         ensure!(!exported.contains("traceparent"), "{exported}");
+
+        // A finished task leaves memory once history has it.
+        let live = json(&cluster, "cluster status")?["live_tasks"].as_u64().context("a count")?;
+        run(&cluster, &format!("task cancel {id}"))?;
+        wait_for(&cluster, "live_tasks", (live - 1).into())?;
+        wait_for(&cluster, "history_lag", 0.into())?;
+        has_examples(&get("")?, &all, "history")?;
+
         let copy = exported.replacen(&format!("id: {id}"), &format!("id: {id}-copy"), 1);
         std::fs::write(cluster.folder().join("copy.yaml"), copy)?;
         run(&cluster, "apply -f copy.yaml")?;
         has_examples(&get("-copy")?, &definition, "export")?;
+        // A task that waits with the same key would be debounced by the next one.
+        run(&cluster, &format!("task cancel {id}-copy"))?;
 
         // Each example must be a change from the default, and the audit log must name it.
         let editable = except(&definition, |field| field.name == "after_task");
@@ -118,18 +133,6 @@ fn every_field_survives_submit_update_export_audit_and_history() -> Result<()> {
             let is_named = detail.split([':', ';']).any(|it| it.starts_with(&format!(" {name} ")));
             ensure!(is_named, "the audit log lacks {name}: {detail}");
         }
-
-        for name in ["Other", "Report"] {
-            run(&cluster, &format!("task update {id} --name {name}"))?;
-        }
-        has_examples(&get("")?, &all, "update of another field")?;
-
-        // A finished task leaves memory once history has it.
-        let live = json(&cluster, "cluster status")?["live_tasks"].as_u64().context("a count")?;
-        run(&cluster, &format!("task cancel {id}"))?;
-        wait_for(&cluster, "live_tasks", (live - 1).into())?;
-        wait_for(&cluster, "history_lag", 0.into())?;
-        has_examples(&json(&cluster, &format!("task get {id}"))?, &all, "history")?;
     }
     Ok(())
 }
