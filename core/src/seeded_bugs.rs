@@ -1,7 +1,7 @@
 //! Switches for deliberate bugs, which show that the simulator's checkers detect real ones.
 //!
 //! Without the `seeded-bugs` cargo feature, [`Bug::is_on`] is a constant `false` and the compiler
-//! removes every faulty branch. `sim/src/mutants` describes each bug and the seed that catches it.
+//! removes every faulty branch. `sim/src/mutants` describes each bug and the run that catches it.
 
 #[cfg(feature = "seeded-bugs")]
 use core::sync::atomic::{AtomicU8, Ordering};
@@ -10,9 +10,11 @@ use core::sync::atomic::{AtomicU8, Ordering};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bug {
     BackfillCountsAsOverlap,
+    CancelledRunRetries,
     CheckpointLost,
     DebouncedRetrySurvives,
     DelayedFirstTryRunsAgain,
+    DeposedLeaderServesRead,
     DirectoryNotSynced,
     DivergenceIgnored,
     DrainingWorkerGetsWork,
@@ -31,14 +33,17 @@ pub enum Bug {
     HistoryBacklogUnbounded,
     KeyNotWokenOnClose,
     LastRevokeNotEnforced,
+    LateResultFinishesRun,
     LostAttemptSkipsBackoff,
     NodeIdReused,
     OpenIgnoresPause,
     PruningDropsNeededSegment,
     QueueTimeoutCountsPause,
     RateLimitDrifts,
+    ReadJoinsEarlierRound,
     ReadyTimeStoredAtLevel1,
     RecoveryDropsLogTail,
+    RemovalAckedUnconfirmed,
     RenewedLeaseEndsEarly,
     ReplayAppliesUncommitted,
     ReportAckedBeforeCommit,
@@ -56,6 +61,7 @@ pub enum Bug {
     StepWaitsForOneDependency,
     SupersededClusterRuns,
     TimeoutLeaksSlot,
+    TornWriteLooksCorrupt,
     VoteNotPersisted,
     WaitRowSurvivesElection,
     WantedHistoryHeldBack,

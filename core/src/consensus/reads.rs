@@ -10,6 +10,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use super::turn::ReadId;
 use crate::id::NodeId;
+use crate::seeded_bugs::Bug;
 
 /// Ticks before an unanswered ReadIndex request is retried.
 const RETRY_TICKS: u64 = 4;
@@ -43,7 +44,8 @@ impl PendingReads {
     pub(super) fn begin(&mut self) -> ReadId {
         let id = ReadId(self.next_read);
         self.next_read += 1;
-        self.waiting.push_back((id, self.last_request + 1));
+        let first = self.last_request + u64::from(!Bug::ReadJoinsEarlierRound.is_on());
+        self.waiting.push_back((id, first));
         self.due = true;
         id
     }

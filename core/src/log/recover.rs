@@ -19,6 +19,7 @@ use crate::consensus::{HardState, LogEntry, SnapshotMeta};
 use crate::id::{GroupId, NodeId};
 use crate::limits::{NUMBER_MAX, TERM_MAX};
 use crate::member::REPLACE;
+use crate::seeded_bugs::Bug;
 
 /// The identity that the starting node expects to find in its data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -241,7 +242,8 @@ impl LogReplay {
             let own = end + (position - at) as u64;
             bytes.get(position + 32..position + 40) == Some(&own.to_le_bytes()[..])
                 && layout::verify_record(&bytes[position..]).is_some_and(|(link, ..)| {
-                    link.group == self.tail.identity.group && link.durable > end
+                    link.group == self.tail.identity.group
+                        && (link.durable > end || Bug::TornWriteLooksCorrupt.is_on())
                 })
         })
     }

@@ -21,6 +21,7 @@ use crate::id::{Incarnation, NodeId, Ticket};
 use crate::limits::{ADDRESS_BYTES_MAX, NODES_MAX, SEATS_MAX};
 use crate::machine::Outbox;
 use crate::member::release;
+use crate::seeded_bugs::Bug;
 use crate::time::{Instant, Now};
 
 /// The most membership requests that may be pending at once.
@@ -157,6 +158,7 @@ impl Node {
         };
         let membership = self.consensus.members();
         let (changes, confirmed) = (membership.changes, membership.is_confirmed());
+        let confirmed = confirmed || Bug::RemovalAckedUnconfirmed.is_on();
         if self.membership_requests.roster_version.replace(changes) != Some(changes) {
             leader.roster.set_members(membership.ids().collect(), &self.state);
         }

@@ -9,6 +9,7 @@ use crate::effect::Effect;
 use crate::id::Ticket;
 use crate::leader::requests::admission::PendingMutation;
 use crate::machine::Outbox;
+use crate::seeded_bugs::Bug;
 use crate::time::Now;
 
 impl Node {
@@ -31,6 +32,9 @@ impl Node {
             Request::Cluster => {
                 let reply = Reply::Cluster(Box::new(self.cluster_view()));
                 out.push(Effect::Reply { ticket, reply });
+            }
+            Request::Task { .. } if Bug::DeposedLeaderServesRead.is_on() && self.is_leading() => {
+                self.serve_read(ticket, request, out);
             }
             Request::Task { stale: true, .. }
             | Request::Tasks { stale: true, .. }

@@ -29,8 +29,14 @@ catalog! {
     WrongClockStampsEntries: "A leader with a wrong clock stamps entries with it.",
     PruningDropsNeededSegment: "Pruning the kept log deletes a segment that a snapshot needs.",
     DivergenceIgnored: "A node ignores that its digest differs from the majority's.",
+    DeposedLeaderServesRead: "A node that considers itself the leader reads without ReadIndex.",
+    ReadJoinsEarlierRound: "A read accepts the response to a ReadIndex request from before it.",
+    RemovalAckedUnconfirmed: "A removal is acknowledged before a quorum knows that it committed.",
+    TornWriteLooksCorrupt: "Recovery takes a complete record after a torn one for corruption.",
 
     // Leases and workers
+    LateResultFinishesRun: "A result that commits after its lease's expiry finishes the run.",
+    CancelledRunRetries: "An attempt that fails before a cancel reaches its worker is retried.",
     RenewedLeaseEndsEarly: "A renewal extends a lease by half its duration.",
     ShortestLeaseAfterElection: "A new leader gives every open attempt the shortest lease.",
     ReportAckedBeforeCommit: "The leader acknowledges a worker's report before it commits.",

@@ -112,6 +112,11 @@ impl State {
         // Upholds S12: a fencing token that is not an open attempt's changes nothing.
         let open =
             self.attempts.open(close.token.0).filter(|it| it.instance != InstanceId::SCHEDULER);
+        if Bug::LateResultFinishesRun.is_on() && open.is_none() {
+            self.edit(close.slot).unlink();
+            self.finish(close.slot, TaskStatus::Succeeded, changes);
+            return Ok(Applied::Done);
+        }
         self.close_open(open.ok_or(Refusal::StaleToken)?.slot, close, changes)
     }
 
@@ -247,7 +252,7 @@ impl State {
                 let final_exit = close.reported.exit_code.is_some_and(|code| exits.contains(&code));
                 if spent || final_exit || !close.retryable {
                     AfterAttempt::Finish(TaskStatus::Failed)
-                } else if stopped {
+                } else if stopped && !Bug::CancelledRunRetries.is_on() {
                     AfterAttempt::Finish(TaskStatus::Cancelled)
                 } else {
                     again(self.requested_wait(&profile.retry, close.reported))
