@@ -7,6 +7,7 @@ mod command;
 mod compat;
 mod fuzz;
 mod lint;
+mod mutate;
 mod package;
 mod packages;
 mod schedule;
@@ -36,6 +37,13 @@ Commands:
   mutants [NAME…]           Check that the simulator catches all or the named seeded bugs
       --list                  List the bugs
       --record                Save newly found seeds in sim/seeds/mutants.txt
+  mutate [PATH…]            Measure the share of random mutants of `core` that the simulator catches,
+                            in all files or in those that start with a PATH
+      --sample N              Number of mutants [default: 300]
+      --draw N                Seed of the sample [default: 0]
+      --seeds N               Number of simulator seeds [default: 200]
+      --seconds N             CPU time for each mutant that changes traces [default: no limit]
+      --build                 Only build the simulator with the switches
   sweep                     Run consecutive simulator seeds, and list those that fail
       --seeds N               Number of seeds [default: 3000]
       --first N               First seed [default: one that no earlier sweep has used]
@@ -87,6 +95,7 @@ fn run() -> Result<()> {
         ["rehearse", extra, ..] => anyhow::bail!("unexpected argument `{extra}` for `rehearse`"),
         ["matrix", words @ ..] => stages::matrix(words),
         ["mutants", which @ ..] => stages::mutants(which),
+        ["mutate", words @ ..] => mutate::run(words),
         ["sweep", words @ ..] => sweep::run(words),
         ["screens", words @ ..] => stages::screens(words),
         ["compat", words @ ..] => compat::run(words),
