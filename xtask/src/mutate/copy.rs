@@ -7,15 +7,15 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result};
 
-use super::sites::{Site, instrument};
+use super::sites::{Sites, instrument};
 use crate::command::{cargo, check, command, output};
 
 const TREE: &str = "target/mutate/tree";
 const FILE_LIST: &str = "target/mutate/files.txt";
 pub(super) const SIMULATOR: &str = "target/mutate/tree/target/release/dtask-sim";
 
-/// Builds [`SIMULATOR`] and returns the sites, in the order of their numbers.
-pub(super) fn build() -> Result<Vec<Site>> {
+/// Builds [`SIMULATOR`] and returns the sites.
+pub(super) fn build() -> Result<Sites> {
     let listed =
         output(command("git", &["ls-files", "--cached", "--others", "--exclude-standard"]))?;
     let files: BTreeSet<_> = listed.lines().filter(|file| Path::new(file).is_file()).collect();
@@ -25,7 +25,7 @@ pub(super) fn build() -> Result<Vec<Site>> {
             fs::remove_file(copy)?;
         }
     }
-    let mut sites = Vec::new();
+    let mut sites = Sites::new();
     for &file in &files {
         let mut bytes = fs::read(file).with_context(|| format!("cannot read {file}"))?;
         if is_product(file) {
@@ -42,7 +42,7 @@ pub(super) fn build() -> Result<Vec<Site>> {
     }
     write("core/src/switches.rs", include_bytes!("overlay/switches.rs"))?;
     fs::write(FILE_LIST, &listed)?;
-    let lines = sites.iter().enumerate().map(|(number, site)| format!("{number} {site}\n"));
+    let lines = sites.iter().map(|(number, site)| format!("{number} {site}\n"));
     fs::write("target/mutate/sites.txt", lines.collect::<String>())?;
 
     // Work on survivors changes the checkers often, so this build is incremental.

@@ -8,12 +8,12 @@ mod trial;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::fs;
-use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use anyhow::{Context as _, Result, bail, ensure};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use self::sites::{Kind, Site};
-use self::trial::Record;
+use self::sites::{Kind, Site, Sites};
+use self::trial::{Record, Records};
 
 const RESULTS: &str = "target/mutate/results.txt";
 const UNREACHED: &str = "target/mutate/unreached.txt";
@@ -46,33 +46,29 @@ pub(crate) fn run(mut words: &[&str]) -> Result<()> {
     if only_builds {
         return Ok(());
     }
-    let mut mutants: Vec<_> =
-        (0..sites.len()).filter(|&it| sites[it].kind != Kind::Block).collect();
+    let mut mutants: Vec<_> = (sites.iter().filter(|(_, site)| site.kind != Kind::Block))
+        .map(|(&number, site)| (number, site.to_string()))
+        .collect();
     for path in &paths {
-        let exists = mutants.iter().any(|&it| sites[it].to_string().starts_with(path));
+        let exists = mutants.iter().any(|(_, name)| name.starts_with(path));
         ensure!(exists, "no mutant starts with `{path}`; give a path such as core/src/log");
     }
-    if !paths.is_empty() {
-        mutants.retain(|&it| paths.iter().any(|path| sites[it].to_string().starts_with(path)));
-    }
+    mutants.retain(|(_, name)| paths.is_empty() || paths.iter().any(|path| name.starts_with(path)));
     let population = mutants.len();
-    mutants.sort_by_cached_key(|&it| {
-        let mut hasher = DefaultHasher::new();
-        (draw, sites[it].to_string()).hash(&mut hasher);
-        hasher.finish()
-    });
-    mutants.truncate(sample as usize);
+    mutants.sort_by_cached_key(|(_, name)| xxh3_64_with_seed(name.as_bytes(), draw));
+    let mutants: Vec<_> = mutants.iter().map(|(number, _)| *number).take(sample as usize).collect();
 
     println!("Running {seeds} seeds without mutants");
     let baselines = trial::baselines(seeds)?;
-    let reach: Vec<_> = (0..sites.len())
-        .map(|site| baselines.iter().filter(|it| it.reaches(site)).count())
-        .collect();
-    let mut modules = BTreeMap::new();
-    fs::write(UNREACHED, count_lines(&sites, &reach, &mut modules)?)?;
-    println!("Trying {} of {population} mutants", mutants.len());
-    let records = trial::run(&mutants, &baselines, seconds as f64)?;
-    fs::write(RESULTS, count_mutants(&sites, &reach, &records, &mut modules)?)?;
+    let reach = |site| baselines.iter().filter(|it| it.reaches(site)).count();
+    let mut modules = Modules::new();
+    fs::write(UNREACHED, count_lines(&sites, reach, &mut modules)?)?;
+    println!("Trying {} of {population} mutants. {RESULTS} shows the progress.", mutants.len());
+    let save = |records: &Records, modules: &mut Modules| {
+        Ok(fs::write(RESULTS, count_mutants(&sites, reach, records, modules)?)?)
+    };
+    let progress = |records: &Records| save(records, &mut Modules::new());
+    save(&trial::run(&mutants, &baselines, seconds as f64, progress)?, &mut modules)?;
     print_table(&modules);
     println!("Each mutant is listed in {RESULTS}, and the code that no seed ran in {UNREACHED}.");
     Ok(())
@@ -98,9 +94,14 @@ fn count(modules: &mut Modules, site: &Site, column: Column) {
 
 /// Counts each line of a function with the innermost block that contains it. Returns the list of
 /// the outermost blocks that never ran.
-fn count_lines(sites: &[Site], reach: &[usize], modules: &mut Modules) -> Result<String> {
+fn count_lines(
+    sites: &Sites,
+    reach: impl Fn(usize) -> usize,
+    modules: &mut Modules,
+) -> Result<String> {
     let (mut lines, mut list) = (BTreeMap::new(), String::new());
-    for (site, &seeds) in sites.iter().zip(reach).filter(|(site, _)| site.kind == Kind::Block) {
+    for (&number, site) in sites.iter().filter(|(_, site)| site.kind == Kind::Block) {
+        let seeds = reach(number);
         let outer = lines.get(&(&site.file, *site.lines.start()));
         if seeds == 0 && outer.is_none_or(|&(_, is_reached)| is_reached) {
             writeln!(list, "{site} ({} lines)", site.lines.clone().count())?;
@@ -118,22 +119,23 @@ fn count_lines(sites: &[Site], reach: &[usize], modules: &mut Modules) -> Result
 
 /// Returns one line for each mutant.
 fn count_mutants(
-    sites: &[Site],
-    reach: &[usize],
-    records: &BTreeMap<usize, Record>,
+    sites: &Sites,
+    reach: impl Fn(usize) -> usize,
+    records: &Records,
     modules: &mut Modules,
 ) -> Result<String> {
     let mut list = String::new();
     for (&number, Record { catch, survived, changed, .. }) in records {
-        let (column, result) = match (catch, reach[number]) {
+        let survived = survived.len();
+        let (column, result) = match (catch, reach(number)) {
             (Some((seed, id)), _) => (Column::Caught, format!("caught by {id} in seed {seed}")),
             (None, 0) => (Column::NeverReached, "never reached".into()),
             (None, seeds) => {
                 (Column::Survived, format!("survived {survived} of {seeds}, changed {changed}"))
             }
         };
-        count(modules, &sites[number], column);
-        writeln!(list, "{number} {} {result}", sites[number])?;
+        count(modules, &sites[&number], column);
+        writeln!(list, "{number} {} {result}", sites[&number])?;
     }
     Ok(list)
 }

@@ -2,7 +2,7 @@
 //! added or removed, so a panic in the copy names the line of the original.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Range, RangeInclusive};
 
 use syn::spanned::Spanned;
@@ -38,11 +38,15 @@ impl std::fmt::Display for Site {
     }
 }
 
-/// Returns `source` with its switches, and appends their sites. A switch's number is its position
-/// in `sites`.
-pub(super) fn instrument(file: &str, source: &str, sites: &mut Vec<Site>) -> syn::Result<String> {
+/// The sites, by the number of their switch.
+pub(super) type Sites = BTreeMap<usize, Site>;
+
+/// Returns `source` with its switches, and adds their sites.
+pub(super) fn instrument(file: &str, source: &str, sites: &mut Sites) -> syn::Result<String> {
     let (edits, deferred) = Default::default();
-    let mut finder = Finder { file, source, sites, edits, deferred };
+    // With this gap, a change to one file rarely renumbers the next, which would rebuild it.
+    let next = sites.keys().last().map_or(0, |last| (last + 1).next_multiple_of(64));
+    let mut finder = Finder { file, source, sites, next, edits, deferred };
     finder.visit_file(&syn::parse_file(source)?);
     finder.edits.sort();
     let (mut text, mut copied) = (String::new(), 0);
@@ -67,7 +71,8 @@ struct Edit {
 struct Finder<'a> {
     file: &'a str,
     source: &'a str,
-    sites: &'a mut Vec<Site>,
+    sites: &'a mut Sites,
+    next: usize,
     edits: Vec<Edit>,
     /// Variables declared without a value. Code without their assignment would not compile.
     deferred: BTreeSet<&'a str>,
@@ -81,14 +86,16 @@ impl<'a> Finder<'a> {
     fn add(&mut self, kind: Kind, node: &impl Spanned) -> usize {
         let words: Vec<_> = self.text(node).split_whitespace().take(20).collect();
         let span = node.span();
-        self.sites.push(Site {
+        let site = Site {
             kind,
             file: self.file.to_owned(),
             lines: span.start().line..=span.end().line,
             column: span.start().column + 1,
             code: words.join(" ").chars().take(90).collect(),
-        });
-        self.sites.len() - 1
+        };
+        self.sites.insert(self.next, site);
+        self.next += 1;
+        self.next - 1
     }
 
     fn open(&mut self, site: usize, range: Range<usize>, inserted: String) {
@@ -253,14 +260,14 @@ mod tests {
     fn nested_sites_get_nested_switches() -> syn::Result<()> {
         let source = "fn f() { let x; x = 1; if a < b && !Bug::A.is_on() { g(c == d); } }\n\
                       const fn h() { if a { g(); } }";
-        let mut sites = Vec::new();
+        let mut sites = Sites::new();
         let text = instrument("a.rs", source, &mut sites)?.replace("crate::switches::", "");
         assert_eq!(
             text,
             "fn f() {on(0); let x; x = 1; if negate(1, lt(2, &(a ), &( b))) && !Bug::A.is_on() \
              {on(3); if !on(4) {g(negate(5, c == d));}; } }\nconst fn h() { if a { g(); } }"
         );
-        assert_eq!(sites[2].to_string(), "a.rs:1:27 Boundary `a < b`");
+        assert_eq!(sites[&2].to_string(), "a.rs:1:27 Boundary `a < b`");
         Ok(())
     }
 }

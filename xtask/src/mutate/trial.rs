@@ -32,13 +32,14 @@ impl Baseline {
 pub(super) struct Record {
     /// The seed that caught it, and the violated invariant.
     pub(super) catch: Option<(u64, String)>,
-    /// The number of seeds that it survived.
-    pub(super) survived: usize,
-    /// The number of those whose trace it changed.
+    pub(super) survived: Vec<u64>,
+    /// The number of seeds whose trace it changed.
     pub(super) changed: usize,
-    /// The CPU time of those.
+    /// The CPU time of its runs since it first changed a trace.
     seconds: f64,
 }
+
+pub(super) type Records = BTreeMap<usize, Record>;
 
 /// Runs each seed without mutants, and returns the results with the cheapest seed first.
 pub(super) fn baselines(seeds: u64) -> Result<Vec<Baseline>> {
@@ -57,55 +58,68 @@ pub(super) fn baselines(seeds: u64) -> Result<Vec<Baseline>> {
     Ok(found)
 }
 
-/// Tries to catch each of `mutants`. One that changes traces gets `seconds` of runs of its own.
+/// Tries to catch each of `mutants`. One that changes traces gets `seconds` of further runs.
 pub(super) fn run(
     mutants: &[usize],
     baselines: &[Baseline],
     seconds: f64,
-) -> Result<BTreeMap<usize, Record>> {
+    progress: impl Fn(&Records) -> Result<()> + Sync,
+) -> Result<Records> {
     let records = Mutex::new(mutants.iter().map(|&site| (site, Record::default())).collect());
+    // A mutant's first runs are likely to fail, so sharing them would not pay.
+    in_parallel(mutants, |&site| {
+        let mut first = baselines.iter().filter(|it| it.reaches(site)).take(2);
+        first.try_for_each(|baseline| try_together(vec![site], baseline, &records))?;
+        progress(&lock(&records))
+    })?;
     in_parallel(baselines, |baseline| {
-        let mut groups = vec![Vec::new()];
-        for (&site, record) in &*lock::<BTreeMap<usize, Record>>(&records) {
-            if record.catch.is_some() || !baseline.reaches(site) || record.seconds >= seconds {
-                continue;
-            }
-            // A mutant's first run is likely to fail, so sharing it would not pay.
-            match record.survived == 0 || record.changed * 4 > record.survived {
-                true => groups.push(vec![site]),
-                false => groups[0].push(site),
-            }
+        let is_due = |(site, record): &(&usize, &Record)| {
+            let is_new = baseline.reaches(**site) && !record.survived.contains(&baseline.seed);
+            is_new && record.seconds < seconds
+        };
+        let due: Vec<_> =
+            lock(&records).iter().filter(is_due).map(|(site, it)| (*site, it.changed)).collect();
+        for (site, _) in due.iter().filter(|(_, changed)| *changed > 0) {
+            try_together(vec![*site], baseline, &records)?;
         }
-        while let Some(mut group) = groups.pop() {
-            group.retain(|site| lock(&records)[site].catch.is_none());
-            if group.is_empty() {
-                continue;
-            }
-            let output = simulate(baseline.seed, &group, baseline.seconds)?;
-            let failure = failure(&output);
-            let is_same = failure.is_none() && field(&output, "hash=") == Some(&baseline.hash);
-            if !is_same && group.len() > 1 {
-                groups.push(group.split_off(group.len() / 2));
-                groups.push(group);
-                continue;
-            }
-            for (_, record) in lock(&records).iter_mut().filter(|(site, _)| group.contains(site)) {
-                record.survived += usize::from(failure.is_none());
-                record.changed += usize::from(!is_same);
-                record.seconds += if is_same { 0.0 } else { baseline.seconds };
-                record.catch = record.catch.take().or(failure.map(|id| (baseline.seed, id.into())));
-            }
-        }
-        let caught = lock(&records).values().filter(|it| it.catch.is_some()).count();
-        eprintln!("seed {}: {caught} of {} caught so far", baseline.seed, mutants.len());
-        Ok(())
+        let quiet = due.iter().filter(|(_, changed)| *changed == 0).map(|(site, _)| *site);
+        try_together(quiet.collect(), baseline, &records)?;
+        progress(&lock(&records))
     })?;
     Ok(std::mem::take(&mut *lock(&records)))
 }
 
+/// Runs a seed with those mutants of `group` that are not caught yet, and updates their records.
+fn try_together(
+    mut group: Vec<usize>,
+    baseline: &Baseline,
+    records: &Mutex<Records>,
+) -> Result<()> {
+    group.retain(|site| lock(records)[site].catch.is_none());
+    if group.is_empty() {
+        return Ok(());
+    }
+    let output = simulate(baseline.seed, &group, baseline.seconds)?;
+    let failure = failure(&output);
+    let is_same = failure.is_none() && field(&output, "hash=") == Some(&baseline.hash);
+    if !is_same && group.len() > 1 {
+        try_together(group.split_off(group.len() / 2), baseline, records)?;
+        return try_together(group, baseline, records);
+    }
+    for (_, record) in lock(records).iter_mut().filter(|(site, _)| group.contains(site)) {
+        match failure {
+            Some(id) => record.catch = Some((baseline.seed, id.to_owned())),
+            None => record.survived.push(baseline.seed),
+        }
+        record.changed += usize::from(!is_same);
+        record.seconds += if record.changed > 0 { baseline.seconds } else { 0.0 };
+    }
+    Ok(())
+}
+
 /// Runs a seed in a process of its own, because a mutant can loop or allocate without end.
 fn simulate(seed: u64, mutants: &[usize], usual_seconds: f64) -> Result<String> {
-    let seconds = (10.0 + usual_seconds * 10.0) as u64;
+    let seconds = (3.0 + usual_seconds * 10.0) as u64;
     let script =
         format!("ulimit -t {seconds}; ulimit -v 6000000; exec {SIMULATOR} run --seed {seed}");
     let mutants: Vec<_> = mutants.iter().map(usize::to_string).collect();
