@@ -238,6 +238,7 @@ impl CommittedLog {
             } else {
                 hold!("S5", index == self.len() + 1, "entry {index} follows {}", self.len());
                 self.entry_hashes.push(mark);
+                self.intents.open.begin_entry(*term);
                 if *conf_change {
                     self.members.take(index, data);
                 }

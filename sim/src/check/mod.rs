@@ -2,9 +2,11 @@
 //! the messages that leave a state machine, its disk, and the committed log.
 
 pub mod calendar;
+pub mod calls;
 pub mod chain;
 pub mod clients;
 pub mod counted;
+pub mod denials;
 pub mod durable;
 pub mod duties;
 pub mod effects;

@@ -1,19 +1,22 @@
-//! Client requests in flight. A request goes to one node, is forwarded once if that node is not the
+//! The tries of client requests. A try goes to one node, is forwarded once if that node is not the
 //! leader, and ends with a reply or a timeout.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use dtask_core::api::{Mutation, Rejection, Reply, Request};
+use dtask_core::client::TryId;
 use dtask_core::fair_queue;
 use dtask_core::grant::Principal;
 use dtask_core::id::Ticket;
 use dtask_core::node::Input;
 
 use super::World;
+use super::caller::{Caller, CallerId};
 use super::client::Purpose;
 use super::event::{ProcessRef, SimEvent};
 use super::trace::Probe;
+use crate::check::denials::OpenReads;
 
 /// The timeout of a request that only tests how one node responds.
 const PROBE_TIMEOUT_MICROS: u64 = 5_000_000;
@@ -36,6 +39,12 @@ pub struct ClientCall {
     pub by: Option<Arc<Principal>>,
     /// When the client sent it, in true time.
     pub sent_at: u64,
+    /// The `Client` state machine that sent this try, if any.
+    pub caller: Option<(CallerId, TryId)>,
+    /// A follower returns the leader's address instead of forwarding the request.
+    pub wants_hint: bool,
+    /// The node was down and refused the connection.
+    pub is_refused: bool,
 }
 
 impl ClientCall {
@@ -51,7 +60,15 @@ impl ClientCall {
             history_reads: 0,
             by: None,
             sent_at: now,
+            caller: None,
+            wants_hint: false,
+            is_refused: false,
         }
+    }
+
+    /// Whether this is a submit that history was read for, so some of its tasks may exist by now.
+    fn is_partly_done(&self) -> bool {
+        self.history_reads > 0 && matches!(self.request, Request::Submit(_) | Request::Resubmit(_))
     }
 }
 
@@ -60,10 +77,14 @@ impl ClientCall {
 pub struct PendingCalls {
     next: u64,
     open: BTreeMap<Ticket, ClientCall>,
+    /// The calls that a `Client` state machine drives, including those between two tries.
+    pub(super) callers: BTreeMap<CallerId, Box<Caller>>,
+    pub(super) last_caller: CallerId,
+    pub(super) reads: OpenReads,
 }
 
 impl PendingCalls {
-    fn add(&mut self, call: ClientCall) -> Ticket {
+    pub(super) fn add(&mut self, call: ClientCall) -> Ticket {
         self.next += 1;
         let ticket = Ticket(self.next);
         self.open.insert(ticket, call);
@@ -78,8 +99,14 @@ impl PendingCalls {
         self.open.len()
     }
 
+    /// The requests that are in flight or will be sent again.
+    fn requests(&self) -> impl Iterator<Item = &Request> {
+        let callers = self.callers.values().map(|caller| &caller.call);
+        self.open.values().chain(callers).map(|call| &call.request)
+    }
+
     pub fn has_submit_of(&self, id: &str) -> bool {
-        self.open.values().any(|call| match &call.request {
+        self.requests().any(|request| match request {
             Request::Submit(tasks) | Request::Resubmit(tasks) => {
                 tasks.iter().any(|task| &*task.id == id)
             }
@@ -90,7 +117,7 @@ impl PendingCalls {
     /// Whether a request with the same request id is in flight.
     pub fn has_request_id_of(&self, request: &Request) -> bool {
         let id = request_id_of(request);
-        id.is_some() && self.open.values().any(|call| request_id_of(&call.request) == id)
+        id.is_some() && self.requests().any(|other| request_id_of(other) == id)
     }
 
     pub fn is_empty(&self) -> bool {
@@ -99,21 +126,30 @@ impl PendingCalls {
 }
 
 impl World {
-    /// Sends a request. Its reply or its timeout comes back to the client. Without `patience` there
-    /// is no timeout.
+    /// Sends a request. Its reply or its failure comes back to the client. `patience` is the timeout
+    /// of each try.
     pub(super) fn call(&mut self, call: ClientCall, patience: Option<u64>) {
+        match patience {
+            Some(patience) if call.purpose.is_retried() => self.start_caller(call, patience),
+            Some(patience) => {
+                let ticket = self.send_try(call);
+                self.agenda.push(self.at + patience, SimEvent::CallTimeout(ticket));
+            }
+            None => _ = self.send_try(call),
+        }
+    }
+
+    pub(super) fn send_try(&mut self, call: ClientCall) -> Ticket {
         self.record_specs(&call.request);
         self.mirror_call(&call);
         let (node, request) = (call.node, call.request.clone());
         let place = self.nodes.len() + self.workers.len();
         let ticket = self.calls.add(call);
-        if let Some(patience) = patience {
-            self.agenda.push(self.at + patience, SimEvent::CallTimeout(ticket));
-        }
         if self.net.is_reachable(self.at, place, node) {
             let at = self.at + self.net.delay();
             self.agenda.push(at, SimEvent::Request(node, ticket, Box::new(request), false));
         }
+        ticket
     }
 
     /// Tells the checkers of the specs in a request before it is sent (S8, B1).
@@ -143,8 +179,13 @@ impl World {
         forwarded: bool,
     ) {
         if !self.nodes[node].is_up() {
-            let reason = "connection refused".into();
-            let reply = Reply::Rejected(Rejection::Unavailable { reason });
+            let Some(call) = self.calls.get_mut(ticket) else { return };
+            // The node either died while it read history, or refuses the connection.
+            call.is_refused = call.history_reads == 0 && !forwarded;
+            let reply = Reply::Rejected(match call.history_reads {
+                0 => Rejection::NoLeader,
+                _ => Rejection::OutcomeUnknown,
+            });
             let at = self.at + self.net.delay();
             self.agenda.push(at, SimEvent::Reply(ticket, Box::new(reply)));
             return;
@@ -181,20 +222,30 @@ impl World {
             return self.send_output(node, ticket, reply);
         }
         self.response_times.on_done(node, ticket);
+        if let Err(violation) = self.check_denials(node, ticket, &reply) {
+            return self.violate(violation);
+        }
         let Some(call) = self.calls.open.get_mut(&ticket) else { return };
+        let reply = match reply {
+            Reply::Rejected(Rejection::OutcomeUnknown) => {
+                self.probes.hit(Probe::OutcomeUnknown);
+                self.probes.hit(Probe::LeaderLostDuringSubmit);
+                reply
+            }
+            Reply::Rejected(_) if call.is_partly_done() => {
+                Reply::Rejected(Rejection::OutcomeUnknown)
+            }
+            reply => reply,
+        };
         if let Reply::Rejected(Rejection::NotLeader { leader: Some((leader, _)) }) = &reply
             && call.via.is_none()
+            && !call.wants_hint
         {
             let to = (leader.0 as usize).wrapping_sub(1);
             if to < self.nodes.len() && self.net.is_reachable(self.at, node, to) {
                 call.via =
                     Some(ProcessRef { who: node, incarnation: self.nodes[node].incarnation });
-                // Before a history read, other tasks of the batch may have been created. The API
-                // layer then reports an unknown outcome, which leads to a marked resend.
-                let request = Box::new(match call.request.clone() {
-                    Request::Submit(tasks) if call.history_reads > 0 => Request::Resubmit(tasks),
-                    request => request,
-                });
+                let request = Box::new(call.request.clone());
                 self.probes.hit(Probe::Forwarded);
                 let at = self.at + self.net.delay();
                 self.agenda.push(at, SimEvent::Request(to, ticket, request, true));
@@ -256,12 +307,23 @@ impl World {
         }
         let Some(call) = self.calls.open.remove(&ticket) else { return };
         self.note(201 + call.client as u32, reply_name(&reply), [ticket.0, 0, 0]);
-        self.on_client_reply(call, reply);
+        self.count_reply(&reply);
+        match call.caller {
+            Some(caller) => self.finish_try(caller, call, reply),
+            None => self.on_client_reply(call, reply),
+        }
     }
 
-    /// Times out a request. The client does not know its outcome.
+    /// Times out a request that is sent only once.
     pub(super) fn on_call_timeout(&mut self, ticket: Ticket) {
-        let Some(call) = self.calls.open.remove(&ticket) else { return };
+        if let Some(call) = self.abandon_try(ticket) {
+            self.on_client_failure(call, true);
+        }
+    }
+
+    /// Stops waiting for a try, and returns it unless its reply has already arrived.
+    pub(super) fn abandon_try(&mut self, ticket: Ticket) -> Option<ClientCall> {
+        let call = self.calls.open.remove(&ticket)?;
         self.note(201 + call.client as u32, "times out", [ticket.0, 0, 0]);
         // A node that has forwarded the request cancels it at the leader too.
         for who in 0..self.nodes.len() {
@@ -270,7 +332,7 @@ impl World {
                 self.on_stream_input(node, Box::new(Input::Abandon { ticket }));
             }
         }
-        self.on_client_timeout(call);
+        Some(call)
     }
 }
 

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use dtask_core::api::{ExpectedVersion, Mutation, Rejection, Reply, Request};
+use dtask_core::api::{ExpectedVersion, Mutation, Request};
 use dtask_core::grant::Principal;
 use dtask_core::id::Serial;
 use dtask_core::rng::Rng;
@@ -19,8 +19,6 @@ use super::event::SimEvent;
 use super::names::pick;
 use super::operations::Operation;
 
-/// How often a change is tried. A pause whose resume is given up ends at the healing.
-const TRIES_MAX: u32 = 30;
 /// How many pauses and limits are lifted at a time after the healing.
 const RESUMED_AT_ONCE: usize = 16;
 /// The limits of a queue that was never limited.
@@ -255,26 +253,6 @@ impl World {
         for (delay, request) in read.into_iter().chain([(length, undo)]) {
             let call = ClientCall::new(0, Purpose::Change, request, 0, self.at);
             self.agenda.push(self.at + delay, SimEvent::Retry(Box::new(call)));
-        }
-    }
-
-    /// Handles a reply, or `None` after a timeout. A change that may not have happened is retried.
-    pub(super) fn on_change_reply(&mut self, call: ClientCall, reply: Option<&Reply>) {
-        let again = match reply {
-            None => true,
-            Some(Reply::Rejected(rejection)) => matches!(
-                rejection,
-                Rejection::NoLeader
-                    | Rejection::NotLeader { .. }
-                    | Rejection::OutcomeUnknown
-                    | Rejection::Unavailable { .. }
-                    | Rejection::Full { .. }
-            ),
-            Some(_) => false,
-        };
-        if again && call.tries < TRIES_MAX {
-            let at = self.at + 1 + self.editors.rng.below(500_000);
-            self.agenda.push(at, SimEvent::Retry(Box::new(call)));
         }
     }
 

@@ -1,9 +1,10 @@
-//! Simulated clients: which node they send a request to, how they handle the reply, and when they
-//! retry.
+//! Simulated applications: which node they send a request to first, and what they do once the call
+//! is over. The `Client` state machine makes the tries in between.
 
 use std::collections::BTreeSet;
 
 use dtask_core::api::{Limit, Mutation, Rejection, Reply, Request};
+use dtask_core::id::Ticket;
 use dtask_core::limits;
 use dtask_core::rng::Rng;
 use dtask_core::spec::NewTask;
@@ -18,8 +19,10 @@ use super::trace::Probe;
 /// Why a request was sent, which determines how its reply is handled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
-    /// Ordinary traffic. A request with an id is retried until its outcome is known.
+    /// Ordinary traffic. A request with an id is repeated until its outcome is known.
     Load,
+    /// The first try of a submit, which the network has held until after its resend.
+    Overtaken,
     /// A request for the liveness phase's task with this number.
     Liveness(u32),
     /// Sent only so that the checkers see how one node responds.
@@ -36,8 +39,20 @@ pub enum Purpose {
     Quota,
 }
 
-/// How often a client retries a request.
-const TRIES_MAX: u32 = 20;
+impl Purpose {
+    /// Whether a `Client` state machine drives the call. Other requests are sent once.
+    pub(super) const fn is_retried(self) -> bool {
+        matches!(self, Self::Load | Self::Change) || self.is_after_healing()
+    }
+
+    pub(super) const fn is_after_healing(self) -> bool {
+        matches!(self, Self::Liveness(_) | Self::Fill)
+    }
+}
+
+/// How often an application repeats a call that failed. A pause whose resume is given up ends at the
+/// healing.
+const REPEATS_MAX: u32 = 4;
 
 /// The state of one simulated client.
 #[derive(Debug)]
@@ -90,14 +105,21 @@ impl World {
         tries: u32,
     ) {
         let (call, patience) = self.draw_call(client, request, purpose, tries);
-        if self.is_overtaken(&call) {
-            self.probes.hit(Probe::FirstTryOvertaken);
-            let late = ClientCall { tries: TRIES_MAX, ..call.clone() };
-            let delay = log_uniform(&mut self.clients[client].rng, 1_000_000, 30_000_000);
-            self.agenda.push(self.at + delay, SimEvent::Retry(Box::new(late)));
-            return self.on_client_timeout(call);
-        }
         self.call(call, patience);
+    }
+
+    /// Sends a try, unless the network holds it while its connection breaks.
+    pub(super) fn send_or_hold_try(&mut self, call: ClientCall) -> Ticket {
+        if !self.is_overtaken(&call) {
+            return self.send_try(call);
+        }
+        self.probes.hit(Probe::FirstTryOvertaken);
+        let late = ClientCall { purpose: Purpose::Overtaken, ..call.clone() };
+        let delay = log_uniform(&mut self.clients[call.client].rng, 1_000_000, 30_000_000);
+        self.agenda.push(self.at + delay, SimEvent::Retry(Box::new(late)));
+        let (ticket, broken) = (self.calls.add(call), Reply::Rejected(Rejection::OutcomeUnknown));
+        self.agenda.push(self.at + 1, SimEvent::Reply(ticket, Box::new(broken)));
+        ticket
     }
 
     /// Draws whether the network holds a submit's first try until long after its resend, which a
@@ -121,6 +143,7 @@ impl World {
         let nodes = self.nodes.len() as u64;
         let node = match purpose {
             Purpose::Load
+            | Purpose::Overtaken
             | Purpose::Probe
             | Purpose::NoTimeout
             | Purpose::Change
@@ -140,7 +163,7 @@ impl World {
             _ => Some(log_uniform(&mut self.clients[client].rng, 200_000, 8_000_000)),
         };
         let by = match purpose {
-            Purpose::Load => self.draw_principal(5),
+            Purpose::Load | Purpose::Overtaken => self.draw_principal(5),
             Purpose::Change => self.draw_principal(3),
             _ => None,
         };
@@ -179,130 +202,94 @@ impl World {
         self.config.ended_ids_max < limits::DEDUP_IDS_MAX as u64
     }
 
+    /// Counts the rare replies.
+    pub(super) fn count_reply(&mut self, reply: &Reply) {
+        let rejections: Vec<&Rejection> = match reply {
+            Reply::Rejected(rejection) => vec![rejection],
+            Reply::Submitted(results) => {
+                for _ in results.iter().flatten().filter(|accepted| !accepted.new) {
+                    self.probes.hit(Probe::RepeatAnswered);
+                }
+                results.iter().filter_map(|result| result.as_ref().err()).collect()
+            }
+            _ => return,
+        };
+        for rejection in rejections {
+            self.probes.hit(match rejection {
+                Rejection::IdConflict { .. } => Probe::ConflictRefused,
+                Rejection::Forgotten => Probe::ForgottenRefused,
+                Rejection::Full { limit: Limit::LiveTasks, .. } => Probe::TaskLimitRefused,
+                Rejection::Full { limit: Limit::OwnQuota, .. } => Probe::OwnQuotaRefused,
+                Rejection::Full { limit: Limit::HistoryBacklog, .. } => Probe::RefusedForHistory,
+                Rejection::InGap => Probe::RefusedInGap,
+                _ => continue,
+            });
+        }
+    }
+
+    /// Handles the final reply of a call.
     pub(super) fn on_client_reply(&mut self, call: ClientCall, reply: Reply) {
         if let Some(id) = changed_task(&call.request, &reply) {
             self.steer_after_change(id);
         }
-        match call.purpose {
-            Purpose::Liveness(number) => return self.on_fresh_reply(number, &call, reply),
-            Purpose::Probe | Purpose::NoTimeout => return,
-            Purpose::Quota => {
-                self.quota_reply = Some(reply);
-                return;
+        match (call.purpose, &call.request, &reply) {
+            (Purpose::Liveness(number), ..) => self.on_fresh_reply(number, &call, reply),
+            (Purpose::Quota, ..) => self.quota_reply = Some(reply),
+            (Purpose::Fill, ..) => self.on_fill_reply(call, &reply),
+            (Purpose::Member, ..) => self.on_membership_reply(&call, Some(&reply)),
+            (Purpose::Load, Request::Mutate(Mutation::Delete { id, .. }), Reply::Task(_)) => {
+                self.resubmit_deleted(call.client, id);
             }
-            Purpose::Fill => return self.on_fill_reply(call, &reply),
-            Purpose::Change => return self.on_change_reply(call, Some(&reply)),
-            Purpose::Member => return self.on_membership_reply(&call, Some(&reply)),
-            Purpose::Load => {}
-        }
-        match &reply {
-            Reply::Task(_) => {
-                if let Request::Mutate(Mutation::Delete { id, .. }) = &call.request {
-                    self.resubmit_deleted(call.client, id);
-                }
-            }
-            Reply::Rejected(rejection) => self.on_client_rejection(call, rejection),
-            Reply::Submitted(results) => {
-                for result in results {
-                    match result {
-                        Ok(accepted) if !accepted.new => self.probes.hit(Probe::RepeatAnswered),
-                        Err(Rejection::IdConflict { .. }) => {
-                            self.probes.hit(Probe::ConflictRefused)
-                        }
-                        Err(Rejection::Forgotten) => self.probes.hit(Probe::ForgottenRefused),
-                        Err(Rejection::Full { limit: Limit::LiveTasks, .. }) => {
-                            self.probes.hit(Probe::TaskLimitRefused);
-                        }
-                        Err(Rejection::Full { limit: Limit::OwnQuota, .. }) => {
-                            self.probes.hit(Probe::OwnQuotaRefused);
-                        }
-                        Ok(_) | Err(_) => {}
-                    }
-                }
-                let unknown =
-                    results.iter().any(|result| result == &Err(Rejection::OutcomeUnknown));
-                if unknown {
-                    self.on_client_rejection(call, &Rejection::OutcomeUnknown);
-                } else if results.iter().any(|it| matches!(it, Err(Rejection::Evicted(_)))) {
-                    self.retry_later(mark_as_resend(call));
-                } else if call.tries < 3 && results.contains(&Err(Rejection::UpstreamUnknown)) {
-                    // The next try carries what history knows. It resends the batch's other tasks.
-                    self.retry_later(mark_as_resend(call));
-                }
+            // The next call carries what history knows. It resends the batch's other tasks.
+            (Purpose::Load, _, Reply::Submitted(results))
+                if call.tries < 3 && results.contains(&Err(Rejection::UpstreamUnknown)) =>
+            {
+                self.repeat_later(mark_as_resend(call));
             }
             _ => {}
         }
     }
 
-    fn on_client_rejection(&mut self, call: ClientCall, rejection: &Rejection) {
-        match rejection {
-            Rejection::OutcomeUnknown => {
-                self.probes.hit(Probe::OutcomeUnknown);
-                self.probes.hit(Probe::LeaderLostDuringSubmit);
-                self.retry_later(mark_as_resend(call));
-            }
-            Rejection::NoLeader
-            | Rejection::NotLeader { .. }
-            | Rejection::Unavailable { .. }
-            | Rejection::Full { .. } => {
-                if let Rejection::Full { limit: Limit::HistoryBacklog, .. } = rejection {
-                    self.probes.hit(Probe::RefusedForHistory);
-                }
-                // This try had no effect, but an earlier one with the same id may still be in
-                // flight.
-                let call = if self.evicts_ids_early() { mark_as_resend(call) } else { call };
-                self.retry_later(call);
-            }
-            Rejection::InGap => self.probes.hit(Probe::RefusedInGap),
-            Rejection::IdConflict { .. }
-            | Rejection::Forgotten
-            | Rejection::Evicted(_)
-            | Rejection::Deleted { .. }
-            | Rejection::RequestReused
-            | Rejection::NotFound { .. }
-            | Rejection::Terminal { .. }
-            | Rejection::Running
-            | Rejection::Revision { .. }
-            | Rejection::Begun
-            | Rejection::Forbidden
-            | Rejection::UpstreamUnknown
-            | Rejection::Backfilling
-            | Rejection::NeedsLevel { .. }
-            | Rejection::RunInputUnknown { .. }
-            | Rejection::QuorumAtRisk { .. }
-            | Rejection::Invalid { .. } => {}
-        }
-    }
-
-    pub(super) fn on_client_timeout(&mut self, call: ClientCall) {
+    /// Handles a call that ended without a final reply. It may have taken effect if `is_in_doubt`.
+    pub(super) fn on_client_failure(&mut self, call: ClientCall, is_in_doubt: bool) {
+        let has_id = matches!(call.request, Request::Submit(_) | Request::Resubmit(_))
+            || request_id_of(&call.request).is_some();
         match call.purpose {
             Purpose::Liveness(_) | Purpose::Fill => self.retry_fresh(call),
-            Purpose::Load => self.retry_later(mark_as_resend(call)),
-            Purpose::Change => self.on_change_reply(call, None),
+            Purpose::Load if is_in_doubt && has_id => self.repeat_later(mark_as_resend(call)),
+            Purpose::Change => self.repeat_later(call),
             Purpose::Member => self.on_membership_reply(&call, None),
-            Purpose::Probe | Purpose::NoTimeout | Purpose::Quota => {}
+            Purpose::Load
+            | Purpose::Overtaken
+            | Purpose::Probe
+            | Purpose::NoTimeout
+            | Purpose::Quota => {}
         }
     }
 
-    /// Schedules a retry with the same ids, usually soon but sometimes much later.
-    fn retry_later(&mut self, call: ClientCall) {
-        let submit = matches!(call.request, Request::Submit(_) | Request::Resubmit(_));
-        let same = submit || request_id_of(&call.request).is_some();
-        if self.healed || call.tries >= TRIES_MAX || !same {
+    /// Schedules another call with the same ids, usually soon but sometimes much later.
+    fn repeat_later(&mut self, call: ClientCall) {
+        if call.tries >= REPEATS_MAX {
             return;
         }
         let rng = &mut self.clients[call.client].rng;
-        let wait = if rng.chance(1, 20) { 30_000_000 } else { 500_000 };
+        let wait = if rng.chance(1, 4) { 30_000_000 } else { 500_000 };
         let at = self.at + 1 + rng.below(wait);
         self.agenda.push(at, SimEvent::Retry(Box::new(call)));
     }
 
-    /// Sends a scheduled request or retry. The ordinary workload stops at the healing.
+    /// Sends a scheduled request, or repeats a call.
     pub(super) fn retry_call(&mut self, call: ClientCall) {
-        if self.over || (self.healed && matches!(call.purpose, Purpose::Load | Purpose::Change)) {
-            return;
+        if !self.has_ended(&call) {
+            self.send_request(call.client, call.request, call.purpose, call.tries + 1);
         }
-        self.send_request(call.client, call.request, call.purpose, call.tries + 1);
+    }
+
+    /// Whether the phase of a call has ended. The ordinary workload stops at the healing.
+    pub(super) const fn has_ended(&self, call: &ClientCall) -> bool {
+        let is_workload =
+            matches!(call.purpose, Purpose::Load | Purpose::Overtaken | Purpose::Change);
+        self.over || (self.healed && is_workload)
     }
 
     /// The true wall time, in microseconds since 1970.

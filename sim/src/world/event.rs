@@ -12,6 +12,7 @@ use dtask_core::state::outbox::HistoryBatch;
 use dtask_core::worker::{ConnectionId, Input as WorkerInput};
 
 use super::call::ClientCall;
+use super::caller::CallerId;
 use super::changes::ChangeKind;
 use super::steering::FollowUp;
 use crate::check::effects::RunKey;
@@ -56,6 +57,8 @@ pub enum SimEvent {
     /// A chunk of output arrives at its reader.
     OutputChunk(Ticket, Box<Reply>),
     CallTimeout(Ticket),
+    /// The timer of a `Client` state machine fires.
+    CallerWake(CallerId),
     /// This client sends its next request.
     ClientStep(usize),
     Change(ChangeKind),

@@ -3,7 +3,7 @@
 //! must fill all of their slots (L14).
 
 use bytes::Bytes;
-use dtask_core::api::{Rejection, Reply, Request};
+use dtask_core::api::{Reply, Request};
 use dtask_core::rng::Rng;
 use dtask_core::spec::{NewTask, Profile, Schedule};
 use dtask_core::time::Timestamp;
@@ -12,7 +12,6 @@ use super::World;
 use super::call::ClientCall;
 use super::client::Purpose;
 use super::config::FaultProfile as Bias;
-use super::event::SimEvent;
 use super::resends::has_unknown_id;
 use super::trace::Probe;
 use crate::check::{Violation, hold};
@@ -28,8 +27,6 @@ pub const FILL_MICROS: u64 = 15_000_000;
 const FILLED_MICROS: u64 = 10_000_000;
 /// The time until a worker that was draining at the healing has restarted.
 const BACK_MICROS: u64 = 60_000_000;
-/// The wait before a refused batch is submitted again.
-const AGAIN_MICROS: u64 = 100_000;
 /// The payload of the tasks that fill slots.
 pub const FILL: &[u8] = b"fills a slot";
 
@@ -146,10 +143,6 @@ impl World {
                 self.idle_period = IdlePeriod::Over;
             }
             Reply::Submitted(_) => {}
-            // Nothing was accepted, so the retry needs no mark.
-            Reply::Rejected(Rejection::Full { .. }) => {
-                self.agenda.push(self.at + AGAIN_MICROS, SimEvent::Retry(Box::new(call)));
-            }
             _ => self.retry_fresh(call),
         }
     }

@@ -11,6 +11,7 @@ mod backup;
 pub mod bit_rot;
 pub mod bounds;
 pub mod call;
+pub mod caller;
 pub mod changes;
 pub mod client;
 pub mod clock;
@@ -368,6 +369,7 @@ impl World {
                 }
             }
             SimEvent::CallTimeout(ticket) => self.on_call_timeout(ticket),
+            SimEvent::CallerWake(id) => self.step_caller(id, dtask_core::client::Input::Wake),
             SimEvent::ClientStep(client) => self.client_step(client),
             SimEvent::Change(change) => self.change(change),
             SimEvent::FollowUp(follow_up) => self.follow_up(follow_up),

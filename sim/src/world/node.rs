@@ -150,6 +150,11 @@ impl NodeHost {
         self.lost.as_ref().unwrap_or(&self.image)
     }
 
+    /// Its current Raft term, or 0 while it is down.
+    pub fn term(&self) -> u64 {
+        self.driver.as_ref().map_or(0, |driver| driver.machine().consensus().role_state().term)
+    }
+
     pub const fn is_up(&self) -> bool {
         self.driver.is_some()
     }

@@ -46,6 +46,16 @@ impl World {
         self.settled.s42_commit_index_is_durable(members, images, message.commit, term)
     }
 
+    /// Checks what a node's reply denies (S90), before the API layer forwards or completes it.
+    pub(super) fn check_denials(&mut self, who: usize, ticket: Ticket, reply: &Reply) -> Verdict {
+        if self.may_have_diverged(who) {
+            return Ok(());
+        }
+        let (key, applied) = ((who, ticket), self.nodes[who].applied);
+        self.chain.intents.open.s90_denied_write_had_no_effect(key, reply)?;
+        self.calls.reads.s90_read_was_true(key, reply, applied, self.chain.ledger())
+    }
+
     /// Checks a reply to a client (S42, S43).
     pub(super) fn check_reply_to_client(
         &mut self,

@@ -137,6 +137,8 @@ probes! {
     RemovalRefused = "removal refused",
     LeaderLostDuringSubmit = "leader lost during a submit",
     OutcomeUnknown = "outcome unknown",
+    CallInDoubt = "call ended with an unknown outcome",
+    CallFailed = "call ended without effect",
     RepeatAnswered = "repeat answered",
     RepeatAfterFailover = "repeat answered after failover",
     ConflictRefused = "id conflict refused",

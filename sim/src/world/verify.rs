@@ -30,13 +30,13 @@ impl World {
             return;
         };
         match input {
-            Input::Request { ticket, request, by } => self.chain.intents.on_request(
-                *ticket,
-                request,
-                by.actor.as_deref(),
-                state.level(),
-                state.applied_index(),
-            ),
+            Input::Request { ticket, request, by } => {
+                let (key, by) = ((who, *ticket), by.actor.as_deref());
+                let (level, applied) = (state.level(), state.applied_index());
+                let intents = self.chain.intents.on_request(*ticket, request, by, level, applied);
+                self.chain.intents.open.on_request(key, host.term(), intents);
+                self.calls.reads.on_request(key, request, self.chain.len(), self.chain.ledger());
+            }
             Input::Worker { session, frame } => {
                 self.chain.worker_messages.on_frame(frame, state.level());
                 if let Some(instance) = host.offers.instance_of(*session) {
