@@ -4,14 +4,17 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dtask_core::frame::{Assignment, Progress};
+use dtask_core::frame::{Assignment, Pipe, Progress};
 use dtask_core::id::Token;
+use dtask_core::limits;
+use dtask_core::rng::mix;
 use dtask_core::worker::{HandlerExit, HandlerSignal, Input};
 
 use super::World;
 use super::config::{around, log_uniform};
 use super::event::{ProcessRef, SimEvent};
 use super::idle_period::{FILL, FILL_MICROS};
+use super::output::ReaderKind;
 use super::steering::FollowUpCause;
 use super::trace::Probe;
 use crate::check::effects::RunKey;
@@ -28,8 +31,10 @@ pub struct HandlerRun {
     pub ignores_term: bool,
     /// Its duration, in microseconds.
     pub length: u64,
-    /// It has an attached reader.
-    pub attached: bool,
+    /// A client reads its output.
+    pub reader: Option<ReaderKind>,
+    /// The size to which it pads its last checkpoint.
+    pub checkpoint_bytes: usize,
 }
 
 /// The stages of a handler, which `Event::HandlerDue` carries.
@@ -61,7 +66,9 @@ impl World {
             self.violate(violation);
             return;
         }
-        let attached = self.script.is_none() && self.attach_reader(who, token, &assignment.task_id);
+        let is_free = self.script.is_none();
+        let reader = is_free.then(|| self.draw_reader(who, token, &assignment.task_id)).flatten();
+        let tests_limits = is_free && self.has_large_reports();
         let polls = self.config.mix.is_dense && token.0.is_multiple_of(4);
         let config = &self.config;
         let host = &mut self.workers[who];
@@ -72,7 +79,7 @@ impl World {
         let length = if assignment.payload == FILL { FILL_MICROS } else { length };
         let fails = !healed && rng.chance(config.worker.fail_permille, 1_000);
         let hangs = !healed && rng.chance(config.worker.hang_permille, 1_000);
-        let ending = if fails {
+        let mut ending = if fails {
             let exit_code = Some(1 + rng.below(3) as i32);
             let again_after = polls.then(|| Duration::from_micros(length));
             let retry_after = (token.0 % 4 == 1).then(|| Duration::from_micros(length * 10));
@@ -80,16 +87,29 @@ impl World {
                 exit_code,
                 again_after,
                 retry_after,
+                output: if polls { result_of(token) } else { Bytes::new() },
                 ..HandlerExit::failure("scripted", rng.chance(7, 8))
             }
         } else {
             HandlerExit {
                 conclusive: token.0.is_multiple_of(5),
+                exit_code: token.0.is_multiple_of(2).then_some(0),
+                error: if token.0.is_multiple_of(11) { "a warning".into() } else { "".into() },
                 ..HandlerExit::success(result_of(token))
             }
         };
+        let mut checkpoint_bytes = 0;
+        match tests_limits.then(|| rng.below(64)) {
+            Some(0) => ending.output = vec![0; limits::RESULT_BYTES_MAX + 1].into(),
+            // The limit falls inside a character.
+            Some(1) => ending.error = "€".repeat(limits::ERROR_BYTES_MAX / 3 + 1).into(),
+            Some(2) => checkpoint_bytes = limits::SAVED_BYTES_MAX,
+            Some(3) => checkpoint_bytes = limits::SAVED_BYTES_MAX + 1,
+            _ => {}
+        }
         let ignores_term = rng.chance(1, 4);
-        let mut run = HandlerRun { key, ending, hangs, ignores_term, length, attached };
+        let mut run =
+            HandlerRun { key, ending, hangs, ignores_term, length, reader, checkpoint_bytes };
         if let Some(script) = &mut self.script {
             run = script.handler(run, assignment, config.epoch + at as i64);
         }
@@ -101,6 +121,27 @@ impl World {
         self.steer_at_task(&assignment.task_id, FollowUpCause::Attempt, until_end);
     }
 
+    /// Whether handlers now and then produce as much as the size limits allow, or more.
+    pub(super) fn has_large_reports(&self) -> bool {
+        self.config.mix.is_dense && !self.healed && mix(self.config.seed).is_multiple_of(4)
+    }
+
+    /// Makes some handlers save a checkpoint or report their progress.
+    fn send_updates(&mut self, who: usize, token: Token, percent: u32, padding: usize) {
+        if !self.config.mix.is_dense {
+            return;
+        }
+        if token.0.is_multiple_of(3) || padding > 0 {
+            let mut data = format!("{token} at {percent}%").into_bytes();
+            data.resize(padding.max(data.len()), b' ');
+            self.handler_input(who, Input::Saved { token, data: data.into() });
+        }
+        if token.0 % 7 < 2 {
+            let progress = Progress::new(percent, &format!("{token} is working"));
+            self.handler_input(who, Input::Progress { token, progress });
+        }
+    }
+
     pub(super) fn handler_due(&mut self, who: usize, token: Token, stage: u32) {
         let life = ProcessRef { who, incarnation: self.workers[who].incarnation };
         let Some(run) = self.workers[who].handlers.get(&token).cloned() else { return };
@@ -108,11 +149,19 @@ impl World {
         match stage {
             STARTED => {
                 self.agenda.push(at + run.length / 2, SimEvent::HandlerDue(life, token, EFFECT));
-                if run.attached {
+                if run.reader == Some(ReaderKind::Attached) {
                     self.handler_input(who, Input::Attached { token });
-                    self.agenda.push(at + run.length / 9, SimEvent::HandlerDue(life, token, PRINT));
                 }
                 self.handler_input(who, Input::Started { token });
+                if run.reader.is_some() {
+                    self.agenda.push(at + run.length / 9, SimEvent::HandlerDue(life, token, PRINT));
+                } else if token.0 % 8 == 1 {
+                    let data = format!("{token} starts\n").into();
+                    self.handler_input(who, Input::Output { token, pipe: Pipe::Stdout, data });
+                }
+                if token.0.is_multiple_of(2) {
+                    self.send_updates(who, token, 0, 0);
+                }
             }
             PRINT => {
                 if let Some(written) = self.output_written(token) {
@@ -125,13 +174,7 @@ impl World {
                 if !self.outside.effect(&run.key, token) {
                     self.fail("S11", format!("{token} has an effect after a newer one had"));
                 }
-                if self.config.mix.is_dense && token.0.is_multiple_of(3) {
-                    self.handler_input(who, Input::Saved { token, data: token.to_string().into() });
-                }
-                if self.config.mix.is_dense && token.0.is_multiple_of(7) {
-                    let progress = Progress::new(50, "halfway");
-                    self.handler_input(who, Input::Progress { token, progress });
-                }
+                self.send_updates(who, token, 50, run.checkpoint_bytes);
                 if !run.hangs {
                     self.agenda.push(at + run.length / 2, SimEvent::HandlerDue(life, token, END));
                 }

@@ -1,6 +1,7 @@
 //! Connections between workers and nodes. They keep frames in order, break as a whole, and either
 //! end may notice the break late.
 
+use dtask_core::api::Request;
 use dtask_core::frame::{LeaderFrame, WorkerFrame};
 use dtask_core::id::SessionId;
 use dtask_core::spec::StopReason;
@@ -9,7 +10,7 @@ use dtask_core::worker::{ConnectionId, Input};
 use super::World;
 use super::event::{ProcessRef, SimEvent};
 use super::trace::Probe;
-use crate::check::{Verdict, hold};
+use crate::check::{Verdict, codecs, hold};
 
 /// The longest time that a connection stays backlogged.
 const CLOG_MICROS_MAX: u64 = 400_000;
@@ -117,6 +118,9 @@ impl World {
         named: Option<SessionId>,
         frame: WorkerFrame,
     ) {
+        if let Err(violation) = codecs::s93_worker_frame_survives(named, &frame) {
+            return self.violate(violation);
+        }
         let at = self.at + self.net.delay();
         let (place, now) = (self.nodes.len() + who, self.at);
         let host = &mut self.workers[who];
@@ -144,12 +148,24 @@ impl World {
         self.agenda.push(at, SimEvent::ToNode(node, session, Box::new(frame)));
     }
 
+    /// Records a worker's frame as it reaches a node. Progress is read back at once (S93).
+    pub(super) fn on_worker_frame(&mut self, who: usize, session: SessionId, frame: &WorkerFrame) {
+        self.nodes[who].relay.on_frame(self.at, session, frame);
+        let (WorkerFrame::Progress(list), ledger) = (frame, self.chain.ledger()) else { return };
+        let attempt = list.first().and_then(|(token, _)| ledger.attempt(*token));
+        if let Some(run) = attempt.and_then(|attempt| ledger.record(attempt.serial)) {
+            let id = run.id.clone();
+            self.send_probe(who, Request::Attempts { id, with_output: None, stale: true });
+        }
+    }
+
     /// Checks a node's frame and sends it to the worker.
     pub(super) fn send_to_worker(&mut self, who: usize, session: SessionId, frame: LeaderFrame) {
         let verdict = self
             .l9_diverged_node_takes_no_session(who, &frame)
             .and_then(|()| self.s43_backlogged_worker_gets_nothing(who, session, &frame))
-            .and_then(|()| self.check_frame_to_worker(who, &frame));
+            .and_then(|()| self.check_frame_to_worker(who, &frame))
+            .and_then(|()| codecs::s93_leader_frame_survives(&frame));
         if let Err(violation) = verdict {
             return self.violate(violation);
         }

@@ -29,6 +29,7 @@ use crate::check::fairness::FairnessChecker;
 use crate::check::history::delay::DelayChecker;
 use crate::check::offers::WorkerOffers;
 use crate::check::planner::ReferencePlanner;
+use crate::check::relay::Relay;
 
 /// A scheduler process, its machine, and what the checkers track about it.
 pub struct NodeHost {
@@ -74,6 +75,8 @@ pub struct NodeHost {
     pub turns: FairnessChecker,
     /// The checker of its housekeeping while it leads.
     pub duties: Duties,
+    /// What it must pass on while it leads (S93).
+    pub relay: Relay,
     /// The latest session id that it assigned.
     pub next_session: u64,
     pub history: HistoryClient,
@@ -133,6 +136,7 @@ impl NodeHost {
             offers: WorkerOffers::default(),
             turns: FairnessChecker::default(),
             duties: Duties::default(),
+            relay: Relay::default(),
             next_session: 0,
             history: HistoryClient::default(),
             header: None,
@@ -269,6 +273,7 @@ impl World {
                     self.nodes[who].turns.on_hello(hello);
                 }
                 self.nodes[who].offers.on_frame(at, session, &frame);
+                self.on_worker_frame(who, session, &frame);
                 self.node_feed(who, Input::Worker { session, frame: *frame });
             }
             SimEvent::SessionBehind(_, session, behind) => {

@@ -79,8 +79,14 @@ impl World {
         self.settled.s42_reply_is_committed(ledger, ticket, request, reply)
     }
 
-    /// Checks the entries that a leader proposes (L12, L13, S23, S43).
+    /// Checks the entries that a leader proposes (L12, L13, S23, S43), and what it passes on (S93).
     pub(super) fn check_proposals(&mut self, who: usize, effects: &[Effect]) -> Verdict {
+        let is_sound = !self.may_have_diverged(who);
+        let (term, host) = (self.nodes[who].term(), &mut self.nodes[who]);
+        if let Some(node) = host.driver.as_ref().map(|driver| driver.machine()) {
+            let term = (is_sound && node.is_leading()).then_some(term);
+            host.relay.s93_workers_are_told(term, effects, node.state(), self.chain.ledger())?;
+        }
         if self.nodes[who].leads_since.is_none() {
             return Ok(());
         }
@@ -98,6 +104,7 @@ impl World {
                         EntryRef::parse(&entry.data).iter().flat_map(EntryRef::commands).flatten()
                     {
                         self.probes.cover(&command);
+                        self.nodes[who].relay.s93_checkpoint_is_proposed(&command)?;
                     }
                     let (host, ledger) = (&mut self.nodes[who], self.chain.ledger());
                     host.offers.s43_attempts_fit_their_workers(self.at, ledger, &entry.data)?;

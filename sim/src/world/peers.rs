@@ -73,6 +73,12 @@ impl World {
             host.backlog.push(SimEvent::Peer(who, envelope));
             return;
         }
+        // Raft messages are many and alike, so a sample of them passes through the codec.
+        if (at.is_multiple_of(8) || !matches!(envelope.body, EnvelopeBody::Raft(_)))
+            && let Err(violation) = crate::check::codecs::s93_envelope_survives(&envelope)
+        {
+            return self.violate(violation);
+        }
         self.corrupt_message(who, &mut envelope);
         let numbers = super::envelope_numbers(&envelope);
         self.note(who as u32 + 1, super::envelope_name(&envelope), numbers);

@@ -4,7 +4,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use dtask_core::frame::LeaderFrame;
 use dtask_core::id::{InstanceId, Token};
+use dtask_core::limits;
 use dtask_core::machine::{Driver, Machine as _};
 use dtask_core::namespace;
 use dtask_core::rng::Rng;
@@ -22,7 +24,9 @@ use super::link::{WorkerLink, leader_frame};
 use super::names::{pick, subset, worker_labels, worker_name};
 use super::trace::Probe;
 use super::{World, node_of};
+use crate::check::Verdict;
 use crate::check::fence::WorkerLease;
+use crate::check::worker::WorkerContract;
 
 /// A worker process, its machine, and what the checkers track about it.
 #[derive(Debug)]
@@ -31,6 +35,12 @@ pub struct WorkerHost {
     pub incarnation: u32,
     /// `None` while the process is down.
     pub driver: Option<Driver<Worker>>,
+    /// The checker of this incarnation's actions (S92).
+    contract: Option<WorkerContract>,
+    /// The effects of the current event-loop iteration.
+    effects: Vec<Effect>,
+    /// The time from SIGTERM to SIGKILL.
+    kill_grace: Duration,
     pub clock: MachineClock,
     pub rng: Rng,
     /// The configuration for each start. Only the instance id changes.
@@ -72,6 +82,9 @@ impl WorkerHost {
         queues.dedup();
         let mut host = Self::new(place, config, rng, kinds, slots);
         host.config.queues = queues;
+        if host.rng.chance(1, 4) {
+            host.kill_grace = Duration::from_millis(host.rng.range(100, 5_000));
+        }
         host
     }
 
@@ -100,12 +113,15 @@ impl WorkerHost {
             queues: Vec::new(),
             labels: worker_labels(place),
             servers,
-            lease: Duration::from_micros(config.worker.lease_micros),
+            lease: Duration::from_millis(config.worker.lease_micros / 1_000),
             failure_report: false,
         };
         Self {
             incarnation: 0,
             driver: None,
+            contract: None,
+            effects: Vec::new(),
+            kill_grace: limits::STOP_GRACE,
             clock,
             rng,
             config,
@@ -121,6 +137,29 @@ impl WorkerHost {
             force_wake: false,
             spins: 0,
         }
+    }
+
+    fn boot(&mut self) {
+        let worker = Worker::new(self.config.clone()).with_kill_grace(self.kill_grace);
+        self.driver = Some(Driver::new(worker));
+        self.contract = Some(WorkerContract::new(self.config.clone(), self.kill_grace));
+        self.effects.clear();
+    }
+
+    /// Passes one input to the state machine, and checks its effects at once.
+    fn step(&mut self, at: u64, input: Input) -> Verdict {
+        let (Some(driver), Some(contract)) = (&mut self.driver, &mut self.contract) else {
+            return Ok(());
+        };
+        let (now, is_flush, old) = (self.clock.now(at), input == Input::Flush, self.effects.len());
+        contract.on_input(now, &input);
+        driver.feed(now, input);
+        self.effects.extend(driver.effects());
+        contract.s92_worker_takes_the_due_actions(now.mono, is_flush, &self.effects[old..])?;
+        if is_flush && !driver.machine().is_done() {
+            contract.s92_timers_are_set(now.mono, driver.sleep(now))?;
+        }
+        Ok(())
     }
 }
 
@@ -142,7 +181,7 @@ impl World {
         host.clock.reboot(&mut host.rng);
         host.fence = WorkerLease::default();
         host.paused_until = 0;
-        host.driver = Some(Driver::new(Worker::new(host.config.clone())));
+        host.boot();
         host.force_wake = true;
         host.wanted = None;
         let life = ProcessRef { who, incarnation: host.incarnation };
@@ -185,7 +224,7 @@ impl World {
         host.incarnation += 1;
         host.config.failure_report = true;
         host.paused_until = 0;
-        host.driver = Some(Driver::new(Worker::new(host.config.clone())));
+        host.boot();
         host.force_wake = true;
         host.wanted = None;
         host.wake_at = Some(at);
@@ -195,13 +234,18 @@ impl World {
         self.agenda.push(at, SimEvent::WorkerWake(life));
     }
 
+    fn worker_step(&mut self, who: usize, input: Input) {
+        if let Err(violation) = self.workers[who].step(self.at, input) {
+            self.violate(violation);
+        }
+    }
+
     /// Feeds an input to a worker, and schedules the end of its iteration.
     pub(super) fn worker_feed(&mut self, who: usize, input: Input) {
         let (at, turn) = (self.at, self.rng.turn.below(self.config.turn_micros));
+        self.worker_step(who, input);
         let host = &mut self.workers[who];
-        let Some(driver) = &mut host.driver else { return };
-        driver.feed(host.clock.now(at), input);
-        if host.turn_at.is_none() {
+        if host.driver.is_some() && host.turn_at.is_none() {
             let due = at + 1 + turn;
             host.turn_at = Some(due);
             self.agenda
@@ -252,11 +296,8 @@ impl World {
                     self.workers[who].fence.on_received(&frame);
                     // Attempts stand in for bulk data, which may keep a session open but must not
                     // extend a lease (S11).
-                    let host = &mut self.workers[who];
-                    if let (dtask_core::frame::LeaderFrame::Open(_), Some(driver)) =
-                        (&*frame, &mut host.driver)
-                    {
-                        driver.feed(host.clock.now(at), Input::Transferring { connection });
+                    if let LeaderFrame::Open(_) = &*frame {
+                        self.worker_step(who, Input::Transferring { connection });
                     }
                     self.worker_feed(who, Input::Frame { connection, frame: *frame });
                 }
@@ -282,18 +323,14 @@ impl World {
             self.worker_sleep(who);
             return;
         }
-        driver.wake(now);
+        self.worker_step(who, Input::Wake);
         self.worker_turn(who);
     }
 
     fn worker_turn(&mut self, who: usize) {
-        let at = self.at;
-        let host = &mut self.workers[who];
-        host.turn_at = None;
-        let Some(driver) = &mut host.driver else { return };
-        driver.flush(host.clock.now(at));
-        let effects: Vec<Effect> = driver.effects().collect();
-        for effect in effects {
+        self.workers[who].turn_at = None;
+        self.worker_step(who, Input::Flush);
+        for effect in std::mem::take(&mut self.workers[who].effects) {
             self.worker_effect(who, effect);
         }
         self.worker_sleep(who);
