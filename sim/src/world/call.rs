@@ -15,6 +15,7 @@ use super::World;
 use super::caller::{Caller, CallerId};
 use super::client::Purpose;
 use super::event::{ProcessRef, SimEvent};
+use super::requests::mark_as_resend;
 use super::trace::Probe;
 use crate::check::denials::OpenReads;
 
@@ -141,7 +142,11 @@ impl World {
 
     pub(super) fn send_try(&mut self, call: ClientCall) -> Ticket {
         self.record_specs(&call.request);
-        self.mirror_call(&call);
+        match call.caller {
+            // The shadow may have carried out a try that this cluster denied.
+            Some((_, TryId(2..))) => self.mirror_call(&mark_as_resend(call.clone())),
+            _ => self.mirror_call(&call),
+        }
         let (node, request) = (call.node, call.request.clone());
         let place = self.nodes.len() + self.workers.len();
         let ticket = self.calls.add(call);
