@@ -1,5 +1,5 @@
-//! The `dtask-sim` command line: runs seeds, prints trace hashes and checks that the simulator
-//! detects deliberate bugs.
+//! The `dtask-sim` command line: runs seeds, explores small scopes, prints trace hashes and checks
+//! that the simulator detects deliberate bugs.
 
 use anyhow::Result;
 use clap::{Parser, Subcommand};
@@ -10,6 +10,7 @@ use crate::run::{
     EXIT_NONDETERMINISM, EXIT_SAFETY, EXIT_UNPROBED, RunPlan, exit_code, failing_regression,
     find_nondeterminism, report, run, run_seed,
 };
+use crate::scopes::{self, Scope};
 use crate::world::Sabotage;
 use crate::world::config::{Config, FaultProfile};
 use crate::{check, mutants};
@@ -63,6 +64,21 @@ enum Command {
         #[arg(long, value_parser = mutants::parse)]
         bug: Option<Bug>,
     },
+    /// Enumerate the orders of messages, crashes and timers in small scopes. On a violation, print
+    /// its schedule and exit with status 129.
+    Scopes {
+        /// Names of the scopes: read, submit, lease, cancel, membership or torn-write (default:
+        /// all).
+        #[arg(value_parser = scopes::parse)]
+        only: Vec<&'static Scope>,
+        /// Most deviations from the default order in one schedule (default: each scope's own
+        /// bound). Each further one takes about 100 times as long.
+        #[arg(long)]
+        bound: Option<u32>,
+        /// Switch on this seeded bug. Requires the `seeded-bugs` feature.
+        #[arg(long, value_parser = mutants::parse)]
+        bug: Option<Bug>,
+    },
     /// Print the trace hash of each seed, one per line: `profile seed hash`.
     Hashes {
         /// First seed.
@@ -76,8 +92,8 @@ enum Command {
     Canary,
     /// Run the seeds in sim/seeds/regressions.txt. Exit with status 1 if one fails.
     Regressions,
-    /// Switch on each seeded bug in turn and find a seed that catches it. Exit with status 1 if a
-    /// bug survives. Requires the `seeded-bugs` feature.
+    /// Switch on each seeded bug in turn and find a seed or scope that catches it. Exit with status
+    /// 1 if a bug survives. Requires the `seeded-bugs` feature.
     Mutants {
         /// Names of the bugs to run (default: all).
         #[arg(value_parser = mutants::parse)]
@@ -98,7 +114,9 @@ impl Cli {
     /// Runs the command and returns the process's exit status.
     pub fn run(self) -> Result<i32> {
         check::leave_out(self.without);
-        if let Command::Run { bug: Some(bug), .. } = self.command {
+        if let Command::Run { bug: Some(bug), .. } | Command::Scopes { bug: Some(bug), .. } =
+            self.command
+        {
             mutants::switch_on(bug)?;
         }
         Ok(match self.command {
@@ -126,6 +144,10 @@ impl Cli {
                     sabotage: Sabotage::Honest,
                 };
                 run_many(&plan, probes)
+            }
+            Command::Scopes { only, bound, .. } => {
+                let chosen = if only.is_empty() { scopes::ALL.iter().collect() } else { only };
+                if scopes::run(&chosen, bound) { 0 } else { EXIT_SAFETY }
             }
             Command::Hashes { first, seeds } => {
                 print!("{}", hashes(first, seeds));

@@ -11,6 +11,8 @@ pub mod cli;
 pub mod mutants;
 #[cfg(not(madsim))]
 pub mod run;
+#[cfg(not(madsim))]
+pub mod scopes;
 #[cfg(madsim)]
 pub mod shells;
 pub mod world;

@@ -7,6 +7,7 @@ use std::process::Command;
 
 use dtask_sim::mutants::catalog::ALL;
 use dtask_sim::mutants::{name, recorded};
+use dtask_sim::scopes;
 
 const WORKSPACE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
@@ -28,11 +29,21 @@ fn every_bug_has_exactly_one_switch_in_core() {
 }
 
 #[test]
-fn every_bug_has_a_recorded_seed() {
-    let mut bugs: Vec<String> = ALL.iter().copied().map(name).collect();
-    bugs.sort();
-    let recorded: Vec<String> = recorded().expect("a valid seeds file").into_keys().collect();
-    assert_eq!(recorded, bugs, "run `cargo xtask mutants --record`");
+fn every_bug_has_a_recorded_seed_or_a_scope() {
+    let mut recorded = recorded().expect("a valid seeds file");
+    for &bug in ALL {
+        let is_covered = recorded.remove(&name(bug)).is_some() || scopes::planted_in(bug).is_some();
+        assert!(is_covered, "run `cargo xtask mutants {bug:?} --record`");
+    }
+    assert!(recorded.is_empty(), "these bugs no longer exist: {recorded:?}");
+}
+
+#[test]
+fn every_scope_has_a_bug_of_its_own() {
+    for scope in scopes::ALL {
+        let owner = scope.bugs.first().and_then(|bug| scopes::planted_in(*bug));
+        assert_eq!(owner.map(|owner| owner.name), Some(scope.name));
+    }
 }
 
 #[test]

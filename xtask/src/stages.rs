@@ -71,7 +71,7 @@ const STAGES: &[Stage] = &[
     },
     Stage {
         name: "world",
-        summary: "deterministic simulation of the core: 100 seeds, regressions and 1 planted bug",
+        summary: "simulation of the core: 100 seeds, regressions, small scopes and 1 planted bug",
         steps: &[First(build), Independent(world)],
     },
     Stage {
@@ -211,6 +211,7 @@ fn world(lane: Lane) -> Result<()> {
     let simulate = |words: &[&str]| lane.check(command("target/release/dtask-sim", words));
     simulate(&["canary"])?;
     simulate(&["regressions"])?;
+    simulate(&["scopes"])?;
     simulate(&["run", "--seeds", if is_long() { "200" } else { "100" }])
 }
 

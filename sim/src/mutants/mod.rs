@@ -1,6 +1,7 @@
 //! Mutation testing of the simulator: switches on each seeded bug of `dtask-core` in turn and
 //! looks for a seed that fails. `sim/seeds/mutants.txt` records such a seed for each bug, so a
-//! search is needed only after behavior has changed.
+//! search is needed only after behavior has changed. A bug that is planted for a scope must be
+//! found by that scope, and needs no seed.
 
 pub mod catalog;
 
@@ -13,6 +14,7 @@ use dtask_core::seeded_bugs::Bug;
 use rayon::prelude::*;
 
 use crate::run::{default_profile, run_seed};
+use crate::scopes::{self, Scope};
 use crate::world::Sabotage;
 use crate::world::config::Config;
 
@@ -75,16 +77,24 @@ fn save(catches: &BTreeMap<String, Catch>) -> Result<()> {
     std::fs::write(SEEDS_FILE, text).context(SEEDS_FILE)
 }
 
-/// Tries each of `bugs` on its recorded seed and then on the seeds below `seeds`, prints a table
-/// and returns the number of survivors. With `record`, it saves the seeds that it finds.
+/// Tries each of `bugs` in its scope, on its recorded seed and then on the seeds below `seeds`.
+/// Prints a table and returns the number of survivors. With `record`, it saves the new seeds.
 pub fn run(bugs: &[Bug], seeds: u64, record: bool) -> Result<usize> {
     let mut catches = recorded()?;
     let mut survivors = 0;
     println!("{:<28} {:>4}  {:<9} {:>7}", "BUG", "SEED", "INVARIANT", "TIME");
     for &bug in bugs {
         switch_on(bug)?;
-        let (name, started) = (name(bug), Instant::now());
+        let name = name(bug);
         let known = catches.get(&name);
+        if let Some(scope) = scopes::planted_in(bug) {
+            let is_found = try_scope(&name, scope)?;
+            survivors += usize::from(!is_found);
+            if !is_found || known.is_none() {
+                continue;
+            }
+        }
+        let started = Instant::now();
         let found = search(known.map(|catch| catch.seed), seeds);
         let time = started.elapsed().as_secs_f64();
         let Some(catch) = found else {
@@ -94,7 +104,7 @@ pub fn run(bugs: &[Bug], seeds: u64, record: bool) -> Result<usize> {
         };
         let is_new = known != Some(&catch);
         if is_new {
-            ensure_passes_without_bug(catch.seed)?;
+            ensure_passes_without_bug(&["run", "--seed", &catch.seed.to_string()])?;
         }
         let remark = if is_new { "  (new)" } else { "" };
         println!("{name:<28} {:>4}  {:<9} {time:>6.1}s{remark}", catch.seed, catch.invariant);
@@ -123,12 +133,24 @@ fn try_seed(seed: u64) -> Option<Catch> {
     Some(Catch { seed, invariant: outcome.failure?.id.to_owned() })
 }
 
-/// A seed that fails anyway would appear to catch every bug. The control run needs another
+/// Prints the row of a bug that is planted for `scope`, and returns whether the scope finds it.
+fn try_scope(name: &str, scope: &Scope) -> Result<bool> {
+    let started = Instant::now();
+    let found = scope.explore(scope.bound).failure.map(|(violation, _)| violation.id);
+    let (invariant, time) = (found.unwrap_or("SURVIVED"), started.elapsed().as_secs_f64());
+    if found.is_some() {
+        ensure_passes_without_bug(&["scopes", scope.name])?;
+    }
+    println!("{name:<28} {:>4}  {invariant:<9} {time:>6.1}s  (scope {})", "-", scope.name);
+    Ok(found.is_some())
+}
+
+/// A seed or scope that fails anyway would appear to catch every bug. The control run needs another
 /// process, because a switch applies to all of this one.
-fn ensure_passes_without_bug(seed: u64) -> Result<()> {
+fn ensure_passes_without_bug(arguments: &[&str]) -> Result<()> {
     let mut control = Command::new(std::env::current_exe()?);
-    let status =
-        control.args(["run", "--seed", &seed.to_string()]).stdout(Stdio::null()).status()?;
-    ensure!(status.success(), "seed {seed} also fails without a seeded bug; fix that first");
+    let status = control.args(arguments).stdout(Stdio::null()).status()?;
+    let command = arguments.join(" ");
+    ensure!(status.success(), "`{command}` also fails without a seeded bug; fix that first");
     Ok(())
 }

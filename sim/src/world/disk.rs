@@ -211,6 +211,25 @@ impl Disk {
         self.durable = names;
         lost
     }
+
+    /// Simulates a power loss in which `keep` decides on each unsynced directory change and sector.
+    /// It is not asked about a sector that has only zeros in both images.
+    pub fn lose_power_keeping(&mut self, mut keep: impl FnMut() -> bool) {
+        for change in std::mem::take(&mut self.changes).into_iter().filter(|_| keep()) {
+            change.apply(&mut self.durable);
+        }
+        self.live.clone_from(&self.durable);
+        for &place in self.durable.values() {
+            let inode = &mut self.inodes[place];
+            let mut kept = Vec::from_iter(std::mem::take(&mut inode.dirty));
+            kept.retain(|&sector| {
+                let images = [&inode.live, &inode.durable].into_iter();
+                let mut sectors = images.filter_map(|it| it.chunks(SECTOR).nth(sector as usize));
+                sectors.all(|bytes| bytes.iter().all(|byte| *byte == 0)) || keep()
+            });
+            settle(inode, &kept);
+        }
+    }
 }
 
 impl DirChange {

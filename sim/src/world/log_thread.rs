@@ -105,7 +105,7 @@ pub(crate) fn perform_some(disk: &mut Disk, ops: &[DiskOp], rng: &mut Rng) {
 }
 
 /// Recovers the log from a disk. Returns `None` if there is no log.
-pub(super) fn find_log(disk: &Disk, node: NodeId) -> Result<Option<RecoveredLog>, Violation> {
+pub(crate) fn find_log(disk: &Disk, node: NodeId) -> Result<Option<RecoveredLog>, Violation> {
     let mut segments: BTreeMap<u64, &[u8]> = BTreeMap::new();
     let mut others = Vec::new();
     for name in disk.names() {
