@@ -134,6 +134,10 @@ pub(super) fn read(explorer: &mut Explorer) -> Flow {
             cluster.explore(Deviates, Duration::ZERO, |it| it.checks.status().is_some())?;
         }
         cluster.resume();
+        if fault == Fault::LeaderPauses && reader != old {
+            // A late response for another node's read must not confirm the deposed leader's own.
+            cluster.ask(old, vec![Request::Barrier])?;
+        }
     }
     cluster.ask(reader, reads())?;
     cluster.settle(Never)?;
