@@ -109,6 +109,7 @@ impl fmt::Display for Event {
 pub(super) struct Network {
     events: Vec<Event>,
     histories: [u64; 5],
+    pub(super) deliveries: u32,
     /// The channels, as sender and recipient, that deliver nothing.
     pub(super) stalled: Vec<(Process, Process)>,
     /// This process receives nothing, and its timers do not fire.
@@ -149,6 +150,7 @@ impl Network {
     pub(super) fn take(&mut self, place: usize) -> Event {
         let event = self.events.remove(place);
         self.record(event.to, event.id);
+        self.deliveries += 1;
         event
     }
 

@@ -23,6 +23,8 @@ const STEP: Duration = TICK.saturating_mul(3);
 const LONG_STEP: Duration = TICK.saturating_mul(5);
 /// How long a cluster without faults may take to do what it is asked.
 const PATIENCE: Duration = Duration::from_secs(30);
+/// About 10 times what the longest schedule delivers. The clock stands still during a message loop.
+const DELIVERIES_MAX: u32 = 10_000;
 
 /// How a phase can end before its condition holds.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -141,6 +143,7 @@ impl<'a> Cluster<'a> {
 
     fn deliver_at(&mut self, place: usize) -> Verdict {
         let event = self.network.take(place);
+        hold!("B4", self.network.deliveries < DELIVERIES_MAX, "messages never end: {event}");
         if !event.is_routine() {
             self.explorer.note(|| event.to_string());
         }
