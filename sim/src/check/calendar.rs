@@ -1,12 +1,14 @@
 //! An independent calendar for S15. It covers only the rules that the workload generates: fixed
-//! periods, and one time a day in UTC or in Paris, where a simulation starts just before a daylight
-//! saving change of 2026.
+//! periods, and cron expressions that restrict the time and the day of the week. Their zone is UTC
+//! or Paris, where a simulation starts just before a daylight saving change of 2026.
 
-use dtask_core::spec::RecurrenceRule;
+use dtask_core::spec::{DstFold, DstGap, RecurrenceRule};
 use dtask_core::time::Timestamp;
 
 const SECOND: i64 = 1_000_000;
-const DAY: i64 = 86_400 * SECOND;
+const HOUR: i64 = 3_600 * SECOND;
+const DAY: i64 = 24 * HOUR;
+pub const WEEKDAYS: [&str; 7] = ["sun", "mon", "tue", "wed", "thu", "fri", "sat"];
 /// 2026-03-29T01:00:00Z: Paris goes from 02:00 to 03:00.
 pub const SPRING: i64 = 1_774_746_000 * SECOND;
 /// 2026-10-25T01:00:00Z: Paris goes from 03:00 back to 02:00.
@@ -17,13 +19,36 @@ pub const AUTUMN: i64 = 1_792_890_000 * SECOND;
 pub enum ReferenceCalendar {
     /// `start + k * period`, in microseconds.
     Every { start: i64, period: i64 },
-    /// The same time every day.
-    Daily {
-        hour: i64,
-        minute: i64,
-        /// Whether the time is in Paris, with cron's rules for fixed times, instead of UTC.
-        paris: bool,
-    },
+    /// The matching times in UTC.
+    Utc(Pattern),
+    /// The matching times in Paris. The flags say whether a time fires at the end of the gap, and
+    /// in the first and the second pass of the fold.
+    Paris { pattern: Pattern, in_gap: bool, first: bool, second: bool },
+}
+
+/// The seconds, minutes, hours and days of the week that match, as sets of bits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Pattern([u64; 4]);
+
+impl Pattern {
+    /// The first matching local time at or after `time`.
+    fn first_from(self, time: i64) -> i64 {
+        let Self([seconds, minutes, hours, weekdays]) = self;
+        let mut time = (time + SECOND - 1) / SECOND * SECOND;
+        loop {
+            // 1970-01-01 was a Thursday.
+            let fields = [
+                (DAY, weekdays >> ((time / DAY + 4) % 7)),
+                (HOUR, hours >> (time / HOUR % 24)),
+                (60 * SECOND, minutes >> (time / (60 * SECOND) % 60)),
+                (SECOND, seconds >> (time / SECOND % 60)),
+            ];
+            match fields.into_iter().find(|(_, bits)| bits & 1 == 0) {
+                Some((unit, _)) => time = (time / unit + 1) * unit,
+                None => return time,
+            }
+        }
+    }
 }
 
 impl ReferenceCalendar {
@@ -35,26 +60,42 @@ impl ReferenceCalendar {
                 start: start.unwrap_or(first).as_micros(),
                 period: *period_ms as i64 * 1_000,
             }),
-            RecurrenceRule::Cron { expr, zone, .. } => {
-                Self::of_cron(expr, &**zone == "Europe/Paris")
+            RecurrenceRule::Cron { expr, zone, gap, fold } => {
+                Self::of_cron(expr, &**zone == "Europe/Paris", *gap, *fold)
             }
         }
     }
 
-    fn of_cron(expr: &str, paris: bool) -> Option<Self> {
-        let fields: Vec<&str> = expr.split(' ').collect();
-        match fields.as_slice() {
-            [every, "*", "*", "*", "*", "*"] => {
-                Some(Self::Every { start: 0, period: step(every)? * SECOND })
-            }
-            [every, "*", "*", "*", "*"] if every.starts_with('*') => {
-                Some(Self::Every { start: 0, period: step(every)? * 60 * SECOND })
-            }
-            [minute, hour, "*", "*", "*"] => {
-                Some(Self::Daily { hour: hour.parse().ok()?, minute: minute.parse().ok()?, paris })
-            }
-            _ => None,
+    fn of_cron(expr: &str, paris: bool, gap: DstGap, fold: DstFold) -> Option<Self> {
+        let mut fields: Vec<&str> = expr.split(' ').collect();
+        if fields.len() == 5 {
+            fields.insert(0, "0");
         }
+        let [second, minute, hour, "*" | "?", "*", weekday] = fields[..] else { return None };
+        let is_real_time = minute.starts_with('*') || hour.starts_with('*');
+        let is_auto = (gap, fold) == (DstGap::Auto, DstFold::Auto);
+        // The fire times of a period can be counted by division.
+        if let (Some(step), ["*", "*", "*"]) = (second.strip_prefix("*/"), [minute, hour, weekday])
+            && let Some(step) = step.parse::<i64>().ok().filter(|step| 60 % step == 0)
+            && (is_auto || !paris)
+        {
+            return Some(Self::Every { start: 0, period: step * SECOND });
+        }
+        let days = values(weekday, 7)?;
+        let pattern = Pattern([
+            values(second, 59)?,
+            values(minute, 59)?,
+            values(hour, 23)?,
+            days | days >> 7,
+        ]);
+        let in_gap = gap == DstGap::Next || gap == DstGap::Auto && !is_real_time;
+        let first = fold != DstFold::Second;
+        let second = fold != DstFold::First && (fold != DstFold::Auto || is_real_time);
+        Some(if paris {
+            Self::Paris { pattern, in_gap, first, second }
+        } else {
+            Self::Utc(pattern)
+        })
     }
 
     pub fn next_after(self, moment: Timestamp) -> Timestamp {
@@ -64,14 +105,22 @@ impl ReferenceCalendar {
                 let steps = (moment - start).div_euclid(period) + 1;
                 start + steps * period
             }
-            Self::Daily { hour, minute, paris } => {
-                let day = moment.div_euclid(DAY);
-                let of_day = (hour * 60 + minute) * 60 * SECOND;
-                (day - 1..=day + 2)
-                    .map(|day| utc(day * DAY + of_day, paris))
-                    .filter(|&at| at > moment)
-                    .min()
-                    .unwrap_or(i64::MAX)
+            Self::Utc(pattern) => pattern.first_from(moment + 1),
+            Self::Paris { pattern, in_gap, first, second } => {
+                let periods = [
+                    (0..SPRING, HOUR),
+                    (SPRING..AUTUMN - if first { 0 } else { HOUR }, 2 * HOUR),
+                    (AUTUMN + if second { 0 } else { HOUR }..i64::MAX, HOUR),
+                ];
+                let ordinary = periods.into_iter().filter(|it| moment < it.0.end).find_map(|it| {
+                    let (period, offset) = it;
+                    let at = pattern.first_from(period.start.max(moment + 1) + offset) - offset;
+                    period.contains(&at).then_some(at)
+                });
+                let is_moved = in_gap
+                    && moment < SPRING
+                    && pattern.first_from(SPRING + HOUR) < SPRING + 2 * HOUR;
+                ordinary.into_iter().chain(is_moved.then_some(SPRING)).min().unwrap_or(i64::MAX)
             }
         };
         Timestamp::from_micros(next)
@@ -114,33 +163,32 @@ impl ReferenceCalendar {
     }
 }
 
-fn step(field: &str) -> Option<i64> {
-    if field == "*" { Some(1) } else { field.strip_prefix("*/")?.parse().ok() }
-}
-
-/// Converts a local time to UTC. A time in the gap becomes the gap's end, and a time in the fold
-/// its first occurrence.
-fn utc(civil: i64, paris: bool) -> i64 {
-    if !paris {
-        return civil;
-    }
-    let (winter, summer) = (civil - 3_600 * SECOND, civil - 7_200 * SECOND);
-    if (SPRING..AUTUMN).contains(&summer) {
-        summer
-    } else if !(SPRING..AUTUMN).contains(&winter) {
-        winter
-    } else {
-        SPRING
-    }
+/// The values of a field as a set of bits.
+fn values(field: &str, max: usize) -> Option<u64> {
+    let value = |text: &str| WEEKDAYS.iter().position(|it| *it == text).or(text.parse().ok());
+    field.split(',').try_fold(0, |bits, item| {
+        let (range, step) = item.split_once('/').unwrap_or((item, "1"));
+        let (low, high) = match range.split_once('-') {
+            _ if matches!(range, "*" | "?") => (0, max),
+            Some((low, high)) => (value(low)?, value(high)?),
+            None => (value(range)?, value(range)?),
+        };
+        Some((low..=high).step_by(step.parse().ok()?).fold(bits, |bits, it| bits | 1 << it))
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn half_past_two() -> ReferenceCalendar {
+        ReferenceCalendar::of_cron("30 2 * * *", true, DstGap::Auto, DstFold::Auto)
+            .expect("it is a known rule")
+    }
+
     #[test]
     fn a_time_in_the_gap_fires_at_its_end() {
-        let daily = ReferenceCalendar::Daily { hour: 2, minute: 30, paris: true };
+        let daily = half_past_two();
         let before = Timestamp::from_micros(SPRING - DAY / 2);
         assert_eq!(daily.next_after(before), Timestamp::from_micros(SPRING));
         let next = SPRING + DAY - 1_800 * SECOND;
@@ -149,7 +197,7 @@ mod tests {
 
     #[test]
     fn a_time_in_the_fold_fires_on_the_first_pass_only() {
-        let daily = ReferenceCalendar::Daily { hour: 2, minute: 30, paris: true };
+        let daily = half_past_two();
         let first = AUTUMN - 1_800 * SECOND;
         assert_eq!(daily.next_after(Timestamp::from_micros(AUTUMN - DAY / 2)).as_micros(), first);
         let next = daily.next_after(Timestamp::from_micros(first)).as_micros();

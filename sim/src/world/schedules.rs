@@ -9,6 +9,7 @@ use dtask_core::time::Timestamp;
 
 use super::config::log_uniform;
 use super::names::pick;
+use crate::check::calendar::WEEKDAYS;
 
 /// Draws a time between `now + low` and `now + high`, in seconds. Half of the times are rounded
 /// down to a multiple of 10 s, so that they coincide with fire times and with each other.
@@ -54,7 +55,7 @@ pub(super) fn edit(rng: &mut Rng, schedule: &mut Schedule, now: Timestamp) {
 }
 
 fn draw_rule(rng: &mut Rng, now: Timestamp) -> RecurrenceRule {
-    let expr = match rng.below(10) {
+    let expr = match rng.below(12) {
         0..=4 => {
             let any = 1 + rng.below(20);
             let period_ms = 1_000 * pick(rng, &[1, 2, 5, 10, any, any, any, any]);
@@ -65,16 +66,28 @@ fn draw_rule(rng: &mut Rng, now: Timestamp) -> RecurrenceRule {
             let other = if rng.chance(1, 3) { "; */20 * * * * *" } else { "" };
             format!("*/{} * * * * *{other}", pick(rng, &[2, 5, 10, 15]))
         }
-        8 => format!("*/{} * * * *", pick(rng, &[1, 2, 5])),
-        _ => format!("{} {} * * *", rng.below(60), rng.below(4)),
+        8 if rng.chance(1, 2) => format!("*/{} * * * *", pick(rng, &[1, 2, 5])),
+        8 => format!("{} {} * * *", rng.below(60), rng.below(4)),
+        _ => draw_expression(rng),
     };
-    // The checkers' calendar models only the default DST policies. In UTC the others have no
-    // effect, but must still survive logs, snapshots and history.
-    let (zone, gap, fold) = match rng.chance(1, 2) {
-        true => ("Europe/Paris", DstGap::Auto, DstFold::Auto),
-        false => ("UTC", pick(rng, &keywords::DST_GAP).1, pick(rng, &keywords::DST_FOLD).1),
+    let zone = pick(rng, &["Europe/Paris", "UTC"]);
+    let (gap, fold) = match rng.chance(1, 2) {
+        true => (DstGap::Auto, DstFold::Auto),
+        false => (pick(rng, &keywords::DST_GAP).1, pick(rng, &keywords::DST_FOLD).1),
     };
     RecurrenceRule::Cron { expr: expr.into(), zone: zone.into(), gap, fold }
+}
+
+/// Draws lists, ranges, steps and names, most of which match around the daylight saving change.
+fn draw_expression(rng: &mut Rng) -> String {
+    let (low, high, step) = (rng.below(30), rng.range(30, 59), rng.range(5, 25));
+    let seconds = [format!("{low}-{high}/{step}"), format!("{low},{high}"), format!("*/{step}")];
+    let second = &seconds[rng.below(3) as usize];
+    let minute = pick(rng, &["*", "*", "*/2", "0-59", "0,1,59", "58-59,0-2", "30"]);
+    let hour = pick(rng, &["*", "*", "0-3", "2", "1,3", "*/2", "0-23"]);
+    let other = pick(rng, &WEEKDAYS);
+    let days = ["* * *", "* * ?", "? * 0", "? * 5-7", "* * sun-tue", &format!("* * {other},7")];
+    format!("{second} {minute} {hour} {}", pick(rng, &days))
 }
 
 fn draw_recurrence(rng: &mut Rng, rule: RecurrenceRule, now: Timestamp) -> Recurrence {
@@ -111,5 +124,6 @@ fn draw_details(rng: &mut Rng, rule: &RecurrenceRule, now: Timestamp) -> Schedul
             }
         }
     }
+    details.except.sort_unstable();
     details
 }

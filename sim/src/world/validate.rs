@@ -6,7 +6,7 @@ use dtask_core::spec::{
     ConditionsDraft, Debounce, NewTask, RecurrenceRule, Schedule, TaskDraft, steps,
 };
 
-/// Panics unless the API accepts `task` and each of its steps, and leaves their profiles unchanged.
+/// Panics unless the API accepts `task` and each of its steps, and leaves their fields unchanged.
 pub(super) fn assert_valid(task: &NewTask) {
     assert_accepted(task);
     if *task.profile.kind != *steps::KIND {
@@ -86,8 +86,12 @@ fn assert_accepted(task: &NewTask) {
             }
         }
     }
-    let checked = draft.check().map(|checked| checked.profile);
-    assert_eq!(checked.as_ref(), Ok(profile), "the API does not accept {task:?}");
+    let checked = draft.check();
+    let fields = |it: &'_ NewTask| (it.id.clone(), it.name.clone(), it.priority, it.payload.len());
+    let is_same = checked.as_ref().is_ok_and(|it| {
+        fields(it) == fields(task) && (&it.profile, &it.schedule) == (profile, &task.schedule)
+    });
+    assert!(is_same, "the API turns {task:?} into {checked:?}");
 }
 
 fn split_labels(labels: &[Box<str>]) -> Vec<(&str, &str)> {
