@@ -3,6 +3,8 @@
 
 mod apply;
 mod replicas;
+mod twin;
+mod variants;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -110,6 +112,7 @@ pub struct CommittedLog {
     ended_ids_max: u64,
     formed: bool,
     changes: Changes,
+    twin: twin::Twin,
     failures: RecentFailures,
     times: TaskTimes,
     ledger: Ledger,
@@ -160,6 +163,7 @@ impl CommittedLog {
                 .with_dedup_capacity(ended_ids_max),
             formed: false,
             changes: Changes::default(),
+            twin: twin::Twin::default(),
             failures: RecentFailures::default(),
             times: TaskTimes::default(),
             ledger: Ledger::with_dedup_capacity(ended_ids_max),
@@ -244,6 +248,7 @@ impl CommittedLog {
                 }
                 let data = if *conf_change { Bytes::new() } else { data.clone() };
                 self.apply(index, &data, promises, &mut meanings)?;
+                self.advance_twin(index, &data)?;
             }
         }
         Ok(meanings)

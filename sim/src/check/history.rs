@@ -1,6 +1,7 @@
 //! S18: checks the rows of the history database as each transaction commits, and all of them once
 //! the backlog is empty.
 
+pub mod batches;
 pub mod delay;
 
 use std::collections::BTreeMap;

@@ -137,7 +137,9 @@ impl World {
             LogEvent::Attempts(samples) => {
                 // A node with a corrupted state may number attempts differently.
                 if self.degradation.is_none()
-                    && let Err(violation) = self.counted.s62_counted_once(samples)
+                    && let Err(violation) = self.counted.s62_counted_once(samples).and_then(|()| {
+                        samples.iter().try_for_each(|it| self.chain.ledger().s62_sample_is_true(it))
+                    })
                 {
                     self.violate(violation);
                 }

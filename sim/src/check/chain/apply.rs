@@ -1,17 +1,21 @@
 //! Applies a newly committed entry to the reference state and to the ledger, and compares the two.
 
-use dtask_core::state::command::entry::EntryRef;
-use dtask_core::state::{Applied, Command};
+use dtask_core::state::command::entry::{DecodeError, EntryRef};
+use dtask_core::state::{Applied, Command, Refusal};
 
 use super::{CommittedLog, LedgerEvents};
 
 use crate::check::clients::ClientRecord;
 use crate::check::ledger::{EntryContext, LedgerEvent};
 use crate::check::queued::{s34_next_fire_time_matches, s35_skips_have_a_cause};
-use crate::check::{Verdict, hold};
+use crate::check::{Verdict, Violation, hold};
 
 /// The rows that are read from the state at a time.
 const BATCH_ROWS: usize = 1_000;
+
+fn undecodable(index: u64, error: DecodeError) -> Violation {
+    Violation::new("S65", format!("entry {index} cannot be decoded: {error}"))
+}
 
 impl CommittedLog {
     pub(super) fn apply(
@@ -31,7 +35,7 @@ impl CommittedLog {
         self.digests.push(self.state.digest());
         self.failures.record(&self.state, &self.changes);
         if !data.is_empty() {
-            let Ok(bytes) = EntryRef::parse(data) else { return Ok(()) };
+            let bytes = EntryRef::parse(data).map_err(|error| undecodable(index, error))?;
             self.apply_commands(index, &bytes, promises, meanings)?;
         }
         meanings.extend(self.ledger.finish_entry(&self.state, &self.changes)?);
@@ -63,7 +67,11 @@ impl CommittedLog {
         self.ledger.s16_time_never_decreases(index, bytes.at())?;
         let mut entry = EntryContext { index, at: bytes.at(), bytes, by: None };
         for (command, &answer) in bytes.commands().zip(&self.changes.answers) {
-            let Ok(command) = command else { break };
+            let command = command.map_err(|error| undecodable(index, error))?;
+            // Only `apply` finds out that the task of a backfill is not a schedule.
+            let is_malformed = answer == Applied::Refused(Refusal::Malformed)
+                && !matches!(command, Command::Backfill(_));
+            hold!("S67", !is_malformed, "a leader proposed the malformed {command:?}");
             match (&command, answer) {
                 (Command::OnBehalfOf(by), _) => {
                     entry.by = *by;

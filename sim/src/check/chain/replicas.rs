@@ -12,46 +12,60 @@ const VIEWS_PERIOD: u64 = 32;
 /// The schedules, the unfinished runs and the history rows of which each comparison takes a sample.
 const SAMPLE_MAX: usize = 24;
 
+/// Fails unless `$read` returns the same for both of `$states`.
+macro_rules! compare {
+    ($who:expr, $states:expr, $($read:expr),+ $(,)?) => {$(
+        let [found, expected] = $states.map($read);
+        hold!("S6", found == expected, "{} shows {found:?} instead of {expected:?}", $who);
+    )+};
+}
+
 impl CommittedLog {
     /// S6: a node that has just applied the whole log shows the same as the reference state.
     pub fn s6_equal_index_equal_views(&self, who: usize, state: &State) -> Verdict {
-        let reference = &self.state;
-        if state.applied_index() != reference.applied_index() {
+        if state.applied_index() != self.state.applied_index() {
             return Ok(());
         }
-        macro_rules! compare {
-            ($read:expr) => {
-                let [found, expected] = [state, reference].map($read);
-                hold!(
-                    "S6",
-                    found == expected,
-                    "node {} shows {found:?} instead of {expected:?}",
-                    who + 1
-                );
-            };
-        }
-        compare!(|state| state.next_start(state.at()));
+        let states = [state, &self.state];
+        compare!(format!("node {}", who + 1), states, |state| state.next_start(state.at()));
         if !state.applied_index().is_multiple_of(VIEWS_PERIOD) {
             return Ok(());
         }
-        let schedules = self.ledger.next_fire_times().map(|(task, _)| task).take(SAMPLE_MAX);
-        let runs = self.ledger.unfinished().map(|(_, run)| run).take(SAMPLE_MAX);
+        self.compare_views(&format!("node {}", who + 1), states, SAMPLE_MAX)
+    }
+
+    /// Compares what two states show, with at most `max` rows of each kind. The second is right.
+    pub(super) fn compare_views(&self, who: &str, states: [&State; 2], max: usize) -> Verdict {
+        let [_, reference] = states;
+        let schedules = self.ledger.next_fire_times().map(|(task, _)| task).take(max);
+        let runs = self.ledger.unfinished().map(|(_, run)| run).take(max);
         for record in schedules.chain(runs) {
             let Some(task) = reference.find(&record.id) else { continue };
-            compare!(|state| (state.task_brief(task), state.run_views(task)));
+            let attempts = |state: &State| state.attempt_briefs(task, |_| false);
+            compare!(
+                who,
+                states,
+                |state| (state.task_brief(task), state.run_views(task)),
+                attempts
+            );
+            // S66: a task lists the attempt that explains its latest failure, while that is in memory.
+            let tokens = Vec::from_iter(attempts(reference).iter().map(|it| it.token));
+            let latest = reference.run_views(task).into_iter().filter_map(|run| run.token);
+            let mut closed = latest.filter(|token| reference.error_of(*token).is_some());
+            let is_complete = tokens.is_sorted() && closed.all(|token| tokens.contains(&token));
+            hold!("S66", is_complete, "{} lists the attempts {tokens:?}", record.id);
         }
-        for open in reference.open_attempts().take(SAMPLE_MAX) {
-            compare!(|state| (
+        for open in reference.open_attempts().take(max) {
+            compare!(who, states, |state| (
                 state.open_attempt(open.token),
                 state.assignment(open.target, open.token),
                 state.lease_of(open.instance)
             ));
         }
         // Superseded changes count toward a batch's size only after a snapshot, so its end can differ.
-        let batch = |state: &State| state.history_batch(state.stored(), SAMPLE_MAX);
-        if let (Some(own), Some(other)) = (batch(state), batch(reference)) {
+        if let [Some(own), Some(other)] = states.map(|it| it.history_batch(it.stored(), max)) {
             let end = own.through.min(other.through);
-            let [found, expected] = [own, other].map(|mut batch| {
+            compare!(who, [own, other], |mut batch| {
                 batch.through = end;
                 batch.tasks.retain(|row| row.number <= end);
                 batch.runs.retain(|row| row.number <= end);
@@ -60,17 +74,23 @@ impl CommittedLog {
                 batch.waits.retain(|row| row.number <= end);
                 batch
             });
-            hold!(
-                "S6",
-                found == expected,
-                "node {} has {found:?} instead of {expected:?}",
-                who + 1
-            );
         }
-        compare!(|state| (state.settings(), state.grants(), state.next_due(), state.dropped()));
         // The order of `work` depends on the order in which a node met the classes.
         let without_work = |queue| QueueView { work: Vec::new(), ..queue };
-        compare!(|state| state.queues().into_iter().map(without_work).collect::<Vec<_>>());
+        compare!(
+            who,
+            states,
+            |it| (it.settings(), it.grants(), it.next_due(), it.dropped(), it.next_start(it.at())),
+            |it| Vec::from_iter(it.queues().into_iter().map(without_work)),
+            |it| (it.applied_index(), it.level(), it.changes(), it.attempts_opened()),
+            |it| (it.dedup_position(), it.dedup_capacity(), it.forgets_ids_early()),
+            |it| (it.live_tasks(), it.records(), it.remembered_ids(), it.active_schedules()),
+            |it| (it.held_bytes(), it.outbox_bytes(), it.full_namespaces()),
+            |it| (it.failing_len(), it.missed_len(), it.busy_len(), it.due_backfills().count()),
+            |it| Vec::from_iter(it.instances()),
+            |it| Vec::from_iter(it.members().map(|node| (node, it.member(node)))),
+            |it| Vec::from_iter(self.ledger.ids_from("").take(max).map(|id| it.finished_task(id))),
+        );
         Ok(())
     }
 }

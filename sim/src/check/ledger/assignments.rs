@@ -1,16 +1,39 @@
-//! Checks every field of the assignment that a worker receives (S33, S38, S63).
+//! Checks every field of the assignment that a worker receives (S33, S38, S63), and what the
+//! metrics record about it (S62).
 
 use dtask_core::frame::Assignment;
 use dtask_core::member::LEVEL_2;
 use dtask_core::spec::RecurrenceRule;
+use dtask_core::state::view::RunCause;
+use dtask_core::state::{AttemptEvent, AttemptSample};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::Ledger;
 use super::access::local_name;
 use super::views::hold_fields;
-use crate::check::Verdict;
+use crate::check::{Verdict, hold};
 
 impl Ledger {
+    /// S62: the metrics get the wait of a run's first attempt, unless the run repeats a past fire
+    /// time, and the outcome of every attempt.
+    pub fn s62_sample_is_true(&self, sample: &AttemptSample) -> Verdict {
+        let Some(attempt) = self.attempt(sample.token) else { return Ok(()) };
+        let run = &self.records[&attempt.serial].visible;
+        let is_true = match sample.event {
+            AttemptEvent::Seen => true,
+            AttemptEvent::Started { wait } => {
+                attempt.number == 1
+                    && !matches!(run.cause, RunCause::Backfill | RunCause::Retry)
+                    && wait == attempt.opened_at.since(run.scheduled_for)
+            }
+            AttemptEvent::Finished { outcome, .. } => {
+                attempt.outcome.is_none_or(|it| it == outcome)
+            }
+        };
+        hold!("S62", is_true, "the metrics get {sample:?} for {attempt:?}");
+        Ok(())
+    }
+
     /// S33: an attempt has the spec with which its run began. S63: it carries its own identity,
     /// fire time and queue, and the tags, time zone and trace context of its task or workflow.
     pub fn s33_assignment_matches(&self, given: &Assignment) -> Verdict {

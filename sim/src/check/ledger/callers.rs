@@ -14,14 +14,14 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::access::GrantModel;
 use super::ids::hash_spec;
-use super::{EntryContext, Ledger, LedgerRecord, RecordKind};
+use super::{EntryContext, Ledger, LedgerRecord, RecordKind, audit_details};
 use crate::check::{Verdict, Violation, hold};
 
 /// Access tokens, and the audit entries that the current log entry must produce.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Callers {
     pub(super) passes: TokenGrants,
-    /// Each `detail` is only the start of the expected text.
+    /// The `detail` of a manual run or of settings is only the start of the expected text.
     audit: Vec<AuditEntry>,
 }
 
@@ -287,7 +287,10 @@ impl Ledger {
                 let detail = match is_same {
                     _ if self.level < LEVEL_2 => String::new(),
                     true => "no change".into(),
-                    false => format!("revision {}", task.revision + 1),
+                    false => match audit_details::of_update(task, update, &profile) {
+                        changes if changes.is_empty() => format!("revision {}", task.revision + 1),
+                        changes => format!("revision {}: {changes}", task.revision + 1),
+                    },
                 };
                 ((AuditAction::Update, detail), task.id.clone())
             }
@@ -333,7 +336,11 @@ impl Ledger {
             Command::SkipAhead => {
                 ((AuditAction::ResumeCluster, AUDIT_SKIPPED_AHEAD.into()), Box::default())
             }
-            Command::Limit { queue, .. } => (plain(AuditAction::LimitQueue), (*queue).into()),
+            Command::Limit { queue, new } => {
+                let detail =
+                    (self.level >= LEVEL_2).then(|| self.audit_detail_of_limits(queue, new));
+                ((AuditAction::LimitQueue, detail.unwrap_or_default()), (*queue).into())
+            }
             Command::SetGrant { name, grant: Some(grant) } => {
                 ((AuditAction::CreateToken, grant.role.name().into()), (*name).into())
             }
@@ -361,7 +368,10 @@ impl Ledger {
         expected.sort_by_key(order);
         found.sort_by_key(|it| order(it));
         let matches = |(expected, found): (&AuditEntry, &&AuditEntry)| {
-            found.detail.starts_with(&*expected.detail)
+            use AuditAction::{Retry, Trigger, UpdateSettings};
+            let is_start = matches!(expected.action, Trigger | Retry | UpdateSettings);
+            (found.detail == expected.detail
+                || is_start && found.detail.starts_with(&*expected.detail))
                 && **found == AuditEntry { detail: found.detail.clone(), ..expected.clone() }
         };
         hold!(

@@ -116,6 +116,9 @@ impl Ledger {
         let ui_url = &self.defaults.settings.ui_url;
         let link = format!(r#""link":"{ui_url}{}""#, expected.link_path);
         let payload = String::from_utf8_lossy(payload);
+        let has_log = payload.contains(r#""log":""#) && !payload.contains(r#""log":"""#);
+        let ends_with_log = payload.ends_with(r#"\n```"}}"#);
+        hold!("S40", has_log == ends_with_log, "the text and the log of {payload} differ");
         // The URL can change later in the entry that caused the notification.
         let is_unknown = ui_url.is_empty() || self.defaults.updated_index == self.index;
         hold!("S40", is_unknown || payload.contains(&link), "{payload} lacks {link}");

@@ -6,6 +6,7 @@ mod access;
 mod alerts;
 mod assignments;
 mod attempts;
+mod audit_details;
 mod backfill;
 mod callers;
 mod conditions;
