@@ -6,6 +6,7 @@ use std::fmt;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use dtask_proto::v1;
 use serde::de::{Deserialize, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::{Value, json};
 
@@ -15,6 +16,21 @@ pub(super) fn take_if_lossy(payload: &mut Bytes) -> Option<Value> {
         && (serde_json::from_slice::<LosslessJson>(payload).is_err()
             || !numbers_round_trip(payload));
     is_lossy.then(|| json!({ "base64": STANDARD.encode(std::mem::take(payload)) }))
+}
+
+/// Puts each payload that is the JSON text `null` into a task's `values` as base64, because a plain
+/// `null` is read as an empty payload. Comparisons still treat the two as equal, so a file without
+/// a payload does not change such a task.
+pub(super) fn keep_null_payloads(task: &v1::Task, values: &mut Value) {
+    let keep = |payload: &Bytes, owner: &mut Value| {
+        if payload.trim_ascii() == b"null" {
+            owner["payload"] = json!({ "base64": STANDARD.encode(payload) });
+        }
+    };
+    keep(&task.payload, values);
+    for (index, step) in task.steps.iter().enumerate() {
+        keep(&step.payload, &mut values["steps"][index]);
+    }
 }
 
 /// Whether every number in the payload survives the 64-bit numbers of the YAML parser.

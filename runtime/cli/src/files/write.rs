@@ -9,14 +9,14 @@ use dtask_server::convert::spec::new_task;
 use dtask_server::convert::views;
 use serde_json::{Map, Value, json};
 
-use super::{FIELDS, diff};
+use super::{FIELDS, diff, round_trip};
 use crate::show::yaml;
 
 /// Returns the fields that a file needs for this task. Fails if the task is invalid.
 pub(crate) fn fields(task: &v1::TaskSpec) -> Result<Map<String, Value>, ApiError> {
-    let values = |task| diff::values(&views::from_spec(new_task(task, String::new)?));
+    let view = |task| new_task(task, String::new).map(views::from_spec);
     // The defaults are the values of a minimal task with the same schedule and payload.
-    let mut baseline = values(v1::TaskSpec {
+    let mut baseline = diff::values(&view(v1::TaskSpec {
         id: task.id.clone(),
         r#type: task.r#type.clone(),
         payload: task.payload.clone(),
@@ -29,12 +29,14 @@ pub(crate) fn fields(task: &v1::TaskSpec) -> Result<Map<String, Value>, ApiError
         // The default `backoff_max` depends on this field.
         backoff_base: task.backoff_base,
         ..v1::TaskSpec::default()
-    })?;
+    })?)?;
     baseline["backoff_base"] = duration::format(defaults::BACKOFF_BASE_MS as i64).into();
     for field in ["id", "type", "payload", "cron_expr", "every", "at", "delivery"] {
         baseline[field] = Value::Null;
     }
-    let mut actual = values(task.clone())?;
+    let task = view(task.clone())?;
+    let mut actual = diff::values(&task)?;
+    round_trip::keep_null_payloads(&task, &mut actual);
     baseline["steps"] = json!([]);
     let actual = FIELDS.iter().map(|field| ((*field).to_owned(), actual[*field].take()));
     Ok(actual.filter(|(field, value)| *value != baseline[field]).collect())

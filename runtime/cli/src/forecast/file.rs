@@ -28,6 +28,12 @@ const OUTCOMES: [(&str, Outcome); 4] = [
     ("/timed_out", Outcome::TimedOut),
 ];
 
+/// The key that merges mappings in YAML, even in quotes. No task has it as an id or requires it as
+/// a label.
+const MERGE_KEY: &str = "<<";
+/// YAML limits a key to 1,024 characters. The name of a task or step is much shorter.
+const KEY_BYTES_MAX: usize = 1_000;
+
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct ModelFile {
@@ -86,6 +92,11 @@ pub(super) fn read(source: &SourceFile) -> Result<Model, Failure> {
         model.tasks.push(task);
     }
     for (name, value) in file.durations {
+        if name == MERGE_KEY || flow(&json!(name)).len() > KEY_BYTES_MAX {
+            let detail = format!("`{name:.40}` cannot be the name of a task");
+            let error = ApiError::invalid("body", detail, "use a task's id, ID~STEP or *TYPE");
+            return Err(document.error(&["durations"], error));
+        }
         let samples = words(&value).and_then(|words| words.iter().map(|it| sample(it)).collect());
         let samples = samples.map_err(|error| document.error(&["durations", &name], api(error)))?;
         model.durations.insert(name.into(), samples);
@@ -120,6 +131,8 @@ fn check_worker(worker: &Worker) -> Result<(), ApiError> {
         Err(ApiError::invalid("slots", detail, "list several workers instead"))
     } else if worker.types.is_empty() {
         Err(ApiError::invalid("types", "must not be empty", "list task types, such as [exec]"))
+    } else if worker.labels.contains_key(MERGE_KEY) {
+        Err(ApiError::invalid("labels", "no task can require the label `<<`", "remove it"))
     } else {
         Ok(())
     }
@@ -195,6 +208,9 @@ fn arrival(template: usize, value: &Value) -> Result<Arrival, FieldError> {
 pub(super) fn text(model: &Model) -> Result<String, ApiError> {
     let mut model = model.clone();
     model.hash_keys();
+    for worker in &mut model.workers {
+        worker.labels.remove(MERGE_KEY);
+    }
     let mut schedules = Vec::new();
     for task in &model.tasks {
         let mut fields = fields(&task.spec)?;
@@ -214,7 +230,7 @@ pub(super) fn text(model: &Model) -> Result<String, ApiError> {
     text += if model.durations.is_empty() { "" } else { "durations:\n" };
     for (name, samples) in &model.durations {
         let samples: Vec<_> = samples.iter().map(sample_text).collect();
-        let _ = writeln!(text, "  {}: [{}]", json!(name), samples.join(", "));
+        let _ = writeln!(text, "  {}: [{}]", flow(&json!(name)), samples.join(", "));
     }
     for (name, span) in [("repeat", model.repeat), ("observed", model.observed)] {
         if let Some(span) = span {
@@ -232,9 +248,20 @@ pub(super) fn text(model: &Model) -> Result<String, ApiError> {
     for (template, arrivals) in groups {
         let mut task = fields(&model::with_valid_id(&model.templates[template]))?;
         task.shift_remove("id");
-        let _ = write!(text, "- task: {}\n  arrivals:\n{arrivals}", Value::from(task));
+        let _ = write!(text, "- task: {}\n  arrivals:\n{arrivals}", flow(&task.into()));
     }
     Ok(text)
+}
+
+/// Formats a value as JSON, and escapes the characters that YAML forbids or reads as line ends.
+fn flow(value: &Value) -> String {
+    let escape = |c: char| match c {
+        '\u{7f}'..='\u{9f}' | '\u{2028}' | '\u{2029}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}' => {
+            format!("\\u{:04x}", u32::from(c))
+        }
+        c => c.to_string(),
+    };
+    value.to_string().chars().map(escape).collect()
 }
 
 /// The fields of a task that differ from their defaults, without the placeholder payloads.

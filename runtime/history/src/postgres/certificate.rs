@@ -6,7 +6,7 @@
 
 use std::net::IpAddr;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use ring::digest;
 use x509_cert::der::asn1::{Any, Ia5String, ObjectIdentifier, OctetString};
 use x509_cert::der::oid::AssociatedOid;
@@ -19,6 +19,9 @@ use x509_cert::time::Validity;
 
 const VERSION: Tag = Tag::ContextSpecific { constructed: true, number: TagNumber(0) };
 const EXTENSIONS: Tag = Tag::ContextSpecific { constructed: true, number: TagNumber(3) };
+/// The types of [`Certificate::fields`].
+const FIELD_TAGS: [Tag; 6] =
+    [Tag::Integer, Tag::Sequence, Tag::Sequence, Tag::Sequence, Tag::Sequence, Tag::Sequence];
 /// The encoded version number of X.509 v3.
 const VERSION_3: [u8; 3] = [0x02, 0x01, 0x02];
 
@@ -67,8 +70,17 @@ impl Certificate {
             Some(field) => Vec::from_der(field.value())?,
             None => Vec::new(),
         };
-        let fields: Vec<Any> = fields.into_iter().skip((!is_version_1).into()).take(6).collect();
-        let fields = fields.try_into().ok().context("a field is missing")?;
+        let mut rest = fields.into_iter().skip((!is_version_1).into());
+        let fields: Vec<Any> = rest.by_ref().take(FIELD_TAGS.len()).collect();
+        let fields: [Any; 6] = fields.try_into().ok().context("a field is missing")?;
+        // webpki never sees the remaining fields, so they may only be the obsolete unique ids.
+        let is_unique_id = |field: Any| {
+            matches!(field.tag(), Tag::ContextSpecific { number: TagNumber(1 | 2), .. })
+        };
+        ensure!(
+            fields.iter().map(Any::tag).eq(FIELD_TAGS) && rest.all(is_unique_id),
+            "a field has the wrong type"
+        );
         Ok(Self { signed, algorithm, signature, is_version_1, fields, extensions })
     }
 

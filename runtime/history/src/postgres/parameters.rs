@@ -116,7 +116,7 @@ impl Parameters {
     fn add(&mut self, Parameter { name, value, form_value }: Parameter) -> Result<()> {
         let shown = shown_name(&name, &value);
         ensure!(
-            name.ends_with("password") || !value.contains("sslmode="),
+            matches!(&*name, "password" | "sslpassword") || !value.contains("sslmode="),
             "the value of {shown} contains `sslmode=`; separate them with `&`"
         );
         let setting = name.strip_prefix("options[").and_then(|rest| rest.strip_suffix(']'));
