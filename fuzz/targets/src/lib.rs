@@ -3,6 +3,8 @@
 //! corpora. docs/internals/fuzzing.md explains how to run and add one.
 
 mod apply;
+#[cfg(feature = "edges")]
+mod certificate;
 mod cluster;
 mod commands;
 mod conditions;
@@ -13,21 +15,33 @@ mod cron_oracle;
 mod disk;
 mod entries;
 mod entry;
+#[cfg(feature = "edges")]
+mod forecast;
 mod frames;
 mod host;
+#[cfg(feature = "edges")]
+mod http2;
+#[cfg(feature = "edges")]
+mod import;
 #[cfg(feature = "edges")]
 mod json;
 mod log;
 pub mod meter;
 mod node_peer;
 mod peer;
+#[cfg(feature = "edges")]
+mod postgres;
 mod replay;
 #[cfg(feature = "edges")]
 mod requests;
 mod restart;
 pub mod seeds;
 mod sessions;
+#[cfg(feature = "edges")]
+mod small_parsers;
 mod snapshot;
+#[cfg(feature = "edges")]
+mod task_file;
 mod worker;
 mod world;
 
@@ -123,6 +137,48 @@ pub const TARGETS: &[FuzzTarget] = &[
         name: "config",
         description: "dtask.toml under the command line",
         run: config::run,
+    },
+    #[cfg(feature = "edges")]
+    FuzzTarget {
+        name: "import",
+        description: "crontabs, Dkron jobs and Kubernetes CronJobs",
+        run: import::run,
+    },
+    #[cfg(feature = "edges")]
+    FuzzTarget {
+        name: "task_file",
+        description: "task files in YAML and JSON",
+        run: task_file::run,
+    },
+    #[cfg(feature = "edges")]
+    FuzzTarget {
+        name: "forecast",
+        description: "forecast models and a short trial of each",
+        run: forecast::run,
+    },
+    #[cfg(feature = "edges")]
+    FuzzTarget {
+        name: "postgres",
+        description: "PostgreSQL URLs, password files and logins",
+        run: postgres::run,
+    },
+    #[cfg(feature = "edges")]
+    FuzzTarget {
+        name: "certificate",
+        description: "a PostgreSQL server's certificate",
+        run: certificate::run,
+    },
+    #[cfg(feature = "edges")]
+    FuzzTarget {
+        name: "http2",
+        description: "HTTP/2 frames and gRPC length prefixes",
+        run: http2::run,
+    },
+    #[cfg(feature = "edges")]
+    FuzzTarget {
+        name: "small_parsers",
+        description: "secret masks, URL prefixes, headers, page tokens and backup headers",
+        run: small_parsers::run,
     },
 ];
 

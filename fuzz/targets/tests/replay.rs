@@ -11,7 +11,18 @@ use dtask_core::rng::Rng;
 use dtask_fuzz::{FuzzTarget, TARGETS};
 
 /// The targets that exist only with the feature `edges`.
-const EDGES: [&str; 3] = ["config", "json", "requests"];
+const EDGES: [&str; 10] = [
+    "certificate",
+    "config",
+    "forecast",
+    "http2",
+    "import",
+    "json",
+    "postgres",
+    "requests",
+    "small_parsers",
+    "task_file",
+];
 
 fn fuzz() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the crate is in fuzz/").to_owned()

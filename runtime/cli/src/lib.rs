@@ -14,6 +14,8 @@ mod cron;
 mod failure;
 mod files;
 mod forecast;
+#[doc(hidden)]
+pub mod fuzzing;
 mod help;
 mod import;
 mod overview;

@@ -23,6 +23,9 @@ use tokio::sync::oneshot;
 
 #[cfg(feature = "builtin")]
 pub use builtin::{HttpSettings, SecretPattern, Secrets, SecretsError, UrlPrefix, watchdog};
+#[cfg(feature = "builtin")]
+#[doc(hidden)]
+pub use builtin::{SecretMask, StderrTail, retry_after};
 pub use config::{Drained, WorkConfig, WorkError, random_instance};
 pub use function::{TaskError, TaskHandle};
 pub use grace::Grace;

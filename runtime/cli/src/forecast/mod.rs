@@ -5,6 +5,7 @@ mod backtest;
 mod chart;
 mod clock;
 mod file;
+pub(crate) mod fuzzing;
 mod gate;
 mod history;
 mod learn;

@@ -4,6 +4,7 @@
 mod crontab;
 mod dkron;
 mod fields;
+pub(crate) mod fuzzing;
 mod k8s;
 mod names;
 mod report;

@@ -27,7 +27,7 @@ pub(super) fn password(path: &Path, hosts: &[&str], rest: [&str; 3]) -> Result<O
     Ok(find_password(&String::from_utf8_lossy(&text), hosts, rest))
 }
 
-fn find_password(text: &str, hosts: &[&str], rest: [&str; 3]) -> Option<String> {
+pub(super) fn find_password(text: &str, hosts: &[&str], rest: [&str; 3]) -> Option<String> {
     let matches = |field: &str, value: &str| field == "*" || field == value;
     text.lines().filter(|line| !line.starts_with('#')).map(fields).find_map(|fields| {
         let [host, port, database, user, password @ ..] = &fields[..] else { return None };

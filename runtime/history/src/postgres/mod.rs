@@ -12,6 +12,8 @@ mod connector;
 mod copy;
 mod encoding;
 mod files;
+#[doc(hidden)]
+pub mod fuzzing;
 mod login;
 mod migrate;
 mod new_rows;

@@ -59,7 +59,7 @@ impl Roots {
 }
 
 impl Verifier {
-    fn verify(
+    pub(super) fn verify(
         &self,
         server: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],

@@ -49,7 +49,8 @@ impl AllowedHosts {
         self.0.iter().map(String::as_str)
     }
 
-    fn allows(&self, authority: &str) -> bool {
+    /// Whether a request may name this `host`, `host:port` or `[address]:port`.
+    pub fn allows(&self, authority: &str) -> bool {
         let host = host_of(authority);
         host.parse::<IpAddr>().is_ok()
             || host.eq_ignore_ascii_case(LOCALHOST)

@@ -9,7 +9,8 @@ mod idempotency;
 mod names;
 pub(crate) mod op;
 mod overview;
-mod page;
+#[doc(hidden)]
+pub mod page;
 mod reads;
 mod replies;
 mod scope;

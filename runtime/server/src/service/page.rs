@@ -32,7 +32,7 @@ impl PageSize {
 
 /// The position that a page token encodes. The next page starts after it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum PagePosition {
+pub enum PagePosition {
     /// A row of `tasks`, by creation time and id.
     Task(Timestamp, Box<str>),
     /// A task in a prefix search.
@@ -108,7 +108,7 @@ pub(super) fn fingerprint(request: &impl Message) -> u32 {
 }
 
 impl PagePosition {
-    pub(super) fn token(&self, fingerprint: u32) -> String {
+    pub fn token(&self, fingerprint: u32) -> String {
         match self {
             Self::Task(at, id) => format!("{fingerprint:08x}.t.{}.{id}", at.as_micros()),
             Self::Prefix(SearchPosition { text, created_at, id }) => {
@@ -132,7 +132,7 @@ impl PagePosition {
 
     /// Decodes a page token. An empty one means the first page. Fails if it is malformed, or
     /// belongs to a request with other filters.
-    pub(super) fn read(token: &str, fingerprint: u32) -> Result<Option<Self>, ApiError> {
+    pub fn read(token: &str, fingerprint: u32) -> Result<Option<Self>, ApiError> {
         if token.is_empty() {
             return Ok(None);
         }

@@ -11,17 +11,17 @@ const TRAILERS: [&str; 2] = ["Node.js v", "note: run with `RUST_BACKTRACE"];
 
 /// The end of a command's stderr.
 #[derive(Debug, Default)]
-pub(super) struct StderrTail(VecDeque<u8>);
+pub struct StderrTail(VecDeque<u8>);
 
 impl StderrTail {
-    pub(super) fn push(&mut self, data: &[u8]) {
+    pub fn push(&mut self, data: &[u8]) {
         self.0.extend(&data[data.len().saturating_sub(TAIL_BYTES)..]);
         self.0.drain(..self.0.len().saturating_sub(TAIL_BYTES));
     }
 
     /// The last line that has a message, without colors and control characters. `hide_secrets` sees
     /// the line before it is shortened, because removing colors can join the parts of a secret.
-    pub(super) fn last_line(mut self, hide_secrets: impl Fn(&str) -> String) -> Option<String> {
+    pub fn last_line(mut self, hide_secrets: impl Fn(&str) -> String) -> Option<String> {
         let text = String::from_utf8_lossy(self.0.make_contiguous());
         // A progress bar overwrites its line after each carriage return.
         let mut lines = text.rsplit(['\n', '\r']).map(printable);

@@ -14,6 +14,8 @@ mod secrets;
 mod settings;
 pub mod watchdog;
 
+pub use http::retry_after::delay as retry_after;
 pub use http::{HttpSettings, UrlPrefix};
-pub use secrets::{SecretPattern, Secrets, SecretsError};
+pub use last_line::StderrTail;
+pub use secrets::{SecretMask, SecretPattern, Secrets, SecretsError};
 pub(crate) use settings::BuiltinSettings;

@@ -49,11 +49,11 @@ const BACKOFF_MAX_MS: i64 = 360_000;
 pub(crate) struct ContainerOptions {
     /// Run each container in its image with `docker run`, which also works without a `command`
     #[arg(long)]
-    docker: bool,
+    pub(super) docker: bool,
     /// Take the `args` of a container without a `command` as its command, which is right if the
     /// image has no entrypoint
     #[arg(long, conflicts_with = "docker")]
-    args_as_command: bool,
+    pub(super) args_as_command: bool,
 }
 
 /// Converts the CronJobs in YAML or JSON manifests. `timezone` is the controller manager's zone.

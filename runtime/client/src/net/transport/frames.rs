@@ -22,15 +22,15 @@ pub(super) const RECEIPT_FRAME: &[u8] = &[0, 0, 0, RECEIPT, 0, 0, 0, 0, 0];
 
 /// The frames of interest that began in some bytes.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct FramesSeen {
-    pub(super) ping: bool,
-    pub(super) pong: bool,
-    pub(super) receipt: bool,
+pub struct FramesSeen {
+    pub ping: bool,
+    pub pong: bool,
+    pub receipt: bool,
 }
 
 /// The position in a stream of frames. The default is the start of a server's stream.
 #[derive(Debug, Default)]
-pub(super) struct FrameScanner {
+pub struct FrameScanner {
     header: [u8; HEADER_BYTES],
     /// How much of `header` has been seen.
     filled: usize,
@@ -44,12 +44,12 @@ pub(super) struct FrameScanner {
 
 impl FrameScanner {
     /// The start of a client's stream.
-    pub(super) fn of_client() -> Self {
+    pub fn of_client() -> Self {
         Self { remaining: CLIENT_PREFACE_BYTES, ..Self::default() }
     }
 
     /// Whether another frame may be inserted at this position.
-    pub(super) fn is_between_frames(&self) -> bool {
+    pub fn is_between_frames(&self) -> bool {
         self.is_http2 == Some(true)
             && self.filled == 0
             && self.remaining == 0
@@ -57,16 +57,12 @@ impl FrameScanner {
     }
 
     /// Advances over the next bytes of the stream, and reports the frames that they contain.
-    pub(super) fn scan(&mut self, bytes: &[u8]) -> FramesSeen {
+    pub fn scan(&mut self, bytes: &[u8]) -> FramesSeen {
         self.scan_vectored(&[IoSlice::new(bytes)], bytes.len())
     }
 
     /// Advances over the first `length` bytes of `slices`.
-    pub(super) fn scan_vectored(
-        &mut self,
-        slices: &[IoSlice<'_>],
-        mut length: usize,
-    ) -> FramesSeen {
+    pub fn scan_vectored(&mut self, slices: &[IoSlice<'_>], mut length: usize) -> FramesSeen {
         let mut seen = FramesSeen::default();
         for slice in slices {
             let mut bytes = &slice[..slice.len().min(length)];

@@ -16,6 +16,8 @@ use tonic::transport::{Endpoint, Error};
 use tower::service_fn;
 
 pub use self::announcement::{ANNOUNCEMENT_BYTES_MAX, is_peer_announcement};
+#[doc(hidden)]
+pub use self::frames::{FrameScanner, FramesSeen};
 pub use self::receipts::Receipts;
 use super::activity::Activity;
 use super::settings::{CLIENT_CONNECT_MAX, CONNECT_MAX, FRAME_BYTES, Traffic};

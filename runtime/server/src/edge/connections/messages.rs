@@ -3,7 +3,7 @@
 
 /// An incremental parser of gRPC length prefixes.
 #[derive(Debug, Default)]
-pub(super) struct PrefixParser {
+pub struct PrefixParser {
     /// The current prefix: a flag byte and a length. `head_len` bytes of it have arrived.
     head: [u8; 5],
     head_len: usize,
@@ -13,20 +13,20 @@ pub(super) struct PrefixParser {
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct MessageLengths {
+pub struct MessageLengths {
     /// The length of the longest message that the chunk announces.
-    pub(super) longest: usize,
+    pub longest: usize,
     /// The total length of the messages that the chunk completes.
-    pub(super) completed: usize,
+    pub completed: usize,
 }
 
 impl PrefixParser {
     /// The bytes that the current message has announced and that have not arrived yet.
-    pub(super) const fn remaining(&self) -> usize {
+    pub const fn remaining(&self) -> usize {
         self.remaining
     }
 
-    pub(super) fn read(&mut self, mut bytes: &[u8]) -> MessageLengths {
+    pub fn read(&mut self, mut bytes: &[u8]) -> MessageLengths {
         let mut lengths = MessageLengths::default();
         loop {
             let passed = self.remaining.min(bytes.len());

@@ -10,7 +10,8 @@
 
 mod accept;
 mod layer;
-mod messages;
+#[doc(hidden)]
+pub mod messages;
 mod quotas;
 mod request;
 #[cfg(test)]

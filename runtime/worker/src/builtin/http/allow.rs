@@ -26,7 +26,8 @@ impl FromStr for UrlPrefix {
 }
 
 impl UrlPrefix {
-    pub(super) fn covers(&self, url: &Url) -> bool {
+    /// Whether a request to `url` is allowed.
+    pub fn covers(&self, url: &Url) -> bool {
         let own = self.0.path().trim_end_matches('/');
         let below =
             |rest: &str| rest.is_empty() || rest.starts_with('/') && !has_parent_segment(rest);

@@ -4,7 +4,7 @@
 mod allow;
 mod headers;
 mod resolve;
-mod retry_after;
+pub(super) mod retry_after;
 mod runner;
 mod send;
 

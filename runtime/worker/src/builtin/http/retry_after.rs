@@ -9,7 +9,7 @@ use hyper::header::{DATE, RETRY_AFTER};
 ///
 /// A date is compared with the response's `Date`, so that the two clocks need not agree. `now` is
 /// used if the response has none.
-pub(super) fn delay(headers: &HeaderMap, now: SystemTime) -> Option<Duration> {
+pub fn delay(headers: &HeaderMap, now: SystemTime) -> Option<Duration> {
     let text = |name| Some(headers.get(name)?.to_str().ok()?.trim());
     let date = |name| httpdate::parse_http_date(text(name)?).ok();
     let value = text(RETRY_AFTER)?;

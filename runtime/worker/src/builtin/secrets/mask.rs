@@ -13,7 +13,7 @@ const NOTE: &str = "[dtask: a secret's value was replaced by *** in this attempt
 
 /// The texts to hide. The default hides nothing and copies no data.
 #[derive(Default)]
-pub(crate) struct SecretMask {
+pub struct SecretMask {
     texts: Vec<String>,
     finder: Option<AhoCorasick>,
     has_replaced: AtomicBool,
@@ -22,7 +22,7 @@ pub(crate) struct SecretMask {
 impl SecretMask {
     /// Hides each value, each of its lines, and each of `parts`: as they are, as JSON string
     /// content, and percent-encoded.
-    pub(crate) fn new(values: &[String], parts: &[String]) -> Self {
+    pub fn new(values: &[String], parts: &[String]) -> Self {
         if values.is_empty() {
             return Self::default();
         }
@@ -44,7 +44,7 @@ impl SecretMask {
     }
 
     /// Masks data that is complete.
-    pub(crate) fn all(&self, data: Bytes) -> Bytes {
+    pub fn all(&self, data: Bytes) -> Bytes {
         self.replace(data, false).0
     }
 
@@ -54,7 +54,7 @@ impl SecretMask {
 
     /// Masks the next chunk of a stream. An end that could be the start of a value stays in `held`
     /// until the next call. Pass what remains there to [`SecretMask::all`] when the stream ends.
-    pub(crate) fn chunk(&self, held: &mut Bytes, chunk: Bytes) -> Bytes {
+    pub fn chunk(&self, held: &mut Bytes, chunk: Bytes) -> Bytes {
         let data = if held.is_empty() { chunk } else { [&held[..], &chunk].concat().into() };
         let masked;
         (masked, *held) = self.replace(data, true);

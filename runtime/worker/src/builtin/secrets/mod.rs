@@ -15,7 +15,7 @@ use dtask_core::spec::secret::{NAME_RULE, is_valid_name};
 use dtask_core::worker::HandlerExit;
 use rustix::fs::{Mode, OFlags};
 
-pub(super) use mask::SecretMask;
+pub use mask::SecretMask;
 
 /// A secret's name, or a prefix of names followed by `*`.
 #[derive(Clone, Debug)]

@@ -1,0 +1,29 @@
+//! Gives the fuzz targets access to the private parsers, with bytes in place of files. An error is
+//! the text that the command would print.
+
+use dtask_proto::v1;
+
+use crate::files::{SourceFile, input, read, write};
+pub use crate::forecast::fuzzing::read_model;
+pub use crate::import::fuzzing::{Format, Imported, import};
+
+/// Decodes the content of a file.
+pub(crate) fn source(name: &str, bytes: &[u8]) -> Result<SourceFile, String> {
+    Ok(SourceFile { name: name.to_owned(), text: input::decode(bytes)? })
+}
+
+/// Reads a task file as `dtask apply` does.
+pub fn read_tasks(name: &str, bytes: &[u8]) -> Result<Vec<v1::TaskSpec>, String> {
+    let tasks = read::declared(&[source(name, bytes)?]).map_err(|failure| failure.to_string())?;
+    Ok(tasks.into_iter().map(|task| task.spec).collect())
+}
+
+/// Writes a task as `dtask export` does.
+pub fn write_task(task: &v1::TaskSpec) -> Result<String, String> {
+    write::fields(task).and_then(write::document_of).map_err(|error| error.0.detail)
+}
+
+/// Checks the limits on nesting and values, which precede the YAML parser.
+pub fn check_limits(text: &str) -> Result<(), String> {
+    input::check_limits(text)
+}
