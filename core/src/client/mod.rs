@@ -42,7 +42,7 @@ pub struct Client {
     waits: u32,
     /// Consecutive tries that did not reach their node.
     unreached: u32,
-    /// An earlier try may have taken effect.
+    /// An earlier try may have taken effect. Upholds S91: this is never reset.
     maybe_applied: bool,
     /// The latest try found its node busy.
     busy: bool,

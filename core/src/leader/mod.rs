@@ -218,7 +218,7 @@ impl Leader {
         let mut answer = |ticket: Ticket, why: Rejection| {
             out.push(Effect::reject(ticket, why));
         };
-        // P3.6: a proposed command may still commit, so its outcome is unknown.
+        // Upholds S90: a proposed command may still commit, so its outcome is unknown (P3.6).
         for (origin, proposed) in self.pipeline.into_origins() {
             if let Some(ticket) = origin.ticket() {
                 answer(ticket, if proposed { Rejection::OutcomeUnknown } else { not_done.clone() });

@@ -354,8 +354,8 @@ impl Machine for Worker {
         if self.done {
             return;
         }
-        // Handle deadlines before any input. After a pause, the lease must expire before the frame
-        // that would have extended it is read.
+        // Upholds S92: deadlines come before any input. After a pause, the lease must expire before
+        // the frame that would have extended it is read.
         self.attempts.expire(now.mono, out);
         match input {
             Input::Wake => self.tick(now, out),

@@ -301,7 +301,11 @@ impl Sessions {
 
     /// Queues a frame, which is sent after the turn's attempts and acknowledgements.
     pub fn send(&mut self, id: SessionId, frame: LeaderFrame) {
-        self.queue(id, |session| session.frames.push(frame));
+        // Upholds S93: a worker ends a session that does not begin with `Welcome`. Stops and
+        // subscriptions are sent again after it.
+        if self.sessions.get(&id).is_some_and(|session| session.active) {
+            self.queue(id, |session| session.frames.push(frame));
+        }
     }
 
     /// Tells the workers with this name to finish their attempts and exit.

@@ -62,6 +62,19 @@ fn worker_without_a_connection_is_shown_until_its_attempts_have_ended() {
 }
 
 #[test]
+fn nothing_is_sent_to_a_worker_before_its_welcome() {
+    let (id, mut out) = (SessionId(1), Outbox::new());
+    let frame = LeaderFrame::Follow { token: Token(1), offset: 0, attached: false };
+    let mut sessions = Sessions::default();
+    sessions.hello(Instant::from_micros(0), id, hello(7), &mut out);
+    sessions.send(id, frame.clone());
+    sessions.session_mut(id).expect("the session was opened").active = true;
+    sessions.send(id, frame.clone());
+    sessions.flush(&mut out);
+    assert_eq!(out.drain().collect::<Vec<_>>(), [Effect::ToWorker { session: id, frame }]);
+}
+
+#[test]
 fn neighbouring_tokens_are_acknowledged_as_ranges() {
     let tokens = [5, 1, 2, 3, 9, 8].map(Token).to_vec();
     let expected = [(Token(1), Token(3)), (Token(5), Token(5)), (Token(8), Token(9))].to_vec();
