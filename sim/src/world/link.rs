@@ -29,6 +29,8 @@ pub struct WorkerLink {
     pub to_worker: u64,
     /// Frames are dropped, and both ends will notice.
     pub broken: bool,
+    /// The node has answered the `Hello`.
+    pub is_answered: bool,
 }
 
 impl World {
@@ -104,8 +106,15 @@ impl World {
         let session = SessionId(host.next_session);
         host.sessions.insert(session, (life, connection));
         let node = ProcessRef { who: node, incarnation: host.incarnation };
-        let link =
-            WorkerLink { connection, node, session, to_node: 0, to_worker: at, broken: false };
+        let link = WorkerLink {
+            connection,
+            node,
+            session,
+            to_node: 0,
+            to_worker: at,
+            broken: false,
+            is_answered: false,
+        };
         self.worker_unlink(life.who, false);
         self.workers[life.who].link = Some(link);
         self.agenda.push(at, SimEvent::Connected(life, connection));
@@ -188,6 +197,15 @@ impl World {
         let Some(link) = &mut self.workers[life.who].link else { return };
         if link.broken {
             return;
+        }
+        let is_answer = matches!(
+            frame,
+            LeaderFrame::Welcome { .. }
+                | LeaderFrame::NotLeader { .. }
+                | LeaderFrame::Refused { .. }
+        );
+        if !std::mem::replace(&mut link.is_answered, true) && !is_answer {
+            return self.fail("S93", format!("{session} begins with {frame:?}"));
         }
         let at = at.max(link.to_worker + 1);
         link.to_worker = at;

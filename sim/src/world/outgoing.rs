@@ -5,13 +5,14 @@ use dtask_core::api::{Reply, Request};
 use dtask_core::consensus::RaftMessage;
 use dtask_core::effect::Effect;
 use dtask_core::frame::LeaderFrame;
-use dtask_core::id::{NodeId, Ticket};
+use dtask_core::id::{NodeId, Ticket, Token};
 use dtask_core::state::command::entry::EntryRef;
 
 use super::World;
 use super::node::NodeHost;
-use crate::check::Verdict;
+use crate::check::ledger::FinalStatus;
 use crate::check::wire::is_leader_message;
+use crate::check::{Verdict, hold};
 
 impl World {
     /// Checks a frame to a worker (S33, S42, S43).
@@ -74,6 +75,15 @@ impl World {
             let whole = host.applied == self.chain.len() && host.applied_at < self.at;
             let log = whole.then_some(ledger);
             return host.offers.s43_worker_listing_matches(views, log);
+        }
+        if let (Request::Follow { id, .. }, Reply::Output { token: Token(0), .. }) =
+            (request, reply)
+            && host.applied == self.chain.len()
+            && let Some((_, task)) = ledger.find(id)
+        {
+            let has_run = task.done == Some(FinalStatus::Succeeded) && task.rerun_index == 0;
+            let has_run = has_run && task.began.is_some() && task.recurrence().is_none();
+            hold!("S28", !has_run, "a reader of {id} is told that it finished without an attempt");
         }
         self.told.s42_a_change_is_in_the_log(self.at, request, reply, ledger)?;
         self.settled.s42_reply_is_committed(ledger, ticket, request, reply)

@@ -9,7 +9,7 @@ use super::edge::{READ_MICROS, READS_MAX, SLOW_READ_MICROS};
 use super::event::SimEvent;
 use super::history::HistoryDb;
 use super::trace::Probe;
-use crate::check::Violation;
+use crate::check::{Violation, hold};
 
 impl HistoryDb {
     /// What the database holds about a task id, or `None` if it has no cursor yet.
@@ -49,7 +49,15 @@ impl World {
             ledger.s9_evicted_namespace_exceeded_its_part(&task.id)?;
             let is_up = self.history.down_until <= self.at;
             let Some(stored) = self.history.stored_id(&task.id).filter(|_| is_up) else { continue };
-            match stored.decide(task, is_resend, position) {
+            let verdict = stored.decide(task, is_resend, position);
+            let is_current = stored.epoch == position.epoch && stored.through >= position.stored;
+            hold!(
+                "S9",
+                is_current == (verdict != ResendVerdict::Unavailable),
+                "{} is decided as {verdict:?} at {position:?} from {stored:?}",
+                task.id
+            );
+            match verdict {
                 ResendVerdict::Answer(answer) => {
                     if let Some(row) = &stored.row {
                         ledger.s9_answer_from_history_is_true(task, row.view.serial, &answer)?;

@@ -23,6 +23,8 @@ use super::{Verdict, hold};
 
 /// How long a drained worker waits for the leader's last acknowledgments.
 const EXIT_WAIT: Duration = Duration::from_secs(10);
+/// The reports that one frame holds at least, if each has a full tail, error and checkpoint.
+const BATCH_MIN: usize = 48;
 
 /// An effect, or one element of a frame.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -206,10 +208,6 @@ impl WorkerContract {
                 self.session.close();
                 self.refusal = Some(reason.clone());
                 self.interrupt_all(now.mono);
-            }
-            _ if !self.session.is_open() => {
-                self.disconnect();
-                self.session.on_failure(now.mono);
             }
             LeaderFrame::Open(assignments) => assignments.iter().for_each(|it| self.open(now, it)),
             LeaderFrame::Renewed { seq, extends } => {
@@ -419,6 +417,9 @@ impl WorkerContract {
                 taken.extend(list.iter().map(|(token, at)| Action::Started(*token, *at)));
             }
             WorkerFrame::Reports(reports) => {
+                let is_split =
+                    reports.is_empty() || matches!(taken.last(), Some(Action::Report(_)));
+                hold!("S92", !is_split || taken.len() >= BATCH_MIN, "reports are not batched");
                 for report in reports {
                     taken.push(Action::Report(report.token));
                     if let Some(AttemptModel { report: Some(owed), printed, .. }) =
