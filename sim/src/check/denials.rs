@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dtask_core::api::{Mutation, Rejection, Reply, Request};
-use dtask_core::id::Ticket;
-use dtask_core::state::Command;
+use dtask_core::id::{Serial, Ticket};
+use dtask_core::state::{Backfill, Command};
 
 use super::ledger::Ledger;
 use super::{Verdict, hold};
@@ -21,8 +21,6 @@ pub struct OpenWrites {
     by_intent: BTreeSet<(u64, u64, TryKey, usize)>,
     /// The term of the entry that is being applied.
     term: u64,
-    /// The indexes of the entries that deleted a task.
-    deleting: BTreeSet<u64>,
     is_recording: bool,
 }
 
@@ -32,8 +30,9 @@ struct OpenWrite {
     term: u64,
     /// The position and hash of each intent.
     intents: Vec<(usize, u64)>,
-    /// The index of the entry that certainly carried out each position.
-    executed: BTreeMap<usize, u64>,
+    /// The index of the entry that certainly carried out each position, and the serial of the task
+    /// or run that it changed.
+    executed: BTreeMap<usize, (u64, Option<Serial>)>,
 }
 
 impl OpenWrites {
@@ -61,9 +60,6 @@ impl OpenWrites {
         if !self.is_recording || hashes.is_empty() {
             return Ok(());
         }
-        if matches!(command, Command::Delete { .. } | Command::DeleteArchived { .. }) {
-            self.deleting.insert(index);
-        }
         let term = self.term;
         let sources: BTreeSet<(TryKey, usize)> = hashes
             .iter()
@@ -85,14 +81,19 @@ impl OpenWrites {
         if let (Some((key, position)), 1) = (sources.first(), sources.len())
             && let Some(write) = self.tries.get_mut(key)
         {
-            write.executed.insert(*position, index);
+            write.executed.insert(*position, (index, target_of(command)));
         }
         Ok(())
     }
 
     /// S90: a reply denies only what has not taken effect. It also settles the try, unless it says
     /// that the outcome is unknown.
-    pub fn s90_denied_write_had_no_effect(&mut self, key: TryKey, reply: &Reply) -> Verdict {
+    pub fn s90_denied_write_had_no_effect(
+        &mut self,
+        key: TryKey,
+        reply: &Reply,
+        ledger: &Ledger,
+    ) -> Verdict {
         if matches!(reply, Reply::Rejected(Rejection::OutcomeUnknown)) {
             return Ok(());
         }
@@ -100,12 +101,12 @@ impl OpenWrites {
         for &(position, hash) in &write.intents {
             self.by_intent.remove(&(write.term, hash, key, position));
         }
-        for (position, index) in write.executed {
+        for (position, (index, target)) in write.executed {
             let is_denied = match reply {
                 Reply::Submitted(results) => results.get(position).is_none_or(Result::is_err),
-                // The reply describes the task after the entry, which may also have deleted it.
+                // The reply describes the id after the entry, when the task may have been deleted.
                 Reply::Rejected(Rejection::NotFound { .. } | Rejection::Revision { .. }) => {
-                    !self.deleting.contains(&index)
+                    !target.is_some_and(|serial| was_deleted(ledger, &ledger.id_of(serial.0)))
                 }
                 Reply::Rejected(_) | Reply::NotLive { .. } => true,
                 _ => false,
@@ -197,10 +198,28 @@ impl OpenReads {
             _ => &[],
         };
         for id in deleted {
-            let was_deleted = ledger.find(id).is_some_and(|(_, task)| task.deleted)
-                || ledger.records().any(|(_, task)| task.deleted && task.id == *id);
-            hold!("S90", was_deleted, "{id} was never deleted, but a read is told {reply:?}");
+            let is_true = was_deleted(ledger, id);
+            hold!("S90", is_true, "{id} was never deleted, but a read is told {reply:?}");
         }
         Ok(())
+    }
+}
+
+/// Whether any task with this id was deleted. That is usually the newest one.
+fn was_deleted(ledger: &Ledger, id: &str) -> bool {
+    let mut tasks = ledger.find(id).into_iter().chain(ledger.records());
+    tasks.any(|(_, task)| task.deleted && *task.id == *id)
+}
+
+fn target_of(command: &Command<'_>) -> Option<Serial> {
+    match command {
+        Command::Cancel { target, .. }
+        | Command::Trigger { target, .. }
+        | Command::Pause { target, .. }
+        | Command::Resume { target, .. }
+        | Command::Backfill(Backfill { target, .. }) => Some(target.serial),
+        Command::Update(update) => Some(update.target.serial),
+        Command::Rerun { archived, .. } | Command::Revive { archived, .. } => Some(archived.serial),
+        _ => None,
     }
 }

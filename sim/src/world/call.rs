@@ -280,10 +280,7 @@ impl World {
         };
         let Some(call) = self.calls.open.get(&ticket) else { return };
         let call = call.clone();
-        let verdict = self.nodes[node].relay.s93_progress_is_shown(call.sent_at, &reply);
-        if let Err(violation) =
-            verdict.and_then(|()| self.check_reply(node, (ticket, &call), &reply))
-        {
+        if let Err(violation) = self.check_reply(node, (ticket, &call), &reply) {
             self.violate(violation);
             return;
         }

@@ -47,14 +47,21 @@ impl World {
         self.settled.s42_commit_index_is_durable(members, images, message.commit, term)
     }
 
-    /// Checks what a node's reply denies (S90), before the API layer forwards or completes it.
+    /// Checks what a node's reply denies or omits (S90, S93), before the API layer handles it.
     pub(super) fn check_denials(&mut self, who: usize, ticket: Ticket, reply: &Reply) -> Verdict {
-        if self.may_have_diverged(who) {
+        let driver = self.nodes[who].driver.as_ref().filter(|_| !self.may_have_diverged(who));
+        let Some(applied) = driver.map(|it| it.machine().state().applied_index()) else {
             return Ok(());
+        };
+        let key = (who, ticket);
+        if let Some(call) = self.calls.get_mut(ticket) {
+            self.nodes[who].relay.s93_progress_is_shown(call.sent_at, reply)?;
         }
-        let (key, applied) = ((who, ticket), self.nodes[who].applied);
-        self.chain.intents.open.s90_denied_write_had_no_effect(key, reply)?;
-        self.calls.reads.s90_read_was_true(key, reply, applied, self.chain.ledger())
+        self.calls.reads.s90_read_was_true(key, reply, applied, self.chain.ledger())?;
+        let mut open = std::mem::take(&mut self.chain.intents.open);
+        let verdict = open.s90_denied_write_had_no_effect(key, reply, self.chain.ledger());
+        self.chain.intents.open = open;
+        verdict
     }
 
     /// Checks a reply to a client (S42, S43).

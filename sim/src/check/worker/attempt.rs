@@ -17,6 +17,8 @@ use super::report::{OwedReport, StopCause};
 const READER_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the report of a stopped handler waits for its reader.
 const LAST_OUTPUT_WAIT: Duration = Duration::from_secs(2);
+/// The longest time that live output waits for the next chunk.
+const OUTPUT_DELAY: Duration = Duration::from_millis(20);
 /// The unread output at which an attached handler blocks, and what each write adds to its bytes.
 const UNREAD_BYTES_MAX: u64 = 8 << 20;
 const WRITE_BYTES: u64 = 64;
@@ -107,6 +109,8 @@ pub(super) struct AttemptModel {
     write_ends: Vec<u64>,
     /// The attached reader needs no output before this offset.
     consumed: u64,
+    /// The offset of a following reader, and when its next chunk is due.
+    pub(super) follower: Option<(u64, Option<Instant>)>,
     pub(super) report: Option<Box<OwedReport>>,
 }
 
@@ -127,6 +131,7 @@ impl AttemptModel {
             printed: Vec::new(),
             write_ends: Vec::new(),
             consumed: 0,
+            follower: None,
             report: None,
         }
     }
@@ -148,7 +153,7 @@ impl AttemptModel {
         self.is_active() || (self.stage == Stage::Finished && is_stop)
     }
 
-    /// The next time at which [`Self::expire`] does something.
+    /// The next time at which the worker must act for this attempt.
     pub(super) fn due(&self, times: &StopTimes) -> Option<Instant> {
         let own = match (self.stage, self.stop) {
             (Stage::Running, Some((_, kill_at))) => Some(kill_at.min(self.renewed + times.kill)),
@@ -158,8 +163,12 @@ impl AttemptModel {
             (Stage::Unread, Some((_, until))) => Some(until),
             _ => None,
         };
-        let Reader::Absent(Some(since)) = self.reader else { return own };
-        own.into_iter().chain([since + READER_TIMEOUT]).min()
+        let reader = match self.reader {
+            Reader::Absent(since) => since.map(|since| since + READER_TIMEOUT),
+            Reader::None | Reader::Connected => None,
+        };
+        let chunk = self.follower.and_then(|(_, due)| due).filter(|_| self.is_active());
+        [own, reader, chunk].into_iter().flatten().min()
     }
 
     /// Handles the deadlines that have passed.
@@ -272,6 +281,13 @@ impl AttemptModel {
         (self.stage, self.reader) = (Stage::Finished, Reader::None);
     }
 
+    pub(super) fn on_session_end(&mut self) {
+        self.follower = None;
+        if self.reader != Reader::None {
+            self.reader = Reader::Absent(None);
+        }
+    }
+
     /// A new session's leader may know nothing, so everything is sent again.
     pub(super) fn on_new_session(&mut self, now: Instant) {
         Update::resend(&mut self.started);
@@ -299,6 +315,11 @@ impl AttemptModel {
         }
         if !self.is_active() {
             return;
+        }
+        if let Some((offset, due)) = &mut self.follower
+            && *offset < self.printed.len() as u64
+        {
+            due.get_or_insert(now + OUTPUT_DELAY);
         }
         owed.extend(Update::take_unsent(&mut self.started).map(|at| Action::Started(token, at)));
         if now >= self.next_checkpoint

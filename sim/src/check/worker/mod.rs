@@ -184,8 +184,8 @@ impl WorkerContract {
 
     fn end_session(&mut self) {
         self.owed.extend(self.session.is_open().then_some(Action::LogSessionEnd));
-        for attempt in self.attempts.values_mut().filter(|it| it.reader != Reader::None) {
-            attempt.reader = Reader::Absent(None);
+        for attempt in self.attempts.values_mut() {
+            attempt.on_session_end();
         }
     }
 
@@ -258,8 +258,14 @@ impl WorkerContract {
                     }
                 }
             }
-            // S28 checks the output at its reader.
-            LeaderFrame::Follow { .. } | LeaderFrame::Unfollow { .. } => {}
+            LeaderFrame::Follow { token, offset, .. } => self.set_follower(*token, Some(*offset)),
+            LeaderFrame::Unfollow { token, .. } => self.set_follower(*token, None),
+        }
+    }
+
+    fn set_follower(&mut self, token: Token, offset: Option<u64>) {
+        if let Some(attempt) = self.attempts.get_mut(&token) {
+            attempt.follower = offset.map(|offset| (offset, None));
         }
     }
 
@@ -396,7 +402,7 @@ impl WorkerContract {
     }
 
     /// Checks the content of a frame, and adds its elements to `taken`.
-    fn check_frame(&self, frame: &WorkerFrame, taken: &mut Vec<Action>) -> Verdict {
+    fn check_frame(&mut self, frame: &WorkerFrame, taken: &mut Vec<Action>) -> Verdict {
         // The answer to a heartbeat proves that the leader has read the iteration's other frames.
         let follows_heartbeat = matches!(taken.last(), Some(Action::Heartbeat(..)));
         hold!("S92", !follows_heartbeat, "{frame:?} follows the heartbeat");
@@ -435,6 +441,10 @@ impl WorkerContract {
                 list.iter()
                     .map(|(token, it)| Action::Progress(*token, it.percent, it.note.clone())),
             ),
+            // S28 checks the content at its reader.
+            WorkerFrame::Output { token, offset, data, end: false, attached: None } => {
+                self.set_follower(*token, Some(offset + data.len() as u64));
+            }
             WorkerFrame::Output { .. } => {}
         }
         Ok(())
