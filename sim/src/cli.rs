@@ -72,7 +72,7 @@ enum Command {
         #[arg(value_parser = scopes::parse)]
         only: Vec<&'static Scope>,
         /// Most deviations from the default order in one schedule (default: each scope's own
-        /// bound). Each further one takes about 100 times as long.
+        /// bound). Each further one takes about 50 times as long.
         #[arg(long)]
         bound: Option<u32>,
         /// Switch on this seeded bug. Requires the `seeded-bugs` feature.
