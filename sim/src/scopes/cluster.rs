@@ -23,8 +23,8 @@ use crate::check::{Verdict, Violation};
 /// The type of the task.
 pub(super) const KIND: &str = "job";
 const INSTANCE: InstanceId = InstanceId(7);
-/// With this seed, node 1 times out first in term 0. In term 1 it is node 3, which the default order
-/// leaves behind. A split vote would only make every schedule longer.
+/// With this seed, node 1 times out first in term 0. In term 1 it is node 3, which the default
+/// order leaves behind. A split vote would only make every schedule longer.
 const ELECTION_SEED: u64 = 54;
 
 pub(super) struct Host {

@@ -3,7 +3,7 @@
 //!
 //! By default, a phase delivers every message, and advances the clock only when none is left. A
 //! deviation loses a message, stalls its channel, or ends the phase so that the next step is early.
-//! A stall ends once nothing else is in flight, or after any later step, whatever timers fire first.
+//! A stall ends once nothing else is in flight, or after any later step. Timers keep firing.
 
 use std::time::Duration;
 
