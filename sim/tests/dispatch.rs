@@ -240,13 +240,13 @@ fn leader_decides_like_the_reference_planner() {
     (0..seeds).for_each(|seed| run(seed, || Box::<ReferencePlanner>::default()));
 }
 
-/// A reference planner that lets new runs overtake ready ones.
+/// A reference planner that misses the pairings, and so keeps slots for runs that have started.
 #[derive(Debug, Default)]
-struct Overtaking(ReferencePlanner);
+struct Forgetful(ReferencePlanner);
 
-impl DispatchObserver for Overtaking {
+impl DispatchObserver for Forgetful {
     fn observe(&mut self, event: DispatchEvent<'_>) {
-        if !matches!(event, DispatchEvent::WithheldForReady { .. }) {
+        if !matches!(event, DispatchEvent::Paired { .. }) {
             self.0.observe(event);
         }
     }
@@ -255,5 +255,5 @@ impl DispatchObserver for Overtaking {
 #[test]
 #[should_panic(expected = "the reference planner reserves another worker")]
 fn different_decision_is_detected() {
-    (0..4).for_each(|seed| run(seed, || Box::<Overtaking>::default()));
+    (0..4).for_each(|seed| run(seed, || Box::<Forgetful>::default()));
 }

@@ -17,6 +17,7 @@ pub mod finality;
 pub mod gaps;
 pub mod history;
 pub mod intents;
+pub mod leader;
 mod leases;
 pub mod ledger;
 pub mod levels;

@@ -45,6 +45,7 @@ pub mod operator;
 mod outgoing;
 pub mod output;
 mod peers;
+pub mod pressure;
 pub mod profile;
 mod quota;
 mod reads;
@@ -317,6 +318,7 @@ impl World {
                 .and_then(|()| self.s30_superseded_cluster_pauses())
                 .and_then(|()| self.b1_namespace_stays_within_quota())
                 .and_then(|()| self.s83_forecast_matches_cluster())
+                .and_then(|()| pressure::run(self.config.seed))
         {
             self.violate(violation);
         }

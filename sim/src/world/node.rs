@@ -27,8 +27,8 @@ use crate::check::durable::DiskModel;
 use crate::check::duties::Duties;
 use crate::check::fairness::FairnessChecker;
 use crate::check::history::delay::DelayChecker;
+use crate::check::leader::LeaderChecker;
 use crate::check::offers::WorkerOffers;
-use crate::check::planner::ReferencePlanner;
 use crate::check::relay::Relay;
 
 /// A scheduler process, its machine, and what the checkers track about it.
@@ -77,6 +77,8 @@ pub struct NodeHost {
     pub duties: Duties,
     /// What it must pass on while it leads (S93).
     pub relay: Relay,
+    /// The checker of its plans, deliveries and explanations while it leads.
+    pub leader: LeaderChecker,
     /// The latest session id that it assigned.
     pub next_session: u64,
     pub history: HistoryClient,
@@ -137,6 +139,7 @@ impl NodeHost {
             turns: FairnessChecker::default(),
             duties: Duties::default(),
             relay: Relay::default(),
+            leader: LeaderChecker::default(),
             next_session: 0,
             history: HistoryClient::default(),
             header: None,
@@ -195,6 +198,7 @@ impl World {
         host.leads_since = None;
         host.offers = WorkerOffers::default();
         host.turns = FairnessChecker::default();
+        host.leader = LeaderChecker::default();
         host.paused_until = 0;
         let lost = if power { host.disk.lose_power(&mut self.rng.disk) } else { 0 };
         if lost > 0 {
@@ -221,6 +225,7 @@ impl World {
         let Some(driver) = &mut host.driver else { return };
         host.history.checker.on_input(driver.machine(), &input);
         host.log.syncs.on_input(host.clock.mono(at), &input);
+        host.leader.on_input(host.clock.mono(at), driver.machine(), &input);
         driver.feed(host.clock.now(at), input);
         if host.turn_at.is_none() {
             let due = at + 1 + turn;
@@ -328,7 +333,7 @@ impl World {
         let host = &mut self.nodes[who];
         host.turn_at = None;
         let Some(driver) = &mut host.driver else { return };
-        driver.machine_mut().observe_dispatch(|| Box::<ReferencePlanner>::default());
+        driver.machine_mut().observe_dispatch(|| host.leader.observer());
         driver.flush(host.clock.now(at));
         let effects: Vec<Effect> = driver.effects().collect();
         if let Err(violation) = self.check_turn(who, &effects) {
@@ -339,7 +344,7 @@ impl World {
             self.violate(violation);
             return;
         }
-        if let Err(violation) = self.l21_budget_limits_without_stalling(who) {
+        if let Err(violation) = self.check_leader(who, &effects) {
             self.violate(violation);
             return;
         }

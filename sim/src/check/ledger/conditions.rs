@@ -62,7 +62,7 @@ impl LedgerRecord {
     }
 
     /// A manual retry keeps an old fire time, so it is due from its creation.
-    const fn due_since(&self) -> Timestamp {
+    pub const fn due_since(&self) -> Timestamp {
         if self.is_retry { self.visible.created_at } else { self.visible.scheduled_for }
     }
 

@@ -23,6 +23,7 @@ mod listings;
 mod observation;
 mod overlap;
 mod pauses;
+mod plans;
 mod policy;
 mod reasons;
 mod record;
@@ -61,6 +62,7 @@ use super::{Verdict, Violation, hold};
 pub use self::access::queue_matches;
 pub use self::observation::{LedgerEvent, PriorTask};
 pub use self::pauses::Touched;
+pub use self::plans::is_planned;
 pub use self::record::{FinalStatus, LedgerAttempt, LedgerRecord, RecordKind};
 pub use self::waiting::Causes;
 
@@ -112,6 +114,8 @@ pub struct Ledger {
     touched: Touched,
     /// How often each plan was refused, by serial and attempt number or fire time.
     refused: BTreeMap<(u64, u64), u32>,
+    /// The entries in which a planned command was refused for a lasting reason.
+    refused_plans: BTreeSet<u64>,
     callers: Callers,
     waits: waits::WaitModel,
     flows: conditions::ConditionsModel,
@@ -182,6 +186,7 @@ impl Ledger {
             return Ok(LedgerEvent::Forbidden);
         }
         self.s67_refusal_has_a_reason(entry, command, answer)?;
+        self.note_refused_plan(command, answer);
         match command {
             Command::Create(create) => self.create(entry, create, answer),
             Command::Open(open) => match answer {

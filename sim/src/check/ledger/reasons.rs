@@ -1,8 +1,12 @@
-//! S27: checks the wait reason of a task against the ledger.
+//! S27: checks the wait reason of a task against the ledger, with the names, numbers and times in
+//! it.
 
-use dtask_core::state::view::{TaskStatus, TaskView, WaitCode};
+use dtask_core::spec::Profile;
+use dtask_core::state::view::{PauseView, TaskStatus, TaskView, WaitCode, WaitView};
+use dtask_core::stored_text;
 
 use super::{Ledger, LedgerEvent, LedgerRecord, RecordKind};
+use crate::check::leader::mentions;
 use crate::check::{Violation, hold};
 
 impl Ledger {
@@ -24,42 +28,11 @@ impl Ledger {
             );
             return Ok(LedgerEvent::Nothing);
         };
-        let then = |run: &LedgerRecord| {
-            wait.until.is_some_and(|until| (run.not_before..=run.due_by).contains(&until))
-        };
-        let right = match wait.code {
-            WaitCode::NotDue => {
-                matches!(task.kind, RecordKind::Recurring { next, .. } if next.is_some() && next == wait.until)
-                    || waiting.any(|run| run.began.is_none() && then(run))
-                    || runs.is_empty()
-                        && matches!(
-                            task.kind,
-                            RecordKind::Recurring { next: None, backfill: Some(_), .. }
-                        )
-            }
-            WaitCode::Backoff => waiting.any(|run| run.began.is_some() && then(run)),
-            WaitCode::PausedTask => task.paused.is_some(),
-            WaitCode::Dependency => waiting.any(LedgerRecord::awaits_upstream),
-            WaitCode::PreviousRun => waiting
-                .any(|run| self.waits_for_previous_run(run) || self.competing_runs(run).len() > 1),
-            WaitCode::KeyLimit => {
-                waiting.any(|run| self.is_key_full(run) || self.key_peers(run).next().is_some())
-            }
-            WaitCode::PausedCluster => self.queue_paused_at("").is_some(),
-            WaitCode::PausedQueue => {
-                waiting.any(|run| self.queue_paused_at(&run.profile.queue).is_some())
-            }
-            WaitCode::QueueLimit => waiting.any(|run| self.is_queue_full(run)),
-            WaitCode::RateLimit => waiting.any(|run| self.is_rate_limited(run, wait.until)),
-            WaitCode::NoWorkerForType
-            | WaitCode::NoWorkerForLabels
-            | WaitCode::NoFreeSlot
-            | WaitCode::NoLeader
-            | WaitCode::UnknownCalendar => false,
-        };
+        let is_true = self.is_true_of_task(wait, task, runs.is_empty())
+            || waiting.any(|run| self.is_true_of_run(wait, run, &runs));
         hold!(
             "S27",
-            right,
+            is_true && wait.since <= self.at,
             "{} is said to wait at {}: {wait:?}; its runs are {:?}",
             task.id,
             self.at(),
@@ -67,4 +40,107 @@ impl Ledger {
         );
         Ok(LedgerEvent::Waits(wait.code))
     }
+
+    fn is_true_of_task(&self, wait: &WaitView, task: &LedgerRecord, is_idle: bool) -> bool {
+        match (wait.code, &task.kind) {
+            (WaitCode::NotDue, RecordKind::Recurring { next: Some(next), .. }) => {
+                wait.until == Some(*next)
+            }
+            (WaitCode::NotDue, RecordKind::Recurring { backfill: Some(cursor), .. }) => {
+                is_idle && wait.message.contains(&cursor.next.to_string())
+            }
+            (WaitCode::PausedTask, _) => shows_pause(wait, task.pause()),
+            (WaitCode::PausedCluster, _) => shows_pause(wait, self.pause_of("")),
+            _ => false,
+        }
+    }
+
+    /// `runs` has the unfinished runs of its task.
+    fn is_true_of_run(&self, wait: &WaitView, run: &LedgerRecord, runs: &[u64]) -> bool {
+        let says = |words: String| mentions(&wait.message, &words);
+        let is_due_then = wait.until.is_some_and(|it| (run.not_before..=run.due_by).contains(&it));
+        let queue = &run.profile.queue;
+        let (names_queue, limits) = (|| says(format!("queue {queue}")), self.limits.get(queue));
+        match wait.code {
+            WaitCode::NotDue => run.began.is_none() && is_due_then,
+            WaitCode::Backoff => {
+                run.began.is_some()
+                    && is_due_then
+                    && says(format!("attempt {}", run.visible.attempts))
+            }
+            WaitCode::Dependency => {
+                let open = run.flow.upstreams.iter().filter(|(_, end)| end.is_none());
+                let more = open.clone().count().saturating_sub(1);
+                open.into_iter().any(|(task, _)| says(format!("task {}", self.id_of(*task))))
+                    && if more > 0 { says(format!("{more} more")) } else { !says("more".into()) }
+            }
+            WaitCode::PreviousRun => {
+                let is_ahead = |other: &LedgerRecord| {
+                    let (own, ahead) = (run.run_number(), other.run_number());
+                    own != ahead
+                        && !other.beside
+                        && (other.open.is_some() || !self.is_held(other))
+                        && says(format!("run {own} is waiting for run {ahead}"))
+                };
+                (self.waits_for_previous_run(run) || self.competing_runs(run).len() > 1)
+                    && runs.iter().filter_map(|other| self.record(*other)).any(is_ahead)
+            }
+            WaitCode::KeyLimit => self.is_behind_key(&wait.message, run),
+            WaitCode::PausedQueue => names_queue() && shows_pause(wait, self.pause_of(queue)),
+            WaitCode::QueueLimit => {
+                let most = limits.and_then(|it| it.concurrency).filter(|_| self.is_queue_full(run));
+                names_queue() && most.is_some_and(|most| says(format!("limit of {most}")))
+            }
+            WaitCode::RateLimit => {
+                let rate = limits.and_then(|it| it.rate.filter(|_| !it.rate_allows(self.at)));
+                names_queue()
+                    && self.is_rate_limited(run, wait.until)
+                    && rate.is_some_and(|rate| says(format!("limit of {rate}")))
+            }
+            WaitCode::PausedTask
+            | WaitCode::PausedCluster
+            | WaitCode::NoWorkerForType
+            | WaitCode::NoWorkerForLabels
+            | WaitCode::NoFreeSlot
+            | WaitCode::NoLeader
+            | WaitCode::UnknownCalendar => false,
+        }
+    }
+
+    /// Whether the run waits for its concurrency key, and `message` has that key, its limit and a
+    /// task that is ahead.
+    fn is_behind_key(&self, message: &str, run: &LedgerRecord) -> bool {
+        let Profile { queue, key, .. } = &run.profile;
+        let has_limit = match self.limits.get(queue).map_or(1, |it| it.per_key) {
+            1 => mentions(message, "allows 1"),
+            _ if self.is_key_taken_by_debounce(run) => message.contains("debounced"),
+            u32::MAX => !message.contains("allows"),
+            most => mentions(message, &format!("allows {most}")),
+        };
+        let is_full = self.is_key_full(run);
+        let ahead = message.split_once(", and task ").and_then(|(_, rest)| rest.split_once(" is "));
+        let is_ahead = |id: &str| {
+            let holds = |other: &LedgerRecord| {
+                other.open.is_some() && other.profile.queue == *queue && other.profile.key == *key
+            };
+            match self.open_with_key(run) {
+                0 => self.key_peers(run).any(|(_, other)| *other.id == *id),
+                _ => self.unfinished().any(|(_, other)| *other.id == *id && holds(other)),
+            }
+        };
+        (is_full || self.key_peers(run).next().is_some())
+            && has_limit
+            && mentions(message, &format!("key {key}"))
+            && ahead.map_or(!is_full, |(id, _)| is_ahead(id))
+    }
+
+    fn pause_of(&self, queue: &str) -> Option<&PauseView> {
+        self.queue_pauses.get(queue).map(|(_, pause)| pause)
+    }
+}
+
+fn shows_pause(wait: &WaitView, pause: Option<&PauseView>) -> bool {
+    pause.is_some_and(|pause| {
+        wait.since == pause.since && wait.message.ends_with(&*stored_text::display(&pause.note))
+    })
 }

@@ -4,7 +4,8 @@ use std::ops::{BitOr, BitOrAssign};
 
 use dtask_core::id::Token;
 use dtask_core::spec::{Profile, Rate};
-use dtask_core::state::view::{RunView, WaitCode};
+use dtask_core::state::LineReason;
+use dtask_core::state::view::{PauseView, RunView, WaitCode};
 use dtask_core::time::Timestamp;
 use dtask_explain::why::Code;
 
@@ -87,6 +88,21 @@ impl Ledger {
         ])
     }
 
+    /// The pause or limit that keeps a queue from starting any run at `at`.
+    pub fn restriction(&self, queue: &str, at: Timestamp) -> Option<LineReason> {
+        if self.queue_pauses.contains_key("") {
+            return Some(LineReason::new(WaitCode::PausedCluster));
+        } else if self.queue_pauses.contains_key(queue) {
+            return Some(LineReason::new(WaitCode::PausedQueue));
+        }
+        let limits = self.limits.get(queue)?;
+        if !limits.rate_allows(at) {
+            return Some(LineReason { rate: limits.rate, ..LineReason::new(WaitCode::RateLimit) });
+        }
+        let (used, limit) = (self.open_in.get(queue).copied().unwrap_or(0), limits.concurrency?);
+        (used >= limit).then(|| LineReason { used, limit, ..LineReason::new(WaitCode::QueueLimit) })
+    }
+
     /// The concurrency limit and the rate limit of each queue that has limits.
     pub fn queue_limits(&self) -> impl Iterator<Item = (&str, Option<u32>, Option<Rate>)> {
         self.limits.iter().map(|(queue, it)| (&**queue, it.concurrency, it.rate))
@@ -120,6 +136,11 @@ impl Ledger {
 }
 
 impl LedgerRecord {
+    /// The task's pause, while it is in effect.
+    pub fn pause(&self) -> Option<&PauseView> {
+        self.paused.and(self.visible.pause.as_ref())
+    }
+
     pub const fn created_at(&self) -> Timestamp {
         self.visible.created_at
     }

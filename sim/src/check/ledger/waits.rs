@@ -14,6 +14,10 @@ use crate::check::{Verdict, hold};
 
 /// The most entries about lines in one log entry.
 const LINE_ENTRIES_MAX: usize = 100;
+/// How often a line can get new holders in a row, and the time that it must wait for each further
+/// one.
+const ADDITIONS_BURST: u64 = 16;
+const ADDITION_SECONDS: u64 = 120;
 /// An attempt that starts this late records when its run was queued.
 const LATE: Duration = Duration::from_secs(1);
 
@@ -26,12 +30,15 @@ pub(super) struct WaitModel {
     rows: BTreeMap<u64, WaitEntry>,
     /// The time and reason of each line's latest entry since that of the leader.
     lines: BTreeMap<Box<str>, (Timestamp, Option<LineReason>)>,
+    /// For each line with an open reason: since when, and how often holders were added to it.
+    additions: BTreeMap<Box<str>, (Timestamp, u64)>,
     /// The time of the latest leader's entry.
     leader_at: Timestamp,
 }
 
 impl Ledger {
-    /// S81: the leader writes a wait entry only at a level that has it, and only if it reports a change.
+    /// S81: the leader writes a wait entry only at a level that has it, and only if it reports a
+    /// change.
     pub(super) fn s81_wait_entry_is_news(&mut self, entry: &WaitEntry, answer: Applied) -> Verdict {
         let level = if entry.detail().is_some() { LEVEL_3 } else { LEVEL_2 };
         let is_allowed = self.level >= level && answer == Applied::Done;
@@ -45,6 +52,7 @@ impl Ledger {
                 hold!("S81", is_ordered, "{entry:?} has its times out of order at {}", self.at);
                 (row.at, waits.leader_at) = (self.at, self.at);
                 waits.lines.clear();
+                waits.additions.clear();
             }
             WaitEvent::Line { line, reason } => {
                 let last = waits.lines.insert(line.clone(), (row.at, reason.clone()));
@@ -59,6 +67,16 @@ impl Ledger {
                         && reason.holders.iter().all(|holder| self.by_id.contains_key(&holder.task))
                 });
                 hold!("S81", fits, "{entry:?} names unknown holders, or not the largest first");
+                let (first, count) = waits.additions.entry(line.clone()).or_insert((row.at, 0));
+                let same = before.zip(reason.as_ref()).filter(|(old, new)| old.code == new.code);
+                *count += u64::from(same.is_some_and(|(old, new)| {
+                    !new.holders.iter().all(|it| old.holders.contains(it))
+                }));
+                let most = ADDITIONS_BURST + self.at.since(*first).as_secs() / ADDITION_SECONDS;
+                hold!("S81", *count <= most, "{entry:?} adds holders {count} times since {first}");
+                if reason.is_none() {
+                    waits.additions.remove(line);
+                }
             }
         }
         waits.expected.push(row);
@@ -74,6 +92,11 @@ impl Ledger {
         hold!("S81", is_equal, "history gets {rows:?} for {expected:?}");
         self.waits.rows.extend(rows.into_iter().map(|row| (row.number, row.entry)));
         Ok(())
+    }
+
+    /// The lines that have an open reason, by name.
+    pub fn line_reasons(&self) -> impl Iterator<Item = (&str, &LineReason)> {
+        self.waits.lines.iter().filter_map(|(line, (_, reason))| Some((&**line, reason.as_ref()?)))
     }
 
     /// All wait entries of the log, ordered by change number.

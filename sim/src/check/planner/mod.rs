@@ -3,14 +3,15 @@
 //!
 //! The leader plans from indexes that it updates incrementally. This planner has none: in each plan
 //! it scans every worker and every ready class. It runs inside the leader's turn, so it reports a
-//! difference with a panic.
+//! difference with a panic. `check/leader` derives what it is told: the free slots, and when the
+//! leader pairs runs, withholds all slots or looks for a slot for a new run.
 
 mod order;
 mod slots;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dtask_core::id::RecordRef;
+use dtask_core::id::{InstanceId, RecordRef};
 use dtask_core::leader::dispatch::Pairing;
 use dtask_core::leader::dispatch::observer::{DispatchEvent, DispatchObserver};
 use dtask_core::leader::workers::sessions::Sessions;
@@ -48,23 +49,26 @@ impl DispatchObserver for ReferencePlanner {
                         && state.ready_class_of(*run) == Some(*class)
                 });
                 self.withhold_for_waking(state);
+                for (_, queue, kind, needs) in startable(state, at) {
+                    if takes_slots(kind, needs) {
+                        self.slots.want(queue, kind);
+                    }
+                }
             }
             DispatchEvent::Paired { state, sessions, pairings, beginning, next_start } => {
                 let expected = self.pair(state, sessions);
                 assert_eq!(pairings, expected, "the reference planner starts other runs");
+                if expected.len() < ENTRY_COMMANDS_MAX {
+                    self.slots.release_wanted();
+                }
                 let expected = self.beginning(state, sessions);
                 let found = BTreeSet::from_iter(beginning.iter().copied());
                 assert_eq!(found, expected, "the reference planner begins other classes");
                 let expected = self.next_start(state);
                 assert_eq!(next_start, expected, "the reference planner wakes at another time");
             }
-            DispatchEvent::WithheldForReady { at, state } => {
-                for (_, queue, kind, needs) in startable(state, at) {
-                    if takes_slots(kind, needs) {
-                        self.slots.withhold(queue, kind);
-                    }
-                }
-            }
+            // The reference derives this from the ready runs that no pairing has considered.
+            DispatchEvent::WithheldForReady { .. } => {}
             DispatchEvent::WithheldAll => self.slots.withhold_all(),
             DispatchEvent::Reserved { queue, kind, instance } => {
                 let expected = self.slots.take_unwanted(queue, kind);
@@ -75,6 +79,11 @@ impl DispatchObserver for ReferencePlanner {
 }
 
 impl ReferencePlanner {
+    /// The large run for which the latest pairing kept the free slots of a worker.
+    pub fn kept_for(&self, worker: InstanceId) -> Option<RecordRef> {
+        self.slots.kept.get(&worker).copied()
+    }
+
     fn withhold_for_waking(&mut self, state: &State) {
         for (seen, class) in state.waking(self.at).enumerate() {
             if seen == WAKING_MAX {
@@ -88,6 +97,7 @@ impl ReferencePlanner {
 
     fn pair(&mut self, state: &State, sessions: &Sessions) -> Vec<Pairing> {
         let mut pairings = Vec::new();
+        self.slots.kept.clear();
         if self.slots.is_full() {
             return pairings;
         }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use dtask_core::id::InstanceId;
+use dtask_core::id::{InstanceId, RecordRef};
 use dtask_core::leader::dispatch::Pairing;
 use dtask_core::leader::workers::groups::Capabilities;
 use dtask_core::leader::workers::sessions::Sessions;
@@ -19,6 +19,8 @@ const CLEARING_SECONDS: u64 = 60;
 #[derive(Debug, Default)]
 pub(super) struct Slots {
     groups: Vec<Group>,
+    /// The workers whose free slots the latest pairing kept, each with the large run.
+    pub(super) kept: BTreeMap<InstanceId, RecordRef>,
 }
 
 #[derive(Debug, Default)]
@@ -31,6 +33,8 @@ struct Group {
     starts: u32,
     /// New runs do not get these slots.
     withheld: bool,
+    /// Nor do they get these, because a ready run may need them that no pairing has considered.
+    is_wanted: bool,
 }
 
 /// The position of a worker that had a free slot when the plan began.
@@ -53,7 +57,7 @@ impl Slots {
     pub(super) fn refresh(&mut self, now: Instant, sessions: &Sessions) {
         for group in &mut self.groups {
             group.members.clear();
-            group.withheld = false;
+            (group.withheld, group.is_wanted) = (false, false);
         }
         for (_, session) in sessions.iter() {
             if self.groups.len() <= session.group.0 {
@@ -79,12 +83,24 @@ impl Slots {
         }
     }
 
+    /// Marks the groups that have a free slot for a ready run of this queue and type.
+    pub(super) fn want(&mut self, queue: &str, kind: &str) {
+        for group in self.groups.iter_mut().filter(|group| !group.members.is_empty()) {
+            group.is_wanted = group.is_wanted || group.capabilities.serves(queue, kind);
+        }
+    }
+
+    pub(super) fn release_wanted(&mut self) {
+        self.groups.iter_mut().for_each(|group| group.is_wanted = false);
+    }
+
     pub(super) fn withhold_all(&mut self) {
         self.groups.iter_mut().for_each(|group| group.withheld = true);
     }
 
     pub(super) fn take_unwanted(&mut self, queue: &str, kind: &str) -> Option<InstanceId> {
-        let groups = self.serving(queue, kind).filter(|group| !self.groups[*group].withheld);
+        let is_spare = |group: &Group| !group.withheld && !group.is_wanted;
+        let groups = self.serving(queue, kind).filter(|group| is_spare(&self.groups[*group]));
         self.any_worker(groups).map(|seat| self.take(seat, 1))
     }
 
@@ -129,7 +145,8 @@ impl Slots {
         let turn = (1 + at.since(run.since).as_secs() / CLEARING_SECONDS).ilog2();
         let cleared = self.seat(*workers.keys().cycle().nth(turn as usize)?)?;
         if self.free(cleared) > 0 {
-            self.take(cleared, self.free(cleared));
+            let worker = self.take(cleared, self.free(cleared));
+            self.kept.insert(worker, run.target);
         }
         None
     }
