@@ -88,7 +88,7 @@ impl World {
                 again_after,
                 retry_after,
                 output: if polls { result_of(token) } else { Bytes::new() },
-                ..HandlerExit::failure("scripted", rng.chance(7, 8))
+                ..HandlerExit::failure(super::errors::error_of(token).1, rng.chance(7, 8))
             }
         } else {
             HandlerExit {

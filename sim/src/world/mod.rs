@@ -23,6 +23,7 @@ pub mod disk;
 pub mod divergence;
 mod doctor;
 mod edge;
+mod errors;
 pub mod event;
 pub mod faults;
 pub mod flood;
@@ -314,6 +315,7 @@ impl World {
             && let Err(violation) = self
                 .check_final_state()
                 .and_then(|()| self.s82_answers_are_true())
+                .and_then(|()| self.s46_errors_are_grouped_by_cause())
                 .and_then(|()| self.s80_replay_matches_the_log())
                 .and_then(|()| self.s30_superseded_cluster_pauses())
                 .and_then(|()| self.b1_namespace_stays_within_quota())

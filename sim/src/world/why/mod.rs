@@ -1,7 +1,9 @@
 //! S82: checks the answers of `dtask why` against the ledger and the sampled true reasons. It asks
 //! about unfinished runs while a seed runs, and about finished runs and past times at its end.
 
+mod complete;
 mod details;
+mod expected;
 mod facts;
 mod rows;
 mod truth;
@@ -89,6 +91,7 @@ impl World {
             rows.task.id
         );
         self.check_spans(&rows, &answer, tally)?;
+        self.check_completeness(&rows, &answer)?;
         let waits = answer.spans.iter().filter(|span| span.code != Code::Running);
         let micros = |span: &Span| span.to.since(span.from).as_micros();
         let waited: u128 = waits.clone().map(micros).sum();
@@ -302,7 +305,7 @@ impl World {
 
 fn ask(rows: &TaskRows<'_>, select: Select) -> Result<Answer, Violation> {
     let refused = || Violation::new("S82", format!("{select:?} of {} is refused", rows.task.id));
-    rows.ask(select).ok_or_else(refused)
+    rows.ask(select, false).ok_or_else(refused)
 }
 
 const fn probe_of(code: Code) -> Option<Probe> {

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::task::{Context, Poll, Waker};
 
@@ -21,16 +22,17 @@ use crate::world::history::HistoryDb;
 /// The rows of one task.
 pub(super) struct TaskRows<'a> {
     log: &'a CommittedLog,
-    history: &'a HistoryDb,
+    pub(super) history: &'a HistoryDb,
     pub(super) task: TaskView,
     runs: Vec<RunView>,
     attempts: Vec<AttemptView>,
-    upstreams: Vec<TaskView>,
-    now: Timestamp,
+    pub(super) upstreams: Vec<TaskView>,
+    pub(super) now: Timestamp,
     /// The database has every committed change.
     pub(super) is_complete: bool,
     is_behind: bool,
-    is_cut: AtomicBool,
+    timezone: Box<str>,
+    is_cut: Arc<AtomicBool>,
 }
 
 impl<'a> TaskRows<'a> {
@@ -51,11 +53,12 @@ impl<'a> TaskRows<'a> {
             runs: live.map(|it| state.run_views(it)).unwrap_or_default(),
             attempts: live.map(|it| state.attempt_briefs(it, |_| false)).unwrap_or_default(),
             upstreams: task.profile.conditions().after.iter().filter_map(|id| view(id)).collect(),
+            timezone: timezone(&task).into(),
             task,
             now: state.at(),
             is_complete: !is_behind && history.gaps().next().is_none(),
             is_behind,
-            is_cut: false.into(),
+            is_cut: Arc::default(),
         })
     }
 
@@ -82,23 +85,41 @@ impl<'a> TaskRows<'a> {
     }
 
     /// Asks a question. Returns `None` if it is refused.
-    pub(super) fn ask(&self, select: Select) -> Option<Answer> {
+    pub(super) fn ask(&self, select: Select, confined: bool) -> Option<Answer> {
         let question = Question {
             task: &self.task,
             select,
             now: self.now,
             retained_since: None,
             incomplete: self.is_behind,
-            confined: false,
+            confined,
             namespace: "",
-            timezone: timezone(&self.task),
+            timezone: &self.timezone,
         };
         self.is_cut.store(false, Relaxed);
-        let answer = std::pin::pin!(explain(self, &question));
-        match answer.poll(&mut Context::from_waker(Waker::noop())) {
-            Poll::Ready(answer) => answer.ok(),
-            Poll::Pending => None,
-        }
+        finish(explain(self, &question))
+    }
+
+    /// The runs up to a number, newest first.
+    pub(super) fn runs_through(&self, through: u32, limit: u32) -> Vec<RunView> {
+        let rows = finish(Source::runs(self, RunNumber(through), limit)).unwrap_or_default();
+        let last = self.task.last_run.clone().filter(|it| it.run.0 <= through);
+        let earlier = rows.into_iter().map(|row| row.view);
+        last.into_iter().chain(earlier.filter(|it| it.run.0 < self.task.runs_count)).collect()
+    }
+
+    pub(super) fn attempts_of(&self, run: &RunView) -> Vec<AttemptView> {
+        let rows = finish(Source::attempts(self, run, run.attempts.into())).unwrap_or_default();
+        rows.into_iter().map(|row| row.view).collect()
+    }
+
+    pub(super) fn step_ids(&self, run: RunNumber) -> Vec<Box<str>> {
+        finish(self.steps(run)).unwrap_or_default()
+    }
+
+    pub(super) fn step_rows(&self, id: &str) -> Option<Self> {
+        let rows = Self::of(self.log, self.history, self.log.ledger().find(id)?.0)?;
+        Some(Self { timezone: self.timezone.clone(), is_cut: self.is_cut.clone(), ..rows })
     }
 
     /// The indexes of the rows that a window selects, among rows with these times and kinds.
@@ -116,6 +137,14 @@ impl<'a> TaskRows<'a> {
         }
         self.is_cut.fetch_or(inside.len() == window.limit as usize, Relaxed);
         before.into_values().chain(inside).chain(after.into_values()).collect()
+    }
+}
+
+/// The result of a query, which never has to wait here.
+fn finish<T, E>(query: impl Future<Output = Result<T, E>>) -> Option<T> {
+    match std::pin::pin!(query).poll(&mut Context::from_waker(Waker::noop())) {
+        Poll::Ready(result) => result.ok(),
+        Poll::Pending => None,
     }
 }
 
@@ -201,8 +230,6 @@ impl Source for TaskRows<'_> {
     }
 
     async fn step(&self, id: &str) -> Result<Option<(TaskView, Self)>, Infallible> {
-        let serial = self.log.ledger().find(id).map(|(serial, _)| serial);
-        let rows = serial.and_then(|serial| Self::of(self.log, self.history, serial));
-        Ok(rows.map(|rows| (rows.task.clone(), rows)))
+        Ok(self.step_rows(id).map(|rows| (rows.task.clone(), rows)))
     }
 }

@@ -1,0 +1,441 @@
+//! S82: what the rows in history determine, the answer says. For each stretch of a run's life this
+//! looks up the span that docs/reference/task.md calls for. It expects nothing where an edit, a
+//! pause or a missing sample leaves room for several answers.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use dtask_core::limits::WAIT_AGE_MAX;
+use dtask_core::spec::{AttemptOutcome, Backoff, Overlap, ReasonCode, RetryPolicy};
+use dtask_core::state::view::{AttemptView, RunCause, RunView, TaskStatus, TaskView, WaitCode};
+use dtask_core::state::{AuditAction, AuditEntry, LineReason, ScheduleFields, WaitEntry};
+use dtask_core::state::{WaitEvent, key_line_name, line_name};
+use dtask_core::time::Timestamp;
+use dtask_explain::why::{Answer, Code, Span};
+
+use super::rows::TaskRows;
+use crate::check::{Verdict, hold};
+
+pub(super) const SECOND: Duration = Duration::from_secs(1);
+/// A span that is shorter than this may count toward the one next to it.
+pub(super) const SAMPLE_GAP: Duration = Duration::from_millis(1_250);
+
+/// The span that the rows call for, with the phrases that its message must have or lack.
+#[derive(Debug)]
+struct Expected(Code, Vec<WaitCode>, Vec<(String, bool)>);
+
+fn waits(code: WaitCode) -> Option<Expected> {
+    Some(Expected(Code::Wait(code), Vec::new(), Vec::new()))
+}
+
+fn unknown(possible: impl IntoIterator<Item = WaitCode>) -> Option<Expected> {
+    Some(Expected(Code::Unknown, Vec::from_iter(possible), Vec::new()))
+}
+
+/// The fields that decide a run's waits, if no edit changed them during its life.
+struct Spec<'a> {
+    queue: &'a str,
+    line: Box<str>,
+    key: &'a str,
+    priority: u8,
+    jitter_ms: u64,
+    is_exclusive: bool,
+    retry: Option<&'a RetryPolicy>,
+}
+
+/// A run, and the rows about its life.
+pub(super) struct Life<'a> {
+    rows: &'a TaskRows<'a>,
+    task: &'a TaskView,
+    pub(super) run: &'a RunView,
+    pub(super) attempts: Vec<AttemptView>,
+    pub(super) period: Range<Timestamp>,
+    spec: Option<Spec<'a>>,
+    pub(super) others: Vec<RunView>,
+    audit: Vec<&'a AuditEntry>,
+    waits: Vec<&'a WaitEntry>,
+}
+
+/// The line of a wait row. That of a leader's row is empty.
+fn line_of(row: &WaitEntry) -> &str {
+    if let WaitEvent::Line { line, .. } = &row.event { line } else { "" }
+}
+
+impl<'a> Life<'a> {
+    pub(super) fn of(rows: &'a TaskRows<'a>, run: &'a RunView) -> Self {
+        let (task, attempts) = (&rows.task, rows.attempts_of(run));
+        let end = run.finished_at.unwrap_or(rows.now);
+        let is_due = !matches!(run.cause, RunCause::Retry | RunCause::Backfill);
+        let is_early = !is_due || run.cause == RunCause::Submit;
+        let starts = [
+            is_due.then_some(run.scheduled_for.max(task.created_at)),
+            attempts.first().map(|it| it.ready_at.unwrap_or(it.opened_at)),
+            (is_early && run.status == TaskStatus::Ready).then_some(task.updated_at),
+        ];
+        let start = starts.into_iter().flatten().fold(end, Timestamp::min);
+        let audit = rows.history.audit_entries().map(|(_, row)| row);
+        let mut audit: Vec<_> =
+            audit.filter(|it| it.target != task.id || it.at >= task.created_at).collect();
+        let is_edit = |it: &&&AuditEntry| it.action == AuditAction::Update && it.target == task.id;
+        let next_edit = audit.iter().filter(is_edit).find(|it| it.at >= start).copied();
+        let mut waits: Vec<_> = rows.history.waits().map(|(_, row)| row).collect();
+        let is_recorded = waits.iter().any(|it| line_of(it).is_empty() && it.at <= start);
+        let is_later = next_edit.is_some_and(|it| it.at > end) && task.edited_at > Some(end);
+        let (queue, key, needs) =
+            (&task.profile.queue, &task.profile.key, task.profile.conditions());
+        let fields = if task.revision == 1 || task.edited_at.is_some_and(|at| at < start) {
+            let line = line_name(queue, &task.profile.kind, &needs.needs);
+            let retry = Some(&task.profile.retry);
+            Some((queue, line, key, task.priority, task.recurrence.as_ref(), retry))
+        } else {
+            let before = next_edit.and_then(|it| it.before.as_deref()).filter(|_| is_later);
+            before.map(
+                |ScheduleFields { queue, kind, needs, key, priority, recurrence, .. }| {
+                    (queue, line_name(queue, kind, needs), key, *priority, Some(recurrence), None)
+                },
+            )
+        };
+        let is_stable = is_recorded && next_edit.is_none_or(|it| it.at > end);
+        let spec = fields.filter(|_| is_stable).map(|(queue, line, key, priority, rule, retry)| {
+            let jitter_ms = rule.map_or(0, |it| it.details.jitter_ms);
+            let is_exclusive = rule.is_some_and(|it| it.overlap != Overlap::Allow);
+            Spec { queue, line, key, priority, jitter_ms, is_exclusive, retry }
+        });
+        let lines = spec.iter().flat_map(|it| [it.line.clone(), key_line_name(it.queue, it.key)]);
+        let lines: Vec<_> = lines.chain([Box::default()]).collect();
+        waits.retain(|row| lines.iter().any(|line| **line == *line_of(row)));
+        let queue = spec.as_ref().map_or("", |it| it.queue);
+        audit.retain(|row| ["", queue, &task.id].contains(&&*row.target));
+        // An answer looks at 20 later runs, and at 120 in all.
+        let mut others = rows.runs_through(run.run.0 + 20, 120);
+        others.retain(|it| it.run != run.run);
+        Self { rows, task, run, attempts, period: start..end, spec, others, audit, waits }
+    }
+
+    pub(super) fn s82_spans_say_what_is_known(&self, answer: &Answer) -> Verdict {
+        let (id, Range { start, end }) = (&self.task.id, self.period.clone());
+        let begins = answer.spans.first().map_or(end.since(start) < SECOND, |it| it.from == start);
+        hold!("S82", begins, "{id}: the spans do not begin at {start}: {answer:?}");
+        let (mut from, mut previous) = (Some(start), None);
+        for next in self.attempts.iter().map(Some).chain([None]) {
+            let to = next.map_or(end, |it| it.opened_at);
+            let edges = from.map(|from| self.edges(from..to, next)).unwrap_or_default();
+            for pair in edges.windows(2) {
+                let expected = self.wait_at(pair[0], edges[0], previous, next);
+                self.compare(answer, pair[0]..pair[1], expected)?;
+            }
+            let Some(attempt) = next else { break };
+            (from, previous) = (self.end_of(attempt), next);
+            let Some(until) = from.filter(|until| *until > to) else { continue };
+            let took = attempt.started_at.zip(attempt.finished_at).map(|(a, b)| b.since(a));
+            let is_delayed = took.is_some_and(|took| took + 3 * SECOND < until.since(to))
+                && attempt.outcome != Some(AttemptOutcome::Lost);
+            let last = span_at(answer, until.plus_micros(-1));
+            let is_shown = last.is_some_and(|it| {
+                (it.code, it.to) == (Code::Running, until)
+                    && it.from <= to
+                    && it.message.contains("took only") == is_delayed
+            });
+            let is_workflow = attempt.worker.is_empty();
+            hold!(
+                "S82",
+                is_shown || is_workflow,
+                "{id}: {attempt:?} ran until {until}: {answer:?}"
+            );
+        }
+        Ok(())
+    }
+
+    fn compare(&self, answer: &Answer, at: Range<Timestamp>, wanted: Option<Expected>) -> Verdict {
+        let Some(Expected(code, possible, phrases)) = &wanted else { return Ok(()) };
+        let is_short = at.end.since(at.start) < SAMPLE_GAP;
+        let is_right = |span: &Span| {
+            let is_bare = *code != Code::Unknown && span.message.starts_with("it waited for ");
+            let has_details = span.possible == *possible
+                && phrases.iter().all(|(text, is_said)| span.message.contains(text) == *is_said);
+            span.code == *code && (is_short || has_details || is_bare && self.is_eventful())
+        };
+        let found = [at.start, at.end.plus_micros(-1)].map(|at| span_at(answer, at));
+        hold!(
+            "S82",
+            is_short && *code == Code::Unknown || found.iter().all(|it| it.is_some_and(is_right)),
+            "{}: the rows show {wanted:?} in {at:?}: {answer:?}; {:?}; {}",
+            self.task.id,
+            self.attempts,
+            self.rows.evidence()
+        );
+        Ok(())
+    }
+
+    /// When an attempt ended: with its run if it ended that, and otherwise by the worker's report.
+    pub(super) fn end_of(&self, attempt: &AttemptView) -> Option<Timestamp> {
+        let next = self.attempts.get(usize::from(attempt.attempt));
+        let limit = next.map_or(self.period.end, |it| it.ready_at.unwrap_or(it.opened_at));
+        let is_final = match attempt.outcome {
+            None | Some(AttemptOutcome::Succeeded | AttemptOutcome::Cancelled) => true,
+            Some(_) => self.run.status == TaskStatus::Failed && !self.has_expired(),
+        };
+        if next.is_none() && is_final {
+            return Some(limit);
+        }
+        let finished = attempt.finished_at?;
+        let earliest = attempt.opened_at + finished.since(attempt.started_at.unwrap_or(finished));
+        let is_plausible = (earliest.min(limit)..=limit + SECOND).contains(&finished);
+        let end = if is_plausible { finished } else { earliest }.min(limit);
+        Some(if limit.since(end) < SECOND && !self.was_retried(attempt) { limit } else { end })
+    }
+
+    /// Whether the answer can have so many spans that it merges them, without their details.
+    pub(super) fn is_eventful(&self) -> bool {
+        self.waits.len() + 2 * self.attempts.len() > 90
+    }
+
+    fn has_expired(&self) -> bool {
+        matches!(self.run.reason_code(), Some(ReasonCode::QueueTimeout | ReasonCode::Deadline))
+    }
+
+    /// Whether the rows prove that the run waited for a retry after the attempt.
+    fn was_retried(&self, attempt: &AttemptView) -> bool {
+        attempt.attempt != self.run.attempts
+            || self.run.finished_at.is_none()
+            || attempt.outcome == Some(AttemptOutcome::Lost)
+            || self.run.status == TaskStatus::Cancelled && !attempt.stop_requested
+            || self.run.reason_code() == Some(ReasonCode::QueueTimeout)
+    }
+
+    /// The ends of a wait, and the times in it at which its cause can change.
+    fn edges(&self, wait: Range<Timestamp>, next: Option<&AttemptView>) -> Vec<Timestamp> {
+        let mut edges = vec![self.task.updated_at, confirmed(self.rows.now)];
+        edges.extend(self.audit.iter().map(|it| it.at).chain(next.and_then(|it| it.ready_at)));
+        edges.extend(self.task.paused.iter().map(|it| it.since));
+        edges.extend(self.task.wait.iter().map(|it| it.since));
+        edges.extend(self.rows.upstreams.iter().filter_map(|it| it.finished_at));
+        for run in &self.others {
+            edges.extend(
+                [Some(run.scheduled_for), run.started_at, run.finished_at].iter().flatten(),
+            );
+        }
+        for row in &self.waits {
+            edges.push(row.at);
+            match &row.event {
+                WaitEvent::Leader { overdue_since, last_active_at, .. } => edges
+                    .extend(overdue_since.iter().chain([&confirmed(row.at.min(*last_active_at))])),
+                WaitEvent::Line { reason, .. } if is_bare(reason) => edges.push(confirmed(row.at)),
+                WaitEvent::Line { .. } => {}
+            }
+        }
+        if let Some(spec) = &self.spec {
+            let delays = spec.retry.map_or([0; 2], backoff_ms).into_iter().chain([spec.jitter_ms]);
+            edges.extend(delays.map(|millis| wait.start + Duration::from_millis(millis)));
+        }
+        edges.retain(|edge| wait.contains(edge));
+        edges.extend([wait.start, wait.end.max(wait.start)]);
+        edges.sort_unstable();
+        edges.dedup();
+        edges
+    }
+
+    /// The span of a pause, if the latest of a target's rows with these actions began one.
+    fn paused(
+        &self,
+        target: &str,
+        actions: &[AuditAction],
+        at: Timestamp,
+    ) -> Option<Vec<(String, bool)>> {
+        let is_about = |it: &&&AuditEntry| *it.target == *target && actions.contains(&it.action);
+        let row = self.audit.iter().filter(is_about).rfind(|it| it.at <= at)?;
+        let by = if row.by.is_empty() { "the cluster key" } else { &row.by };
+        let phrases = [(format!(" by {by}"), by != "-"), (": \"".into(), !row.detail.is_empty())];
+        (row.action == actions[0]).then(|| phrases.into())
+    }
+
+    /// The span at `at`, in the wait that began at `from`.
+    fn wait_at(
+        &self,
+        at: Timestamp,
+        from: Timestamp,
+        previous: Option<&AttemptView>,
+        next: Option<&AttemptView>,
+    ) -> Option<Expected> {
+        use AuditAction::{Pause, PauseCluster, Resume, ResumeCluster, Trigger};
+        let (task, run) = (self.task, self.run);
+        if previous.is_some_and(|it| !self.was_retried(it)) {
+            return unknown([WaitCode::Backoff]);
+        }
+        let later = self.waits.iter().filter(|it| it.at > at).filter_map(|it| match it.event {
+            WaitEvent::Leader { overdue_since, .. } => Some(overdue_since),
+            WaitEvent::Line { .. } => None,
+        });
+        if let Some(nth) = later.into_iter().position(|it| it.is_some_and(|since| since <= at)) {
+            return waits(WaitCode::NoLeader).filter(|_| nth == 0);
+        }
+        let pause = |code, phrases| Some(Expected(Code::Wait(code), Vec::new(), phrases));
+        if let Some(phrases) = self.paused("", &[PauseCluster, ResumeCluster], at) {
+            return pause(WaitCode::PausedCluster, phrases);
+        }
+        let ready_at = match next {
+            Some(attempt) => attempt.ready_at,
+            None => (run.status == TaskStatus::Ready).then_some(task.updated_at),
+        };
+        let is_queued = ready_at.is_some_and(|ready| ready <= at);
+        let actions = &[Pause, Resume, Trigger][..if task.recurrence.is_some() { 2 } else { 3 }];
+        let current = task.paused.as_ref().filter(|it| it.since <= at).map(|_| Vec::new());
+        if let Some(phrases) = self.paused(&task.id, actions, at).or(current)
+            && !is_queued
+            && matches!(run.cause, RunCause::Submit | RunCause::Schedule)
+        {
+            return pause(WaitCode::PausedTask, phrases);
+        }
+        if run.cause == RunCause::Schedule && !was_queued(run) {
+            return unknown([]);
+        }
+        let spec = self.spec.as_ref()?;
+        if is_queued {
+            return self.in_line(spec, at, true);
+        }
+        if previous.is_none() && !task.profile.conditions().after.is_empty() {
+            let ends = self.rows.upstreams.iter().filter(|it| {
+                it.serial < task.serial && it.recurrence.is_none() && it.runs_count == 1
+            });
+            let open = ends.clone().filter(|it| it.finished_at.is_none_or(|end| at < end));
+            let named: Vec<_> = open.map(|it| (it.id.to_string(), true)).collect();
+            (run.cause == RunCause::Submit).then_some(())?;
+            if !named.is_empty() {
+                return pause(WaitCode::Dependency, named);
+            }
+            (ends.count() == task.profile.conditions().after.len()).then_some(())?;
+        }
+        let mut open = self.unfinished_at(at).peekable();
+        if spec.is_exclusive
+            && previous.is_none()
+            && run.cause != RunCause::Backfill
+            && open.peek().is_some()
+        {
+            let blocks = |it: &RunView| {
+                it.run < run.run
+                    && [it.cause, run.cause] == [RunCause::Schedule; 2]
+                    && (spec.jitter_ms == 0 || it.started_at.is_some_and(|start| start <= at))
+                    && next.is_none_or(|next| it.finished_at.is_some_and(|it| it <= next.opened_at))
+            };
+            return waits(WaitCode::PreviousRun).filter(|_| open.any(blocks));
+        }
+        if let Some(wait) = task.wait.as_ref().filter(|it| it.since <= at)
+            && (next, run.status, run.run.0) == (None, TaskStatus::Waiting, task.runs_count)
+            && task.status != TaskStatus::Ready
+        {
+            return waits(wait.code);
+        }
+        let changes =
+            self.audit.iter().filter(|it| it.target == task.id && actions.contains(&it.action));
+        let mut changes = changes.map(|it| it.at).chain(task.paused.iter().map(|it| it.since));
+        (!changes.any(|time| from < time && time <= self.period.end)).then_some(())?;
+        let (timer, [least, most]) = match previous {
+            Some(it) if it.outcome == Some(AttemptOutcome::Interrupted) => {
+                (WaitCode::Backoff, [0, u64::MAX])
+            }
+            Some(_) => (WaitCode::Backoff, backoff_ms(spec.retry?)),
+            None if run.cause == RunCause::Schedule => (WaitCode::NotDue, [0, spec.jitter_ms]),
+            None => (WaitCode::NotDue, [0, 0]),
+        };
+        let [must_wait, may_wait] =
+            [least, most].map(|it| at.since(from) < Duration::from_millis(it));
+        let key = (!spec.key.is_empty()).then_some(WaitCode::KeyLimit);
+        match (next.is_some() && ready_at.is_some(), may_wait, key) {
+            _ if must_wait => waits(timer),
+            (true, true, None) => waits(timer),
+            (true, false, Some(key)) if previous.is_none() => waits(key),
+            (true, false, None) => unknown([]),
+            (false, false, _) => self.in_line(spec, at, previous.is_none()),
+            _ => unknown([timer].into_iter().chain(key)),
+        }
+    }
+
+    /// The other runs that were unfinished at `at`, and that an overlap policy counts.
+    pub(super) fn unfinished_at(&self, at: Timestamp) -> impl Iterator<Item = &RunView> {
+        let counted =
+            self.others.iter().filter(|it| was_queued(it) && it.cause != RunCause::Backfill);
+        counted
+            .filter(move |it| it.scheduled_for <= at && it.finished_at.is_none_or(|end| at < end))
+    }
+
+    /// The reason that the leader recorded for a line at `at`. `None` if it may be outdated.
+    fn sampled(&self, line: &str, at: Timestamp) -> Option<Option<&LineReason>> {
+        let rows = || self.waits.iter().filter(|it| ["", line].contains(&line_of(it)));
+        rows().is_sorted_by_key(|it| it.at).then_some(())?;
+        let Some(WaitEvent::Line { reason: Some(reason), .. }) =
+            rows().rfind(|it| it.at <= at).map(|it| &it.event)
+        else {
+            return Some(None);
+        };
+        let until =
+            rows().find(|it| it.at > at).map_or(confirmed(self.rows.now), |it| match &it.event {
+                WaitEvent::Leader { last_active_at, .. } => confirmed(it.at.min(*last_active_at)),
+                WaitEvent::Line { reason, .. } if is_bare(reason) => confirmed(it.at),
+                WaitEvent::Line { .. } => it.at,
+            });
+        (at < until).then_some(Some(reason))
+    }
+
+    /// The span of a run that is in its line, or that nothing else can have held.
+    fn in_line(&self, spec: &Spec<'_>, at: Timestamp, has_joined: bool) -> Option<Expected> {
+        let key = Vec::from_iter((!spec.key.is_empty()).then_some(WaitCode::KeyLimit));
+        let actions = [AuditAction::PauseQueue, AuditAction::ResumeQueue];
+        if let Some(phrases) = self.paused(spec.queue, &actions, at) {
+            return Some(Expected(Code::Wait(WaitCode::PausedQueue), key, phrases));
+        }
+        let Some(reason) = self.sampled(&spec.line, at)? else { return unknown(key) };
+        let (code, mut phrases) = (reason.code, Vec::new());
+        let holders = |reason: &LineReason| {
+            let all = reason.holders.iter().filter(|_| reason.detail.is_some());
+            let others = all.filter(|it| self.task.recurrence.is_some() || it.task != self.task.id);
+            others.map(|it| (format!("{} {}", it.task, it.slots), true)).collect::<Vec<_>>()
+        };
+        match code {
+            WaitCode::PausedCluster | WaitCode::PausedQueue => return None,
+            WaitCode::KeyLimit if key.is_empty() || !has_joined => return unknown(key),
+            WaitCode::KeyLimit => {
+                let held = self.sampled(&key_line_name(spec.queue, spec.key), at).flatten();
+                let named = held.filter(|it| it.code == code).map(holders).unwrap_or_default();
+                return Some(Expected(Code::Wait(code), Vec::new(), named));
+            }
+            WaitCode::NoFreeSlot | WaitCode::QueueLimit => phrases = holders(reason),
+            _ => {}
+        }
+        if let Some(detail) = &reason.detail {
+            let LineReason { used, limit, .. } = reason;
+            let is_full = code == WaitCode::NoFreeSlot && *limit > 0 && used == limit;
+            phrases.extend(is_full.then(|| (format!("{used} of {limit} slots taken"), true)));
+            let is_limited = code == WaitCode::QueueLimit && *limit > 0;
+            phrases.push((format!("concurrency limit of {limit}"), is_limited));
+            phrases.push(("runs with priority".into(), detail.priority > spec.priority));
+            phrases.push(("were reserved".into(), detail.reserved_for.is_some()));
+            phrases.push(("was not responding".into(), !detail.silent.is_empty()));
+        }
+        Some(Expected(Code::Wait(code), key, phrases))
+    }
+}
+
+pub(super) fn span_at(answer: &Answer, at: Timestamp) -> Option<&Span> {
+    answer.spans.iter().find(|it| (it.from..it.to).contains(&at))
+}
+
+/// Whether a run was not skipped as it was created.
+fn was_queued(run: &RunView) -> bool {
+    run.status != TaskStatus::Skipped || run.reason_code() == Some(ReasonCode::Replaced)
+}
+
+/// Whether a row has a reason without details, which is dated less precisely.
+fn is_bare(reason: &Option<LineReason>) -> bool {
+    reason.as_ref().is_some_and(|it| it.detail.is_none())
+}
+
+/// Until when a reason is certain, if no row has ended it by `at`.
+const fn confirmed(at: Timestamp) -> Timestamp {
+    at.plus_micros(-(WAIT_AGE_MAX.as_micros() as i64))
+}
+
+/// The shortest and the longest wait for a retry.
+fn backoff_ms(retry: &RetryPolicy) -> [u64; 2] {
+    let base = retry.backoff_base_ms;
+    [if retry.backoff == Backoff::Fixed { base } else { base / 2 }, base.max(retry.backoff_max_ms)]
+}
