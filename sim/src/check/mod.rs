@@ -22,6 +22,7 @@ mod leases;
 pub mod ledger;
 pub mod levels;
 pub mod members;
+pub mod node;
 pub mod offers;
 pub mod planner;
 pub mod queued;

@@ -23,6 +23,7 @@ impl World {
             return self.check_liveness();
         }
         self.agenda.push(self.at + SAMPLE_MICROS, SimEvent::Sample);
+        self.disturb_node();
         self.l15_requests_get_replies()?;
         self.b1_within_bounds()?;
         self.maybe_restore()?;

@@ -142,7 +142,8 @@ impl World {
         let host = &mut self.nodes[who];
         let Some(driver) = &host.driver else { return Ok(()) };
         let (now, newest) = (host.clock.now(self.at).mono, driver.machine().state().changes());
-        let delay = self.config.history.pacing().delay;
+        let may_hold = host.monitor.as_ref().is_some_and(|it| it.may_hold_history());
+        let delay = if may_hold { self.config.history.pacing().delay } else { Duration::ZERO };
         if host.history.checker.l20_due_changes_are_sent(now, newest, delay, effects)? {
             self.probes.hit(Probe::HistoryDelayed);
         }

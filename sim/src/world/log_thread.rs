@@ -16,10 +16,12 @@ use dtask_core::node::{Addresses, Input, Node, NodeConfig};
 use dtask_core::rng::Rng;
 
 use super::config::{around, log_uniform};
+use super::data_directory::{DirectoryModel, s25_damage_is_detected};
 use super::disk::Disk;
 use super::event::{OperatorAction, ProcessRef, SimEvent};
 use super::trace::Probe;
 use super::{Sabotage, World};
+use crate::check::node::NodeMonitor;
 use crate::check::slow_disk::SyncRecord;
 use crate::check::{Verdict, Violation, hold};
 
@@ -41,6 +43,7 @@ pub struct LogThread {
     /// Until this time, each sync takes this long, as on the other nodes.
     shared_stall: (u64, u64),
     pub syncs: SyncRecord,
+    directory: DirectoryModel,
 }
 
 impl LogThread {
@@ -184,6 +187,8 @@ impl World {
         writer.synced();
         s4_opened_log_is_durable(&self.nodes[who].disk, who)?;
         let host = &mut self.nodes[who];
+        host.log.directory.b1_opened(&host.disk, &found.recovered)?;
+        s25_damage_is_detected(&host.disk, &found.recovered, &mut self.node_faults.rng)?;
         host.log.writer = Some(writer);
         self.create_node(who, found)
     }
@@ -243,6 +248,7 @@ impl World {
         }
         let config = self.node_config(NodeId(who as u64 + 1), recovered.incarnation);
         let host = &mut self.nodes[who];
+        host.monitor = Some(NodeMonitor::new(config.clone(), &recovered));
         host.driver = Some(Driver::new(Node::new(config, recovered)));
         host.enforced_tokens.clear();
         host.links.clear();
@@ -316,6 +322,7 @@ impl World {
         let n = group.last().map_or(0, |persist| persist.n);
         let mut ops = Vec::new();
         writer.append(&group, &mut ops);
+        host.log.directory.on_batch(&group, &ops);
         host.log.group = Some((Some(n), ops));
         self.log_sync(who);
     }
@@ -374,6 +381,9 @@ impl World {
         }
         for op in &ops {
             perform(&mut host.disk, op);
+        }
+        if let Err(violation) = host.log.directory.b1_synced(&host.disk) {
+            return self.violate(violation);
         }
         let life = ProcessRef { who, incarnation: host.incarnation };
         if let Some(writer) = &mut host.log.writer {

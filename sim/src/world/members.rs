@@ -161,7 +161,7 @@ impl World {
     pub(super) fn majority_keeps_up(&self) -> bool {
         let table = self.chain.members().now();
         let keeps_up = |who: &usize| {
-            let host = self.nodes.get(*who);
+            let host = self.nodes.get(*who).filter(|host| host.faults.stalled_until <= self.at);
             host.is_some_and(|host| host.is_up() && host.applied + BEHIND_MAX >= self.chain.len())
         };
         2 * table.all(MemberRole::Voter).filter(keeps_up).count()

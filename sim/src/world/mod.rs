@@ -17,6 +17,7 @@ pub mod client;
 pub mod clock;
 pub mod config;
 mod coverage;
+mod data_directory;
 pub mod database;
 pub mod degraded;
 pub mod disk;
@@ -41,6 +42,7 @@ pub mod names;
 pub mod net;
 pub mod node;
 mod node_effects;
+mod node_faults;
 mod operations;
 pub mod operator;
 mod outgoing;
@@ -141,6 +143,7 @@ pub struct World {
     rng: Generators,
     net: Net,
     nodes: Vec<NodeHost>,
+    node_faults: node_faults::NodeFaults,
     releases: Releases,
     membership: MembershipOperator,
     recovery: Recovery,
@@ -244,6 +247,7 @@ impl World {
                 degradation: root.fork("odd"),
                 clog: root.fork("clog"),
             },
+            node_faults: node_faults::NodeFaults::draw(root.fork("node faults"), &config),
             releases: Releases::draw(&mut root.fork("programs"), config.profile, nodes.len()),
             membership: MembershipOperator::new(root.fork("enrolment")),
             recovery: Recovery::new(root.fork("recovery")),

@@ -19,6 +19,7 @@ use super::config::Config;
 use super::disk::Disk;
 use super::event::{ProcessRef, SimEvent};
 use super::log_thread::LogThread;
+use super::node_faults::Disturbances;
 use super::snapshot_thread::SnapshotThread;
 use super::trace::Probe;
 use super::transfer::HeldBytes;
@@ -28,6 +29,7 @@ use crate::check::duties::Duties;
 use crate::check::fairness::FairnessChecker;
 use crate::check::history::delay::DelayChecker;
 use crate::check::leader::LeaderChecker;
+use crate::check::node::NodeMonitor;
 use crate::check::offers::WorkerOffers;
 use crate::check::relay::Relay;
 
@@ -37,6 +39,9 @@ pub struct NodeHost {
     pub incarnation: u32,
     /// `None` while the process is down.
     pub driver: Option<Driver<Node>>,
+    /// The checkers of the running process.
+    pub monitor: Option<NodeMonitor>,
+    pub(super) faults: Disturbances,
     pub clock: MachineClock,
     pub disk: Disk,
     pub log: LogThread,
@@ -116,6 +121,8 @@ impl NodeHost {
         Self {
             incarnation: 0,
             driver: None,
+            monitor: None,
+            faults: Disturbances::default(),
             clock: MachineClock::draw(rng, config.epoch, &config.clock),
             disk: Disk::default(),
             log: LogThread::default(),
@@ -194,6 +201,7 @@ impl World {
         host.turn_at = None;
         host.wake_at = None;
         host.crash_after = None;
+        host.faults.on_crash();
         host.history = HistoryClient::default();
         host.leads_since = None;
         host.offers = WorkerOffers::default();
@@ -226,6 +234,10 @@ impl World {
         host.history.checker.on_input(driver.machine(), &input);
         host.log.syncs.on_input(host.clock.mono(at), &input);
         host.leader.on_input(host.clock.mono(at), driver.machine(), &input);
+        if let Some(monitor) = &mut host.monitor {
+            monitor.on_input(driver.machine(), host.clock.now(at), &input);
+        }
+        host.faults.wakes_early = false;
         driver.feed(host.clock.now(at), input);
         if host.turn_at.is_none() {
             let due = at + 1 + turn;
@@ -313,7 +325,10 @@ impl World {
         let Some(driver) = &mut host.driver else { return };
         let now = host.clock.now(at);
         let due = driver.sleep(now).is_some_and(|sleep| sleep.is_zero());
-        if !std::mem::take(&mut host.force_wake) && !due {
+        // P1.4: an extra wake-up is harmless, and shows work that the deadline omits.
+        let is_forced = std::mem::take(&mut host.force_wake);
+        host.faults.wakes_early &= !due && !is_forced && host.turn_at.is_none();
+        if !is_forced && !due && !host.faults.wakes_early {
             self.node_sleep(who);
             return;
         }
@@ -337,6 +352,10 @@ impl World {
         driver.flush(host.clock.now(at));
         let effects: Vec<Effect> = driver.effects().collect();
         if let Err(violation) = self.check_turn(who, &effects) {
+            self.violate(violation);
+            return;
+        }
+        if let Err(violation) = self.check_node(who, &effects) {
             self.violate(violation);
             return;
         }
@@ -368,6 +387,7 @@ impl World {
             self.violate(violation);
             return;
         }
+        self.exit_if_due(who);
         self.node_sleep(who);
     }
 
@@ -382,7 +402,10 @@ impl World {
             self.fail("B4", format!("node {} spins on {why}", who + 1));
             return;
         }
-        let due = at + host.clock.true_span(sleep).max(1);
+        let span = host.clock.true_span(sleep).max(1);
+        host.faults.wakes_early =
+            span > 1_000 && host.turn_at.is_none() && self.node_faults.rng.chance(1, 32);
+        let due = at + span - if host.faults.wakes_early { 100 } else { 0 };
         if host.wake_at.is_none_or(|wake| wake > due) {
             host.wake_at = Some(due);
             self.agenda

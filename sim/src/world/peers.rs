@@ -79,6 +79,9 @@ impl World {
         {
             return self.violate(violation);
         }
+        if let Err(violation) = self.s23_stray_message_is_ignored(who, &envelope) {
+            return self.violate(violation);
+        }
         self.corrupt_message(who, &mut envelope);
         let numbers = super::envelope_numbers(&envelope);
         self.note(who as u32 + 1, super::envelope_name(&envelope), numbers);

@@ -107,7 +107,7 @@ impl World {
         };
         let from = transfer.offset as usize;
         let to = (from + self.config.piece_bytes as usize).min(file.len());
-        let piece = SnapshotChunk {
+        let mut piece = SnapshotChunk {
             index: transfer.index,
             term: transfer.term,
             offset: transfer.offset,
@@ -115,6 +115,9 @@ impl World {
             last: to as u64 == length,
         };
         let last = piece.last;
+        if last {
+            self.corrupt_last_chunk(place, &mut piece.data);
+        }
         transfer.offset = to as u64;
         let envelope = Envelope { to: transfer.to, body: EnvelopeBody::Snapshot(piece), ..header };
         // Several chunks are in flight at once, and keep their order.

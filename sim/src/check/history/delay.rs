@@ -1,5 +1,5 @@
 //! L20: a leader whose database is idle sends each change within the configured delay, and at once
-//! if a reader on any node has asked for it. Times are those of the node's own clock.
+//! if it is not busy or a reader has asked for it. Times are those of the node's own clock.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -90,6 +90,8 @@ impl DelayChecker {
         };
         if self.wanted.is_some() || now.since(applied) >= delay {
             self.check_due(now, sent)?;
+        } else {
+            self.due_since = None;
         }
         Ok(now.since(applied) > 2 * SLACK && self.due_since.is_none())
     }
