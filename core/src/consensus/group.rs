@@ -234,6 +234,13 @@ impl RaftGroup {
             self.on_snapshot_lost(from, message.request_snapshot);
             return Ok(());
         }
+        if kind == MessageType::MsgReadIndex && view.leading {
+            let is_member = |node| self.raw.raft.prs().get(node).is_some();
+            let mut contexts = message.entries.iter();
+            if !contexts.all(|context| self.reads.take_once(&context.data, is_member)) {
+                return Ok(());
+            }
+        }
         let Some(message) = convert::message_in(from, self.id, message) else { return Ok(()) };
         match kind {
             // P3.4, P5.3, P10.2

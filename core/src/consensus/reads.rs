@@ -3,7 +3,7 @@
 //! raft-rs silently drops a request if there is no leader or no commit in the term yet, so requests
 //! are retried. Each retry has a new context, because reusing one could give a stale read.
 
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -26,6 +26,8 @@ pub(super) struct PendingReads {
     /// Each read, with the first request that can confirm it. Both are ascending.
     waiting: VecDeque<(ReadId, u64)>,
     due: bool,
+    /// The boot count and number of the newest request of each node that this one took as leader.
+    newest_taken: BTreeMap<u64, (u64, u64)>,
 }
 
 impl PendingReads {
@@ -38,6 +40,7 @@ impl PendingReads {
             last_request_tick: 0,
             waiting: VecDeque::new(),
             due: false,
+            newest_taken: BTreeMap::new(),
         }
     }
 
@@ -72,7 +75,10 @@ impl PendingReads {
 
     /// Handles a ReadIndex response, and appends the reads that it confirms to `out`.
     pub(super) fn on_response(&mut self, context: &[u8], index: u64, out: &mut Vec<(ReadId, u64)>) {
-        let Some(number) = self.parse_context(context) else { return };
+        let Some([node, boot_count, number]) = parse_context(context) else { return };
+        if (node, boot_count) != (self.node.0, self.boot_count) {
+            return;
+        }
         while let Some(&(id, first)) = self.waiting.front() {
             if first > number {
                 break;
@@ -82,19 +88,20 @@ impl PendingReads {
         }
     }
 
-    fn parse_context(&self, context: &[u8]) -> Option<u64> {
-        let words: &[[u8; 8]] = match context.as_chunks() {
-            (words, []) => words,
-            _ => return None,
-        };
-        match *words {
-            [node, boot_count, number]
-                if u64::from_le_bytes(node) == self.node.0
-                    && u64::from_le_bytes(boot_count) == self.boot_count =>
-            {
-                Some(u64::from_le_bytes(number))
-            }
-            _ => None,
-        }
+    /// Whether the leader may take a request from another node. It must not take one twice: late
+    /// heartbeat responses to the first copy would confirm every read queued before the second.
+    pub(super) fn take_once(&mut self, context: &[u8], is_member: impl Fn(u64) -> bool) -> bool {
+        let Some([node, boot_count, number]) = parse_context(context) else { return false };
+        self.newest_taken.retain(|node, _| is_member(*node));
+        let newest = self.newest_taken.entry(node).or_default();
+        let is_new = (boot_count, number) > *newest;
+        *newest = (boot_count, number).max(*newest);
+        is_new && is_member(node)
     }
+}
+
+/// Returns the node, its boot count and the request's number.
+fn parse_context(context: &[u8]) -> Option<[u64; 3]> {
+    let (&[node, boot_count, number], []) = context.as_chunks() else { return None };
+    Some([node, boot_count, number].map(u64::from_le_bytes))
 }

@@ -1,6 +1,9 @@
 //! Tests of elections, replication, leadership transfer and linearizable reads.
 
+use raft::eraftpb::MessageType;
+
 use super::cluster::RaftCluster;
+use crate::consensus::EnvelopeBody;
 use crate::consensus::ProposeError;
 use crate::consensus::RaftRole;
 use crate::id::NodeId;
@@ -150,6 +153,34 @@ fn isolated_leader_confirms_no_read_until_it_reconnects() {
     cluster.run(2_000);
     // The retry with a fresh context is answered by the new leader, and not with a stale index.
     assert!(cluster.member(leader).reads[&read] >= index);
+}
+
+#[test]
+fn duplicated_request_does_not_confirm_a_later_read() {
+    let (mut cluster, leader) = RaftCluster::with_leader(9, &[1, 2, 3]);
+    let follower = NodeId(leader.0 % 3 + 1);
+    cluster.keep_sent = true;
+    let early = cluster.machine(follower).read().expect("formed");
+    cluster.flush(follower);
+    cluster.run(50);
+    assert!(cluster.member(follower).reads.contains_key(&early));
+    let mut copies = core::mem::take(&mut cluster.sent);
+    copies.retain(|envelope| envelope.to == leader);
+    let request = MessageType::MsgReadIndex as u8;
+    assert!(copies.iter().any(|envelope| {
+        matches!(&envelope.body, EnvelopeBody::Raft(all) if all.iter().any(|it| it.kind == request))
+    }));
+
+    // The other nodes may now elect a leader and accept writes.
+    cluster.isolate(leader);
+    let read = cluster.machine(leader).read().expect("formed");
+    cluster.flush(leader);
+    for envelope in copies {
+        let now = cluster.clock();
+        cluster.machine(leader).step_peer(now, envelope);
+        cluster.flush(leader);
+    }
+    assert!(!cluster.member(leader).reads.contains_key(&read));
 }
 
 #[test]
