@@ -95,7 +95,7 @@ impl Node {
         let over = |wait: &WaitView| wait.until.is_some_and(|until| until <= self.now.wall);
         view.wait = view.wait.filter(|wait| !(by_rate(wait) && over(wait)));
         match &self.leader {
-            Some(leader) => leader.explain(&mut view),
+            Some(leader) => leader.explain(&mut view, &self.state),
             None if self.role.leader.is_none()
                 && view.status == TaskStatus::Ready
                 && view.wait.is_none() =>

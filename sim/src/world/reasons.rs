@@ -20,6 +20,10 @@ impl World {
         let Some(wait) = view.wait.as_ref().filter(|_| !view.profile.has_steps()) else {
             return Ok(());
         };
+        // A run that has begun keeps its profile after an edit. `check/leader/lines.rs` follows it.
+        if view.revision > 1 && wait.code != WaitCode::NoLeader {
+            return Ok(());
+        }
         let (profile, slots) = (&*view.profile, view.profile.conditions().needs.slots());
         let serves = |offer: &WorkerOffer| offer.serves(&profile.queue, &profile.kind);
         let fits = |offer: &WorkerOffer| offer.fits(profile) && slots <= offer.hello.slots;

@@ -94,7 +94,7 @@ impl Leader {
     /// A task's view, including the wait reasons that only the leader knows.
     pub fn task_view(&self, task: RecordRef, state: &State) -> Option<Box<TaskView>> {
         let mut view = Box::new(state.task_view(task)?);
-        self.explain(&mut view);
+        self.explain(&mut view, state);
         Some(view)
     }
 
@@ -104,7 +104,7 @@ impl Leader {
     }
 
     /// Adds the reason why a ready task is not running (S27), or why a due schedule does not fire.
-    pub fn explain(&self, view: &mut TaskView) {
+    pub fn explain(&self, view: &mut TaskView, state: &State) {
         // A pause or a limit takes precedence over a lack of workers.
         if view.wait.as_ref().is_some_and(|wait| wait.code.is_intentional()) {
             return;
@@ -125,7 +125,9 @@ impl Leader {
         if view.status != TaskStatus::Ready || !self.workers.sessions().may_scan() {
             return;
         }
-        let profile = &view.profile;
+        // A run that has begun keeps its queue, type and requirements when its task is edited.
+        let task = state.find(&view.id).filter(|task| task.serial.0 == view.serial);
+        let profile = task.and_then(|task| state.queued_profile(task)).unwrap_or(&view.profile);
         let (code, message) =
             self.wait_reason(&profile.queue, &profile.kind, &profile.conditions().needs);
         let since = view.updated_at;

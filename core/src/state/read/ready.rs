@@ -4,7 +4,7 @@
 use crate::change_list::ChangeList;
 use crate::id::{RecordRef, Slot};
 use crate::limits;
-use crate::spec::WorkerRequirements;
+use crate::spec::{Profile, WorkerRequirements};
 use crate::state::State;
 use crate::state::index::keys::{KeyId, KeyWaiters};
 use crate::state::index::queues::{ClassId, QueueId};
@@ -160,6 +160,12 @@ impl State {
         let mut line = self.classes.walk(self.records.slab(), class).take(limits::POSITION_MAX);
         let before = line.position(|slot| slot == run)?;
         u32::try_from(before + 1).ok()
+    }
+
+    /// The profile of the task's newest queued run.
+    pub(crate) fn queued_profile(&self, task: RecordRef) -> Option<&Profile> {
+        let run = self.records.get(self.queued_run(task.slot)?)?;
+        Some(&self.records.profile(run.profile)?.profile)
     }
 
     /// The slot of the task's newest queued run.

@@ -96,12 +96,6 @@ impl<'a> Facts<'a> {
         });
         let is_placed = wait.as_ref().is_none_or(|wait| wait.position == position);
         hold!("S27", is_placed, "{id} is at position {position:?}, but shows {wait:?}");
-        // The leader describes the queue and type of the task, even if its run has kept older ones.
-        let (queue, kind) = (&*view.profile.queue, &*view.profile.kind);
-        let own = (queue, kind, &view.profile.conditions().needs);
-        if queued.as_ref().is_some_and(|(_, it)| (it.queue, it.kind, it.needs) != own) {
-            return Ok(());
-        }
         let is_true = match (queued, wait) {
             (Some((_, line)), Some(wait))
                 if logged.is_none() && view.status == TaskStatus::Ready =>
