@@ -51,6 +51,9 @@ impl CommittedLog {
             let failing = self.failures.failing(self.state.at(), &self.state);
             self.ledger.s46_failures_are_reported(&failing)?;
         }
+        if index.is_multiple_of(32) {
+            self.ledger.s46_troubles_are_exact(&self.state, &self.failures)?;
+        }
         if index.is_multiple_of(8) && self.state.stored() == self.state.changes() {
             self.ledger.l17_finished_records_are_evicted(&self.state)?;
         }

@@ -12,7 +12,7 @@ use dtask_core::spec::{NotifyEvent, Overlap};
 use dtask_core::state::Fire;
 use dtask_core::time::Timestamp;
 
-use super::{Ledger, RecordKind};
+use super::{Ledger, LedgerRecord, RecordKind};
 use crate::check::{Verdict, hold};
 
 /// A failure counts for at least this long.
@@ -24,6 +24,17 @@ pub(super) struct Alerts {
     notified: BTreeSet<(u64, NotifyEvent)>,
     /// Finished runs of one-off tasks, by queue and type.
     results: BTreeMap<(Box<str>, Box<str>), Results>,
+    /// When each run's latest attempt was retried, and how many retries the run has used.
+    retried: BTreeMap<u64, (Timestamp, u32)>,
+    /// The run whose attempt was closed last, until its result is recorded.
+    closing: Option<u64>,
+}
+
+impl Alerts {
+    pub(super) fn on_close(&mut self, run: u64, retry: Option<(Timestamp, u32)>) {
+        self.retried.extend(retry.filter(|(_, used)| *used > 0).map(|retry| (run, retry)));
+        self.closing = retry.is_none().then_some(run);
+    }
 }
 
 /// What a fire time means for the `missed` and `overlap` streaks of its schedule.
@@ -39,7 +50,42 @@ pub(super) struct FireSkip {
 #[derive(Clone, Debug, Default)]
 struct Results {
     failures: Vec<Timestamp>,
-    has_success: bool,
+    first_at: Option<Timestamp>,
+    last_success_at: Option<Timestamp>,
+    /// The failures that no recovery has cleared, and their attempts.
+    counted: Vec<Timestamp>,
+    attempts: u32,
+    succeeded: u64,
+    successes_in_a_row: u64,
+    failures_in_a_row: u64,
+    /// The latest entry with a result, and whether it had a success, a failure, and a result
+    /// without a worker's report. With all three, the ledger does not know their order.
+    latest: (u64, [bool; 3]),
+    is_unordered: bool,
+}
+
+impl Results {
+    /// Whether 3 attempts have failed, and either 1 run in 20 or 10 in a row.
+    fn is_reported(&self, retrying: &[(Timestamp, u32)]) -> bool {
+        let attempts = self.attempts + retrying.iter().map(|(_, used)| used).sum::<u32>();
+        let failing = (self.counted.len() + retrying.len()) as u64;
+        let streak = retrying.iter().filter(|(at, _)| Some(*at) > self.last_success_at).count();
+        attempts >= 3
+            && (19 * failing >= self.succeeded || self.failures_in_a_row + streak as u64 >= 10)
+    }
+
+    /// A reported type has recovered once its successes in a row would, at the earlier rate, have
+    /// included all its failures again, or 10 of them.
+    fn succeed(&mut self, at: Timestamp) {
+        let failed = self.counted.len() as u64;
+        let earlier = failed + self.succeeded - self.successes_in_a_row;
+        self.successes_in_a_row += 1;
+        if self.is_reported(&[]) && self.successes_in_a_row * failed >= failed.min(10) * earlier {
+            (self.counted, self.attempts) = (Vec::new(), 0);
+        }
+        self.succeeded += 1;
+        (self.failures_in_a_row, self.last_success_at) = (0, Some(at));
+    }
 }
 
 impl Ledger {
@@ -121,18 +167,85 @@ impl Ledger {
 
     /// Records the end of a run.
     pub(super) fn record_result(&mut self, serial: u64, succeeded: bool, failed: bool) {
-        let Some(run) = self.records.get(&serial) else { return };
-        let is_one_off = match run.kind {
+        let retries = self.alerts.retried.remove(&serial).map_or(0, |(_, used)| used);
+        let is_indirect = self.alerts.closing.take() != Some(serial);
+        let Some(run) = self.records.get(&serial).filter(|it| self.is_one_off(it)) else { return };
+        let failed = failed && run.flow.workflow.is_none();
+        let key = (run.profile.queue.clone(), run.profile.kind.clone());
+        let results = self.alerts.results.entry(key).or_default();
+        results.first_at.get_or_insert(self.at);
+        let [a, b, c] = if results.latest.0 == self.index { results.latest.1 } else { [false; 3] };
+        results.latest = (self.index, [a || succeeded, b || failed, c || is_indirect]);
+        results.is_unordered |= results.latest.1 == [true; 3];
+        if succeeded {
+            results.succeed(self.at);
+        } else if failed {
+            results.failures.push(self.at);
+            results.counted.push(self.at);
+            results.attempts += retries + 1;
+            results.failures_in_a_row += 1;
+            results.successes_in_a_row = 0;
+        }
+    }
+
+    fn is_one_off(&self, run: &LedgerRecord) -> bool {
+        match run.kind {
             RecordKind::OneOff => true,
             RecordKind::Run { parent } => self.records[&parent].recurrence().is_none(),
             RecordKind::Recurring { .. } | RecordKind::Rerun { .. } => false,
-        };
-        if is_one_off {
-            let key = (run.profile.queue.clone(), run.profile.kind.clone());
-            let results = self.alerts.results.entry(key).or_default();
-            results.has_success |= succeeded;
-            results.failures.extend((failed && run.flow.workflow.is_none()).then_some(self.at));
         }
+    }
+
+    /// S46: the report at `now` has exactly the failing types with their counts, as long as none of
+    /// a type's results can have expired. After an hour all of them have.
+    pub(super) fn s46_failures_are_counted(
+        &self,
+        now: Timestamp,
+        reported: &[FailingType<'_>],
+    ) -> Verdict {
+        let mut types: BTreeMap<(&str, &str), Vec<_>> =
+            reported.iter().map(|it| ((it.queue, it.kind), Vec::new())).collect();
+        types.extend(
+            self.alerts.results.keys().map(|(queue, kind)| ((&**queue, &**kind), Vec::new())),
+        );
+        for (run, retry) in
+            self.alerts.retried.iter().filter_map(|(it, retry)| Some((self.record(*it)?, retry)))
+        {
+            // A retry that has run for 10 minutes no longer counts.
+            let is_working = run.open.is_some() && now.since(retry.0) >= Duration::from_secs(600);
+            if run.done.is_none()
+                && run.flow.workflow.is_none()
+                && self.is_one_off(run)
+                && !is_working
+            {
+                types.entry((&run.profile.queue, &run.profile.kind)).or_default().push(*retry);
+            }
+        }
+        let none = Results::default();
+        for ((queue, kind), retrying) in types.into_iter().filter(|_| !self.is_restored) {
+            let found = reported.iter().find(|it| (it.queue, it.kind) == (queue, kind));
+            let results = self.alerts.results.get(&(queue.into(), kind.into())).unwrap_or(&none);
+            let has_expired = now.since(self.at) > Duration::from_secs(3_600);
+            hold!(
+                "S46",
+                !has_expired || found.is_none_or(|it| it.failed == 0),
+                "{found:?} at {now}"
+            );
+            if results.is_unordered || results.first_at.is_some_and(|at| now.since(at) >= WINDOW) {
+                continue;
+            }
+            let times =
+                || results.counted.iter().copied().chain(retrying.iter().map(|(at, _)| *at));
+            let counts = [results.counted.len() as u64, retrying.len() as u64, results.succeeded];
+            let expected =
+                results.is_reported(&retrying).then(|| (counts, times().min(), times().max()));
+            let shown = found.map(|it| {
+                ([it.failed, it.retrying, it.succeeded], Some(it.since), Some(it.task.since))
+            });
+            let is_right = shown == expected && found.is_none_or(|it| !it.error.is_empty());
+            hold!("S46", is_right, "{kind} in {queue} has {expected:?} at {now}, not {found:?}");
+        }
+        Ok(())
     }
 
     /// S46: a reported failure happened, and a queue and type with 3 recent failures and no success
@@ -151,7 +264,8 @@ impl Ledger {
                 "{it:?} is reported; {failed} runs failed and {retrying} have started and not ended"
             );
         }
-        for ((queue, kind), results) in self.alerts.results.iter().filter(|it| !it.1.has_success) {
+        for ((queue, kind), results) in self.alerts.results.iter().filter(|it| it.1.succeeded == 0)
+        {
             let recent = results.failures.iter().filter(|at| self.at.since(**at) < WINDOW).count();
             let found = reported.iter().find(|it| (it.queue, it.kind) == (&**queue, &**kind));
             hold!(

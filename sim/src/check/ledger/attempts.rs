@@ -151,6 +151,7 @@ impl Ledger {
         if close.outcome == AttemptOutcome::Interrupted {
             record.counted -= 1;
         }
+        self.alerts.on_close(serial, retried.then_some((entry.at, record.counted)));
         if retried {
             record.not_before = entry.at.plus_micros(least);
             record.due_by = entry.at.plus_micros(most);

@@ -37,6 +37,7 @@ mod runs;
 mod settings;
 mod steps;
 mod stops;
+mod troubles;
 mod views;
 mod waiting;
 mod waits;
