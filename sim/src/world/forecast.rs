@@ -1,18 +1,19 @@
 //! S83: a forecast predicts what a whole cluster does. A calm cluster with real workers runs a
 //! scripted workload, and its history is compared with a forecast that has the same durations.
 
+mod figures;
 pub mod script;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dtask_core::api::{Mutation, Request};
+use dtask_core::id::InstanceId;
 use dtask_core::rng::Rng;
 use dtask_core::spec::ReasonCode;
-use dtask_core::spec::steps;
-use dtask_core::state::view::{RunView, TaskStatus};
+use dtask_core::state::view::{RunCause, RunView, TaskStatus};
 use dtask_core::time::Timestamp;
-use dtask_explain::forecast::{self, Event, Model, Options, RUNS_MAX, Start};
+use dtask_explain::forecast::{self, Event, Model, Options, RUNS_MAX, Start, Trial};
 
 use self::script::{Script, TICK, key_of};
 use super::call::ClientCall;
@@ -65,16 +66,6 @@ impl FinishedRun {
     }
 }
 
-/// The figures of one key, with waits in ticks.
-#[derive(Debug, Default, PartialEq, Eq)]
-struct Figures {
-    runs: u64,
-    skipped: u64,
-    failed: u64,
-    total_wait: i64,
-    longest_wait: i64,
-}
-
 const fn tick(at: Timestamp) -> i64 {
     at.as_micros() / TICK
 }
@@ -87,20 +78,12 @@ pub fn compare(seed: u64) -> Result<Vec<FinishedRun>, Violation> {
     let mut world = World::new(config, Sabotage::Honest);
     let model = world.run_script(Script::draw(Rng::new(seed).fork("forecast"), from))?;
 
-    let mut predicted = Vec::new();
-    let mut collect = |event: Event<'_>| {
-        let Event::Finished { task, run } = event else { return };
-        let key =
-            task.strip_prefix('@').map_or_else(|| key_of(task), |index| format!("job{index}"));
-        predicted.push(FinishedRun::new(key, run));
-    };
     let span = Duration::from_micros(SPAN);
     let options = Options { seed, span, overtime: Duration::ZERO, buckets: 1, runs_max: RUNS_MAX };
-    let trial = forecast::run(&model, Start::Idle(from), &options, &mut collect)
-        .map_err(|error| Violation::new("S83", format!("the forecast fails: {error}")))?;
-    predicted.sort();
-
-    let (actual, figures) = world.recorded_runs();
+    let (trial, predicted) = predict(&model, Start::Idle(from), &options)?;
+    let runs = world.recorded_runs().into_iter();
+    let mut actual: Vec<_> = runs.map(|(id, run)| FinishedRun::new(key_of(id), run)).collect();
+    actual.sort();
     let extra = |runs: &[FinishedRun], others: &[FinishedRun]| -> Vec<FinishedRun> {
         runs.iter().filter(|run| !others.contains(run)).take(3).cloned().collect()
     };
@@ -111,20 +94,36 @@ pub fn compare(seed: u64) -> Result<Vec<FinishedRun>, Violation> {
         extra(&predicted, &actual),
         extra(&actual, &predicted)
     );
-    let ticks = |span: Duration| span.as_micros() as i64 / TICK;
-    for (key, actual) in &figures {
-        let predicted = trial.tasks.get(&**key).map(|task| Figures {
-            runs: task.runs,
-            skipped: task.skipped.values().sum(),
-            failed: task.failed,
-            total_wait: ticks(task.total_wait),
-            longest_wait: task.latest.map_or(0, |latest| ticks(latest.wait)),
-        });
-        hold!("S83", predicted.as_ref() == Some(actual), "{key} has {actual:?}, not {predicted:?}");
+    world.check_figures(&trial, &options)?;
+
+    // A shorter window counts only its own runs, and follows them to their end or not at all.
+    let seconds = Rng::new(seed).fork("window").range(30, 85);
+    let short =
+        Options { span: Duration::from_secs(seconds), buckets: seconds as usize, ..options };
+    for options in [short, Options { overtime: span, ..short }] {
+        world.check_figures(&predict(&model, Start::Idle(from), &options)?.0, &options)?;
     }
-    let (predicted, peak) = (trial.slots.peak(), world.recorded_peak_slots());
-    hold!("S83", predicted == peak, "at most {peak} slots were in use, not {predicted}");
+    world.check_backup(model, from + short.span, &options)?;
     Ok(actual)
+}
+
+/// A trial, and its finished runs in order.
+fn predict(
+    model: &Model,
+    start: Start,
+    options: &Options,
+) -> Result<(Trial, Vec<FinishedRun>), Violation> {
+    let mut runs = Vec::new();
+    let mut collect = |event: Event<'_>| {
+        let Event::Finished { task, run } = event else { return };
+        let key =
+            task.strip_prefix('@').map_or_else(|| key_of(task), |index| format!("job{index}"));
+        runs.push(FinishedRun::new(key, run));
+    };
+    let trial = forecast::run(model, start, options, &mut collect)
+        .map_err(|error| Violation::new("S83", format!("the forecast fails: {error}")))?;
+    runs.sort();
+    Ok((trial, runs))
 }
 
 impl World {
@@ -177,56 +176,55 @@ impl World {
         self.agenda.push(at, SimEvent::Retry(Box::new(call)));
     }
 
-    /// The runs in history, sorted, and the figures that follow from them.
-    fn recorded_runs(&self) -> (Vec<FinishedRun>, BTreeMap<String, Figures>) {
-        let first_attempts = self.history.attempts().filter(|row| row.view.attempt == 1);
-        let starts: BTreeMap<_, _> =
-            first_attempts.map(|row| ((&*row.task_id, row.run), row.view.opened_at)).collect();
+    /// The runs in history with their task ids, in the order of ids and numbers.
+    fn recorded_runs(&self) -> Vec<(&str, &RunView)> {
         let one_offs = self.history.tasks().filter(|row| row.view.recurrence.is_none());
         let one_offs =
             one_offs.filter_map(|row| Some((&*row.view.id, row.view.last_run.as_ref()?)));
-        let (mut runs, mut all) = (Vec::new(), BTreeMap::<String, Figures>::new());
         let rows = self.history.runs().map(|row| (&*row.task_id, &row.view)).chain(one_offs);
         let mut rows: Vec<_> = rows.collect();
         rows.sort_by_key(|(id, run)| (*id, run.run));
-        // A schedule is late from the first fire time whose run was replaced.
-        let mut replaced_since = BTreeMap::new();
-        for (id, run) in rows {
-            runs.push(FinishedRun::new(key_of(id), run));
-            let figures = all.entry(key_of(id)).or_default();
-            figures.runs += 1;
-            figures.failed += u64::from(run.status == TaskStatus::Failed);
-            if run.status == TaskStatus::Skipped {
-                figures.skipped += 1;
-                if let Some(end) =
-                    run.finished_at.filter(|_| run.reason_code() == Some(ReasonCode::Replaced))
-                {
-                    let since = *replaced_since.entry(id).or_insert(run.scheduled_for);
-                    figures.longest_wait = (tick(end) - tick(since)).max(figures.longest_wait);
-                }
-            } else if let Some(end) = starts.get(&(id, run.run)).copied().or(run.finished_at) {
-                figures.total_wait += tick(end) - tick(run.scheduled_for);
-                let since = replaced_since.remove(id).unwrap_or(run.scheduled_for);
-                figures.longest_wait = (tick(end) - tick(since)).max(figures.longest_wait);
-            }
-        }
-        runs.sort();
-        (runs, all)
+        rows
     }
 
-    fn recorded_peak_slots(&self) -> u64 {
-        let mut changes = BTreeMap::<i64, i64>::new();
-        for row in self.history.attempts() {
-            let profile = self.history.task(&row.task_id).map(|task| &task.view.profile);
-            let Some(profile) = profile.filter(|it| *it.kind != *steps::KIND) else { continue };
-            let slots = i64::from(profile.conditions().needs.slots());
-            *changes.entry(tick(row.view.opened_at)).or_default() += slots;
-            *changes.entry(row.view.finished_at.map_or(i64::MAX, tick)).or_default() -= slots;
+    /// A forecast from a backup continues the running attempts, also on a worker that the model
+    /// lacks, and counts each unfinished and each later run once.
+    fn check_backup(&self, mut model: Model, at: Timestamp, options: &Options) -> Verdict {
+        let Some(state) = self.state_at(at) else { return Ok(()) };
+        let (at, runs) = (state.at(), self.recorded_runs());
+        for (job, arrival) in model.templates.iter().zip(std::mem::take(&mut model.arrivals)) {
+            let times = runs.iter().filter(|it| *it.0 == *job.id).map(|it| it.1.scheduled_for);
+            model
+                .actual
+                .insert(job.id.clone(), times.map(|at| (at, arrival.attempts.clone())).collect());
         }
-        let in_use = changes.values().scan(0, |sum, change| {
-            *sum += change;
-            Some(*sum)
-        });
-        in_use.max().unwrap_or(0) as u64
+        model.workers.truncate(2);
+        model.tasks.truncate(3);
+        let open = state.open_attempts().filter(|it| it.instance != InstanceId::SCHEDULER);
+        let open: Vec<_> = open.map(|it| Some(it.token)).collect();
+        let (trial, predicted) = predict(&model, Start::Backup(Box::new(state)), options)?;
+        let mut counts = BTreeMap::<&str, u64>::new();
+        for (id, run) in runs.iter().filter(|(_, run)| run.finished_at > Some(at)) {
+            let actual = FinishedRun::new(key_of(id), run);
+            // A run that expires between attempts depends on others, and one that was ending has
+            // outlasted its sample.
+            let is_certain = open.contains(&run.token)
+                && actual.started.is_some()
+                && actual.finished > Some(tick(at) + 1);
+            hold!(
+                "S83",
+                !is_certain || predicted.contains(&actual),
+                "a backup at {at} loses {actual:?}"
+            );
+            let is_known = run.cause == RunCause::Schedule || run.scheduled_for <= at;
+            *counts.entry(id).or_default() += u64::from(is_known);
+        }
+        for (id, runs) in counts.into_iter().filter(|(id, _)| !id.contains('~')) {
+            let it = trial.tasks.get(id).cloned().unwrap_or_default();
+            let ended = it.succeeded + it.failed + it.cancelled + it.skipped.values().sum::<u64>();
+            let is_right = it.runs == runs && runs == ended + it.unstarted + it.unfinished;
+            hold!("S83", is_right, "{id} has {runs} runs from {at} on, not {it:?}");
+        }
+        Ok(())
     }
 }
