@@ -3,6 +3,7 @@
 
 mod fields;
 mod runs;
+mod warnings;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -147,6 +148,7 @@ impl RestoreBaseline {
         comparison.no_unknown_tasks(|id| self.unfinished.contains_key(id))?;
         comparison.finished_tasks(remembers_all_ids)?;
         comparison.open_attempts()?;
+        comparison.lost_actions()?;
         comparison.cluster()
     }
 

@@ -16,9 +16,9 @@ use crate::check::history::batches::s18_batch_size_changes_no_row;
 use crate::check::{Verdict, Violation, hold};
 
 /// The entries between two snapshots of an empty state. Each row adds one, which bounds the cost.
-const PERIOD_MIN: u64 = 48;
+const PERIOD_MIN: u64 = 96;
 /// The bytes of damaged copies that are loaded for each snapshot.
-const DAMAGED_BYTES: usize = 96 << 10;
+const DAMAGED_BYTES: usize = 48 << 10;
 /// An item of a snapshot starts with its kind and its length.
 const ITEM_HEAD: usize = 5;
 

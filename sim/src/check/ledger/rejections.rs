@@ -3,6 +3,7 @@
 use dtask_core::api::{Accepted, BackfillRange, Mutation, Rejection, Reply, Request};
 use dtask_core::member::LEVEL_2;
 use dtask_core::spec::{RecurrenceRule, Schedule};
+use dtask_core::state::RerunKind;
 use dtask_core::state::view::TaskStatus;
 
 use super::views::hold_fields;
@@ -42,6 +43,31 @@ impl Ledger {
                 Reply::Rejected(Rejection::Invalid { field, .. }),
             ) if &**field == "schedule" => {
                 matches!(new.schedule, Schedule::Recurring(_)) != task.recurrence().is_some()
+            }
+            (
+                Request::Mutate(Mutation::Update { task: new, .. }),
+                Reply::Rejected(Rejection::Invalid { field, .. }),
+            ) if &**field == "cron_expr" => {
+                // Every simulated rule has further fire times, unless the schedule restricts them.
+                matches!(&new.schedule, Schedule::Recurring(it) if it.details != Default::default())
+            }
+            (
+                Request::Mutate(Mutation::Trigger { kind, past: None, .. }),
+                Reply::Rejected(Rejection::Invalid { detail, .. }),
+            ) if detail.starts_with("the latest run") => {
+                let latest = self.numbered_run(task, self.run_count(serial));
+                let is_skipped = latest.is_some_and(|run| run.status == TaskStatus::Skipped);
+                *kind == RerunKind::RetryLatest && is_skipped && task.failures > 0
+            }
+            (
+                Request::Mutate(Mutation::Resume { past, .. }),
+                Reply::Rejected(Rejection::Invalid { field, .. }),
+            ) if &**field == "id"
+                && task.rerun_index == 0
+                && past.as_ref().is_none_or(|it| it.view.serial == serial) =>
+            {
+                task.recurrence().is_some_and(|it| it.details.max_runs.is_some())
+                    && self.level_3_since.is_none_or(|since| task.done_at <= since)
             }
             (
                 Request::Mutate(Mutation::Backfill { range: Some(range), .. }),

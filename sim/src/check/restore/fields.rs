@@ -92,6 +92,10 @@ impl Comparison<'_> {
         }
 
         self.no_run_is_lost(known, task)?;
+        self.dependencies_hold(known, &view)?;
+        if source == Source::History {
+            self.warnings_have_reasons(known, task)?;
+        }
         // The restore advances time and resolves dependencies, which can finish a run that has
         // conditions.
         let (runs, now) = (restored.run_views(task), Some(restored.at()));
@@ -182,7 +186,7 @@ impl Comparison<'_> {
         Ok(())
     }
 
-    fn warnings_of(&self, id: &str) -> impl Iterator<Item = &str> {
+    pub(super) fn warnings_of(&self, id: &str) -> impl Iterator<Item = &str> {
         let prefix = format!("task {id}: ");
         self.warnings.iter().filter_map(move |line| line.strip_prefix(&prefix))
     }
