@@ -236,7 +236,10 @@ impl<'a> Causes<'a> {
             // A trigger cuts the backoff of a one-off task short.
             let is_timed =
                 at < timer.start && (spec.recurrence.is_some() || is_undisturbed(wait.from));
-            let knows_pauses = reader.is_recorded(at) && reader.has_changes_since(at, change);
+            // An earlier gap can hide the start of a pause that still lasts.
+            let known = self.task.times.iter().copied().filter(|time| *time <= at).max();
+            let since = known.map_or(wait.from, |time| time.max(wait.from));
+            let knows_pauses = reader.is_recorded(at) && reader.has_changes_since(since, change);
             possible = match self.hold_at(wait, &spec, at, knows_pauses) {
                 Ok(span) => return Ok(span),
                 Err(_) if is_timed => return Ok(self.held(WaitCode::Backoff, wait)),

@@ -321,6 +321,19 @@ fn unstarted_run_is_not_blamed_where_a_pause_may_be_unrecorded() {
 }
 
 #[test]
+fn unstarted_run_is_not_blamed_after_a_gap_that_may_hide_a_pause() {
+    let mut history =
+        History::new(TaskDraft { overlap: Some(Overlap::BufferAll), ..cron(NIGHTLY) });
+    history.gap();
+    history.leader(50, None, 50);
+    history.success(-DAY, None, 100, 300);
+    history.success(0, None, 300, 310);
+    let mut blamed = codes(&history);
+    blamed.retain(|span| span.ends_with("previous_run"));
+    assert_eq!(blamed, ["100..300 previous_run"]);
+}
+
+#[test]
 fn queued_backfill_has_spans() {
     let mut history = History::new(cron(NIGHTLY));
     history.line(0, reason(WaitCode::NoFreeSlot));
