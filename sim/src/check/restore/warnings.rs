@@ -46,7 +46,14 @@ impl Comparison<'_> {
         let agree = self.rows_agree(known, &runs, &before);
 
         let is_clear = agree && known.next_run_at.is_some();
-        hold!("S45", !is_clear || !says("paused by"), "the rows of {id} agree, but {warnings:?}");
+        hold!(
+            "S45",
+            !is_clear || !says("paused by"),
+            "the rows of {id} agree, but {warnings:?}; the backup has {before:?} through change {}, \
+             and history has {:?}",
+            self.backup.changes(),
+            Vec::from_iter(self.history.runs_of(id, *serial))
+        );
         for run in &runs {
             let is_manual = matches!(run.cause, RunCause::Trigger | RunCause::Retry);
             let lacks_payload = is_manual && !before.iter().any(|it| it.run == run.run);

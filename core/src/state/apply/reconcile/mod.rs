@@ -32,6 +32,7 @@ use crate::limits;
 use crate::seeded_bugs::Bug;
 use crate::spec::conditions::KEEP_FOREVER;
 use crate::state::outbox::{AttemptRow, ChangeRef, HistoryOutbox, RunRow, TaskRow};
+use crate::state::rows::record::Phase;
 use crate::state::view::TaskView;
 use crate::state::{AuditAction, Changes, RestoreError, State};
 use crate::time::Timestamp;
@@ -97,6 +98,8 @@ pub struct Reconciler {
     backfilled: BTreeSet<Box<str>>,
     /// The settings changed after the backup, so the default retention since then is unknown.
     settings_changed: bool,
+    /// The runs that waited for their key in the backup. Evicting the key's holder queues them.
+    behind_keys: BTreeSet<Slot>,
     report: ReconcileReport,
 }
 
@@ -135,7 +138,11 @@ impl Reconciler {
         }
         let (owned, plans, report) =
             (OwnedRows::of(&state), BTreeMap::new(), ReconcileReport::default());
+        let is_behind_key = |slot: &Slot| {
+            state.records.get(*slot).is_some_and(|it| matches!(it.phase, Phase::BehindKey))
+        };
         Ok(Self {
+            behind_keys: state.records.slab().slots().filter(is_behind_key).collect(),
             links: DependencyLinks::of(&state),
             expected,
             missing: Vec::new(),

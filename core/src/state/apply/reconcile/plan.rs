@@ -71,7 +71,11 @@ impl Reconciler {
     pub(super) fn known_runs(&self, view: &TaskView, rows: &[RunRow]) -> BTreeMap<u32, RunView> {
         let before = self.series_in_backup(view);
         let held = before.iter().flat_map(|it| it.live.values());
-        let held = held.filter_map(|&slot| self.state.run_view(slot));
+        let held = held.filter_map(|&slot| {
+            let run = self.state.run_view(slot)?;
+            let was_waiting = self.behind_keys.contains(&slot) && run.status == TaskStatus::Ready;
+            Some(if was_waiting { RunView { status: TaskStatus::Waiting, ..run } } else { run })
+        });
         // Upholds S45: a deposed leader's uncommitted entries may have reused a change number. So a
         // row with any number counts if its run has finished or is unknown to the backup.
         let is_newer = |run: &&RunRow| {
