@@ -1,5 +1,9 @@
 //! The `dtask-sim` binary. It does nothing in a madsim build, which only runs tests.
 
+#[cfg(not(madsim))]
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 #[cfg(madsim)]
 fn main() {}
 

@@ -6,6 +6,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use clap::Parser as _;
 use dtask_core::switches::{ON, REACHED, SWITCHES};
 
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> anyhow::Result<()> {
     for site in std::env::var("DTASK_MUTANTS").unwrap_or_default().split_terminator(',') {
         SWITCHES[site.parse::<usize>()?].store(ON, Relaxed);
