@@ -13,6 +13,7 @@ use crate::api::Reply;
 use crate::effect::Effect;
 use crate::frame::{AttachedChunk, LeaderFrame, Pipe};
 use crate::id::{RecordRef, Ticket, Token};
+use crate::limits::OUTPUT_TAIL_BYTES_MAX;
 use crate::machine::Outbox;
 use crate::tail;
 
@@ -141,9 +142,9 @@ impl OutputRelay {
             }
             // Upholds S28. This chunk was in flight for another reader when this one arrived. The
             // worker was asked to rewind to `next`, and still has that output.
-            if attached
-                .is_some_and(|kept| kept.retained_from <= reader.next && reader.next < offset)
-            {
+            let least_kept = end.saturating_sub(OUTPUT_TAIL_BYTES_MAX as u64);
+            let retained_from = attached.map_or(least_kept, |kept| kept.retained_from);
+            if (retained_from..offset).contains(&reader.next) {
                 continue;
             }
             // Any other chunk beyond `next` means that the worker has lost the output in between.
