@@ -106,7 +106,9 @@ fn count_lines(
         if seeds == 0 && outer.is_none_or(|&(_, is_reached)| is_reached) {
             writeln!(list, "{site} ({} lines)", site.lines.clone().count())?;
         }
-        lines.extend(site.lines.clone().map(|line| ((&site.file, line), (site, seeds > 0))));
+        // A block's first line has its condition, which belongs to the enclosing block.
+        let own = site.lines.clone().skip(usize::from(site.lines.start() < site.lines.end()));
+        lines.extend(own.map(|line| ((&site.file, line), (site, seeds > 0))));
     }
     for (site, is_reached) in lines.into_values() {
         count(modules, site, Column::Lines);

@@ -229,6 +229,7 @@ impl<'ast> Visit<'ast> for Finder<'_> {
 
     fn visit_expr_binary(&mut self, it: &'ast syn::ExprBinary) {
         let boundary = match it.op {
+            BinOp::And(_) if self.text(it).starts_with("Bug::") => return,
             op if is_logical(op) => {
                 self.condition(&it.left);
                 return self.condition(&it.right);

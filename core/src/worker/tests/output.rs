@@ -93,3 +93,7 @@ fn readers_end_with_the_session_and_resume_by_offset() {
     let effects = bench.receive(follow(5, 3));
     assert_eq!(chunks(&effects), [(3, Bytes::from_static(b"def"), false)]);
 }
+
+// The leader tells a gap from a chunk in flight for another reader by the chunk's size.
+const _: () =
+    assert!(crate::worker::config::OUTPUT_CHUNK_BYTES >= crate::limits::OUTPUT_TAIL_BYTES_MAX);

@@ -1,6 +1,6 @@
 //! Loads under which a leader's budgets bind. A simulated cluster seldom has the hundreds of due
 //! fire times or the competing bulk loads that this takes, so each seed ends with one such load on
-//! a [`Rig`]: a single node with scripted workers, the ledger and the checkers of a leader.
+//! a `Rig`: a single node with scripted workers, the ledger and the checkers of a leader.
 
 mod bursts;
 mod contention;
