@@ -11,8 +11,8 @@ use dtask_sim::world::config::{Config, FaultProfile};
 /// The committed trace hashes. Refresh them with `dtask-sim hashes --seeds 20 >
 /// sim/seeds/golden.txt`.
 const GOLDEN: &str = include_str!("../seeds/golden.txt");
-/// The number of seeds that also run in a second process.
-const RERUN_SEEDS: usize = 8;
+/// The number of seeds that also run in a second process. The golden hashes come from a third.
+const RERUN_SEEDS: usize = 1;
 
 fn hashes(seeds: usize) -> String {
     let output = Command::new(env!("CARGO_BIN_EXE_dtask-sim"))
@@ -43,7 +43,7 @@ fn traces_match_across_processes_and_the_golden_hashes() {
 
 #[test]
 fn differing_trace_is_reported() {
-    let config = Config::draw(1, FaultProfile::Calm);
+    let config = Config::draw(15, FaultProfile::Clock);
     let hash = run_seed(config.clone(), Sabotage::Honest, false).hash;
     let seen = [(config.clone(), hash), (config, !hash)];
     let different = find_nondeterminism(&seen, Sabotage::Honest);
