@@ -57,22 +57,14 @@ pub(super) fn read_limits(from: &mut Cursor<'_>) -> Result<LimitsPatch, DecodeEr
     let mut new =
         LimitsPatch { concurrency: read_patch(from, Cursor::u32)?, ..LimitsPatch::default() };
     while from.remaining() > 0 {
-        // Each limit comes at most once, in order, and only if it changes.
-        let is_kept = match from.u8()? {
-            limit::RATE if new.rate == Patch::Keep && new.per_key == Patch::Keep => {
+        match from.u8()? {
+            limit::RATE => {
                 new.rate = read_patch(from, |from| {
                     Ok(Rate { starts: from.u32()?, period_ms: from.u64()? })
                 })?;
-                new.rate == Patch::Keep
             }
-            limit::PER_KEY if new.per_key == Patch::Keep => {
-                new.per_key = read_patch(from, Cursor::u32)?;
-                new.per_key == Patch::Keep
-            }
+            limit::PER_KEY => new.per_key = read_patch(from, Cursor::u32)?,
             other => return Err(DecodeError::Tag("a limit", other)),
-        };
-        if is_kept {
-            return Err(DecodeError::Tag("a limit's new value", patch::KEEP));
         }
     }
     Ok(new)
