@@ -2,12 +2,12 @@
 //! periods, and cron expressions that restrict the time and the day of the week. Their zone is UTC
 //! or Paris, where a simulation starts just before a daylight saving change of 2026.
 
-use dtask_core::spec::{DstFold, DstGap, RecurrenceRule};
+use dtask_core::spec::{DstFold, DstGap};
 use dtask_core::time::Timestamp;
 
 const SECOND: i64 = 1_000_000;
-const HOUR: i64 = 3_600 * SECOND;
-const DAY: i64 = 24 * HOUR;
+pub const HOUR: i64 = 3_600 * SECOND;
+pub const DAY: i64 = 24 * HOUR;
 pub const WEEKDAYS: [&str; 7] = ["sun", "mon", "tue", "wed", "thu", "fri", "sat"];
 /// 2026-03-29T01:00:00Z: Paris goes from 02:00 to 03:00.
 pub const SPRING: i64 = 1_774_746_000 * SECOND;
@@ -52,21 +52,8 @@ impl Pattern {
 }
 
 impl ReferenceCalendar {
-    /// Returns `None` for a rule that the workload does not generate. A period without an origin
-    /// counts from `first`, its first fire time.
-    pub fn of(rule: &RecurrenceRule, first: Timestamp) -> Option<Self> {
-        match rule {
-            RecurrenceRule::Every { period_ms, start } => Some(Self::Every {
-                start: start.unwrap_or(first).as_micros(),
-                period: *period_ms as i64 * 1_000,
-            }),
-            RecurrenceRule::Cron { expr, zone, gap, fold } => {
-                Self::of_cron(expr, &**zone == "Europe/Paris", *gap, *fold)
-            }
-        }
-    }
-
-    fn of_cron(expr: &str, paris: bool, gap: DstGap, fold: DstFold) -> Option<Self> {
+    /// Returns `None` for an expression that the workload does not generate.
+    pub fn of_cron(expr: &str, paris: bool, gap: DstGap, fold: DstFold) -> Option<Self> {
         let mut fields: Vec<&str> = expr.split(' ').collect();
         if fields.len() == 5 {
             fields.insert(0, "0");
@@ -125,42 +112,25 @@ impl ReferenceCalendar {
         };
         Timestamp::from_micros(next)
     }
+}
 
-    /// Whether `moment` is a fire time.
-    pub fn is_fire_time(self, moment: Timestamp) -> bool {
-        self.next_after(moment.plus_micros(-1)) == moment
-    }
+/// A month, which starts `first` days after 1970-01-01.
+#[derive(Clone, Copy, Debug)]
+pub struct Month {
+    pub year: i64,
+    pub number: i64,
+    pub first: i64,
+    pub days: i64,
+}
 
-    /// The number of fire times strictly between `low` and `high`.
-    pub fn between(self, low: Timestamp, high: Timestamp) -> u64 {
-        if let Self::Every { start, period } = self {
-            let below = |moment: i64| (moment - 1 - start).div_euclid(period);
-            let count = below(high.as_micros()) - below(low.as_micros() + 1);
-            return count.max(0) as u64;
-        }
-        let (mut count, mut at) = (0, self.next_after(low));
-        while at < high {
-            count += 1;
-            at = self.next_after(at);
-        }
-        count
-    }
-
-    /// The last fire time strictly between `low` and `high`.
-    pub fn last_between(self, low: Timestamp, high: Timestamp) -> Option<Timestamp> {
-        if let Self::Every { start, period } = self {
-            let steps = (high.as_micros() - 1 - start).div_euclid(period);
-            let last = Timestamp::from_micros(start + steps * period);
-            return (last > low).then_some(last);
-        }
-        let mut last = None;
-        let mut at = self.next_after(low);
-        while at < high {
-            last = Some(at);
-            at = self.next_after(at);
-        }
-        last
-    }
+/// The months from the one that has `day`. They repeat every 4 years between 1901 and 2099.
+pub fn months(day: i64) -> impl Iterator<Item = Month> {
+    let all = (day / 1_461 * 48..).scan(day / 1_461 * 1_461, |next, index| {
+        let (year, number, first) = (1970 + index / 12, index % 12 + 1, *next);
+        *next += if number == 2 { 28 + i64::from(year % 4 == 0) } else { 31 - index % 12 % 7 % 2 };
+        Some(Month { year, number, first, days: *next - first })
+    });
+    all.skip_while(move |it| it.first + it.days <= day)
 }
 
 /// The values of a field as a set of bits.
@@ -202,17 +172,5 @@ mod tests {
         assert_eq!(daily.next_after(Timestamp::from_micros(AUTUMN - DAY / 2)).as_micros(), first);
         let next = daily.next_after(Timestamp::from_micros(first)).as_micros();
         assert_eq!(next, first + DAY + 3_600 * SECOND);
-    }
-
-    #[test]
-    fn steps_are_counted_strictly_between() {
-        let every = ReferenceCalendar::Every { start: 0, period: 10 };
-        let count =
-            |low, high| every.between(Timestamp::from_micros(low), Timestamp::from_micros(high));
-        assert_eq!([count(0, 10), count(0, 11), count(0, 30), count(5, 31)], [0, 1, 2, 3]);
-        let last = |low, high| {
-            every.last_between(Timestamp::from_micros(low), Timestamp::from_micros(high))
-        };
-        assert_eq!([last(0, 10), last(0, 30)], [None, Some(Timestamp::from_micros(20))]);
     }
 }

@@ -4,10 +4,7 @@
 use dtask_core::spec::{ExcludedDate, Recurrence, RecurrenceRule};
 use dtask_core::time::Timestamp;
 
-use super::calendar::{AUTUMN, ReferenceCalendar, SPRING};
-
-const DAY: i64 = 86_400_000_000;
-const HOUR: i64 = 3_600_000_000;
+use super::calendar::{AUTUMN, DAY, HOUR, ReferenceCalendar, SPRING, months};
 
 /// The fire times of one schedule.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,19 +22,14 @@ impl Timetable {
     pub fn of(recurrence: &Recurrence, first: Timestamp) -> Option<Self> {
         let details = &recurrence.details;
         let (calendars, paris) = match &recurrence.rule {
-            RecurrenceRule::Every { .. } => {
-                (vec![ReferenceCalendar::of(&recurrence.rule, first)?], false)
+            RecurrenceRule::Every { period_ms, start } => {
+                let start = start.unwrap_or(first).as_micros();
+                (vec![ReferenceCalendar::Every { start, period: *period_ms as i64 * 1_000 }], false)
             }
             RecurrenceRule::Cron { expr, zone, gap, fold } => {
-                let one = |expr: &str| {
-                    let (expr, zone) = (expr.trim().into(), zone.clone());
-                    ReferenceCalendar::of(
-                        &RecurrenceRule::Cron { expr, zone, gap: *gap, fold: *fold },
-                        first,
-                    )
-                };
-                let all: Option<Vec<ReferenceCalendar>> = expr.split(';').map(one).collect();
-                (all?, &**zone == "Europe/Paris")
+                let paris = &**zone == "Europe/Paris";
+                let one = |expr: &str| ReferenceCalendar::of_cron(expr.trim(), paris, *gap, *fold);
+                (expr.split(';').map(one).collect::<Option<_>>()?, paris)
             }
         };
         Some(Self {
@@ -69,18 +61,12 @@ impl Timetable {
 
     /// The number of fire times strictly between `low` and `high`.
     pub fn between(&self, low: Timestamp, high: Timestamp) -> u64 {
-        if let Some(plain) = self.plain() {
-            return plain.between(low, high.min(self.until.plus_micros(1)));
-        }
-        self.all(low, high).count() as u64
+        self.divide(low, high).map_or_else(|| self.all(low, high).count() as u64, |it| it.0)
     }
 
     /// The last fire time strictly between `low` and `high`.
     pub fn last_between(&self, low: Timestamp, high: Timestamp) -> Option<Timestamp> {
-        if let Some(plain) = self.plain() {
-            return plain.last_between(low, high.min(self.until.plus_micros(1)));
-        }
-        self.all(low, high).last()
+        self.divide(low, high).map_or_else(|| self.all(low, high).last(), |it| it.1)
     }
 
     fn all(&self, low: Timestamp, high: Timestamp) -> impl Iterator<Item = Timestamp> {
@@ -88,14 +74,14 @@ impl Timetable {
         std::iter::successors(self.next_after(low), next).take_while(move |at| *at < high)
     }
 
-    /// The only calendar, if nothing restricts it. Its fire times can be counted by division, which
-    /// matters after a long outage.
-    fn plain(&self) -> Option<ReferenceCalendar> {
-        let plain = self.except.is_empty() && self.since < Timestamp::default();
-        match self.calendars.as_slice() {
-            [calendar] if plain => Some(*calendar),
-            _ => None,
-        }
+    /// Both of these by division, for an unrestricted period. That matters after a long outage.
+    fn divide(&self, low: Timestamp, high: Timestamp) -> Option<(u64, Option<Timestamp>)> {
+        let [ReferenceCalendar::Every { start, period }] = self.calendars[..] else { return None };
+        let steps = |at: Timestamp| (at.as_micros() - start).div_euclid(period);
+        let end = steps(high.plus_micros(-1).min(self.until));
+        let count = (end - steps(low)).max(0) as u64;
+        let last = (count > 0).then(|| Timestamp::from_micros(start + end * period));
+        (self.except.is_empty() && self.since < Timestamp::default()).then_some((count, last))
     }
 
     /// Whether `at` falls on an excluded date in the schedule's time zone.
@@ -109,31 +95,12 @@ impl Timetable {
             true => HOUR,
             false => 0,
         };
-        let (year, month, day) = date((at + ahead).div_euclid(DAY));
+        let day = (at + ahead).div_euclid(DAY);
+        let Some(month) = months(day).next() else { return false };
         self.except.iter().any(|except| {
-            let date = (i64::from(except.month), i64::from(except.day));
-            date == (month, day) && (except.year == 0 || i64::from(except.year) == year)
+            (except.month.into(), except.day.into()) == (month.number, day - month.first + 1)
+                && (except.year == 0 || i64::from(except.year) == month.year)
         })
-    }
-}
-
-/// The year, month and day that is `days` days after 1970-01-01.
-fn date(mut days: i64) -> (i64, i64, i64) {
-    // The calendar repeats every 4 years between 1901 and 2099.
-    let (mut year, mut month) = (1970 + days / 1_461 * 4, 1);
-    days %= 1_461;
-    loop {
-        let leap = year % 4 == 0 && (year % 100 != 0 || year % 400 == 0);
-        let long = match month {
-            2 => 28 + i64::from(leap),
-            4 | 6 | 9 | 11 => 30,
-            _ => 31,
-        };
-        if days < long {
-            return (year, month, days + 1);
-        }
-        days -= long;
-        (year, month) = if month == 12 { (year + 1, 1) } else { (year, month + 1) };
     }
 }
 
@@ -142,10 +109,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn day_numbers_convert_to_dates() {
-        let days = [0, 31, 59, 365, 789, 20_541].map(date);
-        let dates = [(1970, 1, 1), (1970, 2, 1), (1970, 3, 1), (1971, 1, 1), (1972, 2, 29)];
-        assert_eq!(days[..5], dates);
-        assert_eq!(days[5], (2026, 3, 29), "Paris changes its clocks");
+    fn steps_are_counted_strictly_between() {
+        let (at, until) = (Timestamp::from_micros, Timestamp::MAX);
+        let calendars = vec![ReferenceCalendar::Every { start: 0, period: 10 }];
+        let every = Timetable { calendars, since: at(-1), until, except: vec![], paris: false };
+        let count = |low, high| every.between(at(low), at(high));
+        assert_eq!([count(0, 10), count(0, 11), count(0, 30), count(5, 31)], [0, 1, 2, 3]);
+        assert_eq!([10, 30].map(|high| every.last_between(at(0), at(high))), [None, Some(at(20))]);
     }
 }

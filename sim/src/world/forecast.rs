@@ -13,7 +13,7 @@ use dtask_core::rng::Rng;
 use dtask_core::spec::ReasonCode;
 use dtask_core::state::view::{RunCause, RunView, TaskStatus};
 use dtask_core::time::Timestamp;
-use dtask_explain::forecast::{self, Event, Model, Options, RUNS_MAX, Start, Trial};
+use dtask_explain::forecast::{self, Arrival, Event, Model, Options, RUNS_MAX, Start, Trial};
 
 use self::script::{Script, TICK, key_of};
 use super::call::ClientCall;
@@ -25,7 +25,7 @@ use super::{Sabotage, World};
 use crate::check::{Verdict, Violation, hold};
 
 /// The comparison follows 1 of this many seeds. It does not depend on their faults.
-const ONE_SEED_IN: u64 = 29;
+const ONE_SEED_IN: u64 = 13;
 const SECOND: u64 = 1_000_000;
 /// When the workload starts. By then there is a leader, and it has all workers and schedules.
 const FROM: u64 = 10 * SECOND;
@@ -103,6 +103,13 @@ pub fn compare(seed: u64) -> Result<Vec<FinishedRun>, Violation> {
     for options in [short, Options { overtime: span, ..short }] {
         world.check_figures(&predict(&model, Start::Idle(from), &options)?.0, &options)?;
     }
+    // A model with a repeated id, a worker without a name or a missing template has no forecast.
+    let mut invalid = [model.clone(), model.clone(), model.clone()];
+    invalid[0].tasks.push(model.tasks[0].clone());
+    invalid[1].workers[0].name = "".into();
+    invalid[2].arrivals.push(Arrival { template: model.templates.len(), ..Arrival::default() });
+    let accepted = invalid.iter().position(|it| predict(it, Start::Idle(from), &short).is_ok());
+    hold!("S83", accepted.is_none(), "the invalid model {accepted:?} has a forecast");
     world.check_backup(model, from + short.span, &options)?;
     Ok(actual)
 }

@@ -33,6 +33,7 @@ pub mod handlers;
 pub mod history;
 pub mod idle;
 pub mod idle_period;
+mod inputs;
 pub mod link;
 pub mod liveness;
 pub mod log_thread;
@@ -300,6 +301,7 @@ impl World {
 
     /// Runs all phases, or until an invariant is violated.
     pub fn run(mut self) -> RunOutcome {
+        self.failure = inputs::run(self.config.seed).err();
         for node in 0..self.config.nodes {
             let at = self.rng.operator.below(500_000);
             self.agenda.push(at, SimEvent::Fault(event::OperatorAction::Restart(node)));

@@ -333,7 +333,7 @@ impl RestoredCluster {
 }
 
 /// The worker's report. Most retries fail, so that runs use up the retries that they have left.
-fn report(given: &Assignment) -> AttemptReport {
+pub(super) fn report(given: &Assignment) -> AttemptReport {
     let fails = given.token.0.is_multiple_of(8) != (given.attempt > 1);
     AttemptReport {
         token: given.token,

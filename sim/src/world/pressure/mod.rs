@@ -6,7 +6,7 @@ mod bursts;
 mod contention;
 mod lines;
 mod rare;
-mod rig;
+pub(super) mod rig;
 
 use dtask_core::rng::Rng;
 

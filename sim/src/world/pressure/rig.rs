@@ -69,7 +69,7 @@ pub(super) fn task(id: &str, draft: TaskDraft<'_>) -> NewTask {
 }
 
 /// The introduction of a worker that runs the type `job` in all queues.
-pub(super) fn hello(number: u64, slots: u32) -> Hello {
+pub(in crate::world) fn hello(number: u64, slots: u32) -> Hello {
     Hello {
         name: format!("w{number}").into(),
         instance: InstanceId(number + 1),
