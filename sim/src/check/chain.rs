@@ -3,6 +3,7 @@
 
 mod apply;
 mod replicas;
+pub mod scripts;
 mod twin;
 mod variants;
 

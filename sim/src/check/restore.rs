@@ -11,7 +11,8 @@ use dtask_core::frame::Assignment;
 use dtask_core::id::RunNumber;
 use dtask_core::spec::AttemptOutcome;
 use dtask_core::state::view::{RunCause, TaskView};
-use dtask_core::state::{AuditAction, State};
+use dtask_core::state::{AuditAction, ReconcileReport, State};
+use dtask_core::time::Timestamp;
 
 use self::fields::Comparison;
 use super::{Verdict, hold};
@@ -150,6 +151,41 @@ impl RestoreBaseline {
         comparison.open_attempts()?;
         comparison.lost_actions()?;
         comparison.cluster()
+    }
+
+    /// S45: the report counts the rows that are newer than the backup, and the recovery point `end`
+    /// is the time of the newest change up to the database's cursor.
+    pub fn s45_report_is_true(&self, old: &State, it: &ReconcileReport, end: Timestamp) -> Verdict {
+        let (history, after, cursor) = (&self.history, old.changes(), self.history.through());
+        let audited = history.audit_entries_after(after).map(|entry| entry.at);
+        let mut least = audited.fold(old.at(), Timestamp::max);
+        let runs = history.runs().filter(|row| row.number <= cursor).map(|row| &row.view);
+        let times = runs.filter_map(|run| run.finished_at.or(run.started_at));
+        let (mut most, mut counts, mut unsure) = (times.fold(least, Ord::max), [0; 4], 0);
+        for row in history.newest_tasks().filter(|row| row.number > after) {
+            let TaskView { id, serial, status, created_at, updated_at, .. } = &row.view;
+            let held = old.find(id).and_then(|task| old.task_brief(task));
+            let known =
+                held.as_ref().map(|it| it.serial).max(old.finished_task(id).map(|it| it.serial));
+            let at = if row.number <= cursor { *updated_at } else { least };
+            most = most.max(at);
+            // The backup may have a later task with this id.
+            if row.deleted || known > Some(*serial) || old.is_deleted(id) {
+                unsure += 1;
+                continue;
+            }
+            least = least.max(at);
+            let was_live = held.is_some_and(|it| it.serial == *serial && it.finished_at.is_none());
+            let kinds = [status.is_terminal(), *created_at > old.at(), was_live];
+            counts[kinds.iter().position(|it| *it).unwrap_or(kinds.len())] += 1;
+        }
+        let (found, sure) = ([it.finished, it.accepted, it.changed], counts.iter().sum::<u64>());
+        let fits = (sure..=sure + unsure).contains(&found.iter().sum())
+            && found.iter().zip(counts).all(|(found, count)| *found >= count)
+            && (least..=most).contains(&end);
+        let expected = (counts, least, most);
+        hold!("S45", fits || self.committed < after, "{found:?} through {end}, not {expected:?}");
+        Ok(())
     }
 
     /// S45: no finished run, started attempt or consumed fire time runs again.

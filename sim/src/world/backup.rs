@@ -6,8 +6,7 @@ use std::time::Duration;
 use dtask_core::api::{Reply, Request};
 use dtask_core::id::{ClusterId, Ticket};
 use dtask_core::log::BackupHeader;
-use dtask_core::state::command::entry::EntryBuilder;
-use dtask_core::state::{Applied, Changes, Command, Create, Refusal, Start, State};
+use dtask_core::state::State;
 
 use super::World;
 use super::log_thread::snapshot_name;
@@ -86,28 +85,6 @@ impl World {
         Ok(lost)
     }
 
-    /// Applies a submit that is marked as a resend and that the backup does not know.
-    fn resend_unknown_task(&self, state: &mut State) -> Option<Applied> {
-        let (mut entry, mut changes) =
-            (EntryBuilder::new(state.level(), state.at()), Changes::default());
-        let profile = entry.intern(&self.fresh_profile());
-        entry.push(&Command::Create(Create {
-            id: "sent-after-the-backup",
-            name: "",
-            payload: b"",
-            profile,
-            priority: 5,
-            is_resend: true,
-            start: Start::Ready,
-            open: None,
-            archived_upstreams: Vec::new(),
-            absent_as_of: None,
-            trace: "",
-        }));
-        state.apply(state.applied_index() + 1, &entry.finish(), &mut changes).ok()?;
-        changes.answers.pop()
-    }
-
     /// S29: a backup has everything that was acknowledged before it was requested. A cluster that is
     /// restored from it issues no fencing token that the old one has issued or soon will.
     fn s29_backup_can_be_restored(
@@ -136,12 +113,6 @@ impl World {
             given(&state) > given(self.chain.state()) + 1_000_000,
             "a cluster restored from the backup of node {} reuses fencing tokens",
             who + 1
-        );
-        let again = self.resend_unknown_task(&mut state);
-        hold!(
-            "S29",
-            again == Some(Applied::Refused(Refusal::Forgotten)),
-            "a resend that may have run since the backup gets {again:?}"
         );
         self.probes.hit(Probe::BackupTaken);
         Ok(())

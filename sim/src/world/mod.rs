@@ -104,7 +104,7 @@ use self::transfer::Transfers;
 use self::why::TrueReasons;
 use self::worker::WorkerHost;
 use crate::check::Violation;
-use crate::check::chain::CommittedLog;
+use crate::check::chain::{self, CommittedLog};
 use crate::check::clients::ClientRecord;
 use crate::check::effects::HandlerTracker;
 use crate::check::finality::Finality;
@@ -326,6 +326,7 @@ impl World {
                 .and_then(|()| self.s30_superseded_cluster_pauses())
                 .and_then(|()| self.b1_namespace_stays_within_quota())
                 .and_then(|()| self.s83_forecast_matches_cluster())
+                .and_then(|()| chain::scripts::run(self.config.seed, self.fresh_profile()))
                 .and_then(|()| pressure::run(self.config.seed))
         {
             self.violate(violation);

@@ -1,16 +1,11 @@
-//! The last phase of some seeds: a namespace is filled to its quota. It must then refuse every
-//! request that adds work while its neighbors accept tasks, and accept tasks again once it has room
-//! (P12.10, B1).
+//! The last phase of some seeds: a namespace is filled to its quota. It must then refuse tasks
+//! while its neighbors accept them, and accept tasks again once it has room (P12.10, B1).
 
 use bytes::Bytes;
-use dtask_core::api::{BackfillRange, Mutation, Rejection, Reply, Request};
+use dtask_core::api::{Mutation, Rejection, Reply, Request};
 use dtask_core::limits::{CLASS_COST, NAMESPACE_QUOTA, RECORD_COST};
 use dtask_core::member::LEVEL_2;
-use dtask_core::spec::{
-    Misfire, NewTask, Overlap, Profile, QuotasUpdate, Recurrence, RecurrenceRule, Schedule,
-    ScheduleDetails, TraceContext,
-};
-use dtask_core::state::{MissedFires, RerunKind};
+use dtask_core::spec::{NewTask, Profile, QuotasUpdate, Schedule, TraceContext};
 
 use super::World;
 use super::client::Purpose;
@@ -25,20 +20,11 @@ const ONE_SEED_IN: u64 = 23;
 const COST_MIN: u64 = CLASS_COST + 2 * RECORD_COST;
 /// The same with its id and the bytes of its profile.
 const COST_MAX: u64 = COST_MIN + 256;
-/// The namespace has a type before it is filled, that of [`SCHEDULE`].
-const PREPARED_CLASSES: u64 = 1;
 /// The quota that the namespace gets for itself in some seeds.
 const OWN_QUOTA: u64 = 16 << 20;
 /// How long to wait for a reply, or for a deleted task to leave memory.
 const WAIT_MICROS: u64 = 10_000_000;
 const DAY_MICROS: i64 = 86_400_000_000;
-
-/// A schedule of the full namespace that stays in memory.
-const SCHEDULE: &str = "quota/schedule";
-/// A cancelled schedule of the full namespace that only history has.
-const ARCHIVED_SCHEDULE: &str = "quota/archived-schedule";
-/// A cancelled one-off task of the full namespace that only history has.
-const ARCHIVED_TASK: &str = "quota/archived-task";
 
 impl World {
     /// Runs the phase if the cluster is healthy. It is abandoned if a reply does not arrive.
@@ -50,10 +36,10 @@ impl World {
         if !is_healthy || self.config.seed % ONE_SEED_IN != 1 {
             return Ok(());
         }
-        let Some(quota) = self.prepare_targets().and_then(|()| self.choose_quota()) else {
+        let Some(quota) = self.choose_quota() else {
             return Ok(());
         };
-        let (least, most) = (quota / COST_MAX - PREPARED_CLASSES, quota / COST_MIN + 1);
+        let (least, most) = (quota / COST_MAX, quota / COST_MIN + 1);
         let fill = (0..most + 8).map(|n| self.distant_task(&format!("quota/t{n}"), "quota/q"));
         let Some(accepted) = self.submit_and_wait(fill.collect()) else { return Ok(()) };
         let count = accepted.iter().filter(|accepted| **accepted).count() as u64;
@@ -68,7 +54,6 @@ impl World {
         let others = others.map(|(id, queue)| self.distant_task(id, queue));
         let Some(accepted) = self.submit_and_wait(others.into()) else { return Ok(()) };
         hold!("B1", accepted == [true, true, false], "beside a full namespace: {accepted:?}");
-        self.b1_full_namespace_refuses_work()?;
 
         for id in ["quota/t0", "quota/t1", "quota/t2"] {
             self.ask_and_wait(Request::Mutate(Mutation::Delete {
@@ -77,7 +62,9 @@ impl World {
                 past: None,
             }));
         }
-        let has_room = self.wait_for_history() && self.lookup("quota/t2").is_none();
+        let (until, changes) = (self.at + WAIT_MICROS, self.chain.state().changes());
+        self.run_until(|world| world.chain.state().stored() >= changes || world.at > until);
+        let has_room = self.at <= until && self.lookup("quota/t2").is_none();
         let task = self.distant_task("quota/later", "quota/q");
         if let Some(accepted) = self.submit_and_wait(vec![task]).filter(|_| has_room) {
             hold!("B1", accepted == [true], "a namespace stays full after tasks were deleted");
@@ -95,100 +82,6 @@ impl World {
         let namespaces = vec![("quota".into(), Some(OWN_QUOTA))];
         let request = change_quotas(QuotasUpdate { namespaces, ..QuotasUpdate::default() });
         matches!(self.ask_and_wait(request)?, Reply::Settings(_)).then_some(OWN_QUOTA)
-    }
-
-    /// Creates the tasks that later requests refer to. Returns `None` if that fails.
-    fn prepare_targets(&mut self) -> Option<()> {
-        let mut tasks = [SCHEDULE, ARCHIVED_SCHEDULE].map(|id| self.distant_schedule(id)).to_vec();
-        tasks.push(self.distant_task(ARCHIVED_TASK, "quota/q"));
-        self.submit_and_wait(tasks).filter(|accepted| !accepted.contains(&false))?;
-        for id in [ARCHIVED_SCHEDULE, ARCHIVED_TASK] {
-            let cancel = Mutation::Cancel { id: id.into(), run: None, request: None, retry: false };
-            self.ask_and_wait(Request::Mutate(cancel))?;
-            (self.wait_for_history() && self.chain.state().find(id).is_none()).then_some(())?;
-        }
-        Some(())
-    }
-
-    /// Uses up the room that is too small for a new type, and then tries every request that adds
-    /// work. An edit is not one of them, because accepted work may grow to twice the quota.
-    fn b1_full_namespace_refuses_work(&mut self) -> Verdict {
-        let known = self.distant_task("quota/t3", "quota/q");
-        let copy = |n| NewTask { id: format!("quota/copy{n}").into(), ..known.clone() };
-        let copies = (0..2 * COST_MAX / RECORD_COST).map(copy).collect();
-        let Some(accepted) = self.submit_and_wait(copies) else { return Ok(()) };
-        hold!("B1", accepted.contains(&false), "a full namespace accepts tasks of a known type");
-
-        let rerun = |id: &str, kind| Mutation::Trigger {
-            id: id.into(),
-            kind,
-            ignore_overlap: false,
-            payload: None,
-            upstreams: Vec::new(),
-            request: None,
-            retry: false,
-            past: None,
-            stored_run: None,
-        };
-        let to = self.workload_now();
-        let range =
-            BackfillRange { from: to.plus_micros(-DAY_MICROS), to, parallel: 1, dry_run: false };
-        let mutations = [
-            rerun(SCHEDULE, RerunKind::Trigger),
-            rerun(ARCHIVED_SCHEDULE, RerunKind::Trigger),
-            rerun(ARCHIVED_TASK, RerunKind::Trigger),
-            rerun(ARCHIVED_TASK, RerunKind::RetryLatest),
-            Mutation::Resume {
-                id: ARCHIVED_SCHEDULE.into(),
-                missed: MissedFires::Skip,
-                past: None,
-            },
-            Mutation::Backfill {
-                id: SCHEDULE.into(),
-                range: Some(range),
-                request: None,
-                retry: false,
-            },
-        ];
-        let schedule = NewTask { id: "quota/new".into(), ..self.distant_schedule(SCHEDULE) };
-        let submits = [Request::Submit(vec![schedule]), Request::Resubmit(vec![copy(u64::MAX)])];
-        let mut all_were_full = true;
-        for request in mutations.map(Request::Mutate).into_iter().chain(submits) {
-            let rejection = match self.ask_and_wait(request.clone()) {
-                Some(Reply::Rejected(rejection)) => Some(rejection),
-                Some(Reply::Submitted(mut results)) => results.pop().and_then(Result::err),
-                Some(_) => None,
-                None => return Ok(()),
-            };
-            hold!("B1", rejection.is_some(), "a full namespace accepts {request:?}");
-            all_were_full &= matches!(rejection, Some(Rejection::Full { .. }));
-        }
-        if all_were_full {
-            self.probes.hit(Probe::QuotaRefusedAllWork);
-        }
-        Ok(())
-    }
-
-    /// Returns whether history stores the current changes in time.
-    fn wait_for_history(&mut self) -> bool {
-        let until = self.at + WAIT_MICROS;
-        let changes = self.chain.state().changes();
-        self.run_until(|world| world.chain.state().stored() >= changes || world.at > until);
-        self.at <= until
-    }
-
-    /// A daily schedule whose previous and next fire times are both 12 hours away.
-    fn distant_schedule(&self, id: &str) -> NewTask {
-        let start = Some(self.workload_now().plus_micros(-DAY_MICROS / 2));
-        let recurrence = Recurrence {
-            rule: RecurrenceRule::Every { period_ms: DAY_MICROS as u64 / 1_000, start },
-            misfire: Misfire::Skip,
-            catch_up_ms: 1_000,
-            overlap: Overlap::Allow,
-            details: ScheduleDetails::default(),
-        };
-        let schedule = Schedule::Recurring(Box::new(recurrence));
-        NewTask { schedule, ..self.distant_task(id, "quota/q") }
     }
 
     /// A task with a type of its own that does not fall due before the seed ends.

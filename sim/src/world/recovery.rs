@@ -209,7 +209,9 @@ impl World {
         let baseline =
             RestoreBaseline::new(&state, committed, history.unwrap_or_default(), last_token);
         let original = decode_snapshot(&encode_snapshot(&mut state)?)?;
-        let (mut state, report) = reconcile(state, baseline.history(), now).map_err(broken)?;
+        let (mut state, report, point) =
+            reconcile(state, baseline.history(), now).map_err(broken)?;
+        baseline.s45_report_is_true(&original, &report, point)?;
         if report.finished.min(report.accepted).min(report.changed) > 0 {
             self.probes.hit(Probe::Recalled);
         }
@@ -279,15 +281,16 @@ fn after_restore(Violation { id, detail }: Violation) -> Violation {
 }
 
 /// Restores `state` at the time `now`. If a cluster has used `history`, this reads its rows in the
-/// same way as the server does.
+/// same way as the server does. Also returns the recovery point.
 fn reconcile(
     mut state: State,
     history: &HistoryDb,
     now: Timestamp,
-) -> Result<(State, ReconcileReport), RestoreError> {
+) -> Result<(State, ReconcileReport, Timestamp), RestoreError> {
     let Some((_, epoch)) = history.claim() else {
+        let point = state.at();
         state.restore(now, "restored")?;
-        return Ok((state, ReconcileReport::default()));
+        return Ok((state, ReconcileReport::default(), point));
     };
     let token = history.attempts().last().map_or(0, |row| row.view.token.0);
     let mut recall = Reconciler::begin(
@@ -325,5 +328,6 @@ fn reconcile(
             recall.add_missing(&id);
         }
     }
-    recall.finish("restored")
+    let point = recall.recovery_point();
+    recall.finish("restored").map(|(state, report)| (state, report, point))
 }

@@ -271,7 +271,6 @@ probes! {
     QuotaReached = "namespace filled to its quota",
     TaskLimitRefused = "submit refused at a lowered live_tasks_max",
     OwnQuotaRefused = "submit refused at a namespace's own quota",
-    QuotaRefusedAllWork = "full namespace refused every kind of new work",
     FollowUp = "request aimed at a recent event",
     WhyNoLeader = "why named a missing leader",
     WhyNoFreeSlot = "why named a lack of slots",

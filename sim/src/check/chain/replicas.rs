@@ -2,7 +2,9 @@
 //! snapshot and the digest, so a node that loaded a snapshot differs only in what it shows.
 
 use dtask_core::api::QueueView;
+use dtask_core::id::{RecordRef, RunNumber, Serial};
 use dtask_core::state::State;
+use dtask_core::time::Timestamp;
 
 use super::CommittedLog;
 use crate::check::{Verdict, hold};
@@ -93,4 +95,34 @@ impl CommittedLog {
         );
         Ok(())
     }
+}
+
+/// S66: pages of any size list the same schedules, filters see the same in memory as in a history
+/// row, and a reference to another incarnation of a slot finds nothing.
+pub(super) fn s66_lookups_agree(state: &State) -> Verdict {
+    let (mut all, mut paged, mut from) = (Vec::new(), Vec::new(), Some(0));
+    let visit = |tasks: &mut Vec<_>, task| (tasks.push(task), true).1;
+    state.walk_recurring((0, false), usize::MAX, |task| visit(&mut all, task));
+    while let Some(slot) = from {
+        let before = paged.len();
+        from = state.walk_recurring((slot, false), 1, |task| visit(&mut paged, task));
+        hold!("S66", paged.len() <= before + 1, "a page of 1 has {:?}", &paged[before..]);
+    }
+    hold!("S66", paged == all, "pages list {paged:?}, not {all:?}");
+    for task in all {
+        let Some((view, own)) = state.task_brief(task).zip(state.task_summary(task)) else {
+            continue;
+        };
+        let [row, own] = [view.summary(), own].map(|it| {
+            let is_planned = it.planned && state.pause_of("").is_none();
+            (it.status, it.recurring, it.one_off, it.failing && !it.one_off, is_planned)
+        });
+        hold!("S66", row == own, "filters see {own:?} of {view:?}, and {row:?} of its row");
+        let other = RecordRef { serial: Serial(u64::MAX), ..task };
+        let times = (state.due_time(other, Timestamp::MAX), state.last_fire_time(other));
+        let records = (state.task_of(other), state.live_run(other, RunNumber(view.runs_count)));
+        let found = (times, records, state.recurrence(other), state.run_views(other));
+        hold!("S66", found == Default::default(), "{other:?} shows {found:?}");
+    }
+    Ok(())
 }

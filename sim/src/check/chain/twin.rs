@@ -10,6 +10,7 @@ use dtask_core::state::command::entry::{EntryBuilder, EntryRef};
 use dtask_core::state::snapshot::{SnapshotError, SnapshotLoader};
 use dtask_core::state::{Applied, Changes, Command, Refusal, State};
 
+use super::replicas::s66_lookups_agree;
 use super::variants::{Accepted, Variants};
 use super::{ANY, CommittedLog};
 use crate::check::history::batches::s18_batch_size_changes_no_row;
@@ -72,6 +73,7 @@ impl CommittedLog {
         hold!("S6", twin.digest() == self.state.digest(), "a snapshot leads to another digest");
         self.compare_views("a loaded snapshot", [&twin, &self.state], usize::MAX)?;
         s18_batch_size_changes_no_row(&self.state, 1 + rng.below(8) as usize)?;
+        s66_lookups_agree(&self.state)?;
         self.twin.state = Some(twin);
         Ok(())
     }

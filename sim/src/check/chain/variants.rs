@@ -6,7 +6,7 @@
 
 use std::sync::LazyLock;
 
-use dtask_core::id::{InstanceId, RunNumber, Token};
+use dtask_core::id::{InstanceId, RunNumber, Slot, Token};
 use dtask_core::limits::{self, NOTE_BYTES_MAX, PAYLOAD_BYTES_MAX, REQUEST_ID_BYTES_MAX};
 use dtask_core::member::{LEVEL_2, LEVEL_3};
 use dtask_core::spec::{AttemptOutcome, Rate};
@@ -55,7 +55,7 @@ macro_rules! vary {
     )+};
 }
 
-fn text(bytes: usize) -> &'static str {
+pub(super) fn text(bytes: usize) -> &'static str {
     static TEXT: LazyLock<String> = LazyLock::new(|| "#".repeat(PAYLOAD_BYTES_MAX + 1));
     &TEXT[..bytes]
 }
@@ -199,10 +199,10 @@ impl<'a> Accepted<'a, '_> {
             (Begin { .. }, Applied::Opened { token, target }) => out.extend([
                 (command.clone(), no(Stale)),
                 (TimeOut { token, target }, no(StaleToken)),
-                (success(target.slot, token), no(StaleToken)),
+                (close(token, |_| ()), no(StaleToken)),
             ]),
             (Close(_), Applied::Closed { token, target, .. }) => {
-                let late = [success(target.slot, token), save(token, 1), TimeOut { token, target }];
+                let late = [close(token, |_| ()), save(token, 1), TimeOut { token, target }];
                 out.extend(late.map(|command| (command, no(StaleToken))));
             }
             (Fire(fire), Applied::Fired { run, .. }) => {
@@ -223,9 +223,10 @@ impl<'a> Accepted<'a, '_> {
     }
 }
 
-fn success(slot: dtask_core::id::Slot, token: Token) -> Command<'static> {
-    Close(state::Close {
-        slot,
+/// The report of a success, after `edit`.
+pub(super) fn close<'a>(token: Token, edit: impl FnOnce(&mut state::Close<'a>)) -> Command<'a> {
+    let mut it = state::Close {
+        slot: Slot(0),
         token,
         outcome: AttemptOutcome::Succeeded,
         started_at: None,
@@ -236,5 +237,7 @@ fn success(slot: dtask_core::id::Slot, token: Token) -> Command<'static> {
         error: "",
         tail: &[],
         again_after_ms: None,
-    })
+    };
+    edit(&mut it);
+    Close(it)
 }

@@ -7,6 +7,7 @@ use dtask_core::id::RunNumber;
 use dtask_core::limits;
 use dtask_core::member::{LEVEL_2, LEVEL_3};
 use dtask_core::state::outbox::AttemptRow;
+use dtask_core::state::view::WaitCode::{Backoff, NotDue};
 use dtask_core::state::view::{AttemptView, TaskStatus, TaskView};
 use dtask_core::state::{AuditAction, QueueView, State};
 use dtask_core::time::Timestamp;
@@ -153,11 +154,17 @@ impl Comparison<'_> {
         let is_computed = source == Source::History && view.paused.is_some() || !ended.is_empty();
         let fits = next_fire == expected || expected.is_none() && is_computed;
         hold!("S45", fits, "{id} fires at {next_fire:?}, not at {expected:?}");
+        let keeps_phase = backup.level() >= LEVEL_3 && next_fire.is_none();
+        let is_lost = keeps_phase && progress.phase.is_some() && view.progress.phase.is_none();
+        hold!("S45", !is_lost, "{id} has lost the phase of its interval");
         let until = wait.as_ref().and_then(|wait| wait.until).filter(|at| *at > restored.at());
         // A ready run's time is that of its queue's rate limit.
         if until.is_some() && recurrence.is_none() && *status == TaskStatus::Waiting {
             let restored = view.wait.as_ref().and_then(|wait| wait.until);
             hold!("S45", restored == until, "{id} waits until {restored:?}, not {until:?}");
+            let codes = [wait, &view.wait].map(|wait| wait.as_ref().map(|wait| wait.code));
+            let is_mixed = [NotDue, Backoff].iter().all(|code| codes.contains(&Some(*code)));
+            hold!("S45", !is_mixed, "the restore changes why {id} waits: {codes:?}");
         }
 
         let attempts = restored.attempt_briefs(task, |_| false);
@@ -223,6 +230,11 @@ impl Comparison<'_> {
                 self.is_held(id) || has_ended || is_new,
                 "{id} has no row, and runs again"
             );
+            // A pause does not hold a backfill.
+            let [had, has] = [self.backup, self.restored].map(|it| it.task_brief(task)?.backfill);
+            let says = self.warnings_of(id).any(|it| it.starts_with("its backfill is stopped"));
+            let is_right = is_new || !self.is_held(id) || has.is_none() && says == had.is_some();
+            hold!("S45", is_right, "{id} has no row, and its backfill {had:?} becomes {has:?}");
         }
         Ok(())
     }
