@@ -94,6 +94,9 @@ impl World {
         (index, head): (u64, &[u8]),
     ) -> Verdict {
         let broken = |why: String| Violation::new("S29", format!("node {}: {why}", who + 1));
+        let mut damaged = head.to_vec();
+        damaged[self.at as usize % head.len()] ^= 1;
+        hold!("S29", BackupHeader::decode(&damaged).is_err(), "a corrupt header is accepted");
         let (head, _) = BackupHeader::decode(head).map_err(|error| broken(error.to_string()))?;
         let Some(file) = self.nodes[who].disk.read(&snapshot_name(index)) else { return Ok(()) };
         let mut state = decode_snapshot(file).map_err(|violation| broken(violation.detail))?;

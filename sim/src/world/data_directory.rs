@@ -24,6 +24,10 @@ pub(super) struct DirectoryModel {
     replaced: Vec<u64>,
     /// An upper bound on the entries in each segment that this process has created.
     highest: BTreeMap<u64, u64>,
+    /// The segment file that was last allocated, and its length.
+    allocated: Option<(DataFile, u64)>,
+    /// How much the log has grown since the latest snapshot that was kept.
+    grown: u64,
 }
 
 impl DirectoryModel {
@@ -56,7 +60,34 @@ impl DirectoryModel {
     }
 
     /// B1: a batch that names a new snapshot removes the old one and the segments that it covers.
-    pub(super) fn b1_synced(&mut self, disk: &Disk) -> Verdict {
+    /// The next segment is allocated once, when the current one is half full. The kept snapshots
+    /// take no more space than the log between them.
+    pub(super) fn b1_synced(&mut self, disk: &Disk, ops: &[DiskOp]) -> Verdict {
+        let mut end = None;
+        for op in ops {
+            match *op {
+                DiskOp::Create { file, len } => {
+                    let is_new = self.allocated.replace((file, len)) != Some((file, len));
+                    hold!("B1", is_new, "{file:?} is allocated twice");
+                }
+                DiskOp::Write { file: DataFile::Segment(number), offset, ref bytes } => {
+                    end = Some((number, offset as usize + bytes.len()));
+                }
+                DiskOp::Keep { file: file @ DataFile::Snapshot(_), grown } => {
+                    self.grown = self.grown.saturating_add(grown.unwrap_or(u64::MAX));
+                    let Some((_, kept)) = disk.kept().find(|it| it.0 == file) else { continue };
+                    let grown = std::mem::take(&mut self.grown);
+                    hold!("B1", grown >= kept.len() as u64, "{file:?} is kept after {grown} B");
+                }
+                _ => {}
+            }
+        }
+        if let Some((number, end)) = end {
+            let len = disk.read(&DataFile::Segment(number).name()).map_or(0, <[u8]>::len);
+            let has_next =
+                self.allocated.is_some_and(|it| it.0 == DataFile::SegmentTemp(number + 1));
+            hold!("B1", has_next == (2 * end > len), "at {end} of {len} B, a spare is {has_next}");
+        }
         if self.replaced.is_empty() {
             return Ok(());
         }

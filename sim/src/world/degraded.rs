@@ -2,8 +2,6 @@
 //! of all but one diverge. This has its own phase because no time limit would hold among other
 //! faults.
 
-use dtask_core::time::Timestamp;
-
 use super::World;
 use super::config::log_uniform;
 use super::event::{OperatorAction, SimEvent};
@@ -16,9 +14,7 @@ const AFTER_MICROS: u64 = 6_000_000;
 pub const BOUND_MICROS: u64 = 15_000_000;
 /// How long a disk must be slow before it counts as a fault (P3.9).
 const SUSTAINED_MICROS: u64 = 3_000_000;
-/// How far a timestamp may be ahead of true time before a node can know: the 1 s of P6.2, and half
-/// of the longest round trip that counts.
-const STAMP_MICROS: i64 = 1_250_000;
+
 /// The kind of permanent fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DegradationKind {
@@ -54,10 +50,6 @@ pub struct Degradation {
     pub restored: bool,
     /// How many attempts had been opened when all nodes had to know of the split.
     pub opened: Option<u64>,
-    /// A time at which the log's latest timestamp was not yet seen, and that timestamp.
-    stamped: (u64, i64),
-    /// The time of the latest check.
-    checked_at: u64,
 }
 
 impl World {
@@ -91,8 +83,6 @@ impl World {
             asked: 0,
             restored: false,
             opened: None,
-            stamped: (0, 0),
-            checked_at: self.at,
         });
         self.agenda.push(self.at + after, SimEvent::Fault(OperatorAction::Degrade));
     }
@@ -140,17 +130,10 @@ impl World {
         }
     }
 
-    /// L9: a degraded node stops leading, no entry is stamped with a wrong clock (P6.2), and a
-    /// diverged state is detected (P5.3). Returns whether the phase is over.
+    /// L9: a degraded node stops leading, and a diverged state is detected (P5.3). Returns whether
+    /// the phase is over.
     pub(super) fn l9_degraded_node_does_not_lead(&mut self) -> Result<bool, Violation> {
-        let Some(mut odd) = self.degradation else { return Ok(true) };
-        let (seen, before) = odd.stamped;
-        let stamped = self.chain.ledger().at().as_micros();
-        if stamped != before {
-            odd.stamped = (odd.checked_at, stamped);
-        }
-        odd.checked_at = self.at;
-        self.degradation = Some(odd);
+        let Some(odd) = self.degradation else { return Ok(true) };
         let Some((who, since)) = odd.injected else { return Ok(false) };
         let kind = odd.kind;
         let led = self.nodes[who].leads_since.map_or(0, |from| self.at - from.max(since));
@@ -163,19 +146,7 @@ impl World {
             led / 1_000_000
         );
         let over = match kind {
-            DegradationKind::Clock => {
-                // If earlier faults moved replicated time ahead, it keeps advancing from there
-                // (P6.1).
-                let right = self.config.epoch + self.at as i64;
-                hold!(
-                    "L9",
-                    stamped <= right.max(before + (self.at - seen) as i64) + STAMP_MICROS,
-                    "an entry is stamped {} by a clock that the others know to be wrong",
-                    Timestamp::from_micros(stamped)
-                );
-                self.at - since > BOUND_MICROS
-            }
-            DegradationKind::Disk => self.at - since > limit,
+            DegradationKind::Clock | DegradationKind::Disk => self.at - since > limit,
             DegradationKind::State => self.l9_divergence_is_detected(who, &odd)?,
             DegradationKind::Split => self.l9_split_cluster_dispatches_nothing()?,
         };

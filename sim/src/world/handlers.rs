@@ -149,7 +149,10 @@ impl World {
         match stage {
             STARTED => {
                 self.agenda.push(at + run.length / 2, SimEvent::HandlerDue(life, token, EFFECT));
-                if run.reader == Some(ReaderKind::Attached) {
+                // The client of such an attempt has gone, and never reads its output.
+                let is_deserted =
+                    token.0 % 32 == 17 && run.reader.is_none() && self.has_large_reports();
+                if run.reader == Some(ReaderKind::Attached) || is_deserted {
                     self.handler_input(who, Input::Attached { token });
                 }
                 self.handler_input(who, Input::Started { token });

@@ -133,7 +133,6 @@ impl World {
         let at = self.at + self.net.delay();
         let (place, now) = (self.nodes.len() + who, self.at);
         let host = &mut self.workers[who];
-        host.fence.on_sent(host.clock.mono(now), &frame);
         let Some(link) = &mut host.link else { return };
         if link.connection != connection || link.broken {
             return;

@@ -22,7 +22,6 @@ use super::event::{OperatorAction, ProcessRef, SimEvent};
 use super::trace::Probe;
 use super::{Sabotage, World};
 use crate::check::node::NodeMonitor;
-use crate::check::slow_disk::SyncRecord;
 use crate::check::{Verdict, Violation, hold};
 
 /// The Raft group of every node.
@@ -42,7 +41,6 @@ pub struct LogThread {
     pub slow_micros: u64,
     /// Until this time, each sync takes this long, as on the other nodes.
     shared_stall: (u64, u64),
-    pub syncs: SyncRecord,
     directory: DirectoryModel,
 }
 
@@ -301,8 +299,6 @@ impl World {
         let n = persist.n;
         let numbers = [n, persist.entries.len() as u64, persist.hard_state.term];
         self.note(who as u32 + 1, "persists", numbers);
-        let now = self.nodes[who].clock.mono(self.at);
-        self.nodes[who].log.syncs.on_persist(now, n);
         self.nodes[who].image.written(&persist);
         self.nodes[who].log.waiting.push(persist);
         if self.sabotage == Sabotage::PersistedBeforeSync {
@@ -338,6 +334,11 @@ impl World {
         };
         let mut ops = Vec::new();
         writer.mark(&mut ops);
+        let count = ops.len();
+        writer.mark(&mut ops);
+        if count == 0 || ops.len() > count {
+            return self.fail("S25", format!("node {} writes no idle marker, or 2", who + 1));
+        }
         host.log.group = Some((None, ops));
         self.log_sync(who);
     }
@@ -382,7 +383,7 @@ impl World {
         for op in &ops {
             perform(&mut host.disk, op);
         }
-        if let Err(violation) = host.log.directory.b1_synced(&host.disk) {
+        if let Err(violation) = host.log.directory.b1_synced(&host.disk, &ops) {
             return self.violate(violation);
         }
         let life = ProcessRef { who, incarnation: host.incarnation };

@@ -232,7 +232,6 @@ impl World {
         let host = &mut self.nodes[who];
         let Some(driver) = &mut host.driver else { return };
         host.history.checker.on_input(driver.machine(), &input);
-        host.log.syncs.on_input(host.clock.mono(at), &input);
         host.leader.on_input(host.clock.mono(at), driver.machine(), &input);
         if let Some(monitor) = &mut host.monitor {
             monitor.on_input(driver.machine(), host.clock.now(at), &input);

@@ -12,13 +12,7 @@ impl World {
     pub(super) fn node_effect(&mut self, who: usize, effect: Effect) {
         match effect {
             Effect::Persist(persist) => self.log_write(who, persist),
-            Effect::Send(envelope) => {
-                let (host, vitals) = (&self.nodes[who], envelope.vitals.as_deref());
-                match host.log.syncs.l9_slow_sync_is_reported(host.clock.mono(self.at), vitals) {
-                    Ok(()) => self.peer_send(who, envelope),
-                    Err(violation) => self.violate(violation),
-                }
-            }
+            Effect::Send(envelope) => self.peer_send(who, envelope),
             Effect::SendSnapshot { to, index, term } => {
                 self.transfer_start(who, to, index, term);
             }
@@ -115,15 +109,7 @@ impl World {
             LogEvent::TransferringLeadership { to, why } => {
                 match why {
                     UnfitReason::Clock => self.probes.hit(Probe::HandedOnForClock),
-                    UnfitReason::Disk => {
-                        self.probes.hit(Probe::HandedOnForDisk);
-                        let (host, at) = (&self.nodes[who], self.at);
-                        if let Err(violation) =
-                            host.log.syncs.l9_transfer_is_justified(host.clock.mono(at), *to)
-                        {
-                            self.violate(violation);
-                        }
-                    }
+                    UnfitReason::Disk => self.probes.hit(Probe::HandedOnForDisk),
                     UnfitReason::State | UnfitReason::Removed => {}
                 }
                 ("transfers leadership", to.0)

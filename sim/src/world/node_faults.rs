@@ -6,11 +6,14 @@ use bytes::Bytes;
 use dtask_core::api::{MembershipRequest, Rejection, Reply, Request};
 use dtask_core::consensus::{Envelope, EnvelopeBody, LogEntry, RaftMessage, SnapshotMeta};
 use dtask_core::effect::{Effect, LogEvent};
-use dtask_core::id::NodeId;
+use dtask_core::id::{Incarnation, NodeId};
+use dtask_core::member::NodeInfo;
 use dtask_core::node::Input;
 use dtask_core::rng::Rng;
 
 use super::World;
+use super::call::ClientCall;
+use super::client::Purpose;
 use super::config::{Config, FaultProfile, log_uniform};
 use super::event::{OperatorAction, SimEvent};
 use super::names::pick;
@@ -59,7 +62,7 @@ impl Disturbances {
 }
 
 impl World {
-    /// Sometimes shuts a node down, or sends it an invalid request.
+    /// Sometimes shuts a node down, or sends it an operator's requests.
     pub(super) fn disturb_node(&mut self) {
         let leader = self.leader();
         let faults = &mut self.node_faults;
@@ -75,12 +78,38 @@ impl World {
             self.note(who as u32 + 1, "shuts down", [0, 0, 0]);
             self.node_feed(who, Input::Shutdown);
         } else if faults.has_bad_input {
-            let request = match faults.rng.chance(1, 2) {
-                true => MembershipRequest::Remove { node: NodeId(pick(&mut faults.rng, &[0, 99])) },
-                false => MembershipRequest::Seats { count: pick(&mut faults.rng, &[0, 8]) },
-            };
-            self.send_probe(who, Request::Members(request));
+            (0..=faults.rng.below(3)).for_each(|_| self.send_operator_request(who));
         }
+    }
+
+    /// Asks for a leadership transfer, or for a change that is invalid or adds and removes no node.
+    /// The operator may give up before the reply.
+    fn send_operator_request(&mut self, who: usize) {
+        let (is_fixed, rng) = (!self.has_membership_changes(), &mut self.node_faults.rng);
+        let to = Some(NodeId(1 + rng.below(self.nodes.len() as u64 + 1)));
+        let join = |bytes| {
+            let (grpc, levels) = ("n".repeat(bytes).into(), self.releases.now[who]);
+            let member = Box::new(NodeInfo { grpc, http: "".into(), levels });
+            MembershipRequest::Join { incarnation: Incarnation(2), previous_id: NodeId(1), member }
+        };
+        let request = match rng.below(8) {
+            0 => Request::Members(MembershipRequest::Remove { node: NodeId(pick(rng, &[0, 99])) }),
+            1 => Request::Members(MembershipRequest::Seats { count: pick(rng, &[0, 8]) }),
+            2 if is_fixed => {
+                Request::Members(MembershipRequest::Seats { count: pick(rng, &[1, 7]) })
+            }
+            3 if is_fixed => Request::Members(join(pick(rng, &[9, 999]))),
+            _ => Request::Transfer { to: pick(rng, &[None, to]) },
+        };
+        let timeout = pick(rng, &[50_000, 5_000_000, 5_000_000]);
+        self.call(ClientCall::new(0, Purpose::Probe, request, who, self.at), Some(timeout));
+    }
+
+    /// Loses some of the messages that transfer leadership, so that an unfit leader has to continue.
+    pub(super) fn loses_transfer(&mut self, envelope: &Envelope) -> bool {
+        let EnvelopeBody::Raft(messages) = &envelope.body else { return false };
+        let transfers = messages.iter().any(|it| it.kind == kind::TIMEOUT_NOW);
+        transfers && !self.healed && self.node_faults.rng.chance(1, 3)
     }
 
     /// Ends a process whose shutdown is over, and schedules its restart.
@@ -157,6 +186,7 @@ impl World {
     pub(super) fn check_node(&mut self, who: usize, effects: &[Effect]) -> Verdict {
         let (is_sound, has_settled) =
             (self.degradation.is_none(), self.healed && self.has_settled());
+        let agrees = self.degradation.is_none_or(|it| it.last_corrupted == 0);
         let host = &mut self.nodes[who];
         let (Some(driver), Some(monitor)) = (&host.driver, &mut host.monitor) else {
             return Ok(());
@@ -191,7 +221,7 @@ impl World {
         }
         let must_warn = std::mem::take(&mut host.faults.must_warn);
         hold!("L11", has_warned || !must_warn, "node {} hides a malformed message", who + 1);
-        let world = Surroundings { chain: &self.chain, is_sound, has_settled };
+        let world = Surroundings { chain: &self.chain, is_sound, agrees, has_settled };
         monitor.check_turn(driver.machine(), host.clock.now(self.at), effects, world)
     }
 }

@@ -36,7 +36,7 @@ impl World {
         let numbers = super::envelope_numbers(&envelope);
         self.note(who as u32 + 1, "sends", numbers);
         let place = (to.0 as usize).wrapping_sub(1);
-        if place >= self.nodes.len() || !self.has_link(who, to) {
+        if place >= self.nodes.len() || !self.has_link(who, to) || self.loses_transfer(&envelope) {
             return;
         }
         let [first, again] = self.net.datagram(self.at, who, place);

@@ -110,6 +110,9 @@ impl World {
         let without_tail = || Backup::from_committed(&found, ANY_LEVEL, &empty).map_err(broken);
         let mut backup = without_tail()?;
         let (known, mut committed) = (backup.head.meta.index, backup.state.changes());
+        let commit = found.hard_state.commit.max(found.meta.as_ref().map_or(0, |meta| meta.index));
+        let is_right = known == commit && backup.head.at == backup.state.at();
+        hold!("S45", is_right, "a log committed through {commit} gives {:?}", backup.head);
         if known > 0 && (self.recovery.backup.is_none() || self.recovery.rng.chance(1, 3)) {
             self.recovery.backup = Some((backup.head.clone(), encode_snapshot(&mut backup.state)?));
         }

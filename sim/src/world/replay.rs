@@ -86,7 +86,8 @@ impl World {
         let deleted = listing.excess(limit);
         kept.retain(|file, _| !deleted.contains(file));
         let bytes: u64 = kept.values().map(|bytes| bytes.len() as u64).sum();
-        hold!("S80", bytes <= limit, "node {node} keeps {bytes} bytes of {limit}");
+        let is_tight = bytes <= limit && listing.excess(bytes) == deleted;
+        hold!("S80", is_tight, "node {node} keeps {bytes} bytes of {limit}");
         probes.extend(has_segment(&kept).then_some(Probe::ReplayedPrunedLog));
 
         // Pruning keeps every state from the oldest remaining snapshot on. Earlier states can also

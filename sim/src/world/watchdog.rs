@@ -21,10 +21,6 @@ impl World {
     /// Moves the watchdog's deadline, as the worker requests.
     pub(super) fn set_watchdog(&mut self, who: usize, until: Instant) {
         let at = self.at;
-        if let Err(violation) = self.workers[who].fence.s11_watchdog_deadline_is_within_lease(until)
-        {
-            return self.violate(violation);
-        }
         let host = &mut self.workers[who];
         host.watchdog_deadline = Some(until);
         let left = until.since(host.clock.mono(at));

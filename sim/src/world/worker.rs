@@ -25,7 +25,6 @@ use super::names::{pick, subset, worker_labels, worker_name};
 use super::trace::Probe;
 use super::{World, node_of};
 use crate::check::Verdict;
-use crate::check::fence::WorkerLease;
 use crate::check::worker::WorkerContract;
 
 /// A worker process, its machine, and what the checkers track about it.
@@ -53,8 +52,6 @@ pub struct WorkerHost {
     pub wake_at: Option<u64>,
     pub link: Option<WorkerLink>,
     pub handlers: BTreeMap<Token, HandlerRun>,
-    /// The lease renewals that this incarnation has received (S11).
-    pub fence: WorkerLease,
     /// The deadline at which its watchdog kills the handlers.
     pub watchdog_deadline: Option<Instant>,
     /// The connection that the worker is waiting for.
@@ -131,7 +128,6 @@ impl WorkerHost {
             wake_at: None,
             link: None,
             handlers: BTreeMap::new(),
-            fence: WorkerLease::default(),
             watchdog_deadline: None,
             wanted: None,
             force_wake: false,
@@ -179,7 +175,6 @@ impl World {
         host.incarnation += 1;
         host.config.instance = InstanceId(host.rng.next_u64() | 1);
         host.clock.reboot(&mut host.rng);
-        host.fence = WorkerLease::default();
         host.paused_until = 0;
         host.boot();
         host.force_wake = true;
@@ -293,7 +288,6 @@ impl World {
                 let current = self.workers[who].link.as_ref().map(|link| link.connection);
                 if current == Some(connection) {
                     self.note(101 + who as u32, leader_frame(&frame), [connection.0, 0, 0]);
-                    self.workers[who].fence.on_received(&frame);
                     // Attempts stand in for bulk data, which may keep a session open but must not
                     // extend a lease (S11).
                     if let LeaderFrame::Open(_) = &*frame {
@@ -322,6 +316,14 @@ impl World {
         if !std::mem::take(&mut host.force_wake) && !due {
             self.worker_sleep(who);
             return;
+        }
+        // A slow connection is still moving bulk data.
+        if let Some(connection) = host.link.as_ref().map(|link| link.connection)
+            && self.config.has_backlogs
+            && !self.healed
+            && host.rng.chance(1, 3)
+        {
+            self.worker_step(who, Input::Transferring { connection });
         }
         self.worker_step(who, Input::Wake);
         self.worker_turn(who);

@@ -6,15 +6,21 @@
 mod elections;
 mod faults;
 mod history;
+mod leadership;
+mod members;
 mod notices;
 mod peers;
 mod snapshots;
 mod status;
+mod traffic;
 
 use std::time::Duration;
 
-use dtask_core::consensus::{Envelope, LogEntry, Membership, RaftRole, Recovered, RoleState};
+use dtask_core::consensus::{
+    Envelope, EnvelopeBody, LogEntry, Membership, RaftMessage, RaftRole, Recovered, RoleState,
+};
 use dtask_core::effect::{Effect, LogEvent};
+use dtask_core::id::NodeId;
 use dtask_core::node::{Input, Node, NodeConfig};
 use dtask_core::time::{Instant, Now};
 
@@ -31,6 +37,8 @@ pub struct Surroundings<'a> {
     pub chain: &'a CommittedLog,
     /// No node has a permanent fault.
     pub is_sound: bool,
+    /// No node's state has been corrupted.
+    pub agrees: bool,
     /// The faults are over, and the cluster has caught up.
     pub has_settled: bool,
 }
@@ -70,6 +78,14 @@ impl NodeTurn<'_> {
         self.effects
             .iter()
             .filter_map(|it| if let Effect::Send(it) = it { Some(&**it) } else { None })
+    }
+
+    /// The Raft messages that the node has sent, with their recipients.
+    fn messages(&self) -> impl Iterator<Item = (NodeId, &RaftMessage)> {
+        self.sends().flat_map(|envelope| {
+            let all = if let EnvelopeBody::Raft(all) = &envelope.body { &**all } else { &[] };
+            all.iter().map(|message| (envelope.to, message))
+        })
     }
 
     fn warns(&self, words: &str) -> bool {
@@ -126,6 +142,9 @@ pub struct NodeMonitor {
     snapshots: snapshots::Snapshots,
     history: history::HistoryWriter,
     elections: elections::Elections,
+    leadership: leadership::Leadership,
+    members: members::Members,
+    traffic: traffic::Traffic,
     notices: notices::Notices,
     status: status::Status,
     faults: faults::FaultReports,
@@ -152,6 +171,9 @@ impl NodeMonitor {
             snapshots: snapshots::Snapshots::new(recovered),
             history: Default::default(),
             elections: Default::default(),
+            leadership: Default::default(),
+            members: Default::default(),
+            traffic: Default::default(),
             notices: Default::default(),
             status: Default::default(),
             faults: Default::default(),
@@ -171,11 +193,14 @@ impl NodeMonitor {
         {
             self.elections.on_envelope(node, (now.mono, self.ran), envelope);
             self.snapshots.on_envelope(envelope);
+            self.traffic.on_envelope(node, envelope);
         }
         self.peers.syncs.on_input(now.mono, input);
         self.snapshots.on_input(input);
         self.history.on_input(node, now.mono, input);
-        self.elections.on_input(node, self.ran, input);
+        self.leadership.on_input(node, now, input, &self.peers);
+        self.members.on_input(node, now, input, &self.peers);
+        self.traffic.on_input((now.mono, self.ran), input);
         self.notices.on_input(node, input);
     }
 
@@ -206,8 +231,12 @@ impl NodeMonitor {
         let turn = &NodeTurn { node, config, world, effects, now, ran, role, before, has_diverged };
         self.snapshots.check_turn(turn)?;
         let sent_vitals = self.peers.check_turn(turn, self.snapshots.checkpoint)?;
+        self.peers.assess(now);
         self.history.check_turn(turn)?;
         self.elections.check_turn(turn, &self.peers)?;
+        self.leadership.check_turn(turn, &self.peers)?;
+        self.members.check_turn(turn, &self.peers, &self.leadership)?;
+        self.traffic.check_turn(turn, &self.peers)?;
         self.notices.check_turn(turn)?;
         let view = self.status.check_turn(turn, sent_vitals, &self.peers, &self.history)?;
         let view = view.as_ref().filter(|_| sent_vitals);

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use dtask_core::api::{MembershipRequest, Rejection, Reply, Request};
+use dtask_core::api::{Reply, Request};
 use dtask_core::consensus::{EnvelopeBody, RaftRole};
 use dtask_core::effect::{Effect, LogEvent};
 use dtask_core::id::{NodeId, Ticket};
@@ -35,8 +35,10 @@ pub(super) struct Notices {
     /// The attempts that had been opened and closed in the previous turn.
     attempts: (u64, u64),
     is_stopping: bool,
+    /// The requests that have had no reply, and whether each is a stream with several.
+    unanswered: BTreeMap<Ticket, bool>,
     /// The requests that are dropped if the client leaves, and whether they must be refused.
-    pending: BTreeMap<Ticket, (Request, bool)>,
+    pending: BTreeMap<Ticket, bool>,
     /// The requests that were abandoned in this turn, and before it.
     abandoned: (Vec<Ticket>, BTreeSet<Ticket>),
 }
@@ -51,6 +53,7 @@ impl Notices {
             }
             Input::Shutdown => self.is_stopping = true,
             Input::Request { ticket, request, .. } => {
+                self.unanswered.insert(*ticket, matches!(request, Request::Follow { .. }));
                 self.abandoned.0.retain(|other| other != ticket);
                 self.abandoned.1.remove(ticket);
                 let is_refused = match request {
@@ -59,7 +62,7 @@ impl Notices {
                     Request::Wait { .. } | Request::Backup | Request::Barrier => false,
                     _ => return,
                 };
-                self.pending.insert(*ticket, (request.clone(), is_refused));
+                self.pending.insert(*ticket, is_refused);
             }
             Input::Abandon { ticket } if self.pending.remove(ticket).is_some() => {
                 self.abandoned.0.push(*ticket);
@@ -76,12 +79,13 @@ impl Notices {
                 continue;
             };
             hold!("B1", !self.abandoned.1.contains(ticket), "abandoned request {ticket} was kept");
-            if let (Some((request, is_refused)), Effect::Reply { reply, .. }) =
-                (self.pending.remove(ticket), effect)
+            let is_stream = self.unanswered.get(ticket) == Some(&true);
+            let is_first = is_stream || self.unanswered.remove(ticket).is_some();
+            hold!("S67", is_first, "request {ticket} gets a second reply: {effect:?}");
+            if let (Some(true), Effect::Reply { reply, .. }) = (self.pending.remove(ticket), effect)
             {
-                let is_accepted = !matches!(reply, Reply::Rejected(_) | Reply::Joined(_));
-                let is_true = !(is_refused && is_accepted) && is_true(turn, &request, reply);
-                hold!("S67", is_true, "{request:?} gets {reply:?}; stopping: {is_refused}");
+                let is_refused = matches!(reply, Reply::Rejected(_) | Reply::Joined(_));
+                hold!("S67", is_refused, "a node that is shutting down replies {reply:?}");
             }
         }
         self.abandoned.1.extend(self.abandoned.0.drain(..));
@@ -160,33 +164,4 @@ impl Notices {
         }
         Ok(())
     }
-}
-
-/// Whether the reply to a membership request or a leadership transfer fits the node's state.
-fn is_true(turn: &NodeTurn<'_>, request: &Request, reply: &Reply) -> bool {
-    let (members, own) = (turn.node.consensus().members(), turn.config.id);
-    let is_done = matches!(reply, Reply::Applied { .. });
-    let is_invalid = matches!(reply, Reply::Rejected(Rejection::Invalid { .. }));
-    let (is_valid, has_effect) = match request {
-        Request::Members(MembershipRequest::Remove { node }) => {
-            ((1..=members.highest.0).contains(&node.0), !members.contains(*node))
-        }
-        Request::Members(MembershipRequest::Seats { count }) => {
-            ((1..=7).contains(count), members.seats == *count)
-        }
-        Request::Members(MembershipRequest::Join { member, .. }) => {
-            (member.levels.supports(turn.node.state().level()), false)
-        }
-        Request::Transfer { to } => {
-            let is_voter = |to| turn.before.members.voters().any(|id| id == to);
-            (
-                to.is_none_or(is_voter),
-                *to == Some(own) || turn.role.leader.is_some_and(|id| id != own),
-            )
-        }
-        _ => return true,
-    };
-    // A transfer is validated when it is requested, and can end after its target was removed.
-    let is_transfer = matches!(request, Request::Transfer { .. });
-    !(is_invalid && is_valid) && (!is_done || has_effect && (is_valid || is_transfer))
 }

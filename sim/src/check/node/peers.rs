@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use dtask_core::consensus::{Envelope, EnvelopeBody, Vitals};
+use dtask_core::consensus::{Envelope, EnvelopeBody, PeerProgress, Vitals};
 use dtask_core::effect::{Effect, PeerAddresses};
 use dtask_core::id::NodeId;
 use dtask_core::node::{Input, Node};
@@ -27,6 +27,10 @@ pub(super) struct Syncs {
     /// The end and duration of each sync that was slower than all later ones.
     slowest: VecDeque<(Instant, Duration)>,
     pub(super) last: [Duration; 3],
+    synced_at: Instant,
+    was_slow: bool,
+    /// The sum of P3.9 at `synced_at`.
+    slow_time: Duration,
 }
 
 impl Syncs {
@@ -36,11 +40,29 @@ impl Syncs {
 
     pub(super) fn on_input(&mut self, now: Instant, input: &Input) {
         let Input::Persisted { n } = input else { return };
+        (self.was_slow, self.slow_time) = self.slowness(now);
+        self.synced_at = now;
         let took = self.waited(now);
         self.last = [self.last[1], self.last[2], took];
         self.pending.retain(|(asked, _)| asked > n);
         while self.slowest.pop_back_if(|(_, earlier)| *earlier <= took).is_some() {}
         self.slowest.push_back((now, took));
+    }
+
+    /// P3.9: whether the pending sync is slow, and the time in slow syncs less that in and after
+    /// fast ones, up to 3 s.
+    fn slowness(&self, now: Instant) -> (bool, Duration) {
+        let start = self.pending.front().map_or(now, |(_, since)| self.synced_at.max(*since));
+        let rest = if self.was_slow { Duration::ZERO } else { start.since(self.synced_at) };
+        let (sum, sync) = (self.slow_time.saturating_sub(rest), now.since(start));
+        match sync > SYNC_MAX {
+            true => (true, (sum + sync).min(millis(3_000))),
+            false => (false, sum.saturating_sub(sync)),
+        }
+    }
+
+    pub(super) fn stays_slow(&self, now: Instant) -> bool {
+        self.slowness(now) == (true, millis(3_000))
     }
 
     pub(super) fn waited(&self, now: Instant) -> Duration {
@@ -61,6 +83,8 @@ pub(super) struct Peer {
     /// Its newest vitals, and when they arrived.
     heard: Option<(Box<Vitals>, Instant)>,
     sent: VecDeque<(u64, Instant)>,
+    /// When the newest vitals that it has echoed were sent.
+    pub(super) echoed: Option<Instant>,
     /// Its wall clock at an instant.
     clock: Option<(Timestamp, Instant)>,
     /// The newest term in which it has acknowledged entries, and the last of them.
@@ -74,6 +98,10 @@ pub(super) struct Peer {
 impl Peer {
     pub(super) fn silence(&self, now: Now) -> Option<Duration> {
         self.heard.as_ref().map(|(_, at)| now.mono.since(*at))
+    }
+
+    pub(super) fn is_alive(&self, now: Now) -> bool {
+        self.silence(now).is_some_and(|silence| silence <= millis(2_000))
     }
 
     pub(super) fn fresh(&self, now: Now) -> Option<&Vitals> {
@@ -97,6 +125,8 @@ pub(super) struct Peers {
     /// The earliest and the latest time for the next vitals.
     due: Option<(Instant, Instant)>,
     links: PeerAddresses,
+    /// The microseconds by which the node's clock was proven to be behind in its latest turn.
+    pub(super) clock_error: i64,
 }
 
 impl Peers {
@@ -124,10 +154,12 @@ impl Peers {
             }
             if let Some((seq, held)) = vitals.echo
                 && let Some((_, sent)) = peer.sent.iter().find(|(sent, _)| *sent == seq)
-                && let round_trip = now.since(*sent).saturating_sub(held)
-                && round_trip <= millis(500)
             {
-                peer.clock = Some((vitals.wall + round_trip / 2, now));
+                peer.echoed = peer.echoed.max(Some(*sent));
+                let round_trip = now.since(*sent).saturating_sub(held);
+                if round_trip <= millis(500) {
+                    peer.clock = Some((vitals.wall + round_trip / 2, now));
+                }
             }
         }
         if let EnvelopeBody::Raft(messages) = &envelope.body {
@@ -148,10 +180,28 @@ impl Peers {
         self.voters.iter().filter_map(move |id| self.known.get(id)?.offset(now))
     }
 
-    /// Whether a majority of the voters is more than 1 s ahead of this node, or behind it.
-    pub(super) fn has_wrong_clock(&self, now: Now) -> bool {
-        let beyond = |sign: i64| self.offsets(now).filter(|it| it * sign > 1_000_000).count();
-        2 * beyond(1).max(beyond(-1)) > self.voters.len() + 1
+    /// Compares the node's clock (P6.2) and disk (P3.9) with those of the other voters.
+    pub(super) fn assess(&mut self, now: Now) {
+        let is_proven = |error: &i64| {
+            let beyond = self.offsets(now).filter(|it| it * error.signum() >= error.abs());
+            error.abs() > 1_000_000 && 2 * beyond.count() > self.voters.len() + 1
+        };
+        self.clock_error =
+            self.offsets(now).filter(is_proven).max_by_key(|it| it.abs()).unwrap_or(0);
+        let mut reports = self.voters.iter().filter_map(|id| self.known.get(id)?.fresh(now));
+        if reports.all(|vitals| vitals.sync > SYNC_MAX) {
+            self.syncs.slow_time = Duration::ZERO;
+        }
+    }
+
+    /// The live voters with a correct clock, if the node leads.
+    pub(super) fn successors(&self, node: &Node, now: Now) -> impl Iterator<Item = PeerProgress> {
+        node.consensus().progress().into_iter().filter(move |peer| {
+            let offset = self.known.get(&peer.id).and_then(|it| it.offset(now));
+            peer.alive
+                && node.consensus().members().voters().any(|id| id == peer.id)
+                && offset.is_some_and(|it| (it - self.clock_error).abs() <= 1_000_000)
+        })
     }
 
     /// Returns whether the node has sent its vitals in this turn.

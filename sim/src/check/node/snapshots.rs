@@ -97,6 +97,7 @@ impl Snapshots {
             (Input::Request { ticket, request: Request::Backup, .. }, _) => {
                 self.backups.insert(*ticket);
             }
+            (Input::Abandon { ticket }, _) => drop(self.backups.remove(ticket)),
             (Input::Request { request: Request::Members(_), .. }, _) => {
                 self.has_member_requests = true;
             }

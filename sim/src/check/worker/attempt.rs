@@ -108,7 +108,7 @@ pub(super) struct AttemptModel {
     /// The offset at which each write ends.
     write_ends: Vec<u64>,
     /// The attached reader needs no output before this offset.
-    consumed: u64,
+    pub(super) consumed: u64,
     /// The offset of a following reader, and when its next chunk is due.
     pub(super) follower: Option<(u64, Option<Instant>)>,
     pub(super) report: Option<Box<OwedReport>>,

@@ -3,6 +3,7 @@
 //! can be neither early, late, missing nor altered.
 
 mod attempt;
+mod output;
 mod report;
 mod session;
 
@@ -69,6 +70,7 @@ pub struct WorkerContract {
     config: WorkerConfig,
     times: StopTimes,
     session: SessionModel,
+    output: output::OutputStreams,
     attempts: BTreeMap<Token, AttemptModel>,
     received: BTreeSet<Token>,
     /// Stops that arrived before their attempts.
@@ -88,6 +90,7 @@ impl WorkerContract {
         Self {
             times: StopTimes::new(config.lease, grace),
             session: SessionModel::new(config.servers.clone()),
+            output: Default::default(),
             attempts: BTreeMap::new(),
             received: BTreeSet::new(),
             early_stops: BTreeMap::new(),
@@ -190,6 +193,7 @@ impl WorkerContract {
     }
 
     fn on_frame(&mut self, now: Now, frame: &LeaderFrame) {
+        self.output.on_frame(frame);
         let owed = &mut self.owed;
         match frame {
             LeaderFrame::Welcome { heartbeat_ms, extends, .. } => {
@@ -359,6 +363,7 @@ impl WorkerContract {
     ) -> Verdict {
         let mut owed_exit = None;
         if is_flush {
+            self.output.check_turn(&self.attempts, effects)?;
             self.owe_frames(now);
             owed_exit = self.owe_exit(now);
         }
