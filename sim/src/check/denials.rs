@@ -7,7 +7,7 @@ use dtask_core::api::{Mutation, Rejection, Reply, Request};
 use dtask_core::id::{Serial, Ticket};
 use dtask_core::state::{Backfill, Command};
 
-use super::ledger::Ledger;
+use super::ledger::{Ledger, RecordKind};
 use super::{Verdict, hold};
 
 /// One arrival of a request: the index of the node, and the ticket.
@@ -106,7 +106,7 @@ impl OpenWrites {
                 Reply::Submitted(results) => results.get(position).is_none_or(Result::is_err),
                 // The reply describes the id after the entry, when the task may have been deleted.
                 Reply::Rejected(Rejection::NotFound { .. } | Rejection::Revision { .. }) => {
-                    !target.is_some_and(|serial| was_deleted(ledger, &ledger.id_of(serial.0)))
+                    !target.is_some_and(|serial| is_task_deleted(ledger, serial.0))
                 }
                 Reply::Rejected(_) | Reply::NotLive { .. } => true,
                 _ => false,
@@ -203,6 +203,16 @@ impl OpenReads {
         }
         Ok(())
     }
+}
+
+/// Whether the task with this serial, or the task of the run with it, is deleted.
+fn is_task_deleted(ledger: &Ledger, serial: u64) -> bool {
+    ledger.record(serial).is_some_and(|record| match record.kind {
+        RecordKind::Run { parent } => is_task_deleted(ledger, parent),
+        RecordKind::OneOff | RecordKind::Recurring { .. } | RecordKind::Rerun { .. } => {
+            record.deleted
+        }
+    })
 }
 
 /// Whether any task with this id was deleted. That is usually the newest one.

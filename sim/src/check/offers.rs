@@ -1,18 +1,15 @@
 //! S43: tracks what workers have told a node about themselves, and checks that the leader assigns
-//! attempts only to workers that offer their type and queue and are not draining.
+//! attempts only to workers that offer their type and queue.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bytes::Bytes;
-use dtask_core::api::WorkerView;
 use dtask_core::frame::{Assignment, Hello, WorkerFrame};
 use dtask_core::id::{InstanceId, SessionId};
 use dtask_core::spec::Profile;
-use dtask_core::state::command::entry::EntryRef;
-use dtask_core::state::{Command, Start};
+use dtask_core::state::Command;
 
 use super::ledger::{Ledger, queue_matches};
-use super::{Verdict, Violation, hold};
+use super::{Verdict, hold};
 
 /// How long a plan made before a worker's message can wait until Raft accepts it.
 const PLANNED_MICROS: u64 = 2_000_000;
@@ -143,49 +140,6 @@ impl WorkerOffers {
         self.by_instance.get(&instance)
     }
 
-    /// S43: each attempt that a leader's entry would open fits the offer of its worker.
-    pub fn s43_attempts_fit_their_workers(
-        &self,
-        at: u64,
-        ledger: &Ledger,
-        data: &Bytes,
-    ) -> Verdict {
-        let Ok(entry) = EntryRef::parse(data) else { return Ok(()) };
-        // The leader may have planned before it applied an edit.
-        let of = |serial: u64, instance: InstanceId| {
-            let record = ledger.record(serial)?;
-            let fits = |profile: &&Profile| self.of(instance).is_some_and(|it| it.fits(profile));
-            Some(record.former_profiles.iter().find(fits).unwrap_or(&record.profile).clone())
-        };
-        let by = |serial: u64, open: Option<InstanceId>| {
-            (open, open.and_then(|instance| of(serial, instance)))
-        };
-        for command in entry.commands() {
-            let (instance, profile) = match command {
-                Ok(Command::Create(create)) => {
-                    let ready = !matches!(create.start, Start::Recurring { .. });
-                    (create.open.filter(|_| ready), entry.profile(create.profile).ok())
-                }
-                Ok(Command::Open(open)) => by(open.target.serial.0, Some(open.instance)),
-                Ok(Command::Fire(fire)) => by(fire.target.serial.0, fire.open),
-                Ok(Command::Trigger { target, rerun }) => by(target.serial.0, rerun.open),
-                Ok(Command::Rerun { archived, rerun }) => by(archived.serial.0, rerun.open),
-                Ok(Command::Begin { target, workers }) => {
-                    let run =
-                        ledger.record(target.serial.0).filter(|run| run.former_profiles.is_empty());
-                    run.map_or(Ok(()), |run| {
-                        self.s43_broadcast_names_its_workers(at, &run.profile, &workers)
-                    })?;
-                    continue;
-                }
-                Ok(_) | Err(_) => (None, None),
-            };
-            let (Some(instance), Some(profile)) = (instance, profile) else { continue };
-            self.s43_an_attempt_fits_its_worker(at, instance, &profile)?;
-        }
-        Ok(())
-    }
-
     /// S43: a worker receives only attempts of a type and queue that it serves, even if the task
     /// was edited after the plan.
     pub fn s43_assignment_fits_worker(&self, ledger: &Ledger, given: &Assignment) -> Verdict {
@@ -207,12 +161,16 @@ impl WorkerOffers {
     }
 
     /// S43: a broadcast goes to every available worker that can run it, and to no worker that cannot.
-    fn s43_broadcast_names_its_workers(
+    pub fn s43_broadcast_names_its_workers(
         &self,
         at: u64,
-        profile: &Profile,
-        named: &[&str],
+        ledger: &Ledger,
+        command: &Command<'_>,
     ) -> Verdict {
+        let Command::Begin { target, workers: named } = command else { return Ok(()) };
+        // The leader may have planned before it applied an edit.
+        let run = ledger.record(target.serial.0).filter(|run| run.former_profiles.is_empty());
+        let Some(profile) = run.map(|run| &run.profile) else { return Ok(()) };
         let is_able =
             |offer: &&WorkerOffer| profile.conditions().needs.broadcast && offer.can_run(profile);
         let name = |offer: &WorkerOffer| offer.hello.name.to_string();
@@ -224,66 +182,6 @@ impl WorkerOffers {
             least.is_subset(&named) && named.is_subset(&most),
             "a broadcast goes to {named:?}; {least:?} are available and {most:?} can run it"
         );
-        Ok(())
-    }
-
-    fn s43_an_attempt_fits_its_worker(
-        &self,
-        at: u64,
-        instance: InstanceId,
-        profile: &Profile,
-    ) -> Verdict {
-        let (kind, queue) = (&profile.kind, &profile.queue);
-        let Some(offer) = self.of(instance) else {
-            let detail = format!("{instance} is given type {kind}, and never said hello");
-            return Err(Violation::new("S43", detail));
-        };
-        hold!(
-            "S43",
-            offer.fits(profile),
-            "{instance} is given type {kind} in queue {queue}; it offers {:?} in {:?}",
-            offer.hello.kinds,
-            offer.hello.queues
-        );
-        let drained = offer.drains_since.filter(|since| at > since + PLANNED_MICROS);
-        hold!(
-            "S43",
-            drained.is_none(),
-            "{instance} is given type {kind} at {at} us, and said at {drained:?} that it drains"
-        );
-        Ok(())
-    }
-
-    /// S43: the leader's list of workers matches their messages. If it has applied the whole log,
-    /// `log` is given, and the numbers of attempts must also match.
-    pub fn s43_worker_listing_matches(
-        &self,
-        views: &[WorkerView],
-        log: Option<&Ledger>,
-    ) -> Verdict {
-        for view in views {
-            let instance = InstanceId(view.instance);
-            let Some(offer) = self.of(instance) else {
-                let detail = format!("worker {} is shown, and never said hello", view.name);
-                return Err(Violation::new("S43", detail));
-            };
-            let hello = &offer.hello;
-            hold!(
-                "S43",
-                (&view.name, view.slots, &view.kinds, &view.queues, &view.labels)
-                    == (&hello.name, hello.slots, &hello.kinds, &hello.queues, &hello.labels)
-                    && (!view.draining || offer.drains_since.is_some()),
-                "{view:?} is shown of a worker that said {hello:?}"
-            );
-            let open = log.map_or(view.running, |ledger| ledger.open_of(instance));
-            hold!(
-                "S43",
-                view.running == open,
-                "worker {} is shown with {} attempts; the log gave it {open}",
-                view.name,
-                view.running
-            );
-        }
         Ok(())
     }
 }

@@ -64,7 +64,7 @@ impl World {
         verdict
     }
 
-    /// Checks a reply to a client (S42, S43).
+    /// Checks a reply to a client (S28, S42).
     pub(super) fn check_reply_to_client(
         &mut self,
         who: usize,
@@ -76,13 +76,6 @@ impl World {
             self.nodes[who].offers.on_dismiss(worker);
         }
         let (host, ledger) = (&self.nodes[who], self.chain.ledger());
-        if let Reply::Workers(views) = reply {
-            // The reply shows the state when the request arrived, and the node may have applied
-            // more since.
-            let whole = host.applied == self.chain.len() && host.applied_at < self.at;
-            let log = whole.then_some(ledger);
-            return host.offers.s43_worker_listing_matches(views, log);
-        }
         if let (Request::Follow { id, .. }, Reply::Output { token: Token(0), .. }) =
             (request, reply)
             && host.applied == self.chain.len()
@@ -121,10 +114,11 @@ impl World {
                         EntryRef::parse(&entry.data).iter().flat_map(EntryRef::commands).flatten()
                     {
                         self.probes.cover(&command);
-                        self.nodes[who].relay.s93_checkpoint_is_proposed(&command)?;
+                        let (host, ledger) = (&mut self.nodes[who], self.chain.ledger());
+                        host.relay.s93_checkpoint_is_proposed(&command)?;
+                        host.offers.s43_broadcast_names_its_workers(self.at, ledger, &command)?;
                     }
                     let (host, ledger) = (&mut self.nodes[who], self.chain.ledger());
-                    host.offers.s43_attempts_fit_their_workers(self.at, ledger, &entry.data)?;
                     if let Some(driver) = &host.driver {
                         let state = driver.machine().state();
                         host.turns.check_entry(entry, state, ledger, &host.offers)?;

@@ -1,11 +1,10 @@
-//! S27 for the wait reasons that only a leader knows: they must match what its workers told it.
-//! `check/ledger/reasons.rs` checks the reasons that follow from the log.
+//! S27 for the replies to clients: a waiting task has a reason, and a leader never blames the lack
+//! of one. `check/ledger/reasons.rs` and `check/leader/lines.rs` check the other reasons.
 
 use dtask_core::state::view::{TaskView, WaitCode};
 
 use super::World;
 use super::trace::Probe;
-use crate::check::offers::WorkerOffer;
 use crate::check::{Verdict, hold, replies};
 
 /// The tolerance for a reply that is as old as its request, and for inputs that wait for the end of
@@ -20,45 +19,20 @@ impl World {
         let Some(wait) = view.wait.as_ref().filter(|_| !view.profile.has_steps()) else {
             return Ok(());
         };
-        // A run that has begun keeps its profile after an edit. `check/leader/lines.rs` follows it.
-        if view.revision > 1 && wait.code != WaitCode::NoLeader {
-            return Ok(());
-        }
-        let (profile, slots) = (&*view.profile, view.profile.conditions().needs.slots());
-        let serves = |offer: &WorkerOffer| offer.serves(&profile.queue, &profile.kind);
-        let fits = |offer: &WorkerOffer| offer.fits(profile) && slots <= offer.hello.slots;
-        // The leader must know of these workers, and may know of the others.
-        let sure = host.offers.connected().map(|(_, offer)| offer).filter(|offer| {
-            let since = offer.welcomed_at.filter(|at| Some(*at) > host.leads_since);
-            offer.drains_since.is_none()
-                && !offer.dismissed
-                && since.is_some_and(|at| at + HEARD_MICROS < self.at)
-        });
-        let sure: Vec<&WorkerOffer> = sure.collect();
-        let right = match wait.code {
-            WaitCode::NoWorkerForType => !sure.into_iter().any(serves),
-            WaitCode::NoWorkerForLabels => {
-                host.offers.all().any(serves) && !sure.into_iter().any(fits)
-            }
-            WaitCode::NoFreeSlot => host.offers.all().any(fits),
+        match wait.code {
+            WaitCode::NoWorkerForType | WaitCode::NoWorkerForLabels | WaitCode::NoFreeSlot => {}
             // A node also gives this reason in the iteration in which it is elected.
-            WaitCode::NoLeader => host.leads_since.is_none_or(|at| at + HEARD_MICROS > self.at),
+            WaitCode::NoLeader => {
+                let is_true = host.leads_since.is_none_or(|at| at + HEARD_MICROS > self.at);
+                hold!("S27", is_true, "leader {} says that {} lacks a leader", who + 1, view.id);
+            }
             _ => return Ok(()),
-        };
-        hold!(
-            "S27",
-            right,
-            "node {} says of {} that {}; it was told {:?}",
-            who + 1,
-            view.id,
-            wait.message,
-            host.offers
-        );
+        }
         self.probe_reason(wait.code);
         Ok(())
     }
 
-    /// Counts a wait reason that was verified.
+    /// Counts a wait reason.
     pub(super) fn probe_reason(&mut self, code: WaitCode) {
         self.probes.hit(match code {
             WaitCode::NotDue => Probe::WaitsNotDue,

@@ -205,7 +205,10 @@ impl Plans {
             return Ok(None);
         }
         let mut earlier = self.in_flight.iter().rev().skip(fresh);
-        let must_wait = earlier.any(|entry| entry.is_planning) || now < self.backoff_until;
+        let is_behind_plan = earlier.any(|entry| entry.is_planning);
+        let update = commands.iter().find(|it| is_behind_plan && matches!(it, Command::Update(_)));
+        hold!("S68", update.is_none(), "{update:?} is proposed while a plan is in flight");
+        let must_wait = is_behind_plan || now < self.backoff_until;
         let plans = first.paired.is_some();
         hold!("S68", !(plans && must_wait), "the leader plans with {:?} ahead", self.in_flight);
         let has_cause =

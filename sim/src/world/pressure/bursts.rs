@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dtask_core::api::{BackfillRange, Mutation};
+use dtask_core::effect::{Effect, LogEvent};
 use dtask_core::frame::Hello;
 use dtask_core::node::Input;
 use dtask_core::rng::Rng;
@@ -91,7 +92,10 @@ pub(super) fn starts(rng: &mut Rng) -> Verdict {
     let open = rig.state().attempts_running();
     hold!("L16", open == 0, "{open} leases of a silent worker have not expired");
     // The first event of a second counts the failures that the previous second left out.
-    let logged = &rig.logged_failures;
+    let logged = Vec::from_iter(rig.effects.iter().filter_map(|effect| match effect {
+        Effect::Note(LogEvent::RunFailed { suppressed, .. }) => Some(*suppressed),
+        _ => None,
+    }));
     let is_limited = logged.len() == 2 * LOGGED_MAX && logged.iter().sum::<u64>() == 5;
     hold!("B1", is_limited, "2 bursts of failures are logged as {logged:?}");
     Ok(())

@@ -1,12 +1,18 @@
 //! Loads under which a leader's budgets bind. A simulated cluster seldom has the hundreds of due
 //! fire times or the competing bulk loads that this takes, so each seed ends with one such load on
-//! a `Rig`: a single node with scripted workers, the ledger and the checkers of a leader.
+//! a `Rig`: a single node with scripted workers, the ledger and the checkers of a leader. Each seed
+//! also runs the short scripts, for situations that a simulated cluster does not produce at all.
 
 mod bursts;
 mod contention;
+mod database;
+mod leaks;
 mod lines;
 mod rare;
+mod readers;
 pub(super) mod rig;
+mod solo;
+mod times;
 
 use dtask_core::rng::Rng;
 
@@ -29,16 +35,18 @@ const LOADS: [fn(&mut Rng) -> Verdict; 17] = [
     contention::run,
     lines::run,
     bursts::timers,
-    contention::run,
+    leaks::run,
     lines::run,
     bursts::classes,
     rare::run,
 ];
 
-/// Runs the load of a seed.
+/// Runs the load of a seed, and the scripts.
 pub fn run(seed: u64) -> Verdict {
-    let number = (seed % LOADS.len() as u64) as usize;
-    LOADS[number](&mut Rng::new(seed).fork("pressure")).map_err(|Violation { id, detail }| {
-        Violation::new(id, format!("under load {number} of world/pressure: {detail}"))
-    })
+    let rng = &mut Rng::new(seed).fork("pressure");
+    let verdict = LOADS[(seed % LOADS.len() as u64) as usize](rng)
+        .and_then(|()| readers::run(rng))
+        .and_then(|()| database::run())
+        .and_then(|()| times::run());
+    verdict.map_err(|it| Violation::new(it.id, format!("in world/pressure: {}", it.detail)))
 }

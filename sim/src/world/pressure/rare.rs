@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use dtask_core::api::{BackfillRange, Mutation, Rejection, Reply, Request};
+use dtask_core::effect::Effect;
 use dtask_core::fair_queue::Principal;
-use dtask_core::frame::{Hello, WorkerFrame};
+use dtask_core::frame::{Hello, LeaderFrame, WorkerFrame};
 use dtask_core::id::InstanceId;
 use dtask_core::limits;
 use dtask_core::node::Input;
@@ -140,9 +141,11 @@ fn s43_only_invalid_workers_are_refused() -> Verdict {
         ] {
             let instance = InstanceId(rig.now.mono.as_micros());
             let hello = Hello { instance, ..hello };
-            let (session, refused) = (rig.connect(hello.clone()), rig.refused_workers);
-            rig.run_for(2 * STEP)?;
-            let outcome = (rig.workers.contains_key(&session), rig.refused_workers - refused);
+            let session = rig.connect(hello.clone());
+            let refusals = rig.observe(2, STEP)?.into_iter().filter(|effect| {
+                matches!(effect, Effect::ToWorker { frame: LeaderFrame::Refused { .. }, .. })
+            });
+            let outcome = (rig.workers.contains_key(&session), refusals.count());
             hold!("S43", outcome == (excess == 0, excess), "{outcome:?} for {hello:?}");
             if excess == 0 {
                 rig.feed(Input::Worker { session, frame: WorkerFrame::Hello(hello) });

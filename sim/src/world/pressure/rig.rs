@@ -1,4 +1,4 @@
-//! A single-node cluster without faults or history database, whose workers follow a script.
+//! A single-node cluster without faults, whose workers and history database follow a script.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -44,9 +44,8 @@ pub(super) struct Rig {
     /// The entries and the replies of the latest turn.
     pub proposed: Vec<LogEntry>,
     pub replies: BTreeMap<Ticket, Reply>,
-    /// For each log event about a failed run, the number of suppressed events that it reports.
-    pub logged_failures: Vec<u64>,
-    pub refused_workers: usize,
+    /// The effects of all turns, until a script takes them.
+    pub effects: Vec<Effect>,
     pub chain: CommittedLog,
     written: WrittenEntries,
     promises: ClientRecord,
@@ -83,6 +82,24 @@ pub(in crate::world) fn hello(number: u64, slots: u32) -> Hello {
     }
 }
 
+pub(super) fn report(token: Token, outcome: AttemptOutcome) -> AttemptReport {
+    AttemptReport {
+        token,
+        outcome,
+        started_at: None,
+        finished_at: None,
+        exit_code: None,
+        retryable: false,
+        output: Bytes::new(),
+        error: if outcome == AttemptOutcome::Failed { "scripted" } else { "" }.into(),
+        tail: Bytes::new(),
+        again_after_ms: None,
+        saved: None,
+        retry_after_ms: None,
+        not_started: false,
+    }
+}
+
 impl Rig {
     /// Starts a node, and waits until it leads at the highest feature level.
     pub(super) fn start(configure: impl FnOnce(&mut NodeConfig)) -> Result<Self, Violation> {
@@ -102,8 +119,7 @@ impl Rig {
             workers: BTreeMap::new(),
             proposed: Vec::new(),
             replies: BTreeMap::new(),
-            logged_failures: Vec::new(),
-            refused_workers: 0,
+            effects: Vec::new(),
             chain: CommittedLog::new(),
             written: WrittenEntries::default(),
             promises: ClientRecord::default(),
@@ -156,7 +172,8 @@ impl Rig {
         self.serial += 1;
         let (session, heartbeat_at) =
             (SessionId(self.serial), Some(self.now.mono + LEASE_HEARTBEAT));
-        let worker = Worker { instance: hello.instance, attempts: BTreeSet::new(), heartbeat_at };
+        let attempts = hello.tokens.iter().copied().collect();
+        let worker = Worker { instance: hello.instance, attempts, heartbeat_at };
         self.workers.insert(session, worker);
         self.feed(Input::Worker { session, frame: WorkerFrame::Hello(hello) });
         session
@@ -170,28 +187,22 @@ impl Rig {
     /// Has a worker report the end of its oldest `count` attempts.
     pub(super) fn finish(&mut self, session: SessionId, count: usize, outcome: AttemptOutcome) {
         let Some(worker) = self.workers.get_mut(&session) else { return };
-        let report = |token| AttemptReport {
-            token,
-            outcome,
-            started_at: None,
-            finished_at: None,
-            exit_code: None,
-            retryable: false,
-            output: Bytes::new(),
-            error: if outcome == AttemptOutcome::Failed { "scripted" } else { "" }.into(),
-            tail: Bytes::new(),
-            again_after_ms: None,
-            saved: None,
-            retry_after_ms: None,
-            not_started: false,
-        };
-        let reports = std::iter::from_fn(|| worker.attempts.pop_first()).take(count).map(report);
+        let reports = std::iter::from_fn(|| worker.attempts.pop_first())
+            .take(count)
+            .map(|token| report(token, outcome));
         let frame = WorkerFrame::Reports(reports.collect());
         self.feed(Input::Worker { session, frame });
     }
 
     pub(super) fn run_for(&mut self, span: Duration) -> Verdict {
         (0..span.as_micros().div_ceil(STEP.as_micros())).try_for_each(|_| self.turn(STEP))
+    }
+
+    /// Runs `turns` turns of `span` each, and returns their effects.
+    pub(super) fn observe(&mut self, turns: u32, span: Duration) -> Result<Vec<Effect>, Violation> {
+        self.effects.clear();
+        (0..turns).try_for_each(|_| self.turn(span))?;
+        Ok(std::mem::take(&mut self.effects))
     }
 
     /// Ends the current turn, and begins the next one after `span`.
@@ -204,6 +215,7 @@ impl Rig {
         self.replies.clear();
         effects.iter().try_for_each(|effect| self.perform(effect))?;
         self.check(&effects)?;
+        self.effects.extend(effects);
 
         self.turns += 1;
         self.now = Now { mono: self.now.mono + span, wall: self.now.wall + span };
@@ -234,17 +246,11 @@ impl Rig {
                 self.chain.applied(0, &self.written, self.chain.len(), *index, &self.promises)?;
                 self.written.trim(*index);
             }
-            Effect::Note(LogEvent::RunFailed { suppressed, .. }) => {
-                self.logged_failures.push(*suppressed);
-            }
             Effect::Reply { ticket, reply } => _ = self.replies.insert(*ticket, reply.clone()),
             Effect::ToWorker { session, frame: LeaderFrame::Open(attempts) } => {
                 if let Some(worker) = self.workers.get_mut(session) {
                     worker.attempts.extend(attempts.iter().map(|attempt| attempt.token));
                 }
-            }
-            Effect::ToWorker { frame: LeaderFrame::Refused { .. }, .. } => {
-                self.refused_workers += 1
             }
             Effect::CloseSession { session } => _ = self.workers.remove(session),
             _ => {}

@@ -1,0 +1,86 @@
+//! A leader without a history database, and with databases that do not match its log (P9.2, P9.5).
+
+use dtask_core::effect::{Effect, LogEvent};
+use dtask_core::node::Input;
+use dtask_core::spec::{AttemptOutcome, TaskDraft};
+
+use super::Rig;
+use super::rig::{STEP, hello, task};
+use crate::check::{Verdict, hold};
+
+/// The finished tasks that a leader without a database keeps, and 10% more until it evicts.
+const KEPT: u64 = 10;
+
+pub(super) fn run() -> Verdict {
+    l17_memory_is_limited_without_a_database()?;
+    s18_only_the_logs_database_is_written()
+}
+
+/// L17: with `--history none`, the leader evicts by number and by size. S62: the host gets each
+/// attempt once, for its metrics.
+fn l17_memory_is_limited_without_a_database() -> Verdict {
+    let limit = 200_000;
+    let mut rig = Rig::start(|it| (it.finished_kept, it.outbox_bytes_max) = (KEPT, limit))?;
+    let (session, mut total, mut counted) = (rig.connect(hello(0, 20)), 0, 0);
+    for (count, bytes, kept) in [(KEPT, 0, KEPT), (1, 0, KEPT + 1), (5, 0, KEPT), (1, 120_000, 0)] {
+        rig.feed(Input::HistoryReady { epoch: 0, through: 0 });
+        let draft = || TaskDraft { payload: vec![b'p'; bytes].into(), ..TaskDraft::default() };
+        rig.submit((total..total + count).map(|number| task(&format!("t{number}"), draft())));
+        rig.run_for(3 * STEP)?;
+        rig.finish(session, usize::MAX, AttemptOutcome::Succeeded);
+        rig.feed(Input::HistoryFailed { why: "stray".into() });
+        for effect in rig.observe(40, STEP / 5)? {
+            let Effect::StoreHistory(batch) = effect else { continue };
+            counted += batch.attempts.len() as u64;
+        }
+        total += count;
+        hold!("S62", counted == total, "{counted} of {total} attempts are counted");
+        let (found, size) = (rig.state().finished_in_memory(), rig.state().outbox_bytes());
+        let is_right = size <= limit / 2 && (kept..=KEPT + 1).contains(&found);
+        hold!(
+            "L17",
+            is_right,
+            "{found} of {total} finished tasks are in memory, with {size} bytes"
+        );
+    }
+    Ok(())
+}
+
+/// S18: a database that is newer than the log, or that the cluster has replaced, gets no rows. The
+/// leader logs the cause once, and opens the database again after 5 s.
+fn s18_only_the_logs_database_is_written() -> Verdict {
+    let mut rig = Rig::start(|_| {})?;
+    let cases = [
+        (7, 1_000, Err(Some("newer than the Raft log"))),
+        (7, 1, Err(None)),
+        (8, 0, Ok(())),
+        (9, 1, Err(Some("previous database"))),
+        (8, 2_000, Err(Some("newer than the Raft log"))),
+    ];
+    for (number, (epoch, through, expected)) in cases.into_iter().enumerate() {
+        rig.submit([task(&format!("t{number}"), TaskDraft::default())]);
+        rig.feed(Input::HistoryReady { epoch, through });
+        let (mut is_written, mut opens, mut logged) = (false, 0, Vec::new());
+        for effect in rig.observe(if expected.is_ok() { 5 } else { 54 }, STEP)? {
+            match effect {
+                Effect::StoreHistory(batch) => {
+                    is_written = true;
+                    rig.feed(Input::HistoryStored { epoch, through: batch.through });
+                }
+                Effect::OpenHistory { .. } => opens += 1,
+                Effect::Note(LogEvent::HistoryRefused { text }) => logged.push(text),
+                _ => {}
+            }
+        }
+        let has_cause = match expected {
+            Err(Some(words)) => matches!(&logged[..], [text] if text.contains(words)),
+            Err(None) | Ok(()) => logged.is_empty(),
+        };
+        hold!(
+            "S18",
+            has_cause && is_written == expected.is_ok() && opens == usize::from(!is_written),
+            "database {epoch} at {through} is written: {is_written}, opened {opens} times: {logged:?}"
+        );
+    }
+    Ok(())
+}
