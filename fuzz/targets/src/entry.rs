@@ -1,7 +1,8 @@
 //! Fuzzes the codec of log entries. The encoding is canonical, so whatever decodes must encode to
-//! the same bytes.
+//! the same bytes, apart from [one command](is_canonical).
 
 use dtask_core::spec::codec::{put_profile, read_profile};
+use dtask_core::state::command::Command;
 use dtask_core::state::command::codec::{put_command, read_command};
 use dtask_core::state::command::entry::{EntryBuilder, EntryRef};
 
@@ -17,7 +18,8 @@ pub(crate) fn run(data: &[u8]) {
         if let Ok(command) = read_command(data) {
             let mut again = Vec::new();
             put_command(&mut again, &command);
-            assert_eq!(again, data, "{command:?}");
+            assert!(again == data || !is_canonical(&command), "{command:?}");
+            assert_eq!(read_command(&again), Ok(command));
         }
         if let Ok(profile) = read_profile(data) {
             let mut again = Vec::new();
@@ -25,6 +27,12 @@ pub(crate) fn run(data: &[u8]) {
             assert_eq!(again, data, "{profile:?}");
         }
     });
+}
+
+/// A limit command also decodes with repeated, reordered or unchanged limits. No release writes
+/// those, but released feature levels accept them and cannot change.
+fn is_canonical(command: &Command<'_>) -> bool {
+    !matches!(command, Command::Limit { .. })
 }
 
 fn entry(data: &[u8]) {
@@ -43,6 +51,7 @@ fn entry(data: &[u8]) {
         len += 1;
         match command {
             Ok(command) => {
+                whole &= is_canonical(&command);
                 again.push(&command);
             }
             Err(_) => whole = false,
