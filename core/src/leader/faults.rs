@@ -30,7 +30,7 @@ const HISTORY: ClusterFault = ClusterFault { kind: FaultKind::History, node: Nod
 #[derive(Debug, Default)]
 pub(crate) struct FaultMonitor {
     /// Since when each observation has differed from the replicated state without interruption.
-    differing: BTreeMap<ClusterFault, Instant>,
+    differing: BTreeMap<(ClusterFault, bool), Instant>,
     observed_at: Instant,
     /// The changes to propose in the next plan, each with its text.
     due: Vec<(ClusterFault, bool, String)>,
@@ -73,8 +73,8 @@ impl FaultMonitor {
             let Some(active) = active.filter(|it| *it != row.faults.contains(&fault)) else {
                 continue;
             };
-            let since = before.get(&fault).copied().unwrap_or(now);
-            self.differing.insert(fault, since);
+            let since = before.get(&(fault, active)).copied().unwrap_or(now);
+            self.differing.insert((fault, active), since);
             if now.since(since) >= delay {
                 let text = text(fault, active, member(&fault), history.trouble());
                 self.due.push((fault, active, text));
@@ -85,7 +85,7 @@ impl FaultMonitor {
     pub(super) fn plan(&mut self, at: Timestamp, drafts: &mut Drafts) {
         for (fault, active, text) in core::mem::take(&mut self.due) {
             // If the command is lost or refused, it is proposed again after the same delay.
-            self.differing.remove(&fault);
+            self.differing.remove(&(fault, active));
             drafts.push(at, &Command::Fault { fault, active, text: &text }, Origin::Fault);
         }
     }
