@@ -40,8 +40,9 @@ const TRANSFER_MAX: Duration = Duration::from_secs(3);
 pub(super) struct MembershipRequests {
     pending: Vec<(Ticket, MembershipRequest, RequestStart)>,
     proposed_index: Option<u64>,
-    /// The joining nodes whose addresses this leader has proposed.
-    announced: BTreeSet<Incarnation>,
+    /// The joining nodes whose addresses this leader has proposed. A node that is removed and joins
+    /// again keeps its incarnation, but gets a new id.
+    announced: BTreeSet<NodeId>,
     /// The membership's change count when the leader's roster was last updated.
     roster_version: Option<u64>,
     /// For each caught-up learner: when it caught up, and the last log index at that time.
@@ -211,10 +212,10 @@ impl Node {
                     membership.nodes.iter().find(|place| place.incarnation == *incarnation)?.id;
                 // The reply waits until the address is replicated, since the next leader needs it.
                 if self.state.member(id) == Some(&**member) {
-                    self.membership_requests.announced.remove(incarnation);
+                    self.membership_requests.announced.remove(&id);
                     return self.joined_reply(*incarnation);
                 }
-                if self.membership_requests.announced.insert(*incarnation)
+                if self.membership_requests.announced.insert(id)
                     && let Some(leader) = &mut self.leader
                 {
                     leader.roster.on_announcement(id, (**member).clone());
