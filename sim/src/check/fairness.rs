@@ -45,6 +45,8 @@ struct QueuedRun {
     number: u64,
     /// The scan that first saw it, or `None` if its age is unknown.
     since: Option<u64>,
+    /// The latest scan that saw it.
+    scan: u64,
     priority: u8,
     queue: Box<str>,
     kind: Box<str>,
@@ -102,7 +104,6 @@ impl FairnessChecker {
     fn scan(&mut self, state: &State, ledger: &Ledger) {
         self.scans += 1;
         self.started.retain(|_, index| *index > state.applied_index());
-        let before = std::mem::take(&mut self.queued);
         for class in state.ready_classes() {
             let (queue, kind) = (class.queue, class.kind);
             let open_since =
@@ -110,22 +111,31 @@ impl FairnessChecker {
             let (seen, quiet) = (open_since(self.scanned_index), open_since(self.plans[0]));
             for run in state.ready(class.class) {
                 let (serial, number) = (run.target.serial.0, run.sequence);
-                let known = before.get(&serial).filter(|it| it.number == number);
+                let free = quiet && run.key.is_none() && !self.started.contains_key(&serial);
+                let known = self.queued.get_mut(&serial).filter(|it| it.number == number);
+                if let Some(known) = known {
+                    (known.scan, known.priority, known.free) = (self.scans, run.priority, free);
+                    if (&*known.queue, &*known.kind) != (queue, kind) {
+                        (known.queue, known.kind) = (queue.into(), kind.into());
+                    }
+                    continue;
+                }
                 // A requeued run has no age, and a run with needs waits for other workers.
                 let has_age = *class.needs == WorkerRequirements::default()
                     && !ledger.record(serial).is_some_and(LedgerRecord::was_requeued);
-                let new = (has_age && (seen || self.scans == 1)).then_some(self.scans);
                 let standing = QueuedRun {
                     number,
-                    since: known.map_or(new, |it| it.since),
+                    since: (has_age && (seen || self.scans == 1)).then_some(self.scans),
+                    scan: self.scans,
                     priority: run.priority,
                     queue: queue.into(),
                     kind: kind.into(),
-                    free: quiet && run.key.is_none() && !self.started.contains_key(&serial),
+                    free,
                 };
                 self.queued.insert(serial, standing);
             }
         }
+        self.queued.retain(|_, run| run.scan == self.scans);
         self.scanned_index = state.applied_index();
     }
 

@@ -52,7 +52,7 @@ impl CommittedLog {
             self.ledger.s46_failures_are_reported(&failing)?;
         }
         if index.is_multiple_of(32) {
-            self.ledger.s46_failing_types_are_listed(&self.state, &self.failures)?;
+            self.ledger.s46_troubles_are_exact(&self.state, &self.failures)?;
         }
         if index.is_multiple_of(8) && self.state.stored() == self.state.changes() {
             self.ledger.l17_finished_records_are_evicted(&self.state)?;

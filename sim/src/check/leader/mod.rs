@@ -21,7 +21,7 @@ use std::time::Duration;
 use dtask_core::api::{Reply, Request, Requester};
 use dtask_core::consensus::RaftRole;
 use dtask_core::effect::Effect;
-use dtask_core::id::Ticket;
+use dtask_core::id::{InstanceId, Ticket};
 use dtask_core::leader::dispatch::observer::{DispatchEvent, DispatchObserver};
 use dtask_core::machine::Driver;
 use dtask_core::node::{Input, Node};
@@ -97,6 +97,11 @@ impl LeaderChecker {
     pub fn observer(&self) -> Box<dyn DispatchObserver> {
         self.model().term = Term::default();
         Box::new(self.clone())
+    }
+
+    /// The slots of a worker that the leader's commands in flight will take.
+    pub fn reserved_slots(&self, instance: InstanceId) -> u32 {
+        self.model().term.plans.reserved(instance)
     }
 
     /// Records an input that `node` is about to receive.

@@ -255,9 +255,9 @@ impl Ledger {
             let results = self.alerts.results.get(&(it.queue.into(), it.kind.into()));
             let failed = results.map_or(0, |results| results.failures.len() as u64);
             let unfinished = self.unfinished().filter(|(_, run)| {
-                (&*run.profile.queue, &*run.profile.kind) == (it.queue, it.kind) && run.counted > 0
+                run.counted > 0 && (&*run.profile.queue, &*run.profile.kind) == (it.queue, it.kind)
             });
-            let retrying = unfinished.count() as u64;
+            let retrying = unfinished.take(it.retrying as usize).count() as u64;
             hold!(
                 "S46",
                 it.failed <= failed && it.retrying <= retrying,

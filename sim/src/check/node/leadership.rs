@@ -33,7 +33,7 @@ pub(super) struct Leadership {
     told: BTreeMap<NodeId, Duration>,
     /// This follower, or else any, must have been told to campaign by the end of the turn.
     must_tell: Option<Option<NodeId>>,
-    /// The latest timestamp that the node's corrected clock allowed, and when.
+    /// The latest timestamp that the node can have used, and when.
     stamp_max: (Timestamp, Instant),
 }
 
@@ -113,7 +113,9 @@ impl Leadership {
             false => turn.node.state().at(),
         };
         let max = earlier.max(now.wall.plus_micros(peers.clock_error));
-        self.stamp_max = (max, now.mono);
+        let may_have_stamped =
+            !turn.leads() || self.may_be_transferring(turn) || turn.proposals().next().is_some();
+        self.stamp_max = (if may_have_stamped { max } else { earlier }, now.mono);
         for entry in turn.proposals().filter_map(|entry| EntryRef::parse(&entry.data).ok()) {
             hold!("L9", entry.at() <= max, "an entry is stamped {}, after {max}", entry.at());
         }

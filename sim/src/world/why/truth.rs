@@ -191,7 +191,6 @@ impl World {
             }
         }
         let started = self.sample_facts(&mut truth.facts);
-        let is_slow = truth.pending.is_some_and(|(_, since)| since < self.at);
         let mut causes_of = BTreeMap::new();
         for (line, (profile, timeline)) in &mut truth.lines {
             let starting = started.by_queue.get(&profile.queue).copied().unwrap_or(0);
@@ -199,8 +198,7 @@ impl World {
             let unled =
                 [WaitCode::NoLeader, WaitCode::NoWorkerForType, WaitCode::NoWorkerForLabels];
             let unled = Causes::of(unled.map(|code| (code, leader.is_none())));
-            let causes = self.leaders();
-            let causes = causes.map(|it| self.worker_causes(it, profile, &started, is_slow));
+            let causes = self.leaders().map(|leader| self.worker_causes(leader, profile, &started));
             let causes = causes.fold(unled | ledger.queue_causes(profile, starting), BitOr::bitor);
             timeline.push(at, causes, is_repeat);
             causes_of.insert(line, causes);
@@ -254,15 +252,8 @@ impl World {
         (0..self.nodes.len()).filter(|it| self.nodes[*it].leads_since.is_some())
     }
 
-    /// The reasons that depend on what workers have told a leader. If a commit `is_slow` enough to
-    /// span two samples, `started` lacks the attempts that have taken their slots in the meantime.
-    fn worker_causes(
-        &self,
-        leader: usize,
-        profile: &Profile,
-        started: &Started,
-        is_slow: bool,
-    ) -> Causes {
+    /// The reasons that depend on what workers have told a leader.
+    fn worker_causes(&self, leader: usize, profile: &Profile, started: &Started) -> Causes {
         use WaitCode::{NoFreeSlot, NoWorkerForLabels, NoWorkerForType};
         let offers = &self.nodes[leader].offers;
         let (ledger, slots) = (self.chain.ledger(), profile.conditions().needs.slots());
@@ -274,10 +265,10 @@ impl World {
                 is_met = true;
                 // A slot is also taken while the start of its attempt is being committed.
                 let instance = offer.hello.instance;
-                let reserved = started.by_worker.get(&instance).copied().unwrap_or(0);
+                let reserved = started.by_worker.get(&instance).copied().unwrap_or(0)
+                    + self.nodes[leader].leader.reserved_slots(instance);
                 // A worker keeps its free slots for a run that needs more of them.
-                is_free |= !is_slow
-                    && ledger.slots_of(instance) + reserved + slots <= offer.hello.slots
+                is_free |= ledger.slots_of(instance) + reserved + slots <= offer.hello.slots
                     && !ledger.multi_slot_runs().any(|run| offer.fits(&run.profile));
             }
         }
