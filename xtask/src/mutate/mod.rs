@@ -13,7 +13,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use self::sites::{Kind, Site, Sites};
-use self::trial::{Record, Records};
+use self::trial::{KILLED, Record, Records};
 
 const RESULTS: &str = "target/mutate/results.txt";
 const UNREACHED: &str = "target/mutate/unreached.txt";
@@ -68,8 +68,11 @@ pub(crate) fn run(mut words: &[&str]) -> Result<()> {
         Ok(fs::write(RESULTS, count_mutants(&sites, reach, records, modules)?)?)
     };
     let progress = |records: &Records| save(records, &mut Modules::new());
-    save(&trial::run(&mutants, &baselines, seconds as f64, progress)?, &mut modules)?;
+    let records = trial::run(&mutants, &baselines, seconds as f64, progress)?;
+    save(&records, &mut modules)?;
     print_table(&modules);
+    let killed = records.values().filter(|it| it.catch.as_ref().is_some_and(|it| it.1 == KILLED));
+    println!("{} of the caught mutants ran out of time, memory or stack.", killed.count());
     println!("Each mutant is listed in {RESULTS}, and the code that no seed ran in {UNREACHED}.");
     Ok(())
 }

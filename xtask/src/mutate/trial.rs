@@ -13,6 +13,9 @@ use anyhow::{Context as _, Result, ensure};
 use super::copy::SIMULATOR;
 use crate::command::command;
 
+/// Stands for the invariant if a process ran out of time, memory or stack.
+pub(super) const KILLED: &str = "KILLED";
+
 /// The run of a seed without any mutant.
 pub(super) struct Baseline {
     pub(super) seed: u64,
@@ -125,13 +128,17 @@ fn simulate(seed: u64, mutants: &[usize], usual_seconds: f64) -> Result<String> 
     let mutants: Vec<_> = mutants.iter().map(usize::to_string).collect();
     let mut shell = command("sh", &["-c", &script]);
     let output = shell.env("DTASK_MUTANTS", mutants.join(",")).env("DTASK_REACH", "1").output()?;
-    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    let text = String::from_utf8_lossy(&output.stdout).into_owned();
+    // Only a signal counts as `KILLED`, not a simulator that could not start.
+    let has_run = output.status.code().is_none() || field(&text, "violations=").is_some();
+    ensure!(has_run, "`{script}` failed: {}", String::from_utf8_lossy(&output.stderr));
+    Ok(text)
 }
 
-/// The violated invariant, or `KILLED` if the process ran out of time, memory or stack.
+/// The violated invariant, or [`KILLED`].
 fn failure(output: &str) -> Option<&str> {
     let id = output.split_once("VIOLATION ").and_then(|(_, rest)| rest.split(':').next());
-    id.or((field(output, "violations=") != Some("0")).then_some("KILLED"))
+    id.or((field(output, "violations=") != Some("0")).then_some(KILLED))
 }
 
 fn field<'a>(output: &'a str, name: &str) -> Option<&'a str> {
