@@ -131,6 +131,7 @@ impl State {
     /// The digest with explicit outbox positions, for the snapshot loader, which has no outbox yet.
     pub(crate) fn digest_with_outbox(&self, newest: u64, stored: u64) -> u128 {
         self.rows_digest().wrapping_add(Digest::new(self.key).hash(kind::META, |out| {
+            out.reserve(256);
             out.raw(&self.key.0);
             self.meta.put(out);
             out.put_u64(newest);
