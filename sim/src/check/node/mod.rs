@@ -134,7 +134,8 @@ impl<Time: Copy + Ord> Timeline<Time> {
 #[derive(Debug)]
 pub struct NodeMonitor {
     config: NodeConfig,
-    stepped_at: Option<Instant>,
+    /// The time and the run time of the latest turn.
+    last_turn: Option<(Instant, Duration)>,
     ran: Duration,
     before: PreviousTurn,
     has_diverged: bool,
@@ -163,7 +164,7 @@ impl NodeMonitor {
         };
         Self {
             config,
-            stepped_at: None,
+            last_turn: None,
             ran: Duration::ZERO,
             before,
             has_diverged: false,
@@ -180,9 +181,11 @@ impl NodeMonitor {
         }
     }
 
-    /// A node replays only a few Raft ticks after a pause, so a gap counts as 2 ticks at most.
+    /// A node replays only a few Raft ticks after a pause, so the time since its last turn counts
+    /// as 2 ticks at most.
     fn advance(&mut self, now: Instant) {
-        self.ran += now.since(self.stepped_at.replace(now).unwrap_or(now)).min(millis(100));
+        let (at, ran) = *self.last_turn.get_or_insert((now, self.ran));
+        self.ran = ran + now.since(at).min(millis(100));
     }
 
     /// Records an input that `node` is about to receive.
@@ -217,6 +220,7 @@ impl NodeMonitor {
         world: Surroundings<'_>,
     ) -> Verdict {
         self.advance(now.mono);
+        self.last_turn = Some((now.mono, self.ran));
         for effect in effects {
             match effect {
                 Effect::Halt { .. } => return Ok(()),

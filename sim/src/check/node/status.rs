@@ -104,8 +104,7 @@ impl Status {
         let is_responsive =
             peer.silence(now).is_some_and(|it| it <= millis(1_000)) && peer.offset(now).is_some();
         let has_answered = peer.answered_at.is_some_and(|at| now.mono.since(at) < millis(450));
-        // A peer is alive for 11 ticks. A pause drops the started tick, so 2 can take 150 ms.
-        let has_spoken = peer.spoke_at.is_some_and(|at| turn.ran - at < millis(900));
+        let has_spoken = peer.spoke_at.is_some_and(|at| turn.ran - at < millis(700));
         let alive = Some(is_responsive || has_answered)..=Some(is_responsive || has_spoken);
         let long_ago = turn.ran.checked_sub(2 * FRESH + millis(300));
         let behind = long_ago.is_some_and(|then| matched < self.applied.1.at(then))
