@@ -149,10 +149,15 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Starts the items in order, on one thread for each CPU core. A thread stops at its first error.
+/// Starts the items in order, on one thread for each CPU core, until one fails.
 fn in_parallel<T: Sync>(items: &[T], work: impl Fn(&T) -> Result<()> + Sync) -> Result<()> {
     let (next, threads) = (AtomicUsize::new(0), std::thread::available_parallelism()?.get());
-    let drain = || std::iter::from_fn(|| items.get(next.fetch_add(1, Relaxed))).try_for_each(&work);
+    let drain = || {
+        let result =
+            std::iter::from_fn(|| items.get(next.fetch_add(1, Relaxed))).try_for_each(&work);
+        next.store(items.len(), Relaxed);
+        result
+    };
     std::thread::scope(|scope| {
         let threads: Vec<_> = (0..threads).map(|_| scope.spawn(drain)).collect();
         threads.into_iter().try_for_each(|it| it.join().ok().context("a thread panicked")?)
