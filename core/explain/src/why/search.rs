@@ -17,6 +17,8 @@ const PROBE_RUNS: u32 = 8;
 /// The runs that are read before and after the position that the search found.
 pub(super) const RUNS_BEFORE: u32 = 100;
 pub(super) const RUNS_AFTER: u32 = 20;
+/// How often another [`RUNS_BEFORE`] runs are read to find the last fire time.
+const FURTHER_READS: u32 = 10;
 const MINUTE_MICROS: i64 = 60_000_000;
 
 pub(super) enum Found {
@@ -105,7 +107,16 @@ async fn find_at<S: Source>(reader: &mut Reader<'_, S>, at: Timestamp) -> Result
         if is_past { low = middle } else { high = middle - 1 }
     }
     let through = low.saturating_add(RUNS_AFTER).min(count);
-    let nearby = Nearby { at, runs: reader.runs(through, RUNS_BEFORE + RUNS_AFTER).await? };
+    let mut nearby = Nearby { at, runs: reader.runs(through, RUNS_BEFORE + RUNS_AFTER).await? };
+    // The runs of a backfill can lie between that position and the last fire time.
+    for _ in 0..FURTHER_READS {
+        let oldest = nearby.runs.last().map_or(0, |run| run.view.run.0);
+        let is_backfill = |run: &Run| run.view.cause == RunCause::Backfill;
+        if oldest <= 1 || nearby.fires()[0].is_some() || !nearby.runs.iter().any(is_backfill) {
+            break;
+        }
+        nearby.runs.extend(reader.runs(oldest - 1, RUNS_BEFORE).await?);
+    }
     if let Some(run) = nearby.due_in_minute() {
         // An earlier fire time of the minute may have been skipped with a run of the past.
         if run.view.scheduled_for > at
