@@ -1,7 +1,7 @@
 //! The `dtask-sim` command line: runs seeds, explores small scopes, prints trace hashes and checks
 //! that the simulator detects deliberate bugs.
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use clap::{Parser, Subcommand};
 use dtask_core::seeded_bugs::Bug;
 
@@ -22,8 +22,20 @@ pub struct Cli {
     #[command(subcommand)]
     command: Command,
     /// Disable these checks, by id (L14) or file (idle.rs), to see if another one finds a bug.
-    #[arg(long, global = true, value_delimiter = ',')]
+    #[arg(long, global = true, value_delimiter = ',', value_parser = parse_check)]
     without: Vec<String>,
+}
+
+/// The options of `run` that have no meaning for a single seed.
+const FOR_MANY_SEEDS: [&str; 5] = ["seeds", "first", "seconds", "keep_going", "probed_within"];
+
+fn parse_check(text: &str) -> Result<String> {
+    let is_id = text.strip_prefix(['S', 'L', 'B']).is_some_and(|it| it.parse::<u8>().is_ok());
+    ensure!(
+        is_id || text.ends_with(".rs"),
+        "expected an id such as L14, or a file such as idle.rs"
+    );
+    Ok(text.to_owned())
 }
 
 #[derive(Debug, Subcommand)]
@@ -32,10 +44,10 @@ enum Command {
     /// nondeterminism, 131 a required coverage probe was not reached.
     Run {
         /// Run only this seed and print its result.
-        #[arg(long, conflicts_with = "seeds")]
+        #[arg(long, conflicts_with_all = FOR_MANY_SEEDS)]
         seed: Option<u64>,
         /// Number of seeds to run.
-        #[arg(long, default_value_t = 300)]
+        #[arg(long, default_value_t = 300, value_parser = clap::value_parser!(u64).range(1..))]
         seeds: u64,
         /// First seed.
         #[arg(long, default_value_t = 0)]
@@ -44,14 +56,14 @@ enum Command {
         /// (default: rotate through the profiles that inject faults).
         #[arg(long)]
         profile: Option<FaultProfile>,
-        /// Stop after this much real time.
-        #[arg(long)]
+        /// Run seeds for this much real time.
+        #[arg(long, conflicts_with = "seeds")]
         seconds: Option<u64>,
         /// Continue after a failure.
         #[arg(long)]
         keep_going: bool,
         /// Print every event of the seed.
-        #[arg(long)]
+        #[arg(long, requires = "seed", conflicts_with_all = FOR_MANY_SEEDS)]
         verbose: bool,
         /// Require every coverage probe to be reached. Run further seeds if necessary, up to this
         /// many in total.
@@ -120,8 +132,8 @@ impl Cli {
             mutants::switch_on(bug)?;
         }
         Ok(match self.command {
-            Command::Run { seed: Some(seed), profile, verbose, .. } => {
-                run_one(seed, profile, verbose)
+            Command::Run { seed: Some(seed), profile, verbose, probes, .. } => {
+                run_one(seed, profile, verbose, probes)
             }
             Command::Run {
                 seeds,
@@ -133,6 +145,7 @@ impl Cli {
                 probes,
                 ..
             } => {
+                ensure!(first.checked_add(seeds).is_some(), "--first {first} is too large");
                 let count = if seconds.is_some() { u64::MAX } else { seeds };
                 let plan = RunPlan {
                     first,
@@ -186,14 +199,14 @@ fn plan(first: u64, count: u64, profile: Option<FaultProfile>) -> RunPlan {
     }
 }
 
-fn run_one(seed: u64, profile: Option<FaultProfile>, verbose: bool) -> i32 {
+fn run_one(seed: u64, profile: Option<FaultProfile>, verbose: bool, probes: bool) -> i32 {
     let config: Config = plan(seed, 1, profile).config(seed);
     let begun = std::time::Instant::now();
     let outcome = run_seed(config.clone(), Sabotage::Honest, verbose);
     let code = outcome.failure.as_ref().map_or(0, exit_code);
     if code == 0 {
         println!("{config:?}");
-        for (name, count) in outcome.probes.counts().filter(|(_, count)| *count > 0) {
+        for (name, count) in outcome.probes.counts().filter(|(_, count)| probes && *count > 0) {
             println!("  {count:>8} {name}");
         }
     } else {

@@ -8,6 +8,7 @@ mod trial;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::fs;
+use std::path::Path;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -32,8 +33,12 @@ pub(crate) fn run(mut words: &[&str]) -> Result<()> {
                 only_builds = true;
                 continue;
             }
-            flag if flag.starts_with('-') => bail!("unknown option `{flag}` for `mutate`"),
+            flag if flag.starts_with('-') => {
+                bail!("unknown option `{flag}` for `mutate`; see `cargo xtask help`")
+            }
             path => {
+                let file = path.split(':').next().unwrap_or(path);
+                ensure!(Path::new(file).exists(), "`{file}` does not exist; give a path in core");
                 paths.push(path);
                 continue;
             }
