@@ -42,7 +42,7 @@ Commands:
       --sample N              Number of mutants [default: 300]
       --draw N                Seed of the sample [default: 0]
       --seeds N               Number of simulator seeds [default: 200]
-      --seconds N             CPU time for each mutant that changes traces [default: no limit]
+      --seconds N             Time for which a mutant that changes traces runs alone [default: 12]
       --build                 Only build the simulator with the switches
   sweep                     Run consecutive simulator seeds, and list those that fail
       --seeds N               Number of seeds [default: 3000]

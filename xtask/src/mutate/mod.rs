@@ -20,7 +20,7 @@ const RESULTS: &str = "target/mutate/results.txt";
 const UNREACHED: &str = "target/mutate/unreached.txt";
 
 pub(crate) fn run(mut words: &[&str]) -> Result<()> {
-    let (mut sample, mut draw, mut seeds, mut seconds) = (300, 0, 200, u64::MAX);
+    let (mut sample, mut draw, mut seeds, mut seconds) = (300, 0, 200, 12);
     let (mut paths, mut only_builds) = (Vec::new(), false);
     while let [word, rest @ ..] = words {
         words = rest;

@@ -1,8 +1,8 @@
 //! Runs seeds against mutants. A mutant meets only the seeds that reach it, the cheapest first.
 //!
 //! Most survivors leave a seed's trace as it was. Such mutants share one run, which is repeated in
-//! halves only if it fails or has another trace. A mutant is always alone in the run that catches
-//! it.
+//! halves only if it fails or has another trace. The others run alone for a while, and then share
+//! a second run. A mutant is always alone in the run that catches it.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -36,7 +36,7 @@ pub(super) struct Record {
     /// The seed that caught it, and the violated invariant.
     pub(super) catch: Option<(u64, String)>,
     pub(super) survived: Vec<u64>,
-    /// The number of seeds whose trace it changed.
+    /// The number of seeds whose trace it is known to change.
     pub(super) changed: usize,
     /// The CPU time of its runs since it first changed a trace.
     seconds: f64,
@@ -61,7 +61,7 @@ pub(super) fn baselines(seeds: u64) -> Result<Vec<Baseline>> {
     Ok(found)
 }
 
-/// Tries to catch each of `mutants`. One that changes traces gets `seconds` of further runs.
+/// Tries to catch each of `mutants`. One that changes traces runs alone for `seconds`.
 pub(super) fn run(
     mutants: &[usize],
     baselines: &[Baseline],
@@ -77,16 +77,18 @@ pub(super) fn run(
     })?;
     in_parallel(baselines, |baseline| {
         let is_due = |(site, record): &(&usize, &Record)| {
-            let is_new = baseline.reaches(**site) && !record.survived.contains(&baseline.seed);
-            is_new && record.seconds < seconds
+            baseline.reaches(**site) && !record.survived.contains(&baseline.seed)
         };
-        let due: Vec<_> =
-            lock(&records).iter().filter(is_due).map(|(site, it)| (*site, it.changed)).collect();
-        for (site, _) in due.iter().filter(|(_, changed)| *changed > 0) {
-            try_together(vec![*site], baseline, &records)?;
+        let (mut groups, mut quiet, mut lasting) = (Vec::new(), Vec::new(), Vec::new());
+        for (&site, record) in lock(&records).iter().filter(is_due) {
+            match record.changed {
+                0 => quiet.push(site),
+                _ if record.seconds < seconds => groups.push(vec![site]),
+                _ => lasting.push(site),
+            }
         }
-        let quiet = due.iter().filter(|(_, changed)| *changed == 0).map(|(site, _)| *site);
-        try_together(quiet.collect(), baseline, &records)?;
+        groups.extend([quiet, lasting]);
+        groups.into_iter().try_for_each(|group| try_together(group, baseline, &records))?;
         progress(&lock(&records))
     })?;
     Ok(std::mem::take(&mut *lock(&records)))
@@ -105,7 +107,8 @@ fn try_together(
     let output = simulate(baseline.seed, &group, baseline.seconds)?;
     let failure = failure(&output);
     let is_same = failure.is_none() && field(&output, "hash=") == Some(&baseline.hash);
-    if !is_same && group.len() > 1 {
+    let is_quiet = group.iter().any(|site| lock(records)[site].changed == 0);
+    if group.len() > 1 && (failure.is_some() || is_quiet && !is_same) {
         try_together(group.split_off(group.len() / 2), baseline, records)?;
         return try_together(group, baseline, records);
     }
@@ -114,7 +117,7 @@ fn try_together(
             Some(id) => record.catch = Some((baseline.seed, id.to_owned())),
             None => record.survived.push(baseline.seed),
         }
-        record.changed += usize::from(!is_same);
+        record.changed += usize::from(!is_same && group.len() == 1);
         record.seconds += if record.changed > 0 { baseline.seconds } else { 0.0 };
     }
     Ok(())
