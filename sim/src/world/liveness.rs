@@ -52,6 +52,8 @@ pub struct LivenessGoals {
     apply_goal: Option<u64>,
     /// All core nodes have reached `apply_goal`.
     converged: bool,
+    /// How long after the healing nothing was paused for the last time.
+    resumed_after: u64,
     /// The number of checks since all goals were reached.
     idle: u32,
 }
@@ -69,7 +71,11 @@ impl World {
         self.l4_history_catches_up()?;
         self.l5_nodes_converge(since)?;
         self.resume_all();
-        hold!("L3", self.is_all_resumed() || since <= DUE_MICROS, "a pause cannot be lifted");
+        // A schedule with `pause_after_failures` can pause itself again after each resume.
+        if self.is_all_resumed() {
+            self.progress.resumed_after = since;
+        }
+        hold!("L3", since - self.progress.resumed_after <= DUE_MICROS, "a pause cannot be lifted");
         self.l3_due_tasks_end(since)?;
         let odd = self.l9_degraded_node_does_not_lead()?;
         self.l6_no_slot_stays_idle(odd)?;
