@@ -79,9 +79,6 @@ pub const ATTACHED_CHUNK_BYTES: usize = 256 << 10;
 pub const READER_WAIT: Duration = Duration::from_secs(30);
 /// Checkpoint frames per event-loop iteration: a quarter of a connection's queue.
 pub const SAVES_PER_TURN: usize = 256;
-pub const REPORTS_PER_FRAME: usize = 1_000;
-/// The most report bytes in one frame: a quarter of the message limit.
-pub const REPORT_BYTES_PER_FRAME: usize = 4 << 20;
 /// Remembered stop requests for attempts that have not arrived (P7.6). This exceeds what a leader
 /// has in flight to one worker.
 pub const EARLY_STOPS_MAX: usize = 1_024;

@@ -309,7 +309,9 @@ impl Worker {
         }
         self.attempts.take_output(paced, &mut send);
         self.attempts.take_attached(&mut send);
-        self.attempts.take_reports(&mut send);
+        if let Some(reports) = self.attempts.take_reports() {
+            send(reports);
+        }
         self.attempts.take_updates(now.mono, beat, &mut send);
         if beat {
             self.seq += 1;

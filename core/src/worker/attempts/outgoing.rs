@@ -4,11 +4,11 @@
 use alloc::vec::Vec;
 
 use super::{HeldAttempt, WorkerAttempts, end_of_output};
-use crate::frame::{AttemptReport, WorkerFrame};
+use crate::frame::WorkerFrame;
 use crate::id::Token;
 use crate::tail;
 use crate::time::Instant;
-use crate::worker::config::{REPORT_BYTES_PER_FRAME, REPORTS_PER_FRAME, SAVES_PER_TURN};
+use crate::worker::config::SAVES_PER_TURN;
 use crate::worker::updates::HandlerUpdates;
 
 impl WorkerAttempts {
@@ -120,32 +120,19 @@ impl WorkerAttempts {
         }
     }
 
-    /// Sends the reports that were not sent in this session, in frames of limited size.
-    pub(in crate::worker) fn take_reports(&mut self, mut send: impl FnMut(WorkerFrame)) {
-        let (mut frame, mut bytes) = (Vec::new(), 0);
-        for token in self.finished.drain(..) {
-            let Some(HeldAttempt::Finished(ended)) = self.held.get_mut(&token) else { continue };
-            if ended.sent {
-                continue;
-            }
-            ended.sent = true;
-            let size = size_of_report(&ended.report);
-            if frame.len() >= REPORTS_PER_FRAME
-                || (bytes + size > REPORT_BYTES_PER_FRAME && !frame.is_empty())
-            {
-                send(WorkerFrame::Reports(core::mem::take(&mut frame)));
-                bytes = 0;
-            }
-            bytes += size;
-            frame.push(ended.report.clone());
-        }
-        if !frame.is_empty() {
-            send(WorkerFrame::Reports(frame));
-        }
+    /// The frame with the reports that were not sent in this session. It can exceed the size of a
+    /// message. The host splits it as it sends, so a backlog takes one place in the host's queue.
+    pub(in crate::worker) fn take_reports(&mut self) -> Option<WorkerFrame> {
+        let list: Vec<_> = self
+            .finished
+            .drain(..)
+            .filter_map(|token| match self.held.get_mut(&token)? {
+                HeldAttempt::Finished(ended) => {
+                    (!core::mem::replace(&mut ended.sent, true)).then(|| ended.report.clone())
+                }
+                HeldAttempt::Running(_) => None,
+            })
+            .collect();
+        (!list.is_empty()).then_some(WorkerFrame::Reports(list))
     }
-}
-
-fn size_of_report(report: &AttemptReport) -> usize {
-    let saved = report.saved.as_ref().map_or(0, bytes::Bytes::len);
-    64 + saved + report.output.len() + report.error.len() + report.tail.len()
 }

@@ -34,7 +34,7 @@ fn attempts_of_one_turn_leave_in_one_frame() {
 }
 
 #[test]
-fn large_results_are_spread_over_frames_below_the_message_bound() {
+fn large_results_take_one_place_in_the_hosts_queue() {
     let mut bench = WorkerHarness::joined(20);
     bench.open(1..=20);
     for token in 1..=20 {
@@ -43,11 +43,7 @@ fn large_results_are_spread_over_frames_below_the_message_bound() {
     }
     let effects = bench.turn();
     assert_eq!(reports(&effects).len(), 20);
-    for frame in frames(&effects) {
-        let WorkerFrame::Reports(list) = frame else { continue };
-        let bytes: usize = list.iter().map(|report| report.output.len()).sum();
-        assert!(bytes < limits::MESSAGE_BYTES_MAX / 2, "{bytes}");
-    }
+    assert_eq!(frames(&effects).len(), 1);
 }
 
 #[test]

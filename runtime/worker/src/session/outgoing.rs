@@ -14,6 +14,8 @@ use dtask_core::id::SessionId;
 const FRAMES_MAX: usize = 1_024;
 /// The bytes of reports in one frame, unless one report is larger: 2 seconds at 1 Mbit/s.
 const REPORT_BYTES_MAX: usize = 256 << 10;
+/// The reports in one frame, which the leader handles in one event-loop iteration.
+const REPORTS_MAX: usize = 1_000;
 /// A heartbeat overtakes a backlog of more than this many bytes.
 const BACKLOG_BYTES: usize = 64 << 10;
 
@@ -65,7 +67,7 @@ impl FrameQueue {
         };
         if let WorkerFrame::Reports(reports) = &mut frame {
             let mut bytes = 0;
-            let fitting = reports.iter().take_while(|report| {
+            let fitting = reports.iter().take(REPORTS_MAX).take_while(|report| {
                 bytes += report_bytes(report);
                 bytes <= REPORT_BYTES_MAX
             });
@@ -152,6 +154,13 @@ mod tests {
         let large = |tokens| reports(tokens, 1 << 20);
         let sent = sent(&[large(&[1, 2]), heartbeat(1), large(&[3]), heartbeat(2)]);
         assert!(sent == [heartbeat(1), heartbeat(2), large(&[1]), large(&[2]), large(&[3])]);
+    }
+
+    #[test]
+    fn many_small_results_leave_in_several_frames() {
+        let tokens = Vec::from_iter(0..=REPORTS_MAX as u64);
+        let (first, rest) = tokens.split_at(REPORTS_MAX);
+        assert!(sent(&[reports(&tokens, 0)]) == [reports(first, 0), reports(rest, 0)]);
     }
 
     #[test]

@@ -24,8 +24,6 @@ use super::{Verdict, hold};
 
 /// How long a drained worker waits for the leader's last acknowledgments.
 const EXIT_WAIT: Duration = Duration::from_secs(10);
-/// The reports that one frame holds at least, if each has a full tail, error and checkpoint.
-const BATCH_MIN: usize = 48;
 
 /// An effect, or one element of a frame.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -430,7 +428,7 @@ impl WorkerContract {
             WorkerFrame::Reports(reports) => {
                 let is_split =
                     reports.is_empty() || matches!(taken.last(), Some(Action::Report(_)));
-                hold!("S92", !is_split || taken.len() >= BATCH_MIN, "reports are not batched");
+                hold!("S92", !is_split, "reports are not batched");
                 for report in reports {
                     taken.push(Action::Report(report.token));
                     if let Some(AttemptModel { report: Some(owed), printed, .. }) =
