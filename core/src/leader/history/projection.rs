@@ -254,6 +254,15 @@ impl Projection {
         matches!(self.phase, ProjectionPhase::Disabled { .. })
     }
 
+    /// Without a database, the last change that the metrics have counted.
+    pub const fn counted(&self) -> Option<u64> {
+        if let ProjectionPhase::Disabled { counted, .. } = self.phase {
+            Some(counted)
+        } else {
+            None
+        }
+    }
+
     pub fn trouble(&self) -> Option<&str> {
         self.trouble.as_deref()
     }

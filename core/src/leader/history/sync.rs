@@ -207,8 +207,10 @@ impl HistorySync {
     /// P9.5: without a database, the oldest finished tasks leave memory when there are more than
     /// `finished_kept`, or before their size would cause new work to be refused.
     fn evict_without_database(&mut self, state: &State, terms: &LeaderConfig) {
+        // The metrics count a change from its record, so the record must stay until then.
+        let Some(counted) = self.projection.as_ref().and_then(Projection::counted) else { return };
         // One step at a time, because its effect is known only after it is applied.
-        if !self.is_disabled() || self.stored_through > state.stored() {
+        if self.stored_through > state.stored() || counted <= state.stored() {
             return;
         }
         let (kept, finished) = (terms.finished_kept, state.finished_in_memory());
@@ -218,7 +220,7 @@ impl HistorySync {
         let heavy = state.outbox_bytes() > terms.outbox_bytes_max / 2;
         if many || heavy {
             let step = if many { (finished - kept).clamp(1, STORED_STEP) } else { STORED_STEP };
-            self.stored.push((0, state.changes().min(state.stored() + step)));
+            self.stored.push((0, counted.min(state.stored() + step)));
         }
     }
 

@@ -21,17 +21,21 @@ pub(super) fn run() -> Verdict {
 fn l17_memory_is_limited_without_a_database() -> Verdict {
     let limit = 200_000;
     let mut rig = Rig::start(|it| (it.finished_kept, it.outbox_bytes_max) = (KEPT, limit))?;
-    let (session, mut total, mut counted) = (rig.connect(hello(0, 20)), 0, 0);
-    for (count, bytes, kept) in [(KEPT, 0, KEPT), (1, 0, KEPT + 1), (5, 0, KEPT), (1, 120_000, 0)] {
+    let (session, mut total, mut counted) = (rig.connect(hello(0, 30)), 0, 0);
+    for (count, bytes, kept) in [(KEPT, 0, KEPT), (1, 0, KEPT + 1), (30, 0, KEPT), (1, 120_000, 0)]
+    {
         rig.feed(Input::HistoryReady { epoch: 0, through: 0 });
         let draft = || TaskDraft { payload: vec![b'p'; bytes].into(), ..TaskDraft::default() };
         rig.submit((total..total + count).map(|number| task(&format!("t{number}"), draft())));
         rig.run_for(3 * STEP)?;
-        rig.finish(session, usize::MAX, AttemptOutcome::Succeeded);
         rig.feed(Input::HistoryFailed { why: "stray".into() });
-        for effect in rig.observe(40, STEP / 5)? {
-            let Effect::StoreHistory(batch) = effect else { continue };
-            counted += batch.attempts.len() as u64;
+        // Most attempts end while the leader waits for more changes to count.
+        for (ends, span) in [(1, STEP / 100), (usize::MAX, STEP / 100), (0, STEP / 2)] {
+            rig.finish(session, ends, AttemptOutcome::Succeeded);
+            for effect in rig.observe(16, span)? {
+                let Effect::StoreHistory(batch) = effect else { continue };
+                counted += batch.attempts.len() as u64;
+            }
         }
         total += count;
         hold!("S62", counted == total, "{counted} of {total} attempts are counted");
