@@ -5,7 +5,7 @@ mod complete;
 mod details;
 mod expected;
 mod facts;
-mod rows;
+pub(super) mod rows;
 mod truth;
 
 use dtask_core::id::{RunNumber, Token};
