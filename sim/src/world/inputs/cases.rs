@@ -63,6 +63,7 @@ cron_expr <- cron={0..59} * * * * | cron=*/{1..59} * * * * | cron=0 0 * * 1#{1..
 cron_expr <- cron=0 5-{5..23} * * * | cron=0 0 * * L | cron=? 0 * * *
 cron_expr <- cron=0×{1..9} * * * * | cron=1, * * * * | cron=+1 * * * * | cron=0 0 0 * * * {1970..2099}
 cron_expr 8 <- cron=@daily;@daily;@daily;@daily;@daily;@daily;@daily;@daily;@daily
+cron_expr 8 <- explain=@daily;@daily;@daily;@daily;@daily;@daily;@daily;@daily;@daily
 cron_expr above 12 (field 4) <- cron=0 0 1 13 *
 cron_expr below 1 (field 4) <- cron=0 0 0 0 1 *
 cron_expr backwards <- cron=0 5-4 * * * | cron=0 0 * * 5-4

@@ -13,6 +13,7 @@ mod readers;
 pub(super) mod rig;
 mod solo;
 mod times;
+mod worker;
 
 use dtask_core::rng::Rng;
 
@@ -47,6 +48,7 @@ pub fn run(seed: u64) -> Verdict {
     let verdict = LOADS[(seed % LOADS.len() as u64) as usize](rng)
         .and_then(|()| readers::run(rng))
         .and_then(|()| database::run())
-        .and_then(|()| times::run());
+        .and_then(|()| times::run())
+        .and_then(|()| worker::run(seed));
     verdict.map_err(|it| Violation::new(it.id, format!("in world/pressure: {}", it.detail)))
 }
