@@ -39,14 +39,14 @@ macro_rules! script {
 }
 use script;
 
-/// Runs the short scripts, and the one of the long scripts that `seed` selects.
+/// Runs the short scripts, and the long script and the restores that `seed` selects.
 pub fn run(seed: u64, mut profile: Profile) -> Verdict {
     (profile.queue, profile.retry.max_retries) = ("team/q".into(), 0);
-    let scripts = lifecycles::SCRIPTS.into_iter().chain(restores::SCRIPTS);
+    let scripts = lifecycles::SCRIPTS.into_iter().chain([restores::invalid_rows as Script]);
     for script in scripts.chain([capacity::SCRIPTS[seed as usize % capacity::SCRIPTS.len()]]) {
         script(&mut Bench::new(&profile)?)?;
     }
-    Ok(())
+    restores::stories(seed, &profile)
 }
 
 type Script = fn(&mut Bench) -> Verdict;
