@@ -95,7 +95,7 @@ pub fn compare(seed: u64) -> Result<Vec<FinishedRun>, Violation> {
         extra(&actual, &predicted)
     );
     world.check_figures(&trial, &options)?;
-    super::why::rows::s82_examples_hold(&world.chain, &world.history)?;
+    super::why::examples::s82_examples_hold(&world.chain, &world.history)?;
 
     // A shorter window counts only its own runs, and follows them to their end or not at all.
     let seconds = Rng::new(seed).fork("window").range(30, 85);

@@ -13,49 +13,70 @@ use dtask_core::{limits::LEASE_TTL, machine::Driver, spec::StopReason, time::Now
 
 use crate::check::{Verdict, hold};
 
-const SCRIPTS: &str = "
-- open 1-16384 2 = start×300 report×16084; open 2 = report; open 60000 = report; open 1, open 3
-  open 4 = report; open 4, open 60000; save 3 16384, save 6 16385 = save
-- open 1-20000 = start×300 report×19700; ack 301; follow 1, open 20001-20002 = close
-  join 90000 = report×19699; print 1 5; save 1-300 1 = save×256; wait 0 = save×44
-  save 1 1, wait 9999; wait 1 = save
-- stop 1-1025; open 1-2 = start report; open 3000-3005 = start×6; wait 3000; open 3006 = start
-  renew 1 = Term; drop; stop 1, wait 50 = close; wait 999 = wake:1; wait 1 = close
-- open 1-2 = start×2; print 1 65546; follow 1 = @10 65536B; print 1 1048577 = wake:20; unfollow 1
-  wait 19, follow 1 = wake:1; wait 1 = @65547 65536B wake:20
-  finish 1 = @131083 65536B×15 0B end report; follow 1 = @1048629 65494B end
-  follow 1 1114120 = @1114120 3B end; ack 1, follow 1 7 = @7 0B end; print 2 65536; wait 20
-  follow 2 65536; print 2 0; finish 2 = @65536 0B end report; follow 2 = @0 65536B end
-- open 1 = start; follow 1; unfollow 1; print 1 5; follow 1 = @0 5B; print 1 5, follow 9, drop
-  join 90000; print 1 5; follow 1 15, redirect = close; join 90000; print 1 5; follow 1 20
-  join 90000 = close; join 90000; print 1 5; follow 1 25, wait 3000; wait 4000 = close; join 90000
-  print 1 5; follow 1 30, refuse = close Term; finish 1 = exit
-- open 1-11 = start×11; attach 1-11; stop 1-5 = Term×5; finish 6-10 = report×5
-  leave 1-5 = detach×5; print 11 1 101 = @0 1B×100; taken 11 100 = @100 1B; print 11 65535
-  print 11 1 = @101 65536B; taken 11 65637, print 11 131072, print 11 131072 = @65637 262144B
-  print 11 262144 16 = @327781 262144B×15; taken 11 327781 = @4259941 262144B
-- open 1 = start; attach 1, print 1 8388544 2 = @0 262144B×16; print 1 1
-  attach 1 = @8388544 262144B; print 1 16777216; attach 1 = @16777089 262144B; leave 1, finish 1
-  wait 29999 = wake:1; wait 1 = detach report
-- open 1-3 = start×3; attach 1-3, leave 1, attach 1; wait 30000; leave 2, drop
-  wait 30000 = close; wait 50; join 90000; attach 2-3, print 3 5 = @0 5B; wait 29999 = wake:1
-  renew 0, wait 1 = detach; stop 3 = Term; wait 4000, finish 3
-  renew 0, wait 1999 = wake:1; wait 1 = report
-- drop; join 15000; open 1 = start; wait 8999 = wake:1; wait 1, open 2 = fenced Term report
-  wait 3000 = fenced Kill; wait 998 = wake:1; wait 1 = close
-- drop; join 15000; open 1-2 = start×2; wait 8999, stop 1, finish 2 = Term report
-- open 1 = start; drain 1000; renew 0; wait 1000 = Term; finish 1 = report; wait 9999 = wake:1
-  wait 1 = close exit";
+const SCRIPTS: [&str; 11] = [
+    // The remembered ranges of tokens, and the size of a checkpoint.
+    "open 1-16384 2 = start×300 report×16084; open 2 = report; open 60000 = report; open 1, open 3
+     open 4 = report; open 4, open 60000; save 3 16384, save 6 16385 = save",
+    // The attempts that a worker holds, and the checkpoints of one iteration.
+    "open 1-20000 = start×300 report×19700; ack 301; follow 1, open 20001-20002 = close
+     join 90000 = report×19699; print 1 5; save 1-300 1 = save×256; wait 0 = save×44
+     save 1 1, wait 9999; wait 1 = save",
+    // Stops that precede their attempts, and the timeout of a connection.
+    "stop 1-1025; open 1-2 = start report; open 3000-3005 = start×6; wait 3000
+     open 3006 = start; renew 1 = Term; drop; stop 1, wait 50 = close; wait 999 = wake:1
+     wait 1 = close",
+    // The chunks, the buffer and the end of live output.
+    "open 1-2 = start×2; print 1 65546; follow 1 = @10 65536B; print 1 1048577 = wake:20
+     unfollow 1; wait 19, follow 1 = wake:1; wait 1 = @65547 65536B wake:20
+     finish 1 = @131083 65536B×15 0B end report; follow 1 = @1048629 65494B end
+     follow 1 1114120 = @1114120 3B end; ack 1, follow 1 7 = @7 0B end; print 2 65536; wait 20
+     follow 2 65536; print 2 0; finish 2 = @65536 0B end report; follow 2 = @0 65536B end",
+    // Every end of a session also ends its live output.
+    "open 1 = start; follow 1; unfollow 1; print 1 5; follow 1 = @0 5B; print 1 5, follow 9, drop
+     join 90000; print 1 5; follow 1 15, redirect = close; join 90000; print 1 5; follow 1 20
+     join 90000 = close; join 90000; print 1 5; follow 1 25, wait 3000; wait 4000 = close
+     join 90000; print 1 5; follow 1 30, refuse = close Term; finish 1 = exit",
+    // The send windows of attached readers.
+    "open 1-11 = start×11; attach 1-11; stop 1-5 = Term×5; finish 6-10 = report×5
+     leave 1-5 = detach×5; print 11 1 101 = @0 1B×100; taken 11 100 = @100 1B; print 11 65535
+     print 11 1 = @101 65536B; taken 11 65637, print 11 131072, print 11 131072 = @65637 262144B
+     print 11 262144 16 = @327781 262144B×15; taken 11 327781 = @4259941 262144B",
+    // The buffer of an attached reader.
+    "open 1 = start; attach 1, print 1 8388544 2 = @0 262144B×16; print 1 1
+     attach 1 = @8388544 262144B; print 1 16777216; attach 1 = @16777089 262144B; leave 1, finish 1
+     wait 29999 = wake:1; wait 1 = detach report",
+    // How long an attempt waits for its reader.
+    "open 1-3 = start×3; attach 1-3, leave 1, attach 1; wait 30000; leave 2, drop
+     wait 30000 = close; wait 50; join 90000; attach 2-3, print 3 5 = @0 5B; wait 29999 = wake:1
+     renew 0, wait 1 = detach; stop 3 = Term; wait 4000, finish 3
+     renew 0, wait 1999 = wake:1; wait 1 = report",
+    // The deadlines of a lease.
+    "drop; join 15000; open 1 = start; wait 8999 = wake:1; wait 1, open 2 = fenced Term report
+     wait 3000 = fenced Kill; wait 998 = wake:1; wait 1 = close",
+    // A stop and a result just before the lease's first deadline.
+    "drop; join 15000; open 1-2 = start×2; wait 8999, stop 1, finish 2 = Term report",
+    // The deadlines of a drain.
+    "open 1 = start; drain 1000; renew 0; wait 1000 = Term; finish 1 = report; wait 9999 = wake:1
+     wait 1 = close exit",
+];
 
 /// Runs at most one script, because some of them are slow.
 pub(super) fn run(seed: u64) -> Verdict {
-    let Some(script) = SCRIPTS.split("\n- ").skip(1).nth(seed as usize % 40) else { return Ok(()) };
+    let Some(script) = SCRIPTS.get(seed as usize % 40) else { return Ok(()) };
     let Hello { name, instance, slots, kinds, queues, labels, .. } = super::rig::hello(0, 300);
     let (servers, lease, failure_report) = (vec!["a".into()], LEASE_TTL, false);
-    #[rustfmt::skip]
-    let mut worker = Driver::new(Worker::new(WorkerConfig {
-        name, instance, slots, kinds, queues, labels, servers, lease, failure_report,
-    }));
+    let config = WorkerConfig {
+        name,
+        instance,
+        slots,
+        kinds,
+        queues,
+        labels,
+        servers,
+        lease,
+        failure_report,
+    };
+    let mut worker = Driver::new(Worker::new(config));
     let (mut now, mut connection, mut seq) = (Now::default(), ConnectionId(0), 0);
     for turn in ["wait 0", "join 90000"].into_iter().chain(script.split([';', '\n'])) {
         let (inputs, expected) = turn.split_once(" = ").unwrap_or((turn, ""));

@@ -3,9 +3,10 @@
 
 mod complete;
 mod details;
+pub(super) mod examples;
 mod expected;
 mod facts;
-pub(super) mod rows;
+mod rows;
 mod truth;
 
 use dtask_core::id::{RunNumber, Token};
