@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dtask_core::id::InstanceId;
+use dtask_core::id::{RecordRef, Serial};
 use dtask_core::member::{LEVEL_2, LEVEL_3};
 use dtask_core::spec::steps;
 use dtask_core::state::view::WaitCode;
@@ -124,10 +125,16 @@ impl<'a> Facts<'a> {
         let (ledger, has_key_lines) = (self.ledger, self.state.level() >= LEVEL_3);
         let keyed =
             ledger.unfinished().filter(|(_, run)| has_key_lines && !run.profile.key.is_empty());
-        for (_, run) in keyed {
+        for (serial, run) in keyed {
             let (queue, key) = (&run.profile.queue, &run.profile.key);
             let name = key_line_name(queue, key);
-            if !reasons.contains_key(&name) && ledger.is_queued(run).1 && ledger.is_key_full(run) {
+            // Where jitter or other runs leave the ledger in doubt, the state decides.
+            let (may_be_queued, must_be_queued) = ledger.is_queued(run);
+            let target = RecordRef { slot: run.slot, serial: Serial(serial) };
+            let is_queued = must_be_queued
+                || may_be_queued
+                    && (self.state.is_ready(target) || self.state.key_waiter(run.slot).is_some());
+            if !reasons.contains_key(&name) && is_queued && ledger.is_key_full(run) {
                 let holders = self.holders(|open| {
                     let profile = self.state.profile_of(open.target)?;
                     (profile.queue == *queue && profile.key == *key).then_some(1)
