@@ -255,6 +255,12 @@ pub const UPSTREAMS_MAX: usize = 100;
 pub const DEPENDENTS_MAX: usize = 1_000;
 /// A result that is passed downstream by value. A larger one is passed as its execution id.
 pub const UPSTREAM_RESULT_BYTES_MAX: usize = 64 << 10;
+/// The largest payload or result that a hook receives by value. One entry can create 1,000 hooks.
+pub const HOOK_VALUE_BYTES_MAX: usize = 16 << 10;
+/// A unique key, which can be a path or a URL.
+pub const UNIQUE_KEY_BYTES_MAX: usize = 1 << 10;
+/// The submits answered with another unique task that are remembered for resends, about 50 MB.
+pub const UNIQUE_ANSWERS_MAX: usize = 200_000;
 /// All results passed to one run. They are stored in its record and sent to the joining step.
 pub const UPSTREAM_BYTES_PER_RUN_MAX: usize = 1 << 20;
 /// All results that are being passed downstream in a cluster.

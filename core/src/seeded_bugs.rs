@@ -10,6 +10,7 @@ use core::sync::atomic::{AtomicU8, Ordering};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bug {
     BackfillCountsAsOverlap,
+    CancelSkipsHook,
     CancelledRunRetries,
     CheckpointLost,
     DebouncedRetrySurvives,
@@ -49,6 +50,7 @@ pub enum Bug {
     ReportAckedBeforeCommit,
     RequestIdForgotten,
     ResendCreatesSecondTask,
+    RerunIgnoresUniqueKey,
     RestoreRerunsFinishedTask,
     RestoreReusesTokens,
     ResultOvertakesOutput,

@@ -352,10 +352,12 @@ fn responses_match_their_golden_files() {
         at: Some(NINE),
         deleted: false,
         missed: false,
+        queue: "mail".into(),
+        r#type: "send".into(),
     };
     golden("Event", &event);
     golden("WatchEventsResponse", &WatchEventsResponse { events: vec![event] });
-    golden("WatchEventsRequest", &WatchEventsRequest { after: Some(41) });
+    golden("WatchEventsRequest", &WatchEventsRequest { after: Some(41), queue: "mail".into() });
 }
 
 #[test]

@@ -143,6 +143,7 @@ impl Evidence<'_> {
             let id = &told.accepted.id;
             let serial = ledger.find(id).map_or(u64::MAX, |(serial, _)| serial);
             let accepted = Accepted {
+                holder: None,
                 new: told.accepted.created,
                 serial,
                 status: TaskStatus::Waiting,

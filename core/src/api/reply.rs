@@ -134,8 +134,10 @@ pub struct Joined {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Accepted {
-    /// `false` if a task with the same id and spec was accepted earlier.
+    /// `false` if a task with the same id and spec was accepted earlier, or if there is a `holder`.
     pub new: bool,
+    /// The id of the other task that holds the unique key. The following fields describe that task.
+    pub holder: Option<Box<str>>,
     pub serial: u64,
     pub status: TaskStatus,
     /// When the task was accepted. For a repeat this is the original time, if it is still known.

@@ -59,6 +59,7 @@ impl StoredId {
         ResendVerdict::Answer(match (has_spec(view, task), row.deleted) {
             (true, false) => Ok(Accepted {
                 new: false,
+                holder: None,
                 serial: view.serial,
                 status: view.status,
                 created_at: view.created_at,

@@ -309,7 +309,7 @@ fn new_events_are_refused_at_level_1() {
     let check = |level, events: &[NotifyEvent]| {
         let mut rig = LeaderFixture::at_level(level);
         rig.subscribe(events);
-        check_level(&rig.profile, &rig.state)
+        check_level(&rig.profile, &[], &rig.state)
     };
     assert_eq!(
         check(LEVEL_1, &[NotifyEvent::Failure, NotifyEvent::Recovered, NotifyEvent::Late]),

@@ -204,7 +204,7 @@ impl Leader {
     fn plan_creates(&mut self, at: Timestamp, state: &State, out: &mut Outbox<Effect>) {
         while let Some(staged) = self.admission.pop() {
             let PendingTask { submit, position, task, retry: is_resend, by } = staged;
-            if let Err(why) = replies::check_level(&task.profile, state) {
+            if let Err(why) = replies::check_level(&task.profile, &task.payload, state) {
                 if let Some((ticket, reply)) =
                     self.admission.record_result(submit, position, Err(why))
                 {

@@ -236,6 +236,9 @@ impl Leader {
             | Refusal::UpstreamUnknown
             | Refusal::TooManyDependents
             | Refusal::UpstreamsChanged
+            | Refusal::UniqueKeyChanged
+            | Refusal::UniqueKeyHeld
+            | Refusal::UniqueKeysFull
             | Refusal::IsStep
             | Refusal::Malformed => false,
         };

@@ -1,22 +1,19 @@
-//! A task's optional settings: deadlines, placement, dependencies, notifications and retention.
+//! A task's optional settings: deadlines, placement, dependencies, hooks and retention.
+
+mod draft;
 
 use alloc::boxed::Box;
-use alloc::format;
-use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::defaults;
-use super::error::FieldError;
-use super::error::excerpt;
-use super::names::{check_name, is_key};
-use super::qualify::check_qualified_id;
-use super::secret;
-use super::text::check_duration;
+pub use self::draft::ConditionsDraft;
+pub(super) use self::draft::{check_notify_url, check_retain};
+use super::hooks::Hooks;
 use super::upstream::OnFailure;
+use super::{defaults, secret};
 use crate::cursor::{Cursor, DecodeError, Put};
 use crate::limits;
-use crate::member::LEVEL_2;
+use crate::member::{LEVEL_2, LEVEL_3};
 
 /// The task type of the notifications that are sent for a [`NotifyEvent`].
 pub const NOTIFY_KIND: &str = "http";
@@ -30,6 +27,13 @@ pub const KEEP_FOREVER: u64 = 0;
 pub const RETAIN_FOREVER: i64 = -1;
 /// The entry of the API's `notify` map that sets [`Conditions::no_default_notify`].
 pub const NO_DEFAULT_NOTIFY: (&str, &str) = ("default", "none");
+/// An entry of the API's `notify` map that has no effect. Clients add it to a spec with a field of
+/// level 3, because older nodes ignore unknown fields but refuse unknown events.
+pub const LEVEL_3_MARK: (&str, &str) = ("needs_dtask_0.3.0", "");
+
+/// The bits of the byte that ends encoded conditions, unless none is set.
+const NO_DEFAULT_NOTIFY_BIT: u8 = 1;
+const LEVEL_3_FIELDS_BIT: u8 = 2;
 
 /// The optional part of a [`Profile`](super::Profile), which most tasks lack.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -52,6 +56,14 @@ pub struct Conditions {
     pub retain_ms: Option<u64>,
     /// The task opts out of the cluster's default notifications. Level 2.
     pub no_default_notify: bool,
+    /// The unique key (P8.8). This field and the following ones belong to level 3.
+    pub unique: Option<Box<str>>,
+    /// How long after its creation the task keeps its unique key, even if it has finished.
+    pub unique_for_ms: Option<u64>,
+    pub hooks: Hooks,
+    pub hook_retries: Option<u32>,
+    /// The retries after lost attempts, which then do not count against `max_retries`.
+    pub lost_retries: Option<u32>,
 }
 
 /// A run's requirements on workers, apart from its type and queue. Runs with different requirements
@@ -126,6 +138,11 @@ pub static NONE: Conditions = Conditions {
     late_after_ms: None,
     retain_ms: None,
     no_default_notify: false,
+    unique: None,
+    unique_for_ms: None,
+    hooks: Hooks::NONE,
+    hook_retries: None,
+    lost_retries: None,
 };
 
 impl WorkerRequirements {
@@ -175,7 +192,17 @@ impl Conditions {
             (self.retain_ms == Some(KEEP_FOREVER), "`retain: forever`"),
         ];
         let other = features.into_iter().find_map(|(used, name)| used.then_some((name, LEVEL_2)));
-        self.notify.iter().find_map(|(event, _)| event.required_level()).or(other)
+        let event = self.notify.iter().find_map(|(event, _)| event.required_level());
+        self.level_3_feature().map(|name| (name, LEVEL_3)).or(event).or(other)
+    }
+
+    fn level_3_feature(&self) -> Option<&'static str> {
+        let features = [
+            (self.unique.is_some() || self.unique_for_ms.is_some(), "a unique key"),
+            (self.hooks != Hooks::NONE || self.hook_retries.is_some(), "a hook"),
+            (self.lost_retries.is_some(), "`lost_retries`"),
+        ];
+        features.into_iter().find_map(|(used, name)| used.then_some(name))
     }
 
     /// How long after its fire time a run that has not started is late.
@@ -197,14 +224,22 @@ impl Conditions {
             out.put_u8(*event as u8);
             out.put_text(url);
         });
-        if self.no_default_notify {
-            out.put_flag(true);
+        let opt_out = if self.no_default_notify { NO_DEFAULT_NOTIFY_BIT } else { 0 };
+        if self.level_3_feature().is_some() {
+            out.put_u8(opt_out | LEVEL_3_FIELDS_BIT);
+            out.put_option(self.unique.as_deref(), Vec::put_text);
+            out.put_option(self.unique_for_ms, Vec::put_u64);
+            self.hooks.put(out);
+            out.put_option(self.hook_retries, Vec::put_u32);
+            out.put_option(self.lost_retries, Vec::put_u32);
+        } else if self.no_default_notify {
+            out.put_u8(opt_out);
         }
     }
 
     pub(super) fn read(from: &mut Cursor<'_>) -> Result<Box<Self>, DecodeError> {
         let text = |from: &mut Cursor<'_>| from.text().map(Box::from);
-        let read = Self {
+        let mut read = Self {
             queue_timeout_ms: from.option(Cursor::u64)?,
             deadline_ms: from.option(Cursor::u64)?,
             late_after_ms: from.option(Cursor::u64)?,
@@ -216,180 +251,25 @@ impl Conditions {
             notify: from.list(NotifyEvent::ALL.len(), |from| {
                 Ok((from.one_of("an event", &NotifyEvent::ALL)?, text(from)?))
             })?,
-            no_default_notify: match from.trailing(Cursor::flag)? {
-                Some(false) => return Err(DecodeError::Range("an opt-out")),
-                flag => flag.is_some(),
-            },
+            ..Self::default()
         };
+        let last = from.trailing(Cursor::u8)?;
+        let has = |bit| last.is_some_and(|bits| bits & bit != 0);
+        read.no_default_notify = has(NO_DEFAULT_NOTIFY_BIT);
+        if has(LEVEL_3_FIELDS_BIT) {
+            read.unique = from.option(text)?;
+            read.unique_for_ms = from.option(Cursor::u64)?;
+            read.hooks = Hooks::read(from)?;
+            read.hook_retries = from.option(Cursor::u32)?;
+            read.lost_retries = from.option(Cursor::u32)?;
+        }
+        if last
+            .is_some_and(|bits| !(1..=NO_DEFAULT_NOTIFY_BIT | LEVEL_3_FIELDS_BIT).contains(&bits))
+            || has(LEVEL_3_FIELDS_BIT) != read.level_3_feature().is_some()
+        {
+            return Err(DecodeError::Range("the last conditions"));
+        }
         // Default conditions are never encoded, which keeps the encoding canonical.
         read.boxed().ok_or(DecodeError::Range("conditions"))
     }
-}
-
-/// Unvalidated [`Conditions`], as a client sent them.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct ConditionsDraft<'a> {
-    /// At least 1 second.
-    pub queue_timeout_ms: Option<i64>,
-    /// At least 1 millisecond.
-    pub deadline_ms: Option<i64>,
-    /// Also changes the default of `max_retries` to 0.
-    pub at_most_once: bool,
-    /// Label names and values, sorted by name.
-    pub require: Vec<(&'a str, &'a str)>,
-    pub prefer: Vec<(&'a str, &'a str)>,
-    pub slots: Option<u32>,
-    /// Not allowed for a workflow.
-    pub broadcast: bool,
-    pub after: &'a [String],
-    /// Valid only with `after`.
-    pub on_failure: Option<OnFailure>,
-    /// Event names and their URLs.
-    pub notify: Vec<(&'a str, &'a str)>,
-    /// Valid only with a URL for the event `late`.
-    pub late_after_ms: Option<i64>,
-    /// At least the deduplication window, or [`RETAIN_FOREVER`].
-    pub retain_ms: Option<i64>,
-}
-
-impl ConditionsDraft<'_> {
-    /// Validates every field. The result is meaningful only if no error was appended.
-    pub fn check(&self, errors: &mut Vec<FieldError>) -> Option<Box<Conditions>> {
-        if *self == Self::default() {
-            return None;
-        }
-        let mut span = |field, given: Option<i64>, min| {
-            check_duration(field, Some(given?), 0, min).map_err(|error| errors.push(error)).ok()
-        };
-        let checked = Conditions {
-            queue_timeout_ms: span("queue_timeout", self.queue_timeout_ms, 1_000),
-            deadline_ms: span("deadline", self.deadline_ms, 1),
-            late_after_ms: span("late_after", self.late_after_ms, 1_000),
-            retain_ms: self
-                .retain_ms
-                .and_then(|ms| check_retain(ms).map_err(|it| errors.push(it)).ok()),
-            no_default_notify: self.notify.contains(&NO_DEFAULT_NOTIFY),
-            at_most_once: self.at_most_once,
-            needs: self.needs(errors),
-            after: self.after(errors),
-            on_failure: self.on_failure.unwrap_or_default(),
-            notify: self.notify(errors),
-        };
-        if self.late_after_ms.is_some() && checked.url(NotifyEvent::Late).is_none() {
-            let hint = "add a `notify` URL for the event `late`, or remove late_after";
-            errors.push(FieldError::invalid(
-                "late_after",
-                "has no effect without a notification for late runs",
-                hint,
-            ));
-        }
-        checked.boxed()
-    }
-
-    fn needs(&self, errors: &mut Vec<FieldError>) -> WorkerRequirements {
-        let (slots, max) = (self.slots.unwrap_or(1), limits::WORKER_SLOTS_MAX);
-        if !(1..=max).contains(&slots) {
-            let hint = format!("use a value from 1 to {max}");
-            errors.push(FieldError::invalid("slots", format!("{slots} is out of range"), hint));
-        }
-        WorkerRequirements {
-            require: labels("require", &self.require, errors),
-            prefer: labels("prefer", &self.prefer, errors),
-            extra_slots: slots.saturating_sub(1),
-            broadcast: self.broadcast,
-        }
-    }
-
-    fn after(&self, errors: &mut Vec<FieldError>) -> Vec<Box<str>> {
-        if self.after.len() > limits::UPSTREAMS_MAX {
-            let detail = format!(
-                "lists {} tasks, but the limit is {}",
-                self.after.len(),
-                limits::UPSTREAMS_MAX
-            );
-            errors.push(FieldError::invalid(
-                "after_task",
-                detail,
-                "use a workflow with steps instead",
-            ));
-            return Vec::new();
-        }
-        if self.after.is_empty() && self.on_failure.is_some() {
-            let (detail, hint) = ("requires after_task", "set after_task, or remove this field");
-            errors.push(FieldError::invalid("on_upstream_failure", detail, hint));
-        }
-        errors
-            .extend(self.after.iter().filter_map(|id| check_qualified_id("after_task", id).err()));
-        let mut after: Vec<Box<str>> = self.after.iter().map(|id| id.as_str().into()).collect();
-        after.sort_unstable();
-        after.dedup();
-        after
-    }
-
-    fn notify(&self, errors: &mut Vec<FieldError>) -> Vec<(NotifyEvent, Box<str>)> {
-        let mut notify = Vec::new();
-        for &(name, url) in self.notify.iter().filter(|entry| **entry != NO_DEFAULT_NOTIFY) {
-            let Some(event) = NotifyEvent::ALL.into_iter().find(|event| event.name() == name)
-            else {
-                let hint = "use failure, recovered, late, missed or overlap; `default: none` opts \
-                            out of the cluster's default notifications";
-                errors.push(FieldError::invalid(
-                    "notify",
-                    format!("unknown event {:?}", excerpt(name)),
-                    hint,
-                ));
-                break;
-            };
-            errors.extend(check_notify_url(name, url).err());
-            notify.push((event, url.into()));
-        }
-        notify.sort_unstable();
-        notify
-    }
-}
-
-/// Validates a retention. It must outlast the reservation of a finished task's id.
-pub(super) fn check_retain(ms: i64) -> Result<u64, FieldError> {
-    if ms == RETAIN_FOREVER {
-        return Ok(KEEP_FOREVER);
-    }
-    check_duration("retain", Some(ms), 0, limits::DEDUP_WINDOW.as_secs() * 1_000)
-}
-
-/// Validates the URL for an event. The error omits the URL, which may be secret.
-pub(super) fn check_notify_url(event: &str, url: &str) -> Result<(), FieldError> {
-    let (is_valid, hint) = if let Some(name) = url.strip_prefix(secret::URL_PREFIX) {
-        (secret::is_valid_name(name), secret::NAME_RULE.into())
-    } else {
-        let max = limits::URL_BYTES_MAX;
-        let host = url.strip_prefix("https://").or_else(|| url.strip_prefix("http://"));
-        let plain = url.len() <= max && url.bytes().all(|it| it.is_ascii_graphic());
-        let hint = format!("use an http:// or https:// URL of at most {max} bytes, or secret:NAME");
-        (plain && host.is_some_and(|host| !host.is_empty()), hint)
-    };
-    if is_valid {
-        return Ok(());
-    }
-    Err(FieldError::invalid("notify", format!("the URL for {event} is invalid"), hint))
-}
-
-fn labels(field: &str, given: &[(&str, &str)], errors: &mut Vec<FieldError>) -> Vec<Box<str>> {
-    if given.len() > limits::TASK_LABELS_MAX {
-        let detail =
-            format!("has {} labels, but the limit is {}", given.len(), limits::TASK_LABELS_MAX);
-        errors.push(FieldError::invalid(field, detail, "use fewer labels"));
-        return Vec::new();
-    }
-    for (name, value) in given {
-        if !is_key(name) {
-            let hint = "a name must not be empty, contain `=`, or be `<<`";
-            errors.push(FieldError::invalid(
-                field,
-                format!("{:?} is not a valid label name", excerpt(name)),
-                hint,
-            ));
-        }
-        errors.extend(check_name(field, name).and(check_name(field, value)).err());
-    }
-    given.iter().map(|(name, value)| format!("{name}={value}").into()).collect()
 }

@@ -151,8 +151,8 @@ impl TaskDraft<'_> {
                     trace: trace.unwrap_or_default(),
                 };
                 let Profile { queue, conditions, .. } = &mut task.profile;
-                let after = conditions.as_mut().map(|conditions| &mut conditions.after);
-                qualify_names(self.id, queue, after).map_err(|wrong| alloc::vec![wrong])?;
+                qualify_names(self.id, queue, conditions.as_deref_mut())
+                    .map_err(|wrong| alloc::vec![wrong])?;
                 Ok(task)
             }
             _ => Err(errors.0),
@@ -164,7 +164,11 @@ impl TaskDraft<'_> {
         let conditions = self.conditions.check(&mut errors.0)?;
         let mut wrong =
             |field, detail: &str, hint| errors.0.push(FieldError::invalid(field, detail, hint));
-        if !conditions.after.is_empty() && (self.every_ms.is_some() || self.cron.is_some()) {
+        let is_schedule = self.every_ms.is_some() || self.cron.is_some();
+        if conditions.unique.is_some() && is_schedule {
+            wrong("unique", "cannot be used with a schedule", "use `overlap` to limit its runs");
+        }
+        if !conditions.after.is_empty() && is_schedule {
             wrong(
                 "after_task",
                 "cannot be used with a schedule",

@@ -12,6 +12,7 @@ pub mod defaults;
 pub mod details;
 pub mod draft;
 pub mod error;
+pub mod hooks;
 pub mod keywords;
 mod names;
 pub mod outcome;
@@ -38,6 +39,7 @@ pub use conditions::{Conditions, ConditionsDraft, NotifyEvent, WorkerRequirement
 pub use details::{ExcludedDate, ScheduleDetails};
 pub use draft::TaskDraft;
 pub use error::{FieldError, InvalidReason};
+pub use hooks::{Hooks, HooksDraft};
 pub use outcome::{AttemptOutcome, StopReason};
 pub use overlap::{Debounce, Overlap};
 pub use quotas::{Quotas, QuotasDraft, QuotasUpdate};

@@ -1,10 +1,10 @@
-//! Validates namespaces, and qualifies a task's queue and dependencies with the namespace of its
+//! Validates namespaces, and qualifies a task's queues and dependencies with the namespace of its
 //! id. A token that is limited to a namespace's queues is therefore limited to its tasks (P12.10).
 
 use alloc::boxed::Box;
 use alloc::format;
-use alloc::vec::Vec;
 
+use super::conditions::Conditions;
 use super::error::FieldError;
 use super::names::{check_id, check_name};
 use crate::{limits, namespace};
@@ -34,11 +34,11 @@ pub fn check_qualified_id(field: &str, id: &str) -> Result<(), FieldError> {
     })
 }
 
-/// Prefixes a task's queue and dependencies with the namespace of its id.
+/// Prefixes a task's queues and dependencies with the namespace of its id.
 pub(super) fn qualify_names(
     task_id: &str,
     queue: &mut Box<str>,
-    after: Option<&mut Vec<Box<str>>>,
+    conditions: Option<&mut Conditions>,
 ) -> Result<(), FieldError> {
     let prefix = namespace::of(task_id);
     // A task without a namespace can use any name. Authorization limits what it may access.
@@ -46,7 +46,8 @@ pub(super) fn qualify_names(
         return Ok(());
     }
     qualify_name("queue", prefix, queue)?;
-    let Some(after) = after else { return Ok(()) };
+    let Some(Conditions { after, hooks, .. }) = conditions else { return Ok(()) };
+    hooks.queue.iter_mut().try_for_each(|queue| qualify_name("hook_queue", prefix, queue))?;
     after.iter_mut().try_for_each(|id| qualify_name("after_task", prefix, id))?;
     after.sort_unstable();
     after.dedup();

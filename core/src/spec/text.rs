@@ -211,6 +211,12 @@ pub fn format_time_in(time: Timestamp, zone: &jiff::tz::TimeZone) -> String {
 #[derive(Clone, Copy, Debug)]
 pub struct JsonString<'a>(pub &'a str);
 
+/// The bytes as text, unless they are not UTF-8 or have control characters other than white space.
+pub fn as_plain_text(bytes: &[u8]) -> Option<&str> {
+    let is_plain = bytes.iter().all(|byte| *byte >= b' ' || b"\n\r\t".contains(byte));
+    core::str::from_utf8(bytes).ok().filter(|_| is_plain)
+}
+
 impl core::fmt::Display for JsonString<'_> {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         let mut rest = self.0;

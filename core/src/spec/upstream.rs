@@ -4,6 +4,7 @@ use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+use super::text::as_plain_text;
 use crate::cursor::{Cursor, DecodeError, Put};
 use crate::id::Token;
 use crate::limits;
@@ -39,7 +40,8 @@ pub struct UpstreamResult {
     pub outcome: UpstreamOutcome,
     /// The fencing token of its last attempt.
     pub execution: Option<Token>,
-    /// The output, if it is passed by value. All dependents share the allocation.
+    /// The output of a success or, from level 3, the error of a failure, if it is passed by value.
+    /// All dependents share the allocation.
     pub output: Option<Arc<str>>,
 }
 
@@ -84,9 +86,7 @@ impl UpstreamResult {
         let small = result.filter(|it| {
             outcome == UpstreamOutcome::Succeeded && it.len() <= limits::UPSTREAM_RESULT_BYTES_MAX
         });
-        let is_text = |it: &&[u8]| it.iter().all(|byte| *byte >= b' ' || b"\n\r\t".contains(byte));
-        let output = small.filter(is_text).and_then(|it| core::str::from_utf8(it).ok());
-        Self { outcome, execution, output: output.map(Into::into) }
+        Self { outcome, execution, output: small.and_then(as_plain_text).map(Into::into) }
     }
 
     pub fn bytes(&self) -> usize {

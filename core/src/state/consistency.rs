@@ -176,6 +176,11 @@ impl State {
             let hash = id_hash(self.key, record.body.id_bytes());
             let named = !record.has(flag::ID_RELEASED);
             into.tasks += 1;
+            if let Some(key) = self.records.unique_key_at(slot).filter(|_| !record.is_done()) {
+                let holds = self.records.unique_holders(key).any(|holder| holder == slot);
+                demand!(holds, "S111: {name:?} does not hold its unique key");
+                into.unique += 1;
+            }
             into.nameless += usize::from(!named);
             let indexed = self.ids.live(hash, |held| held == slot).is_some();
             demand!(indexed == named, "S9: {name:?} is in the id index: {indexed}");
@@ -201,6 +206,8 @@ impl State {
         let named = counts.tasks - counts.nameless;
         demand!(named == self.ids.live_len(), "the ids hold {}", self.ids.live_len());
         demand!(counts.tasks == self.ids.tasks_len(), "the ids count {}", self.ids.tasks_len());
+        let holders = self.records.unique_len();
+        demand!(counts.unique == holders, "S111: {holders} tasks hold unique keys");
         let totals = self.records.totals();
         demand!(counts.totals == totals, "P9.5: {totals:?} are counted, not {:?}", counts.totals);
         let counted = self.classes.queues.all_open();
@@ -351,7 +358,7 @@ impl State {
             token = found + 1;
             digest.attempt(Sign::Add, found, attempt);
         }
-        for table in self.small_tables() {
+        for table in self.small_tables().into_iter().chain([self.claims.table()]) {
             table.visit(&mut |kind, put| digest.row(Sign::Add, kind, put));
         }
         for (&number, entry) in self.journal.entries() {
@@ -378,6 +385,8 @@ struct RecordCounts {
     records: usize,
     tasks: usize,
     nameless: usize,
+    /// Unfinished tasks with a unique key.
+    unique: usize,
 
     waiting: usize,
     ready: usize,

@@ -52,6 +52,7 @@ pub use read::troubles::{BusySchedule, FailingSchedule, OneOffRun};
 pub use read::upcoming::{DuePosition, StoredFire};
 pub use restore::RestoreError;
 pub use rows::audit_log::{AuditAction, AuditEntry, NO_ACTOR, ScheduleFields};
+pub use rows::claims::Claim;
 pub use rows::dedup::{DedupPosition, FinishedTask};
 pub use rows::meta::DroppedRows;
 pub use rows::settings::{ClusterFault, FaultKind, NotifyWindow, Retention, SettingsRow};
@@ -71,6 +72,7 @@ pub struct State {
     attempts: tables::Attempts,
     /// The ids of tasks in memory, and the dedup table.
     ids: tables::IdIndex,
+    claims: tables::Claims,
     journal: tables::Journal,
     cluster: tables::ClusterTables,
     /// The ready queues and the indexes of queues and keys. Derived.
@@ -93,6 +95,7 @@ impl State {
             records: tables::Records::new(key),
             attempts: tables::Attempts::new(key),
             ids: tables::IdIndex::starting_at(key, 0),
+            claims: tables::Claims::new(key),
             journal: tables::Journal::new(key),
             cluster: tables::ClusterTables::new(key),
             classes: index::ready::Classes::default(),

@@ -15,6 +15,8 @@ use crate::{limits, namespace};
 
 /// The limits of a cluster without a settings row.
 static INITIAL: Quotas = Quotas::INITIAL;
+use crate::state::rows::claims::ClaimId;
+use crate::state::tables::KEY_CLAIM_COST;
 
 impl State {
     /// The configured limits.
@@ -155,6 +157,9 @@ impl State {
                     usage.add_class(queue, &class.kind, &class.needs);
                 }
             }
+        }
+        for (_, claim) in self.claims.rows().range(..ClaimId::Answer(0)) {
+            usage.add(&claim.task, KEY_CLAIM_COST);
         }
         usage
     }

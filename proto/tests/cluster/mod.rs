@@ -43,6 +43,9 @@ fn workers_and_cluster_match_their_golden_files() {
         rate: Some("100/1m".into()),
         reset: Vec::new(),
         per_key: Some(2),
+        key_rate: Some("10/1m".into()),
+        burst: Some(5),
+        ordered: Some(true),
     };
     golden("LimitQueueRequest", &limits);
     golden("QueueType", &queue.types[0]);

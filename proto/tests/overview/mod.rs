@@ -227,5 +227,6 @@ fn cluster_membership_maps_to_json() {
 
 #[test]
 fn progress() {
-    golden("Progress", &Progress { percent: 40, note: "rows".into(), at: NINE });
+    let data = r#"{"rows":12}"#.into();
+    golden("Progress", &Progress { percent: 40, note: "rows".into(), at: NINE, data });
 }

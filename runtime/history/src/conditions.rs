@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use dtask_core::spec::{Conditions, NotifyEvent, OnFailure, WorkerRequirements};
+use dtask_core::spec::{Conditions, Hooks, NotifyEvent, OnFailure, WorkerRequirements};
 use serde::{Deserialize, Serialize};
 
 /// The stored names of [`OnFailure`], by discriminant. The default is omitted.
@@ -36,6 +36,14 @@ macro_rules! stored_conditions { ($($field:ident => $own:ident: $type:ty,)*) => 
         retain: Option<u64>,
         #[serde(skip_serializing_if = "is_default")]
         no_default_notify: bool,
+        #[serde(skip_serializing_if = "is_default")]
+        unique: Option<Box<str>>,
+        #[serde(skip_serializing_if = "is_default")]
+        on_finish: Option<Box<str>>,
+        #[serde(skip_serializing_if = "is_default")]
+        on_failure: Option<Box<str>>,
+        #[serde(skip_serializing_if = "is_default")]
+        hook_queue: Option<Box<str>>,
     }
 
     impl From<&Conditions> for StoredConditions {
@@ -62,6 +70,10 @@ macro_rules! stored_conditions { ($($field:ident => $own:ident: $type:ty,)*) => 
                     .collect(),
                 late_after: it.late_after_ms,
                 retain: it.retain_ms,
+                unique: it.unique.clone(),
+                on_finish: it.hooks.on_finish.clone(),
+                on_failure: it.hooks.on_failure.clone(),
+                hook_queue: it.hooks.queue.clone(),
                 no_default_notify: it.no_default_notify,
             }
         }
@@ -85,6 +97,12 @@ macro_rules! stored_conditions { ($($field:ident => $own:ident: $type:ty,)*) => 
                 notify: NotifyEvent::ALL.into_iter().filter_map(url).collect(),
                 late_after_ms: it.late_after,
                 retain_ms: it.retain,
+                unique: it.unique.clone(),
+                hooks: Hooks {
+                    on_finish: it.on_finish.clone(),
+                    on_failure: it.on_failure.clone(),
+                    queue: it.hook_queue.clone(),
+                },
                 no_default_notify: it.no_default_notify,
             }
         }

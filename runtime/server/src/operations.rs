@@ -98,6 +98,8 @@ macro_rules! operations {
             service QueueService(queue_service_client::QueueServiceClient) {
                 ListQueues: list_queues(ListQueuesRequest) -> ListQueuesResponse,
                     Role(Read), Small, qualify [], forward Never => queues;
+                GetQueue: get_queue(GetQueueRequest) -> Queue,
+                    Role(Read), Small, qualify [name], forward Never => queue;
                 PauseQueue: pause_queue(PauseQueueRequest) -> Queue,
                     Role(Operate), Small, qualify [name], forward Auto => pause_queue;
                 ResumeQueue: resume_queue(ResumeQueueRequest) -> Queue,

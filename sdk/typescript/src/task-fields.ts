@@ -57,6 +57,12 @@ export interface StepPolicies {
    */
   retries?: number;
   /**
+   * Maximum number of retries after attempts whose worker was lost, up to 10,000. If it is set, those
+   * attempts do not count against `retries`. Default: they count against `retries`. A step inherits its
+   * workflow's value.
+   */
+  lostRetries?: number;
+  /**
    * Maximum duration of one attempt. An attempt that exceeds it is stopped and counts as a failed attempt.
    * Default: 24 h. A step inherits its workflow's value.
    */
@@ -113,6 +119,7 @@ export const STEP_POLICIES: Known<StepPolicies> = {
   key: true,
   priority: true,
   retries: true,
+  lostRetries: true,
   timeout: true,
   noRetryExit: '[2, 64]',
   queueTimeout: true,
@@ -141,6 +148,17 @@ export interface Policies extends StepPolicies {
    */
   tags?: Record<string, string>;
   /**
+   * Unique key of a one-off task, such as a path. While a task with the same namespace, type and key is
+   * unfinished, a submit creates nothing and returns that task with `created` false. At most 1 KiB. It cannot
+   * be updated. Empty means no key.
+   */
+  unique?: string;
+  /**
+   * Also keeps the unique key for this long after the task was created, even if the task has finished.
+   * Default: the key is free once the task finishes.
+   */
+  uniqueFor?: Duration;
+  /**
    * Fails a run that has not finished this long after it was due, including all retries. A running attempt is
    * stopped. Default: no limit.
    */
@@ -156,6 +174,23 @@ export interface Policies extends StepPolicies {
    * one-off tasks can set this field, and it cannot be updated. An unknown ID fails with `UPSTREAM_UNKNOWN`.
    */
   afterTask?: string[];
+  /**
+   * Type of a hook: a task that the cluster creates whenever a run finishes, whatever its status. The hook's
+   * payload describes the outcome. See docs/guides/hooks.md.
+   */
+  onFinish?: string;
+  /**
+   * Type of a hook that the cluster creates whenever a run fails, after its last retry.
+   */
+  onFailure?: string;
+  /**
+   * Queue of the hooks. Default: the task's queue.
+   */
+  hookQueue?: string;
+  /**
+   * Maximum number of attempts of a hook after the first one. Default: 10.
+   */
+  hookRetries?: number;
   /**
    * Webhook URLs by event name. DTask sends a POST request to the URL when the event occurs, using a task of
    * type `http` in the queue `notify`. The events are `failure`, `recovered`, `late`, `missed` and `overlap`.
@@ -202,9 +237,15 @@ export const POLICIES: Known<Policies> = {
   name: true,
   owner: true,
   tags: '{ team: "shop" }',
+  unique: true,
+  uniqueFor: true,
   deadline: true,
   broadcast: true,
   afterTask: '["import-42"]',
+  onFinish: true,
+  onFailure: true,
+  hookQueue: true,
+  hookRetries: true,
   notify: '{ failure: "https://hooks.example/ops" }',
   lateAfter: true,
   retain: true,
@@ -366,9 +407,12 @@ export const FIELDS = {
   'tags': { field: 'tags', kind: 'map' },
   'queue': { field: 'queue', kind: 'text' },
   'key': { field: 'key', kind: 'text' },
+  'unique': { field: 'unique', kind: 'text' },
+  'uniqueFor': { field: 'uniqueFor', kind: 'duration' },
   'priority': { field: 'priority', kind: 'count' },
   'startsAt': { field: 'startsAt', kind: 'time' },
   'retries': { field: 'maxRetries', kind: 'count' },
+  'lostRetries': { field: 'lostRetries', kind: 'count' },
   'timeout': { field: 'timeout', kind: 'duration' },
   'backoff.kind': { field: 'backoff', kind: 'choice' },
   'backoff.base': { field: 'backoffBase', kind: 'duration' },
@@ -383,6 +427,10 @@ export const FIELDS = {
   'broadcast': { field: 'broadcast', kind: 'flag' },
   'afterTask': { field: 'afterTask', kind: 'texts' },
   'onUpstreamFailure': { field: 'onUpstreamFailure', kind: 'choice' },
+  'onFinish': { field: 'onFinish', kind: 'text' },
+  'onFailure': { field: 'onFailure', kind: 'text' },
+  'hookQueue': { field: 'hookQueue', kind: 'text' },
+  'hookRetries': { field: 'hookRetries', kind: 'count' },
   'notify': { field: 'notify', kind: 'map' },
   'lateAfter': { field: 'lateAfter', kind: 'duration' },
   'retain': { field: 'retain', kind: 'retention' },

@@ -17,6 +17,8 @@ macro_rules! catalog {
 }
 
 catalog! {
+    CancelSkipsHook: "A cancelled run gets no `on_finish` hook.",
+    RerunIgnoresUniqueKey: "A finished task runs again while another task holds its unique key.",
     // Raft and storage
     FollowerRepliesBeforeFsync: "A follower or candidate sends messages before its log is durable.",
     VoteNotPersisted: "A node does not write its vote to disk.",

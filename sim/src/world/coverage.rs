@@ -187,6 +187,7 @@ cover! {
         Conditions {
             queue_timeout_ms, deadline_ms, at_most_once, needs, after, on_failure, notify,
             late_after_ms, retain_ms, no_default_notify,
+            unique: _, unique_for_ms: _, hooks: _, hook_retries: _, lost_retries: _,
         } => [
             queue_timeout_ms, deadline_ms, at_most_once, needs, after, on_failure, notify,
             late_after_ms, retain_ms, no_default_notify

@@ -45,6 +45,11 @@ fn assert_accepted(task: &NewTask) {
         owner: &profile.about.owner,
         tags: profile.about.tags.iter().map(|(name, value)| (&**name, &**value)).collect(),
         conditions: ConditionsDraft {
+            unique: "",
+            unique_for_ms: None,
+            hooks: Default::default(),
+            hook_retries: None,
+            lost_retries: None,
             queue_timeout_ms: conditions.queue_timeout_ms.map(millis),
             deadline_ms: conditions.deadline_ms.map(millis),
             at_most_once: conditions.at_most_once,

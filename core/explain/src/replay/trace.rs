@@ -242,6 +242,7 @@ impl TraceEvent {
                 state.class_of(task).into_iter().fold(self, |event, (queue, _)| event.queue(queue))
             }
             Applied::Repeated { .. } => self.constant("result", "repeated"),
+            Applied::Duplicate { .. } => self.constant("result", "duplicate"),
             Applied::Closed { target, retried: true, .. } => {
                 self.of_run(target, state).constant("result", "retry")
             }

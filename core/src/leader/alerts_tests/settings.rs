@@ -69,7 +69,7 @@ fn level_1_refuses_settings_and_the_task_options_that_depend_on_them() {
         },
     ] {
         rig.profile.conditions = conditions.boxed();
-        let refused = check_level(&rig.profile, &rig.state);
+        let refused = check_level(&rig.profile, &[], &rig.state);
         assert!(matches!(refused, Err(Rejection::NeedsLevel { needed: LEVEL_2, .. })));
     }
 }

@@ -56,6 +56,7 @@ pub fn task_size(task: &NewTask) -> usize {
         + task.name.len()
         + task.payload.len()
         + task.trace.as_stored().len()
+        + task.profile.conditions().unique.as_deref().map_or(0, str::len)
         + archived_upstreams_bytes(&task.archived_upstreams)
 }
 

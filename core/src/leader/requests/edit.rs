@@ -33,7 +33,7 @@ impl Leader {
         if is_other || expected.revision.is_some_and(|revision| revision > is) {
             return out.push(Effect::reject(ticket, Rejection::Revision { is }));
         }
-        if let Err(why) = check_level(&task.profile, state) {
+        if let Err(why) = check_level(&task.profile, &task.payload, state) {
             return out.push(Effect::reject(ticket, why));
         }
         let current = state.recurrence(target);

@@ -6,8 +6,9 @@ use alloc::format;
 use crate::api::{Accepted, Limit, Rejection, Reply};
 use crate::id::RecordRef;
 use crate::leader::Leader;
-use crate::spec::Profile;
+use crate::member::LEVEL_3;
 use crate::spec::quotas::format_size;
+use crate::spec::{Profile, steps};
 use crate::state::view::{TaskStatus, TaskView};
 use crate::state::{Applied, Refusal, State};
 use crate::time::Timestamp;
@@ -43,12 +44,20 @@ pub(in crate::leader) fn accepted(
         }
         Applied::Created { task, opened } => Ok(Accepted {
             new: true,
+            holder: None,
             serial: task.serial.0,
             status: if opened.is_some() { TaskStatus::Running } else { status },
             created_at: at,
             next_run_at: due,
         }),
         Applied::Repeated { live } => Ok(repeated(id, live, at, state)),
+        Applied::Duplicate { answer } => duplicate(answer, state).ok_or(Rejection::OutcomeUnknown),
+        Applied::Refused(Refusal::UniqueKeyHeld) => {
+            let what = "the task that holds this unique key is being stopped; submit again once it \
+                        has finished";
+            Err(Rejection::full(what, 500))
+        }
+        Applied::Refused(Refusal::UniqueKeysFull) => Err(unique_keys_full(state)),
         Applied::Refused(Refusal::IdConflict) => Err(Rejection::IdConflict { id: id.into() }),
         Applied::Refused(Refusal::Forgotten) => Err(Rejection::Forgotten),
         Applied::Refused(Refusal::Evicted) => Err(Rejection::Evicted(state.dedup_position())),
@@ -116,6 +125,19 @@ pub(in crate::leader) fn refused(
             field: "after_task".into(),
             detail: "cannot be updated; delete the task and submit it again".into(),
         },
+        Refusal::UniqueKeyChanged => Rejection::Invalid {
+            field: "unique".into(),
+            detail: "cannot be updated, and neither can unique_for or the type of a unique task; \
+                     delete the task and submit it again"
+                .into(),
+        },
+        Refusal::UniqueKeyHeld => Rejection::Invalid {
+            field: "unique".into(),
+            detail: "another unfinished task has the same type and unique key; wait for that \
+                     task, or cancel it"
+                .into(),
+        },
+        Refusal::UniqueKeysFull => unique_keys_full(state),
         Refusal::IsStep => Rejection::Invalid {
             field: "id".into(),
             detail:
@@ -144,11 +166,20 @@ pub(in crate::leader) fn refused(
 }
 
 /// Refuses a spec that a node at the cluster's level could not decode. Upholds S24.
-pub(in crate::leader) fn check_level(profile: &Profile, state: &State) -> Result<(), Rejection> {
-    match profile.newest_feature() {
-        Some((feature, needed)) => require_level(feature, needed, state),
-        None => Ok(()),
+pub(in crate::leader) fn check_level(
+    profile: &Profile,
+    payload: &[u8],
+    state: &State,
+) -> Result<(), Rejection> {
+    let check = |it: &Profile| {
+        it.newest_feature()
+            .map_or(Ok(()), |(feature, needed)| require_level(feature, needed, state))
+    };
+    check(profile)?;
+    if state.level() >= LEVEL_3 || *profile.kind != *steps::KIND {
+        return Ok(());
     }
+    steps::read(payload).unwrap_or_default().iter().try_for_each(|step| check(&step.work.profile))
 }
 
 pub(in crate::leader) const fn require_level(
@@ -158,6 +189,27 @@ pub(in crate::leader) const fn require_level(
 ) -> Result<(), Rejection> {
     let level = state.level();
     if level < needed { Err(Rejection::NeedsLevel { feature, needed, level }) } else { Ok(()) }
+}
+
+fn unique_keys_full(state: &State) -> Rejection {
+    let what = format!(
+        "the cluster keeps {} keys for unique_for, which is the setting live_tasks_max; use a \
+         shorter unique_for, or raise the limit with `dtask cluster settings`",
+        state.quotas().live_tasks_max
+    );
+    Rejection::full(what, 10_000)
+}
+
+/// The result for a submit whose unique key another task holds: the current status of that task.
+fn duplicate(answer: u64, state: &State) -> Option<Accepted> {
+    let claim = state.duplicate_of(answer)?;
+    let known = repeated(&claim.task, state.find(&claim.task), claim.created_at, state);
+    let (status, next_run_at) = match known.serial == claim.serial && known.serial > 0 {
+        true => (known.status, known.next_run_at),
+        false => (claim.status, None),
+    };
+    let (holder, serial, created_at) = (Some(claim.task.clone()), claim.serial, claim.created_at);
+    Some(Accepted { new: false, holder, serial, status, created_at, next_run_at })
 }
 
 fn awaited() -> Rejection {
@@ -236,6 +288,7 @@ fn repeated(id: &str, live: Option<RecordRef>, at: Timestamp, state: &State) -> 
     if let Some(view) = live.and_then(|live| state.task_brief(live)) {
         return Accepted {
             new: false,
+            holder: None,
             serial: view.serial,
             status: view.status,
             created_at: view.created_at,
@@ -245,6 +298,7 @@ fn repeated(id: &str, live: Option<RecordRef>, at: Timestamp, state: &State) -> 
     let ended = state.finished_task(id);
     Accepted {
         new: false,
+        holder: None,
         serial: ended.map_or(0, |ended| ended.serial),
         status: ended.map_or(TaskStatus::Succeeded, |ended| ended.status),
         created_at: ended.map_or(at, |ended| ended.created_at),

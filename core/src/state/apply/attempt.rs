@@ -144,7 +144,11 @@ impl State {
                 false
             }
             AfterAttempt::Retry { wait, counts } => {
-                self.edit(slot).record(|record| record.failures += u16::from(counts));
+                if self.lost_retries_left(slot, bounded.outcome).is_some() {
+                    self.edit(slot).conditions_head(|head| head.lost = head.lost.saturating_add(1));
+                } else {
+                    self.edit(slot).record(|record| record.failures += u16::from(counts));
+                }
                 if wait > 0 {
                     let until = self.meta.at.plus_micros(wait);
                     self.edit(slot).make_wait(until, true);
@@ -206,7 +210,7 @@ impl State {
         let Some((record, profile)) = record.zip(interned.map(|it| &it.profile)) else {
             return AfterAttempt::Finish(TaskStatus::Failed);
         };
-        let next = self.after_attempt_by_retry_policy(record, profile, close);
+        let next = self.after_attempt_by_retry_policy(slot, record, profile, close);
         let Some(conditions) = profile.conditions.as_deref().filter(|_| !record.has(flag::CANCEL))
         else {
             return next;
@@ -232,15 +236,19 @@ impl State {
     /// Decides what follows an attempt by the retry policy, ignoring the run's conditions.
     fn after_attempt_by_retry_policy(
         &self,
+        slot: Slot,
         record: &Record,
         profile: &Profile,
         close: &BoundedClose<'_>,
     ) -> AfterAttempt {
         let stopped = record.has(flag::CANCEL);
-        let spent = record.failures >= profile.retry.max_retries;
+        let spent = match self.lost_retries_left(slot, close.outcome) {
+            Some(left) => left == 0,
+            None => record.failures >= profile.retry.max_retries,
+        };
         let again = |at_least: i64| {
-            let backoff =
-                self.backoff(&profile.retry, record.serial, record.failures, record.attempts);
+            let retries = record.failures.saturating_add(self.lost_attempts(slot));
+            let backoff = self.backoff(&profile.retry, record.serial, retries, record.attempts);
             AfterAttempt::Retry { wait: backoff.max(at_least), counts: true }
         };
         match close.outcome {
@@ -277,6 +285,7 @@ impl State {
                 let beyond = record
                     .attempts
                     .saturating_sub(record.failures)
+                    .saturating_sub(self.lost_attempts(slot))
                     .checked_sub(REQUEUES_WITHOUT_BACKOFF + 1);
                 let wait_ms = match close.reported.again_after_ms {
                     Some(asked) => asked.clamp(AGAIN_MS_MIN, limits::DURATION_MS_MAX),
@@ -285,6 +294,18 @@ impl State {
                 AfterAttempt::Retry { wait: wait_ms as i64 * 1_000, counts: false }
             }
         }
+    }
+
+    /// How many of a run's `lost_retries` are left, if an attempt with this outcome uses one.
+    fn lost_retries_left(&self, slot: Slot, outcome: AttemptOutcome) -> Option<u32> {
+        let interned =
+            (outcome == AttemptOutcome::Lost).then(|| self.records.profile_at(slot))??;
+        let max = interned.profile.conditions().lost_retries?;
+        Some(max.saturating_sub(self.lost_attempts(slot).into()))
+    }
+
+    fn lost_attempts(&self, slot: Slot) -> u16 {
+        self.records.conditions(slot).map_or(0, |conditions| conditions.head.lost)
     }
 
     /// The shortest wait that a failed attempt asked for, in microseconds, capped by `backoff_max`.

@@ -41,7 +41,7 @@ pub struct Changes {
     /// Attempts that finished, which frees their worker slots.
     pub closed: Vec<(Token, InstanceId)>,
     pub finished: Vec<Finished>,
-    /// Tasks that the scheduler created: workflow steps and notifications.
+    /// Tasks that the scheduler created: workflow steps, hooks and notifications.
     pub spawned: Vec<RecordRef>,
     /// How many dependencies were resolved. This counts against the entry's work limit.
     pub resolved_dependencies: usize,

@@ -43,8 +43,18 @@ impl State {
             IdLookup::Unknown => (false, None),
             IdLookup::Deleted { slot } => (true, slot),
         };
+        let unique = self.unique_key(create.id, profile);
+        if let Some(answer) = unique.and_then(|key| self.earlier_answer(create.id, key)) {
+            return Ok(answer);
+        }
         // Upholds S9: the original submit may have run and then been evicted from the dedup table.
         self.check_for_evicted_original(create, was_deleted)?;
+        if let Some(key) = unique {
+            if let Some(answer) = self.answer_with_holder(create.id, key)? {
+                return Ok(answer);
+            }
+            self.check_claim_limit(profile)?;
+        }
         self.check_live_task_limit()?;
         self.check_record_limit()?;
         self.check_quota(profile)?;
@@ -64,19 +74,33 @@ impl State {
         if let Some(upstreams) = upstreams {
             self.hold_for_upstreams(slot, upstreams);
         }
-        self.start_task(slot, create, changes)
+        let created = self.start_task(slot, create, changes);
+        if unique.is_some() {
+            self.update_key_claim(slot);
+        }
+        created
     }
 
     /// Creates a workflow step or a notification, under an id that no client can submit. It results
     /// from accepted work, so the limit on live tasks does not apply.
     pub(super) fn spawn_task(
         &mut self,
+        names: (&str, &str),
+        work: &StepTask,
+        changes: &mut Changes,
+    ) -> Result<RecordRef, Refusal> {
+        self.check_record_limit()?;
+        self.spawn_unlimited(names, work, changes)
+    }
+
+    /// Like [`Self::spawn_task`], but even beyond the limit on records.
+    pub(super) fn spawn_unlimited(
+        &mut self,
         (id, name): (&str, &str),
         work: &StepTask,
         changes: &mut Changes,
     ) -> Result<RecordRef, Refusal> {
         Self::check_names(id, name)?;
-        self.check_record_limit()?;
         if self.slot_of(id.as_bytes()).is_some() || self.finished_task(id).is_some() {
             return Err(Refusal::IdConflict);
         }

@@ -58,6 +58,13 @@ impl State {
         {
             return Err(Refusal::UpstreamsChanged);
         }
+        let unique = |profile| {
+            let conditions = self.records.profile(profile)?.profile.conditions();
+            Some((self.unique_key("", profile)?, conditions.unique_for_ms))
+        };
+        if self.records.require(slot).is_some_and(|task| unique(task.profile) != unique(profile)) {
+            return Err(Refusal::UniqueKeyChanged);
+        }
         if self.is_at_hard_quota(slot) {
             return Err(Refusal::NamespaceFull);
         }

@@ -105,6 +105,10 @@ impl State {
         if !self.records.are_plain() {
             self.notify_dependents(slot, status, changes);
             self.notify_of_finish(slot, status, changes);
+            if !(Bug::CancelSkipsHook.is_on() && status == TaskStatus::Cancelled) {
+                self.create_hooks(slot, changes);
+            }
+            self.update_key_claim(slot);
         } else if self.settings().is_some() {
             self.notify_of_finish(slot, status, changes);
         }

@@ -74,6 +74,7 @@ impl State {
         self.wake(changes);
         self.promote_touched_keys();
         self.evict_dedup_entries();
+        self.remove_old_claims(limits::ROWS_PER_COMMAND_MAX);
         if let Some(entry) = &entry {
             let mut table = EntryProfiles::new(entry.profile_bytes());
             let mut caller = None;

@@ -16,6 +16,8 @@ pub enum Applied {
         /// The task's record, if it is still in memory.
         live: Option<RecordRef>,
     },
+    /// Another task holds the submit's unique key (P8.8). `State::duplicate_of` names that task.
+    Duplicate { answer: u64 },
     /// An attempt started with this fencing token.
     Opened { token: Token, target: RecordRef },
     Closed {
@@ -82,6 +84,13 @@ pub enum Refusal {
     UpstreamUnknown,
     TooManyDependents,
     UpstreamsChanged,
+    /// An edit changes the unique key, its duration or the type that it belongs to.
+    UniqueKeyChanged,
+    /// Another task holds the unique key: one that is unfinished for a rerun, or one that is being
+    /// stopped for a submit.
+    UniqueKeyHeld,
+    /// The cluster keeps the maximum number of keys for `unique_for`.
+    UniqueKeysFull,
     /// The task is a workflow step, which is edited and rerun only with its workflow.
     IsStep,
     /// The client's access token is revoked or expired, or its role or scope is insufficient.

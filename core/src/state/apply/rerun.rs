@@ -60,6 +60,9 @@ impl State {
         // Check the quota before loading the task, because the task itself may fill its namespace.
         let profile = table.resolve(self, archived.profile)?;
         self.check_quota(profile)?;
+        if self.slot_of(archived.id.as_bytes()).is_none() {
+            self.check_unique_key_is_free(archived.id, profile)?;
+        }
         let target = self.load_archived(archived, Some(&rerun), table)?;
         self.trigger_and_record(target, rerun, changes)
     }
@@ -183,8 +186,10 @@ impl State {
         rerun: &Rerun<'_>,
         changes: &mut Changes,
     ) -> Result<Applied, Refusal> {
-        check_not_step(self.records.require(slot).map_or("", |task| task.body.id()))?;
+        let task = self.records.require(slot).ok_or(Refusal::NotFound)?;
+        check_not_step(task.body.id())?;
         let retry_of = self.retried_run(slot, rerun)?;
+        self.check_unique_key_is_free(task.body.id(), task.profile)?;
         self.check_record_limit()?;
         self.check_live_task_limit()?;
         self.check_own_payload(slot, rerun.own_payload())?;

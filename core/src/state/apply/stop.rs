@@ -62,6 +62,7 @@ impl State {
             return Err(Refusal::Running);
         }
         self.edit(slot).record(|record| record.flags |= flag::DELETED);
+        self.update_key_claim(slot);
         Ok(if done {
             Applied::Done
         } else {

@@ -8,9 +8,9 @@ use alloc::vec::Vec;
 use crate::id::{RecordRef, Slot, Token};
 use crate::namespace;
 use crate::seeded_bugs::Bug;
-use crate::spec::Profile;
 use crate::spec::steps::{self, StepRow};
 use crate::spec::text::JsonString;
+use crate::spec::{Profile, ReasonCode};
 use crate::state::State;
 use crate::state::rows::record::flag;
 use crate::state::rows::run_conditions::{Dependency, RunConditions};
@@ -51,23 +51,23 @@ impl State {
     pub(super) fn upstreams_of(&self, run: RecordRef, is_step: bool) -> String {
         let before = match is_step {
             true => self.step_dependencies(run),
-            false => self.records.conditions(run.slot).map(|it| it.upstreams().iter().collect()),
+            false => self.records.conditions(run.slot).map(upstreams_json),
         };
-        let items: Vec<String> = before.into_iter().flatten().filter_map(upstream_json).collect();
+        let items = before.unwrap_or_default();
         if items.is_empty() { String::new() } else { format!("{{{}}}", items.join(",")) }
     }
 
-    /// The dependencies of a step. A step without predecessors gets those of its workflow.
-    fn step_dependencies(&self, step: RecordRef) -> Option<Vec<&Dependency>> {
+    /// The outcomes of a step's dependencies. A step without predecessors gets those of its workflow.
+    fn step_dependencies(&self, step: RecordRef) -> Option<Vec<String>> {
         let &(slot, index) = self.records.all_conditions().dependents(step.serial)?.first()?;
         let (conditions, rows) = (self.records.conditions(slot)?, self.records.step_rows(slot));
         let row = rows.get(index.checked_sub(conditions.upstreams().len())?);
-        let before: Vec<&Dependency> = row
-            .into_iter()
-            .flat_map(StepRow::after)
-            .filter_map(|it| conditions.steps().get(it))
-            .collect();
-        Some(if before.is_empty() { conditions.upstreams().iter().collect() } else { before })
+        let steps = conditions.steps();
+        let item =
+            |index| upstream_json(steps.get(index)?, steps.get(root_cause(index, &rows, steps))?);
+        let before: Vec<String> =
+            row.into_iter().flat_map(StepRow::after).filter_map(item).collect();
+        Some(if before.is_empty() { upstreams_json(conditions) } else { before })
     }
 
     /// The status of a run's steps, as the JSON of a `Graph` and as lines of text.
@@ -145,16 +145,37 @@ impl Records {
     }
 }
 
-fn upstream_json(part: &Dependency) -> Option<String> {
+/// The step whose failure kept this one from running, or else this step.
+fn root_cause(mut index: usize, rows: &[StepRow<'_>], steps: &[Dependency]) -> usize {
+    let has_failed =
+        |it: &usize| steps.get(*it).and_then(Dependency::fate).is_some_and(|it| !it.is_success());
+    // A step depends only on earlier rows, so this ends.
+    while steps.get(index).is_some_and(|step| *step.reason == *ReasonCode::Upstream.as_str())
+        && let Some(cause) = rows.get(index).and_then(|row| row.after().find(has_failed))
+    {
+        index = cause;
+    }
+    index
+}
+
+fn upstreams_json(conditions: &RunConditions) -> Vec<String> {
+    conditions.upstreams().iter().filter_map(|part| upstream_json(part, part)).collect()
+}
+
+/// A dependency's outcome. If it did not succeed, it has the error of `cause`.
+fn upstream_json(part: &Dependency, cause: &Dependency) -> Option<String> {
     let end = part.outcome.as_ref()?;
     // A handler sees the local name, which is the same in every namespace.
     let name = namespace::local_name(namespace::of(&part.name), &part.name);
     let (name, status) = (JsonString(name), TaskStatus::from(end.outcome).name());
     let execution = end.execution.map(|it| format!(r#","execution":{it}"#)).unwrap_or_default();
-    let output = end
-        .output
-        .as_ref()
-        .map(|it| format!(r#","output":{}"#, JsonString(it)))
-        .unwrap_or_default();
+    let (field, text) = match cause.outcome.as_ref().filter(|_| !end.outcome.is_success()) {
+        Some(failure) => (
+            "error",
+            failure.output.as_deref().or(Some(&*cause.reason).filter(|it| !it.is_empty())),
+        ),
+        None => ("output", end.output.as_deref()),
+    };
+    let output = text.map(|it| format!(r#","{field}":{}"#, JsonString(it))).unwrap_or_default();
     Some(format!(r#"{name}:{{"status":"{status}"{execution}{output}}}"#))
 }

@@ -3,6 +3,7 @@
 pub(super) mod attempts;
 pub(super) mod audit_log;
 pub(crate) mod change_ages;
+pub(super) mod claims;
 pub(crate) mod codec;
 pub(super) mod dedup;
 pub(super) mod extras;

@@ -40,7 +40,13 @@ pub(crate) struct ConditionsHead {
     pub(crate) finish_reason: Option<FinishReason>,
     /// The checkpoint that an attempt saved for the next one.
     pub(crate) checkpoint: Bytes,
+    /// How many attempts have used up one of the `lost_retries`. Level 3.
+    pub(crate) lost: u16,
 }
+
+/// The bits of the byte that holds [`ConditionsHead::waits`].
+const WAITS: u8 = 1;
+const LOST_FOLLOWS: u8 = 2;
 
 /// The condition that finished a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -140,18 +146,30 @@ impl ConditionsHead {
         out.put_option(self.queued_since, Vec::put_time);
         out.put_flag(self.late_notified);
         out.put_u16(self.upstreams);
-        out.put_flag(self.waits);
+        out.put_u8(
+            if self.waits { WAITS } else { 0 } | if self.lost > 0 { LOST_FOLLOWS } else { 0 },
+        );
+        if self.lost > 0 {
+            out.put_u16(self.lost);
+        }
         out.put_option(self.finish_reason.map(|reason| reason as u8), Vec::put_u8);
         out.put_bytes(&self.checkpoint);
     }
 
     fn read(from: &mut Cursor<'_>) -> Result<Self, DecodeError> {
+        let (alarm, queued_since) = (from.option(Cursor::time)?, from.option(Cursor::time)?);
+        let (late_notified, upstreams, bits) = (from.flag()?, from.u16()?, from.u8()?);
+        let lost = if bits & LOST_FOLLOWS == 0 { 0 } else { from.u16()? };
+        if bits & !WAITS != if lost > 0 { LOST_FOLLOWS } else { 0 } {
+            return Err(DecodeError::Range("a count of lost attempts"));
+        }
         Ok(Self {
-            alarm: from.option(Cursor::time)?,
-            queued_since: from.option(Cursor::time)?,
-            late_notified: from.flag()?,
-            upstreams: from.u16()?,
-            waits: from.flag()?,
+            alarm,
+            queued_since,
+            late_notified,
+            upstreams,
+            waits: bits & WAITS != 0,
+            lost,
             finish_reason: from.option(|from| from.one_of("a reason", &FinishReason::ALL))?,
             checkpoint: Bytes::copy_from_slice(from.bytes()?),
         })

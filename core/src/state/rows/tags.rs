@@ -115,6 +115,7 @@ pub(crate) mod kind {
     pub(crate) const SETTINGS: u8 = 17;
     pub(crate) const EVICTIONS: u8 = 18;
     pub(crate) const WAIT: u8 = 19;
+    pub(crate) const CLAIM: u8 = 20;
 }
 
 /// The phase in the row of a record.

@@ -15,6 +15,7 @@ use crate::seeded_bugs::Bug;
 use crate::state::State;
 use crate::state::index::table::id_hash;
 use crate::state::outbox::{ChangeRef, HistoryOutbox};
+use crate::state::rows::claims::Claim;
 use crate::state::rows::codec;
 use crate::state::rows::codec::read_lease;
 use crate::state::rows::dedup::{EvictionMark, PartitionId};
@@ -200,6 +201,10 @@ impl SnapshotLoader {
             kind::DEDUP => {
                 let state = self.state.as_mut().ok_or(NO_HEADER)?;
                 load_dedup_entry(state, &mut self.ids, &mut from)?;
+            }
+            kind::CLAIM => {
+                let (id, claim) = Claim::read(&mut from)?;
+                self.state()?.set_claim(id, Some(claim));
             }
             kind::EVICTIONS => load_eviction_mark(self.state()?, &mut from)?,
             kind::END => {

@@ -77,9 +77,13 @@ impl<'a> RecordEditor<'a> {
         let record = self.records.slab.get_mut(self.slot)?;
         let fixed = (record.body.bytes().as_ptr(), record.profile);
         self.records.totals.count_phase(Sign::Subtract, record);
+        let was_done = record.is_done();
         let result = change(record);
         self.records.totals.count_phase(Sign::Add, record);
         debug_assert_eq!(fixed, (record.body.bytes().as_ptr(), record.profile));
+        if record.is_done() != was_done {
+            self.records.index_unique(self.slot);
+        }
         Some(result)
     }
 
@@ -343,6 +347,7 @@ impl<'a> RecordEditor<'a> {
         self.records.profiles.retain_number(stored.profile);
         self.records.digest.body(Sign::Add, self.slot, stored);
         self.charge(Sign::Add);
+        self.records.index_unique(self.slot);
         Some(())
     }
 

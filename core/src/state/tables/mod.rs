@@ -3,6 +3,7 @@
 //! a command cannot change a row in any other way.
 
 mod attempts;
+mod claims;
 mod editor;
 mod ids;
 mod journal;
@@ -11,6 +12,7 @@ mod small;
 mod walk;
 
 pub(super) use attempts::Attempts;
+pub(super) use claims::{Claims, KEY_CLAIM_COST};
 pub(super) use ids::{IdIndex, IdLoader};
 pub(super) use journal::Journal;
 pub(super) use records::{RecordTotals, Records};

@@ -5,6 +5,7 @@
 //! it, and is added back at the end of the entry. It is hashed twice however often it changes.
 
 use alloc::boxed::Box;
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use crate::cursor::Put;
@@ -17,6 +18,7 @@ use crate::state::index::profiles::{InternedProfile, Profiles};
 use crate::state::index::queues::ClassId;
 use crate::state::index::slab::Slab;
 use crate::state::index::timers::TimerHeap;
+use crate::state::rows::claims::key_hash;
 use crate::state::rows::codec;
 use crate::state::rows::extras::{AllExtras, TaskExtras};
 use crate::state::rows::record::{Record, flag};
@@ -33,6 +35,9 @@ pub(crate) struct Records {
     pub(super) conditions: RunConditionsTable,
     /// Waiting runs by due time. Derived.
     pub(super) timers: TimerHeap,
+    /// The hash of the unique key, the serial and the slot of each unfinished task with one. Derived.
+    unique: BTreeSet<(u64, Serial, Slot)>,
+    seed: u64,
     pub(super) digest: Digest,
     /// The slots that the current entry has touched. Empty between entries.
     pub(super) touched: Vec<Slot>,
@@ -67,8 +72,19 @@ impl RecordTotals {
 impl Records {
     pub(crate) fn new(key: IndexKey) -> Self {
         let (slab, schedules, extras, conditions, timers, touched, totals) = Default::default();
-        let (profiles, digest) = (Profiles::new(seed(key)), Digest::new(key));
-        Self { slab, profiles, schedules, extras, conditions, timers, digest, touched, totals }
+        Self {
+            slab,
+            profiles: Profiles::new(seed(key)),
+            schedules,
+            extras,
+            conditions,
+            timers,
+            unique: BTreeSet::new(),
+            seed: seed(key),
+            digest: Digest::new(key),
+            touched,
+            totals,
+        }
     }
 
     /// The record in a slot that may be empty.
@@ -244,6 +260,37 @@ impl Records {
         let interned = self.profile(record.profile)?;
         let (key, debounce) = (interned.key?, interned.profile.debounce?);
         (!record.has(flag::RUN | flag::RECURRING)).then_some((key, debounce))
+    }
+
+    /// The hash of the unique key of the task in `slot`, if it has one.
+    pub(crate) fn unique_key_at(&self, slot: Slot) -> Option<u64> {
+        let task = self.get(slot).filter(|it| !it.has(flag::RUN))?;
+        let interned = self.profile(task.profile).filter(|it| !it.plain)?;
+        key_hash(self.seed, task.body.id(), &interned.profile)
+    }
+
+    /// The unfinished tasks with this unique key, oldest first. Only a restore can leave several.
+    pub(crate) fn unique_holders(&self, key: u64) -> impl Iterator<Item = Slot> + '_ {
+        let all = (key, Serial(0), Slot(0))..=(key, Serial(u64::MAX), Slot::NONE);
+        self.unique.range(all).map(|(_, _, slot)| *slot)
+    }
+
+    pub(crate) fn unique_len(&self) -> usize {
+        self.unique.len()
+    }
+
+    /// Updates the index of unique keys for a record that is new, has finished or runs again.
+    #[inline]
+    pub(super) fn index_unique(&mut self, slot: Slot) {
+        if !self.profiles.are_plain()
+            && let Some((key, task)) = self.unique_key_at(slot).zip(self.get(slot))
+        {
+            let entry = (key, Serial(task.serial), slot);
+            match task.is_done() {
+                true => self.unique.remove(&entry),
+                false => self.unique.insert(entry),
+            };
+        }
     }
 
     /// The run's entry in the key index, or `None` if it has no concurrency key.

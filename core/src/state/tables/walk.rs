@@ -1,4 +1,5 @@
-//! The incremental snapshot encoder: a cursor over records, attempts, dedup and journal entries.
+//! The incremental snapshot encoder: a cursor over records, attempts, claims, and dedup and journal
+//! entries.
 //!
 //! A row ahead of the cursor is encoded just before its first change (its *before-image*), and rows
 //! created after the start are omitted. The stream therefore shows the state at the starting index.
@@ -7,7 +8,7 @@
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
-use core::ops::Range;
+use core::ops::{Bound, Range, RangeBounds as _};
 
 use super::Records;
 use crate::cursor::Put;
@@ -16,6 +17,7 @@ use crate::state::State;
 use crate::state::digest::{Digest, Sign};
 use crate::state::index::dedup::DedupTable;
 use crate::state::rows::attempts::Attempt;
+use crate::state::rows::claims::{Claim, ClaimId};
 use crate::state::rows::codec;
 use crate::state::rows::dedup::PartitionId;
 use crate::state::rows::journal::JournalEntry;
@@ -45,6 +47,10 @@ pub(crate) struct SnapshotWalk {
     token: u64,
     token_end: u64,
     early_tokens: BTreeSet<u64>,
+    /// The start of the claims that remain to be encoded, or `None` after the last.
+    claim: Option<Bound<ClaimId>>,
+    /// Claims that have changed since the snapshot began, and that the cursor therefore skips.
+    changed_claims: BTreeSet<ClaimId>,
     /// The positions of the dedup entries that remain to be encoded. No range is empty.
     dedup: BTreeMap<PartitionId, Range<u64>>,
     /// The change number from which journal entries remain to be encoded.
@@ -70,6 +76,8 @@ impl SnapshotWalk {
             token: 0,
             token_end: state.meta.next_token,
             early_tokens: BTreeSet::new(),
+            claim: (!state.claims.rows().is_empty()).then_some(Bound::Unbounded),
+            changed_claims: BTreeSet::new(),
             dedup: table.partitions().map(|it| (it, table.positions(it))).collect(),
             journal: 0,
             journal_end: state.outbox.newest() + 1,
@@ -85,6 +93,8 @@ impl SnapshotWalk {
                 self.visit_slot(&state.records);
             } else if self.token < self.token_end {
                 self.visit_token(state);
+            } else if let Some(start) = self.claim {
+                self.visit_claim(state, start);
             } else if let Some((&partition, _)) = self.dedup.first_key_value() {
                 self.visit_dedup_entry(state.ids.table(), partition);
             } else if self.journal < self.journal_end {
@@ -116,6 +126,25 @@ impl SnapshotWalk {
                 }
             }
             Some(_) | None => self.token = self.token_end,
+        }
+    }
+
+    fn visit_claim(&mut self, state: &State, start: Bound<ClaimId>) {
+        let next = state.claims.rows().range((start, Bound::Unbounded)).next();
+        self.claim = next.map(|(id, _)| Bound::Excluded(*id));
+        if let Some((id, claim)) = next.filter(|(id, _)| !self.changed_claims.contains(id)) {
+            self.hashed_item(kind::CLAIM, |out| claim.put(out, *id));
+        }
+    }
+
+    /// Encodes a claim before it changes, unless that is already done. `None` means that it is new.
+    pub(super) fn keep_claim(&mut self, id: ClaimId, before: Option<&Claim>) {
+        let is_ahead = self.claim.is_some_and(|start| (start, Bound::Unbounded).contains(&id));
+        if is_ahead
+            && self.changed_claims.insert(id)
+            && let Some(claim) = before
+        {
+            self.hashed_item(kind::CLAIM, |out| claim.put(out, id));
         }
     }
 

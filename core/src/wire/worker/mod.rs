@@ -66,6 +66,7 @@ pub fn encode_worker_frame(session: Option<SessionId>, frame: WorkerFrame) -> pb
             attempts: list
                 .into_iter()
                 .map(|(token, progress)| pb::AttemptProgress {
+                    data: bytes::Bytes::new(),
                     token: token.0,
                     percent: progress.percent.into(),
                     note: progress.note.into_string(),
@@ -275,6 +276,8 @@ fn decode_hello(hello: pb::WorkerHello) -> Result<Hello, FrameError> {
 
 fn encode_report(report: AttemptReport) -> pb::AttemptReport {
     pb::AttemptReport {
+        progress: None,
+        retry_exactly: false,
         token: report.token.0,
         outcome: encode_outcome(report.outcome).into(),
         started_at_us: report.started_at.map(Timestamp::as_micros),

@@ -165,6 +165,9 @@ impl QueueCommand {
                 ];
                 let removed = removed.iter().filter(|(_, removed)| *removed);
                 let request = v1::LimitQueueRequest {
+                    key_rate: None,
+                    burst: None,
+                    ordered: None,
                     name: name.clone(),
                     concurrency: concurrency.and_then(|LimitArg(most)| most),
                     rate: rate.clone().and_then(|RateArg(rate)| rate),

@@ -96,6 +96,9 @@ impl Queue {
     /// A patch that sets or removes every limit.
     pub(super) fn limits(&self) -> Result<LimitsPatch, ApiError> {
         parse_limits(&v1::LimitQueueRequest {
+            key_rate: None,
+            burst: None,
+            ordered: None,
             name: self.name.clone(),
             concurrency: self.concurrency,
             rate: self.rate.clone(),

@@ -1,8 +1,9 @@
-//! The task options for deadlines, placement, dependencies, notifications and retention.
+//! The task options for deadlines, placement, dependencies, hooks, notifications and retention.
 
 use std::collections::BTreeMap;
 
 use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
 use dtask_core::limits;
 use dtask_core::spec::FieldError;
 use dtask_core::spec::conditions::{NO_DEFAULT_NOTIFY, RETAIN_FOREVER};
@@ -26,6 +27,34 @@ pub(crate) struct ConditionOptions {
     /// [default: at-least-once]
     #[arg(long, value_name = "RULE", help_heading = "Retries and timeouts")]
     delivery: Option<String>,
+    /// Retries after attempts whose worker was lost, which then do not count against --max-retries
+    /// (default: they count against it)
+    #[arg(
+        long,
+        value_name = "N",
+        allow_negative_numbers = true,
+        help_heading = "Retries and timeouts"
+    )]
+    lost_retries: Option<String>,
+    /// Create nothing while a task of the same type with this key is unfinished, and return that task
+    #[arg(long, value_name = "KEY", value_parser = NonEmptyStringValueParser::new(), help_heading = "Unique tasks")]
+    unique: Option<String>,
+    /// Also keep the --unique key for this long after the task was created (default: until it
+    /// finishes)
+    #[arg(long, value_name = "DURATION", help_heading = "Unique tasks")]
+    unique_for: Option<String>,
+    /// Create a task of this type whenever a run finishes. Its payload is the outcome as JSON
+    #[arg(long, value_name = "TYPE", help_heading = "Hooks")]
+    on_finish: Option<String>,
+    /// Create a task of this type whenever a run fails, after its last retry
+    #[arg(long, value_name = "TYPE", help_heading = "Hooks")]
+    on_failure: Option<String>,
+    /// Queue of the hooks (default: the task's queue)
+    #[arg(long, value_name = "NAME", help_heading = "Hooks")]
+    hook_queue: Option<String>,
+    /// Retries of each hook [default: 10]
+    #[arg(long, value_name = "N", allow_negative_numbers = true, help_heading = "Hooks")]
+    hook_retries: Option<String>,
     /// Run only on workers with this label (repeatable). Every worker has the label worker=NAME
     #[arg(long, value_name = "NAME=VALUE", help_heading = "Placement")]
     require: Vec<String>,
@@ -64,7 +93,17 @@ impl ConditionOptions {
     /// A spec with only these options set.
     pub(crate) fn spec(&self) -> Result<v1::TaskSpec, Failure> {
         let rule = self.on_upstream_failure.as_ref();
+        let retries = |field, text: &Option<String>| {
+            number(field, text.as_deref(), u32::from(limits::RETRIES_MAX))
+        };
         Ok(v1::TaskSpec {
+            lost_retries: retries("lost_retries", &self.lost_retries)?,
+            unique: self.unique.clone().unwrap_or_default(),
+            unique_for: duration_ms("unique_for", self.unique_for.as_ref())?,
+            on_finish: self.on_finish.clone().unwrap_or_default(),
+            on_failure: self.on_failure.clone().unwrap_or_default(),
+            hook_queue: self.hook_queue.clone().unwrap_or_default(),
+            hook_retries: retries("hook_retries", &self.hook_retries)?,
             queue_timeout: duration_ms("queue_timeout", self.queue_timeout.as_ref())?,
             deadline: duration_ms("deadline", self.deadline.as_ref())?,
             delivery: enum_value::<v1::Delivery>("delivery", self.delivery.as_ref())?,

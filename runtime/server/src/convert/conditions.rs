@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use dtask_core::spec::conditions::{KEEP_FOREVER, NO_DEFAULT_NOTIFY, RETAIN_FOREVER};
-use dtask_core::spec::{Conditions, ConditionsDraft, FieldError, OnFailure};
+use dtask_core::spec::conditions::{KEEP_FOREVER, LEVEL_3_MARK, NO_DEFAULT_NOTIFY, RETAIN_FOREVER};
+use dtask_core::spec::{Conditions, ConditionsDraft, FieldError, HooksDraft, OnFailure};
 use dtask_proto::plain_conditions;
 use dtask_proto::v1::{self, Delivery};
 
@@ -15,6 +15,8 @@ pub(super) fn draft<'a>(
     unknown: &mut Vec<FieldError>,
 ) -> ConditionsDraft<'a> {
     let delivery = decode_enum("delivery", spec.delivery, unknown);
+    let mut notify = pairs(&spec.notify);
+    notify.retain(|entry| *entry != LEVEL_3_MARK);
     macro_rules! draft { ($($field:ident => $own:ident: $type:ty,)*) => {
         ConditionsDraft {
             $($own: spec.$field,)*
@@ -25,9 +27,15 @@ pub(super) fn draft<'a>(
             broadcast: spec.broadcast,
             after: &spec.after_task,
             on_failure: choice("on_upstream_failure", spec.on_upstream_failure, unknown),
-            notify: pairs(&spec.notify),
+            notify,
             late_after_ms: spec.late_after,
             retain_ms: spec.retain,
+            unique: &spec.unique,
+            hooks: HooksDraft {
+                on_finish: &spec.on_finish,
+                on_failure: &spec.on_failure,
+                queue: &spec.hook_queue,
+            },
         }
     }}
     plain_conditions!(draft)
@@ -38,7 +46,7 @@ pub(super) fn fill_task(conditions: &Conditions, task: &mut v1::Task) {
         // The pattern makes a field that is neither plain nor copied below fail to compile.
         let Conditions {
             $($own,)* at_most_once: _, needs: _, after: _, on_failure: _, notify: _,
-            late_after_ms: _, retain_ms: _, no_default_notify: _,
+            late_after_ms: _, retain_ms: _, no_default_notify: _, unique: _, hooks: _,
         } = *conditions;
         $(task.$field = $own.for_api();)*
     }}
@@ -55,6 +63,10 @@ pub(super) fn fill_task(conditions: &Conditions, task: &mut v1::Task) {
     if conditions.no_default_notify {
         task.notify.insert(NO_DEFAULT_NOTIFY.0.into(), NO_DEFAULT_NOTIFY.1.into());
     }
+    let (hooks, text) =
+        (&conditions.hooks, |it: &Option<Box<str>>| it.as_deref().unwrap_or("").into());
+    (task.unique, task.hook_queue) = (text(&conditions.unique), text(&hooks.queue));
+    (task.on_finish, task.on_failure) = (text(&hooks.on_finish), text(&hooks.on_failure));
     task.late_after = conditions.late_after_ms.map(millis);
     task.retain =
         conditions.retain_ms.map(|ms| if ms == KEEP_FOREVER { RETAIN_FOREVER } else { millis(ms) });

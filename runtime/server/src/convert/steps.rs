@@ -99,6 +99,7 @@ fn step(step: v1::Step, task: &v1::Task) -> Result<WorkflowStep, Vec<FieldError>
         no_retry_exit: or_inherit(step.no_retry_exit, &task.no_retry_exit),
         timeout: step.timeout.or(Some(task.timeout)),
         queue_timeout: step.queue_timeout.or(task.queue_timeout),
+        lost_retries: step.lost_retries.or(lost_retries(delivery, task)),
         delivery,
         retain: task.retain,
         ..v1::TaskSpec::default()
@@ -159,6 +160,8 @@ fn step_to_proto(step: WorkflowStep, task: &v1::Task) -> v1::Step {
         no_retry_exit: unless_inherited(own.no_retry_exit, &task.no_retry_exit).unwrap_or_default(),
         timeout: unless_inherited(own.timeout, &task.timeout),
         queue_timeout: unless_inherited(own.queue_timeout, &task.queue_timeout).flatten(),
+        lost_retries: unless_inherited(own.lost_retries, &lost_retries(own.delivery, task))
+            .flatten(),
     }
 }
 
@@ -169,6 +172,11 @@ fn retries(delivery: i32, task: &v1::Task) -> u32 {
     } else {
         task.max_retries
     }
+}
+
+/// The default `lost_retries` of a step. An at-most-once step has none.
+fn lost_retries(delivery: i32, task: &v1::Task) -> Option<u32> {
+    task.lost_retries.filter(|_| delivery != Delivery::AtMostOnce as i32)
 }
 
 fn or_inherit<T: Clone + Default + PartialEq>(own: T, inherited: &T) -> T {

@@ -28,7 +28,7 @@ const UTC: &str = "UTC";
 
 pub fn accepted(id: String, accepted: &Accepted) -> v1::SubmitTaskResponse {
     v1::SubmitTaskResponse {
-        id,
+        id: accepted.holder.as_deref().map_or(id, String::from),
         created: accepted.new,
         status: status(accepted.status).into(),
         created_at: accepted.created_at.as_micros(),

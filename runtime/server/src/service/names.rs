@@ -77,7 +77,7 @@ localize! {
     SubmitTaskResponse [id]
     SubmitTasksResponse [results]
     SubmitResult [accepted]
-    Task [id, name, queue, after_task, steps, last_run]
+    Task [id, name, queue, hook_queue, after_task, steps, last_run]
     Step [queue]
     GetStatusResponse [id, last_run]
     WaitTaskResponse [task, execution]

@@ -24,6 +24,9 @@ class StepOptions(TypedDict, total=False):
     retries: int
     """Maximum number of attempts after the first one, up to 10,000. Default: 3, or 0 if `delivery` is
     `at_most_once`. A step inherits its workflow's value."""
+    lost_retries: int
+    """Maximum number of retries after attempts whose worker was lost, up to 10,000. If it is set, those attempts do
+    not count against `retries`. Default: they count against `retries`. A step inherits its workflow's value."""
     timeout: Duration
     """Maximum duration of one attempt. An attempt that exceeds it is stopped and counts as a failed attempt.
     Default: 24 h. A step inherits its workflow's value."""
@@ -79,6 +82,13 @@ class Options(StepOptions, total=False):
     control."""
     tags: Mapping[str, str]
     """Name-value pairs that you can filter lists by. At most 32. A name must not contain `=`."""
+    unique: str
+    """Unique key of a one-off task, such as a path. While a task with the same namespace, type and key is
+    unfinished, a submit creates nothing and returns that task with `created` false. At most 1 KiB. It cannot be
+    updated. Empty means no key."""
+    unique_for: Duration
+    """Also keeps the unique key for this long after the task was created, even if the task has finished. Default:
+    the key is free once the task finishes."""
     deadline: Duration
     """Fails a run that has not finished this long after it was due, including all retries. A running attempt is
     stopped. Default: no limit."""
@@ -89,6 +99,15 @@ class Options(StepOptions, total=False):
     """IDs of up to 100 existing tasks that must finish before this task starts. The handler receives their results.
     If an ID names a schedule, this task waits for the next run of that schedule to finish. Only one-off tasks can
     set this field, and it cannot be updated. An unknown ID fails with `UPSTREAM_UNKNOWN`."""
+    on_finish: str
+    """Type of a hook: a task that the cluster creates whenever a run finishes, whatever its status. The hook's
+    payload describes the outcome. See docs/guides/hooks.md."""
+    on_failure: str
+    """Type of a hook that the cluster creates whenever a run fails, after its last retry."""
+    hook_queue: str
+    """Queue of the hooks. Default: the task's queue."""
+    hook_retries: int
+    """Maximum number of attempts of a hook after the first one. Default: 10."""
     notify: Mapping[Literal["failure", "recovered", "late", "missed", "overlap", "default"], str]
     """Webhook URLs by event name. DTask sends a POST request to the URL when the event occurs, using a task of type
     `http` in the queue `notify`. The events are `failure`, `recovered`, `late`, `missed` and `overlap`. A URL can
@@ -205,9 +224,12 @@ FIELDS = {
     'tags': Field('tags', 'map', 'all', '', '', None, '{"team": "shop"}'),
     'queue': Field('queue', 'text', 'all', '', 'inherits', 'default', ''),
     'key': Field('key', 'text', 'all', '', 'own', None, ''),
+    'unique': Field('unique', 'text', 'once', '', '', None, ''),
+    'unique_for': Field('unique_for', 'duration', 'once', '', '', None, ''),
     'priority': Field('priority', 'count', 'all', '', 'inherits', 5, ''),
     'starts_at': Field('starts_at', 'time', 'schedule', '', '', None, ''),
     'max_retries': Field('retries', 'count', 'all', '', 'inherits', None, ''),
+    'lost_retries': Field('lost_retries', 'count', 'all', '', 'inherits', None, ''),
     'timeout': Field('timeout', 'duration', 'all', '', 'inherits', 86400000, ''),
     'backoff': Field('backoff', 'choice', 'all', '', 'inherits', 'exponential', ''),
     'backoff_base': Field('retry_delay', 'duration', 'all', '', 'inherits', 1000, ''),
@@ -222,6 +244,10 @@ FIELDS = {
     'broadcast': Field('broadcast', 'flag', 'all', '', '', None, ''),
     'after_task': Field('after_task', 'texts', 'once', '', '', None, '["import-42"]'),
     'on_upstream_failure': Field('on_upstream_failure', 'choice', 'once', '', 'own', 'skip', ''),
+    'on_finish': Field('on_finish', 'text', 'all', '', '', None, ''),
+    'on_failure': Field('on_failure', 'text', 'all', '', '', None, ''),
+    'hook_queue': Field('hook_queue', 'text', 'all', '', '', None, ''),
+    'hook_retries': Field('hook_retries', 'count', 'all', '', '', 10, ''),
     'notify': Field('notify', 'map', 'all', '', '', None, '{"failure": "https://hooks.example/ops"}'),
     'late_after': Field('late_after', 'duration', 'all', '', '', 600000, ''),
     'retain': Field('retain', 'retention', 'all', '', '', None, ''),

@@ -47,6 +47,26 @@ impl<R> Call<R> {
         self.option("key", text)
     }
 
+    /// Unique key of a one-off task, such as a path. While a task with the same namespace, type and
+    /// key is unfinished, a submit creates nothing and returns that task with `created` false. At
+    /// most 1 KiB. It cannot be updated. Empty means no key.
+    pub fn unique(self, text: &str) -> Self {
+        self.option("unique", text)
+    }
+
+    /// Also keeps the unique key for this long after the task was created, even if the task has
+    /// finished. Default: the key is free once the task finishes.
+    pub fn unique_for(self, span: Duration) -> Self {
+        self.option("unique_for", duration_text(span))
+    }
+
+    /// Maximum number of retries after attempts whose worker was lost, up to 10,000. If it is set,
+    /// those attempts do not count against [`Call::retries`]. Default: they count against
+    /// [`Call::retries`].
+    pub fn lost_retries(self, count: u32) -> Self {
+        self.option("lost_retries", count)
+    }
+
     /// Maximum duration of one attempt. An attempt that exceeds it is stopped and counts as a
     /// failed attempt. Default: 24 h.
     pub fn timeout(self, span: Duration) -> Self {
@@ -123,6 +143,27 @@ impl<R> Call<R> {
     /// What to do if a task in [`Call::after_task`] does not succeed. Default: `Skip`.
     pub fn on_upstream_failure(self, choice: options::OnUpstreamFailure) -> Self {
         self.option("on_upstream_failure", choice)
+    }
+
+    /// Type of a hook: a task that the cluster creates whenever a run finishes, whatever its
+    /// status. The hook's payload describes the outcome. See docs/guides/hooks.md.
+    pub fn on_finish(self, text: &str) -> Self {
+        self.option("on_finish", text)
+    }
+
+    /// Type of a hook that the cluster creates whenever a run fails, after its last retry.
+    pub fn on_failure(self, text: &str) -> Self {
+        self.option("on_failure", text)
+    }
+
+    /// Queue of the hooks. Default: the task's queue.
+    pub fn hook_queue(self, text: &str) -> Self {
+        self.option("hook_queue", text)
+    }
+
+    /// Maximum number of attempts of a hook after the first one. Default: 10.
+    pub fn hook_retries(self, count: u32) -> Self {
+        self.option("hook_retries", count)
     }
 
     /// Webhook URLs by event name. DTask sends a POST request to the URL when the event occurs,

@@ -171,6 +171,11 @@ fn broadcast_copy(task: &Profile, worker: &str) -> Profile {
         notify: _,
         late_after_ms: _,
         no_default_notify: _,
+        unique: _,
+        unique_for_ms: _,
+        hooks: _,
+        hook_retries: _,
+        lost_retries: _,
     } = task.conditions().clone();
     let others = needs.require.iter().filter(|label| !label.starts_with("worker=")).cloned();
     let require = others.chain([format!("worker={worker}").into()]).collect();

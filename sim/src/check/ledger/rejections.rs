@@ -98,7 +98,7 @@ impl Ledger {
     /// S66: the reply to a submit has the task's creation time, and a new task that is not yet due waits
     /// for the time that it named.
     pub fn s66_acceptance_matches(&self, id: &str, accepted: &Accepted) -> Verdict {
-        let Accepted { new, serial, status, created_at, next_run_at } = *accepted;
+        let Accepted { new, holder: _, serial, status, created_at, next_run_at } = *accepted;
         let Some(task) = self.record(serial) else { return Ok(()) };
         hold_fields!(
             "S66",

@@ -59,6 +59,7 @@ impl Ledger {
             }
             Applied::Refused(_) => return Ok(LedgerEvent::Nothing),
             Applied::Created { .. }
+            | Applied::Duplicate { .. }
             | Applied::Opened { .. }
             | Applied::Closed { .. }
             | Applied::Fired { .. }

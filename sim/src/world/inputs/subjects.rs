@@ -126,6 +126,11 @@ impl Input<'_> {
             traceparent: self.text("traceparent"),
             tracestate: self.text("tracestate"),
             conditions: ConditionsDraft {
+                unique: "",
+                unique_for_ms: None,
+                hooks: Default::default(),
+                hook_retries: None,
+                lost_retries: None,
                 queue_timeout_ms: self.number("queue_timeout"),
                 deadline_ms: self.number("deadline"),
                 at_most_once: self.get("at_most_once").is_some(),

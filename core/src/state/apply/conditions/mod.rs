@@ -1,7 +1,9 @@
-//! Optional task features: workflow steps, dependencies, deadlines and notifications (P17, P18).
+//! Optional task features: workflow steps, dependencies, deadlines, hooks and notifications
+//! (P17, P18).
 
 pub(super) mod alarms;
 mod defaults;
+mod hooks;
 mod message;
 mod notify;
 mod skips;

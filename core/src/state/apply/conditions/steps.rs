@@ -264,6 +264,7 @@ fn broadcast_profile(task: &Profile, worker: &str) -> Profile {
     let conditions = Conditions {
         queue_timeout_ms: own.queue_timeout_ms.or(Some(defaults::BROADCAST_QUEUE_TIMEOUT_MS)),
         at_most_once: own.at_most_once,
+        lost_retries: own.lost_retries,
         retain_ms: own.retain_ms,
         needs,
         ..Conditions::default()

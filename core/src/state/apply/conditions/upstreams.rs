@@ -7,6 +7,7 @@ use crate::cursor::Cursor;
 use crate::id::{Slot, Token};
 use crate::invariant::Assume;
 use crate::limits;
+use crate::member::LEVEL_3;
 use crate::spec::upstream::read_archived_upstreams;
 use crate::spec::{ArchivedUpstreams, UpstreamOutcome, UpstreamResult};
 use crate::state::apply::Changes;
@@ -177,6 +178,11 @@ impl State {
             None => Some(Token(record.last_token)).filter(|token| token.0 > 0),
         };
         let ending = token.and_then(|token| self.attempts.get(token.0)?.result.as_deref());
-        Some(UpstreamResult::new(fate, token, ending.map(|ending| ending.output())))
+        let mut result = UpstreamResult::new(fate, token, ending.map(|ending| ending.output()));
+        if fate == UpstreamOutcome::Failed && self.meta.level >= LEVEL_3 {
+            let error = reason.map(FinishReason::code).or(ending.map(|ending| ending.error()));
+            result.output = error.filter(|error| !error.is_empty()).map(Into::into);
+        }
+        Some(result)
     }
 }

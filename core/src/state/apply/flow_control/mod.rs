@@ -1,6 +1,7 @@
-//! Flow control for due runs: pauses, queue limits, concurrency keys and debounce.
+//! Flow control for due runs: pauses, queue limits, concurrency keys, debounce and unique keys.
 
 mod debounce;
 mod keys;
 mod limit;
 mod pause;
+mod unique;

@@ -31,7 +31,10 @@ impl State {
         let (values, schedule) =
             (self.values_edited_by(command), self.schedule_changed_by(command));
         let answer = self.apply_command(command, table, newest, changes);
-        if matches!(answer, Applied::Refused(_) | Applied::Repeated { .. }) {
+        if matches!(
+            answer,
+            Applied::Refused(_) | Applied::Repeated { .. } | Applied::Duplicate { .. }
+        ) {
             return answer;
         }
         if let Some((before, after)) = values.zip(self.values_edited_by(command)) {

@@ -129,7 +129,8 @@ impl FieldValues {
     }
 
     fn conditions(&mut self, conditions: &Conditions) {
-        // Naming every field makes a new one fail to compile here. `after` cannot be updated.
+        // Naming every field makes a new one fail to compile here. `after` and the unique key cannot
+        // be updated.
         let Conditions {
             queue_timeout_ms,
             deadline_ms,
@@ -141,6 +142,11 @@ impl FieldValues {
             late_after_ms,
             retain_ms,
             no_default_notify,
+            unique: _,
+            unique_for_ms: _,
+            hooks,
+            hook_retries,
+            lost_retries,
         } = conditions;
         self.duration("queue_timeout", *queue_timeout_ms);
         self.duration("deadline", *deadline_ms);
@@ -162,6 +168,11 @@ impl FieldValues {
         self.duration("late_after", *late_after_ms);
         let retain = |ms| if ms == 0 { "forever".into() } else { format_duration_ms(ms) };
         self.optional("retain", retain_ms.map(retain));
+        self.text("on_finish", hooks.on_finish.as_deref().unwrap_or(""));
+        self.text("on_failure", hooks.on_failure.as_deref().unwrap_or(""));
+        self.text("hook_queue", hooks.queue.as_deref().unwrap_or(""));
+        self.optional("hook_retries", *hook_retries);
+        self.optional("lost_retries", *lost_retries);
     }
 
     fn optional(&mut self, name: &'static str, value: Option<impl Display>) {

@@ -46,6 +46,8 @@ pub(super) struct TaskPlan {
 pub(super) struct UnfinishedRun {
     pub(super) view: RunView,
     pub(super) failures: u16,
+    /// The attempts that count against `lost_retries`.
+    pub(super) lost: u16,
     /// The time until which the run waits.
     pub(super) until: Option<Timestamp>,
     /// The row of the running attempt.
@@ -224,8 +226,14 @@ impl UnfinishedRun {
         let own = || attempts.iter().filter(|it| it.run == view.run).map(|it| &it.view);
         let running = view.status == TaskStatus::Running;
         let closed = view.attempts.saturating_sub(running.into());
-        let free = own().filter(|it| it.outcome == Some(AttemptOutcome::Interrupted)).count();
-        let failures = closed.saturating_sub(u16::try_from(free).unwrap_or(u16::MAX));
+        let count = |outcome| {
+            u16::try_from(own().filter(|it| it.outcome == Some(outcome)).count())
+                .unwrap_or(u16::MAX)
+        };
+        let lost =
+            task.profile.conditions().lost_retries.map_or(0, |_| count(AttemptOutcome::Lost));
+        let failures =
+            closed.saturating_sub(count(AttemptOutcome::Interrupted)).saturating_sub(lost);
         let open = own().find(|it| running && it.attempt == view.attempts && it.outcome.is_none());
         let waits = view.status == TaskStatus::Waiting && task.status == TaskStatus::Waiting;
         let slot = state.same_task(task);
@@ -251,6 +259,7 @@ impl UnfinishedRun {
         Self {
             view: view.clone(),
             failures: failures.min(task.profile.retry.max_retries),
+            lost,
             until: task.wait.as_ref().and_then(|wait| wait.until).filter(|_| waits),
             open: open.cloned().map(Box::new),
             concurrent: held.is_some_and(|run| run.body.run_head().concurrent),

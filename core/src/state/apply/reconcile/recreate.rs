@@ -42,6 +42,7 @@ impl State {
             }
         }
         self.edit(task).reindex();
+        self.update_key_claim(task);
         self.finish_schedule_if_done(task, changes);
         if plan.row.deleted {
             self.delete(self.records.reference(task), true, changes)
@@ -158,6 +159,9 @@ impl State {
             record.attempts = run.view.attempts.saturating_sub(running.into());
             record.failures = run.failures;
         });
+        if run.lost > 0 {
+            self.edit(slot).conditions_head(|head| head.lost = run.lost);
+        }
         match run.until.filter(|until| *until > self.meta.at) {
             _ if running => return self.reopen(slot, run, changes),
             _ if run.skip.is_some() => {}

@@ -51,6 +51,10 @@ impl RequestContext {
                 MissingAccess::NotifyQueue(queue) => {
                     format!("queue {queue:?}, which `notify` needs")
                 }
+                MissingAccess::HookKind(kind) => format!("task type {kind:?}, which is a hook"),
+                MissingAccess::HookQueue(queue) => {
+                    format!("queue {queue:?}, which is `hook_queue`")
+                }
             }));
             false
         });

@@ -35,6 +35,16 @@ impl Api {
         Ok(v1::ListQueuesResponse { queues: queues.collect() })
     }
 
+    pub(in crate::service) async fn queue(
+        &self,
+        request: v1::GetQueueRequest,
+    ) -> Result<v1::Queue, ApiError> {
+        check_queue(&request.name)?;
+        let all = self.queues(v1::ListQueuesRequest::default()).await?.queues;
+        let unused = v1::Queue { name: request.name, per_key: Some(1), ..v1::Queue::default() };
+        Ok(all.into_iter().find(|queue| queue.name == unused.name).unwrap_or(unused))
+    }
+
     pub(in crate::service) async fn pause_queue(
         &self,
         request: &v1::PauseQueueRequest,

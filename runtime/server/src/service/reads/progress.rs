@@ -29,7 +29,10 @@ impl Api {
     async fn local_progress(&self, id: &str) -> Option<ByExecution> {
         let each = self.live(id, true).await.ok()??.progress.into_iter().map(|it| {
             let (percent, note) = (it.percent.into(), it.note.into());
-            (it.token.0, v1::Progress { percent, note, at: it.at.as_micros() })
+            (
+                it.token.0,
+                v1::Progress { percent, note, at: it.at.as_micros(), ..Default::default() },
+            )
         });
         Some(each.collect())
     }

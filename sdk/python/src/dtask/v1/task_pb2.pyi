@@ -486,10 +486,12 @@ class StreamLogsRequest(_message.Message):
     def __init__(self, task_id: _Optional[str] = ..., execution_id: _Optional[int] = ..., run: _Optional[int] = ..., offset: _Optional[int] = ..., follow: _Optional[bool] = ...) -> None: ...
 
 class WatchEventsRequest(_message.Message):
-    __slots__ = ("after",)
+    __slots__ = ("after", "queue")
     AFTER_FIELD_NUMBER: _ClassVar[int]
+    QUEUE_FIELD_NUMBER: _ClassVar[int]
     after: int
-    def __init__(self, after: _Optional[int] = ...) -> None: ...
+    queue: str
+    def __init__(self, after: _Optional[int] = ..., queue: _Optional[str] = ...) -> None: ...
 
 class WatchEventsResponse(_message.Message):
     __slots__ = ("events",)
@@ -498,7 +500,7 @@ class WatchEventsResponse(_message.Message):
     def __init__(self, events: _Optional[_Iterable[_Union[Event, _Mapping]]] = ...) -> None: ...
 
 class Event(_message.Message):
-    __slots__ = ("cursor", "task_id", "incarnation", "run", "status", "at", "deleted", "missed")
+    __slots__ = ("cursor", "task_id", "incarnation", "run", "status", "at", "deleted", "missed", "queue", "type")
     CURSOR_FIELD_NUMBER: _ClassVar[int]
     TASK_ID_FIELD_NUMBER: _ClassVar[int]
     INCARNATION_FIELD_NUMBER: _ClassVar[int]
@@ -507,6 +509,8 @@ class Event(_message.Message):
     AT_FIELD_NUMBER: _ClassVar[int]
     DELETED_FIELD_NUMBER: _ClassVar[int]
     MISSED_FIELD_NUMBER: _ClassVar[int]
+    QUEUE_FIELD_NUMBER: _ClassVar[int]
+    TYPE_FIELD_NUMBER: _ClassVar[int]
     cursor: int
     task_id: str
     incarnation: int
@@ -515,7 +519,9 @@ class Event(_message.Message):
     at: int
     deleted: bool
     missed: bool
-    def __init__(self, cursor: _Optional[int] = ..., task_id: _Optional[str] = ..., incarnation: _Optional[int] = ..., run: _Optional[int] = ..., status: _Optional[_Union[_types_pb2.TaskStatus, str]] = ..., at: _Optional[int] = ..., deleted: _Optional[bool] = ..., missed: _Optional[bool] = ...) -> None: ...
+    queue: str
+    type: str
+    def __init__(self, cursor: _Optional[int] = ..., task_id: _Optional[str] = ..., incarnation: _Optional[int] = ..., run: _Optional[int] = ..., status: _Optional[_Union[_types_pb2.TaskStatus, str]] = ..., at: _Optional[int] = ..., deleted: _Optional[bool] = ..., missed: _Optional[bool] = ..., queue: _Optional[str] = ..., type: _Optional[str] = ...) -> None: ...
 
 class AttachLogsRequest(_message.Message):
     __slots__ = ("task_id", "execution_id", "offset")

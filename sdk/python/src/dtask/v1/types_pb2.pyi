@@ -210,7 +210,7 @@ MISSED_SKIP: Missed
 MISSED_RUN: Missed
 
 class TaskSpec(_message.Message):
-    __slots__ = ("id", "name", "type", "payload", "queue", "priority", "at", "every", "starts_at", "cron_expr", "timezone", "dst_gap", "dst_fold", "misfire", "catch_up", "overlap", "max_retries", "backoff", "backoff_base", "backoff_max", "no_retry_exit", "timeout", "owner", "tags", "ends_at", "max_runs", "pause_after_failures", "jitter", "every_from", "key", "postpone_max", "queue_timeout", "deadline", "delivery", "require", "prefer", "slots", "broadcast", "after_task", "on_upstream_failure", "notify", "late_after", "retain", "steps", "traceparent", "tracestate")
+    __slots__ = ("id", "name", "type", "payload", "queue", "priority", "at", "every", "starts_at", "cron_expr", "timezone", "dst_gap", "dst_fold", "misfire", "catch_up", "overlap", "max_retries", "backoff", "backoff_base", "backoff_max", "no_retry_exit", "timeout", "owner", "tags", "ends_at", "max_runs", "pause_after_failures", "jitter", "every_from", "key", "postpone_max", "queue_timeout", "deadline", "delivery", "require", "prefer", "slots", "broadcast", "after_task", "on_upstream_failure", "notify", "late_after", "retain", "steps", "traceparent", "tracestate", "unique", "unique_for", "on_finish", "on_failure", "hook_queue", "hook_retries", "lost_retries")
     class TagsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -286,6 +286,13 @@ class TaskSpec(_message.Message):
     STEPS_FIELD_NUMBER: _ClassVar[int]
     TRACEPARENT_FIELD_NUMBER: _ClassVar[int]
     TRACESTATE_FIELD_NUMBER: _ClassVar[int]
+    UNIQUE_FIELD_NUMBER: _ClassVar[int]
+    UNIQUE_FOR_FIELD_NUMBER: _ClassVar[int]
+    ON_FINISH_FIELD_NUMBER: _ClassVar[int]
+    ON_FAILURE_FIELD_NUMBER: _ClassVar[int]
+    HOOK_QUEUE_FIELD_NUMBER: _ClassVar[int]
+    HOOK_RETRIES_FIELD_NUMBER: _ClassVar[int]
+    LOST_RETRIES_FIELD_NUMBER: _ClassVar[int]
     id: str
     name: str
     type: str
@@ -332,10 +339,17 @@ class TaskSpec(_message.Message):
     steps: _containers.RepeatedCompositeFieldContainer[Step]
     traceparent: str
     tracestate: str
-    def __init__(self, id: _Optional[str] = ..., name: _Optional[str] = ..., type: _Optional[str] = ..., payload: _Optional[bytes] = ..., queue: _Optional[str] = ..., priority: _Optional[int] = ..., at: _Optional[int] = ..., every: _Optional[int] = ..., starts_at: _Optional[int] = ..., cron_expr: _Optional[str] = ..., timezone: _Optional[str] = ..., dst_gap: _Optional[_Union[DstGap, str]] = ..., dst_fold: _Optional[_Union[DstFold, str]] = ..., misfire: _Optional[_Union[Misfire, str]] = ..., catch_up: _Optional[int] = ..., overlap: _Optional[_Union[Overlap, str]] = ..., max_retries: _Optional[int] = ..., backoff: _Optional[_Union[Backoff, str]] = ..., backoff_base: _Optional[int] = ..., backoff_max: _Optional[int] = ..., no_retry_exit: _Optional[_Iterable[int]] = ..., timeout: _Optional[int] = ..., owner: _Optional[str] = ..., tags: _Optional[_Mapping[str, str]] = ..., ends_at: _Optional[int] = ..., max_runs: _Optional[int] = ..., pause_after_failures: _Optional[int] = ..., jitter: _Optional[int] = ..., every_from: _Optional[_Union[EveryFrom, str]] = ..., key: _Optional[str] = ..., postpone_max: _Optional[int] = ..., queue_timeout: _Optional[int] = ..., deadline: _Optional[int] = ..., delivery: _Optional[_Union[Delivery, str]] = ..., require: _Optional[_Mapping[str, str]] = ..., prefer: _Optional[_Mapping[str, str]] = ..., slots: _Optional[int] = ..., broadcast: _Optional[bool] = ..., after_task: _Optional[_Iterable[str]] = ..., on_upstream_failure: _Optional[_Union[OnUpstreamFailure, str]] = ..., notify: _Optional[_Mapping[str, str]] = ..., late_after: _Optional[int] = ..., retain: _Optional[int] = ..., steps: _Optional[_Iterable[_Union[Step, _Mapping]]] = ..., traceparent: _Optional[str] = ..., tracestate: _Optional[str] = ..., **kwargs) -> None: ...
+    unique: str
+    unique_for: int
+    on_finish: str
+    on_failure: str
+    hook_queue: str
+    hook_retries: int
+    lost_retries: int
+    def __init__(self, id: _Optional[str] = ..., name: _Optional[str] = ..., type: _Optional[str] = ..., payload: _Optional[bytes] = ..., queue: _Optional[str] = ..., priority: _Optional[int] = ..., at: _Optional[int] = ..., every: _Optional[int] = ..., starts_at: _Optional[int] = ..., cron_expr: _Optional[str] = ..., timezone: _Optional[str] = ..., dst_gap: _Optional[_Union[DstGap, str]] = ..., dst_fold: _Optional[_Union[DstFold, str]] = ..., misfire: _Optional[_Union[Misfire, str]] = ..., catch_up: _Optional[int] = ..., overlap: _Optional[_Union[Overlap, str]] = ..., max_retries: _Optional[int] = ..., backoff: _Optional[_Union[Backoff, str]] = ..., backoff_base: _Optional[int] = ..., backoff_max: _Optional[int] = ..., no_retry_exit: _Optional[_Iterable[int]] = ..., timeout: _Optional[int] = ..., owner: _Optional[str] = ..., tags: _Optional[_Mapping[str, str]] = ..., ends_at: _Optional[int] = ..., max_runs: _Optional[int] = ..., pause_after_failures: _Optional[int] = ..., jitter: _Optional[int] = ..., every_from: _Optional[_Union[EveryFrom, str]] = ..., key: _Optional[str] = ..., postpone_max: _Optional[int] = ..., queue_timeout: _Optional[int] = ..., deadline: _Optional[int] = ..., delivery: _Optional[_Union[Delivery, str]] = ..., require: _Optional[_Mapping[str, str]] = ..., prefer: _Optional[_Mapping[str, str]] = ..., slots: _Optional[int] = ..., broadcast: _Optional[bool] = ..., after_task: _Optional[_Iterable[str]] = ..., on_upstream_failure: _Optional[_Union[OnUpstreamFailure, str]] = ..., notify: _Optional[_Mapping[str, str]] = ..., late_after: _Optional[int] = ..., retain: _Optional[int] = ..., steps: _Optional[_Iterable[_Union[Step, _Mapping]]] = ..., traceparent: _Optional[str] = ..., tracestate: _Optional[str] = ..., unique: _Optional[str] = ..., unique_for: _Optional[int] = ..., on_finish: _Optional[str] = ..., on_failure: _Optional[str] = ..., hook_queue: _Optional[str] = ..., hook_retries: _Optional[int] = ..., lost_retries: _Optional[int] = ..., **kwargs) -> None: ...
 
 class Step(_message.Message):
-    __slots__ = ("name", "type", "payload", "after", "on_upstream_failure", "queue", "priority", "key", "require", "prefer", "slots", "max_retries", "backoff", "backoff_base", "backoff_max", "no_retry_exit", "timeout", "queue_timeout", "delivery")
+    __slots__ = ("name", "type", "payload", "after", "on_upstream_failure", "queue", "priority", "key", "require", "prefer", "slots", "max_retries", "backoff", "backoff_base", "backoff_max", "no_retry_exit", "timeout", "queue_timeout", "delivery", "lost_retries")
     class RequireEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -369,6 +383,7 @@ class Step(_message.Message):
     TIMEOUT_FIELD_NUMBER: _ClassVar[int]
     QUEUE_TIMEOUT_FIELD_NUMBER: _ClassVar[int]
     DELIVERY_FIELD_NUMBER: _ClassVar[int]
+    LOST_RETRIES_FIELD_NUMBER: _ClassVar[int]
     name: str
     type: str
     payload: bytes
@@ -388,7 +403,8 @@ class Step(_message.Message):
     timeout: int
     queue_timeout: int
     delivery: Delivery
-    def __init__(self, name: _Optional[str] = ..., type: _Optional[str] = ..., payload: _Optional[bytes] = ..., after: _Optional[_Iterable[str]] = ..., on_upstream_failure: _Optional[_Union[OnUpstreamFailure, str]] = ..., queue: _Optional[str] = ..., priority: _Optional[int] = ..., key: _Optional[str] = ..., require: _Optional[_Mapping[str, str]] = ..., prefer: _Optional[_Mapping[str, str]] = ..., slots: _Optional[int] = ..., max_retries: _Optional[int] = ..., backoff: _Optional[_Union[Backoff, str]] = ..., backoff_base: _Optional[int] = ..., backoff_max: _Optional[int] = ..., no_retry_exit: _Optional[_Iterable[int]] = ..., timeout: _Optional[int] = ..., queue_timeout: _Optional[int] = ..., delivery: _Optional[_Union[Delivery, str]] = ...) -> None: ...
+    lost_retries: int
+    def __init__(self, name: _Optional[str] = ..., type: _Optional[str] = ..., payload: _Optional[bytes] = ..., after: _Optional[_Iterable[str]] = ..., on_upstream_failure: _Optional[_Union[OnUpstreamFailure, str]] = ..., queue: _Optional[str] = ..., priority: _Optional[int] = ..., key: _Optional[str] = ..., require: _Optional[_Mapping[str, str]] = ..., prefer: _Optional[_Mapping[str, str]] = ..., slots: _Optional[int] = ..., max_retries: _Optional[int] = ..., backoff: _Optional[_Union[Backoff, str]] = ..., backoff_base: _Optional[int] = ..., backoff_max: _Optional[int] = ..., no_retry_exit: _Optional[_Iterable[int]] = ..., timeout: _Optional[int] = ..., queue_timeout: _Optional[int] = ..., delivery: _Optional[_Union[Delivery, str]] = ..., lost_retries: _Optional[int] = ...) -> None: ...
 
 class Graph(_message.Message):
     __slots__ = ("task_id", "run", "steps")
@@ -417,7 +433,7 @@ class StepState(_message.Message):
     def __init__(self, name: _Optional[str] = ..., after: _Optional[_Iterable[str]] = ..., status: _Optional[_Union[TaskStatus, str]] = ..., task_id: _Optional[str] = ..., execution_id: _Optional[int] = ..., reason: _Optional[str] = ...) -> None: ...
 
 class Task(_message.Message):
-    __slots__ = ("id", "name", "type", "status", "cron_expr", "every", "at", "timezone", "payload", "queue", "priority", "max_retries", "backoff", "backoff_base", "backoff_max", "no_retry_exit", "timeout", "misfire", "catch_up", "overlap", "dst_gap", "dst_fold", "paused", "wait", "last_run", "last_success_at", "last_failure_at", "consecutive_failures", "runs_count", "revision", "incarnation", "created_at", "updated_at", "next_run_at", "finished_at", "starts_at", "owner", "tags", "ends_at", "max_runs", "pause_after_failures", "jitter", "every_from", "backfill", "key", "postpone_max", "queue_timeout", "deadline", "delivery", "require", "prefer", "slots", "broadcast", "after_task", "on_upstream_failure", "notify", "late_after", "retain", "steps", "traceparent", "tracestate", "failing_since", "spec_changed_at")
+    __slots__ = ("id", "name", "type", "status", "cron_expr", "every", "at", "timezone", "payload", "queue", "priority", "max_retries", "backoff", "backoff_base", "backoff_max", "no_retry_exit", "timeout", "misfire", "catch_up", "overlap", "dst_gap", "dst_fold", "paused", "wait", "last_run", "last_success_at", "last_failure_at", "consecutive_failures", "runs_count", "revision", "incarnation", "created_at", "updated_at", "next_run_at", "finished_at", "starts_at", "owner", "tags", "ends_at", "max_runs", "pause_after_failures", "jitter", "every_from", "backfill", "key", "postpone_max", "queue_timeout", "deadline", "delivery", "require", "prefer", "slots", "broadcast", "after_task", "on_upstream_failure", "notify", "late_after", "retain", "steps", "traceparent", "tracestate", "failing_since", "spec_changed_at", "unique", "unique_for", "on_finish", "on_failure", "hook_queue", "hook_retries", "lost_retries")
     class TagsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -510,6 +526,13 @@ class Task(_message.Message):
     TRACESTATE_FIELD_NUMBER: _ClassVar[int]
     FAILING_SINCE_FIELD_NUMBER: _ClassVar[int]
     SPEC_CHANGED_AT_FIELD_NUMBER: _ClassVar[int]
+    UNIQUE_FIELD_NUMBER: _ClassVar[int]
+    UNIQUE_FOR_FIELD_NUMBER: _ClassVar[int]
+    ON_FINISH_FIELD_NUMBER: _ClassVar[int]
+    ON_FAILURE_FIELD_NUMBER: _ClassVar[int]
+    HOOK_QUEUE_FIELD_NUMBER: _ClassVar[int]
+    HOOK_RETRIES_FIELD_NUMBER: _ClassVar[int]
+    LOST_RETRIES_FIELD_NUMBER: _ClassVar[int]
     id: str
     name: str
     type: str
@@ -573,7 +596,14 @@ class Task(_message.Message):
     tracestate: str
     failing_since: int
     spec_changed_at: int
-    def __init__(self, id: _Optional[str] = ..., name: _Optional[str] = ..., type: _Optional[str] = ..., status: _Optional[_Union[TaskStatus, str]] = ..., cron_expr: _Optional[str] = ..., every: _Optional[int] = ..., at: _Optional[int] = ..., timezone: _Optional[str] = ..., payload: _Optional[bytes] = ..., queue: _Optional[str] = ..., priority: _Optional[int] = ..., max_retries: _Optional[int] = ..., backoff: _Optional[_Union[Backoff, str]] = ..., backoff_base: _Optional[int] = ..., backoff_max: _Optional[int] = ..., no_retry_exit: _Optional[_Iterable[int]] = ..., timeout: _Optional[int] = ..., misfire: _Optional[_Union[Misfire, str]] = ..., catch_up: _Optional[int] = ..., overlap: _Optional[_Union[Overlap, str]] = ..., dst_gap: _Optional[_Union[DstGap, str]] = ..., dst_fold: _Optional[_Union[DstFold, str]] = ..., paused: _Optional[_Union[Pause, _Mapping]] = ..., wait: _Optional[_Union[Wait, _Mapping]] = ..., last_run: _Optional[_Union[Run, _Mapping]] = ..., last_success_at: _Optional[int] = ..., last_failure_at: _Optional[int] = ..., consecutive_failures: _Optional[int] = ..., runs_count: _Optional[int] = ..., revision: _Optional[int] = ..., incarnation: _Optional[int] = ..., created_at: _Optional[int] = ..., updated_at: _Optional[int] = ..., next_run_at: _Optional[int] = ..., finished_at: _Optional[int] = ..., starts_at: _Optional[int] = ..., owner: _Optional[str] = ..., tags: _Optional[_Mapping[str, str]] = ..., ends_at: _Optional[int] = ..., max_runs: _Optional[int] = ..., pause_after_failures: _Optional[int] = ..., jitter: _Optional[int] = ..., every_from: _Optional[_Union[EveryFrom, str]] = ..., backfill: _Optional[_Union[Backfill, _Mapping]] = ..., key: _Optional[str] = ..., postpone_max: _Optional[int] = ..., queue_timeout: _Optional[int] = ..., deadline: _Optional[int] = ..., delivery: _Optional[_Union[Delivery, str]] = ..., require: _Optional[_Mapping[str, str]] = ..., prefer: _Optional[_Mapping[str, str]] = ..., slots: _Optional[int] = ..., broadcast: _Optional[bool] = ..., after_task: _Optional[_Iterable[str]] = ..., on_upstream_failure: _Optional[_Union[OnUpstreamFailure, str]] = ..., notify: _Optional[_Mapping[str, str]] = ..., late_after: _Optional[int] = ..., retain: _Optional[int] = ..., steps: _Optional[_Iterable[_Union[Step, _Mapping]]] = ..., traceparent: _Optional[str] = ..., tracestate: _Optional[str] = ..., failing_since: _Optional[int] = ..., spec_changed_at: _Optional[int] = ..., **kwargs) -> None: ...
+    unique: str
+    unique_for: int
+    on_finish: str
+    on_failure: str
+    hook_queue: str
+    hook_retries: int
+    lost_retries: int
+    def __init__(self, id: _Optional[str] = ..., name: _Optional[str] = ..., type: _Optional[str] = ..., status: _Optional[_Union[TaskStatus, str]] = ..., cron_expr: _Optional[str] = ..., every: _Optional[int] = ..., at: _Optional[int] = ..., timezone: _Optional[str] = ..., payload: _Optional[bytes] = ..., queue: _Optional[str] = ..., priority: _Optional[int] = ..., max_retries: _Optional[int] = ..., backoff: _Optional[_Union[Backoff, str]] = ..., backoff_base: _Optional[int] = ..., backoff_max: _Optional[int] = ..., no_retry_exit: _Optional[_Iterable[int]] = ..., timeout: _Optional[int] = ..., misfire: _Optional[_Union[Misfire, str]] = ..., catch_up: _Optional[int] = ..., overlap: _Optional[_Union[Overlap, str]] = ..., dst_gap: _Optional[_Union[DstGap, str]] = ..., dst_fold: _Optional[_Union[DstFold, str]] = ..., paused: _Optional[_Union[Pause, _Mapping]] = ..., wait: _Optional[_Union[Wait, _Mapping]] = ..., last_run: _Optional[_Union[Run, _Mapping]] = ..., last_success_at: _Optional[int] = ..., last_failure_at: _Optional[int] = ..., consecutive_failures: _Optional[int] = ..., runs_count: _Optional[int] = ..., revision: _Optional[int] = ..., incarnation: _Optional[int] = ..., created_at: _Optional[int] = ..., updated_at: _Optional[int] = ..., next_run_at: _Optional[int] = ..., finished_at: _Optional[int] = ..., starts_at: _Optional[int] = ..., owner: _Optional[str] = ..., tags: _Optional[_Mapping[str, str]] = ..., ends_at: _Optional[int] = ..., max_runs: _Optional[int] = ..., pause_after_failures: _Optional[int] = ..., jitter: _Optional[int] = ..., every_from: _Optional[_Union[EveryFrom, str]] = ..., backfill: _Optional[_Union[Backfill, _Mapping]] = ..., key: _Optional[str] = ..., postpone_max: _Optional[int] = ..., queue_timeout: _Optional[int] = ..., deadline: _Optional[int] = ..., delivery: _Optional[_Union[Delivery, str]] = ..., require: _Optional[_Mapping[str, str]] = ..., prefer: _Optional[_Mapping[str, str]] = ..., slots: _Optional[int] = ..., broadcast: _Optional[bool] = ..., after_task: _Optional[_Iterable[str]] = ..., on_upstream_failure: _Optional[_Union[OnUpstreamFailure, str]] = ..., notify: _Optional[_Mapping[str, str]] = ..., late_after: _Optional[int] = ..., retain: _Optional[int] = ..., steps: _Optional[_Iterable[_Union[Step, _Mapping]]] = ..., traceparent: _Optional[str] = ..., tracestate: _Optional[str] = ..., failing_since: _Optional[int] = ..., spec_changed_at: _Optional[int] = ..., unique: _Optional[str] = ..., unique_for: _Optional[int] = ..., on_finish: _Optional[str] = ..., on_failure: _Optional[str] = ..., hook_queue: _Optional[str] = ..., hook_retries: _Optional[int] = ..., lost_retries: _Optional[int] = ..., **kwargs) -> None: ...
 
 class Backfill(_message.Message):
     __slots__ = ("next_run_at", "to", "parallel", "fires", "last_run_at")
@@ -662,14 +692,16 @@ class Execution(_message.Message):
     def __init__(self, id: _Optional[int] = ..., task_id: _Optional[str] = ..., run: _Optional[int] = ..., attempt: _Optional[int] = ..., worker_id: _Optional[str] = ..., status: _Optional[_Union[ExecutionStatus, str]] = ..., output: _Optional[bytes] = ..., error: _Optional[str] = ..., exit_code: _Optional[int] = ..., scheduled_for: _Optional[int] = ..., opened_at: _Optional[int] = ..., started_at: _Optional[int] = ..., finished_at: _Optional[int] = ..., signal: _Optional[int] = ..., task_name: _Optional[str] = ..., type: _Optional[str] = ..., queue: _Optional[str] = ..., progress: _Optional[_Union[Progress, _Mapping]] = ...) -> None: ...
 
 class Progress(_message.Message):
-    __slots__ = ("percent", "note", "at")
+    __slots__ = ("percent", "note", "at", "data")
     PERCENT_FIELD_NUMBER: _ClassVar[int]
     NOTE_FIELD_NUMBER: _ClassVar[int]
     AT_FIELD_NUMBER: _ClassVar[int]
+    DATA_FIELD_NUMBER: _ClassVar[int]
     percent: int
     note: str
     at: int
-    def __init__(self, percent: _Optional[int] = ..., note: _Optional[str] = ..., at: _Optional[int] = ...) -> None: ...
+    data: bytes
+    def __init__(self, percent: _Optional[int] = ..., note: _Optional[str] = ..., at: _Optional[int] = ..., data: _Optional[bytes] = ...) -> None: ...
 
 class Wait(_message.Message):
     __slots__ = ("code", "message", "since", "until", "position")

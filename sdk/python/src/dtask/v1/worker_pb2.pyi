@@ -108,7 +108,7 @@ class WorkerReports(_message.Message):
     def __init__(self, reports: _Optional[_Iterable[_Union[AttemptReport, _Mapping]]] = ...) -> None: ...
 
 class AttemptReport(_message.Message):
-    __slots__ = ("token", "outcome", "started_at_us", "finished_at_us", "exit_code", "not_retryable", "output", "error", "tail", "again_after_ms", "saved", "retry_after_ms", "not_started")
+    __slots__ = ("token", "outcome", "started_at_us", "finished_at_us", "exit_code", "not_retryable", "output", "error", "tail", "again_after_ms", "saved", "retry_after_ms", "not_started", "retry_exactly", "progress")
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     OUTCOME_FIELD_NUMBER: _ClassVar[int]
     STARTED_AT_US_FIELD_NUMBER: _ClassVar[int]
@@ -122,6 +122,8 @@ class AttemptReport(_message.Message):
     SAVED_FIELD_NUMBER: _ClassVar[int]
     RETRY_AFTER_MS_FIELD_NUMBER: _ClassVar[int]
     NOT_STARTED_FIELD_NUMBER: _ClassVar[int]
+    RETRY_EXACTLY_FIELD_NUMBER: _ClassVar[int]
+    PROGRESS_FIELD_NUMBER: _ClassVar[int]
     token: int
     outcome: AttemptOutcome
     started_at_us: int
@@ -135,7 +137,9 @@ class AttemptReport(_message.Message):
     saved: bytes
     retry_after_ms: int
     not_started: bool
-    def __init__(self, token: _Optional[int] = ..., outcome: _Optional[_Union[AttemptOutcome, str]] = ..., started_at_us: _Optional[int] = ..., finished_at_us: _Optional[int] = ..., exit_code: _Optional[int] = ..., not_retryable: _Optional[bool] = ..., output: _Optional[bytes] = ..., error: _Optional[str] = ..., tail: _Optional[bytes] = ..., again_after_ms: _Optional[int] = ..., saved: _Optional[bytes] = ..., retry_after_ms: _Optional[int] = ..., not_started: _Optional[bool] = ...) -> None: ...
+    retry_exactly: bool
+    progress: AttemptProgress
+    def __init__(self, token: _Optional[int] = ..., outcome: _Optional[_Union[AttemptOutcome, str]] = ..., started_at_us: _Optional[int] = ..., finished_at_us: _Optional[int] = ..., exit_code: _Optional[int] = ..., not_retryable: _Optional[bool] = ..., output: _Optional[bytes] = ..., error: _Optional[str] = ..., tail: _Optional[bytes] = ..., again_after_ms: _Optional[int] = ..., saved: _Optional[bytes] = ..., retry_after_ms: _Optional[int] = ..., not_started: _Optional[bool] = ..., retry_exactly: _Optional[bool] = ..., progress: _Optional[_Union[AttemptProgress, _Mapping]] = ...) -> None: ...
 
 class WorkerSave(_message.Message):
     __slots__ = ("token", "data")
@@ -152,14 +156,16 @@ class WorkerProgress(_message.Message):
     def __init__(self, attempts: _Optional[_Iterable[_Union[AttemptProgress, _Mapping]]] = ...) -> None: ...
 
 class AttemptProgress(_message.Message):
-    __slots__ = ("token", "percent", "note")
+    __slots__ = ("token", "percent", "note", "data")
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     PERCENT_FIELD_NUMBER: _ClassVar[int]
     NOTE_FIELD_NUMBER: _ClassVar[int]
+    DATA_FIELD_NUMBER: _ClassVar[int]
     token: int
     percent: int
     note: str
-    def __init__(self, token: _Optional[int] = ..., percent: _Optional[int] = ..., note: _Optional[str] = ...) -> None: ...
+    data: bytes
+    def __init__(self, token: _Optional[int] = ..., percent: _Optional[int] = ..., note: _Optional[str] = ..., data: _Optional[bytes] = ...) -> None: ...
 
 class WorkerOutput(_message.Message):
     __slots__ = ("token", "offset", "data", "end", "attached", "stderr", "kept_from")
