@@ -411,7 +411,7 @@ async fn cancel_of_a_finished_task_reports_its_status() {
 async fn event_cursor_from_the_future_gets_a_missed_event() {
     let calls = api(RacingHistory::default());
     for (seen, told) in [(9, None), (10, Some((9, true)))] {
-        let request = v1::WatchEventsRequest { after: Some(seen) };
+        let request = v1::WatchEventsRequest { after: Some(seen), ..Default::default() };
         let mut reader = calls.watch_events(request).await.expect("there is a place");
         let first = reader.next().now_or_never().map(|news| news.events[0].clone());
         assert_eq!(first.map(|event| (event.cursor, event.missed)), told, "behind {seen}");

@@ -63,7 +63,9 @@ async fn grpc_streams_the_same_events() {
     let ended = |event: &v1::Event| event.status() == TaskStatus::Succeeded;
     let seen = follow(&cluster, 0, "?after=0 HTTP/1.1\r\nHost: localhost", ended).await;
     let last = seen.last().expect("there is one");
-    let stream = client.watch_events(v1::WatchEventsRequest { after: Some(last.cursor - 1) }).await;
+    let stream = client
+        .watch_events(v1::WatchEventsRequest { after: Some(last.cursor - 1), ..Default::default() })
+        .await;
     let first =
         stream.expect("it has history").into_inner().message().await.expect("the stream continues");
     assert_eq!(first.expect("it has not ended").events.first(), Some(last));
