@@ -38,6 +38,16 @@ elif kind == "tell":
         time.sleep(payload["seconds"])
     report(again_after=f"{payload['again_ms']}ms")
     sys.exit(75)
+elif kind == "advance":
+    for step in payload["steps"]:
+        report(**step)
+        time.sleep(payload["seconds"])
+    time.sleep(payload["wait"])
+    print("null")
+    sys.exit(1 if payload["fail"] else 0)
+elif kind == "retry":
+    report(retry_after=f"{payload['delay_ms']}ms")
+    sys.exit(1)
 elif kind == "throw":
     os.kill(os.getpid(), (signal.SIGKILL, signal.SIGTERM, signal.SIGHUP)[payload["index"] % 3])
 elif kind == "spawn":

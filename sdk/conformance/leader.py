@@ -146,12 +146,12 @@ class Session:
                 raise Failed("the stream is closed")
             await self._stream.write(p.LeaderToWorker(**frame))
 
-    async def welcome(self, without: set[int] | None = None) -> None:
+    async def welcome(self, without: set[int] | None = None, heartbeat_ms: int = HEARTBEAT_MS) -> None:
         self.answered_at = self.frames[0][0]
         self._welcome_sent = True
         extends = [token for token in self.hello.tokens if token not in (without or set())]
         welcome = p.SessionWelcome(
-            session=self.id, lease_ttl_ms=LEASE_MS, heartbeat_ms=HEARTBEAT_MS, extends=extends
+            session=self.id, lease_ttl_ms=LEASE_MS, heartbeat_ms=heartbeat_ms, extends=extends
         )
         await self.say(welcome=welcome)
 
