@@ -21,7 +21,7 @@ def arguments() -> argparse.Namespace:
     parser.add_argument(
         "--only", action="append", metavar="WORD", help="Run only checks whose name or rule matches WORD; repeatable"
     )
-    parser.add_argument("--jobs", type=int, default=64, help="Number of checks to run in parallel [default: 64]")
+    parser.add_argument("--jobs", type=int, default=12, help="Number of checks to run in parallel [default: 12]")
     parser.add_argument("--watchdog", action="store_true", help="Require a watchdog to report after the worker exits")
     parser.add_argument("command", nargs="*", metavar="COMMAND", help="Command that starts one worker process")
     return parser.parse_args()

@@ -4,6 +4,16 @@
 //!
 //! Under `--cfg madsim`, the module `shells` runs the real I/O hosts as a simulated cluster.
 
+// The madsim build uses only parts of these two modules. Unless they are public, the compiler
+// generates no code for the rest, which saves minutes.
+#[cfg(madsim)]
+#[allow(unused, unreachable_pub)]
+mod check;
+#[cfg(madsim)]
+#[allow(unused, unreachable_pub)]
+mod world;
+
+#[cfg(not(madsim))]
 pub mod check;
 #[cfg(not(madsim))]
 pub mod cli;
@@ -15,4 +25,5 @@ pub mod run;
 pub mod scopes;
 #[cfg(madsim)]
 pub mod shells;
+#[cfg(not(madsim))]
 pub mod world;

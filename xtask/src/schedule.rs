@@ -24,15 +24,15 @@ pub(crate) struct Stage {
 /// One part of a stage.
 #[derive(Clone, Copy)]
 pub(crate) enum Step {
-    /// Runs before the lanes start. Builds for foreground steps belong here, because a
+    /// Runs before foreground and background steps. Builds for foreground steps belong here, because a
     /// background build can hold Cargo's lock for minutes.
     First(fn() -> Result<()>),
     /// Depends on timing. No other foreground step runs at the same time.
     Foreground(fn() -> Result<()>),
     /// Gives the same result however slowly it runs. It must run its commands in the given lane.
     Background(fn(Lane) -> Result<()>),
-    /// A background step that does not need Cargo's lock on `target/debug`. These have a lane of
-    /// their own, which uses the time in which the other steps keep only one core busy.
+    /// A background step that needs no other step, and builds in a directory of its own. These have
+    /// a lane that starts at once, and uses the time in which the builds keep only one core busy.
     Independent(fn(Lane) -> Result<()>),
 }
 
@@ -76,18 +76,20 @@ pub(crate) fn run(stages: &[Stage], serial: bool) -> Result<()> {
     }
 
     let failed = &AtomicBool::new(false);
-    let mut timings = run_lane(&first, Lane::Foreground, failed)?;
-    let (foreground, [background, independent]) = std::thread::scope(|scope| {
-        let lanes = [&background, &independent]
-            .map(|jobs| scope.spawn(move || run_lane(jobs, Lane::Background, failed)));
+    let results = std::thread::scope(|scope| {
+        let independent = scope.spawn(|| run_lane(&independent, Lane::Background, failed));
+        let first = run_lane(&first, Lane::Foreground, failed);
+        let background = scope.spawn(|| run_lane(&background, Lane::Background, failed));
         let foreground = run_lane(&foreground, Lane::Foreground, failed);
-        (foreground, lanes.map(|lane| lane.join().unwrap_or_else(|it| resume_unwind(it))))
+        let [background, independent] = [background, independent]
+            .map(|lane| lane.join().unwrap_or_else(|it| resume_unwind(it)));
+        [first, foreground, background, independent]
     });
-    let results = [foreground, background, independent];
     // The first error is returned.
     for error in results.iter().filter_map(|result| result.as_ref().err()).skip(1) {
         eprintln!("error: {error:#}");
     }
+    let mut timings = Vec::new();
     for result in results {
         timings.extend(result?);
     }

@@ -72,7 +72,7 @@ const STAGES: &[Stage] = &[
     Stage {
         name: "world",
         summary: "simulation of the core: 100 seeds, regressions, small scopes and 1 planted bug",
-        steps: &[First(build), Independent(world)],
+        steps: &[First(build), Background(world)],
     },
     Stage {
         name: "madsim",
