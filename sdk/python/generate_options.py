@@ -34,6 +34,8 @@ TYPES = {
         "{ failure?: string; recovered?: string; late?: string; missed?: string; overlap?: string; default?: 'none' }",
     ),
 }
+# Python also accepts a task function as a hook.
+PYTHON_HOOK = "TaskFunction[..., Any, Any] | Call[Any] | str | Literal[False]"
 # The parameters and body of the Rust method for each kind.
 RUST = {
     "text": ("self, text: &str", 'self.option("{name}", text)'),
@@ -57,6 +59,7 @@ class Field:
 
     name: str
     kind: str
+    level: str
     applies: str
     role: str
     step: str
@@ -149,9 +152,13 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from datetime import datetime
-from typing import Literal, NamedTuple, TypedDict
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple, TypedDict
 
-from dtask.times import Duration'''
+from dtask.times import Duration
+
+if TYPE_CHECKING:
+    from dtask.app import TaskFunction
+    from dtask.spec import Call'''
     names = _names(fields, lambda it: it.python, "`{}`", '`{"default": "none"}`')
     for name, base, groups, about in [
         ("StepOptions", "TypedDict", ["step"], "How a task or a workflow step runs."),
@@ -162,6 +169,7 @@ from dtask.times import Duration'''
         for it in fields:
             if it.group in groups and _is_option(it.python) and it.role != "timing":
                 type = f"Literal{json.dumps(list(it.choices))}" if it.choices else TYPES.get(it.name, TYPES[it.kind])[0]
+                type = PYTHON_HOOK if it.name in ("on_finish", "on_failure") else type
                 doc = "\n".join(_doc(it, names, 110))
                 yield textwrap.indent(f'{it.python}: {type}\n"""{doc}"""', "    ")
     yield '''
@@ -186,6 +194,7 @@ FIELDS = {'''
         option = it.python if _is_option(it.python) else ""
         yield f"    {it.name!r}: Field{(option, it.kind, it.applies, it.role, it.step, default, it.shape)!r},"
     yield "}"
+    yield f"LEVEL_3_FIELDS = frozenset({[it.name for it in fields if it.level == '3']})"
 
 
 def typescript(fields: list[Field]) -> Iterator[str]:

@@ -14,7 +14,7 @@ from grpc_tools import protoc
 
 HERE = Path(__file__).resolve().parent
 PROTO = HERE.parents[1] / "proto"
-FILES = ["dtask/v1/types.proto", "dtask/v1/task.proto", "dtask/v1/worker.proto"]
+FILES = ["dtask/v1/types.proto", "dtask/v1/task.proto", "dtask/v1/worker.proto", "dtask/v1/admin.proto"]
 
 
 def write(folder: Path) -> None:

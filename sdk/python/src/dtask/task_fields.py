@@ -6,9 +6,13 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from datetime import datetime
-from typing import Literal, NamedTuple, TypedDict
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple, TypedDict
 
 from dtask.times import Duration
+
+if TYPE_CHECKING:
+    from dtask.app import TaskFunction
+    from dtask.spec import Call
 
 
 class StepOptions(TypedDict, total=False):
@@ -99,10 +103,10 @@ class Options(StepOptions, total=False):
     """IDs of up to 100 existing tasks that must finish before this task starts. The handler receives their results.
     If an ID names a schedule, this task waits for the next run of that schedule to finish. Only one-off tasks can
     set this field, and it cannot be updated. An unknown ID fails with `UPSTREAM_UNKNOWN`."""
-    on_finish: str
+    on_finish: TaskFunction[..., Any, Any] | Call[Any] | str | Literal[False]
     """Type of a hook: a task that the cluster creates whenever a run finishes, whatever its status. The hook's
     payload describes the outcome. See docs/guides/hooks.md."""
-    on_failure: str
+    on_failure: TaskFunction[..., Any, Any] | Call[Any] | str | Literal[False]
     """Type of a hook that the cluster creates whenever a run fails, after its last retry."""
     hook_queue: str
     """Queue of the hooks. Default: the task's queue."""
@@ -266,3 +270,4 @@ FIELDS = {
     'traceparent': Field('traceparent', 'text', 'once', 'context', '', None, ''),
     'tracestate': Field('tracestate', 'text', 'once', 'context', '', None, ''),
 }
+LEVEL_3_FIELDS = frozenset(['unique', 'unique_for', 'lost_retries', 'on_finish', 'on_failure', 'hook_queue', 'hook_retries'])
