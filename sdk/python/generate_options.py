@@ -200,6 +200,7 @@ FIELDS = {'''
 def typescript(fields: list[Field]) -> Iterator[str]:
     yield f"""// {NOTICE}
 // The options of a task, and the field of the protocol that each one sets.
+import type {{ Hook }} from './hooks.js';
 import type {{ Known }} from './options.js';
 import type {{ Duration, Moment }} from './times.js';
 import type {{ TaskSpec }} from './wire/schema.js';
@@ -227,6 +228,7 @@ type Word<Enum> = Exclude<Enum, 'unspecified'>;"""
         for it in groups[group]:
             option = it.typescript.removeprefix("backoff.")
             type = f"Word<TaskSpec['{_camel(it.name)}']>" if it.choices else TYPES.get(it.name, TYPES[it.kind])[1]
+            type = "Hook | string | null" if it.name in ("on_finish", "on_failure") else type
             yield "\n".join(["  /**", *(f"   * {line}".rstrip() for line in _doc(it, names, 105)), "   */"])
             yield f"  {option}{'' if it.role == 'timing' else '?'}: {type}{' | undefined' * (group == 'context')};"
             example = re.sub(r'\{"(\w+)"(.*)\}', r"{ \1\2 }", it.shape)
@@ -240,6 +242,8 @@ type Word<Enum> = Exclude<Enum, 'unspecified'>;"""
     yield "export const FIELDS = {"
     yield from (f"  '{it.typescript}': {{ field: '{_camel(it.name)}', kind: '{it.kind}' }}," for it in fields)
     yield "} as const;"
+    yield "\n/** The fields that nodes of version 0.2.0 and older ignore. */\n// prettier-ignore"
+    yield f"export const LEVEL_3 = {[_camel(it.name) for it in fields if int(it.level) == 3]} as const;"
 
 
 def _camel(name: str) -> str:
