@@ -84,6 +84,10 @@ def throw(index: int) -> None:
     raise errors[index % len(errors)]
 
 
+def retry(delay_ms: int) -> None:
+    raise dtask.Retry(delay_ms / 1000)
+
+
 def spawn() -> bool:
     child = subprocess.Popen(["sleep", "60"])
     child.terminate()
@@ -150,6 +154,16 @@ if in_processes:
 if in_processes or sys.argv[1:] == ["threads"]:
     app.task(throw)
     app.task(spawn)
+    app.task(retry)
+
+    @app.task()
+    def advance(steps: list[Any], seconds: float, wait: float, fail: bool, context: dtask.Context) -> None:
+        for step in steps:
+            context.progress(step["progress"], step["note"], step["data"])
+            context.sleep(seconds)
+        context.sleep(wait)
+        if fail:
+            raise RuntimeError("asked to fail")
 
     @app.task()
     def sleep(file: str, seconds: float, context: dtask.Context) -> str:
@@ -164,6 +178,19 @@ else:
     @app.task("throw")
     async def throw_(index: int) -> None:
         throw(index)
+
+    @app.task("retry")
+    async def retry_(delay_ms: int) -> None:
+        retry(delay_ms)
+
+    @app.task("advance")
+    async def advance_(steps: list[Any], seconds: float, wait: float, fail: bool, context: dtask.Context) -> None:
+        for step in steps:
+            context.progress(step["progress"], step["note"], step["data"])
+            await asyncio.sleep(seconds)
+        await asyncio.sleep(wait)
+        if fail:
+            raise RuntimeError("asked to fail")
 
     @app.task("spawn")
     async def spawn_() -> bool:

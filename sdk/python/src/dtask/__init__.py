@@ -17,14 +17,19 @@ from dtask.errors import (
     NotFound,
     OutcomeUnknown,
     ResultRefused,
+    Retry,
     TaskCancelled,
     TaskFailed,
     Unreachable,
     ValueRefused,
     ValueWarning,
 )
+from dtask.events import Event
 from dtask.graph import Workflow, WorkflowStep, step, steps
-from dtask.model import Run, Step, Task
+from dtask.model import Progress, Run, Step, Task
+from dtask.operations import BulkResult, WorkerInfo
+from dtask.outcome import Outcome
+from dtask.queues import AsyncQueue, Queue, QueueCounts
 from dtask.spec import Call, call
 from dtask.submitting import Submission
 from dtask.worker import Worker
@@ -36,4 +41,5 @@ __all__ = [
     "TaskFailed", "TaskFunction", "Unreachable", "Upstream", "Worker", "call", "step", "steps",
     "ScheduleChange", "Submission", "SyncFailed", "Workflow", "WorkflowStep",
     "ResultRefused", "ValueRefused", "ValueWarning",
+    "AsyncQueue", "BulkResult", "Event", "Outcome", "Progress", "Queue", "QueueCounts", "Retry", "WorkerInfo",
 ]  # fmt: skip

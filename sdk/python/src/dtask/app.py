@@ -8,14 +8,14 @@ from collections.abc import Callable, Coroutine, Iterable, Mapping
 from functools import cached_property, update_wrapper
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar, overload
 
-from dtask import declared, middleware
+from dtask import declared, hooks, middleware
 from dtask.access import Access
 from dtask.client import AsyncClient, Client, SubmitMiddleware
 from dtask.context import Context
 from dtask.loading import Loader
 from dtask.model import Task
 from dtask.spec import Call, Options, ScheduleOptions, override
-from dtask.task import Signature
+from dtask.task import Exceptions, Signature
 from dtask.times import Duration
 from dtask.v1 import types_pb2 as t
 from dtask.words import Submitted
@@ -24,6 +24,15 @@ if TYPE_CHECKING:
     from datetime import datetime
 
     from typing_extensions import Unpack
+
+    class _Declaration(Options, total=False):
+        """The options of `App.task`."""
+
+        retry_on: Exceptions | None
+        """Only these exceptions are retried. Default: all. Timeouts, crashes and `dtask.Retry` are always retried."""
+        no_retry_on: Exceptions | None
+        """These exceptions are not retried, even if they match `retry_on`."""
+
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -41,6 +50,9 @@ class App:
 
     With `exact_values`, an argument, result or saved value that would arrive as another type is an error instead of
     a warning, and a datetime keeps its ZoneInfo.
+
+    `on_finish` and `on_failure` are the hooks of each task that sets no other one and is not itself a hook. Pass the
+    type of one of the app's tasks, or assign its function to the attribute later.
     """
 
     def __init__(
@@ -50,8 +62,11 @@ class App:
         server: str | Iterable[str] | None = None,
         access: str | os.PathLike[str] | None = None,
         exact_values: bool = False,
+        on_finish: TaskFunction[..., Any, Any] | Call[Any] | str | None = None,
+        on_failure: TaskFunction[..., Any, Any] | Call[Any] | str | None = None,
     ) -> None:
         self.name = name
+        self.on_finish, self.on_failure = on_finish, on_failure
         self._exact_values = exact_values
         self.tasks: dict[str, TaskFunction[..., Any, Any]] = {}
         self._given = (server, access)
@@ -60,7 +75,7 @@ class App:
         self._submit_middleware: list[SubmitMiddleware] = []
         self._execution_middleware: list[middleware.Middleware[Context]] = []
         self._loader = Loader(self._count_registered)
-        self._declared: dict[str, t.TaskSpec] = {}
+        self._declared: dict[str, Callable[[], t.TaskSpec]] = {}
 
     @cached_property
     def access(self) -> Access:
@@ -79,15 +94,15 @@ class App:
         return AsyncClient(access=self.access, middleware=self._submit_middleware)
 
     @overload
-    def task(self, type: str = "", **options: Unpack[Options]) -> _Decorator: ...
+    def task(self, type: str = "", **options: Unpack[_Declaration]) -> _Decorator: ...
     @overload
     def task(
-        self, type: Callable[P, Coroutine[Any, Any, R]], **options: Unpack[Options]
+        self, type: Callable[P, Coroutine[Any, Any, R]], **options: Unpack[_Declaration]
     ) -> TaskFunction[P, Coroutine[Any, Any, R], R]: ...
     @overload
-    def task(self, type: Callable[P, R], **options: Unpack[Options]) -> TaskFunction[P, R, R]: ...
+    def task(self, type: Callable[P, R], **options: Unpack[_Declaration]) -> TaskFunction[P, R, R]: ...
     def task(
-        self, type: str | Callable[..., Any] = "", **options: Unpack[Options]
+        self, type: str | Callable[..., Any] = "", **options: Unpack[_Declaration]
     ) -> _Decorator | TaskFunction[..., Any, Any]:
         """Makes a function a task, as `@app.task` or `@app.task(...)`. Its type is its name unless one is given."""
         return _Decorator(self, "", options)(type) if callable(type) else _Decorator(self, type, options)
@@ -138,7 +153,10 @@ class App:
             raise ValueError(f"schedule id {id!r} is empty or already declared; give each schedule its own id")
         if (cron is None) == (every is None):
             raise ValueError(f"schedule {id!r} requires exactly one of cron= and every=")
-        self._declared[id] = declared.mark(call.spec(id, cron=cron, every=every, **options), self.name)
+        given = override(call.options, {"cron": cron, "every": every, **options})
+        # Hooks may be registered later, so they are resolved by the sync. Any other wrong option raises now.
+        call.spec_with(id, {**given, **dict.fromkeys(hooks.OPTIONS, False)})
+        self._declared[id] = lambda: declared.mark(call.spec_with(id, given), self.name)
 
     def sync_schedules(
         self,
@@ -159,7 +177,8 @@ class App:
         self.load()
         words = (client or self.client).words
         mode = declared.Mode(dry_run=dry_run, prune=prune, adopt=adopt, allow_empty=allow_empty)
-        return words.block(declared.sync(words, self.name, self._declared, mode))
+        specs = {id: build() for id, build in self._declared.items()}
+        return words.block(declared.sync(words, self.name, specs, mode))
 
     def __deepcopy__(self, _memo: object) -> App:
         """A copy of a call belongs to the same app."""
@@ -174,11 +193,12 @@ class App:
         self.load()
         for task in self.tasks.values():
             task.signature.prepare()
+            hooks.resolve(self, task.type, task._options)
         return {name: task.signature for name, task in self.tasks.items()}
 
 
 class _Decorator:
-    def __init__(self, app: App, type: str, options: Options) -> None:
+    def __init__(self, app: App, type: str, options: _Declaration) -> None:
         self._app, self._type, self._options = app, type, options
 
     @overload
@@ -189,8 +209,12 @@ class _Decorator:
         name = self._type or function.__name__
         if name in self._app.tasks:
             raise ValueError(f"task type {name!r} is already registered; choose another with @app.task(type=...)")
-        signature = Signature(function, self._app._execution_middleware, self._app._exact_values)
-        task: TaskFunction[..., Any, Any] = TaskFunction(self._app, name, function, signature, self._options)
+        app, options = self._app, self._options.copy()
+        retry_on, no_retry_on = options.pop("retry_on", None), options.pop("no_retry_on", None)
+        signature = Signature(
+            function, app._execution_middleware, app._exact_values, app=app, retry_on=retry_on, no_retry_on=no_retry_on
+        )
+        task: TaskFunction[..., Any, Any] = TaskFunction(app, name, function, signature, options)
         self._app.tasks[name] = task
         return task
 

@@ -9,8 +9,10 @@ from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar
 
 from dtask import option_values
 from dtask.access import Access
+from dtask.events import Event, current_cursor
 from dtask.middleware import Middleware, check
 from dtask.nodes import Nodes
+from dtask.queues import AsyncQueue, Queue
 from dtask.submitting import Submission
 from dtask.times import Duration, seconds
 from dtask.transport import AsyncTransport, BlockingTransport, finish
@@ -72,6 +74,10 @@ class AsyncClient(Words):
         self._nodes = Nodes(found, AsyncTransport(found), option_values.named("patience", seconds, patience))
         self._middleware = _checked(middleware)
 
+    def queue(self, name: str) -> AsyncQueue:
+        """The queue of that name, to count, pause, resume, limit or purge."""
+        return AsyncQueue(self, name)
+
     async def close(self) -> None:
         await self._nodes.close()
 
@@ -125,6 +131,22 @@ class Client:
     pause = _blocking(Words.pause)
     resume = _blocking(Words.resume)
     delete = _blocking(Words.delete)
+    update = _blocking(Words.update)
+    bulk = _blocking(Words.bulk)
+    progress = _blocking(Words.progress)
+    workers = _blocking(Words.workers)
+
+    def queue(self, name: str) -> Queue:
+        """The queue of that name, to count, pause, resume, limit or purge."""
+        return Queue(AsyncQueue(self.words, name))
+
+    def events(self, *, queue: str | None = None, after: int | None = None) -> Iterator[Event]:
+        """The status changes of all tasks or of one queue's, starting after a cursor or at this call.
+
+        The iterator never ends. After an outage of any length, it continues after the last event.
+        """
+        cursor = finish(current_cursor(self.words)) if after is None else after
+        return _each(Words.events)(self, queue=queue, after=cursor)
 
     def close(self) -> None:
         finish(self.words._nodes.close())

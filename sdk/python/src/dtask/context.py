@@ -11,7 +11,7 @@ from datetime import datetime
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from dtask import graph, values
-from dtask.errors import Cancelled, Fail
+from dtask.errors import Cancelled, Fail, ValueRefused
 from dtask.times import moment
 from dtask.values.guard import Guard
 
@@ -25,6 +25,7 @@ T = TypeVar("T")
 
 SAVED_BYTES_MAX = 16 << 10
 NOTE_BYTES_MAX = 1_000
+PROGRESS_DATA_BYTES_MAX = 4 << 10
 
 
 @dataclass(frozen=True)
@@ -38,6 +39,8 @@ class Upstream:
     """Its result as it came; None if there is none, or it was too large to be handed on."""
     name: str = field(default="", compare=False, repr=False)
     """The step name or task id."""
+    error: str = ""
+    """Why it did not succeed. For a skipped step, the error of the step whose failure caused the skip."""
 
     @property
     def value(self) -> Any:
@@ -75,7 +78,7 @@ class Context:
         "task_id", "task_name", "type", "run", "attempt", "token", "body", "cancelled", "step", "last_save", "last_progress",
         "timezone", "queue", "tags", "traceparent", "tracestate",
         "_scheduled_for_us", "_started_us", "_timeout_ms", "_write", "_waiter", "_upstreams", "_saved",
-        "_saved_guard", "_error",
+        "_saved_guard", "_error", "_progress", "_is_retried",
     )  # fmt: skip
 
     def __init__(
@@ -136,6 +139,9 @@ class Context:
         self._waiter: threading.Event | None = None
         self._saved_guard: Callable[[Any], Guard] = _unowned_guard
         self._error: BaseException | None = None
+        self._progress: tuple[int, str, bytes] | None = None
+        """`last_progress` and the JSON of its data."""
+        self._is_retried: Callable[[BaseException], bool] | None = None
 
     @classmethod
     def of(cls, assignment: AttemptAssignment, started_us: int, write: Callable[[str], None]) -> Context:
@@ -188,7 +194,10 @@ class Context:
     def upstreams(self) -> dict[str, Upstream]:
         """What it waited for, by step name or task id."""
         ended = values.from_json(self._upstreams) or {}
-        return {name: Upstream(it["status"], it.get("execution"), it.get("output"), name) for name, it in ended.items()}
+        return {
+            name: Upstream(it["status"], it.get("execution"), it.get("output"), name, it.get("error", ""))
+            for name, it in ended.items()
+        }
 
     @property
     def saved(self) -> Any:
@@ -217,10 +226,14 @@ class Context:
             )
         self._saved = self.last_save = data
 
-    def progress(self, percent: float, note: str = "") -> None:
-        """Says how far it has come, from 0 to 100. It is cheap: only the latest leaves, with the next heartbeat."""
+    def progress(self, percent: float, note: str = "", data: object = None) -> None:
+        """Reports progress from 0 to 100, with up to 4 KiB of JSON `data`. It is cheap: only the latest is sent."""
+        body = b"" if data is None else values.to_json(data, "progress data")
+        if len(body) > PROGRESS_DATA_BYTES_MAX:
+            raise ValueRefused(f"the progress data is {len(body)} bytes, but the limit is {PROGRESS_DATA_BYTES_MAX}")
         cut = note.encode(errors="replace")[:NOTE_BYTES_MAX].decode(errors="ignore")
         self.last_progress = (int(min(100, max(0, percent))), cut)
+        self._progress = (*self.last_progress, body)
 
     def log(self, *words: object) -> None:
         """Writes a line into the log of the attempt, where `dtask task logs` finds it."""

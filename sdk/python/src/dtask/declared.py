@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Literal
 
 from dtask import schedules
-from dtask.errors import Conflict, DTaskError, Invalid, NotFound
+from dtask.errors import LEVEL_3_MARK, Conflict, DTaskError, Invalid, NotFound
 from dtask.option_values import converter
 from dtask.spec import option_name
 from dtask.task_fields import FIELDS
@@ -149,6 +149,7 @@ def _definition(task: t.Task | t.TaskSpec) -> dict[str, Any]:
     if isinstance(task, t.Task):
         # A stored task has these even if they are 0.
         found |= {name: getattr(task, name) for name in ("priority", "max_retries", "backoff_base", "backoff_max")}
+    found["notify"] = {event: url for event, url in task.notify.items() if event != LEVEL_3_MARK}
     if not task.jitter:
         found.pop("jitter", None)
     found.setdefault("name", task.id)

@@ -13,7 +13,7 @@ from django.apps import apps
 from django.db import close_old_connections, connections, reset_queries, transaction
 from django.utils.module_loading import autodiscover_modules
 
-from dtask import graph
+from dtask import graph, interception
 from dtask.app import App
 from dtask.context import Context
 from dtask.spec import Call, Options
@@ -32,6 +32,9 @@ def install(app: App) -> None:
 
     @app.execution_middleware
     async def database_connections(context: Context, call_next: Callable[[], Awaitable[Any]]) -> Any:
+        if interception.cluster is not None and interception.cluster.runs:
+            # Under `testing.inline`, the attempt shares the connection of the test, which may be in a transaction.
+            return await call_next()
         if app.tasks[context.type].signature.is_async:
             # As in an ASGI request, the attempt's queries run in a thread of its own, which ends with the attempt.
             async with ThreadSensitiveContext():
@@ -66,7 +69,8 @@ def submit_on_commit(
     """Submits a call or a workflow after the transaction of the database `using` commits, and returns the task's id.
 
     Nothing is submitted after a rollback. Outside a transaction, the task is submitted immediately. If the process
-    dies or the cluster is unreachable after the commit, the task is not submitted.
+    dies or the cluster is unreachable after the commit, the task is not submitted. If another task then holds the
+    `unique` key, no task gets the returned id.
     """
     if not isinstance(call, Call):
         raise TypeError(f"submit_on_commit needs a call, not {type(call).__name__}; pass function.call(arguments)")

@@ -2,9 +2,15 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass
 
 from dtask.times import Duration, milliseconds
+
+# An entry of `notify` that nodes of version 0.3.0 drop and older nodes refuse. Those would ignore a newer option.
+LEVEL_3_MARK = "needs_dtask_0.3.0"
+# The start of the last line of a traceback. A workflow's error first names its failed step.
+_EXCEPTION = re.compile(r"(?:step \S+: )?(?:[\w<>]+\.)*(_*[A-Z]\w*[a-z]\w*)(?:: |\n|$)")
 
 
 class Fail(Exception):
@@ -17,6 +23,20 @@ class Again(Exception):
     def __init__(self, after: Duration) -> None:
         super().__init__(after)
         self.after_ms = min(max(milliseconds(after), 0), 2**63)
+
+
+class Retry(Exception):
+    """Raised by a handler: the attempt has failed, and the next one starts after exactly `delay`. It uses a retry.
+
+    Without a delay, the task's backoff applies. The attempt's error is that of the exception being handled, if any.
+    """
+
+    def __init__(self, delay: Duration | None = None) -> None:
+        super().__init__(delay)
+        self.delay_ms = None if delay is None else min(max(milliseconds(delay), 0), 2**63)
+
+    def __str__(self) -> str:
+        return "the handler asked for a retry"
 
 
 class Cancelled(BaseException):
@@ -122,6 +142,21 @@ class TaskFailed(DTaskError):
     """The task that was waited for did not succeed."""
 
     remedy = "Read the traceback with `client.logs(id)`. Run the task again with `client.retry(id)`."
+    error = ""
+    """The error of the last attempt, or else the reason why the run ended."""
+
+    @property
+    def exception(self) -> str | None:
+        """The exception's class name, such as "ValueError", which starts `error`. None if it starts otherwise.
+
+        Timeouts, lost workers and `dtask.Fail` add no class name to the error.
+        """
+        return exception_name(self.error)
+
+
+def exception_name(error: str) -> str | None:
+    found = _EXCEPTION.match(error)
+    return found[1] if found else None
 
 
 class TaskCancelled(TaskFailed):
@@ -164,4 +199,11 @@ def refusal(
     reason: str, detail: str, fields: tuple[FieldError, ...] = (), retry_after: float | None = None
 ) -> DTaskError:
     """The error for a reason that a node has given."""
+    if reason == "FIELD_INVALID" and LEVEL_3_MARK in " ".join([detail, *(it.detail for it in fields)]):
+        return outdated("a task with a hook, a unique key or lost_retries")
     return _BY_REASON.get(reason, DTaskError)(reason, detail, fields, retry_after)
+
+
+def outdated(feature: str) -> DTaskError:
+    """The error for a feature that a node of version 0.2.0 or older lacks."""
+    return Conflict("FEATURE_LEVEL_TOO_LOW", f"{feature} requires DTask 0.3.0 or later; upgrade the cluster")

@@ -84,6 +84,13 @@ class Workflow(Call[Any]):
         """Creates or updates a schedule that runs the workflow."""
         return self._app().client.schedule(id, self, cron=cron, every=every, **options)
 
+    def _hook_app(self) -> App | None:
+        apps = [call.app for call in self.calls.values() if call.app is not None]
+        with_hooks = {app for app in apps if app.on_finish or app.on_failure}
+        if len(with_hooks) > 1:
+            raise TypeError("the workflow's steps belong to several apps that have hooks; give hooks to only one app")
+        return next(iter(with_hooks or apps), None)
+
     def _app(self) -> App:
         apps = [call.app for call in self.calls.values() if call.app is not None]
         if any(app.access != apps[0].access for app in apps):

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, Literal
 
 from dtask import times, values
 from dtask.v1 import types_pb2 as t
+from dtask.v1.worker_pb2 import AttemptProgress
 
 Status = Literal["waiting", "ready", "running", "succeeded", "failed", "cancelled", "skipped", "pending"]
 
@@ -23,6 +25,28 @@ _STATUS: dict[int, Status] = {
 }
 STATUS_NUMBERS = {name: number for number, name in _STATUS.items()}
 ENDED: frozenset[Status] = frozenset({"succeeded", "failed", "cancelled", "skipped"})
+
+
+def status_numbers(status: Status | Iterable[Status]) -> list[Any]:
+    """The protocol's form of a status filter."""
+    wanted = [status] if isinstance(status, str) else [*status]
+    if unknown := [one for one in wanted if one not in STATUS_NUMBERS]:
+        raise ValueError(f"invalid status {unknown[0]!r}; expected one of {', '.join(STATUS_NUMBERS)}")
+    return [STATUS_NUMBERS[one] for one in wanted]
+
+
+@dataclass(frozen=True)
+class Progress:
+    """The values that a handler last passed to `context.progress`."""
+
+    percent: int
+    note: str = ""
+    data: Any = None
+    """Plain JSON values; None if the handler passed none."""
+
+    @classmethod
+    def of(cls, progress: t.Progress | AttemptProgress) -> Progress:
+        return cls(progress.percent, progress.note, values.from_result(progress.data))
 
 
 @dataclass(frozen=True)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
+from types import ModuleType
 from typing import Any
 
 from dtask.task_fields import Field
@@ -28,6 +29,13 @@ def key(value: Any) -> str:
     if prints_address or isinstance(value, (set, frozenset)):
         raise TypeError(f"expected a string, not {value!r}")
     return str(value)
+
+
+def nonempty(value: Any) -> str:
+    """For a text that the protocol would take for absent if it were empty."""
+    if not (found := text(value)):
+        raise ValueError("the value is empty; pass None to leave it unset")
+    return found
 
 
 def expression(value: Any) -> str:
@@ -78,10 +86,10 @@ def numbers(value: Any) -> list[int]:
     return items
 
 
-def choice(prefix: str) -> Callable[[Any], int]:
+def choice(prefix: str, module: ModuleType = t) -> Callable[[Any], int]:
     """Returns the converter for the protocol's enum whose values start with `prefix`."""
-    names = [name for name in vars(t) if name.startswith(f"{prefix}_") and getattr(t, name)]
-    words = {name.removeprefix(f"{prefix}_").lower(): getattr(t, name) for name in names}
+    names = [name for name in vars(module) if name.startswith(f"{prefix}_") and getattr(module, name)]
+    words = {name.removeprefix(f"{prefix}_").lower(): getattr(module, name) for name in names}
 
     def number(word: Any) -> int:
         found = words.get(word.lower().replace("-", "_")) if isinstance(word, str) else None
@@ -118,6 +126,7 @@ _BY_KIND: dict[str, Callable[[Any], Any]] = {
 }
 _BY_FIELD: dict[str, Callable[[Any], Any]] = {
     "key": key,
+    "unique": nonempty,
     "cron_expr": expression,
     "after_task": lambda ids: [ids] if isinstance(ids, str) else texts(ids),
 }

@@ -22,10 +22,10 @@ from dtask.access import Access
 from dtask.errors import refusal
 from dtask.nodes import Nodes
 from dtask.transport import BlockingTransport, finish
-from dtask.v1 import task_pb2, types_pb2
+from dtask.v1 import admin_pb2, task_pb2, types_pb2
 
 _PROGRAM = "import sys; sys.path[:] = sys.argv[1:]; from dtask.relay import serve; serve()"
-_MESSAGES: dict[str, Any] = vars(types_pb2) | vars(task_pb2)
+_MESSAGES: dict[str, Any] = vars(types_pb2) | vars(task_pb2) | vars(admin_pb2)
 
 
 class _Helper:

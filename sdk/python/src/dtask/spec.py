@@ -7,9 +7,10 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
-from dtask import values
+from dtask import hooks, values
+from dtask.errors import LEVEL_3_MARK
 from dtask.option_values import converter, named
-from dtask.task_fields import FIELDS
+from dtask.task_fields import FIELDS, LEVEL_3_FIELDS
 from dtask.task_fields import Options as Options
 from dtask.task_fields import ScheduleOptions as ScheduleOptions
 from dtask.task_fields import StepOptions as StepOptions
@@ -51,11 +52,18 @@ class Call(Generic[R]):
 
     def spec_with(self, id: str, options: Mapping[str, Any]) -> t.TaskSpec:
         """The protocol's form, with `options` instead of the call's own."""
-        spec = t.TaskSpec(id=id, type=self.type, payload=self.payload, steps=self.steps, **fields(options))
+        given = fields(hooks.resolve(self._hook_app(), self.type, options))
+        spec = t.TaskSpec(id=id, type=self.type, payload=self.payload, steps=self.steps, **given)
+        if not LEVEL_3_FIELDS.isdisjoint(given) or any(step.HasField("lost_retries") for step in self.steps):
+            spec.notify[LEVEL_3_MARK] = ""
         # The cluster refuses the other options that have no effect, but it ignores this one, and programs pass it.
         if spec.timezone and not spec.cron_expr and spec.timezone != "UTC":
             warnings.warn(f"option timezone: {spec.timezone!r} has no effect without cron=; use cron= or remove it")
         return spec
+
+    def _hook_app(self) -> App | None:
+        """The app whose hooks the task gets."""
+        return self.app
 
     def merged(self, given: Mapping[str, Any]) -> dict[str, Any]:
         """The `id`, `at`, `delay` and options of a submit. Values in `given` take precedence unless they are None."""
@@ -86,12 +94,19 @@ def fields(options: Mapping[str, Any]) -> dict[str, Any]:
     """Options as the protocol's fields. An option that is None has the cluster's default."""
     found = {}
     for name, value in options.items():
-        if name not in _FIELDS:
-            raise TypeError(f"unknown option {name!r}; expected one of {', '.join(_FIELDS)}")
+        target = field_name(name)
         if value is not None:
-            target, convert = _FIELDS[name]
-            found[target] = named(name, convert, value)
+            found[target] = named(name, _FIELDS[name][1], value)
     return found
+
+
+def field_name(option: str) -> str:
+    """The field of the protocol's TaskSpec that an option sets."""
+    if option in ("retry_on", "no_retry_on"):
+        raise TypeError(f"the worker applies the option {option}, so only @app.task can set it")
+    if option not in _FIELDS:
+        raise TypeError(f"unknown option {option!r}; expected one of {', '.join(_FIELDS)}")
+    return _FIELDS[option][0]
 
 
 def option_name(target: str) -> str:

@@ -7,7 +7,7 @@ import uuid
 from collections.abc import Awaitable, Callable, Mapping
 from typing import TYPE_CHECKING, Any
 
-from dtask import middleware
+from dtask import middleware, values
 from dtask.option_values import named, text
 from dtask.spec import Call, R, check_start, fields
 from dtask.times import milliseconds
@@ -51,6 +51,13 @@ class Submission:
     def type(self) -> str:
         """The task type; "steps" for a workflow."""
         return self._call.type
+
+    @property
+    def arguments(self) -> Any:
+        """A copy of the arguments by parameter name, as the handler will receive them. Empty for a workflow."""
+        call = self._call
+        function = call.app.tasks.get(call.type) if call.app else None
+        return function.signature.decode(call.payload) if function else values.from_json(call.payload) or {}
 
     @property
     def queue(self) -> str:

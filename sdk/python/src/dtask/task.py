@@ -9,14 +9,20 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import cached_property, lru_cache
 from types import GenericAlias, UnionType
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from dtask import middleware, values
 from dtask.context import Context
-from dtask.errors import Again, Fail, ResultRefused, ValueRefused
+from dtask.errors import Again, Fail, ResultRefused, Retry, ValueRefused
+from dtask.outcome import Outcome
 from dtask.values import forms
 from dtask.values.codecs import undefined
 from dtask.values.guard import Guard
+
+if TYPE_CHECKING:
+    from dtask.app import App
+
+Exceptions = type[BaseException] | Sequence[type[BaseException]]
 
 
 class Ending(NamedTuple):
@@ -28,6 +34,7 @@ class Ending(NamedTuple):
     retryable: bool = True
     again_after_ms: int | None = None
     traceback: str = ""
+    retry_after_ms: int | None = None
 
 
 class PayloadMismatch(Exception):
@@ -38,8 +45,18 @@ class Signature:
     """Which payload a function takes, and what it returns."""
 
     def __init__(
-        self, function: Callable[..., Any], chain: Sequence[middleware.Middleware[Context]] = (), exact: bool = False
+        self,
+        function: Callable[..., Any],
+        chain: Sequence[middleware.Middleware[Context]] = (),
+        exact: bool = False,
+        *,
+        app: App | None = None,
+        retry_on: Exceptions | None = None,
+        no_retry_on: Exceptions | None = None,
     ) -> None:
+        self._app = app
+        self._retry_on = _classes("retry_on", BaseException if retry_on is None else retry_on)
+        self._no_retry_on = _classes("no_retry_on", no_retry_on or ())
         self.function = function
         self.exact = exact
         self._saved_guard = lru_cache(maxsize=64)(lambda annotation: Guard(function, "saved", annotation, exact))
@@ -66,7 +83,28 @@ class Signature:
     @cached_property
     def _context(self) -> str | None:
         """The parameter that gets the Context."""
-        return next((name for name in self._signature.parameters if _is_context(self._annotations.get(name))), None)
+        return self._parameter_of(Context)
+
+    def _parameter_of(self, kind: type) -> str | None:
+        return next((name for name in self._signature.parameters if _names(kind, self._annotations.get(name))), None)
+
+    @cached_property
+    def _outcome(self) -> str | None:
+        """The parameter that gets the Outcome, if the function is a hook."""
+        found = self._parameter_of(Outcome)
+        if found and (others := self._public.parameters.keys() - {found}):
+            raise TypeError(
+                f"{self.function.__qualname__}: a hook takes only an Outcome and a Context; "
+                f"remove the parameter {min(others)!r}"
+            )
+        return found
+
+    @property
+    def is_hook(self) -> bool:
+        return self._outcome is not None
+
+    def _is_retried(self, error: BaseException) -> bool:
+        return isinstance(error, self._retry_on) and not isinstance(error, self._no_retry_on)
 
     def _guard(self, parameter: inspect.Parameter) -> Guard:
         annotation = self._annotations.get(parameter.name, Any)
@@ -76,7 +114,7 @@ class Signature:
 
     @cached_property
     def _guards(self) -> dict[str, Guard]:
-        parameters = self._public.parameters.values()
+        parameters = () if self._outcome else self._public.parameters.values()
         return {one.name: self._guard(one) for one in parameters if one.kind is not one.VAR_KEYWORD}
 
     @cached_property
@@ -121,6 +159,11 @@ class Signature:
 
     def payload(self, arguments: tuple[Any, ...], named: Mapping[str, Any]) -> bytes:
         """The payload of a call; TypeError if the function could not be called like that."""
+        if self._outcome:
+            outcome = self._public.bind(*arguments, **named).arguments.get(self._outcome)
+            if not isinstance(outcome, Outcome):
+                raise TypeError(f"{self.function.__qualname__} is a hook and takes a dtask.Outcome, not {outcome!r}")
+            return outcome._encode()
         if self._simple is not None:
             given = dict(zip(self._simple, arguments))
             given.update(named)
@@ -171,17 +214,23 @@ class Signature:
 
     def arguments(self, context: Context) -> dict[str, Any]:
         """The arguments of an attempt. Raises PayloadMismatch if its payload does not fit."""
-        found: dict[str, Any] = {}
-        if self._guards or self._more:
-            try:
-                found = self._read(values.from_json(context.body))
-            except ValueError as error:
-                raise PayloadMismatch(f"invalid payload for {self.function.__qualname__}: {error}") from None
-        elif self._context is None and context.body and context.payload:
-            raise PayloadMismatch(f"invalid payload for {self.function.__qualname__}: the function takes no arguments")
+        found = self.decode(context.body)
         if self._context is not None:
             found[self._context] = context
         return found
+
+    def decode(self, body: bytes) -> dict[str, Any]:
+        """The arguments in a payload, by parameter name. Raises PayloadMismatch if it does not fit."""
+        try:
+            if self._guards or self._more:
+                return self._read(values.from_json(body))
+            if self._outcome:
+                return {self._outcome: Outcome.of(values.from_json(body), self._app)}
+        except ValueError as error:
+            raise PayloadMismatch(f"invalid payload for {self.function.__qualname__}: {error}") from None
+        if self._context is None and values.from_json(body):
+            raise PayloadMismatch(f"invalid payload for {self.function.__qualname__}: the function takes no arguments")
+        return {}
 
     def _read(self, payload: Any) -> dict[str, Any]:
         payload = {} if payload is None else payload
@@ -241,7 +290,7 @@ class Signature:
 
     def call(self, context: Context) -> Ending:
         """Runs a plain function."""
-        context._saved_guard = self._saved_guard
+        context._saved_guard, context._is_retried = self._saved_guard, self._is_retried
         try:
             if self.middleware:
                 return Ending(True, middleware.run_blocking(self._wrapped(context)))
@@ -251,7 +300,7 @@ class Signature:
 
     async def await_(self, context: Context) -> Ending:
         """Runs a coroutine function."""
-        context._saved_guard = self._saved_guard
+        context._saved_guard, context._is_retried = self._saved_guard, self._is_retried
         try:
             if self.middleware:
                 return Ending(True, await self._wrapped(context))
@@ -260,12 +309,19 @@ class Signature:
             return _failed(error, context)
 
 
-def _is_context(annotation: Any) -> bool:
-    """Also true for `Context | None`, which Python 3.10 makes of `context: Context = None`."""
+def _classes(option: str, given: Exceptions) -> tuple[type[BaseException], ...]:
+    classes = tuple(given) if isinstance(given, (list, tuple, set, frozenset)) else (given,)
+    if not all(isinstance(it, type) and issubclass(it, BaseException) for it in classes):
+        raise TypeError(f"option {option}: expected an exception class or a tuple of them, not {given!r}")
+    return classes
+
+
+def _names(kind: type, annotation: Any) -> bool:
+    """Whether the annotation is `kind`. Also true for `Context | None`, which Python 3.10 makes of `context: Context = None`."""
     origin, arguments = typing.get_origin(annotation), typing.get_args(annotation)
     if origin in (typing.Annotated, typing.Union, UnionType):
-        return any(map(_is_context, arguments))
-    return annotation is Context
+        return any(_names(kind, it) for it in arguments)
+    return annotation is kind
 
 
 def _failed(error: BaseException, context: Context) -> Ending:
@@ -275,6 +331,15 @@ def _failed(error: BaseException, context: Context) -> Ending:
         return Ending(False, again_after_ms=error.after_ms)
     if isinstance(error, PayloadMismatch):
         return Ending(False, error=str(error))
+    if isinstance(error, Retry):
+        cause = error.__cause__ or (None if error.__suppress_context__ else error.__context__)
+        ending = _described(cause or error, context)
+        context._error = cause or error
+        return ending._replace(retryable=True, retry_after_ms=error.delay_ms)
+    return _described(error, context)
+
+
+def _described(error: BaseException, context: Context) -> Ending:
     try:
         frames = traceback.extract_tb(error.__traceback__)
         ours = 1 + max((place for place, frame in enumerate(frames) if frame.filename == __file__), default=-1)
@@ -290,4 +355,5 @@ def _failed(error: BaseException, context: Context) -> Ending:
     if isinstance(error, Fail):
         return Ending(False, error=text or "failed permanently", retryable=False, traceback=trace)
     context.write(trace)
-    return Ending(False, error=text, traceback=trace)
+    retryable = context._is_retried is None or context._is_retried(error)
+    return Ending(False, error=text, retryable=retryable, traceback=trace)

@@ -4,20 +4,22 @@ from __future__ import annotations
 
 import builtins
 import codecs
+import copy
 import time
 import uuid
 import warnings
 from collections.abc import AsyncIterator, Coroutine, Generator, Iterable, Iterator, Sequence
+from dataclasses import replace
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar
 
 from google.protobuf.message import Message
 
-from dtask import graph, relay, schedules, submitting, values, waits
-from dtask.errors import TaskCancelled, TaskFailed, refusal
+from dtask import graph, interception, schedules, submitting, values, waits
+from dtask.errors import FieldError, TaskCancelled, TaskFailed, refusal
 from dtask.middleware import Middleware
-from dtask.model import STATUS_NUMBERS, Run, Status, Step, Task
-from dtask.nodes import Nodes
+from dtask.model import Progress, Run, Status, Step, Task, status_numbers
+from dtask.operations import Operations
 from dtask.option_values import choice, flag, named
 from dtask.spec import Call, Options, R, ScheduleOptions
 from dtask.times import Duration, seconds
@@ -27,7 +29,6 @@ from dtask.v1 import types_pb2 as t
 if TYPE_CHECKING:
     from typing_extensions import Unpack
 
-M = TypeVar("M", bound=Message)
 T = TypeVar("T")
 Page = TypeVar("Page", w.ListTasksResponse, w.ListRunsResponse)
 # One question to a node may take so long; then it is asked again.
@@ -41,12 +42,22 @@ class Submitted(Generic[R]):
     def __init__(self, words: Words, id: str, created: bool, call: Call[R]) -> None:
         self.id = id
         self.created = created
-        """False when this id had been accepted before."""
+        """False when this id had been accepted before, or when it is the id of the task that holds `unique`."""
+        if interception.cluster is not None:
+            # The task exists only in the test's stand-in, also after its block has ended.
+            words = copy.copy(words)
+            words._local = interception.cluster
         self._words, self._call = words, call
 
     def result(self, timeout: Duration | None = None) -> R:
         """Blocks until the task has ended. TaskFailed when it did not succeed, TimeoutError when the time is up."""
         return self._words.block(self._words.result(self, timeout))
+
+    def progress(self) -> Progress | None:
+        """The latest attempt's progress, or None. With an AsyncClient, use `await client.progress(job.id)`."""
+        if not self._words._blocking:
+            raise TypeError("progress() cannot block on a task of an AsyncClient; use await client.progress(job.id)")
+        return self._words.block(self._words.progress(self.id))
 
     def __await__(self) -> Generator[Any, None, R]:
         return self._words.result(self).__await__()
@@ -58,12 +69,10 @@ class Submitted(Generic[R]):
         return f"<task {self.id} of type {self._call.type}>"
 
 
-class Words:
+class Words(Operations):
     """All calls, as coroutines."""
 
-    _nodes: Nodes
     _middleware: Sequence[Middleware[Sequence[submitting.Submission]]] = ()
-    _blocking = False
 
     def block(self, coroutine: Coroutine[Any, Any, T]) -> T:
         """Runs a coroutine to its end, where that can be done without an event loop."""
@@ -104,7 +113,8 @@ class Words:
         submitted: builtins.list[Submitted[R]] = []
         for task, result in zip(batch, answer.results):
             if result.HasField("error"):
-                raise refusal(result.error.reason, result.error.detail)
+                wrong = tuple(FieldError(it.field, it.detail, it.hint) for it in result.error.errors)
+                raise refusal(result.error.reason, result.error.detail, wrong)
             submitted.append(Submitted(self, result.accepted.id, result.accepted.created, task))
         return submitted
 
@@ -134,6 +144,10 @@ class Words:
             stored = (await self.get(task)).message
             task = Submitted(self, task, False, Call(stored.type, steps=stored.steps))
             task.read = values.from_result  # type: ignore[method-assign, assignment]
+        elif task._call.steps and not task.created:
+            # The holder of a unique key may have other steps.
+            stored = (await self.get(task.id)).message
+            task = Submitted(self, task.id, False, replace(task._call, steps=stored.steps))
         answer = await self._wait(w.WaitTaskRequest(id=task.id, include_execution=not task._call.steps), timeout)
         ended = Task.of(answer.task)
         run = ended.last_run
@@ -158,7 +172,9 @@ class Words:
             return task.read(found.executions[0].output)
         why = run.reason if run is not None else ""
         kind = TaskFailed if status == "failed" else TaskCancelled
-        raise kind(status.upper(), f"{task.id}: {why or status}")
+        failure = kind(status.upper(), f"{task.id}: {why or status}")
+        failure.error = why
+        raise failure
 
     async def wait(self, id: str, timeout: Duration | None = None, *, run: int | None = None) -> Task:
         """Waits until the latest run of a task, or a certain one, has ended. TimeoutError when the time is up."""
@@ -198,12 +214,9 @@ class Words:
         `recurring=True` selects schedules that have not ended, and `recurring=False` selects one-off tasks.
         If the history database is unavailable or behind, a `RuntimeWarning` follows the known tasks.
         """
-        wanted = [status] if isinstance(status, str) else [*status]
-        if unknown := [one for one in wanted if one not in STATUS_NUMBERS]:
-            raise ValueError(f"invalid status {unknown[0]!r}; expected one of {', '.join(STATUS_NUMBERS)}")
         recurring = None if recurring is None else named("recurring", flag, recurring)
         request = w.ListTasksRequest(
-            status=[STATUS_NUMBERS[one] for one in wanted],  # type: ignore[misc]
+            status=status_numbers(status),
             type=type,
             queue=queue,
             prefix=prefix,
@@ -258,7 +271,7 @@ class Words:
         """What the latest attempt has printed, in pieces; with `follow` also what it is going to."""
         request = w.StreamLogsRequest(task_id=id, run=run, follow=follow)
         text = codecs.getincrementaldecoder("utf-8")("replace")
-        async for chunk in relay.route(self._nodes, self._blocking).stream(_method("StreamLogs"), request, w.LogChunk):
+        async for chunk in self._stream("StreamLogs", request, w.LogChunk):
             # Another node goes on here, should this one be lost.
             request.offset = chunk.offset + len(chunk.data)
             if piece := text.decode(chunk.data):
@@ -299,14 +312,6 @@ class Words:
 
     async def _task(self, method: str, request: Message) -> Task:
         return Task.of(await self._call(method, request, t.Task))
-
-    async def _call(self, method: str, request: Message, answer: type[M], takes: float = 0.0) -> M:
-        nodes = relay.route(self._nodes, self._blocking)
-        return await nodes.call(_method(method), request, answer, takes)  # type: ignore[no-any-return]
-
-
-def _method(name: str) -> str:
-    return f"/dtask.v1.TaskService/{name}"
 
 
 def _batches(tasks: Iterable[Call[R]]) -> Iterator[list[Call[R]]]:

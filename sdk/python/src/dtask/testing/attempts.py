@@ -3,16 +3,20 @@
 from __future__ import annotations
 
 import asyncio
+import contextvars
 import time
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, Generic, TypeVar
 
-from dtask import values
+from dtask import interception, values
 from dtask.app import TaskFunction
+from dtask.context import Upstream
 from dtask.errors import ResultRefused, ValueRefused
+from dtask.model import Progress
 from dtask.spec import Call
 from dtask.task import Ending
+from dtask.testing.runner import InlineError
 from dtask.times import Duration, milliseconds, seconds
 from dtask.v1 import worker_pb2 as w
 from dtask.worker import forks, lease, loop
@@ -51,6 +55,9 @@ class Ended(Generic[R]):
     """What a further attempt would be given."""
     again_after: float | None
     """The seconds of `dtask.Again`."""
+    retry_after: float | None = None
+    """The delay of `dtask.Retry`, in seconds."""
+    progress: Progress | None = None
 
 
 def run(
@@ -67,6 +74,9 @@ def run(
 
     `saved` is what an earlier attempt saved, `upstreams` what the steps before it returned. If the app has
     `exact_values`, an argument, result or saved value that would change raises instead of failing the attempt.
+
+    For an upstream that did not succeed, pass a `dtask.Upstream`. If the task submits others, run it under `capture`
+    or `inline`. Otherwise those submits go to the app's cluster, with a RuntimeWarning unless that is a `Scheduler`.
     """
     if task.app._loader.has_async:
         task.app.load()
@@ -103,8 +113,7 @@ async def run_async(
     most = 1 + (call.options.get("retries", RETRIES) if retries is None else retries)
     bench = _Bench(task)
     kept = values.to_json(saved)
-    results = {name: values.to_json(value).decode() for name, value in (upstreams or {}).items()}
-    before = values.to_json({name: {"status": "succeeded", "output": text} for name, text in results.items()})
+    before = values.to_json({name: _upstream(value) for name, value in (upstreams or {}).items()})
     with captured(), forks.separated():
         for number in range(1, most + 1):
             assignment = w.AttemptAssignment(
@@ -125,6 +134,8 @@ async def run_async(
                 tracestate=call.options.get("tracestate"),
             )
             report = await bench.attempt(assignment, None if cancel_after is None else seconds(cancel_after))
+            if isinstance(bench.error, InlineError):
+                raise bench.error
             if task.signature.exact and isinstance(bench.error, (ValueRefused, ResultRefused)):
                 raise bench.error
             outcome = _OUTCOMES[report.outcome]
@@ -134,7 +145,15 @@ async def run_async(
     value = call.reader(values.from_json(report.output)) if outcome == "succeeded" else None
     retryable = outcome in ("failed", "timed_out") and not report.not_retryable
     again = report.again_after_ms / 1000 if outcome == "again" else None
-    return Ended(outcome, value, report.error, retryable, number, report.tail.decode(), values.from_json(kept), again)
+    delay = report.retry_after_ms / 1000 if report.retry_exactly else None
+    progress = Progress.of(report.progress) if report.HasField("progress") else None
+    log, checkpoint = report.tail.decode(), values.from_json(kept)
+    return Ended(outcome, value, report.error, retryable, number, log, checkpoint, again, delay, progress)
+
+
+def _upstream(value: object) -> dict[str, Any]:
+    it = value if isinstance(value, Upstream) else Upstream("succeeded", text=values.to_json(value).decode())
+    return {"status": it.status, "execution": it.execution, "output": it.text, "error": it.error}
 
 
 class _Bench:
@@ -148,7 +167,9 @@ class _Bench:
 
     async def attempt(self, assignment: w.AttemptAssignment, cancel_after: float | None) -> w.AttemptReport:
         attempts, begun = self._attempts, lease.now()
-        attempts.open(begun, time.time_ns() // 1000, assignment, begun, 1)
+        variables = contextvars.copy_context()
+        variables.run(interception.in_test_run.set, True)
+        variables.run(attempts.open, begun, time.time_ns() // 1000, assignment, begun, 1)
         while attempts.running:
             now = lease.now()
             if cancel_after is not None and now >= begun + cancel_after:

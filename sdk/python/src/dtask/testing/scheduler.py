@@ -21,6 +21,7 @@ from datetime import datetime
 from pathlib import Path
 from types import TracebackType
 
+from dtask import interception
 from dtask.app import App
 from dtask.client import Client
 from dtask.errors import DTaskError
@@ -45,6 +46,7 @@ class Scheduler:
         self._folder = tempfile.mkdtemp(prefix="dtask-test-")
         self._process: subprocess.Popen[bytes] | None = None
         self.address, self.http = (f"127.0.0.1:{port}" for port in _free_ports(2))
+        interception.test_servers.add(self.address)
 
     def start(self) -> Scheduler:
         """Starts it, again after `stop`: what it has accepted is still there."""

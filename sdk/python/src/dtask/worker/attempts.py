@@ -44,6 +44,7 @@ LAST_MOMENT = 0.5
 # Each save is written to the log of the cluster.
 SAVE_PERIOD = 10.0
 PROGRESS_PER_FRAME = 10_000
+PROGRESS_BYTES_PER_FRAME = 256 << 10
 
 NEVER = float("inf")
 
@@ -54,7 +55,7 @@ class Attempt:
     __slots__ = (
         "token", "assignment", "lease_from", "named_from", "timeout_at", "started_us", "output",
         "outcome", "kill_at", "fenced", "forgotten", "context", "handle", "sent_save", "save_at", "sent_progress",
-        "returned_at", "kills", "waiting", "waits", "spawned",
+        "returned_at", "kills", "waiting", "waits", "spawned", "progress_at",
     )  # fmt: skip
 
     def __init__(self, assignment: w.AttemptAssignment, lease_from: float, named_from: int, timeout_at: float) -> None:
@@ -86,10 +87,12 @@ class Attempt:
         """Both belong to the runner."""
         self.handle: Any = None
         self.sent_save: bytes | None = None
-        self.sent_progress: tuple[int, str] | None = None
+        self.sent_progress: tuple[int, str, bytes] | None = None
         """What this session's leader has been told."""
         self.save_at = 0.0
         """No save leaves before then."""
+        self.progress_at = 0.0
+        """When its progress was last sent."""
 
     def write(self, text: str) -> None:
         """Adds to its log; from any thread."""
@@ -247,6 +250,10 @@ class Attempts:
             report.outcome = w.ATTEMPT_OUTCOME_FAILED
             report.error = _cut(ending.error)
             report.not_retryable = not ending.retryable
+            if ending.retry_after_ms is not None:
+                report.retry_after_ms, report.retry_exactly = ending.retry_after_ms, True
+        if attempt.context and (progress := attempt.context._progress):
+            report.progress.percent, report.progress.note, report.progress.data = progress
         if attempt.output is not None:
             report.tail = attempt.output.tail()
         if attempt.context and attempt.context.last_save and report.outcome != w.ATTEMPT_OUTCOME_SUCCEEDED:
@@ -262,13 +269,18 @@ class Attempts:
                 saves.append(w.WorkerSave(token=it.token, data=it.sent_save))
         return saves
 
-    def take_progress(self) -> list[w.AttemptProgress]:
+    def take_progress(self, now: float) -> list[w.AttemptProgress]:
         """How far those have come of which the leader knows something else."""
         news: list[w.AttemptProgress] = []
-        for it in self.running.values():
-            if it.context and it.context.last_progress != it.sent_progress and len(news) < PROGRESS_PER_FRAME:
-                percent, note = it.sent_progress = it.context.last_progress
-                news.append(w.AttemptProgress(token=it.token, percent=percent, note=note))
+        changed = [it for it in self.running.values() if it.context and it.context._progress != it.sent_progress]
+        size = 0
+        # If the changes do not fit in one frame, those that have waited longest go first.
+        for it in sorted(changed, key=lambda it: it.progress_at)[:PROGRESS_PER_FRAME]:
+            percent, note, data = it.sent_progress = it.context._progress
+            it.progress_at = now
+            news.append(w.AttemptProgress(token=it.token, percent=percent, note=note, data=data))
+            if (size := size + len(note) + len(data)) >= PROGRESS_BYTES_PER_FRAME:
+                break
         return news
 
     def stop(self, now: float, token: int, reason: w.StopReason) -> None:

@@ -32,6 +32,8 @@ REPORTS_PER_FRAME = 1_000
 REPORT_BYTES_PER_FRAME = 256 << 10
 # Time is looked at this often, and at each frame; live output leaves as often.
 TICK = 0.05
+# The shortest time between two progress frames.
+PROGRESS_PERIOD = 0.25
 # When the loop stands still for so long, its owner should know: no heartbeat leaves meanwhile.
 BLOCKED = 2.0
 # After the drain timeout a handler gets its grace period and 2 s to die of the kill. Then it counts as stuck.
@@ -75,6 +77,8 @@ class Host:
         self._seq = 0
         self._followed: dict[int, Attempt] = {}
         self._saves: list[w.WorkerSave] = []
+        self._progress: list[w.AttemptProgress] = []
+        self._progress_at = 0.0
         self._announce = False
         """Started frames leave once a tick, so that most short attempts send only their report."""
         # A shutdown on its way.
@@ -185,6 +189,7 @@ class Host:
                 self._session = None
                 self._marker = 0
                 self._saves.clear()
+                self._progress = []
                 for token in list(self._followed):
                     self._unfollow(token)
                 await session.close()
@@ -304,13 +309,15 @@ class Host:
             while attempts.unsent and len(reports) < REPORTS_PER_FRAME and size < REPORT_BYTES_PER_FRAME:
                 report = attempts.unsent.pop(next(iter(attempts.unsent)))
                 reports.append(report)
-                size += len(report.output) + len(report.tail)
+                size += len(report.output) + len(report.tail) + report.progress.ByteSize()
             yield w.WorkerToLeader(session=session.id, reports=w.WorkerReports(reports=reports))
         while self._saves:
             yield w.WorkerToLeader(session=session.id, save=self._saves.pop(0))
+        news, self._progress = [it for it in self._progress if it.token in attempts.running], []
+        if news:
+            self._progress_at = lease.now() + PROGRESS_PERIOD
+            yield w.WorkerToLeader(session=session.id, progress=w.WorkerProgress(attempts=news))
         if beat or session.uplink.needs_heartbeat:
-            if news := attempts.take_progress():
-                yield w.WorkerToLeader(session=session.id, progress=w.WorkerProgress(attempts=news))
             self._seq += 1
             session.beats(self._seq)
             tokens = sorted(attempts.tokens())
@@ -351,8 +358,10 @@ class Host:
                 self.die(next(iter(self._attempts.running.values())))
             if self._session is not None:
                 self._saves += self._attempts.take_saves(now)
+                if now >= self._progress_at and not self._progress and not self._session.uplink.is_full:
+                    self._progress = self._attempts.take_progress(now)
             self._announce = bool(self._attempts.started)
-            if self._followed or self._saves or self._announce:
+            if self._followed or self._saves or self._progress or self._announce:
                 self._wake()
             if self._guard.told and now > told_at + 1:
                 told_at = now

@@ -26,7 +26,7 @@ from dtask.worker.pool import wire
 from dtask.worker.pool.settings import PoolError
 from dtask.worker.pool.streams import Streams
 
-PROGRESS_PERIOD_MS = 200
+PROGRESS_PERIOD_MS = 100
 
 
 class _ChildContext(Context):
@@ -102,8 +102,8 @@ class Child:
         # The handler's own signal handler, or an alarm that it has not cancelled, would hit a later attempt.
         signal.signal(signal.SIGTERM, self._on_sigterm)
         signal.alarm(0)
-        if context.last_progress is not None:
-            self.send_note(context, wire.PROGRESS, context.last_progress)
+        if context._progress is not None:
+            self.send_note(context, wire.PROGRESS, context._progress)
         self._context = None
         if len(ending.output) > RESULT_BYTES_MAX:
             ending = ending._replace(output=ending.output[: RESULT_BYTES_MAX + 1])
@@ -145,8 +145,8 @@ class Child:
                 if self._interrupt_requested and not self._interrupted and self._in_handler:
                     signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGTERM)
                 context = self._context
-                if context and context.last_progress and context.last_progress is not sent_progress:
-                    sent_progress = context.last_progress
+                if context and context._progress and context._progress is not sent_progress:
+                    sent_progress = context._progress
                     self.send_note(context, wire.PROGRESS, sent_progress)
         finally:
             os.killpg(0, signal.SIGKILL)

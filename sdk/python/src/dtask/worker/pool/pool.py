@@ -51,7 +51,7 @@ class _Notes:
     """Stands in for the handler's `Context`, which is in the child."""
 
     last_save: bytes | None = None
-    last_progress: tuple[int, str] | None = None
+    _progress: tuple[int, str, bytes] | None = None
 
 
 class Pool:
@@ -159,7 +159,7 @@ class Pool:
         elif kind == wire.SAVE:
             attempt.context.last_save = value
         elif kind == wire.PROGRESS:
-            attempt.context.last_progress = value
+            attempt.context._progress = value
         elif kind == wire.WAIT:
             attempt.count_wait(value)
 

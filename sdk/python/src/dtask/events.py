@@ -1,0 +1,75 @@
+"""Reads the status changes of tasks, and resumes at the last one after a lost connection."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import aclosing
+from dataclasses import dataclass, field
+from datetime import datetime
+from typing import TYPE_CHECKING
+
+from dtask import times
+from dtask.errors import OutcomeUnknown, Unreachable, outdated
+from dtask.model import _STATUS, Status
+from dtask.v1 import admin_pb2 as a
+from dtask.v1 import task_pb2 as w
+
+if TYPE_CHECKING:
+    from dtask.operations import Operations
+
+_RECONNECT_SECONDS = 0.5
+_LAST_CURSOR = 2**64 - 1
+
+
+@dataclass(frozen=True)
+class Event:
+    """A status change of a task or of one of its runs. Changes in quick succession may be merged into the last one."""
+
+    cursor: int
+    """Pass it to `client.events(after=...)` to continue after this event."""
+    task_id: str
+    type: str
+    queue: str
+    run: int | None
+    """The run that changed; None if the event is about the task itself."""
+    status: Status | None
+    at: datetime | None
+    deleted: bool
+    missed: bool
+    """True if events up to `cursor` are lost, in which case no other field is set. List the tasks again."""
+    message: w.Event = field(repr=False, compare=False)
+
+    @classmethod
+    def of(cls, it: w.Event) -> Event:
+        at, status = times.moment(it.at) if it.HasField("at") else None, _STATUS.get(it.status)
+        return cls(it.cursor, it.task_id, it.type, it.queue, it.run or None, status, at, it.deleted, it.missed, it)
+
+
+async def current_cursor(client: Operations) -> int:
+    """The cursor of the present. Without one, a stream that breaks before its first event would skip events."""
+    # This read raises if the cluster has no leader, in which case the stream would wait for the cursor below.
+    await client._call("QueueService/ListQueues", a.ListQueuesRequest(), a.ListQueuesResponse)
+    # A node answers a cursor from the future with a `missed` event that has the current one.
+    request = w.WatchEventsRequest(after=_LAST_CURSOR)
+    async with aclosing(client._stream("WatchEvents", request, w.WatchEventsResponse)) as batches:
+        async for batch in batches:
+            for event in batch.events:
+                return event.cursor
+    raise Unreachable("UNAVAILABLE", "the node closed the event stream")
+
+
+async def watch(client: Operations, queue: str, after: int | None) -> AsyncIterator[Event]:
+    request = w.WatchEventsRequest(queue=queue, after=await current_cursor(client) if after is None else after)
+    while True:
+        try:
+            async with aclosing(client._stream("WatchEvents", request, w.WatchEventsResponse)) as batches:
+                async for batch in batches:
+                    for event in batch.events:
+                        if queue and not event.missed and not event.queue:
+                            raise outdated("watching the events of one queue")
+                        request.after = event.cursor
+                        yield Event.of(event)
+        except (Unreachable, OutcomeUnknown) as error:
+            if error.reason in ("HISTORY_UNAVAILABLE", "WRONG_PORT"):
+                raise
+        await client._nodes._transport.sleep(_RECONNECT_SECONDS)

@@ -1,0 +1,211 @@
+"""The client's calls that manage a cluster: updates, bulk actions, workers, progress and events."""
+
+from __future__ import annotations
+
+import uuid
+from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from datetime import datetime
+from typing import TYPE_CHECKING, Any, Literal, TypeVar
+
+from google.protobuf.message import Message
+
+from dtask import hooks, interception, relay
+from dtask.errors import LEVEL_3_MARK, DTaskError, outdated, refusal
+from dtask.events import Event, watch
+from dtask.model import Progress, Status, Task, status_numbers
+from dtask.nodes import Nodes
+from dtask.option_values import choice, flag, mapping, named, nonempty, texts
+from dtask.spec import Call, ScheduleOptions, field_name, override
+from dtask.submitting import build_spec
+from dtask.times import Duration, microseconds
+from dtask.v1 import admin_pb2 as a
+from dtask.v1 import task_pb2 as w
+from dtask.v1 import types_pb2 as t
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
+    from dtask.testing.cluster import LocalCluster
+
+M = TypeVar("M", bound=Message)
+# A node works on one page of a bulk action for up to this long.
+_BULK_SECONDS = 20.0
+
+
+@dataclass(frozen=True)
+class BulkResult:
+    """The result of a bulk action or of its dry run."""
+
+    selected: int
+    done: int = 0
+    refused: int = 0
+    errors: Mapping[str, DTaskError] = field(default_factory=dict)
+    """The first refusals, by task id."""
+    partial: bool = False
+    """True if more tasks may match: a dry run stopped counting, or the history database is unavailable or behind."""
+
+
+@dataclass(frozen=True)
+class WorkerInfo:
+    """A worker that is connected, or that has disconnected while its attempts still count as running."""
+
+    name: str
+    slots: int
+    running: int
+    types: tuple[str, ...]
+    queues: tuple[str, ...]
+    """Empty if the worker serves all queues."""
+    labels: Mapping[str, str]
+    connected: bool
+    draining: bool
+    message: a.Worker = field(repr=False, compare=False)
+
+    @classmethod
+    def of(cls, it: a.Worker) -> WorkerInfo:
+        offers = tuple(it.types), tuple(it.queues), dict(it.labels)
+        return cls(it.name, it.slots, it.running, *offers, it.connected, it.draining, it)
+
+
+class Operations:
+    """The base of both clients. It sends their requests, and has the calls that do not submit or read a task."""
+
+    _nodes: Nodes
+    _blocking = False
+    _local: LocalCluster | None = None
+    """Set in the client of a task that was submitted under `testing.inline` or `testing.capture`."""
+
+    async def update(
+        self,
+        id: str,
+        call: Call[Any] | None = None,
+        *,
+        at: datetime | None = None,
+        delay: Duration | None = None,
+        cron: str | None = None,
+        every: Duration | None = None,
+        reset: Sequence[str] = (),
+        revision: int | None = None,
+        **options: Unpack[ScheduleOptions],
+    ) -> Task:
+        """Changes the given options of a schedule or of a task that has not started, and resets those in `reset`.
+
+        A `call` replaces only the type and the arguments. With `revision`, Conflict is raised if the task has changed.
+        """
+        given = override({}, {"at": at, "delay": delay, "cron": cron, "every": every, **options})
+        changed = Call[Any]("") if call is None else Call(call.type, call.payload, steps=call.steps)
+        function = call.app.tasks.get(call.type) if call and call.app else None
+        if call and (call.when or call.options != (function._options if function else {})):
+            raise TypeError("update() takes only the type and arguments of a call; pass its options to update() itself")
+        spec = build_spec(changed, {**given, "id": id})
+        # The cluster keeps the stored value of an empty field, so an empty value has to be sent as a reset.
+        names = {field_name(name) for name in (*given, *named("reset", texts, reset)) if name != "delay"}
+        names |= {"type", "payload", "steps"} if call else set()
+        names |= {"hook_queue", "hook_retries"} if names.issuperset(hooks.OPTIONS) else set()
+        is_set = {it.name for it, _ in spec.ListFields()} - ({"notify"} if [*spec.notify] == [LEVEL_3_MARK] else set())
+        if both := {field_name(name) for name in reset} & is_set:
+            raise ValueError(f"update() cannot both set and reset {min(both)}")
+        request = w.UpdateTaskRequest(task=spec, reset=sorted(names - is_set), revision=revision)
+        if spec.notify and "notify" not in names:
+            # The mark of a level 3 option would replace the stored notifications, so they are sent along with it.
+            stored = await self._call("GetTask", w.GetTaskRequest(id=id), t.Task)
+            request.task.notify.update(stored.notify)
+            request.revision = stored.revision if revision is None else revision
+        return Task.of(await self._call("UpdateTask", request, t.Task))
+
+    async def bulk(
+        self,
+        action: Literal["cancel", "retry", "delete", "pause", "resume"],
+        *,
+        status: Status | Iterable[Status] | None = None,
+        type: str | None = None,
+        queue: str | None = None,
+        owner: str | None = None,
+        tags: Mapping[str, str] | None = None,
+        created_before: datetime | None = None,
+        recurring: bool | None = None,
+        ids: Iterable[str] | None = None,
+        all: bool = False,
+        dry_run: bool = False,
+    ) -> BulkResult:
+        """Applies an action to the tasks that match all given filters, or to `ids`, or to `all` tasks.
+
+        Filters also match schedules unless `recurring` is False. Without `status`, `retry` selects failed tasks,
+        `delete` selects any task, and the other actions select unfinished tasks. Later submits are not affected.
+        """
+        request = w.ActOnTasksRequest(act=named("action", choice("ACT", w), action), all=named("all", flag, all))
+        # An empty value would select more tasks, so it is an error.
+        for name, value in (("type", type), ("queue", queue), ("owner", owner)):
+            if value is not None:
+                setattr(request.filter, name, named(name, nonempty, value))
+        if status is not None:
+            request.filter.status.extend(status_numbers(status))
+        if tags is not None:
+            request.filter.tag.extend(map("=".join, mapping("tags", '{"team": "shop"}')(tags).items()))
+        if (status is not None and not request.filter.status) or (tags is not None and not tags):
+            raise ValueError("the filter status or tags is empty; leave it out to select tasks regardless of it")
+        if created_before is not None:
+            request.filter.created_before = named("created_before", microseconds, created_before)
+        if recurring is not None:
+            setattr(request.filter, "recurring" if named("recurring", flag, recurring) else "one_off", True)
+        if ids is not None:
+            request.ids.extend(named("ids", texts, ids))
+            if not request.ids:
+                return BulkResult(0)
+        return await self._act(request, dry_run)
+
+    async def _act(self, request: w.ActOnTasksRequest, dry_run: bool) -> BulkResult:
+        request.dry_run = True
+        preview = await self._call("ActOnTasks", request, w.ActOnTasksResponse, _BULK_SECONDS)
+        if request.filter.one_off and not preview.HasField("schedule_count"):
+            raise outdated("a bulk action that leaves out schedules")
+        if dry_run:
+            return BulkResult(preview.count, partial=preview.partial or preview.capped)
+        request.dry_run, request.retry, request.request_id, request.seen = False, False, str(uuid.uuid4()), preview.seen
+        if not request.ids:
+            request.as_of = preview.as_of
+        pages: list[w.ActOnTasksResponse] = []
+        while not pages or request.page_token:
+            pages.append(await self._call("ActOnTasks", request, w.ActOnTasksResponse, _BULK_SECONDS))
+            request.page_token, request.retry = pages[-1].next_page_token, False
+        errors = {it.id: refusal(it.error.reason, it.error.detail) for page in pages for it in page.faults}
+        selected, done, refused = (sum(getattr(page, name) for page in pages) for name in ("count", "done", "refused"))
+        return BulkResult(selected, done, refused, errors, any(page.partial for page in pages))
+
+    async def workers(self) -> Sequence[WorkerInfo]:
+        """The cluster's workers, sorted by name."""
+        found = await self._call("WorkerAdminService/ListWorkers", a.ListWorkersRequest(), a.ListWorkersResponse)
+        return [WorkerInfo.of(worker) for worker in found.workers]
+
+    async def progress(self, id: str) -> Progress | None:
+        """The progress of the latest attempt of a task's latest run, even if it has ended; None if it reported none."""
+        run = (await self._call("GetStatus", w.GetTaskRequest(id=id), w.GetStatusResponse)).last_run
+        if not run.HasField("execution_id"):
+            return None
+        request = w.ListExecutionsRequest(task_id=id, run=run.run, order_by="id desc", page_size=1, view=t.VIEW_BRIEF)
+        found = (await self._call("ListExecutions", request, w.ListExecutionsResponse)).executions
+        return Progress.of(found[0].progress) if found and found[0].HasField("progress") else None
+
+    def events(self, *, queue: str | None = None, after: int | None = None) -> AsyncIterator[Event]:
+        """The status changes of all tasks or of one queue's, starting after a cursor or when the iteration starts.
+
+        The iterator never ends. After an outage of any length, it continues after the last event.
+        """
+        return watch(self, "" if queue is None else named("queue", nonempty, queue), after)
+
+    async def _call(self, method: str, request: Message, answer: type[M], takes: float = 0.0) -> M:
+        if local := self._local or interception.cluster:
+            return await local.call(method, request, self._blocking)  # type: ignore[no-any-return]
+        if method.startswith("Submit"):
+            interception.warn_about_submit(self._nodes._servers)
+        nodes = relay.route(self._nodes, self._blocking)
+        return await nodes.call(_path(method), request, answer, takes)  # type: ignore[no-any-return]
+
+    def _stream(self, method: str, request: Message, answer: type[M]) -> AsyncGenerator[M, None]:
+        if local := self._local or interception.cluster:
+            raise local.unsupported(method)
+        return relay.route(self._nodes, self._blocking).stream(_path(method), request, answer)
+
+
+def _path(method: str) -> str:
+    return f"/dtask.v1.{method}" if "/" in method else f"/dtask.v1.TaskService/{method}"

@@ -1,0 +1,115 @@
+"""The argument of a hook: how a run of a task has ended."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from functools import cached_property
+from typing import TYPE_CHECKING, Any, Literal
+
+from dtask import graph, values
+from dtask.context import Upstream
+from dtask.errors import Fail, exception_name
+from dtask.v1 import task_pb2 as w
+from dtask.v1 import types_pb2 as t
+
+if TYPE_CHECKING:
+    from dtask.app import App
+    from dtask.task import Signature
+    from dtask.words import Words
+
+# The cluster passes a payload or result of up to this size to a hook. A larger one must be fetched.
+VALUE_BYTES_MAX = 16 << 10
+_SAME_NAMES = ("task_id", "type", "status", "reason", "error", "queue", "run", "attempts", "tags")
+
+
+@dataclass(frozen=True)
+class Outcome:
+    """How a run has ended. A task function with a parameter of this type can be an `on_finish` or `on_failure` hook."""
+
+    task_id: str
+    type: str
+    status: Literal["succeeded", "failed", "cancelled", "skipped"]
+    reason: str = ""
+    """Why the run failed or was skipped, such as `error`, `timeout`, `lost`, `queue_timeout` or `upstream`."""
+    error: str = ""
+    """The error of the last attempt; empty if there is none."""
+    queue: str = "default"
+    run: int = 1
+    attempts: int = 1
+    execution: int | None = None
+    """The id of the last attempt; None if the run never started."""
+    tags: Mapping[str, str] = field(default_factory=dict)
+    payload_text: str | None = field(default="", repr=False)
+    """The JSON of the arguments; None if it was not passed to the hook, for example because it is too large."""
+    result_text: str | None = field(default="", repr=False)
+    """The JSON of the result; None in the same cases as `payload_text`."""
+    app: App | None = field(default=None, compare=False, repr=False)
+    """The app whose annotations decode the arguments and the result, and whose client fetches them."""
+
+    @classmethod
+    def of(cls, payload: Any, app: App | None) -> Outcome:
+        """Reads the payload of a hook, or raises ValueError."""
+        try:
+            same = {name: payload[name] for name in _SAME_NAMES}
+            execution, arguments, result = payload["execution_id"], payload["payload"], payload["result"]
+        except (KeyError, TypeError):
+            raise ValueError("expected the outcome of a run; the task is a hook, so do not submit it") from None
+        return cls(**same, execution=execution, payload_text=arguments, result_text=result, app=app)
+
+    def _encode(self) -> bytes:
+        renamed = {"execution_id": self.execution, "payload": self.payload_text, "result": self.result_text}
+        return values.to_json({name: getattr(self, name) for name in _SAME_NAMES} | renamed)
+
+    @property
+    def exception(self) -> str | None:
+        """The class name of the exception that failed the run, as in `TaskFailed.exception`."""
+        return exception_name(self.error) if self.reason == "error" else None
+
+    @cached_property
+    def arguments(self) -> Any:
+        """The arguments by parameter name, decoded by their annotations. Plain JSON if the app lacks the task."""
+        body = self._fetch_payload() if self.payload_text is None else self.payload_text.encode()
+        if signature := self._signature():
+            return signature.decode(body)
+        return values.from_result(body) if body else {}
+
+    @cached_property
+    def result(self) -> Any:
+        """The result, decoded like `arguments`; None unless the run succeeded. A workflow's is plain JSON."""
+        if self.status != "succeeded":
+            return None
+        if self.type == "steps":
+            words, upstream = self._words(), Upstream(self.status, self.execution, self.result_text, self.task_id)
+            return words.block(graph.upstream_result(words, upstream))
+        value = values.from_result(self._fetch_result() if self.result_text is None else self.result_text.encode())
+        signature = self._signature()
+        return signature.result(value) if signature else value
+
+    async def load(self) -> Outcome:
+        """Fetches large values in a thread, so that reading `arguments` or `result` does not block the event loop."""
+        await asyncio.to_thread(lambda: (self.arguments, self.result))
+        return self
+
+    def _signature(self) -> Signature | None:
+        return self.app.tasks[self.type].signature if self.app and self.type in self.app.tasks else None
+
+    def _words(self) -> Words:
+        return (self.app or graph._default_app()).client.words
+
+    def _fetch_payload(self) -> bytes:
+        words = self._words()
+        task = words.block(words.get(self.task_id)).message
+        # A later run whose payload was too large, although the task's is not, was triggered with its own payload.
+        is_small_text = len(task.payload) <= VALUE_BYTES_MAX and task.payload.isascii()
+        if task.type != self.type or (is_small_text and (self.run > 1 or task.revision > 1)):
+            raise Fail(f"the arguments of run {self.run} of task {self.task_id} are no longer stored")
+        return task.payload
+
+    def _fetch_result(self) -> bytes:
+        words = self._words()
+        found = words.block(words._call("GetExecution", w.GetExecutionRequest(id=self.execution), t.Execution))
+        if found.task_id != self.task_id:
+            raise Fail(f"execution {self.execution} is not of task {self.task_id}; check the app's server address")
+        return found.output

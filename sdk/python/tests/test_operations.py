@@ -1,0 +1,134 @@
+"""Queues, workers, updates, bulk actions and events, against a scheduler and against the answers of older nodes."""
+
+import asyncio
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+
+import dtask
+from dtask.errors import LEVEL_3_MARK, FieldError, refusal
+from dtask.nodes import Nodes
+from dtask.testing import Scheduler
+
+CALL = dtask.call("unhandled", order=7)
+
+
+def test_queue_is_counted_paused_and_purged(dtask_client: dtask.Client) -> None:
+    queue = dtask_client.queue("counted")
+    for delay in (None, None, "1h"):
+        dtask_client.submit(CALL, queue="counted", delay=delay)
+    other = dtask_client.submit(CALL, queue="uncounted")
+    queue.pause("maintenance")
+    counts = queue.counts(finished=False)
+    assert (counts.waiting, counts.ready, counts.running, counts.cancelled, counts.paused) == (1, 2, 0, None, True)
+    schedule = dtask_client.schedule("counted", CALL, every="1h", queue="counted")
+    assert queue.purge(dry_run=True) == dtask.BulkResult(3)
+    assert queue.purge() == dtask.BulkResult(3, done=3)
+    queue.resume()
+    assert (queue.counts().ready, queue.counts().cancelled, queue.counts().paused) == (0, 3, False)
+    assert [dtask_client.get(it).status for it in (other.id, schedule.id)] == ["ready", "waiting"]
+    dtask_client.delete(schedule.id)
+
+
+def test_limits_are_set_and_removed(dtask_scheduler: Scheduler) -> None:
+    async def main() -> None:
+        async with dtask.AsyncClient(dtask_scheduler.address) as client:
+            queue = client.queue("limited")
+            await queue.limit(concurrency=2, key_rate="10/1m", burst=5, ordered=True)
+            limits = (await queue.counts()).message
+            assert (limits.concurrency, limits.key_rate, limits.burst, limits.ordered) == (2, "10/1m", 5, True)
+            await queue.limit(ordered=False, reset=["concurrency"])
+            limits = (await queue.counts()).message
+            assert (limits.HasField("concurrency"), limits.key_rate, limits.ordered) == (False, "10/1m", False)
+
+    asyncio.run(main())
+
+
+def test_workers_are_listed(dtask_scheduler: Scheduler, dtask_client: dtask.Client) -> None:
+    app = dtask.App()
+    app.task("listed")(lambda: None)
+    with dtask_scheduler.working(app):
+        assert [(it.connected, it.running) for it in dtask_client.workers() if it.types == ("listed",)] == [(True, 0)]
+
+
+def test_update_changes_only_what_is_given(dtask_client: dtask.Client) -> None:
+    notify: Any = {"failure": "https://hooks.example/ops"}
+    id = dtask_client.submit(CALL, delay="1h", priority=1, tags={"a": "b"}, key="k", notify=notify).id
+    task = dtask_client.update(id, lost_retries=2, on_finish="record", tags={}, reset=["priority"], delay="2h")
+    stored = task.message
+    assert (stored.lost_retries, stored.on_finish, stored.tags, stored.priority) == (2, "record", {}, 5)
+    assert (stored.key, stored.notify, task.payload) == ("k", notify, {"order": 7})
+    task = dtask_client.update(id, dtask.call("other"), on_finish=False)
+    assert (task.type, task.payload, task.message.on_finish) == ("other", None, "")
+    assert dtask_client.update(id, lost_retries=3, reset=["notify"]).message.notify == {}
+    with pytest.raises(dtask.Conflict):
+        dtask_client.update(id, priority=2, revision=1)
+    with pytest.raises(ValueError, match="cannot both set and reset priority"):
+        dtask_client.update(id, priority=2, reset=["priority"])
+
+
+def test_bulk_action_selects_by_filter_or_by_id(dtask_client: dtask.Client) -> None:
+    ids = [dtask_client.submit(CALL, tags={"bulk": str(number % 2)}).id for number in range(4)]
+    assert dtask_client.bulk("cancel", tags={"bulk": "1"}).done == 2
+    assert [dtask_client.get(id).status for id in ids] == ["ready", "cancelled"] * 2
+    result = dtask_client.bulk("delete", ids=[ids[0], "no-such-task"])
+    assert (result.done, result.refused, type(result.errors["no-such-task"])) == (1, 1, dtask.NotFound)
+    assert dtask_client.bulk("delete", ids=[]) == dtask.BulkResult(0)
+
+
+@pytest.mark.parametrize("empty", [{"queue": ""}, {"status": []}, {"tags": {}}])
+def test_empty_filter_does_not_widen_a_bulk_action(dtask_client: dtask.Client, empty: Any) -> None:
+    with pytest.raises(ValueError, match="empty"):
+        dtask_client.bulk("delete", type="unhandled", **empty)
+    with pytest.raises(dtask.Invalid):
+        dtask_client.bulk("delete", dry_run=True)
+
+
+def test_events_of_a_queue_resume_after_a_restart_before_and_after_the_first_one() -> None:
+    with Scheduler() as scheduler, dtask.Client(scheduler.address, patience=30) as client:
+        events = client.events(queue="watched")
+        for id in ("first", "second"):
+            scheduler.stop()
+            scheduler.start()
+            client.submit(CALL, queue="unwatched")
+            client.submit(CALL, id=id, queue="watched")
+            client.cancel(id)
+            seen = next(it for it in events if it.status not in ("waiting", "ready") and it.run is None)
+            assert (seen.task_id, seen.type, seen.queue, seen.status) == (id, "unhandled", "watched", "cancelled")
+
+
+@pytest.fixture
+def old_client(monkeypatch: pytest.MonkeyPatch) -> Iterator[dtask.Client]:
+    """A client whose node answers as version 0.2.0 does."""
+
+    async def call(_: Nodes, method: str, request: Any, answer: Any, takes: float) -> Any:
+        if method.endswith("GetQueue"):
+            raise refusal("UNIMPLEMENTED", "")
+        if method.endswith(("SubmitTask", "UpdateTask")) and LEVEL_3_MARK in request.task.notify:
+            raise refusal("FIELD_INVALID", "invalid", (FieldError("notify", f'unknown event "{LEVEL_3_MARK}"'),))
+        return answer()
+
+    monkeypatch.setattr(Nodes, "call", call)
+    with dtask.Client() as client:
+        yield client
+
+
+@pytest.mark.parametrize(
+    "use",
+    [
+        lambda client: client.submit(CALL, unique="a"),
+        lambda client: client.submit(dtask.steps(dtask.step("a", CALL, lost_retries=0))),
+        lambda client: client.schedule("a", CALL, every="1h", on_failure="alert"),
+        lambda client: client.update("a", lost_retries=0),
+        lambda client: client.queue("a").counts(),
+        lambda client: client.queue("a").purge(),
+        lambda client: client.queue("a").limit(key_rate="1/1s"),
+        lambda client: client.queue("a").limit(burst=2),
+        lambda client: client.queue("a").limit(ordered=True),
+    ],
+)
+def test_older_node_does_not_ignore_a_feature(old_client: dtask.Client, use: Any) -> None:
+    old_client.submit(CALL, unique=None, on_finish=False)
+    with pytest.raises(dtask.Conflict, match="upgrade the cluster"):
+        use(old_client)
