@@ -7,5 +7,5 @@ import protobuf from 'protobufjs';
 const [folder, out] = process.argv.slice(2);
 const root = new protobuf.Root();
 root.resolvePath = (_, target) => join(folder, target.slice(target.indexOf('dtask/v1/')));
-root.loadSync(['dtask/v1/task.proto', 'dtask/v1/worker.proto']);
+root.loadSync(['dtask/v1/admin.proto', 'dtask/v1/task.proto', 'dtask/v1/worker.proto']);
 writeFileSync(out, `export const DESCRIPTOR: string = ${JSON.stringify(JSON.stringify(root))};\n`);

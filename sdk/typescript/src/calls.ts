@@ -33,6 +33,12 @@ export interface CallOptions {
 
 export const CALL: Known<CallOptions> = { signal: true };
 
+/** Answers the requests of all clients in place of a cluster. */
+export type Substitute = (method: Method<any, any>, request: Buffer) => Promise<Buffer>;
+
+/** Set by `inline` and `capture` of the testing module. */
+export const testing: { substitute?: Substitute | undefined } = {};
+
 export class Calls {
   readonly #nodes: Nodes;
 
@@ -48,6 +54,10 @@ export class Calls {
   ): Promise<Answer> {
     const until = performance.now() + PATIENCE + wait;
     let message = method.ask.encode(ask);
+    if (testing.substitute) {
+      signal?.throwIfAborted();
+      return method.answer.decode(await testing.substitute(method, message));
+    }
     /** An earlier sending may have been done. */
     let again = false;
     let pauses = 0;
@@ -105,18 +115,23 @@ export class Calls {
     ask: () => Draft<Ask>,
     { signal }: CallOptions = {},
   ): AsyncGenerator<Answer, void> {
+    if (testing.substitute) return yield await this.ask(method, ask(), { signal });
     let heard = performance.now();
     for (;;) {
       signal?.throwIfAborted();
       const server = this.#nodes.current;
       let stream: ClientReadableStream<Answer> | undefined;
+      let openedAt = Infinity;
       const end = () => stream?.cancel();
       signal?.addEventListener('abort', end, { once: true });
       const use = this.#nodes.use(server, 0);
       try {
         stream = (await use.connection).read(method, ask());
+        stream.once('metadata', () => (openedAt = performance.now()));
         // Its last word may come after the reader has left.
         stream.on('error', () => {});
+        // The signal may have been aborted while the connection was being opened.
+        signal?.throwIfAborted();
         for await (const answer of stream as AsyncIterable<Answer>) {
           heard = performance.now();
           yield answer;
@@ -126,6 +141,8 @@ export class Calls {
         signal?.throwIfAborted();
         const told = error instanceof Unreachable ? undefined : refusalOf(error as ServiceError);
         if (told && !isPassing(told)) throw told;
+        // A stream that was open but quiet has not used up the time for reconnecting.
+        if (performance.now() - openedAt > PAUSE_MAX) heard = performance.now();
         if (performance.now() - heard > PATIENCE) throw told ?? this.#unreachable(error as Error);
         this.#nodes.avoid(server);
       } finally {

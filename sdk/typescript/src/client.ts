@@ -1,36 +1,39 @@
 // What can be asked of a cluster: submit and schedule tasks, look at them, stop them, have their results.
 import { randomUUID } from 'node:crypto';
 import { CONNECT, OF_SCHEDULER, clusterOf, type Connect } from './access.js';
+import { SELECTION, act, filterOf } from './bulk.js';
+import type { BulkAction, BulkOptions, BulkResult, Selection } from './bulk.js';
 import { CALL, Calls, type CallOptions } from './calls.js';
+import { draft, hasSchema, nameOf, oneOff, refusal, sendBatch, withDefaults } from './drafts.js';
+import type { AnyType, BatchItem, OutputOf, TypeOf } from './drafts.js';
 import { DTaskError, TaskFailed, WaitTimeout } from './errors.js';
+import { watchEvents, type EventOptions, type Events } from './events.js';
 import { outputOf, workflowResult } from './final-steps.js';
-import { checkInput } from './input.js';
+import { hookFields, type Hooks } from './hooks.js';
 import type { Json } from './json.js';
 import { readLog, type LogOptions } from './logs.js';
 import { checkMiddleware, submit, withRegistered, type Middleware } from './middleware.js';
 import { checkOptions, defined, type Known } from './options.js';
+import { pages } from './pages.js';
+import { Queue, queueInfo, type QueueInfo, type WorkerInfo } from './queues.js';
 import { declareSchedule } from './schedules.js';
-import { checkWhen, specOf, type When } from './spec.js';
-import type { Steps } from './steps.js';
+import { checkWhen, type When } from './spec.js';
+import { Submitted } from './submitted.js';
 import { POLICIES, TRACE_CONTEXT, type Policies, type TraceContext } from './task-fields.js';
-import type { Task } from './task.js';
-import { micros, millis, optional, type Duration, type Moment } from './times.js';
-import { encode, serialize, type Place } from './values.js';
-import { executionInfo, resultOf, runInfo, stepInfo, taskInfo } from './views.js';
-import type { Execution, RunInfo, StepInfo, TaskInfo, TaskStatus } from './views.js';
-import type { Draft } from './wire/message.js';
-import {
-  TaskService as service,
-  type ListTasksRequest,
-  type Task as StoredTask,
-  type TaskSpec,
-} from './wire/schema.js';
+import { millis, optional, type Duration, type Moment } from './times.js';
+import { update, type UpdateOptions } from './update.js';
+import { encode } from './values.js';
+import { executionInfo, progressInfo, resultOf, runInfo, stepInfo, taskInfo } from './views.js';
+import type { Execution, Progress, RunInfo, StepInfo, TaskInfo } from './views.js';
+import { QueueService, TaskService as service, WorkerAdminService } from './wire/schema.js';
+import type { Run as StoredRun, Task as StoredTask } from './wire/schema.js';
 import { waitingForTask } from './worker/capture.js';
 
 /** One answer waits this long at most; then it is asked again. */
 const WAIT_MAX = 30_000;
 
-export interface ClientOptions extends Connect {
+/** The hooks apply to every task and schedule of this client, unless it sets that hook itself or to `null`. */
+export interface ClientOptions extends Connect, Hooks {
   /** Wraps each submit, inside the middleware of `use`. The first entry is the outermost. */
   middleware?: Middleware[];
 }
@@ -54,75 +57,33 @@ export interface ResultOptions extends CallOptions {
 }
 
 /** Which tasks are listed. */
-export interface Filter extends CallOptions {
-  status?: TaskStatus | TaskStatus[];
-  type?: string;
-  queue?: string;
-  name?: string;
-  owner?: string;
-  tags?: Record<string, string>;
-  /** Whose id or name begins like this. */
-  prefix?: string;
-  createdAfter?: Moment;
-  createdBefore?: Moment;
-  /** `true` selects schedules that have not ended, and `false` selects one-off tasks. */
-  recurring?: boolean;
-  /** Only schedules that failed since they last succeeded. */
-  failing?: boolean;
+export interface Filter extends Selection, CallOptions {
   /** With what their functions get. */
   withInput?: boolean;
 }
 
-const CLIENT: Known<ClientOptions> = { ...CONNECT, middleware: '[tracing()]' };
+const CLIENT: Known<ClientOptions> = {
+  ...CONNECT,
+  middleware: '[tracing()]',
+  onFinish: true,
+  onFailure: true,
+};
 const SCHEDULE: Known<ScheduleOptions> = { ...POLICIES, ...CALL };
 const BATCH: Known<BatchOptions> = { ...SCHEDULE, ...TRACE_CONTEXT };
 const SUBMIT: Known<SubmitOptions> = { id: true, at: true, in: true, ...BATCH };
 const RESULT: Known<ResultOptions> = { run: true, timeout: true, ...CALL };
-const FILTER: Known<Filter> = {
-  status: true,
+const ITEM: Known<BatchItem> = {
   type: true,
-  queue: true,
-  name: true,
-  owner: true,
-  tags: POLICIES.tags,
-  prefix: true,
-  createdAfter: true,
-  createdBefore: true,
-  recurring: true,
-  failing: true,
-  withInput: true,
-  ...CALL,
+  input: true,
+  id: true,
+  at: true,
+  in: true,
+  ...POLICIES,
+  ...TRACE_CONTEXT,
 };
+const FILTER: Known<Filter> = { ...SELECTION, withInput: true, ...CALL };
 /** Fields of the request that `list` passes on, although its types do not offer them. */
 const LIST_FIELDS = ['orderBy', 'pageSize', 'stale'];
-
-/** An accepted task. */
-export class Submitted<Output = unknown> {
-  readonly id: string;
-  /** False when the same task had been accepted before. */
-  readonly created: boolean;
-  readonly #client: Client;
-
-  constructor(client: Client, { id, created }: { id: string; created: boolean }) {
-    this.#client = client;
-    this.id = id;
-    this.created = created;
-  }
-
-  /** Waits for its end: what the function returned, or `TaskFailed`. */
-  result(options?: ResultOptions): Promise<Output> {
-    return this.#client.result<Output>(this.id, options);
-  }
-
-  /** Waits for a workflow's end and returns the result of its final step. See `Client.lastResult`. */
-  lastResult<Last = unknown>(options?: ResultOptions): Promise<Last> {
-    return this.#client.lastResult<Last>(this.id, options);
-  }
-}
-
-/** A task type: by its function, or by its name where the function is not at hand. Or steps, without input. */
-type TypeOf<Input, Output> =
-  Task<Input, Output, never> | string | (Pick<Steps, 'steps'> & Partial<Pick<Steps, 'checks'>>);
 
 /** The connections of a client, for the SDK's own requests. */
 export let callsOf: (client: Client) => Calls;
@@ -130,6 +91,7 @@ export let callsOf: (client: Client) => Calls;
 export class Client {
   readonly #calls: Calls;
   readonly #middleware: readonly Middleware[];
+  readonly #hooks: Hooks;
 
   static {
     callsOf = (client) => client.#calls;
@@ -139,6 +101,8 @@ export class Client {
     checkOptions('Client', options, CLIENT, OF_SCHEDULER);
     this.#calls = new Calls(clusterOf(options));
     this.#middleware = checkMiddleware(options.middleware);
+    this.#hooks = defined({ onFinish: options.onFinish, onFailure: options.onFailure }) as Hooks;
+    hookFields('Client', this.#hooks);
   }
 
   /** Has a task run: now, or as the options say. It is on the disks of a majority when this resolves. */
@@ -150,13 +114,16 @@ export class Client {
     checkOptions('submit', given, SUBMIT, this.#leftToMiddleware(given));
     // An id makes a resend harmless. A `requestId` would too, but it costs the cluster a second commit.
     const generatedId = randomUUID();
-    const request = { type: nameOf(type), inputs: [input], options: withDefaults(type, given), generatedId };
+    const request = {
+      type: nameOf(type),
+      inputs: [input],
+      options: withDefaults(type, this.#hooks, given),
+      generatedId,
+    };
     return submit(withRegistered(this.#middleware), request, async (options) => {
-      const { id = generatedId, at, in: delay, signal, traceparent, tracestate, ...policies } = options;
-      const isNow = (at ?? delay ?? undefined) === undefined;
-      const when = isNow ? undefined : checkWhen('submit', { at, in: delay });
+      const { id = generatedId, in: delay, signal } = options;
       const place = { type: request.type, name: 'input' };
-      const task = Object.assign(draft(type, input, place, policies, when), { id, traceparent, tracestate });
+      const task = Object.assign(oneOff('submit', type, input, place, options), { id });
       const error = hasSchema(type) && (await refusal(type, input, place, task));
       if (error) throw error;
       // With the delay itself, the cluster recognizes a repeat although its start time is later.
@@ -173,28 +140,42 @@ export class Client {
   ): Promise<(Submitted<Json<Output>> | DTaskError)[]> {
     checkOptions('submitMany', given, BATCH, this.#leftToMiddleware(given));
     const requestId = randomUUID();
-    const request = { type: nameOf(type), inputs, options: withDefaults(type, given) };
-    return submit(withRegistered(this.#middleware), request, async (options) => {
-      const { signal, traceparent, tracestate, ...policies } = options;
-      const place = (index: number) => ({ type: request.type, name: 'input', index });
-      const specs = inputs.map((it, at) =>
-        Object.assign(draft(type, it, place(at), policies), { traceparent, tracestate }),
-      );
-      const errors = hasSchema(type)
-        ? await Promise.all(specs.map((it, at) => refusal(type, inputs[at]!, place(at), it)))
-        : [];
-      const tasks = specs.filter((_, at) => !errors[at]);
-      if (tasks.length === 0 && specs.length > 0) return errors as DTaskError[];
-      const { results } = await this.#calls.ask(service.submitTasks, { tasks, requestId }, { signal });
-      let answered = 0;
-      return specs.map((_, at) => {
-        if (errors[at]) return errors[at];
-        const { accepted, error } = results[answered++] ?? {};
-        if (accepted) return new Submitted<Json<Output>>(this, accepted);
-        const { reason = 'INTERNAL', detail = '', errors: fields, retryAfter } = error ?? {};
-        return new DTaskError(reason as DTaskError['reason'], detail, fields, retryAfter);
-      });
+    const request = { type: nameOf(type), inputs, options: withDefaults(type, this.#hooks, given) };
+    return submit(withRegistered(this.#middleware), request, async ({ signal, ...options }) => {
+      checkOptions(`task ${request.type}`, options, BATCH);
+      const items = inputs.map((input) => ({ type, input, options }));
+      return this.#handles(await sendBatch(this.#calls, items, { requestId, signal }));
     });
+  }
+
+  /**
+   * Submits up to 10,000 tasks, each with its own type, id and options. Each is accepted or refused by itself,
+   * in order. An item's options override those of the batch, except that tags are merged.
+   */
+  async submitBatch<Types extends readonly AnyType[]>(
+    items: readonly [...{ [At in keyof Types]: BatchItem<Types[At]> }],
+    given: BatchOptions = {},
+  ): Promise<{ -readonly [At in keyof Types]: Submitted<Json<OutputOf<Types[At]>>> | DTaskError }> {
+    checkOptions('submitBatch', given, BATCH, this.#leftToMiddleware(given));
+    const list = items as readonly BatchItem[];
+    for (const [at, item] of list.entries()) {
+      checkOptions(`submitBatch: item ${at}`, item, ITEM);
+      if (!item?.type) throw new TypeError(`submitBatch: item ${at} has no type; pass { type, input }`);
+    }
+    const requestId = randomUUID();
+    const request = { type: 'batch', inputs: list.map(({ input }) => input), options: given };
+    return submit(withRegistered(this.#middleware), request, async ({ signal, ...shared }) => {
+      const resolved = list.map(({ type, input, ...own }) => {
+        const defaults = withDefaults<Policies>(type, this.#hooks, {});
+        const tags = { ...defaults.tags, ...shared.tags, ...own.tags };
+        return { type, input, options: { ...defaults, ...defined(shared), ...defined(own), tags } };
+      });
+      return this.#handles(await sendBatch(this.#calls, resolved, { requestId, signal }));
+    }) as never;
+  }
+
+  #handles<Output>(results: Awaited<ReturnType<typeof sendBatch>>): (Submitted<Output> | DTaskError)[] {
+    return results.map((it) => (it instanceof DTaskError ? it : new Submitted(this, it)));
   }
 
   /**
@@ -212,7 +193,7 @@ export class Client {
     const { signal, ...policies } = options;
     const place = { type: nameOf(type), name: 'input' };
     const times = checkWhen(`schedule ${id}`, when);
-    const task = { ...draft(type, input, place, withDefaults(type, policies), times), id };
+    const task = { ...draft(type, input, place, withDefaults(type, this.#hooks, policies), times), id };
     const error = hasSchema(type) && (await refusal(type, input, place, task));
     if (error) throw error;
     return new Submitted(this, { id, created: await declareSchedule(this.#calls, task, { signal }) });
@@ -259,14 +240,14 @@ export class Client {
   async wait(id: string, options: ResultOptions = {}): Promise<RunInfo> {
     checkOptions('wait', options, RESULT);
     const [run] = await this.#ended(id, options);
-    return run;
+    return runInfo(run);
   }
 
   async #ended(
     id: string,
     { run, timeout, signal }: ResultOptions,
     includeExecution = false,
-  ): Promise<[run: RunInfo, task: StoredTask, output?: Uint8Array | undefined]> {
+  ): Promise<[run: StoredRun, task: StoredTask, output?: Uint8Array | undefined]> {
     const until = timeout === undefined ? Infinity : performance.now() + millis(timeout);
     for (;;) {
       const wait = Math.max(0, Math.min(WAIT_MAX, until - performance.now()));
@@ -275,9 +256,9 @@ export class Client {
       const { done, task, execution } = await waitingForTask(answer);
       if (done && task?.lastRun) {
         if (run === undefined || task.lastRun.run === run) {
-          return [runInfo(task.lastRun), task, execution?.output];
+          return [task.lastRun, task, execution?.output];
         }
-        for await (const it of this.runs(id, { signal })) if (it.run === run) return [it, task];
+        for await (const it of this.#runs(id, { signal })) if (it.run === run) return [it, task];
       }
       if (done) throw new TaskFailed(id, run ?? 0, 'cancelled', 'the task never ran');
       if (performance.now() >= until) throw new WaitTimeout(`timed out waiting for task ${id} to finish`);
@@ -287,6 +268,19 @@ export class Client {
   async get(id: string, options?: CallOptions): Promise<TaskInfo> {
     checkOptions('get', options, CALL);
     return taskInfo(await this.#calls.ask(service.getTask, { id }, options));
+  }
+
+  /** The progress of the task's latest attempt, or `undefined` if that has reported none. */
+  async progress<Data = unknown>(id: string, options?: CallOptions): Promise<Progress<Data> | undefined> {
+    checkOptions('progress', options, CALL);
+    const ask = { taskId: id, orderBy: 'id desc', pageSize: 1, view: 'brief' as const };
+    const [latest] = (await this.#calls.ask(service.listExecutions, ask, options)).executions;
+    return latest?.progress ? (progressInfo(latest.progress) as Progress<Data>) : undefined;
+  }
+
+  /** Changes a schedule, or a one-off task that has not started. Options that are left out keep their values. */
+  async update(id: string, changes: UpdateOptions): Promise<TaskInfo> {
+    return taskInfo(await update(this.#calls, id, changes));
   }
 
   /** Ends a task, or one run of a schedule. What runs is asked to end; this does not wait for that. */
@@ -344,19 +338,8 @@ export class Client {
   /** Tasks that match, the newest first. */
   async *list(options: Filter = {}): AsyncGenerator<TaskInfo, void> {
     checkOptions('list', options, FILTER, LIST_FIELDS);
-    const { signal, ...filter } = options;
-    if (filter.recurring === false && filter.failing)
-      throw new TypeError('list: failing selects only schedules, but recurring is false; pass only one');
-    const { status = [], tags = {}, createdAfter, createdBefore, withInput, ...others } = filter;
-    const ask: Draft<ListTasksRequest> = {
-      ...others,
-      status: [status].flat(),
-      tag: Object.entries(defined(tags)).map(([name, value]) => `${name}=${value}`),
-      createdAfter: optional(micros, createdAfter),
-      createdBefore: optional(micros, createdBefore),
-      view: withInput ? 'full' : 'brief',
-      oneOff: filter.recurring === false,
-    };
+    const { signal, withInput, ...selection } = options;
+    const ask = { ...filterOf('list', selection), view: withInput ? 'full' : 'brief' } as const;
     yield* pages(async (pageToken) => {
       const page = await this.#calls.ask(service.listTasks, { ...ask, pageToken }, { signal });
       // Nodes of version 0.2.0 ignore `oneOff`.
@@ -368,10 +351,14 @@ export class Client {
   /** The runs of a task, the latest first. */
   async *runs(id: string, options?: CallOptions): AsyncGenerator<RunInfo, void> {
     checkOptions('runs', options, CALL);
-    yield* pages(async (pageToken) => {
+    for await (const run of this.#runs(id, options)) yield runInfo(run);
+  }
+
+  #runs(id: string, options?: CallOptions): AsyncGenerator<StoredRun, void> {
+    return pages(async (pageToken) => {
       const ask = { taskId: id, orderBy: 'run desc', pageToken };
       const page = await this.#calls.ask(service.listRuns, ask, options);
-      return { ...page, items: page.runs.map(runInfo) };
+      return { ...page, items: page.runs };
     });
   }
 
@@ -404,6 +391,36 @@ export class Client {
     return readLog(this.#calls, id, options);
   }
 
+  /**
+   * Applies an action to all tasks that match, including schedules unless `recurring` is false. Without a
+   * `status`, `retry` selects failed tasks, `delete` selects all, and the others select unfinished tasks.
+   */
+  bulk(action: BulkAction, filter: Selection, options: BulkOptions = {}): Promise<BulkResult> {
+    return act(this.#calls, action, filter, options);
+  }
+
+  /** The queue with this name, for counts, pauses, limits and purges. */
+  queue(name: string): Queue {
+    return new Queue(this.#calls, name);
+  }
+
+  /** The queues that are paused, have a limit, or have ready or running runs. */
+  async queues(options?: CallOptions): Promise<QueueInfo[]> {
+    checkOptions('queues', options, CALL);
+    return (await this.#calls.ask(QueueService.listQueues, {}, options)).queues.map(queueInfo);
+  }
+
+  /** The workers of the cluster, sorted by name. */
+  async workers(options?: CallOptions): Promise<WorkerInfo[]> {
+    checkOptions('workers', options, CALL);
+    return (await this.#calls.ask(WorkerAdminService.listWorkers, {}, options)).workers;
+  }
+
+  /** Streams status changes until you leave the loop. After a lost connection, it resumes without a gap. */
+  events(options?: EventOptions): Events {
+    return watchEvents(this.#calls, options);
+  }
+
   /** Ends its connections. A program that does not call it ends all the same. */
   close(): void {
     this.#calls.close();
@@ -420,60 +437,4 @@ export function sharedClient(): Client {
 export function noSingleResult(id: string): string {
   const advice = 'use client.wait(id), then client.steps(id) and client.output(step.execution)';
   return `task ${id} succeeded, but it is a broadcast and has one result per worker; ${advice}`;
-}
-
-function draft<Input, Output>(
-  type: TypeOf<Input, Output>,
-  input: Input,
-  place: Place,
-  policies: Policies,
-  when?: When,
-): Draft<TaskSpec> {
-  // A schema may restore what JSON changes, so `refusal` reports the changes in its input.
-  const payload = hasSchema(type) ? serialize(input, place) : encode(input, place);
-  const spec = specOf(place.type, payload, policies, when);
-  return typeof type !== 'string' && 'steps' in type ? { ...spec, steps: type.steps } : spec;
-}
-
-function nameOf<Input, Output>(type: TypeOf<Input, Output>): string {
-  return typeof type === 'string' ? type : 'steps' in type ? 'steps' : type.type;
-}
-
-function withDefaults<Input, Output, Options extends Policies>(
-  type: TypeOf<Input, Output>,
-  options: Options,
-): Options {
-  return typeof type === 'string' || 'steps' in type ? options : { ...type.policies, ...defined(options) };
-}
-
-function hasSchema<Input, Output>(type: TypeOf<Input, Output>): boolean {
-  return typeof type !== 'string' && ('steps' in type || type.schema !== undefined);
-}
-
-/** The error for an input that does not fit the schema of its task, or of a step. */
-async function refusal<Input, Output>(
-  type: TypeOf<Input, Output>,
-  input: Input,
-  place: Place,
-  { payload }: Draft<TaskSpec>,
-): Promise<DTaskError | undefined> {
-  if (typeof type === 'string') return undefined;
-  if ('steps' in type) return (await Promise.all(type.checks?.map((check) => check()) ?? [])).find(Boolean);
-  return checkInput(place, type.schema, input, payload!);
-}
-
-/** The items of all pages. It warns after the last one if some may be missing. */
-async function* pages<Item>(
-  read: (pageToken: string) => Promise<{ items: Item[]; nextPageToken: string; partial: boolean }>,
-): AsyncGenerator<Item, void> {
-  let next = '';
-  let partial = false;
-  do {
-    const page = await read(next);
-    yield* page.items;
-    next = page.nextPageToken;
-    partial ||= page.partial;
-  } while (next);
-  const detail = 'the list may be incomplete, because the history database is unavailable or behind';
-  if (partial) process.emitWarning(detail, { code: 'HISTORY_UNAVAILABLE' });
 }

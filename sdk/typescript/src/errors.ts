@@ -1,5 +1,6 @@
 // What can go wrong when the cluster is asked, and whose move it is.
 import { status as codes, type Metadata, type ServiceError } from '@grpc/grpc-js';
+import { splitError } from './error-class.js';
 import { millis, type Duration } from './times.js';
 import { Error as Refusal, Status } from './wire/schema.js';
 
@@ -83,16 +84,22 @@ export class DTaskError extends Error {
 /** A task that was waited for did not succeed. */
 export class TaskFailed extends Error {
   override readonly name = 'TaskFailed';
+  /** The error of its last attempt, or why it was skipped. */
+  readonly detail: string;
+  /** The class of the error that a TypeScript handler threw, unless that is `Error` or `Fail` itself. */
+  readonly errorClass: string | undefined;
 
   constructor(
     readonly taskId: string,
     readonly run: number,
     /** How it ended. */
     readonly status: 'failed' | 'cancelled' | 'skipped',
-    /** The error of its last attempt, or why it was skipped. */
-    readonly detail: string,
+    detail: string,
   ) {
-    super(`task ${taskId}, run ${run}: ${status}${detail && `: ${detail}`}`);
+    const { error, errorClass } = splitError(detail);
+    super(`task ${taskId}, run ${run}: ${status}${error && `: ${error}`}`);
+    this.detail = error;
+    this.errorClass = errorClass;
   }
 }
 
@@ -114,18 +121,64 @@ export class Again extends Error {
 
   constructor(after: Duration) {
     super(`requested to run again after ${after}`);
-    this.after = Math.max(0, millis(after));
-    if (!Number.isSafeInteger(this.after))
-      throw new TypeError(`invalid duration ${after}; use a value such as 1h30m, 250ms or 7d`);
+    this.after = delayOf(after);
   }
+}
+
+/** Thrown by a handler to fail its attempt and choose the delay before the retry. Unlike `Again`, it uses a retry. */
+export class Retry extends Error {
+  override readonly name = 'Retry';
+  /** In milliseconds. */
+  readonly after: number;
+
+  /** The message of `cause`, if there is one, becomes the attempt's error. */
+  constructor(after: Duration, options?: { cause?: unknown }) {
+    super(
+      options?.cause instanceof Error ? options.cause.message : `requested a retry after ${after}`,
+      options,
+    );
+    this.after = delayOf(after);
+  }
+}
+
+function delayOf(after: Duration): number {
+  const delay = Math.max(0, millis(after));
+  if (Number.isSafeInteger(delay)) return delay;
+  throw new TypeError(`invalid duration ${after}; use a value such as 1h30m, 250ms or 7d`);
+}
+
+/** An entry of `notify` that new nodes drop, and that nodes of version 0.2.0 and older refuse. */
+export const LEVEL_3_MARK = 'needs_dtask_0.3.0';
+
+/** The error for a node that is too old. `action` completes "it cannot". */
+export function needsUpgrade(action: string): DTaskError {
+  const detail = `the node runs DTask 0.2.0 or older, so it cannot ${action}`;
+  return new DTaskError(
+    'FEATURE_LEVEL_TOO_LOW',
+    detail,
+    [],
+    undefined,
+    'upgrade the cluster to 0.3.0 or later',
+  );
+}
+
+/** Converts the protocol's form of an error. */
+export function errorOf(error: {
+  reason: string;
+  detail: string;
+  errors: FieldError[];
+  retryAfter?: number;
+}): DTaskError {
+  if (error.errors.some(({ field, detail }) => field === 'notify' && detail.includes(LEVEL_3_MARK))) {
+    return needsUpgrade('apply unique keys, hooks or lostRetries');
+  }
+  return new DTaskError(error.reason as Reason, error.detail, error.errors, error.retryAfter);
 }
 
 /** What a node says about its refusal. `undefined` when it was not a node that spoke, but the transport. */
 export function refusalOf(error: ServiceError): DTaskError | undefined {
   const told = refusalIn(error.metadata);
-  if (told) {
-    return new DTaskError(told.reason as Reason, told.detail, told.errors, told.retryAfter);
-  }
+  if (told) return errorOf(told);
   // A node with a key says so by HTTP/2's word alone to those who do not encrypt.
   if (error.code === codes.PERMISSION_DENIED || error.code === codes.UNAUTHENTICATED) {
     return new DTaskError('UNAUTHENTICATED', 'this cluster requires an access token');

@@ -1,11 +1,12 @@
 // Middleware: code that runs around each submit and around each attempt.
-import type { SubmitOptions, Submitted } from './client.js';
+import type { SubmitOptions } from './client.js';
 import type { DTaskError } from './errors.js';
+import type { Submitted } from './submitted.js';
 import type { Context } from './task.js';
 
-/** One call of `submit` or `submitMany`, as middleware sees it. */
+/** One call of `submit`, `submitMany` or `submitBatch`, as middleware sees it. */
 export interface Submission {
-  /** The task type, or `steps` for a workflow. */
+  /** The task type, `steps` for a workflow, or `batch` for `submitBatch`, whose `options` are the shared ones. */
   readonly type: string;
   /** The task's id, which is generated unless `options.id` is set. It is `undefined` for a batch. */
   readonly id: string | undefined;

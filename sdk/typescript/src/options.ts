@@ -64,3 +64,8 @@ function isRecord(value: unknown): value is Record<string, unknown> {
 function brief(value: unknown): string {
   return typeof value === 'string' ? 'a string' : inspect(value, { depth: -1 });
 }
+
+/** The protocol's name of a field, such as `key_rate` for `keyRate`. */
+export function snakeCase(name: string): string {
+  return name.replace(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`);
+}

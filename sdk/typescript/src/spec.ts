@@ -1,6 +1,8 @@
 // Checks the options of a task, and converts them to the protocol's TaskSpec.
+import { LEVEL_3_MARK } from './errors.js';
+import { hookFields } from './hooks.js';
 import { checkOptions, defined, warnIgnored, type Known } from './options.js';
-import { BACKOFF, CRON, FIELDS, INTERVAL, POLICIES } from './task-fields.js';
+import { BACKOFF, CRON, FIELDS, INTERVAL, LEVEL_3, POLICIES } from './task-fields.js';
 import type { Cron, Interval, Policies } from './task-fields.js';
 import { micros, millis, type Duration, type Moment } from './times.js';
 import type { Draft } from './wire/message.js';
@@ -52,11 +54,22 @@ export function checkWhen(call: string, when: unknown): When {
 export function specOf(type: string, payload: Buffer, policies: Policies, when?: When): Draft<TaskSpec> {
   checkOptions(`task ${type}`, policies, POLICIES);
   checkOptions(`backoff of task ${type}`, policies.backoff, BACKOFF);
+  if (policies.unique === '')
+    throw new TypeError(`task ${type}: unique is empty; pass a key, or leave it out`);
   const spec: Draft<TaskSpec> = { type, payload };
   setFields(spec, policies, POLICIES);
+  if (spec.onFinish !== undefined || spec.onFailure !== undefined)
+    Object.assign(spec, hookFields(`task ${type}`, policies));
   setFields(spec, policies.backoff, BACKOFF, 'backoff.');
   if (when && 'in' in when) spec.at = (Date.now() + millis(when.in)) * 1_000;
   else setFields(spec, when, WHEN);
+  return spec;
+}
+
+/** Makes an older node refuse the spec if it has a field that such a node would ignore. */
+export function markLevel(spec: Draft<TaskSpec>): Draft<TaskSpec> {
+  const isNew = (part: Record<string, unknown>) => LEVEL_3.some((field) => (part[field] ?? '') !== '');
+  if (isNew(spec) || spec.steps?.some(isNew)) spec.notify = { ...spec.notify, [LEVEL_3_MARK]: '' };
   return spec;
 }
 

@@ -1,9 +1,10 @@
 // A task that is made of others, each of which begins when those before it have ended.
-import { sharedClient, type ScheduleOptions, type SubmitOptions, type Submitted } from './client.js';
+import { sharedClient, type ScheduleOptions, type SubmitOptions } from './client.js';
 import type { DTaskError } from './errors.js';
 import { checkInput } from './input.js';
 import { checkOptions, defined } from './options.js';
 import { specOf, type When } from './spec.js';
+import type { Submitted } from './submitted.js';
 import { POLICIES, STEP_POLICIES, type Policies, type StepPolicies } from './task-fields.js';
 import type { Task } from './task.js';
 import { serialize } from './values.js';
@@ -39,7 +40,7 @@ export class Steps<Name extends string = never> {
     const own = typeof type === 'string' ? { type, policies: {}, schema: undefined } : type;
     const policies: Policies = { ...own.policies, ...options };
     const whole =
-      OF_THE_WHOLE.find((option) => policies[option as keyof Policies] !== undefined) ??
+      OF_THE_WHOLE.find((option) => (policies[option as keyof Policies] ?? undefined) !== undefined) ??
       LABELS.find((option) => option in options);
     if (whole)
       throw new TypeError(`step ${name}: ${whole} is not a step option; pass it to submit() or schedule()`);

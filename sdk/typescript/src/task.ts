@@ -1,14 +1,23 @@
 // A task type as a function: whoever has it can run it, submit it and schedule it.
 import type { StandardSchemaV1 } from '@standard-schema/spec';
 import type { CallOptions } from './calls.js';
-import type { Client, ScheduleOptions, SubmitOptions, Submitted } from './client.js';
+import type { Client, ScheduleOptions, SubmitOptions } from './client.js';
 import { sharedClient } from './client.js';
+import { hookFields } from './hooks.js';
 import { checkSchema } from './input.js';
 import type { Json } from './json.js';
 import { checkOptions } from './options.js';
 import type { When } from './spec.js';
+import type { Submitted } from './submitted.js';
 import { POLICIES, type Policies } from './task-fields.js';
 
+const TASK = {
+  ...POLICIES,
+  client: true,
+  schema: true,
+  retryOn: '[TypeError]',
+  noRetryOn: '[TypeError]',
+} as const;
 const SUBMIT_ONLY = ['id', 'at', 'in', 'signal', 'traceparent', 'tracestate'];
 
 /** What a function learns about the attempt that it is. */
@@ -47,8 +56,11 @@ export interface Context {
   saved: unknown;
   /** Keeps up to 16 KiB of JSON for the next attempt of this run. After a crash that may get one some 10 s older. */
   save(value: unknown): void;
-  /** Says how far it has come, from 0 to 100. It is cheap: only the latest leaves, with the next heartbeat. */
-  progress(percent: number, note?: string): void;
+  /**
+   * Reports progress from 0 to 100, with up to 4 KiB of JSON in `data`. Clients see it within a second, and the
+   * last value is kept when the attempt ends. It is cheap, because only the latest value is sent.
+   */
+  progress(percent: number, note?: string, data?: unknown): void;
 }
 
 /** How a step or a task ended that this one waited for. */
@@ -56,6 +68,10 @@ export interface Upstream {
   status: 'succeeded' | 'failed' | 'skipped' | 'cancelled';
   /** Its last attempt, if it ran. */
   execution: number | undefined;
+  /** Set if it did not succeed. For a skipped step, it is the error of the step whose failure caused the skip. */
+  error?: string;
+  /** See `TaskFailed.errorClass`. */
+  errorClass?: string;
   /** What it returned. Throws `Fail` when that was too large to be handed on: `client.output` reads it then. */
   readonly value: unknown;
   /**
@@ -80,8 +96,18 @@ export class Stopped extends Error {
 /** The function of a task. `Fail` fails for good; after any other error the attempt is repeated. */
 export type Run<Input, Output> = (input: Input, context: Context) => Output | Promise<Output>;
 
+type ErrorClass = abstract new (...parameters: any[]) => unknown;
+
+/** Which of a handler's errors are retried. `Fail`, `Retry`, timeouts and lost attempts are not affected. */
+export interface RetryRules {
+  /** Only errors of these classes and their subclasses are retried. Default: all errors. */
+  retryOn?: readonly ErrorClass[] | undefined;
+  /** Errors of these classes and their subclasses are not retried, even if `retryOn` includes them. */
+  noRetryOn?: readonly ErrorClass[] | undefined;
+}
+
 /** How a task type runs unless a submit says otherwise, and by which client it is submitted. */
-export interface TaskOptions extends Policies {
+export interface TaskOptions extends Policies, RetryRules {
   /** Default: one that the environment describes. */
   client?: Client;
 }
@@ -91,6 +117,9 @@ export interface Runnable {
   readonly type: string;
   readonly run: Run<any, unknown>;
   readonly schema?: StandardSchemaV1 | undefined;
+  readonly retryRules?: RetryRules | undefined;
+  /** For a hook, the client that fetches a large input or result. Default: the worker's cluster and access. */
+  readonly client?: Client | undefined;
 }
 
 /** A task type and its function. Callers pass `Input`, and a schema converts it to the handler's `Parsed`. */
@@ -104,6 +133,7 @@ export class Task<Input, Output, Parsed = Input> {
     readonly policies: Policies,
     readonly client: Client | undefined,
     readonly schema?: StandardSchemaV1 | undefined,
+    readonly retryRules?: RetryRules | undefined,
   ) {}
 
   /** Has the cluster run it: now, or as the options say. */
@@ -143,8 +173,14 @@ export function task(
   options: TaskOptions & { schema?: StandardSchemaV1 } = {},
 ): Task<unknown, unknown> {
   // The options of a submit work as defaults too, although the types do not offer them.
-  checkOptions(`task ${type}`, options, { ...POLICIES, client: true, schema: true }, SUBMIT_ONLY);
-  const { client, schema, ...policies } = options;
+  checkOptions(`task ${type}`, options, TASK, SUBMIT_ONLY);
+  const { client, schema, retryOn, noRetryOn, ...policies } = options;
   checkSchema(type, schema);
-  return new Task(type, run, policies, client, schema);
+  hookFields(`task ${type}`, policies);
+  for (const [name, classes] of Object.entries({ retryOn, noRetryOn })) {
+    if (classes?.some((it) => typeof it !== 'function' || !it.prototype)) {
+      throw new TypeError(`task ${type}: ${name} must list error classes, such as [TypeError]`);
+    }
+  }
+  return new Task(type, run, policies, client, schema, { retryOn, noRetryOn });
 }

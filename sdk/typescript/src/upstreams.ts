@@ -1,6 +1,7 @@
 // The outcomes of the steps and tasks that an attempt has waited for.
 import { CALL, type CallOptions } from './calls.js';
 import { Client, callsOf, noSingleResult } from './client.js';
+import { splitError } from './error-class.js';
 import { Fail } from './errors.js';
 import { workflowResult, type StepRow } from './final-steps.js';
 import { checkOptions } from './options.js';
@@ -10,7 +11,7 @@ import { valueOf } from './views.js';
 import { TaskService as service } from './wire/schema.js';
 
 /** An upstream as an assignment has it. `output` is missing if it is too large. */
-type Passed = Pick<Upstream, 'status' | 'execution'> & { output?: string };
+type Passed = Pick<Upstream, 'status' | 'execution' | 'error'> & { output?: string };
 
 /** Reads the upstreams of an assignment for a task of this type. */
 export function upstreamsOf(bytes: Uint8Array, type: string): Record<string, Upstream> {
@@ -18,7 +19,7 @@ export function upstreamsOf(bytes: Uint8Array, type: string): Record<string, Ups
   return Object.fromEntries(Object.entries(passed).map(([name, it]) => [name, upstream(name, it, type)]));
 }
 
-function upstream(name: string, { status, execution, output }: Passed, type: string): Upstream {
+function upstream(name: string, { status, execution, output, error }: Passed, type: string): Upstream {
   const read = (text: string) => valueOf(Buffer.from(text), { type, name: pathText('upstreams', [name]) });
   const result = async (client: Client, options: CallOptions = {}): Promise<unknown> => {
     if (!(client instanceof Client)) throw new TypeError('result: pass a Client, as in result(new Client())');
@@ -36,6 +37,7 @@ function upstream(name: string, { status, execution, output }: Passed, type: str
   const data = {
     status,
     execution,
+    ...(error !== undefined && splitError(error)),
     get value() {
       if (output !== undefined) return read(output);
       if (status !== 'succeeded') return undefined;

@@ -1,4 +1,5 @@
 // Tasks, runs and executions as the cluster tells them, in JavaScript's types.
+import { splitError } from './error-class.js';
 import { date } from './times.js';
 import { decode, type Place } from './values.js';
 import type * as wire from './wire/schema.js';
@@ -79,10 +80,19 @@ export interface Execution {
   status: ExecutionStatus;
   output: unknown;
   error: string;
-  /** While it runs, if its function has said so. */
-  progress?: { percent: number; note: string };
+  /** See `TaskFailed.errorClass`. */
+  errorClass?: string;
+  /** The last progress that its handler reported. */
+  progress?: Progress;
   startedAt?: Date;
   finishedAt?: Date;
+}
+
+/** The arguments of `context.progress`. */
+export interface Progress<Data = unknown> {
+  percent: number;
+  note: string;
+  data?: Data;
 }
 
 export function taskInfo(task: wire.Task): TaskInfo {
@@ -118,7 +128,7 @@ export function runInfo(run: wire.Run): RunInfo {
     run: run.run,
     cause: run.cause as RunInfo['cause'],
     status: run.status as TaskStatus,
-    reason: run.reason,
+    reason: splitError(run.reason).error,
     attempts: run.attempts,
     scheduledFor: date(run.scheduledFor),
     ...dates({ startedAt: run.startedAt, finishedAt: run.finishedAt }),
@@ -134,16 +144,24 @@ export function executionInfo(execution: wire.Execution): Execution {
     worker: execution.workerId,
     status: execution.status as ExecutionStatus,
     output: resultOf(execution.output),
-    error: execution.error,
-    ...(execution.progress && {
-      progress: { percent: execution.progress.percent, note: execution.progress.note },
-    }),
+    ...splitError(execution.error),
+    ...(execution.progress && { progress: progressInfo(execution.progress) }),
     ...dates({ startedAt: execution.startedAt, finishedAt: execution.finishedAt }),
   };
 }
 
+export function progressInfo({ percent, note, data }: Progress<Uint8Array>): Progress {
+  return { percent, note, ...(data?.length && { data: valueOf(data, { type: '', name: 'progress' }) }) };
+}
+
 export function stepInfo({ status, reason, after, taskId, executionId }: wire.StepState): StepInfo {
-  return { status: status as TaskStatus, reason, after, taskId, execution: executionId };
+  return {
+    status: status as TaskStatus,
+    reason: splitError(reason).error,
+    after,
+    taskId,
+    execution: executionId,
+  };
 }
 
 function waitInfo({ code, message, until }: wire.Wait): NonNullable<TaskInfo['wait']> {

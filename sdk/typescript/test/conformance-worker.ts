@@ -3,7 +3,7 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { openSync, writeSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { Again, Fail, Worker, task } from 'dtask';
+import { Again, Fail, Retry, Worker, task } from 'dtask';
 import { THROWABLES } from './throwables.js';
 
 interface Life {
@@ -35,6 +35,24 @@ const tell = task('tell', async (tale: Tale, { progress, save, signal }) => {
     await sleep(1_000 * tale.seconds, undefined, { signal });
   }
   throw new Again(tale.again_ms);
+});
+type Advance = {
+  steps: { progress: number; note: string; data: unknown }[];
+  seconds: number;
+  wait: number;
+  fail: boolean;
+};
+const advance = task('advance', async (plan: Advance, { progress, signal }) => {
+  for (const step of plan.steps) {
+    progress(step.progress, step.note, step.data ?? undefined);
+    await sleep(1_000 * plan.seconds, undefined, { signal });
+  }
+  await sleep(1_000 * plan.wait, undefined, { signal });
+  if (plan.fail) throw new Error('asked to fail');
+  return null;
+});
+const retry = task('retry', ({ delay_ms }: { delay_ms: number }) => {
+  throw new Retry(delay_ms);
 });
 const sleeps = task('sleep', async (life: Life, { signal }) => {
   const write = trace(life);
@@ -87,6 +105,8 @@ const tasks = [
   print,
   given,
   tell,
+  advance,
+  retry,
   sleeps,
   stubborn,
   block,

@@ -1,5 +1,7 @@
 // Runs the function of a task as a worker would, without any scheduler: input and result go through JSON,
 // and the context is the real one.
+import { callsOf, sharedClient } from '../client.js';
+import { joinError, splitError } from '../error-class.js';
 import { TaskFailed } from '../errors.js';
 import { checkInput } from '../input.js';
 import type { Json } from '../json.js';
@@ -7,12 +9,13 @@ import { checkMiddleware, type Middleware } from '../middleware.js';
 import { checkOptions, type Known } from '../options.js';
 import { pathText } from '../paths.js';
 import { POLICIES } from '../task-fields.js';
-import type { Task } from '../task.js';
+import type { Runnable, Task } from '../task.js';
 import { sleep } from '../timers.js';
 import { millis, type Duration } from '../times.js';
-import { encode, mayChange, serialize } from '../values.js';
-import { resultOf } from '../views.js';
-import type { AttemptOutcome } from '../wire/schema.js';
+import { decode, encode, mayChange, serialize } from '../values.js';
+import { progressInfo, resultOf, type Progress } from '../views.js';
+import type { Draft } from '../wire/message.js';
+import type { AttemptAssignment, AttemptOutcome, AttemptReport } from '../wire/schema.js';
 import { Attempt, AttemptContext, type Halt } from '../worker/attempt.js';
 import { Capture, type CaptureOptions } from '../worker/capture.js';
 import { invoke } from '../worker/invoke.js';
@@ -21,8 +24,9 @@ import { STOP_GRACE } from '../worker/timings.js';
 
 /** Every attempt has a higher one, as in a cluster. */
 let token = 0;
+export const nextToken = (): number => ++token;
 /** A test must end. */
-const AGAINS_MAX = 1_000;
+export const AGAINS_MAX = 1_000;
 
 export interface RunOptions extends CaptureOptions {
   taskId?: string;
@@ -91,6 +95,12 @@ export interface Attempted<Output> {
   saved: unknown;
   /** The milliseconds of `Again`. */
   againAfter: number | undefined;
+  /** The milliseconds of `Retry`. */
+  retryAfter?: number;
+  /** See `TaskFailed.errorClass`. */
+  errorClass?: string;
+  /** The last progress that it reported. */
+  progress?: Progress;
 }
 
 /** One attempt. A function that does not end 5 s after it is asked to rejects: it would cost a worker's process. */
@@ -104,7 +114,7 @@ export async function attempt<Input, Output, Parsed = Input>(
   const payload = serialize(input, place);
   // An input that does not fit the schema is not refused here, because it fails the attempt as in a worker.
   if (mayChange(input, place)) await checkInput(place, task.schema, input, payload);
-  const { signal, scheduledFor = new Date(), taskId = 'test' } = options;
+  const { scheduledFor = new Date(), taskId = 'test' } = options;
   const timeout = millis(options.timeout ?? task.policies.timeout ?? '1d');
   const before = Object.entries(options.upstreams ?? {}).map(([name, value]) => [
     name,
@@ -114,7 +124,7 @@ export async function attempt<Input, Output, Parsed = Input>(
     },
   ]);
   const assignment = {
-    token: ++token,
+    token: nextToken(),
     taskId,
     taskName: task.policies.name ?? taskId,
     run: options.run ?? 1,
@@ -132,6 +142,28 @@ export async function attempt<Input, Output, Parsed = Input>(
     saved: encode(options.saved, { type: task.type, name: 'saved' }),
     upstreams: Buffer.from(JSON.stringify(Object.fromEntries(before))),
   };
+  const { report, saved } = await runAssignment(task, assignment, options);
+  const { outcome, output, error, notRetryable, tail, againAfterMs, retryAfterMs, progress } = report;
+  return {
+    outcome: outcome as Attempted<Output>['outcome'],
+    output: output && (resultOf(output, task.type) as Json<Output>),
+    ...splitError(error ?? ''),
+    isFinal: outcome === 'succeeded' || notRetryable === true,
+    log: tail ? Buffer.from(tail).toString() : '',
+    saved: decode(saved, { type: task.type, name: 'saved' }),
+    againAfter: againAfterMs,
+    ...(retryAfterMs !== undefined && { retryAfter: retryAfterMs }),
+    ...(progress && { progress: progressInfo(progress as Progress<Uint8Array>) }),
+  };
+}
+
+/** Runs one attempt as a worker does. Returns its report, and the checkpoint for the next attempt. */
+export async function runAssignment(
+  task: Runnable,
+  assignment: AttemptAssignment,
+  options: Pick<RunOptions, 'signal' | 'middleware' | keyof CaptureOptions>,
+): Promise<{ report: Draft<AttemptReport>; saved: Uint8Array }> {
+  const { signal } = options;
   const tried = new Attempt(assignment, 0, 0, 0);
   const done = new AbortController();
   const late = new Promise<never>((_, reject) => {
@@ -143,7 +175,7 @@ export async function attempt<Input, Output, Parsed = Input>(
     signal?.addEventListener('abort', () => void stop('cancelled'), { signal: done.signal });
     if (signal?.aborted) void stop('cancelled');
     // Node's timers reach no further than 24 days.
-    const wait = sleep(Math.min(timeout, 2 ** 31 - 1), undefined, { signal: done.signal });
+    const wait = sleep(Math.min(assignment.runTimeoutMs, 2 ** 31 - 1), undefined, { signal: done.signal });
     wait.then(
       () => stop('timed_out'),
       () => {},
@@ -154,19 +186,11 @@ export async function attempt<Input, Output, Parsed = Input>(
     capture.open();
     const context = new AttemptContext(tried);
     const scope = new Scope(capture, tried, () => {}, console.error);
-    const ending = invoke(task, context, scope, checkMiddleware(options.middleware));
-    const { outcome, output, error, notRetryable, tail, againAfterMs } = tried.report(
-      await Promise.race([ending, late]),
+    const ending = invoke(task, context, scope, checkMiddleware(options.middleware), () =>
+      callsOf(sharedClient()),
     );
-    return {
-      outcome: outcome as Attempted<Output>['outcome'],
-      output: output && (resultOf(output, task.type) as Json<Output>),
-      error: error ?? '',
-      isFinal: outcome === 'succeeded' || notRetryable === true,
-      log: tail ? Buffer.from(tail).toString() : '',
-      saved: context.saved,
-      againAfter: againAfterMs,
-    };
+    const report = tried.report(await Promise.race([ending, late]));
+    return { report, saved: tried.notes.saved ?? assignment.saved };
   } finally {
     capture.close();
     done.abort();
@@ -191,7 +215,12 @@ export async function run<Input, Output, Parsed = Input>(
       if (++agains > AGAINS_MAX)
         throw new Error(`${task.type} keeps throwing Again; test a single attempt with attempt() instead`);
     } else if (tried.isFinal || number - agains > retries) {
-      throw new TaskFailed(taskId, 1, tried.outcome === 'cancelled' ? 'cancelled' : 'failed', tried.error);
+      throw new TaskFailed(
+        taskId,
+        1,
+        tried.outcome === 'cancelled' ? 'cancelled' : 'failed',
+        joinError(tried.error, tried.errorClass),
+      );
     }
   }
 }

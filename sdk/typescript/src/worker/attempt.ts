@@ -1,5 +1,6 @@
 // One attempt that runs: when it is asked to end, when it must be dead, and what its function sees of it.
 import { inspect } from 'node:util';
+import { joinError } from '../error-class.js';
 import { Stopped, type Context, type Upstream } from '../task.js';
 import { upstreamsOf } from '../upstreams.js';
 import { decode } from '../values.js';
@@ -112,7 +113,7 @@ export class Attempt {
   }
 
   /** What is reported: after a request to end that request decides, whatever the function says. */
-  report({ output, error, isFinal, againAfter }: Ending): Draft<AttemptReport> {
+  report({ output, error, errorClass, isFinal, againAfter, retryAfter }: Ending): Draft<AttemptReport> {
     let outcome: AttemptOutcome = this.halt ?? (error === undefined ? 'succeeded' : 'failed');
     if (againAfter !== undefined && !this.halt) outcome = 'interrupted';
     let text = this.halt ? [SAID[this.halt], error].filter(Boolean).join('; ') : (error ?? '');
@@ -128,7 +129,10 @@ export class Attempt {
       finishedAtUs: Date.now() * 1_000,
       notRetryable: this.halt ? this.halt === 'cancelled' : isFinal,
       output: outcome === 'succeeded' ? output : undefined,
-      error: text.slice(0, ERROR_MAX),
+      error: joinError(text.slice(0, ERROR_MAX), outcome === 'failed' ? errorClass : undefined),
+      ...(outcome === 'failed' &&
+        retryAfter !== undefined && { retryAfterMs: retryAfter, retryExactly: true }),
+      progress: this.notes.progress,
       againAfterMs: outcome === 'interrupted' ? againAfter : undefined,
       saved: outcome === 'succeeded' ? undefined : this.notes.saved,
       tail: this.output.written > 0 ? this.output.tail() : undefined,
@@ -150,11 +154,13 @@ export class AttemptContext implements Context {
   readonly #attempt: Attempt;
   readonly #written: () => void;
   readonly #saving: () => void;
+  readonly #progressing: () => void;
 
-  constructor(attempt: Attempt, written = () => {}, saving = () => {}) {
+  constructor(attempt: Attempt, written = () => {}, saving = () => {}, progressing = () => {}) {
     this.#attempt = attempt;
     this.#written = written;
     this.#saving = saving;
+    this.#progressing = progressing;
   }
 
   get taskId(): string {
@@ -218,7 +224,10 @@ export class AttemptContext implements Context {
     this.#attempt.notes.save(value, this.type);
     this.#saving();
   };
-  readonly progress = (percent: number, note = ''): void => this.#attempt.notes.progress(percent, note);
+  readonly progress = (percent: number, note = '', data?: unknown): void => {
+    this.#attempt.notes.setProgress(percent, note, data, this.type);
+    this.#progressing();
+  };
   readonly log = (...values: unknown[]): void => {
     const words = values.map((it) => (typeof it === 'string' ? it : inspect(it)));
     this.#attempt.output.write(`${words.join(' ')}\n`);

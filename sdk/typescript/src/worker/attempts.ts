@@ -205,7 +205,8 @@ export class Attempts {
       if (this.#ended.get(ended.report.token!) !== ended) continue;
       ended.isSent = true;
       reports.push(ended.report);
-      bytes += (ended.report.output?.length ?? 0) + (ended.report.tail?.length ?? 0);
+      const { output, tail, progress } = ended.report;
+      for (const part of [output, tail, progress?.note, progress?.data]) bytes += part?.length ?? 0;
     }
     this.#unsent = this.#unsent.slice(taken);
     return reports;

@@ -1,6 +1,9 @@
 // Runs the function of a task: its payload as a value, and whatever it returns or throws as an ending.
+import type { Calls } from '../calls.js';
+import { callsOf } from '../client.js';
 import { parseInput } from '../input.js';
 import { execute, withRegistered, type Middleware } from '../middleware.js';
+import { isHook, outcomeOf, type HookPayload } from '../outcome.js';
 import type { Context, Runnable } from '../task.js';
 import {
   checkEncodable,
@@ -19,6 +22,9 @@ export interface Ending {
   output: Buffer;
   /** What went wrong, if something did. */
   error?: string;
+  errorClass?: string | undefined;
+  /** The delay that the handler has chosen for its retry, in milliseconds. */
+  retryAfter?: number | undefined;
   /** The thrown error with its stack, for the worker's log. */
   stack?: string | undefined;
   /** Another attempt is pointless. */
@@ -34,14 +40,27 @@ export async function invoke(
   context: Context,
   scope: Scope,
   middleware: readonly Middleware[],
+  /** The connections with which a hook that has no client of its own fetches large values. */
+  calls: () => Calls,
 ): Promise<Ending> {
   // An input that does not fit is retried, because another worker for this type may be able to read it.
+  let isInputUnfit = false;
   const handler = async () => {
-    const json = read(scope.attempt.assignment.payload);
+    const { assignment } = scope.attempt;
     const place = { type: task.type, name: 'input' };
-    if (task.schema) return await task.run(await parseInput(place, task.schema, json), context);
-    reportRounded(json.integers, place);
-    return await task.run(json.value, context);
+    isInputUnfit = true;
+    const json = read(assignment.payload);
+    let input = json.value;
+    if (isHook(assignment)) {
+      const reader = () => (task.client ? callsOf(task.client) : calls());
+      input = await outcomeOf(input as HookPayload, assignment.scheduledForUs, reader, context);
+    } else if (task.schema) {
+      input = await parseInput(place, task.schema, json);
+    } else {
+      reportRounded(json.integers, place);
+    }
+    isInputUnfit = false;
+    return await task.run(input, context);
   };
   // While the latest result cannot be written, any error is final: middleware may have wrapped the original one.
   let isUnwritable = false;
@@ -69,10 +88,13 @@ export async function invoke(
       throw error;
     }
   } catch (error) {
-    const { message, details, stack, isFinal, againAfter } = describeThrown(error);
+    const { message, details, isFinal, againAfter, ...others } = describeThrown(
+      error,
+      isInputUnfit ? {} : task.retryRules,
+    );
     if (againAfter !== undefined) return { output: NOTHING, isFinal: false, againAfter };
     context.log(details);
-    return { output: NOTHING, error: message, stack, isFinal: isFinal || isUnwritable };
+    return { output: NOTHING, error: message, ...others, isFinal: isFinal || isUnwritable };
   } finally {
     scope.end();
   }

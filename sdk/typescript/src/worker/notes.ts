@@ -1,9 +1,11 @@
 // What a function says while it runs, and how much of that the leader has been told.
 import { Fail } from '../errors.js';
 import { encode } from '../values.js';
+import type { Progress } from '../views.js';
 
 const SAVED_MAX = 16 << 10;
 const NOTE_MAX = 1_000;
+const PROGRESS_DATA_MAX = 4 << 10;
 /** Each save is written to the log of the cluster. */
 const SAVE_PERIOD = 10_000;
 
@@ -12,7 +14,8 @@ export class Notes {
   saved: Buffer | undefined;
   #isSaveSent = false;
   #saveAt = -Infinity;
-  #progress: { percent: number; note: string } | undefined;
+  /** The last progress that was reported in this attempt. */
+  progress: Required<Progress<Buffer>> | undefined;
   #isProgressSent = false;
 
   save(value: unknown, type: string): void {
@@ -26,13 +29,22 @@ export class Notes {
     this.saved = data;
   }
 
-  progress(percent: number, note: string): void {
+  setProgress(percent: number, note: string, value: unknown, type: string): void {
+    const data = encode(value, { type, name: 'progress' });
+    if (data.length > PROGRESS_DATA_MAX) {
+      throw new Fail(
+        `the progress data has ${data.length} bytes, but the limit is ${PROGRESS_DATA_MAX}; report less`,
+      );
+    }
     const next = {
       percent: Math.floor(Math.min(100, Math.max(0, percent || 0))),
-      note: note.slice(0, NOTE_MAX),
+      note: String(note ?? '').slice(0, NOTE_MAX),
+      data,
     };
-    this.#isProgressSent &&= next.percent === this.#progress?.percent && next.note === this.#progress.note;
-    this.#progress = next;
+    const last = this.progress;
+    this.#isProgressSent &&=
+      next.percent === last?.percent && next.note === last.note && data.equals(last.data);
+    this.progress = next;
   }
 
   /** The newest save, if it is news and may leave by now. */
@@ -44,10 +56,10 @@ export class Notes {
   }
 
   /** How far it has come, if that is news. */
-  takeProgress(): { percent: number; note: string } | undefined {
+  takeProgress(): Progress<Buffer> | undefined {
     if (this.#isProgressSent) return undefined;
     this.#isProgressSent = true;
-    return this.#progress;
+    return this.progress;
   }
 
   /** A new session: all is news again. */

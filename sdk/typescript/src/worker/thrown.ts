@@ -1,6 +1,7 @@
 // Describes a thrown value. JavaScript can throw anything, including values that throw when they are read.
 import { inspect } from 'node:util';
-import { Again, Fail } from '../errors.js';
+import { Again, Fail, Retry } from '../errors.js';
+import type { RetryRules } from '../task.js';
 
 const FRAME = /\n +at .*:\d+:\d+\)?/g;
 /** The modules between the worker and a handler. Their stack frames would only lengthen the log. */
@@ -13,14 +14,18 @@ export interface Thrown {
   details: string;
   /** The same as `details` if the value is an `Error`. */
   stack: string | undefined;
-  /** Whether the value is a `Fail`. */
+  /** The class of an `Error`, unless that is `Error` or `Fail` itself. */
+  errorClass: string | undefined;
+  /** Whether the value is a `Fail`, or the rules forbid a retry. */
   isFinal: boolean;
   /** The delay of an `Again`, in milliseconds. */
   againAfter: number | undefined;
+  /** The delay of a `Retry`, in milliseconds. */
+  retryAfter: number | undefined;
 }
 
 /** Never throws. */
-export function describeThrown(value: unknown): Thrown {
+export function describeThrown(value: unknown, rules: RetryRules = {}): Thrown {
   const isError = tryTo(() => value instanceof Error);
   const inspected = typeof value === 'string' && value ? value : tryTo(() => inspect(value));
   const own = isError ? tryTo(() => String((value as Error).message || (value as Error).name)) : undefined;
@@ -30,9 +35,25 @@ export function describeThrown(value: unknown): Thrown {
     message,
     details,
     stack: isError ? details : undefined,
-    isFinal: tryTo(() => value instanceof Fail) ?? false,
+    errorClass: isError ? tryTo(() => classOf(value as Error)) : undefined,
+    isFinal: tryTo(() => isFinal(value, rules)) ?? false,
+    retryAfter: tryTo(() => (value instanceof Retry ? value.after : undefined)),
     againAfter: tryTo(() => (value instanceof Again ? value.after : undefined)),
   };
+}
+
+function isFinal(value: unknown, { retryOn, noRetryOn }: RetryRules): boolean {
+  if (value instanceof Retry) return false;
+  if (value instanceof Fail || noRetryOn?.some((it) => value instanceof it)) return true;
+  return retryOn?.every((it) => !(value instanceof it)) ?? false;
+}
+
+/** A `name` that the error has set wins, because a minifier renames classes. */
+function classOf(error: Error): string | undefined {
+  if (Object.hasOwn(error, 'name') && !['Error', 'Fail'].includes(error.name)) return String(error.name);
+  return error.constructor === Error || error.constructor === Fail
+    ? undefined
+    : String(error.constructor.name);
 }
 
 function tryTo<Result>(read: () => Result): Result | undefined {

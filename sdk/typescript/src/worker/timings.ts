@@ -41,6 +41,8 @@ export const FAREWELL_WAIT = 10_000;
 export const LOOK_EVERY = 500;
 /** Live output leaves so often. */
 export const OUTPUT_PERIOD = 20;
+/** The least time between two messages with progress. */
+export const PROGRESS_PERIOD = 250;
 
 /** A result may have so many bytes, the kept log of an attempt so many, its error so many characters. */
 export const RESULT_MAX = 1 << 20;

@@ -4,6 +4,8 @@
 import { randomBytes } from 'node:crypto';
 import { syncBuiltinESMExports } from 'node:module';
 import { clusterOf } from '../access.js';
+import { Calls } from '../calls.js';
+import { splitError } from '../error-class.js';
 import { checkMiddleware, type Middleware } from '../middleware.js';
 import type { Runnable } from '../task.js';
 import { sleep } from '../timers.js';
@@ -23,6 +25,7 @@ import {
   KILL_GRACE,
   LOOK_EVERY,
   OUTPUT_PERIOD,
+  PROGRESS_PERIOD,
   REPORTS_MAX,
   STOP_GRACE,
   fenceOf,
@@ -64,6 +67,8 @@ export class Worker {
   readonly #middleware: readonly Middleware[];
   readonly #capture: Capture;
   readonly #stalls: StallDetector;
+  /** Fetches large values for hooks. It connects at its first request. */
+  readonly #calls: Calls;
   /** This life of the process. */
   readonly #instance = 1 + randomBytes(6).readUIntBE(0, 6);
   /** The newest heartbeat's number. */
@@ -74,10 +79,14 @@ export class Worker {
   #isPerishing = false;
   #timer: NodeJS.Timeout | undefined;
   #lookAt = Infinity;
+  #progressTimer: NodeJS.Timeout | undefined;
+  /** The earliest time for the next message with progress. */
+  #progressAt = 0;
 
   constructor(options: WorkerOptions) {
     const cluster = clusterOf(options);
     this.#settings = settingsOf(options);
+    this.#calls = new Calls(cluster);
     this.#middleware = checkMiddleware(options.middleware);
     this.#capture = new Capture(options);
     this.#tasks = new Map(options.tasks.map((task) => [task.type, task]));
@@ -141,6 +150,7 @@ export class Worker {
       this.#watchdog.settle();
     } finally {
       this.#capture.close();
+      this.#calls.close();
       clearTimeout(this.#timer);
       process.off('SIGTERM', signalled).off('SIGINT', signalled);
       // A signal ends a process, also one in which something else runs; unless the program sees to that itself.
@@ -163,6 +173,7 @@ export class Worker {
     // The Hello named everything that is held.
     this.#attempts.extend(extended, Infinity, sent, now());
     this.#attempts.joined();
+    this.#sendProgressSoon();
     delete this.#drain?.marker;
     this.#flushSoon();
   }
@@ -210,9 +221,15 @@ export class Worker {
     const written = () => {
       if (attempt.output.isFollowed) setTimeout(() => this.#sendOutput(attempt), OUTPUT_PERIOD);
     };
-    const context = new AttemptContext(attempt, written, () => this.#sendSave(attempt));
+    const context = new AttemptContext(
+      attempt,
+      written,
+      () => this.#sendSave(attempt),
+      () => this.#sendProgressSoon(),
+    );
     const scope = new Scope(this.#capture, attempt, written, this.#settings.notify);
-    const ending = await invoke(this.#tasks.get(attempt.assignment.kind)!, context, scope, this.#middleware);
+    const task = this.#tasks.get(attempt.assignment.kind)!;
+    const ending = await invoke(task, context, scope, this.#middleware, () => this.#calls);
     const returnedAt = now();
     attempt.returned(returnedAt);
     // The subprocesses must be dead before the attempt's deadline, which would end this process.
@@ -228,7 +245,7 @@ export class Worker {
     const failure = outcome && FAILURES[outcome];
     if (failure) {
       this.#settings.notify(
-        `${attempt.describe()} ${failure}: ${error}${ending.stack ? `\n${ending.stack}` : ''}`,
+        `${attempt.describe()} ${failure}: ${splitError(error ?? '').error}${ending.stack ? `\n${ending.stack}` : ''}`,
       );
     }
   }
@@ -249,15 +266,26 @@ export class Worker {
     if (data) this.#link.send({ save: { token, data } });
   }
 
-  /** Saves that had to wait, and how far functions have come. */
-  #sendNotes(): void {
-    const news = [];
-    for (const attempt of this.#attempts.running.values()) {
-      this.#sendSave(attempt);
-      const progress = attempt.notes.takeProgress();
-      if (progress) news.push({ token: attempt.token, ...progress });
-    }
+  #sendProgressSoon(): void {
+    this.#progressTimer ??= setTimeout(
+      () => this.#sendProgress(),
+      Math.max(0, this.#progressAt - now()),
+    ).unref();
+  }
+
+  #sendProgress(): void {
+    this.#progressTimer = undefined;
+    if (!this.#link.isJoined) return;
+    this.#progressAt = now() + PROGRESS_PERIOD;
+    // On a slow link, progress must not delay heartbeats.
+    if (this.#link.uplink.isFull) return this.#sendProgressSoon();
+    const news = [...this.#attempts.running.values()].flatMap(({ token, notes }) => {
+      const progress = notes.takeProgress();
+      return progress ? [{ token, ...progress }] : [];
+    });
     while (news.length > 0) this.#link.send({ progress: { attempts: news.splice(0, REPORTS_MAX) } });
+    // A full window is released by the response to a heartbeat, which the flush sends.
+    this.#flushSoon();
   }
 
   #beginDrain(by: number): void {
@@ -269,7 +297,8 @@ export class Worker {
   #beat(): void {
     this.#flush();
     this.#stalls.check([...this.#attempts.running.values()], now());
-    this.#sendNotes();
+    // These saves came too soon after the previous ones.
+    for (const attempt of this.#attempts.running.values()) this.#sendSave(attempt);
     this.#link.sendHeartbeat(++this.#seq, this.#attempts.tokens());
   }
 

@@ -1,0 +1,114 @@
+// Builds the spec that a client sends for a task or workflow, and sends batches of them.
+import type { CallOptions, Calls } from './calls.js';
+import type { SubmitOptions } from './client.js';
+import { errorOf, type DTaskError } from './errors.js';
+import { hooksFor, type Hooks } from './hooks.js';
+import { checkInput } from './input.js';
+import { defined } from './options.js';
+import { checkWhen, markLevel, specOf, type When } from './spec.js';
+import type { Steps } from './steps.js';
+import type { Policies } from './task-fields.js';
+import type { Task } from './task.js';
+import { encode, serialize, type Place } from './values.js';
+import type { Draft } from './wire/message.js';
+import { TaskService as service, type TaskSpec } from './wire/schema.js';
+
+/** A task type: its definition, its name if the definition cannot be imported, or a workflow. */
+export type TypeOf<Input, Output> =
+  Task<Input, Output, never> | string | (Pick<Steps, 'steps'> & Partial<Pick<Steps, 'checks'>>);
+
+export type AnyType = TypeOf<any, any>;
+export type OutputOf<Type> = Type extends Task<any, infer Output, never> ? Output : unknown;
+
+/** One task of `submitBatch`, with the options of `submit`. */
+export interface BatchItem<Type = AnyType> extends Omit<SubmitOptions, 'signal'> {
+  type: Type;
+  input: Type extends Task<infer Input, any, never> ? Input : unknown;
+}
+
+export function nameOf(type: AnyType): string {
+  return typeof type === 'string' ? type : 'steps' in type ? 'steps' : type.type;
+}
+
+/** The options of a call, over those of the task's definition, over the client's hooks. */
+export function withDefaults<Options extends Policies>(
+  type: AnyType,
+  hooks: Hooks,
+  options: Options,
+): Options {
+  const inherited = hooksFor(nameOf(type), hooks);
+  const own = typeof type === 'string' || 'steps' in type ? undefined : type.policies;
+  if (!own && Object.keys(inherited).length === 0) return options;
+  return { ...inherited, ...defined(own), ...defined(options) };
+}
+
+export function draft(
+  type: AnyType,
+  input: unknown,
+  place: Place,
+  policies: Policies,
+  when?: When,
+): Draft<TaskSpec> {
+  // A schema may restore what JSON changes, so `refusal` reports the changes in its input.
+  const payload = hasSchema(type) ? serialize(input, place) : encode(input, place);
+  const spec = specOf(place.type, payload, policies, when);
+  return markLevel(typeof type !== 'string' && 'steps' in type ? { ...spec, steps: type.steps } : spec);
+}
+
+/** The spec of a one-off task. */
+export function oneOff(
+  call: string,
+  type: AnyType,
+  input: unknown,
+  place: Place,
+  options: SubmitOptions,
+): Draft<TaskSpec> {
+  const { id, at, in: delay, signal: _, traceparent, tracestate, ...policies } = options;
+  const isNow = (at ?? delay ?? undefined) === undefined;
+  const when = isNow ? undefined : checkWhen(call, { at, in: delay });
+  return Object.assign(draft(type, input, place, policies, when), { id, traceparent, tracestate });
+}
+
+export function hasSchema(type: AnyType): boolean {
+  return typeof type !== 'string' && ('steps' in type || type.schema !== undefined);
+}
+
+/** The error for an input that does not fit the schema of its task, or of a step. */
+export async function refusal(
+  type: AnyType,
+  input: unknown,
+  place: Place,
+  { payload }: Draft<TaskSpec>,
+): Promise<DTaskError | undefined> {
+  if (typeof type === 'string') return undefined;
+  if ('steps' in type) return (await Promise.all(type.checks?.map((check) => check()) ?? [])).find(Boolean);
+  return checkInput(place, type.schema, input, payload!);
+}
+
+/** Sends the items that fit their schemas in one request, and returns one result for each item. */
+export async function sendBatch(
+  calls: Calls,
+  items: { type: AnyType; input: unknown; options: SubmitOptions }[],
+  { requestId, signal }: CallOptions & { requestId: string },
+): Promise<({ id: string; created: boolean } | DTaskError)[]> {
+  const place = (index: number) => ({ type: nameOf(items[index]!.type), name: 'input', index });
+  const specs = items.map(({ type, input, options }, at) =>
+    oneOff(`item ${at}`, type, input, place(at), options),
+  );
+  const errors = items.some(({ type }) => hasSchema(type))
+    ? await Promise.all(
+        items.map(
+          async ({ type, input }, at) => hasSchema(type) && refusal(type, input, place(at), specs[at]!),
+        ),
+      )
+    : [];
+  const tasks = specs.filter((_, at) => !errors[at]);
+  if (tasks.length === 0 && specs.length > 0) return errors as DTaskError[];
+  const { results } = await calls.ask(service.submitTasks, { tasks, requestId }, { signal });
+  let answered = 0;
+  return specs.map((_, at) => {
+    if (errors[at]) return errors[at];
+    const { accepted, error } = results[answered++] ?? {};
+    return accepted ?? errorOf(error ?? { reason: 'INTERNAL', detail: '', errors: [] });
+  });
+}

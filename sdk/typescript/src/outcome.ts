@@ -1,0 +1,88 @@
+// The argument of a hook, which a worker reads from the payload that the cluster has written.
+import type { CallOptions, Calls } from './calls.js';
+import { splitError } from './error-class.js';
+import { valueOf } from './views.js';
+import { TaskService as service, type AttemptAssignment } from './wire/schema.js';
+
+/** How a run ended. `Input` and `Output` are the JSON forms of the task's input and result. */
+export interface Outcome<Input = unknown, Output = unknown> {
+  taskId: string;
+  type: string;
+  queue: string;
+  run: number;
+  status: 'succeeded' | 'failed' | 'cancelled' | 'skipped';
+  /**
+   * For a failed run: `error`, `timeout`, `lost`, `deadline`, `queue_timeout`, `outcome_unknown` or
+   * `upstream`. For a skipped run, why it was skipped. Otherwise empty.
+   */
+  reason: string;
+  /** The error of the last attempt, or empty. */
+  error: string;
+  /** The class of that error. See `TaskFailed.errorClass`. */
+  errorClass?: string;
+  attempts: number;
+  /** The last attempt, if there was one. */
+  execution: number | undefined;
+  tags: Record<string, string>;
+  /** The task's input. If it was too large for the hook's payload and cannot be fetched, reading it throws. */
+  readonly input: Input;
+  /** The task's result, or `undefined` unless it succeeded. Reading it can throw in the same case. */
+  readonly result: Output | undefined;
+}
+
+/** The payload of a hook. `payload` and `result` are null if they must be fetched. */
+export interface HookPayload extends Pick<
+  Outcome,
+  'type' | 'queue' | 'run' | 'status' | 'reason' | 'error' | 'attempts' | 'tags'
+> {
+  task_id: string;
+  execution_id: number | null;
+  payload: string | null;
+  result: string | null;
+}
+
+/** A task's payload of up to this many bytes is copied to its hooks. */
+const COPIED_MAX = 16 << 10;
+
+/** Whether the cluster has created this task as a hook. A client cannot submit an id with a `~`. */
+export function isHook({ taskId, step }: AttemptAssignment): boolean {
+  return !step && /~on_(finish|failure)\.\d+$/.test(taskId);
+}
+
+/** Decodes the payload of a hook that was created at `createdAt`, and fetches the values that it omits. */
+export async function outcomeOf(
+  given: HookPayload,
+  createdAt: number,
+  calls: () => Calls,
+  options: CallOptions,
+): Promise<Outcome> {
+  const { task_id: taskId, execution_id: id, type, queue, run, status, reason, attempts, tags } = given;
+  const ending = { status, reason, ...splitError(given.error), attempts, execution: id ?? undefined };
+  const outcome = { taskId, type, queue, run, ...ending, tags };
+  const define = async (name: string, text: string | null, fetch: () => Promise<Uint8Array>) => {
+    try {
+      const value = valueOf(text === null ? await fetch() : Buffer.from(text), { type, name });
+      Object.assign(outcome, { [name]: value });
+    } catch (cause) {
+      // A hook that does not need the value must still run.
+      const message = `the ${name} of task ${taskId} is not in the hook's payload, and cannot be fetched`;
+      const get = () => {
+        throw new Error(`${message}: ${(cause as Error).message}`, { cause });
+      };
+      Object.defineProperty(outcome, name, { get });
+    }
+  };
+  await define('input', given.payload, async () => {
+    const task = await calls().ask(service.getTask, { id: taskId }, options);
+    const isReplaced = Math.max(task.createdAt, task.specChangedAt ?? 0) > createdAt;
+    if (isReplaced) throw new Error('the task has been changed or replaced since the run finished');
+    if (run > 1 && task.payload.length <= COPIED_MAX) throw new Error('the run had an input of its own');
+    return task.payload;
+  });
+  await define(
+    'result',
+    given.result,
+    async () => (await calls().ask(service.getExecution, { id: id! }, options)).output,
+  );
+  return outcome as Outcome;
+}

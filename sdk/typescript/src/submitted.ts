@@ -1,0 +1,34 @@
+// The handle that a submit returns.
+import type { CallOptions } from './calls.js';
+import type { Client, ResultOptions } from './client.js';
+import type { Progress } from './views.js';
+
+/** An accepted task. */
+export class Submitted<Output = unknown> {
+  /** The id of the task. If another task holds the `unique` key, it is the id of that task. */
+  readonly id: string;
+  /** False if the same task had been accepted before, or if another task holds the `unique` key. */
+  readonly created: boolean;
+  readonly #client: Client;
+
+  constructor(client: Client, { id, created }: { id: string; created: boolean }) {
+    this.#client = client;
+    this.id = id;
+    this.created = created;
+  }
+
+  /** Waits for the task to finish, and returns its result or throws `TaskFailed`. */
+  result(options?: ResultOptions): Promise<Output> {
+    return this.#client.result<Output>(this.id, options);
+  }
+
+  /** Waits for a workflow's end and returns the result of its final step. See `Client.lastResult`. */
+  lastResult<Last = unknown>(options?: ResultOptions): Promise<Last> {
+    return this.#client.lastResult<Last>(this.id, options);
+  }
+
+  /** The progress of the task's latest attempt, or `undefined` if that has reported none. */
+  progress<Data = unknown>(options?: CallOptions): Promise<Progress<Data> | undefined> {
+    return this.#client.progress<Data>(this.id, options);
+  }
+}

@@ -1,0 +1,193 @@
+// Queue controls, bulk actions, updates, progress and events against a real scheduler, and against a node that
+// is too old for them.
+import assert from 'node:assert/strict';
+import { once } from 'node:events';
+import { connect, createServer, type AddressInfo, type Socket } from 'node:net';
+import { after, test, type TestContext } from 'node:test';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { Server, ServerCredentials, loadPackageDefinition } from '@grpc/grpc-js';
+import { loadSync } from '@grpc/proto-loader';
+import { Client, steps, task, type DTaskError, type Events } from 'dtask';
+import { startScheduler } from 'dtask/testing';
+
+const echo = task('echo', (value: number) => value);
+const fails = task('fails', () => Promise.reject(new Error('no')), { retries: 0 });
+const busy = task('busy', async (_: void, { progress, signal }) => {
+  progress(40, 'copying', { files: 2 });
+  await sleep(60_000, undefined, { signal });
+});
+const scheduler = await startScheduler({ tasks: [echo, fails, busy] });
+const client = new Client(scheduler);
+after(() => scheduler.stop());
+
+test('a purge leaves running tasks, schedules and other queues, and counts follow it', async () => {
+  const [queue, options] = [client.queue('mail'), { queue: 'mail' }];
+  const running = await client.submit(busy, undefined, options);
+  while (!(await running.progress())) await sleep(20);
+  assert.equal((await queue.pause({ note: 'relay down' })).paused?.note, 'relay down');
+  await client.submit(echo, 1, options);
+  await client.submit(echo, 2, { ...options, in: '1h' });
+  const other = await client.submit(echo, 3, { in: '1h' });
+  assert.deepEqual(await queue.counts({ finished: false }), { waiting: 1, ready: 1, running: 1 });
+  await client.schedule('digest', { cron: '@yearly' }, echo, 4, options);
+  assert.equal((await queue.purge({ dryRun: true })).matched, 2);
+  assert.deepEqual(await queue.purge(), { matched: 2, done: 2, refused: 0, errors: [], partial: false });
+  const { ready, running: active, cancelled, failed } = await queue.counts();
+  assert.deepEqual([ready, active, cancelled, failed], [0, 1, 2, 0]);
+  for (const id of ['digest', other.id]) assert.equal((await client.get(id)).status, 'waiting');
+  assert.equal((await queue.resume()).paused, undefined);
+  assert.deepEqual(
+    (await client.workers()).map((it) => [it.running, it.types.length]),
+    [[1, 3]],
+  );
+
+  await client.cancel(running.id);
+  await client.wait(running.id);
+  assert.deepEqual(await running.progress(), { percent: 40, note: 'copying', data: { files: 2 } });
+  for (const name of ['', 'shop/*']) assert.throws(() => client.queue(name), /name of one queue/);
+});
+
+test('limits are set, kept and removed', async () => {
+  const queue = client.queue('api');
+  const limits = { concurrency: 2, rate: '100/1m', perKey: 1, keyRate: '10/1m', burst: 5, ordered: true };
+  assert.deepEqual((await queue.limit(limits)).limits, limits);
+  await queue.limit({ keyRate: null, ordered: false, burst: null, concurrency: undefined });
+  assert.deepEqual((await queue.get()).limits, { concurrency: 2, rate: '100/1m', perKey: 1 });
+  assert.ok((await client.queues()).some(({ name }) => name === 'api'));
+});
+
+test('a bulk action changes the selected tasks, and refuses a filter without a value', async () => {
+  for (const batch of ['a', 'a', 'b'])
+    await client.wait((await client.submit(fails, undefined, { tags: { batch } })).id);
+  assert.equal((await client.bulk('retry', { tags: { batch: 'a' } })).done, 2);
+  assert.equal((await client.bulk('delete', { tags: { batch: 'b' }, status: 'failed' })).done, 1);
+  for (const filter of [
+    {},
+    { queue: '' },
+    { type: 'echo', queue: undefined },
+    { status: [] },
+    { tags: { a: undefined } },
+  ]) {
+    await assert.rejects(client.bulk('delete', filter as never), /filter is empty|has no value/);
+  }
+  await assert.rejects(client.bulk('cancel', { queue: 'a' }, { note: 'b' }), /unknown option note/);
+});
+
+test('an update changes and resets options, and keeps the others', async () => {
+  const notify = { failure: 'https://hooks.example/ops' };
+  const options = {
+    in: '1h',
+    priority: 2,
+    key: 'k',
+    tags: { a: 'b' },
+    onFinish: 'old',
+    hookQueue: 'old',
+    notify,
+  };
+  const { id } = await client.submit(echo, 1, options);
+  const { priority, key, tags, revision } = await client.update(id, {
+    priority: null,
+    tags: {},
+    lostRetries: 2,
+  });
+  assert.deepEqual([priority, key, tags], [5, 'k', {}]);
+  await assert.rejects(client.update(id, { priority: 1, revision: revision - 1 }), {
+    reason: 'REVISION_MISMATCH',
+  });
+  await assert.rejects(client.update(id, { onFailure: 'new' }), /onFinish and onFailure together/);
+  await client.update(id, { onFinish: null, onFailure: 'new', backoff: null });
+  const stored: any = await (await fetch(`${scheduler.page}/v1/tasks/${id}`)).json();
+  assert.deepEqual(
+    [stored.on_finish || '', stored.on_failure, stored.hook_queue || '', stored.notify],
+    ['', 'new', '', notify],
+  );
+  await client.update(id, { input: 7, when: { in: 0 } });
+  assert.equal(await client.result(id), 7);
+});
+
+/** A client whose connections to the scheduler can be cut. */
+async function cuttable(t: TestContext): Promise<{ client: Client; cut(): void }> {
+  const sockets: Socket[] = [];
+  const [host, port] = scheduler.servers[0]!.split(':');
+  const proxy = createServer((near) => {
+    const far = connect(Number(port), host!);
+    sockets.push(near, far);
+    near
+      .on('error', () => {})
+      .pipe(far.on('error', () => {}))
+      .pipe(near);
+  }).listen(0, '127.0.0.1');
+  await once(proxy, 'listening');
+  const cut = () => sockets.splice(0).forEach((socket) => socket.destroy());
+  t.after(() => (proxy.close(), cut()));
+  return { client: new Client({ servers: [`127.0.0.1:${(proxy.address() as AddressInfo).port}`] }), cut };
+}
+
+async function nextSuccess(events: Events): Promise<string> {
+  for (;;) {
+    const { value } = await events.next();
+    assert.ok(value && !value.missed && value.queue === 'watched' && value.type === 'echo');
+    if (value.status === 'succeeded' && value.run === undefined) return value.taskId;
+  }
+}
+
+test('events of a queue resume after a lost connection, also before the first event', async (t) => {
+  const { client: watcher, cut } = await cuttable(t);
+  const stop = new AbortController();
+  const events = watcher.events({ queue: 'watched', signal: stop.signal });
+  await events.ready;
+  for (const id of ['first', 'second', 'third']) {
+    cut();
+    await (await client.submit(echo, 0)).result();
+    await (await client.submit(echo, 1, { id, queue: 'watched' })).result();
+    assert.equal(await nextSuccess(events), id);
+  }
+  const pending = nextSuccess(events);
+  stop.abort();
+  await assert.rejects(pending, { name: 'AbortError' });
+});
+
+test('a node that ignores the new fields causes an error, not a wrong result', async (t) => {
+  const files = ['dtask/v1/task.proto', 'dtask/v1/admin.proto'];
+  const definition = loadSync(files, { includeDirs: [process.env['DTASK_PROTO']!], defaults: true });
+  const { TaskService, QueueService } = (loadPackageDefinition(definition) as any).dtask.v1;
+  const reply = (answer: (request: any) => object) => (call: any, done: any) =>
+    done(null, answer(call.request));
+  const resultOf = ({ notify }: { notify: object }) => {
+    const errors = Object.keys(notify).map((name) => ({
+      field: 'notify',
+      detail: `unknown event "${name}"`,
+    }));
+    return errors.length > 0 ? { error: { reason: 'FIELD_INVALID', errors } } : { accepted: { id: 'a' } };
+  };
+  const old = new Server();
+  old.addService(QueueService.service, { LimitQueue: reply(() => ({})), GetQueue: reply(() => ({})) });
+  old.addService(TaskService.service, {
+    SubmitTasks: reply(({ tasks }) => ({ results: tasks.map(resultOf) })),
+    UpdateTask: reply(() => ({})),
+    ActOnTasks: reply(({ dryRun }) => ({ count: 1, done: dryRun ? 0 : 1 })),
+    WatchEvents: (call: any) => call.write({ events: [{ cursor: 1, taskId: 'a' }] }),
+  });
+  const port = await new Promise((resolve) =>
+    old.bindAsync('127.0.0.1:0', ServerCredentials.createInsecure(), (_, bound) => resolve(bound)),
+  );
+  t.after(() => old.forceShutdown());
+  const outdated = new Client({ servers: [`127.0.0.1:${port}`] });
+  const results = await outdated.submitBatch([
+    { type: echo, input: 1, onFinish: null },
+    { type: echo, input: 1, unique: 'a' },
+    { type: echo, input: 1, onFailure: 'a' },
+    { type: steps().add('a', echo, 1, { lostRetries: 0 }), input: undefined },
+  ]);
+  const reason = 'FEATURE_LEVEL_TOO_LOW';
+  assert.deepEqual(
+    results.map((it) => (it as DTaskError).reason),
+    [undefined, reason, reason, reason],
+  );
+  await assert.rejects(outdated.update('a', { lostRetries: 0 }), /cannot apply lostRetries/);
+  const queue = outdated.queue('mail');
+  await assert.rejects(queue.limit({ keyRate: '1/1s', ordered: true }), /cannot apply keyRate or ordered/);
+  await assert.rejects(queue.counts(), { reason });
+  await assert.rejects(queue.purge(), { reason });
+  await assert.rejects(outdated.events({ queue: 'mail' }).next(), { reason });
+});
