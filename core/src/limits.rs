@@ -235,6 +235,8 @@ pub const QUEUES_PER_NAMESPACE_MAX: usize = 1_000;
 /// The shortest interval between two starts in a rate-limited queue: 10,000 per second. Higher
 /// rates would be distorted by rounding.
 pub const RATE_GAP_MICROS_MIN: i64 = 100;
+/// The largest burst of a rate limit. That many of the longest intervals still fit in a timestamp.
+pub const BURST_MAX: u32 = 100_000;
 /// The longest period of a rate limit: a year.
 pub const RATE_PERIOD_MS_MAX: u64 = 366 * 24 * 3_600_000;
 /// Bytes of superseded payloads that an edited task keeps for runs that started with them. They are

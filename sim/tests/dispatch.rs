@@ -190,6 +190,7 @@ impl Workload {
                     concurrency: self.pick(&[Patch::Clear, Patch::Clear, Patch::Set(2)]),
                     rate: self.pick(&[Patch::Clear, Patch::Clear, rate]),
                     per_key: self.pick(&[Patch::Clear, Patch::Set(1), Patch::Set(3)]),
+                    ..LimitsPatch::default()
                 };
                 Mutation::SetQueueLimits { queue, new }
             }

@@ -10,7 +10,7 @@ use dtask_tests::{files, required_roles, root, text};
 type Names = BTreeSet<String>;
 
 /// The rows of docs/reference/limits.md, in order.
-const LIMITS: [(&str, u64); 41] = [
+const LIMITS: [(&str, u64); 42] = [
     ("Payload", limits::PAYLOAD_BYTES_MAX as u64),
     ("`--payload` file or `dtask run --stdin` input", limits::PAYLOAD_BYTES_MAX as u64 >> 20),
     ("Result", limits::RESULT_BYTES_MAX as u64),
@@ -41,6 +41,7 @@ const LIMITS: [(&str, u64); 41] = [
     ("Records of resends that overtook their first try", limits::RESENT_IDS_MAX),
     ("Paused queues", limits::QUEUES_PAUSED_MAX as u64),
     ("Queues with a limit", limits::QUEUES_LIMITED_MAX as u64),
+    ("Burst of a rate limit", limits::BURST_MAX as u64),
     ("Access tokens", limits::GRANTS_MAX as u64),
     ("Default notifications per 10 minutes", limits::NOTIFY_SCHEDULES_MAX as u64),
     ("Connected workers", limits::WORKERS_MAX as u64),

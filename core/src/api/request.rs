@@ -85,9 +85,11 @@ pub enum Request {
     Transfer {
         to: Option<NodeId>,
     },
-    /// Lists the queues that are paused or limited, or have ready or running runs. Replies
+    /// Lists the queues that are paused or limited, or have unfinished runs. Replies
     /// `Reply::Queues`.
     Queues {
+        /// Lists this queue alone, even if it is unused.
+        only: Option<Box<str>>,
         stale: bool,
     },
     /// Streams an attempt's live output from `offset`, as `Reply::Output`. The host cancels the

@@ -239,6 +239,7 @@ impl Leader {
             | Refusal::UniqueKeyChanged
             | Refusal::UniqueKeyHeld
             | Refusal::UniqueKeysFull
+            | Refusal::KeyRatesFull
             | Refusal::IsStep
             | Refusal::Malformed => false,
         };

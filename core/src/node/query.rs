@@ -53,7 +53,10 @@ impl Node {
                 }
                 None => Reply::Rejected(self.not_leader()),
             },
-            Request::Queues { .. } => Reply::Queues(self.state.queues()),
+            Request::Queues { only: None, .. } => Reply::Queues(self.state.queues()),
+            Request::Queues { only: Some(name), .. } => {
+                Reply::Queues(alloc::vec![self.state.queue(&name)])
+            }
             Request::Settings { .. } => Reply::settings(&self.state),
             // `Node::on_request` routes these to the leader, so they never arrive here.
             Request::Submit(_)

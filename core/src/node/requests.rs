@@ -41,7 +41,7 @@ impl Node {
             | Request::Upcoming { stale: true, .. }
             | Request::Attempts { stale: true, .. }
             | Request::Settings { stale: true }
-            | Request::Queues { stale: true } => self.serve_read(ticket, request, out),
+            | Request::Queues { stale: true, .. } => self.serve_read(ticket, request, out),
             Request::Task { .. }
             | Request::Tasks { .. }
             | Request::Upcoming { .. }

@@ -84,6 +84,14 @@ impl State {
         *into.profiles.entry(record.profile).or_default() += 1;
         into.records += 1;
         into.totals.bytes += record.body.bytes().len() as u64;
+        into.keys[3] +=
+            usize::from(record.is_retry() && profile.is_some_and(|it| it.key.is_some()));
+        if let Some(class) = profile.and_then(|it| self.classes.get(it.class))
+            && record.is_waiting()
+        {
+            into.queues.entry(class.queue).or_default().1 += 1;
+        }
+        let is_next = |key| self.next_in_order(key).is_none_or(|next| next == slot);
         let is_held = || self.records.hold_of(slot, record).is_some();
         // Upholds S10: an unfinished record is in exactly one structure that will advance it.
         match record.phase {
@@ -95,6 +103,8 @@ impl State {
                 if let Some(run) = self.records.keyed_run(slot) {
                     let own = self.classes.keys.queued(run.key).any(|other| other == slot);
                     demand!(own, "S32: {name:?} is queued but not in the key index");
+                    let may_start = is_next(run.key) && self.key_closed_until(run.key).is_none();
+                    demand!(may_start, "S32: {name:?} is queued against its key's rate or order");
                     into.keys[0] += 1;
                 }
             }
@@ -108,7 +118,8 @@ impl State {
                 };
                 let keys = &self.classes.keys;
                 let behind = keys.waiters(run.group()).any(|other| other == slot);
-                let waits = keys.has_queued(&run) || self.key_capacity(run.key) == 0;
+                let waits =
+                    keys.has_queued(&run) || self.key_capacity(run.key) == 0 || !is_next(run.key);
                 demand!(behind && waits, "S32: no run with its key is ahead of {name:?}");
                 into.keys[1] += 1;
             }
@@ -123,7 +134,7 @@ impl State {
                 if let Some(class) = class
                     && open.is_some_and(|open| open.instance != InstanceId::SCHEDULER)
                 {
-                    *into.open.entry(class.queue).or_default() += 1;
+                    into.queues.entry(class.queue).or_default().0 += 1;
                 }
             }
             Phase::Scheduled => {
@@ -210,8 +221,10 @@ impl State {
         demand!(counts.unique == holders, "S111: {holders} tasks hold unique keys");
         let totals = self.records.totals();
         demand!(counts.totals == totals, "P9.5: {totals:?} are counted, not {:?}", counts.totals);
-        let counted = self.classes.queues.all_open();
-        demand!(counts.open == counted, "{:?} are open, {counted:?} counted", counts.open);
+        for (id, queue) in self.classes.queues.all() {
+            let found = counts.queues.get(&id).copied().unwrap_or_default();
+            demand!(found == (queue.open, queue.waiting), "{found:?} run and wait in {queue:?}");
+        }
         let shared = self.classes.keys.counts();
         demand!(counts.keys == shared, "{:?} share keys, {shared:?} are known", counts.keys);
         let waiting: u64 = self.classes.keys.waiting().values().sum();
@@ -358,7 +371,9 @@ impl State {
             token = found + 1;
             digest.attempt(Sign::Add, found, attempt);
         }
-        for table in self.small_tables().into_iter().chain([self.claims.table()]) {
+        for table in
+            self.small_tables().into_iter().chain([self.claims.table(), self.key_rates.table()])
+        {
             table.visit(&mut |kind, put| digest.row(Sign::Add, kind, put));
         }
         for (&number, entry) in self.journal.entries() {
@@ -393,9 +408,10 @@ struct RecordCounts {
     running: usize,
     schedules: usize,
     extras: usize,
-    open: BTreeMap<QueueId, u32>,
-    /// Runs with a concurrency key that are queued, waiting and running.
-    keys: [usize; 3],
+    /// The open attempts and the waiting runs of each queue.
+    queues: BTreeMap<QueueId, (u32, u64)>,
+    /// Runs with a concurrency key that are queued, waiting, running and between two attempts.
+    keys: [usize; 4],
     totals: RecordTotals,
     profiles: BTreeMap<u32, u32>,
     children: BTreeMap<Slot, u32>,

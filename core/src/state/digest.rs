@@ -144,6 +144,7 @@ impl State {
     pub(crate) fn rows_digest(&self) -> u128 {
         let large = [self.records.sum(), self.attempts.sum(), self.ids.sum(), self.journal.sum()];
         let small = self.small_tables().map(|table| table.sum());
-        large.into_iter().chain(small).fold(self.claims.table().sum(), u128::wrapping_add)
+        let expiring = [self.claims.table().sum(), self.key_rates.table().sum()];
+        large.into_iter().chain(small).chain(expiring).fold(0, u128::wrapping_add)
     }
 }

@@ -73,6 +73,7 @@ pub struct State {
     /// The ids of tasks in memory, and the dedup table.
     ids: tables::IdIndex,
     claims: tables::Claims,
+    key_rates: tables::KeyRates,
     journal: tables::Journal,
     cluster: tables::ClusterTables,
     /// The ready queues and the indexes of queues and keys. Derived.
@@ -96,6 +97,7 @@ impl State {
             attempts: tables::Attempts::new(key),
             ids: tables::IdIndex::starting_at(key, 0),
             claims: tables::Claims::new(key),
+            key_rates: tables::KeyRates::new(key),
             journal: tables::Journal::new(key),
             cluster: tables::ClusterTables::new(key),
             classes: index::ready::Classes::default(),

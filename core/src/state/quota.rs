@@ -161,6 +161,9 @@ impl State {
         for (_, claim) in self.claims.rows().range(..ClaimId::Answer(0)) {
             usage.add(&claim.task, KEY_CLAIM_COST);
         }
+        for row in self.key_rates.rows().values() {
+            usage.add(&row.queue, KEY_CLAIM_COST);
+        }
         usage
     }
 }

@@ -89,7 +89,10 @@ pub(crate) fn command<'a>(
             let rate = |starts| Patch::Set(Rate { starts, period_ms: 10_000 });
             let rates = [Patch::Keep, Patch::Keep, Patch::Clear, rate(0), rate(1), rate(50)];
             let (concurrency, per_key) = (*u.choose(&most)?, *u.choose(&most)?);
-            let new = LimitsPatch { concurrency, rate: *u.choose(&rates)?, per_key };
+            let (rate, key_rate, burst) =
+                (*u.choose(&rates)?, *u.choose(&rates)?, *u.choose(&most)?);
+            let ordered = u.arbitrary()?;
+            let new = LimitsPatch { concurrency, rate, per_key, key_rate, burst, ordered };
             Command::Limit { queue: u.choose(&["", "a", "b"])?, new }
         }
         26 => {

@@ -165,6 +165,7 @@ fn commands() -> Vec<Command<'static>> {
                 concurrency: Patch::Set(2),
                 rate: Patch::Set(Rate { starts: 5, period_ms: 1_000 }),
                 per_key: Patch::Clear,
+                ..LimitsPatch::default()
             },
         },
         Command::SetGrant { name: "ci", grant: Some(Box::new(pass())) },

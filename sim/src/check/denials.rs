@@ -147,7 +147,7 @@ impl OpenReads {
                 | Mutation::Resume { past: Some(_), .. },
             ) => return,
             Request::Upcoming { stale: false, .. }
-            | Request::Queues { stale: false }
+            | Request::Queues { stale: false, .. }
             | Request::Settings { stale: false }
             | Request::Barrier
             | Request::Mutate(_) => &[],

@@ -56,7 +56,8 @@ impl RunCursor {
                 });
             // One run per key, type and priority is queued, and none needs to be while the key is
             // at its limit.
-            let full = ledger.is_key_full(run);
+            let full =
+                ledger.is_key_full(run) || matters && ledger.waits_for_key_rate_or_order(run);
             let (may, must) = (may && !shared, must && !shared && !full);
             hold!(
                 "S32",

@@ -58,6 +58,8 @@ catalog! {
     // Dispatch
     OpenIgnoresPause: "An attempt that was planned before a cluster pause still opens.",
     RateLimitDrifts: "A rate limit counts from the latest start, so early starts add up.",
+    KeyRateEndsWithTasks: "A key's rate limit forgets a start if no other run of the key waits.",
+    OrderedKeyFreedInBackoff: "In an ordered queue, a run that waits for a retry is overtaken.",
     KeyNotWokenOnClose: "The next run of a concurrency key is not queued when an attempt ends.",
     FullKeyBlocksOldestRun: "A run with a full concurrency key hides the older runs behind it.",
     LostAttemptSkipsBackoff: "A lost attempt is retried without its backoff.",

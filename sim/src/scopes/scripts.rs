@@ -47,7 +47,7 @@ fn reads() -> Vec<Request> {
         Request::Task { id: id.into(), stale },
         Request::Tasks { ids: None, filter: Box::default(), cursor: 0, limit: 1, stale },
         Request::Attempts { id: id.into(), with_output: None, stale },
-        Request::Queues { stale },
+        Request::Queues { only: None, stale },
         Request::Settings { stale },
         Request::Barrier,
         cancel_of("unknown"),

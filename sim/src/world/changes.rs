@@ -7,6 +7,7 @@ use std::sync::Arc;
 use dtask_core::api::{ExpectedVersion, Mutation, Request};
 use dtask_core::grant::Principal;
 use dtask_core::id::Serial;
+use dtask_core::member::LEVEL_3;
 use dtask_core::rng::Rng;
 use dtask_core::spec::{NewTask, Rate, Schedule};
 use dtask_core::state::{LimitsPatch, MissedFires, Patch};
@@ -22,8 +23,14 @@ use super::operations::Operation;
 /// How many pauses and limits are lifted at a time after the healing.
 const RESUMED_AT_ONCE: usize = 16;
 /// The limits of a queue that was never limited.
-const LIFTED: LimitsPatch =
-    LimitsPatch { concurrency: Patch::Clear, rate: Patch::Clear, per_key: Patch::Set(1) };
+const LIFTED: LimitsPatch = LimitsPatch {
+    concurrency: Patch::Clear,
+    rate: Patch::Clear,
+    per_key: Patch::Set(1),
+    key_rate: Patch::Clear,
+    burst: Patch::Clear,
+    ordered: Some(false),
+};
 
 /// A kind of change that recurs at random times.
 #[derive(Clone, Copy, Debug)]
@@ -230,11 +237,20 @@ impl World {
         let rng = &mut self.editors.rng;
         let (starts, period_ms) = (log_uniform(rng, 1, 50) as u32, log_uniform(rng, 100, 10_000));
         let (concurrency, per_key) = (1 + rng.below(4) as u32, 1 + rng.below(3) as u32);
+        let key_rate =
+            Rate { starts: 1 + rng.below(3) as u32, period_ms: log_uniform(rng, 100, 20_000) };
+        let burst = 1 + rng.below(4) as u32;
         let new = LimitsPatch {
             concurrency: draw_limit(rng, concurrency),
             rate: draw_limit(rng, Rate { starts, period_ms }),
             per_key: draw_limit(rng, per_key),
+            key_rate: draw_limit(rng, key_rate),
+            burst: draw_limit(rng, burst),
+            ordered: pick(rng, &[None, Some(false), Some(true), Some(true)]),
         };
+        // An old cluster refuses the whole request, so most requests leave the new limits out.
+        let is_old = self.chain.ledger().level() < LEVEL_3 && rng.chance(7, 8);
+        let new = if is_old || rng.chance(1, 4) { new.below_level_3() } else { new };
         if rng.chance(3, 4) {
             self.undo_later(Request::Mutate(Mutation::SetQueueLimits {
                 queue: queue.into(),
@@ -248,7 +264,7 @@ impl World {
     fn undo_later(&mut self, undo: Request) {
         let rng = &mut self.editors.rng;
         let length = log_uniform(rng, 50_000, self.editors.pause_max);
-        let read = Request::Queues { stale: rng.chance(1, 4) };
+        let read = Request::Queues { only: None, stale: rng.chance(1, 4) };
         let read = rng.chance(1, 4).then(|| (1 + rng.below(length), read));
         for (delay, request) in read.into_iter().chain([(length, undo)]) {
             let call = ClientCall::new(0, Purpose::Change, request, 0, self.at);

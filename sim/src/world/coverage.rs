@@ -94,7 +94,7 @@ cover! {
         Request::Attempts { id, with_output: whole, stale } => [id, whole, stale],
         Request::Wait { id, run } => [id, run],
         Request::Settings { stale } => [stale],
-        Request::Queues { stale } => [stale],
+        Request::Queues { only, stale } => [only, stale],
         Request::Follow { id, token, offset, attached } => [id, token, offset, attached],
         Request::Workers,
         Request::Troubles,
@@ -144,7 +144,7 @@ cover! {
     ArchivedTask { ArchivedTask { view: _, as_of, before_gap } => [as_of, before_gap], }
     RerunKind { RerunKind::Trigger, RerunKind::RetryLatest, RerunKind::Retry(run) => [run], }
     MissedFires { MissedFires::Skip, MissedFires::Run, }
-    LimitsPatch { LimitsPatch { concurrency, rate, per_key } => [concurrency, rate, per_key], }
+    LimitsPatch { LimitsPatch { concurrency, rate, per_key, key_rate, burst, ordered } => [concurrency, rate, per_key, key_rate, burst, ordered], }
     Patch<u32> { Patch::<u32>::Keep, Patch::<u32>::Clear, Patch::<u32>::Set(n) => [n], }
     Patch<Rate> { Patch::Keep, Patch::Clear, Patch::Set(rate) => [rate], }
     Rate { Rate { starts, period_ms } => [starts, period_ms], }

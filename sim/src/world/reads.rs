@@ -54,7 +54,8 @@ impl World {
             9 | 10 => {
                 Request::Attempts { id, with_output: token.filter(|_| rng.chance(1, 2)), stale }
             }
-            11 | 12 => Request::Queues { stale },
+            11 => Request::Queues { only: None, stale },
+            12 => Request::Queues { only: Some(pick(rng, &names.queues).into()), stale },
             13 => Request::Troubles,
             14 => Request::Follow { id, token: None, offset: 0, attached: false },
             _ => pick(rng, &[Request::Cluster, Request::Workers, Request::Settings { stale }]),

@@ -330,7 +330,7 @@ impl World {
             (Request::Task { stale: true, .. }, Reply::Task(view)) => {
                 self.check_wait_reason(who, view)?
             }
-            (Request::Queues { stale: false }, Reply::Queues(views)) => {
+            (Request::Queues { only: None, stale: false }, Reply::Queues(views)) => {
                 let ledger = self.chain.ledger();
                 self.told.s19_a_read_sees_a_paused_queue(call.sent_at, views, ledger)?;
             }

@@ -131,7 +131,11 @@ fn describe(command: &Command<'_>, state: &State) -> TraceEvent {
             .limit("concurrency", new.concurrency, i128::from)
             .limit("per_key", new.per_key, i128::from)
             .limit("rate_starts", new.rate, |rate| rate.starts.into())
-            .limit("rate_period_ms", new.rate, |rate| rate.period_ms.into()),
+            .limit("rate_period_ms", new.rate, |rate| rate.period_ms.into())
+            .limit("key_rate_starts", new.key_rate, |rate| rate.starts.into())
+            .limit("key_rate_period_ms", new.key_rate, |rate| rate.period_ms.into())
+            .limit("burst", new.burst, i128::from)
+            .limit("ordered", new.ordered.map_or(Patch::Keep, Patch::Set), i128::from),
         Command::RegisterInstance { instance, .. } => {
             event("register_worker").worker(*instance, state).number("instance", instance.0)
         }

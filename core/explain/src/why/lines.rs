@@ -135,7 +135,7 @@ fn unobserved(question: &Question<'_>, spec: &Spec<'_>, code: WaitCode) -> Span 
 
 /// A wait for the spec's concurrency key, whose holders are unknown.
 pub(super) fn key_wait(spec: &Spec<'_>) -> Span {
-    let message = format!("it waited for other runs with concurrency key {}", spec.key);
+    let message = format!("it waited for the limits of concurrency key {}", spec.key);
     Span::wait(WaitCode::KeyLimit, message)
 }
 

@@ -53,7 +53,14 @@ impl Leader {
                         Origin::QueueSettings { ticket, queue: "".into() },
                     );
                 }
-                Mutation::SetQueueLimits { queue, new } => {
+                Mutation::SetQueueLimits { queue, mut new } => {
+                    if let Err(why) = require_level("key_rate, burst or ordered", LEVEL_3, state) {
+                        if new.needs_level_3() {
+                            out.push(Effect::reject(ticket, why));
+                            continue;
+                        }
+                        new = new.below_level_3();
+                    }
                     let origin = Origin::QueueSettings { ticket, queue: queue.clone() };
                     self.drafts.push(at, &Command::Limit { queue: &queue, new }, origin);
                 }

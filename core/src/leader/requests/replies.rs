@@ -58,6 +58,7 @@ pub(in crate::leader) fn accepted(
             Err(Rejection::full(what, 500))
         }
         Applied::Refused(Refusal::UniqueKeysFull) => Err(unique_keys_full(state)),
+        Applied::Refused(Refusal::KeyRatesFull) => Err(key_rates_full(state)),
         Applied::Refused(Refusal::IdConflict) => Err(Rejection::IdConflict { id: id.into() }),
         Applied::Refused(Refusal::Forgotten) => Err(Rejection::Forgotten),
         Applied::Refused(Refusal::Evicted) => Err(Rejection::Evicted(state.dedup_position())),
@@ -138,6 +139,7 @@ pub(in crate::leader) fn refused(
                 .into(),
         },
         Refusal::UniqueKeysFull => unique_keys_full(state),
+        Refusal::KeyRatesFull => key_rates_full(state),
         Refusal::IsStep => Rejection::Invalid {
             field: "id".into(),
             detail:
@@ -189,6 +191,15 @@ pub(in crate::leader) const fn require_level(
 ) -> Result<(), Rejection> {
     let level = state.level();
     if level < needed { Err(Rejection::NeedsLevel { feature, needed, level }) } else { Ok(()) }
+}
+
+fn key_rates_full(state: &State) -> Rejection {
+    let what = format!(
+        "the cluster tracks key_rate for {} concurrency keys, which is the setting live_tasks_max; \
+         use a key_rate with a shorter interval, or raise the limit with `dtask cluster settings`",
+        state.quotas().live_tasks_max
+    );
+    Rejection::full(what, 10_000)
 }
 
 fn unique_keys_full(state: &State) -> Rejection {

@@ -123,7 +123,7 @@ fn diverged_node_serves_only_its_cluster_view() {
     let mut follower = TestNode::new();
     follower.node.diverge(7, &mut Outbox::new());
     let ask = |request| Input::Request { ticket: Ticket(1), request, by: Default::default() };
-    let stale = follower.step(ask(Request::Queues { stale: true }));
+    let stale = follower.step(ask(Request::Queues { only: None, stale: true }));
     let refused = Reply::Rejected(Rejection::NoLeader);
     assert_eq!(stale, [Effect::Reply { ticket: Ticket(1), reply: refused }]);
     let [Effect::Reply { reply: Reply::Cluster(_), .. }] =
@@ -136,7 +136,7 @@ fn diverged_node_serves_only_its_cluster_view() {
 #[test]
 fn read_without_a_leader_times_out() {
     let mut follower = TestNode::new();
-    let request = Request::Queues { stale: false };
+    let request = Request::Queues { only: None, stale: false };
     follower.step(Input::Request { ticket: Ticket(1), request, by: Default::default() });
     let refused = Effect::Reply { ticket: Ticket(1), reply: Reply::Rejected(Rejection::NoLeader) };
     follower.now.mono = follower.now.mono + Duration::from_millis(2_900);

@@ -36,8 +36,7 @@ impl State {
         let alone = |run: KeyedRun| self.classes.keys.queued(run.key).next().is_none();
         let open = open.filter(|_| member.is_none_or(alone));
         if let Some(member) = member.filter(|member| self.must_wait_for_key(member)) {
-            self.edit(slot).set_phase(Phase::BehindKey);
-            self.classes.keys.add_waiter(member);
+            self.put_behind_key(member);
             return None;
         }
         if let Some(instance) = open

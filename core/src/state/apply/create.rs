@@ -55,6 +55,7 @@ impl State {
             }
             self.check_claim_limit(profile)?;
         }
+        self.check_key_rate_limit(profile)?;
         self.check_live_task_limit()?;
         self.check_record_limit()?;
         self.check_quota(profile)?;

@@ -67,6 +67,12 @@ impl State {
         }
         if let Some(member) = self.records.keyed_run(slot) {
             self.classes.keys.opened(member);
+            self.count_key_start(member.key);
+            // `why` would take the time for the only one at which the run was queued.
+            if self.records.conditions(slot).is_some_and(|it| it.head.was_demoted) {
+                self.edit(slot).conditions_head(|head| head.was_demoted = false);
+                ready_at = None;
+            }
         }
         let late = self.meta.at.plus_micros(-LATE_MICROS);
         let is_recorded = self.meta.level >= LEVEL_2 || Bug::ReadyTimeStoredAtLevel1.is_on();

@@ -72,6 +72,7 @@ impl State {
         }
         self.close_notify_window(changes);
         self.wake(changes);
+        self.wake_key_rates();
         self.promote_touched_keys();
         self.evict_dedup_entries();
         self.remove_old_claims(limits::ROWS_PER_COMMAND_MAX);

@@ -91,6 +91,8 @@ pub enum Refusal {
     UniqueKeyHeld,
     /// The cluster keeps the maximum number of keys for `unique_for`.
     UniqueKeysFull,
+    /// The cluster keeps the rate limit state of the maximum number of concurrency keys.
+    KeyRatesFull,
     /// The task is a workflow step, which is edited and rerun only with its workflow.
     IsStep,
     /// The client's access token is revoked or expired, or its role or scope is insufficient.

@@ -23,6 +23,11 @@ impl Command<'_> {
         {
             return LEVEL_3;
         }
+        if let Self::Limit { new, .. } = self
+            && *new != new.below_level_3()
+        {
+            return LEVEL_3;
+        }
         let trace = match self {
             Self::Create(create) => create.trace,
             Self::Rerun { archived, .. } | Self::DeleteArchived { archived, .. } => archived.trace,

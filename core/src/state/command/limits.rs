@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 
 use crate::cursor::{Cursor, DecodeError, Put};
 use crate::spec::Rate;
+use crate::state::rows::limits::{put_rate, read_rate};
 use crate::state::rows::tags::{limit, patch};
 
 /// A change to an optional value.
@@ -35,20 +36,50 @@ pub struct LimitsPatch {
     /// The maximum number of open attempts per concurrency key, 1 by default. If it is cleared,
     /// keys have no limit but still start round-robin.
     pub per_key: Patch<u32>,
+    /// The rate limit of each concurrency key.
+    pub key_rate: Patch<Rate>,
+    /// How many starts each rate limit allows at once, 1 by default.
+    pub burst: Patch<u32>,
+    /// Whether the runs of a concurrency key start in order. `None` keeps the setting.
+    pub ordered: Option<bool>,
+}
+
+impl LimitsPatch {
+    /// The patch without the limits of feature level 3.
+    #[must_use]
+    pub const fn below_level_3(self) -> Self {
+        Self { key_rate: Patch::Keep, burst: Patch::Keep, ordered: None, ..self }
+    }
+
+    /// Whether the patch gives a limit of feature level 3 a value other than its default.
+    pub const fn needs_level_3(&self) -> bool {
+        matches!(self.key_rate, Patch::Set(_))
+            || matches!(self.burst, Patch::Set(2..))
+            || matches!(self.ordered, Some(true))
+    }
 }
 
 pub(super) fn put_limits(out: &mut Vec<u8>, new: &LimitsPatch) {
     put_patch(out, new.concurrency, Vec::put_u32);
     if new.rate != Patch::Keep {
         out.put_u8(limit::RATE);
-        put_patch(out, new.rate, |out, rate| {
-            out.put_u32(rate.starts);
-            out.put_u64(rate.period_ms);
-        });
+        put_patch(out, new.rate, put_rate);
     }
     if new.per_key != Patch::Keep {
         out.put_u8(limit::PER_KEY);
         put_patch(out, new.per_key, Vec::put_u32);
+    }
+    if new.key_rate != Patch::Keep {
+        out.put_u8(limit::KEY_RATE);
+        put_patch(out, new.key_rate, put_rate);
+    }
+    if new.burst != Patch::Keep {
+        out.put_u8(limit::BURST);
+        put_patch(out, new.burst, Vec::put_u32);
+    }
+    if let Some(ordered) = new.ordered {
+        out.put_u8(limit::ORDERED);
+        out.put_flag(ordered);
     }
 }
 
@@ -58,11 +89,10 @@ pub(super) fn read_limits(from: &mut Cursor<'_>) -> Result<LimitsPatch, DecodeEr
         LimitsPatch { concurrency: read_patch(from, Cursor::u32)?, ..LimitsPatch::default() };
     while from.remaining() > 0 {
         match from.u8()? {
-            limit::RATE => {
-                new.rate = read_patch(from, |from| {
-                    Ok(Rate { starts: from.u32()?, period_ms: from.u64()? })
-                })?;
-            }
+            limit::RATE => new.rate = read_patch(from, read_rate)?,
+            limit::KEY_RATE => new.key_rate = read_patch(from, read_rate)?,
+            limit::BURST => new.burst = read_patch(from, Cursor::u32)?,
+            limit::ORDERED => new.ordered = Some(from.flag()?),
             limit::PER_KEY => new.per_key = read_patch(from, Cursor::u32)?,
             other => return Err(DecodeError::Tag("a limit", other)),
         }

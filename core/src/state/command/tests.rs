@@ -254,7 +254,9 @@ fn command(m: &CommandParts, profile: u16) -> Command<'_> {
             let rate = Rate { starts: m.small[0], period_ms: 1_000 };
             let rate = [Patch::Keep, Patch::Clear, Patch::Set(rate)][m.small[0] as usize % 3];
             let per_key = if m.flag { Patch::Keep } else { Patch::Set(m.small[1]) };
-            Command::Limit { queue: &m.other, new: LimitsPatch { concurrency, rate, per_key } }
+            let (key_rate, burst, ordered) = (rate, concurrency, m.flag.then_some(m.small[0] > 9));
+            let new = LimitsPatch { concurrency, rate, per_key, key_rate, burst, ordered };
+            Command::Limit { queue: &m.other, new }
         }
         20 => {
             let (revision, parallel) = (m.small[0], m.small[1]);

@@ -61,6 +61,8 @@ pub(crate) struct KeyIndex {
     /// The number of waiting runs in each queue.
     waiting: BTreeMap<QueueId, u64>,
     running: BTreeSet<(KeyId, Slot)>,
+    /// The runs that are between two attempts, by key and serial.
+    retries: BTreeSet<(KeyId, u64, Slot)>,
     /// The latest debounced task of each key and policy. Callers must check if it is stale.
     newest: BTreeMap<(KeyId, Overlap), RecordRef>,
     /// The slots of the unfinished debounced tasks, by key and serial.
@@ -117,6 +119,37 @@ impl KeyIndex {
 
     pub(crate) fn get(&self, key: KeyId) -> Option<&ConcurrencyKey> {
         self.keys.get(key.0 as usize)?.as_ref()
+    }
+
+    pub(crate) fn find(&self, queue: QueueId, name: &str) -> Option<KeyId> {
+        self.by_name.get(&(queue, name.into())).copied()
+    }
+
+    /// The keys of a queue, sorted by name so that all nodes agree.
+    pub(crate) fn all_in(&self, queue: QueueId) -> Vec<KeyId> {
+        let from = self.by_name.range((queue, Box::default())..);
+        from.take_while(|((own, _), _)| *own == queue).map(|(_, key)| *key).collect()
+    }
+
+    /// Records whether a run is between two attempts.
+    pub(crate) fn set_retry(&mut self, key: KeyId, serial: u64, slot: Slot, is_retry: bool) {
+        match is_retry {
+            true => self.retries.insert((key, serial, slot)),
+            false => self.retries.remove(&(key, serial, slot)),
+        };
+    }
+
+    /// The oldest run of a key that is between two attempts.
+    pub(crate) fn first_retry(&self, key: KeyId) -> Option<Slot> {
+        let all = (key, 0, Slot(0))..=(key, u64::MAX, Slot::NONE);
+        self.retries.range(all).next().map(|(_, _, slot)| *slot)
+    }
+
+    /// The queued run and the first waiting run of each group of a key.
+    pub(crate) fn firsts(&self, key: KeyId) -> impl Iterator<Item = Slot> + '_ {
+        let queued = self.queued.range((key, ClassId(0), 0)..=(key, ClassId(u32::MAX), u8::MAX));
+        let queued = queued.flat_map(|(group, slot)| self.waiters(*group).take(1).chain([*slot]));
+        queued.chain(self.promotable(key))
     }
 
     pub(crate) fn is_group_empty(&self, run: &KeyedRun) -> bool {
@@ -291,9 +324,9 @@ impl KeyIndex {
         named.into_values().collect()
     }
 
-    /// The numbers of queued, waiting and running runs, for the consistency check.
-    pub(crate) fn counts(&self) -> [usize; 3] {
-        [self.queued.len(), self.waiters.len(), self.running.len()]
+    /// The numbers of queued, waiting, running and retried runs, for the consistency check.
+    pub(crate) fn counts(&self) -> [usize; 4] {
+        [self.queued.len(), self.waiters.len(), self.running.len(), self.retries.len()]
     }
 }
 

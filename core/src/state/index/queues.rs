@@ -7,6 +7,7 @@ use alloc::vec::Vec;
 
 use crate::change_list::ChangeList;
 use crate::spec::WorkerRequirements;
+use crate::state::digest::Sign;
 use crate::state::rows::limits::QueueLimits;
 use crate::time::Timestamp;
 
@@ -34,6 +35,8 @@ pub(crate) struct QueueState {
     pub(crate) name: Box<str>,
     /// The number of open attempts.
     pub(crate) open: u32,
+    /// The number of runs that wait for a time or are held.
+    pub(crate) waiting: u64,
     pub(crate) gate: QueueGate,
     /// The number of classes that have a ready run.
     pub(super) ready_classes: u32,
@@ -66,8 +69,7 @@ impl QueueState {
 
     /// When the rate limit allows the next start, if a run is ready and nothing else blocks it.
     fn next_rated_start(&self) -> Option<Timestamp> {
-        let QueueLimits { rate, next_start, .. } = self.gate.limits;
-        (rate.is_some() && self.ready_classes > 0 && !self.is_blocked()).then_some(next_start)
+        self.gate.limits.opens_at().filter(|_| self.ready_classes > 0 && !self.is_blocked())
     }
 }
 
@@ -98,6 +100,12 @@ impl QueueIndex {
             self.rated_starts.remove(&(start, id));
         }
         self.rated_starts.extend(after.map(|start| (start, id)));
+    }
+
+    pub(crate) fn count_waiting(&mut self, sign: Sign, queue: QueueId) {
+        if let Some(queue) = self.get_mut(queue) {
+            sign.apply(&mut queue.waiting, 1);
+        }
     }
 
     pub(crate) fn set_gate(&mut self, name: &str, gate: QueueGate) {
@@ -146,6 +154,7 @@ impl QueueIndex {
         let new = QueueState {
             name: name.into(),
             open: 0,
+            waiting: 0,
             gate,
             ready_classes: 0,
             classes: BTreeMap::new(),
@@ -177,10 +186,7 @@ impl QueueIndex {
         }
     }
 
-    /// The number of open attempts of each queue that has any.
-    pub(crate) fn all_open(&self) -> BTreeMap<QueueId, u32> {
-        let queues = (0..).map(QueueId).zip(&self.queues);
-        let open = queues.filter_map(|(id, queue)| Some((id, queue.as_ref()?.open)));
-        open.filter(|(_, open)| *open > 0).collect()
+    pub(crate) fn all(&self) -> impl Iterator<Item = (QueueId, &QueueState)> {
+        (0..).map(QueueId).zip(&self.queues).filter_map(|(id, queue)| Some((id, queue.as_ref()?)))
     }
 }

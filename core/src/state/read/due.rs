@@ -22,11 +22,14 @@ impl State {
         }
     }
 
-    /// The earliest due time of a waiting run, an alarm or a notification summary.
+    /// The earliest due time of a waiting run, an alarm, a notification summary or a key's rate.
     pub fn next_wake(&self) -> Option<Timestamp> {
         let alarm = self.records.all_conditions().first_alarm();
         let runs = self.records.timers().first().into_iter().chain(alarm);
-        runs.map(|(due, _)| due).chain(self.settings().and_then(|row| row.summary_due())).min()
+        let summary = self.settings().and_then(|row| row.summary_due());
+        let key = self.key_rates.first_due().map(|(due, _)| due);
+        let review = self.cluster.review.get(&()).map(|_| self.meta.at);
+        runs.map(|(due, _)| due).chain(summary).chain(key).chain(review).min()
     }
 
     /// For each waiting run that is due by `at`, its queue and type if it could start then.

@@ -2,6 +2,7 @@
 
 mod assignment;
 pub(super) mod due;
+mod keys;
 pub(super) mod lookup;
 pub(super) mod queues;
 pub(super) mod ready;

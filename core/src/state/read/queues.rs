@@ -6,15 +6,12 @@ use alloc::format;
 use alloc::vec::Vec;
 
 use crate::id::Slot;
-use crate::member::LEVEL_3;
 use crate::seeded_bugs::Bug;
 use crate::spec::{Rate, WorkerRequirements, steps};
 use crate::state::State;
-use crate::state::index::keys::KeyId;
 use crate::state::index::queues::{ClassId, QueueGate, QueueId, QueueState};
 use crate::state::index::ready::ReadyClass;
 use crate::state::rows::limits::UNLIMITED;
-use crate::state::rows::record::flag;
 use crate::state::rows::waits::LineReason;
 use crate::state::view::{PauseView, TaskStatus, TaskView, WaitCode, WaitView};
 use crate::stored_text;
@@ -34,6 +31,14 @@ pub struct QueueView {
     pub rate: Option<Rate>,
     /// The maximum number of open attempts per concurrency key, or `None` for no limit.
     pub per_key: Option<u32>,
+    /// The rate limit of each concurrency key.
+    pub key_rate: Option<Rate>,
+    /// How many starts each rate limit allows at once, or `None` for 1.
+    pub burst: Option<u32>,
+    /// Whether the runs of a concurrency key start in order.
+    pub ordered: bool,
+    /// The number of runs that are delayed, wait for a retry or are held.
+    pub waiting: u64,
     /// The number of open attempts.
     pub running: u32,
     /// The number of runs that wait for a worker.
@@ -110,72 +115,13 @@ impl State {
         places.min(limits.starts_at(at))
     }
 
-    /// How many more attempts with this concurrency key may start.
-    pub fn key_capacity(&self, key: KeyId) -> u32 {
-        let Some(entry) = self.classes.keys.get(key) else { return 0 };
-        self.key_limit(key).saturating_sub(entry.open)
-    }
-
-    /// How many runs of a key may execute now: the queue's limit, or 1 while a debounced task runs.
-    pub fn key_limit(&self, key: KeyId) -> u32 {
-        let Some(entry) = self.classes.keys.get(key) else { return 0 };
-        if entry.open_debounced > 0 && self.meta.level >= LEVEL_3 {
-            return 1;
-        }
-        self.classes.queues.get(entry.queue).map_or(1, |it| it.gate.limits.per_key)
-    }
-
-    /// Whether the key is at its limit, so that dispatch skips its queued runs.
-    pub fn is_key_full(&self, key: Option<KeyId>) -> bool {
-        key.is_some_and(|key| self.key_capacity(key) == 0)
-    }
-
-    /// The number of queued runs in each class that a full key, not a lack of workers, blocks.
-    pub fn blocked_by_key(&self) -> BTreeMap<ClassId, usize> {
-        let keys = &self.classes.keys;
-        let full = keys.running().filter(|key| self.is_key_full(Some(*key)));
-        let mut blocked = BTreeMap::new();
-        for run in
-            full.flat_map(|key| keys.queued(key)).filter_map(|slot| self.records.keyed_run(slot))
-        {
-            *blocked.entry(run.class).or_default() += 1;
-        }
-        blocked
-    }
-
-    pub(super) fn wait_for_key(&self, slot: Slot, since: Timestamp) -> Option<WaitView> {
-        let member = self.records.keyed_run(slot)?;
-        let key = self.classes.keys.get(member.key)?;
-        let limits = self.classes.queues.get(key.queue)?.gate.limits;
-        let holder = self.classes.keys.blocker(&member).and_then(|slot| self.records.get(slot));
-        let task = holder.map(|run| match run.has(flag::RUN) {
-            true => self.records.get(run.body.run_head().parent.slot).map_or("", |it| it.body.id()),
-            false => run.body.id(),
-        });
-        let limit = match limits.per_key {
-            1 => format!("concurrency key {} allows 1 run at a time", key.name),
-            _ if self.key_limit(member.key) == 1 => {
-                format!("concurrency key {} starts no run while a debounced task runs", key.name)
-            }
-            UNLIMITED => {
-                format!("runs of concurrency key {} start round-robin with other keys", key.name)
-            }
-            max => format!("concurrency key {} allows {max} runs at a time", key.name),
-        };
-        let message = match task {
-            Some(task) => format!("{limit}, and task {task} is ahead of this one"),
-            None => limit,
-        };
-        Some(WaitView { code: WaitCode::KeyLimit, message, since, until: None, position: None })
-    }
-
     /// A queue's pause and limits, from the replicated rows.
     pub(crate) fn gate_of(&self, queue: &str) -> QueueGate {
         let paused = self.cluster.pauses.contains_key(queue);
         QueueGate { paused, limits: self.cluster.limits.get(queue).copied().unwrap_or_default() }
     }
 
-    /// The queues that are paused or limited, or have running or ready runs, sorted by name.
+    /// The queues that are paused or limited, or have unfinished runs, sorted by name.
     pub fn queues(&self) -> Vec<QueueView> {
         let mut types: BTreeMap<&str, Vec<TypeView>> = BTreeMap::new();
         let blocked = self.blocked_by_key();
@@ -186,9 +132,10 @@ impl State {
             types.entry(queue).or_default();
         }
         let behind = self.key_waiters_by_queue(&blocked);
-        let busy = behind.keys().copied().chain(self.classes.queues.all_open().into_keys());
-        for queue in busy.filter_map(|queue| self.classes.queues.get(queue)) {
-            types.entry(&queue.name).or_default();
+        for (id, queue) in self.classes.queues.all() {
+            if queue.open > 0 || queue.waiting > 0 || behind.contains_key(&id) {
+                types.entry(&queue.name).or_default();
+            }
         }
         types.into_iter().map(|(name, types)| self.queue_with(name, types, &behind)).collect()
     }
@@ -206,7 +153,8 @@ impl State {
 
     pub fn queue(&self, name: &str) -> QueueView {
         let blocked = self.blocked_by_key();
-        let types = self.nonempty_classes().filter(|class| class.queue == name);
+        let classes = self.queue_id(name).into_iter().flat_map(|queue| self.classes_in(queue));
+        let types = classes.filter_map(|class| self.ready_class(class));
         let types = types.filter_map(|class| self.type_view(&class, &blocked)).collect();
         self.queue_with(name, types, &self.key_waiters_by_queue(&blocked))
     }
@@ -237,7 +185,8 @@ impl State {
             }
             same
         });
-        let behind = self.classes.queues.find(name).and_then(|queue| behind.get(&queue));
+        let id = self.queue_id(name);
+        let behind = id.and_then(|id| behind.get(&id));
         let limits = self.gate_of(name).limits;
         QueueView {
             name: name.into(),
@@ -245,6 +194,10 @@ impl State {
             concurrency: limits.concurrency,
             rate: limits.rate,
             per_key: Some(limits.per_key).filter(|max| *max != UNLIMITED),
+            key_rate: limits.key_rate,
+            burst: Some(limits.burst).filter(|burst| *burst > 1),
+            ordered: limits.ordered,
+            waiting: id.and_then(|id| self.classes.queues.get(id)).map_or(0, |it| it.waiting),
             running: self.open_in(name),
             ready: types.iter().map(|of_type| of_type.ready).sum(),
             waiting_for_key: behind.copied().unwrap_or(0),
@@ -327,7 +280,7 @@ impl State {
         } else if let Some(pause) = self.pause_of(queue) {
             return Some(paused(code, &format!("queue {queue}"), pause));
         }
-        let until = rate.map(|_| self.gate_of(queue).limits.next_start);
+        let until = rate.and_then(|_| self.gate_of(queue).limits.opens_at());
         let message = match rate.zip(until) {
             Some((rate, next)) => format!(
                 "queue {queue} is at its rate limit of {rate}; the next run can start at {next}"

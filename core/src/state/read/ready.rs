@@ -34,18 +34,20 @@ impl State {
 
     /// All classes with ready runs, including those of paused or full queues.
     pub(crate) fn nonempty_classes(&self) -> impl Iterator<Item = ReadyClass<'_>> {
-        self.classes.nonempty().filter_map(|class| {
-            let entry = self.classes.get(class)?;
-            let head = self.ready(class).next()?;
-            let queue = &self.classes.queue_of(class)?.name;
-            Some(ReadyClass {
-                class,
-                queue,
-                kind: &entry.kind,
-                needs: &entry.needs,
-                len: entry.len,
-                head,
-            })
+        self.classes.nonempty().filter_map(|class| self.ready_class(class))
+    }
+
+    pub(super) fn ready_class(&self, class: ClassId) -> Option<ReadyClass<'_>> {
+        let entry = self.classes.get(class)?;
+        let head = self.ready(class).next()?;
+        let queue = &self.classes.queue_of(class)?.name;
+        Some(ReadyClass {
+            class,
+            queue,
+            kind: &entry.kind,
+            needs: &entry.needs,
+            len: entry.len,
+            head,
         })
     }
 
@@ -143,7 +145,7 @@ impl State {
             return Some(Timestamp::MAX);
         }
         let limits = &queue.gate.limits;
-        (limits.starts_at(at) == 0).then(|| limits.next_start.plus_micros(-AHEAD_MICROS))
+        Some(limits.opens_at().filter(|_| limits.starts_at(at) == 0)?.plus_micros(-AHEAD_MICROS))
     }
 
     /// The earliest time at which a rate limit releases a ready run that nothing else blocks.

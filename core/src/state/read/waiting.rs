@@ -25,10 +25,9 @@ impl State {
     /// `scanned` keys with an open attempt.
     pub(crate) fn contended_keys(&self, scanned: usize) -> impl Iterator<Item = (&str, &str)> {
         let keys = &self.classes.keys;
-        let full = keys.running().take(scanned).filter(|key| self.is_key_full(Some(*key)));
+        let full = keys.running().take(scanned).filter(|key| self.free_in_key(*key) == 0);
         full.filter(|key| keys.queued(*key).chain(keys.promotable(*key)).next().is_some())
-            .filter_map(|key| keys.get(key))
-            .filter_map(|key| Some((&*self.classes.queues.get(key.queue)?.name, &*key.name)))
+            .filter_map(|key| self.names_of_key(key))
     }
 
     /// Counts of the runs that are ready or wait for their concurrency key. A queue can appear

@@ -129,6 +129,16 @@ impl Record {
         matches!(self.phase, Phase::Ready { .. } | Phase::BehindKey)
     }
 
+    /// Whether the run waits for a time or is held.
+    pub(crate) const fn is_waiting(&self) -> bool {
+        matches!(self.phase, Phase::Waiting { .. } | Phase::Held)
+    }
+
+    /// Whether the run is between two attempts.
+    pub(crate) const fn is_retry(&self) -> bool {
+        self.attempts > 0 && (self.is_waiting() || self.is_runnable())
+    }
+
     /// The time from which the run's deadline and lateness count. A manual retry keeps the fire time of the
     /// run that it repeats, but is due when it is requested.
     pub(crate) fn due_since(&self) -> Timestamp {

@@ -42,11 +42,14 @@ pub(crate) struct ConditionsHead {
     pub(crate) checkpoint: Bytes,
     /// How many attempts have used up one of the `lost_retries`. Level 3.
     pub(crate) lost: u16,
+    /// Whether the run's key has taken it out of its ready queue since its last attempt. Level 3.
+    pub(crate) was_demoted: bool,
 }
 
 /// The bits of the byte that holds [`ConditionsHead::waits`].
 const WAITS: u8 = 1;
 const LOST_FOLLOWS: u8 = 2;
+const WAS_DEMOTED: u8 = 4;
 
 /// The condition that finished a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -147,7 +150,9 @@ impl ConditionsHead {
         out.put_flag(self.late_notified);
         out.put_u16(self.upstreams);
         out.put_u8(
-            if self.waits { WAITS } else { 0 } | if self.lost > 0 { LOST_FOLLOWS } else { 0 },
+            if self.waits { WAITS } else { 0 }
+                | if self.lost > 0 { LOST_FOLLOWS } else { 0 }
+                | if self.was_demoted { WAS_DEMOTED } else { 0 },
         );
         if self.lost > 0 {
             out.put_u16(self.lost);
@@ -160,7 +165,7 @@ impl ConditionsHead {
         let (alarm, queued_since) = (from.option(Cursor::time)?, from.option(Cursor::time)?);
         let (late_notified, upstreams, bits) = (from.flag()?, from.u16()?, from.u8()?);
         let lost = if bits & LOST_FOLLOWS == 0 { 0 } else { from.u16()? };
-        if bits & !WAITS != if lost > 0 { LOST_FOLLOWS } else { 0 } {
+        if bits & !(WAITS | WAS_DEMOTED) != if lost > 0 { LOST_FOLLOWS } else { 0 } {
             return Err(DecodeError::Range("a count of lost attempts"));
         }
         Ok(Self {
@@ -170,6 +175,7 @@ impl ConditionsHead {
             upstreams,
             waits: bits & WAITS != 0,
             lost,
+            was_demoted: bits & WAS_DEMOTED != 0,
             finish_reason: from.option(|from| from.one_of("a reason", &FinishReason::ALL))?,
             checkpoint: Bytes::copy_from_slice(from.bytes()?),
         })

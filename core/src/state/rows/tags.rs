@@ -82,6 +82,9 @@ pub(crate) mod rerun {
 pub(crate) mod limit {
     pub(crate) const RATE: u8 = 1;
     pub(crate) const PER_KEY: u8 = 2;
+    pub(crate) const KEY_RATE: u8 = 3;
+    pub(crate) const BURST: u8 = 4;
+    pub(crate) const ORDERED: u8 = 5;
 }
 
 /// How a command changes one limit.
@@ -116,6 +119,8 @@ pub(crate) mod kind {
     pub(crate) const EVICTIONS: u8 = 18;
     pub(crate) const WAIT: u8 = 19;
     pub(crate) const CLAIM: u8 = 20;
+    pub(crate) const KEY_RATE: u8 = 21;
+    pub(crate) const KEY_RATE_REVIEW: u8 = 22;
 }
 
 /// The phase in the row of a record.

@@ -22,6 +22,7 @@ use crate::state::rows::dedup::{EvictionMark, PartitionId};
 use crate::state::rows::grants::read_grant;
 use crate::state::rows::instances::Instance;
 use crate::state::rows::journal::JournalEntry;
+use crate::state::rows::key_rates::KeyRate;
 use crate::state::rows::limits::read_limits;
 use crate::state::rows::meta::Meta;
 use crate::state::rows::record::{PackedBody, Phase, flag};
@@ -206,6 +207,11 @@ impl SnapshotLoader {
                 let (id, claim) = Claim::read(&mut from)?;
                 self.state()?.set_claim(id, Some(claim));
             }
+            kind::KEY_RATE => {
+                let (id, row) = KeyRate::read(&mut from)?;
+                self.state()?.put_key_rate(id, Some(row));
+            }
+            kind::KEY_RATE_REVIEW => self.state()?.cluster.review.insert((), from.u128()?),
             kind::EVICTIONS => load_eviction_mark(self.state()?, &mut from)?,
             kind::END => {
                 self.state()?;

@@ -33,6 +33,19 @@ pub(crate) struct RecordEditor<'a> {
     walk: &'a mut RunningSnapshot,
 }
 
+/// The counts that include a run: the waiting runs of its queue, and the retries of its key.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+struct WaitCounts {
+    is_waiting: bool,
+    is_retry: bool,
+}
+
+impl WaitCounts {
+    const fn of(record: &Record) -> Self {
+        Self { is_waiting: record.is_waiting(), is_retry: record.is_retry() }
+    }
+}
+
 impl State {
     pub(crate) const fn edit(&mut self, slot: Slot) -> RecordEditor<'_> {
         let Self { meta, records, classes, outbox, walk, .. } = self;
@@ -77,11 +90,16 @@ impl<'a> RecordEditor<'a> {
         let record = self.records.slab.get_mut(self.slot)?;
         let fixed = (record.body.bytes().as_ptr(), record.profile);
         self.records.totals.count_phase(Sign::Subtract, record);
-        let was_done = record.is_done();
+        let (was_done, waited) = (record.is_done(), WaitCounts::of(record));
         let result = change(record);
         self.records.totals.count_phase(Sign::Add, record);
         debug_assert_eq!(fixed, (record.body.bytes().as_ptr(), record.profile));
-        if record.is_done() != was_done {
+        let (is_done, waits) = (record.is_done(), WaitCounts::of(record));
+        if waits != waited {
+            self.count_waits(Sign::Subtract, waited);
+            self.count_waits(Sign::Add, waits);
+        }
+        if is_done != was_done {
             self.records.index_unique(self.slot);
         }
         Some(result)
@@ -376,7 +394,27 @@ impl<'a> RecordEditor<'a> {
         self.charge(Sign::Add);
     }
 
+    fn count_waits(&mut self, sign: Sign, counts: WaitCounts) {
+        if counts == WaitCounts::default() {
+            return;
+        }
+        let (slot, classes) = (self.slot, &mut *self.classes);
+        let Some(record) = self.records.get(slot) else { return };
+        let Some(interned) = self.records.profile(record.profile) else { return };
+        let Some(queue) = classes.get(interned.class).map(|class| class.queue) else { return };
+        if counts.is_waiting {
+            classes.queues.count_waiting(sign, queue);
+        }
+        if let Some(key) = interned.key.filter(|_| counts.is_retry) {
+            classes.keys.set_retry(key, record.serial, slot, matches!(sign, Sign::Add));
+            if classes.queues.get(queue).is_some_and(|queue| queue.gate.limits.ordered) {
+                classes.keys.touch(key);
+            }
+        }
+    }
+
     fn charge(&mut self, sign: Sign) {
+        self.count_waits(sign, self.records.get(self.slot).map(WaitCounts::of).unwrap_or_default());
         let (slot, records) = (self.slot, &mut *self.records);
         let Some(record) = records.slab.get(slot) else { return };
         let extras = record.has(flag::EXTRAS).then(|| records.extras(slot)).flatten();

@@ -14,6 +14,7 @@ use crate::state::State;
 use crate::state::digest::{Digest, Sign};
 use crate::state::rows::codec::{put_member, put_queue_pause, put_resumed};
 use crate::state::rows::grants::put_named_grant;
+use crate::state::rows::key_rates::KeyRateId;
 use crate::state::rows::limits::{QueueLimits, put_limits};
 use crate::state::rows::settings::SettingsRow;
 use crate::state::rows::tags::kind;
@@ -99,6 +100,8 @@ pub(crate) struct ClusterTables {
     /// Fire times up to this time are skipped, after the cluster resumed without catching up.
     pub(crate) skips: Table<(), Timestamp>,
     pub(crate) limits: Table<Box<str>, QueueLimits>,
+    /// The first key rate that remains to be reviewed after a queue's limits changed.
+    pub(crate) review: Table<(), KeyRateId>,
     pub(crate) grants: Table<Box<str>, TokenGrant>,
     /// The cluster's settings, once they have been changed.
     pub(crate) settings: Table<(), Box<SettingsRow>>,
@@ -112,6 +115,7 @@ impl ClusterTables {
             resumed: Table::new(key, |_| kind::RESUMED, |out, id, at| put_resumed(out, id, *at)),
             skips: Table::new(key, |_| kind::SKIPS, |out, (), at| out.put_time(*at)),
             limits: Table::new(key, |_| kind::LIMIT, |out, id, it| put_limits(out, id, it)),
+            review: Table::new(key, |_| kind::KEY_RATE_REVIEW, |out, (), id| out.put_u128(*id)),
             grants: Table::new(key, |_| kind::GRANT, |out, id, it| put_named_grant(out, id, it)),
             settings: Table::new(key, |_| kind::SETTINGS, |out, (), it| it.put(out)),
         }
@@ -132,9 +136,10 @@ impl ClusterTables {
 
 impl State {
     /// The tables that start a snapshot, in the order of the stream.
-    pub(crate) fn small_tables(&self) -> [&dyn AnyTable; 8] {
-        let ClusterTables { members, pauses, resumed, skips, limits, grants, settings } =
+    pub(crate) fn small_tables(&self) -> [&dyn AnyTable; 9] {
+        let ClusterTables { members, pauses, resumed, skips, limits, review, grants, settings } =
             &self.cluster;
-        [self.attempts.instances(), members, pauses, resumed, skips, limits, grants, settings]
+        let instances = self.attempts.instances();
+        [instances, members, pauses, resumed, skips, limits, review, grants, settings]
     }
 }

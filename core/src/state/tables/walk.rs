@@ -1,5 +1,5 @@
-//! The incremental snapshot encoder: a cursor over records, attempts, claims, and dedup and journal
-//! entries.
+//! The incremental snapshot encoder: a cursor over records, attempts, claims, key rates, and dedup
+//! and journal entries.
 //!
 //! A row ahead of the cursor is encoded just before its first change (its *before-image*), and rows
 //! created after the start are omitted. The stream therefore shows the state at the starting index.
@@ -21,6 +21,7 @@ use crate::state::rows::claims::{Claim, ClaimId};
 use crate::state::rows::codec;
 use crate::state::rows::dedup::PartitionId;
 use crate::state::rows::journal::JournalEntry;
+use crate::state::rows::key_rates::{KeyRate, KeyRateId};
 use crate::state::rows::record::Record;
 use crate::state::rows::tags::kind;
 
@@ -47,10 +48,8 @@ pub(crate) struct SnapshotWalk {
     token: u64,
     token_end: u64,
     early_tokens: BTreeSet<u64>,
-    /// The start of the claims that remain to be encoded, or `None` after the last.
-    claim: Option<Bound<ClaimId>>,
-    /// Claims that have changed since the snapshot began, and that the cursor therefore skips.
-    changed_claims: BTreeSet<ClaimId>,
+    claims: MapCursor<ClaimId>,
+    key_rates: MapCursor<KeyRateId>,
     /// The positions of the dedup entries that remain to be encoded. No range is empty.
     dedup: BTreeMap<PartitionId, Range<u64>>,
     /// The change number from which journal entries remain to be encoded.
@@ -60,6 +59,34 @@ pub(crate) struct SnapshotWalk {
     /// old record holds its profile until it is encoded, and new records are omitted.
     profiles: BTreeMap<u32, u32>,
     next_profile: u32,
+}
+
+/// A cursor over a table whose rows are added and removed in any order.
+#[derive(Debug)]
+struct MapCursor<K> {
+    /// The start of the rows that remain to be encoded, or `None` after the last.
+    start: Option<Bound<K>>,
+    /// Rows that have changed since the snapshot began, and that the cursor therefore skips.
+    changed: BTreeSet<K>,
+}
+
+impl<K: Copy + Ord> MapCursor<K> {
+    fn new<V>(rows: &BTreeMap<K, V>) -> Self {
+        Self { start: (!rows.is_empty()).then_some(Bound::Unbounded), changed: BTreeSet::new() }
+    }
+
+    /// Advances by one row, and returns it unless it has changed.
+    fn visit<'a, V>(&mut self, rows: &'a BTreeMap<K, V>) -> Option<(K, &'a V)> {
+        let next = rows.range((self.start?, Bound::Unbounded)).next().map(|(id, row)| (*id, row));
+        self.start = next.map(|(id, _)| Bound::Excluded(id));
+        next.filter(|(id, _)| !self.changed.contains(id))
+    }
+
+    /// Makes the cursor skip a row, and returns whether it would have visited it.
+    fn exclude(&mut self, id: K) -> bool {
+        self.start.is_some_and(|start| (start, Bound::Unbounded).contains(&id))
+            && self.changed.insert(id)
+    }
 }
 
 impl SnapshotWalk {
@@ -76,8 +103,8 @@ impl SnapshotWalk {
             token: 0,
             token_end: state.meta.next_token,
             early_tokens: BTreeSet::new(),
-            claim: (!state.claims.rows().is_empty()).then_some(Bound::Unbounded),
-            changed_claims: BTreeSet::new(),
+            claims: MapCursor::new(state.claims.rows()),
+            key_rates: MapCursor::new(state.key_rates.rows()),
             dedup: table.partitions().map(|it| (it, table.positions(it))).collect(),
             journal: 0,
             journal_end: state.outbox.newest() + 1,
@@ -93,8 +120,14 @@ impl SnapshotWalk {
                 self.visit_slot(&state.records);
             } else if self.token < self.token_end {
                 self.visit_token(state);
-            } else if let Some(start) = self.claim {
-                self.visit_claim(state, start);
+            } else if self.claims.start.is_some() {
+                if let Some((id, claim)) = self.claims.visit(state.claims.rows()) {
+                    self.hashed_item(kind::CLAIM, |out| claim.put(out, id));
+                }
+            } else if self.key_rates.start.is_some() {
+                if let Some((id, row)) = self.key_rates.visit(state.key_rates.rows()) {
+                    self.hashed_item(kind::KEY_RATE, |out| row.put(out, id));
+                }
             } else if let Some((&partition, _)) = self.dedup.first_key_value() {
                 self.visit_dedup_entry(state.ids.table(), partition);
             } else if self.journal < self.journal_end {
@@ -129,22 +162,21 @@ impl SnapshotWalk {
         }
     }
 
-    fn visit_claim(&mut self, state: &State, start: Bound<ClaimId>) {
-        let next = state.claims.rows().range((start, Bound::Unbounded)).next();
-        self.claim = next.map(|(id, _)| Bound::Excluded(*id));
-        if let Some((id, claim)) = next.filter(|(id, _)| !self.changed_claims.contains(id)) {
-            self.hashed_item(kind::CLAIM, |out| claim.put(out, *id));
-        }
-    }
-
     /// Encodes a claim before it changes, unless that is already done. `None` means that it is new.
     pub(super) fn keep_claim(&mut self, id: ClaimId, before: Option<&Claim>) {
-        let is_ahead = self.claim.is_some_and(|start| (start, Bound::Unbounded).contains(&id));
-        if is_ahead
-            && self.changed_claims.insert(id)
+        if self.claims.exclude(id)
             && let Some(claim) = before
         {
             self.hashed_item(kind::CLAIM, |out| claim.put(out, id));
+        }
+    }
+
+    /// Like [`Self::keep_claim`], for the rate limit state of a key.
+    pub(super) fn keep_key_rate(&mut self, id: KeyRateId, before: Option<&KeyRate>) {
+        if self.key_rates.exclude(id)
+            && let Some(row) = before
+        {
+            self.hashed_item(kind::KEY_RATE, |out| row.put(out, id));
         }
     }
 

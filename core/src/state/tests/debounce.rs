@@ -246,7 +246,7 @@ fn start_replaces_overtaken_tasks_but_not_triggered_ones_or_other_policies() {
 #[test]
 fn debounced_task_runs_alone_whatever_the_limit_per_key() {
     let mut rig = StateFixture::new().at_level(LEVEL_3);
-    let new = LimitsPatch { concurrency: Patch::Keep, rate: Patch::Keep, per_key: Patch::Clear };
+    let new = LimitsPatch { per_key: Patch::Clear, ..LimitsPatch::default() };
     rig.one(Command::Limit { queue: "default", new });
     let old = rig.submit_debounced("old", LATEST);
     rig.advance(30);

@@ -9,13 +9,18 @@ use crate::state::view::{TaskStatus, WaitCode};
 use crate::state::{Applied, Command, Create, LimitsPatch, Open, Patch, Refusal};
 
 impl StateFixture {
-    fn submit_keyed(&mut self, (key, kind): (&str, &str), id: &str, priority: u8) -> RecordRef {
+    pub(super) fn submit_keyed(
+        &mut self,
+        (key, kind): (&str, &str),
+        id: &str,
+        priority: u8,
+    ) -> RecordRef {
         let profile = Profile { key: key.into(), kind: kind.into(), ..profile(3) };
         let create = Create { priority, ..create(id) };
         created(self.run_with(&profile, &[Command::Create(create)])[0])
     }
 
-    fn queued(&self) -> Vec<RecordRef> {
+    pub(super) fn queued(&self) -> Vec<RecordRef> {
         let classes = self.state.ready_classes();
         classes.flat_map(|class| self.state.ready(class.class)).map(|run| run.target).collect()
     }
@@ -105,7 +110,7 @@ fn raising_the_limit_touches_only_keys_with_open_attempts() {
     let [a, ..] = ["a", "b", "c"].map(|key| rig.submit_keyed((key, "exec"), key, 5));
     rig.start(a, 1);
     let queue = rig.state.classes.queues.find("default").expect("it has tasks");
-    rig.state.touch_keys(queue);
+    rig.state.touch_keys(queue, false);
     assert_eq!(rig.state.classes.keys.take_touched().len(), 1);
 }
 

@@ -11,6 +11,7 @@ mod history;
 mod ids;
 mod invariants;
 mod journal;
+mod key_limits;
 mod keys;
 mod legacy;
 mod levels;

@@ -26,7 +26,7 @@ fn change(rig: &mut StateFixture, quotas: QuotasDraft<'_>, reset: &[String]) -> 
     rig.one(Command::Settings(Box::new(update.expect("the update is valid"))))
 }
 
-fn set(rig: &mut StateFixture, quotas: QuotasDraft<'_>) {
+pub(super) fn set(rig: &mut StateFixture, quotas: QuotasDraft<'_>) {
     assert_eq!(change(rig, quotas, &[]), Applied::Done);
 }
 

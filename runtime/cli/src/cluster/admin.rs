@@ -5,10 +5,10 @@ use std::time::Duration;
 use clap::Subcommand;
 use dtask_core::client::ResendPolicy;
 use dtask_core::namespace;
-use dtask_core::spec::Rate;
 use dtask_proto::json::duration;
 use dtask_proto::v1;
 
+use super::limit::LimitArgs;
 use crate::client::Client;
 use crate::failure::{Failure, code};
 use crate::show::attempts::first_few;
@@ -48,9 +48,10 @@ pub(crate) enum WorkerCommand {
 /// `dtask queue …`
 #[derive(Debug, Subcommand)]
 pub(crate) enum QueueCommand {
-    /// List queues that are paused, have limits, or have running or ready runs
+    /// List queues that are paused, have limits, or have unfinished runs
     ///
-    /// READY counts the runs that are due and waiting to start. RATE and PER KEY are limits set by
+    /// READY counts the runs that are due and waiting to start, and WAITING those that are delayed,
+    /// paused, or wait for a retry or for another task. RATE and PER KEY are limits set by
     /// `dtask queue limit`; an empty PER KEY means the default of 1. WORKERS lists the workers
     /// that can run the queue's tasks or, if there are none, those that only listen to the queue.
     #[command(after_help = "Examples:\n  dtask queue list")]
@@ -69,22 +70,9 @@ pub(crate) enum QueueCommand {
     /// Limits apply across all workers. A limit that you do not specify keeps its current value.
     #[command(after_help = "Examples:\n  dtask queue limit reports --concurrency 5\n  \
         dtask queue limit mail --rate 100/1m\n  dtask queue limit imports --per-key 2\n  \
+        dtask queue limit api --key-rate 10/1m --burst 5\n  dtask queue limit events --ordered\n  \
         dtask queue limit mail --rate none")]
-    Limit {
-        /// Queue name
-        name: String,
-        /// Maximum number of attempts running at once; `none` removes the limit
-        #[arg(long, value_name = "N|none", value_parser = most)]
-        concurrency: Option<LimitArg>,
-        /// Maximum rate at which attempts start, such as 100/1m. Starts are spaced evenly and
-        /// include retries; `none` removes the limit
-        #[arg(long, value_name = "N/DURATION|none", value_parser = rate)]
-        rate: Option<RateArg>,
-        /// Maximum number of runs with the same concurrency key (a task's --key) running at once,
-        /// initially 1; `none` removes the limit, and keys are still served round-robin
-        #[arg(long, value_name = "N|none", value_parser = most)]
-        per_key: Option<LimitArg>,
-    },
+    Limit(LimitArgs),
     /// Cancel the one-off tasks that wait in a queue, and leave its schedules alone
     ///
     /// This includes delayed and paused tasks, and those that wait for a retry. Running tasks,
@@ -108,37 +96,6 @@ pub(crate) enum QueueCommand {
     },
 }
 
-/// The value of a limit option. `None` removes the limit.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct LimitArg(Option<u32>);
-
-fn most(text: &str) -> Result<LimitArg, String> {
-    match text {
-        "none" => Ok(LimitArg(None)),
-        "0" => Err("the minimum is 1; to stop a queue, run `dtask queue pause NAME`".into()),
-        _ => match text.parse() {
-            Ok(most) => Ok(LimitArg(Some(most))),
-            Err(_) => Err("expected a number such as 5, or `none`".into()),
-        },
-    }
-}
-
-/// The value of `--rate`. `None` removes the limit.
-#[derive(Clone, Debug)]
-pub(crate) struct RateArg(Option<String>);
-
-fn rate(text: &str) -> Result<RateArg, String> {
-    if text == "none" {
-        return Ok(RateArg(None));
-    }
-    match Rate::parse("rate", text) {
-        Ok(rate) => Ok(RateArg(Some(rate.to_string()))),
-        Err(wrong) => {
-            Err(format!("{}; {}; pass `none` to remove the limit", wrong.detail, wrong.hint))
-        }
-    }
-}
-
 impl QueueCommand {
     pub(crate) async fn run(&self, client: &Client, out: &Printer) -> Result<(), Failure> {
         let queue = match self {
@@ -157,30 +114,7 @@ impl QueueCommand {
                     })
                     .await?
             }
-            Self::Limit { name, concurrency, rate, per_key } => {
-                let removed = [
-                    ("concurrency", matches!(concurrency, Some(LimitArg(None)))),
-                    ("rate", matches!(rate, Some(RateArg(None)))),
-                    ("per_key", matches!(per_key, Some(LimitArg(None)))),
-                ];
-                let removed = removed.iter().filter(|(_, removed)| *removed);
-                let request = v1::LimitQueueRequest {
-                    key_rate: None,
-                    burst: None,
-                    ordered: None,
-                    name: name.clone(),
-                    concurrency: concurrency.and_then(|LimitArg(most)| most),
-                    rate: rate.clone().and_then(|RateArg(rate)| rate),
-                    per_key: per_key.and_then(|LimitArg(most)| most),
-                    reset: removed.map(|(name, _)| (*name).to_owned()).collect(),
-                };
-                let queue = client
-                    .call(ResendPolicy::SameId, async |mut to| {
-                        to.queues.limit_queue(request.clone()).await
-                    })
-                    .await?;
-                return out.show(&queue, describe_limits);
-            }
+            Self::Limit(limits) => return limits.run(client, out).await,
             Self::Purge { name, confirm } => {
                 return bulk::run(client, out, purge_request(name)?, *confirm).await;
             }
@@ -262,23 +196,6 @@ async fn drain(client: &Client, out: &Printer, name: &str, wait: bool) -> Result
     })
 }
 
-fn describe_limits(queue: &v1::Queue) -> String {
-    let limits = [
-        queue.concurrency.map(|most| format!("concurrency limit {most}")),
-        queue.rate.as_ref().map(|rate| format!("rate limit {rate}")),
-        match queue.per_key {
-            Some(1) => None,
-            Some(most) => Some(format!("per-key limit {most}")),
-            None => Some("no per-key limit (keys are served round-robin)".to_owned()),
-        },
-    ];
-    let limits: Vec<_> = limits.into_iter().flatten().collect();
-    if limits.is_empty() {
-        return format!("queue {} has no concurrency or rate limit", queue.name);
-    }
-    format!("queue {}: {}; {} running now", queue.name, limits.join(", "), queue.running)
-}
-
 fn queue_table(queues: &[v1::Queue]) -> String {
     let rows = queues.iter().map(|queue| {
         let paused = queue.paused.as_ref().map(tables::pause).unwrap_or_default();
@@ -286,12 +203,17 @@ fn queue_table(queues: &[v1::Queue]) -> String {
             Some(most) => format!("{} of {most}", queue.running),
             None => queue.running.to_string(),
         };
-        let rate = queue.rate.clone().unwrap_or_default();
+        let rates = [
+            queue.rate.clone(),
+            queue.key_rate.as_ref().map(|rate| format!("{rate} per key")),
+            queue.burst.map(|burst| format!("burst {burst}")),
+        ];
+        let rate = rates.into_iter().flatten().collect::<Vec<_>>().join(", ");
         let per_key = match queue.per_key {
-            Some(1) => String::new(),
+            Some(1) if !queue.ordered => String::new(),
             Some(most) => most.to_string(),
             None => "unlimited".to_owned(),
-        };
+        } + if queue.ordered { ", ordered" } else { "" };
         let types = queue.types.iter().map(|of_type| match of_type.workers {
             Some(0) => format!("{} (no worker)", of_type.r#type),
             Some(_) | None => of_type.r#type.clone(),
@@ -300,7 +222,7 @@ fn queue_table(queues: &[v1::Queue]) -> String {
         // These runs are shown separately, because more workers would not start them.
         let ready = match queue.behind {
             0 => queue.ready.to_string(),
-            behind => format!("{} (+{behind} blocked by the per-key limit)", queue.ready),
+            behind => format!("{} (+{behind} blocked by their keys)", queue.ready),
         };
         let workers = match (queue.worker_count, first_few(&queue.other_workers)) {
             (Some(0), others) if others.is_empty() => "none".to_owned(),
@@ -308,9 +230,12 @@ fn queue_table(queues: &[v1::Queue]) -> String {
             (Some(_), _) => first_few(&queue.workers),
             (None, others) => others,
         };
-        [queue.name.clone(), running, rate, per_key, ready, types, workers, paused]
+        let waiting = queue.waiting.map(|runs| runs.to_string()).unwrap_or_default();
+        [queue.name.clone(), running, rate, per_key, ready, waiting, types, workers, paused]
     });
-    table(["QUEUE", "RUNNING", "RATE", "PER KEY", "READY", "TYPES", "WORKERS", "PAUSED"], rows)
+    let header =
+        ["QUEUE", "RUNNING", "RATE", "PER KEY", "READY", "WAITING", "TYPES", "WORKERS", "PAUSED"];
+    table(header, rows)
 }
 
 fn worker_table(workers: &[v1::Worker]) -> String {

@@ -3,6 +3,7 @@
 pub(super) mod admin;
 mod backup;
 mod doctor;
+mod limit;
 mod settings;
 pub(super) mod token;
 

@@ -75,6 +75,12 @@ pub(super) struct Queue {
     /// `None` means no limit, as in the API.
     #[serde(default = "default_per_key")]
     pub per_key: Option<u32>,
+    #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
+    pub key_rate: Option<String>,
+    #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
+    pub burst: Option<u32>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub ordered: bool,
 }
 
 /// Reads an optional field, but refuses one without a value, which is usually a mistake.
@@ -89,28 +95,32 @@ const fn default_per_key() -> Option<u32> {
 }
 
 impl Queue {
-    pub(super) const fn unlimited(name: String) -> Self {
-        Self { name, paused: false, concurrency: None, rate: None, per_key: default_per_key() }
+    pub(super) fn unlimited(name: String) -> Self {
+        v1::Queue { name, per_key: default_per_key(), ..v1::Queue::default() }.into()
     }
 
     /// A patch that sets or removes every limit.
     pub(super) fn limits(&self) -> Result<LimitsPatch, ApiError> {
         parse_limits(&v1::LimitQueueRequest {
-            key_rate: None,
-            burst: None,
-            ordered: None,
             name: self.name.clone(),
             concurrency: self.concurrency,
             rate: self.rate.clone(),
             per_key: self.per_key,
-            reset: ["concurrency", "rate", "per_key"].map(String::from).to_vec(),
+            key_rate: self.key_rate.clone(),
+            burst: self.burst,
+            ordered: Some(self.ordered),
+            reset: ["concurrency", "rate", "per_key", "key_rate", "burst"]
+                .map(String::from)
+                .to_vec(),
         })
     }
 }
 
 impl From<v1::Queue> for Queue {
-    fn from(v1::Queue { name, paused, concurrency, rate, per_key, .. }: v1::Queue) -> Self {
-        Self { name, paused: paused.is_some(), concurrency, rate, per_key }
+    fn from(queue: v1::Queue) -> Self {
+        let v1::Queue { name, concurrency, rate, per_key, key_rate, burst, ordered, .. } = queue;
+        let paused = queue.paused.is_some();
+        Self { name, paused, concurrency, rate, per_key, key_rate, burst, ordered }
     }
 }
 

@@ -364,7 +364,7 @@ fn clock_changes_name_the_affected_schedules() {
 fn saved_model_has_no_free_text_and_gives_the_same_forecast() {
     let folder = Folder::with(
         "workers: [{name: w, slots: 1, types: [exec, http], labels: {gpu: 'no'}}]\n\
-         queues: [{name: default, rate: 1/1m, per_key: null}]\n\
+         queues: [{name: default, rate: 1/1m, per_key: null, key_rate: 1/2h, ordered: true}]\n\
          durations: {a: [1m, 2m/failed, 3s/fatal, 1s/timed_out], b: 1s}\nschedules:\n\
          - {id: a, name: MARKER, type: exec, payload: {argv: [MARKER]}, every: 1h, key: MARKER,\n   \
             tags: {MARKER: MARKER}, notify: {failure: 'https://MARKER.example/'}}\n\
@@ -376,6 +376,7 @@ fn saved_model_has_no_free_text_and_gives_the_same_forecast() {
     let first = folder.day("--save-model @saved.yaml").text();
     let saved = folder.read("saved.yaml");
     assert!(!saved.contains("MARKER") && !saved.contains("payload"), "{saved}");
+    assert!(saved.contains("key_rate") && saved.contains("ordered"), "{saved}");
     folder.write("model.yaml", &saved);
     assert_eq!(folder.day("--save-model @saved.yaml").text(), first);
     assert_eq!(folder.read("saved.yaml"), saved);

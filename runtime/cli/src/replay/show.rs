@@ -153,7 +153,7 @@ pub(super) fn state(state: &State, out: &Printer) -> Result<(), Failure> {
 fn queue_row(queue: &v1::Queue) -> [String; 6] {
     let limit = queue.concurrency.map(|limit| format!(" of {limit}")).unwrap_or_default();
     let blocked = Some(queue.behind).filter(|behind| *behind > 0);
-    let blocked = blocked.map(|behind| format!(" (+{behind} blocked by the per-key limit)"));
+    let blocked = blocked.map(|behind| format!(" (+{behind} blocked by their keys)"));
     [
         queue.name.clone(),
         format!("{}{limit}", queue.running),

@@ -1,6 +1,7 @@
 //! Parses a request that changes a queue's concurrency, rate and per-key limits.
 
 use dtask_client::api::ApiError;
+use dtask_core::limits::BURST_MAX;
 use dtask_core::spec::Rate;
 use dtask_core::state::{LimitsPatch, Patch};
 use dtask_proto::v1;
@@ -15,9 +16,13 @@ pub fn parse_limits(request: &v1::LimitQueueRequest) -> Result<LimitsPatch, ApiE
             "concurrency" => new.concurrency = Patch::Clear,
             "rate" => new.rate = Patch::Clear,
             "per_key" => new.per_key = Patch::Clear,
+            "key_rate" => new.key_rate = Patch::Clear,
+            "burst" => new.burst = Patch::Clear,
+            "ordered" => new.ordered = Some(false),
             other => {
                 let detail = format!("{other:?} is not a queue limit");
-                return Err(ApiError::invalid("reset", detail, "use concurrency, rate or per_key"));
+                let hint = "use concurrency, rate, per_key, key_rate, burst or ordered";
+                return Err(ApiError::invalid("reset", detail, hint));
             }
         }
     }
@@ -38,9 +43,21 @@ pub fn parse_limits(request: &v1::LimitQueueRequest) -> Result<LimitsPatch, ApiE
         }
         new.per_key = Patch::Set(max);
     }
-    if let Some(rate) = &request.rate {
-        new.rate = Patch::Set(Rate::parse("rate", rate).map_err(|error| invalid_fields(&[error]))?);
+    if let Some(burst) = request.burst {
+        if !(1..=BURST_MAX).contains(&burst) {
+            let detail = format!("{burst} is outside the range of 1 to {BURST_MAX}");
+            return Err(ApiError::invalid("burst", detail, "use 1 to space all starts evenly"));
+        }
+        new.burst = Patch::Set(burst);
     }
+    let parse = |field, text| Rate::parse(field, text).map_err(|error| invalid_fields(&[error]));
+    if let Some(rate) = &request.rate {
+        new.rate = Patch::Set(parse("rate", rate)?);
+    }
+    if let Some(rate) = &request.key_rate {
+        new.key_rate = Patch::Set(parse("key_rate", rate)?);
+    }
+    new.ordered = request.ordered.or(new.ordered);
     Ok(new)
 }
 
@@ -58,7 +75,7 @@ mod tests {
         let rate = Patch::Set(Rate { starts: 5, period_ms: 1_000 });
         assert_eq!(
             parse_limits(&request),
-            Ok(LimitsPatch { concurrency: Patch::Clear, rate, per_key: Patch::Keep })
+            Ok(LimitsPatch { concurrency: Patch::Clear, rate, ..LimitsPatch::default() })
         );
         let nothing = v1::LimitQueueRequest::default();
         assert_eq!(parse_limits(&nothing), Ok(LimitsPatch::default()));
@@ -70,6 +87,12 @@ mod tests {
             |rate: &str| v1::LimitQueueRequest { rate: Some(rate.into()), ..Default::default() };
         let field = |error: ApiError| error.0.errors[0].field.clone();
         assert_eq!(parse_limits(&request("fast")).map_err(field), Err("rate".to_owned()));
+        let key_rate = v1::LimitQueueRequest { key_rate: Some("0/s".into()), ..Default::default() };
+        assert_eq!(parse_limits(&key_rate).map_err(field), Err("key_rate".to_owned()));
+        for burst in [Some(0), Some(BURST_MAX + 1)] {
+            let request = v1::LimitQueueRequest { burst, ..Default::default() };
+            assert_eq!(parse_limits(&request).map_err(field), Err("burst".to_owned()));
+        }
         let reset = vec!["priority".into()];
         let request = v1::LimitQueueRequest { reset, ..Default::default() };
         assert_eq!(parse_limits(&request).map_err(field), Err("reset".to_owned()));

@@ -288,6 +288,10 @@ pub fn queue(view: QueueView) -> v1::Queue {
         running: view.running,
         rate: view.rate.map(|rate| rate.to_string()),
         per_key: view.per_key,
+        key_rate: view.key_rate.map(|rate| rate.to_string()),
+        burst: view.burst,
+        ordered: view.ordered,
+        waiting: Some(view.waiting),
         ..v1::Queue::default()
     }
 }

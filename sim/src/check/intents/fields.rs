@@ -4,7 +4,9 @@ use dtask_core::api::{BackfillRange, ExpectedVersion, Mutation, Request};
 use dtask_core::grant::TokenGrant;
 use dtask_core::member::LEVEL_2;
 use dtask_core::spec::{NewTask, Profile, Schedule};
-use dtask_core::state::{Backfill, Command, Create, MissedFires, RequestId, Rerun, Start, Update};
+use dtask_core::state::{
+    Backfill, Command, Create, LimitsPatch, MissedFires, RequestId, Rerun, Start, Update,
+};
 use dtask_core::time::Timestamp;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -125,7 +127,7 @@ pub(super) fn intents_of_request(request: &Request, level: u32) -> Vec<(usize, I
         }
         Request::Mutate(Mutation::SkipAhead) => Intent::SkipAhead,
         Request::Mutate(Mutation::SetQueueLimits { queue, new }) => {
-            Intent::Limit { queue, limits: format!("{new:?}") }
+            Intent::Limit { queue, limits: limits_text(new) }
         }
         Request::Mutate(Mutation::SetTokenGrant { name, pass }) => grant(name, pass.as_deref()),
         Request::Mutate(Mutation::UpdateSettings(update)) => {
@@ -262,7 +264,7 @@ pub(super) fn intents_of_command<'a>(
         }
         Command::Claim { request, content } => vec![Intent::Claim { request, content: *content }],
         Command::SkipAhead => vec![Intent::SkipAhead],
-        Command::Limit { queue, new } => vec![Intent::Limit { queue, limits: format!("{new:?}") }],
+        Command::Limit { queue, new } => vec![Intent::Limit { queue, limits: limits_text(new) }],
         Command::SetGrant { name, grant: pass } => vec![grant(name, pass.as_deref())],
         Command::Settings(update) => vec![Intent::Settings(format!("{update:?}"))],
         Command::Open(_)
@@ -327,4 +329,9 @@ impl<'a> Spec<'a> {
         };
         Self { id, name, payload_hash: xxh3_64(payload), priority, at, recurrence, profile }
     }
+}
+
+/// Below level 3, the leader drops resets of the limits that cannot be set yet.
+fn limits_text(new: &LimitsPatch) -> String {
+    format!("{:?}", if new.needs_level_3() { *new } else { new.below_level_3() })
 }

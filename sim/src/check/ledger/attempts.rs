@@ -23,6 +23,8 @@ impl Ledger {
         self.s44_no_start_while_paused(token, serial)?;
         self.s35_one_run_at_a_time(token, serial)?;
         self.s49_newest_task_runs_last(serial)?;
+        self.s112_key_starts_are_spread(serial)?;
+        self.s113_start_is_in_order(serial)?;
         let meaning = self.s21_start_is_within_limits(token, serial, entry.at)?;
         self.begin(serial);
         let Some(record) = self.records.get_mut(&serial) else {

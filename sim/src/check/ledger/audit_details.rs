@@ -35,6 +35,9 @@ impl Ledger {
                 ("concurrency", plain(patch.concurrency.apply_to(old.concurrency))),
                 ("rate", plain(patch.rate.apply_to(old.rate))),
                 ("per_key", plain(patch.per_key.apply_to(per_key))),
+                ("key_rate", plain(patch.key_rate.apply_to(old.key_rate))),
+                ("burst", plain(patch.burst.apply_to(Some(old.burst)).or(Some(1)))),
+                ("ordered", plain(patch.ordered.or(Some(old.ordered)))),
             ]
         });
         Some(difference(old, new)).filter(|it| !it.is_empty()).unwrap_or_else(|| "no change".into())

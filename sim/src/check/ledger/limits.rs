@@ -7,13 +7,14 @@ use dtask_core::spec::{Profile, Rate};
 use dtask_core::state::{Applied, LimitsPatch, Patch};
 use dtask_core::time::Timestamp;
 
+use super::key_limits::KeyStarts;
 use super::{Ledger, LedgerEvent, LedgerRecord};
-use crate::check::{Verdict, Violation, hold};
+use crate::check::{Violation, hold};
 
 /// How far a queue can run ahead of its rate.
-const AHEAD_MICROS: i128 = 100_000;
+pub(super) const AHEAD_MICROS: i128 = 100_000;
 /// The number of earlier starts against which each start is checked.
-const STARTS_KEPT: usize = 300;
+pub(super) const STARTS_KEPT: usize = 300;
 
 /// The limits of one queue, and its recent starts.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,6 +22,10 @@ pub(super) struct LimitModel {
     pub concurrency: Option<u32>,
     pub rate: Option<Rate>,
     pub per_key: u32,
+    pub key_rate: Option<Rate>,
+    pub burst: u32,
+    pub ordered: bool,
+    pub key_starts: KeyStarts,
     starts: VecDeque<Timestamp>,
     /// When the next start is due at exactly the rate.
     next_start: Timestamp,
@@ -28,18 +33,18 @@ pub(super) struct LimitModel {
 
 impl LimitModel {
     pub(super) fn rate_allows(&self, at: Timestamp) -> bool {
-        self.rate.is_none() || self.next_start <= at.plus_micros(AHEAD_MICROS as i64)
+        !self.is_rate_reached(at.plus_micros(AHEAD_MICROS as i64))
     }
 
     /// Whether the queue has started runs as fast as its rate allows.
     pub(super) fn is_rate_reached(&self, at: Timestamp) -> bool {
-        self.rate.is_some() && self.next_start > at
+        self.rate.is_some_and(|rate| self.next_start > at.plus_micros(span(rate, self.burst - 1)))
     }
 }
 
-/// The time between two starts, in microseconds.
-fn interval(rate: Rate) -> i64 {
-    (rate.period_ms * 1_000).div_ceil(rate.starts.into()) as i64
+/// The time that this many starts take at exactly the rate, in microseconds.
+pub(super) fn span(rate: Rate, starts: u32) -> i64 {
+    (rate.period_ms * 1_000).div_ceil(rate.starts.into()) as i64 * i64::from(starts)
 }
 
 impl Default for LimitModel {
@@ -48,6 +53,10 @@ impl Default for LimitModel {
             concurrency: None,
             rate: None,
             per_key: 1,
+            key_rate: None,
+            burst: 1,
+            ordered: false,
+            key_starts: KeyStarts::new(),
             starts: VecDeque::new(),
             next_start: Timestamp::default(),
         }
@@ -70,13 +79,27 @@ impl Ledger {
         }
         self.queue_changes.insert(queue.into(), self.index);
         let mut limited = self.limits.remove(queue).unwrap_or_default();
-        let LimitsPatch { concurrency, rate, per_key } = *new;
+        let LimitsPatch { concurrency, rate, per_key, key_rate, burst, ordered } = *new;
         limited.concurrency = updated(limited.concurrency, concurrency);
-        if rate != Patch::Keep {
-            limited.rate = updated(None, rate);
+        let before = (limited.key_rate, limited.burst);
+        limited.key_rate = updated(limited.key_rate, key_rate);
+        limited.burst = updated(Some(limited.burst), burst).unwrap_or(1);
+        limited.ordered = ordered.unwrap_or(limited.ordered);
+        match limited.key_rate.map(|rate| (rate, limited.burst)) {
+            Some(_) if before == (limited.key_rate, limited.burst) => {}
+            Some(new) => {
+                limited.key_starts.values_mut().for_each(|it| it.change_limit(new, self.at))
+            }
+            None => limited.key_starts.clear(),
+        }
+        if limited.key_rate.is_some() || limited.ordered {
+            self.ever_demoting.insert(queue.into());
+        }
+        if rate != Patch::Keep || burst != Patch::Keep {
+            limited.rate = updated(limited.rate, rate);
             limited.starts.clear();
             // A new rate never makes the queue wait for more than one of its intervals.
-            let latest = limited.rate.map(|rate| self.at.plus_micros(interval(rate)));
+            let latest = limited.rate.map(|rate| self.at.plus_micros(span(rate, limited.burst)));
             limited.next_start = limited.next_start.min(latest.unwrap_or_default());
         }
         limited.per_key = updated(Some(limited.per_key), per_key).unwrap_or(u32::MAX);
@@ -112,12 +135,17 @@ impl Ledger {
             hold!("S21", *open <= most, "token {token} opens {id}: {open} of {most} in {queue}");
         }
         if let Some(rate) = limited.rate {
-            limited.next_start = limited.next_start.max(at).plus_micros(interval(rate));
+            limited.next_start = limited.next_start.max(at).plus_micros(span(rate, 1));
             limited.starts.push_back(at);
             if limited.starts.len() > STARTS_KEPT {
                 limited.starts.pop_front();
             }
-            s21_starts_are_spread(rate, &limited.starts, queue)?;
+            let (limit, starts) = ((rate, limited.burst), &limited.starts);
+            hold!(
+                "S21",
+                are_starts_spread(limit, starts),
+                "queue {queue} has {limit:?}: {starts:?}"
+            );
         }
         let full = limited.concurrency == Some(*open);
         Ok(if full || limited.rate.is_some() {
@@ -190,20 +218,15 @@ impl Ledger {
     }
 }
 
-/// S21: no interval that ends with the newest start has too many starts.
-fn s21_starts_are_spread(rate: Rate, starts: &VecDeque<Timestamp>, queue: &str) -> Verdict {
-    let Some(newest) = starts.back() else { return Ok(()) };
-    for (after, first) in (0_i128..).zip(starts.iter().rev()) {
-        let span = i128::from(newest.as_micros() - first.as_micros());
-        let most = (span + AHEAD_MICROS) * i128::from(rate.starts);
-        hold!(
-            "S21",
-            after * i128::from(rate.period_ms) * 1_000 <= most,
-            "queue {queue} starts {rate}; {} have started within {span} us",
-            after + 1
-        );
-    }
-    Ok(())
+/// Whether no interval that ends with the newest start has more starts than the rate and the burst
+/// allow.
+pub(super) fn are_starts_spread((rate, burst): (Rate, u32), starts: &VecDeque<Timestamp>) -> bool {
+    let newest = starts.back().copied().unwrap_or_default();
+    (1_i128..).zip(starts.iter().rev()).all(|(count, first)| {
+        let length = i128::from(newest.as_micros() - first.as_micros()) + AHEAD_MICROS;
+        (count - i128::from(burst)) * i128::from(rate.period_ms) * 1_000
+            <= length * i128::from(rate.starts)
+    })
 }
 
 fn updated<T>(old: Option<T>, change: Patch<T>) -> Option<T> {

@@ -63,9 +63,17 @@ impl Ledger {
                         && (is_planned(task) || is_delayed && !filter.matches_only_schedules())
                 })
             }
-            (Request::Queues { .. }, Reply::Queues(views)) => {
+            (Request::Queues { only: Some(name), .. }, Reply::Queues(views)) => {
+                let is_alone = views.len() == 1 && views[0].name == *name;
+                hold!("S66", is_alone, "queue {name} is read as {views:?}");
+                self.s66_queue_matches(&views[0])
+            }
+            (Request::Queues { only: None, .. }, Reply::Queues(views)) => {
                 let is_listed = |name: &str| views.iter().any(|view| *view.name == *name);
-                let busy = self.open_in.iter().filter(|(_, open)| **open > 0).map(|it| &**it.0);
+                let busy = self
+                    .unfinished()
+                    .filter(|(_, run)| run.open.is_none() || !run.profile.has_steps());
+                let busy = busy.map(|(_, run)| &*run.profile.queue);
                 let missing = self.paused_queues().chain(self.limited_queues()).chain(busy);
                 let missing: Vec<_> = missing.filter(|name| !is_listed(name)).collect();
                 hold!("S66", missing.is_empty(), "the list of queues lacks {missing:?}");
@@ -116,6 +124,10 @@ impl Ledger {
             concurrency,
             rate,
             per_key,
+            key_rate,
+            burst,
+            ordered,
+            waiting,
             running,
             ready,
             waiting_for_key,
@@ -140,15 +152,24 @@ impl Ledger {
             concurrency == &limits.concurrency,
             rate == &limits.rate,
             per_key == &Some(limits.per_key).filter(|most| *most != u32::MAX),
+            key_rate == &limits.key_rate,
+            burst == &Some(limits.burst).filter(|burst| *burst > 1),
+            ordered == &limits.ordered,
             running == &open,
             ready == &types.iter().map(|of_type| of_type.ready).sum::<u64>(),
             blocked_by == &holds.into_iter().find(|(holds, _)| *holds).map(|(_, code)| code),
         );
-        let (mut most, mut least) = (0, 0);
+        let (mut most, mut least, mut idle) = (0, 0, 0);
         for (_, run) in self.unfinished().filter(|(_, run)| run.profile.queue == *name) {
             let (may, must) = self.is_queued(run);
             (most, least) = (most + u64::from(may), least + u64::from(must));
+            idle += u64::from(run.open.is_none());
         }
+        hold!(
+            "S114",
+            waiting + ready + waiting_for_key == idle,
+            "queue {name} counts {waiting} + {ready} + {waiting_for_key} of {idle} runs without an attempt"
+        );
         // One entry wakes a limited number of runs.
         let least = least.min(dtask_core::limits::ROWS_PER_COMMAND_MAX as u64 / 2);
         hold!(

@@ -18,6 +18,7 @@ mod edits;
 mod eviction;
 mod fires;
 mod ids;
+mod key_limits;
 mod limits;
 mod listings;
 mod observation;
@@ -108,6 +109,8 @@ pub struct Ledger {
     /// The serials of paused tasks.
     paused: BTreeSet<u64>,
     limits: BTreeMap<Box<str>, LimitModel>,
+    /// Queues that ever had a key rate or were ordered.
+    ever_demoting: BTreeSet<Box<str>>,
     /// The number of open attempts by queue.
     open_in: BTreeMap<Box<str>, u32>,
     /// The number of open attempts by queue and concurrency key.
@@ -350,6 +353,11 @@ impl Ledger {
 
     pub fn records(&self) -> impl Iterator<Item = (u64, &LedgerRecord)> {
         self.records.iter().map(|(&serial, record)| (serial, record))
+    }
+
+    /// The cluster's feature level.
+    pub const fn level(&self) -> u32 {
+        self.level
     }
 
     /// The replicated time of the latest entry.

@@ -85,7 +85,9 @@ impl Ledger {
                 (self.waits_for_previous_run(run) || self.competing_runs(run).len() > 1)
                     && runs.iter().filter_map(|other| self.record(*other)).any(is_ahead)
             }
-            WaitCode::KeyLimit => self.is_behind_key(&wait.message, run),
+            WaitCode::KeyLimit => {
+                self.is_behind_key(&wait.message, run) || self.shows_key_rate_or_order(wait, run)
+            }
             WaitCode::PausedQueue => names_queue() && shows_pause(wait, self.pause_of(queue)),
             WaitCode::QueueLimit => {
                 let most = limits.and_then(|it| it.concurrency).filter(|_| self.is_queue_full(run));

@@ -180,6 +180,7 @@ impl Ledger {
         let applies = match refusal {
             Refusal::IdConflict => self.find(create.id).is_some_and(|(_, task)| !task.deleted),
             Refusal::Deleted => true,
+            Refusal::KeyRatesFull => self.has_lowered_quotas() && !self.ever_demoting.is_empty(),
             Refusal::UpstreamUnknown => profile.conditions().after.iter().any(|id| is_unknown(id)),
             Refusal::TooManyDependents => self.flows.watched.len() >= limits::DEPENDENTS_MAX,
             Refusal::NamespaceFull => self.may_be_over_quota(&profile.queue),

@@ -315,8 +315,12 @@ impl Ledger {
         let Some(known) = self.attempt(*token) else {
             return Err(Violation::new("S8", format!("token {token} was never opened")));
         };
-        super::waits::s81_late_attempt_has_ready_time(view, known.level)?;
         let (record, worker) = (&self.records[&known.serial], &**worker);
+        // A run that its key took out of the ready queue records no time.
+        let (queue, key) = (&record.profile.queue, &record.profile.key);
+        if view.ready_at.is_some() || key.is_empty() || !self.ever_demoting.contains(queue) {
+            super::waits::s81_late_attempt_has_ready_time(view, known.level)?;
+        }
         let registered = self.instances.get(&known.instance);
         hold_fields!(
             "S66",

@@ -60,13 +60,14 @@ impl Ledger {
         };
         let has_timer = run.due_by > self.at;
         let is_behind = self.waits_for_previous_run(run) || self.competing_runs(run).len() > 1;
+        let shares_key = self.is_key_full(run) || self.key_peers(run).next().is_some();
         Causes::of([
             (WaitCode::NotDue, has_timer && run.began.is_none()),
             (WaitCode::Backoff, has_timer && run.began.is_some()),
             (WaitCode::PausedTask, task.paused.is_some() && !run.is_manual),
             (WaitCode::Dependency, run.awaits_upstream()),
             (WaitCode::PreviousRun, is_behind),
-            (WaitCode::KeyLimit, self.is_key_full(run) || self.key_peers(run).next().is_some()),
+            (WaitCode::KeyLimit, shares_key || self.waits_for_key_rate_or_order(run)),
         ])
     }
 

@@ -321,10 +321,14 @@ impl Comparison<'_> {
                 concurrency,
                 rate,
                 per_key,
+                key_rate,
+                burst,
+                ordered,
                 // Compared with `pauses` below.
                 paused: _,
                 // Derived from the tasks, and checked by `State::check_consistency`.
                 name: _,
+                waiting: _,
                 running: _,
                 ready: _,
                 waiting_for_key: _,
@@ -333,7 +337,7 @@ impl Comparison<'_> {
                 work: _,
             } = &backup.queue(&name);
             let queue = restored.queue(&name);
-            same!(name, queue, concurrency, rate, per_key);
+            same!(name, queue, concurrency, rate, per_key, key_rate, burst, ordered);
             let (note, expected) = (queue.paused.as_ref().map(|it| &*it.note), pauses.get(&*name));
             let fits = if name.is_empty() { note.is_some() } else { note.as_ref() == expected };
             hold!("S45", fits, "queue {name:?} has the pause {note:?}, not {expected:?}");

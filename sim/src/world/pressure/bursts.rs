@@ -157,7 +157,7 @@ pub(super) fn classes(rng: &mut Rng) -> Verdict {
         task(&id, TaskDraft { queue: "a", conditions, ..TaskDraft::default() })
     }));
     rig.run_for(2 * STEP)?;
-    let new = LimitsPatch { concurrency: Patch::Set(3), rate: Patch::Keep, per_key: Patch::Keep };
+    let new = LimitsPatch { concurrency: Patch::Set(3), ..LimitsPatch::default() };
     rig.mutate(Mutation::SetQueueLimits { queue: "a".into(), new });
     rig.connect(hello(0, 5));
     rig.turn(STEP)?;

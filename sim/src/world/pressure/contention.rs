@@ -174,8 +174,7 @@ impl Clients<'_> {
 
     fn mutation(&mut self) -> Request {
         let (id, name) = (TARGET.into(), format!("n{}", self.rng.next_u64()).into());
-        let new =
-            LimitsPatch { concurrency: Patch::Clear, rate: Patch::Keep, per_key: Patch::Keep };
+        let new = LimitsPatch { concurrency: Patch::Clear, ..LimitsPatch::default() };
         Request::Mutate(match self.rng.below(10) {
             0..3 => Mutation::Claim { request: name, content: 0 },
             3..6 => Mutation::Resume { id, missed: MissedFires::Skip, past: None },

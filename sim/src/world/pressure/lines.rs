@@ -113,6 +113,7 @@ fn draw_mutation(rng: &mut Rng, tasks: u64) -> Mutation {
                 concurrency: pick(rng, &[Patch::Clear, Patch::Set(1), Patch::Set(4)]),
                 rate: pick(rng, &[Patch::Clear, Patch::Clear, rate]),
                 per_key: pick(rng, &[Patch::Set(1), Patch::Set(2)]),
+                ..LimitsPatch::default()
             };
             Mutation::SetQueueLimits { queue, new }
         }

@@ -30,7 +30,7 @@ fn l6_deadlines_are_exact() -> Verdict {
     let mut solo = Solo::start(LEVEL_3)?;
     solo.greet(hello(0, 9))?;
     let rate = Patch::Set(Rate { starts: 1, period_ms: 4_000 });
-    let new = LimitsPatch { concurrency: Patch::Keep, rate, per_key: Patch::Keep };
+    let new = LimitsPatch { rate, ..LimitsPatch::default() };
     solo.mutate(Mutation::SetQueueLimits { queue: "slow".into(), new })?;
     let (every_ms, starts_at) = (Some(3_600_000), Some(START + 2 * SECOND));
     solo.submit([

@@ -221,7 +221,7 @@ impl World {
                 format!("queue {queue} was at its concurrency limit"),
                 format!("queue {queue} was at its rate limit"),
                 format!("concurrency key {key} was at its limit"),
-                format!("it waited for other runs with concurrency key {key}"),
+                format!("it waited for the limits of concurrency key {key}"),
             ]
             .contains(&claim.into())
                 || GENERAL.contains(&claim)
@@ -284,7 +284,7 @@ const GENERAL: [&str; 9] = [
     "it waited for a free slot",
     "it waited for its queue's concurrency limit",
     "it waited for its queue's rate limit",
-    "it waited for other runs with its concurrency key",
+    "it waited for the limits of its concurrency key",
     "it waited for a worker for its type",
     "it waited for a worker with the required labels or slots",
     "free slots were reserved for a larger run",

@@ -109,6 +109,15 @@ fn rate_limit_is_the_cause_only_while_it_holds_runs_back() {
 }
 
 #[test]
+fn key_rate_delays_the_runs_of_a_key_after_its_burst() {
+    let mut model = with_arrivals(model(8, []), &[0; 4], 1);
+    model.arrivals.iter_mut().for_each(|arrival| arrival.key = "customer".into());
+    let (key_rate, burst) = (Patch::Set(Rate { starts: 1, period_ms: 10_000 }), Patch::Set(2));
+    let model = limited(model, LimitsPatch { key_rate, burst, ..LimitsPatch::default() });
+    assert_eq!(trial(&model, HOUR).tasks["job"].latest, late(20, 0, WaitCode::KeyLimit));
+}
+
+#[test]
 fn runs_behind_a_concurrency_key_count_as_depth() {
     let mut model = with_arrivals(model(8, []), &[0; 3], 100);
     model.arrivals.iter_mut().for_each(|arrival| arrival.key = "customer".into());

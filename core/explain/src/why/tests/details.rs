@@ -115,7 +115,7 @@ fn key_is_named_with_its_holder() {
     history.success(0, Some(20), 20, 30);
     let expected = [
         "0..10 key_limit: concurrency key customer was at its limit: a 1",
-        "10..20 key_limit: it waited for other runs with concurrency key customer",
+        "10..20 key_limit: it waited for the limits of concurrency key customer",
     ];
     assert_eq!(spans(&history.ask(Select::Latest))[..2], expected);
 }

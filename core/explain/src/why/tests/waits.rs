@@ -254,8 +254,8 @@ fn waiting_run_is_explained_until_now_also_without_a_database() {
     history.task.wait = Some(WaitView { code, message, since: at(0), until: None, position: None });
     let question = Question { now: at(50), incomplete: true, ..history.question(Select::Latest) };
     let answer = history.try_ask(&question).expect("a valid question");
-    assert!(answer.summary.ends_with("is waiting for other runs with its concurrency key"));
-    let span = "0..50 key_limit: it waited for other runs with concurrency key customer";
+    assert!(answer.summary.ends_with("is waiting for the limits of its concurrency key"));
+    let span = "0..50 key_limit: it waited for the limits of concurrency key customer";
     assert_eq!((spans(&answer), answer.partial), ([span.into()].into(), true));
 }
 

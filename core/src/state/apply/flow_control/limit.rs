@@ -18,18 +18,23 @@ impl State {
         queue: &str,
         new: &LimitsPatch,
     ) -> Result<Applied, Refusal> {
-        let LimitsPatch { concurrency, rate, per_key } = *new;
+        let LimitsPatch { concurrency, rate, per_key, key_rate, burst, ordered } = *new;
         let is_invalid = concurrency == Patch::Set(0)
             || per_key == Patch::Set(0)
-            || matches!(rate, Patch::Set(rate) if !rate.is_valid());
+            || [rate, key_rate].iter().any(|it| matches!(it, Patch::Set(rate) if !rate.is_valid()))
+            || matches!(burst, Patch::Set(burst) if !(1..=limits::BURST_MAX).contains(&burst));
         if queue.is_empty() || queue.len() > 4 * limits::NAME_CHARS_MAX || is_invalid {
             return Err(Refusal::Malformed);
         }
         let before = self.cluster.limits.get(queue).copied();
         let mut wanted = before.unwrap_or_default();
         wanted.concurrency = concurrency.apply_to(wanted.concurrency);
-        if rate != Patch::Keep {
-            wanted.set_rate(rate.apply_to(None), self.meta.at);
+        wanted.rate = rate.apply_to(wanted.rate);
+        wanted.key_rate = key_rate.apply_to(wanted.key_rate);
+        wanted.burst = burst.apply_to(Some(wanted.burst)).unwrap_or(1);
+        wanted.ordered = ordered.unwrap_or(wanted.ordered);
+        if rate != Patch::Keep || burst != Patch::Keep {
+            wanted.adjust_next_start(self.meta.at);
         }
         wanted.per_key = match per_key {
             Patch::Keep => wanted.per_key,
@@ -41,10 +46,17 @@ impl State {
             return Err(Refusal::Full);
         }
         self.put_limits(queue, wanted);
-        if before.unwrap_or_default().per_key < wanted.per_key
+        let before = before.unwrap_or_default();
+        if before.key_rate.is_some()
+            && (before.key_rate, before.burst) != (wanted.key_rate, wanted.burst)
+        {
+            self.review_key_rates(0);
+        }
+        let reorders = before.ordered != wanted.ordered;
+        if (reorders || before.per_key < wanted.per_key)
             && let Some(queue) = self.classes.queues.find(queue)
         {
-            self.touch_keys(queue);
+            self.touch_keys(queue, reorders);
         }
         Ok(Applied::Done)
     }

@@ -45,6 +45,9 @@ impl State {
             values.optional("concurrency", limits.concurrency);
             values.optional("rate", limits.rate);
             values.optional("per_key", Some(limits.per_key).filter(|max| *max != UNLIMITED));
+            values.optional("key_rate", limits.key_rate);
+            values.optional("burst", Some(limits.burst));
+            values.optional("ordered", Some(limits.ordered));
         } else {
             return None;
         }

@@ -277,7 +277,7 @@ pub(super) fn command<'a>(
                 1 | 2 => Patch::Set(u32::from(*per_key)),
                 _ => Patch::Keep,
             };
-            let new = LimitsPatch { concurrency, rate, per_key };
+            let new = LimitsPatch { concurrency, rate, per_key, ..LimitsPatch::default() };
             Command::Limit { queue: SETTABLE[usize::from(*queue)], new }
         }
         RandomAction::Delete { pick, cancel } => {

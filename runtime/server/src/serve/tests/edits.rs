@@ -197,6 +197,19 @@ async fn queue_limits_are_set_enforced_and_lifted() {
     assert_eq!((&rated["concurrency"], &rated["rate"]), (&json!(1), &json!("1000/1s")));
     let turns = call(&cluster, 0, limit, "", r#"{"per_key":null}"#).await.body;
     assert_eq!((&turns["per_key"], &turns["concurrency"]), (&Value::Null, &json!(1)));
+    let keyed = r#"{"key_rate":"10/m","burst":3,"ordered":true}"#;
+    let is_set =
+        async || (call(&cluster, 0, limit, "", keyed).await.body["burst"] == 3).then_some(());
+    cluster.until("the cluster is at level 3", is_set).await;
+    let read = call(&cluster, 0, "GET /v1/queues", "", "").await.body;
+    let shown =
+        |queue: &Value| json!(["key_rate", "burst", "ordered", "waiting"].map(|it| &queue[it]));
+    assert_eq!(shown(&read["queues"][0]), json!(["10/1m", 3, true, 0]));
+    let reset = r#"{"key_rate":null,"burst":null,"ordered":null}"#;
+    assert_eq!(
+        shown(&call(&cluster, 0, limit, "", reset).await.body),
+        json!([null, null, false, 0])
+    );
     let lifted = call(&cluster, 0, limit, "", r#"{"concurrency":null,"rate":null}"#).await.body;
     assert_eq!((&lifted["concurrency"], &lifted["rate"]), (&Value::Null, &Value::Null));
     cluster.until("both run", async || (second().await["status"] == "running").then_some(())).await;

@@ -17,21 +17,17 @@ use crate::service::writes::edit::missed_policy;
 use crate::service::{Api, NotServed, op};
 
 impl Api {
-    /// Lists the queues that are paused or limited, or have ready or running runs.
+    /// Lists the queues that are paused or limited, or have unfinished runs.
     pub(in crate::service) async fn queues(
         &self,
         request: v1::ListQueuesRequest,
     ) -> Result<v1::ListQueuesResponse, ApiError> {
-        let queues: Vec<QueueView> =
-            self.ask_local(Request::Queues { stale: request.stale }).await?;
+        let stale = request.stale;
+        let queues: Vec<QueueView> = self.ask_local(Request::Queues { only: None, stale }).await?;
         // The entry with the empty name is the cluster's own pause state.
         let queues = queues.into_iter().filter(|queue| !queue.name.is_empty());
-        // Only the leader knows the workers. Without one, the queues are listed without them.
-        let known = if request.stale { None } else { self.list_workers(false).await.ok() };
-        let queues = queues.map(|queue| match &known {
-            Some(known) => with_workers(queue, &known.workers),
-            None => views::queue(queue),
-        });
+        let known = if stale { None } else { self.list_workers(false).await.ok() };
+        let queues = queues.map(|queue| describe(queue, known.as_ref()));
         Ok(v1::ListQueuesResponse { queues: queues.collect() })
     }
 
@@ -40,9 +36,9 @@ impl Api {
         request: v1::GetQueueRequest,
     ) -> Result<v1::Queue, ApiError> {
         check_queue(&request.name)?;
-        let all = self.queues(v1::ListQueuesRequest::default()).await?.queues;
-        let unused = v1::Queue { name: request.name, per_key: Some(1), ..v1::Queue::default() };
-        Ok(all.into_iter().find(|queue| queue.name == unused.name).unwrap_or(unused))
+        let only = Some(request.name.into());
+        let queue = self.ask_local(Request::Queues { only, stale: false }).await?;
+        Ok(describe(queue, self.list_workers(false).await.ok().as_ref()))
     }
 
     pub(in crate::service) async fn pause_queue(
@@ -121,6 +117,14 @@ impl Api {
 
     async fn change_queue(&self, mutation: Mutation) -> Result<v1::Queue, NotServed> {
         Ok(views::queue(self.ask(Request::Mutate(mutation)).await?))
+    }
+}
+
+/// Only the leader knows the workers. Without one, a queue is described without them.
+fn describe(queue: QueueView, known: Option<&v1::ListWorkersResponse>) -> v1::Queue {
+    match known {
+        Some(known) => with_workers(queue, &known.workers),
+        None => views::queue(queue),
     }
 }
 

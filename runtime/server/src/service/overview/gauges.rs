@@ -94,7 +94,8 @@ impl Api {
         let Ok(workers) = self.ask::<Vec<WorkerView>>(Request::Workers).await else {
             return Ok(());
         };
-        let mut queues: Vec<QueueView> = self.ask_local(Request::Queues { stale: true }).await?;
+        let mut queues: Vec<QueueView> =
+            self.ask_local(Request::Queues { only: None, stale: true }).await?;
         // The entry with the empty name is the cluster's own pause state.
         queues.retain(|queue| !queue.name.is_empty());
         let connected = workers.iter().filter(|worker| worker.connected);
@@ -230,11 +231,6 @@ mod tests {
     fn queued_runs_are_counted_by_wait_reason() {
         let queue = |name: &str, blocked_by, types: &[(&str, u64)]| QueueView {
             name: name.into(),
-            paused: None,
-            concurrency: None,
-            rate: None,
-            per_key: None,
-            running: 0,
             ready: types.iter().map(|(_, ready)| ready).sum(),
             waiting_for_key: u64::from(name == "shop") * 17,
             blocked_by,
@@ -243,6 +239,7 @@ mod tests {
                 .iter()
                 .map(|&(kind, ready)| TypeView { kind: kind.into(), ready, since: Timestamp::MAX })
                 .collect(),
+            ..QueueView::default()
         };
         let worker = |kind: &str, queues: &[&str], draining| WorkerView {
             name: "w".into(),
