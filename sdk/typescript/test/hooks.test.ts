@@ -260,6 +260,22 @@ test('capture lists tasks and runs none', async (t) => {
   assert.throws(capture, /still active/);
 });
 
+test('with inline, a task can wait for a later task of its batch', async (t) => {
+  const waits = task('waits', (id: string): Promise<unknown> => client.result(id, { timeout: '5s' }), {
+    retries: 0,
+  });
+  const recording = inline({ tasks: [waits, echo] });
+  t.after(recording.restore);
+  await client.submitBatch([
+    { type: waits, input: 'later' },
+    { type: echo, input: 'a', id: 'later' },
+  ]);
+  assert.deepEqual(
+    recording.submitted.map(({ result }) => result),
+    ['a', 'a'],
+  );
+});
+
 test('inline reports a nested submit that it cannot run', async () => {
   const again = task(
     'again',

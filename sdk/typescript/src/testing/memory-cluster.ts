@@ -127,7 +127,7 @@ export class MemoryCluster {
   /** Runs a job, then its hooks, then the jobs that have waited for it. */
   async #run(job: Job): Promise<void> {
     const { runner } = this;
-    if (!runner || isSchedule(job.spec)) return;
+    if (!runner || isSchedule(job.spec) || job.status !== 'waiting') return;
     const upstreams = new Map(job.spec.afterTask.map((id) => [id, this.#job(id)]));
     if ([...upstreams.values()].some((it) => !it.isFinished)) return void this.#blocked.add(job);
     try {
@@ -148,6 +148,8 @@ export class MemoryCluster {
     if (!this.runner || isSchedule(job.spec)) {
       throw this.#faulty(`${this.mode}: task ${job.spec.id} never runs, so you cannot wait for it`);
     }
+    // A task of a batch may wait for a later one. A step is run only by its workflow.
+    if (this.jobs.has(job.spec.id)) await this.#run(job);
     const done = new AbortController();
     await Promise.race([job.finished, sleep(timeout, undefined, done).catch(() => {})]);
     done.abort();
