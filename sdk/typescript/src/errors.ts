@@ -185,7 +185,7 @@ export function refusalOf(error: ServiceError): DTaskError | undefined {
   }
   if (error.code === codes.UNIMPLEMENTED || error.code === codes.INVALID_ARGUMENT) {
     const advice = 'check that the server is a DTask scheduler of a compatible version';
-    return new DTaskError('INTERNAL', error.details, [], undefined, advice);
+    return Object.assign(new DTaskError('INTERNAL', error.details, [], undefined, advice), { cause: error });
   }
   return undefined;
 }

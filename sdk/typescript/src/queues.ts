@@ -1,4 +1,5 @@
 // Reads and controls queues, and lists workers.
+import { status as codes } from '@grpc/grpc-js';
 import { act, type BulkOptions, type BulkResult } from './bulk.js';
 import { CALL, type CallOptions, type Calls } from './calls.js';
 import { needsUpgrade } from './errors.js';
@@ -99,7 +100,7 @@ export class Queue {
   /** Returns the queue's pause and limits. */
   async get(options?: CallOptions): Promise<QueueInfo> {
     checkOptions('get', options, CALL);
-    return queueInfo(await this.#calls.ask(service.getQueue, { name: this.name }, options));
+    return queueInfo(await this.#read(false, options));
   }
 
   /** Counts tasks by status. With `finished: false`, it does not read the history database. */
@@ -108,12 +109,15 @@ export class Queue {
   async counts(options: CallOptions & { finished?: boolean } = {}): Promise<LiveCounts> {
     checkOptions('counts', options, { finished: true, ...CALL });
     const { finished: countFinished = true, signal } = options;
-    const request = { name: this.name, countFinished };
-    const { waiting, ready, running, finished } = await this.#calls.ask(service.getQueue, request, {
-      signal,
-    });
+    const { waiting, ready, running, finished } = await this.#read(countFinished, { signal });
     if (waiting === undefined || (countFinished && !finished)) throw needsUpgrade("count a queue's tasks");
     return { waiting, ready, running, ...finished };
+  }
+
+  #read(countFinished: boolean, options: CallOptions | undefined): Promise<StoredQueue> {
+    return this.#calls.ask(service.getQueue, { name: this.name, countFinished }, options).catch((error) => {
+      throw error?.cause?.code === codes.UNIMPLEMENTED ? needsUpgrade('read one queue') : error;
+    });
   }
 
   /** Starts no further attempts until `resume`. Running attempts continue, and submits are accepted. */

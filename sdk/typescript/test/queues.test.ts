@@ -161,7 +161,7 @@ test('a node that ignores the new fields causes an error, not a wrong result', a
     return errors.length > 0 ? { error: { reason: 'FIELD_INVALID', errors } } : { accepted: { id: 'a' } };
   };
   const old = new Server();
-  old.addService(QueueService.service, { LimitQueue: reply(() => ({})), GetQueue: reply(() => ({})) });
+  old.addService(QueueService.service, { LimitQueue: reply(() => ({})) });
   old.addService(TaskService.service, {
     SubmitTasks: reply(({ tasks }) => ({ results: tasks.map(resultOf) })),
     UpdateTask: reply(() => ({})),
