@@ -67,7 +67,7 @@ def judge(example: Path) -> str:
 
 
 with tempfile.TemporaryDirectory() as generated:
-    folders = sorted(folder for folder in EXAMPLES.iterdir() if folder.is_dir())
+    folders = sorted(script.parent for script in (*EXAMPLES.glob("*/run"), *Path(__file__).parent.glob("*/run")))
     examples = {folder.name: folder for folder in [*folders, *write_examples(Path(generated))]}
     names = sys.argv[1:] or list(examples)
     # The examples from pages start as others end, so that they do not raise the peak load.

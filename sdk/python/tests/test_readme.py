@@ -45,7 +45,7 @@ def test_example_prints_what_it_says(folder: Path, script: str) -> None:
 
 
 def test_example_of_a_test_passes(folder: Path) -> None:
-    assert "2 passed" in run(folder, "-m", "pytest", "-q", "test_shop.py")
+    assert "4 passed" in run(folder, "-m", "pytest", "-q", "test_shop.py")
 
 
 def test_example_of_a_handler_runs(folder: Path) -> None:
