@@ -50,7 +50,7 @@ export function watchEvents(calls: Calls, options: EventOptions = {}): Events {
   const { queue, after, signal } = options;
   if (queue === '')
     throw new TypeError('events: queue is empty; pass a name, or leave it out for all queues');
-  const start = after === undefined ? currentCursor(calls, signal) : Promise.resolve(after);
+  const start = after === undefined ? currentCursor(calls, options) : Promise.resolve(after);
   const ready = start.then(() => {});
   // The iterator throws the same error.
   ready.catch(() => {});
@@ -77,8 +77,9 @@ export function watchEvents(calls: Calls, options: EventOptions = {}): Events {
  * The cursor of the latest change. Without it, a stream that breaks before its first event could not resume.
  * A node answers a cursor from the future with a `missed` event that has the current one.
  */
-async function currentCursor(calls: Calls, signal: AbortSignal | undefined): Promise<number> {
-  const request = () => ({ after: Number.MAX_SAFE_INTEGER });
+async function currentCursor(calls: Calls, { queue, signal }: EventOptions): Promise<number> {
+  // An access token that is limited to some queues must name one.
+  const request = () => ({ queue, after: Number.MAX_SAFE_INTEGER });
   for (let tries = 0; tries < CURSOR_TRIES; tries++) {
     const timeout = AbortSignal.timeout(CURSOR_WAIT);
     const either = signal ? AbortSignal.any([signal, timeout]) : timeout;
