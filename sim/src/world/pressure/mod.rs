@@ -6,6 +6,7 @@
 mod bursts;
 mod contention;
 mod database;
+mod keys;
 mod leaks;
 mod lines;
 mod rare;
@@ -47,6 +48,7 @@ pub fn run(seed: u64) -> Verdict {
     let rng = &mut Rng::new(seed).fork("pressure");
     let verdict = LOADS[(seed % LOADS.len() as u64) as usize](rng)
         .and_then(|()| readers::run(rng))
+        .and_then(|()| keys::run(rng))
         .and_then(|()| database::run())
         .and_then(|()| times::run())
         .and_then(|()| worker::run(seed));
