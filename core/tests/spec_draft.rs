@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use dtask_core::spec::draft::{keywords, parse_keyword};
 use dtask_core::spec::{
-    Backoff, Debounce, DstFold, DstGap, FieldError, InvalidReason, Misfire, Overlap,
-    RecurrenceRule, Schedule, TaskDraft,
+    Backoff, ConditionsDraft, Debounce, DstFold, DstGap, FieldError, HooksDraft, InvalidReason,
+    Misfire, Overlap, RecurrenceRule, Schedule, TaskDraft,
 };
 use dtask_core::time::Timestamp;
 
@@ -227,4 +227,46 @@ fn one_off_task_accepts_only_the_two_debounce_policies() {
     ] {
         assert_eq!(only_error(draft).field, "postpone_max");
     }
+}
+
+#[test]
+fn invalid_unique_key_or_hook_names_its_field() {
+    let (long, none) = ("k".repeat(1_025), ConditionsDraft::default);
+    let hook = |on_finish| HooksDraft { on_finish, ..HooksDraft::default() };
+    let hour = Some(3_600_000);
+    for (field, conditions) in [
+        ("unique", ConditionsDraft { unique: &long, ..none() }),
+        ("unique", ConditionsDraft { unique: "a\0b", ..none() }),
+        ("unique_for", ConditionsDraft { unique_for_ms: hour, ..none() }),
+        (
+            "unique_for",
+            ConditionsDraft {
+                unique: "k",
+                unique_for_ms: Some(3_600_001),
+                retain_ms: hour,
+                ..none()
+            },
+        ),
+        ("on_finish", ConditionsDraft { hooks: hook(&long), ..none() }),
+        ("on_finish", ConditionsDraft { hooks: hook("exec"), ..none() }),
+        ("hook_queue", ConditionsDraft { hooks: HooksDraft { queue: "q", ..hook("") }, ..none() }),
+        ("hook_retries", ConditionsDraft { hook_retries: Some(1), ..none() }),
+        ("lost_retries", ConditionsDraft { lost_retries: Some(10_001), ..none() }),
+        ("lost_retries", ConditionsDraft { lost_retries: Some(1), at_most_once: true, ..none() }),
+    ] {
+        assert_eq!(only_error(TaskDraft { conditions, ..draft() }).field, field);
+    }
+    let conditions = ConditionsDraft { unique: "k", ..none() };
+    assert_eq!(
+        only_error(TaskDraft { conditions, cron: Some("@daily"), ..draft() }).field,
+        "unique"
+    );
+}
+
+#[test]
+fn hook_queue_is_in_the_namespace_of_its_task() {
+    let hooks = HooksDraft { on_failure: "alert", queue: "hooks", ..HooksDraft::default() };
+    let conditions = ConditionsDraft { hooks, ..ConditionsDraft::default() };
+    let task = TaskDraft { id: "shop/a", conditions, ..draft() }.check().expect("valid");
+    assert_eq!(task.profile.conditions().hooks.queue.as_deref(), Some("shop/hooks"));
 }

@@ -8,6 +8,7 @@ mod details;
 mod edits;
 mod grants;
 mod history;
+mod hooks;
 mod ids;
 mod invariants;
 mod journal;
@@ -32,6 +33,7 @@ mod resends;
 mod steps;
 mod times;
 mod troubles;
+mod unique;
 mod upcoming;
 
 use alloc::boxed::Box;
