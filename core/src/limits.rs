@@ -259,6 +259,8 @@ pub const DEPENDENTS_MAX: usize = 1_000;
 pub const UPSTREAM_RESULT_BYTES_MAX: usize = 64 << 10;
 /// The largest payload or result that a hook receives by value. One entry can create 1,000 hooks.
 pub const HOOK_VALUE_BYTES_MAX: usize = 16 << 10;
+/// The work of finishing a run with hooks, which copy its payload, in touched records.
+pub const HOOKED_RUN_RECORDS: usize = 20;
 /// A unique key, which can be a path or a URL.
 pub const UNIQUE_KEY_BYTES_MAX: usize = 1 << 10;
 /// The submits answered with another unique task that are remembered for resends, about 50 MB.

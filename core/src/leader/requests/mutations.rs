@@ -151,7 +151,10 @@ impl Leader {
         out: &mut Outbox<Effect>,
     ) {
         let PendingMutation { ticket, mut mutation, .. } = pending;
-        self.drafts.reserve_records(state.unfinished_runs(target));
+        let has_hooks =
+            state.profile_of(target).is_some_and(|it| it.conditions().hooks.kinds().count() > 0);
+        let weight = if has_hooks { crate::limits::HOOKED_RUN_RECORDS } else { 1 };
+        self.drafts.reserve_records(weight * state.unfinished_runs(target));
         if let Mutation::Update { task, expected } = mutation {
             return self.plan_update(at, (ticket, task, expected), target, state, out);
         }

@@ -15,7 +15,7 @@ use crate::spec::{AttemptOutcome, Backoff, Conditions, Profile, RetryPolicy};
 use crate::state::State;
 use crate::state::apply::Changes;
 use crate::state::rows::run_conditions::FinishReason;
-use crate::state::view::{RunView, TaskStatus};
+use crate::state::view::{RunCause, RunView, TaskStatus};
 use crate::{limits, namespace};
 
 impl State {
@@ -27,6 +27,11 @@ impl State {
         // A task with child runs has no view. Only tasks that the cluster created have a `~`.
         let task = self.id_of(source).filter(|id| !id.contains('~'));
         let Some((run, task)) = self.run_view(slot).zip(task) else { return };
+        // P12.10: a schedule's skips would otherwise let hooks grow beyond its namespace's limit.
+        let is_fire_skipped = run.status == TaskStatus::Skipped && run.cause == RunCause::Schedule;
+        if is_fire_skipped && self.is_at_hard_quota(slot) {
+            return;
+        }
         let is_due =
             |(field, _): &(_, _)| *field == "on_finish" || run.status == TaskStatus::Failed;
         let hook = |(field, kind)| {

@@ -144,6 +144,8 @@ impl State {
                 before.map_or(!after.is_empty(), |run_conditions| run_conditions.head.waits);
             let (waits, before) =
                 (waited && !links.released.contains(&run.0), before.unwrap_or(&none));
+            // History has the newer count for a run that was recreated.
+            let lost = self.records.conditions(slot).map_or(0, |it| it.head.lost);
             self.edit(slot).drop_conditions();
             let mut parts = Vec::new();
             for id in &after {
@@ -172,8 +174,8 @@ impl State {
                 }
                 parts.extend(part.filter(|part| waits || part.outcome.is_some()));
             }
-            let head =
-                ConditionsHead { upstreams: parts.len() as u16, waits, ..before.head.clone() };
+            let (upstreams, lost) = (parts.len() as u16, lost.max(before.head.lost));
+            let head = ConditionsHead { upstreams, waits, lost, ..before.head.clone() };
             parts.extend(links.steps(self, slot, before.steps()).unwrap_or_default());
             self.edit(slot).conditions_head(|held| *held = head);
             for (index, part) in parts.into_iter().enumerate() {
