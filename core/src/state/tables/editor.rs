@@ -98,6 +98,9 @@ impl<'a> RecordEditor<'a> {
         if waits != waited {
             self.count_waits(Sign::Subtract, waited);
             self.count_waits(Sign::Add, waits);
+            if waits.is_retry != waited.is_retry {
+                self.touch_ordered_key();
+            }
         }
         if is_done != was_done {
             self.records.index_unique(self.slot);
@@ -407,9 +410,15 @@ impl<'a> RecordEditor<'a> {
         }
         if let Some(key) = interned.key.filter(|_| counts.is_retry) {
             classes.keys.set_retry(key, record.serial, slot, matches!(sign, Sign::Add));
-            if classes.queues.get(queue).is_some_and(|queue| queue.gate.limits.ordered) {
-                classes.keys.touch(key);
-            }
+        }
+    }
+
+    /// Has the run's key choose its next run again, if its queue is ordered.
+    fn touch_ordered_key(&mut self) {
+        if let Some(run) = self.records.keyed_run(self.slot)
+            && self.classes.queue_of(run.class).is_some_and(|queue| queue.gate.limits.ordered)
+        {
+            self.classes.keys.touch(run.key);
         }
     }
 

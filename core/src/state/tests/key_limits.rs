@@ -10,7 +10,7 @@ use crate::id::{RecordRef, Token};
 use crate::limits::ROWS_PER_COMMAND_MAX;
 use crate::member::{LEVEL_2, LEVEL_3};
 use crate::spec::AttemptOutcome::{Failed, Interrupted, Succeeded};
-use crate::spec::{Profile, QuotasDraft, Rate};
+use crate::spec::{Conditions, Profile, QuotasDraft, Rate};
 use crate::state::snapshot::SnapshotLoader;
 use crate::state::view::{WaitCode, WaitView};
 use crate::state::{Applied, Close, Command, Create, LimitsPatch, Patch, Refusal, Start};
@@ -259,6 +259,21 @@ fn ordered_key_is_kept_by_a_pause_and_freed_by_a_cancel_a_final_failure_or_the_s
         }
         assert_eq!(rig.queued(), [b], "way {way}");
     }
+}
+
+/// The timeout's alarm is set after the entry has evaluated its keys, and must not touch one again.
+#[test]
+fn ordered_key_is_freed_by_the_queue_timeout_of_its_retry() {
+    let mut rig = StateFixture::limited(ordered(true));
+    let conditions = Conditions { queue_timeout_ms: Some(5_000), ..Conditions::default() }.boxed();
+    let expiring = Profile { key: "k".into(), conditions, ..profile(3) };
+    let a = created(rig.run_with(&expiring, &[Command::Create(create("a"))])[0]);
+    let b = rig.submit_with_key("b");
+    rig.fail(a, 1);
+    rig.advance(10);
+    assert_eq!(rig.queued(), [a]);
+    rig.advance(5);
+    assert_eq!(rig.queued(), [b]);
 }
 
 #[test]
