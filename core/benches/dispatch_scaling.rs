@@ -139,6 +139,8 @@ fn success(token: Token) -> AttemptReport {
         again_after_ms: None,
         saved: None,
         retry_after_ms: None,
+        retry_exactly: false,
+        progress: None,
         not_started: false,
     }
 }

@@ -170,6 +170,8 @@ fn close(slot: Slot, token: Token) -> Close<'static> {
         error: "",
         tail: b"",
         again_after_ms: None,
+        retry_exactly: false,
+        progress: None,
     }
 }
 

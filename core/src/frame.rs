@@ -49,7 +49,7 @@ pub enum WorkerFrame {
         /// The length is at most [`limits::SAVED_BYTES_MAX`].
         data: Bytes,
     },
-    /// Handler progress. It is sent with heartbeats and is not replicated.
+    /// Handler progress. It is replicated only when its attempt ends.
     Progress(Vec<(Token, Progress)>),
 }
 
@@ -58,13 +58,22 @@ pub struct Progress {
     /// From 0 to 100.
     pub percent: u8,
     pub note: Box<str>,
+    /// A JSON value, or empty.
+    pub data: Box<str>,
 }
 
 impl Progress {
     /// Clamps `percent` and truncates `note` to their limits.
     pub fn new(percent: u32, note: &str) -> Self {
         let note = &note[..note.floor_char_boundary(limits::NOTE_BYTES_MAX)];
-        Self { percent: percent.min(100) as u8, note: note.into() }
+        Self { percent: percent.min(100) as u8, note: note.into(), data: Box::default() }
+    }
+
+    /// Attaches a JSON value. An oversized one is dropped, because a part of it would not be JSON.
+    #[must_use]
+    pub fn with_data(self, data: &str) -> Self {
+        let fits = data.len() <= limits::PROGRESS_DATA_BYTES_MAX;
+        Self { data: if fits { data.into() } else { Box::default() }, ..self }
     }
 }
 
@@ -127,6 +136,10 @@ pub struct AttemptReport {
     pub saved: Option<Bytes>,
     /// Only with `Failed`: the minimum delay before the retry.
     pub retry_after_ms: Option<u64>,
+    /// `retry_after_ms` replaces the task's backoff.
+    pub retry_exactly: bool,
+    /// The handler's last progress. `None` keeps the last one that the leader received.
+    pub progress: Option<Box<Progress>>,
     /// The worker knows that it never invoked the handler.
     pub not_started: bool,
 }
@@ -166,6 +179,7 @@ impl AttemptReport {
         self.again_after_ms = requested.map(|ms| ms.min(limits::DURATION_MS_MAX));
         let requested = self.retry_after_ms.filter(|_| self.outcome == AttemptOutcome::Failed);
         self.retry_after_ms = requested.map(|ms| ms.min(limits::DURATION_MS_MAX));
+        self.retry_exactly &= self.retry_after_ms.is_some();
         if self.error.len() > limits::ERROR_BYTES_MAX {
             let cut = self.error.floor_char_boundary(limits::ERROR_BYTES_MAX);
             self.error = self.error[..cut].into();

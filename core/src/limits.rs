@@ -13,6 +13,8 @@ pub const OUTPUT_TAIL_BYTES_MAX: usize = 64 << 10;
 pub const ERROR_BYTES_MAX: usize = 4 << 10;
 /// A handler's checkpoint for the next attempt. Every node keeps it in memory.
 pub const SAVED_BYTES_MAX: usize = 16 << 10;
+/// The JSON value of a handler's progress. The leader keeps one for each running attempt.
+pub const PROGRESS_DATA_BYTES_MAX: usize = 4 << 10;
 /// The minimum interval between two checkpoints of an attempt, because each costs a command.
 pub const SAVE_PERIOD: Duration = Duration::from_secs(10);
 /// Tasks in one submit request: ten full log entries.

@@ -168,6 +168,8 @@ impl Workload {
             again_after_ms: None,
             saved: None,
             retry_after_ms: None,
+            retry_exactly: false,
+            progress: None,
             not_started: false,
         });
         let (session, frame) = (*session, WorkerFrame::Reports(Vec::from_iter(report)));

@@ -10,12 +10,13 @@ use dtask_tests::{files, required_roles, root, text};
 type Names = BTreeSet<String>;
 
 /// The rows of docs/reference/limits.md, in order.
-const LIMITS: [(&str, u64); 42] = [
+const LIMITS: [(&str, u64); 43] = [
     ("Payload", limits::PAYLOAD_BYTES_MAX as u64),
     ("`--payload` file or `dtask run --stdin` input", limits::PAYLOAD_BYTES_MAX as u64 >> 20),
     ("Result", limits::RESULT_BYTES_MAX as u64),
     ("Stored log of an attempt", limits::OUTPUT_TAIL_BYTES_MAX as u64),
     ("Error text of an attempt", limits::ERROR_BYTES_MAX as u64),
+    ("JSON data of an attempt's progress", limits::PROGRESS_DATA_BYTES_MAX as u64),
     ("Id, name, type, queue, owner, tag or label", limits::NAME_CHARS_MAX as u64),
     ("Tags per task", limits::TAGS_MAX as u64),
     ("`tracestate` of a task", limits::TRACESTATE_BYTES_MAX as u64),

@@ -17,7 +17,7 @@ pub use error_pattern::pattern;
 pub use failures::{FailingType, RecentFailures};
 pub use mutation::{ArchivedTask, BackfillRange, ExpectedVersion, Mutation};
 pub use rejection::{Limit, Rejection};
-pub use reply::{Accepted, Joined, ProgressView, Reply};
+pub use reply::{Accepted, Joined, Reply};
 pub use request::{MembershipRequest, Request, Requester, TaskFilter};
 pub use resend::{ResendVerdict, StoredId};
 pub use status::{ClusterView, NodeView, WorkerView};

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use crate::api::QueueView;
 use crate::api::{ClusterView, Rejection, Trouble, WorkerView};
 use crate::id::{ClusterId, Incarnation, NodeId, Token};
-use crate::state::view::{AttemptView, RunView, TaskStatus, TaskView};
+use crate::state::view::{AttemptView, ProgressView, RunView, TaskStatus, TaskView};
 use crate::state::{DuePosition, SettingsRow, State};
 use crate::time::Timestamp;
 
@@ -39,7 +39,7 @@ pub enum Reply {
         runs: Vec<RunView>,
         attempts: Vec<AttemptView>,
         /// The progress of the open attempts. Only the leader has it.
-        progress: Vec<ProgressView>,
+        progress: Vec<(Token, ProgressView)>,
     },
     /// The task is not in memory, but the history database may have it.
     NotLive {
@@ -110,16 +110,6 @@ impl Reply {
     pub fn not_live(state: &State) -> Self {
         Self::NotLive { stored: state.stored(), ended: state.next_dedup_number() }
     }
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ProgressView {
-    pub token: Token,
-    /// From 0 to 100.
-    pub percent: u8,
-    pub note: Box<str>,
-    /// When the leader received the report.
-    pub at: Timestamp,
 }
 
 /// The data that a node needs to start as a new member of the cluster.

@@ -35,6 +35,8 @@ fn report(token: Token, outcome: AttemptOutcome) -> Command<'static> {
         error: if outcome == Failed { ERROR } else { "" },
         tail: b"",
         again_after_ms: None,
+        retry_exactly: false,
+        progress: None,
     })
 }
 

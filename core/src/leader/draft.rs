@@ -210,7 +210,9 @@ fn command_size(command: &Command<'_>) -> usize {
             archived_size(archived)
         }
         Command::Close(close) => {
-            NUMBERS + close.output.len() + close.error.len() + close.tail.len()
+            let details =
+                close.progress.map_or(0, |it| it.bytes()) + 3 * usize::from(close.has_details());
+            NUMBERS + close.output.len() + close.error.len() + close.tail.len() + details
         }
         Command::RegisterInstance { name, .. } => NUMBERS + name.len(),
         Command::SetAddresses { grpc, http, .. } => NUMBERS + grpc.len() + http.len(),

@@ -123,8 +123,9 @@ impl Node {
             return Reply::not_live(&self.state);
         };
         let attempts = self.state.attempt_briefs(task, |token| whole == Some(token));
-        let progress =
-            attempts.iter().filter_map(|it| self.leader.as_ref()?.workers.progress(it.token));
+        let progress = attempts
+            .iter()
+            .filter_map(|it| Some((it.token, self.leader.as_ref()?.workers.progress(it.token)?)));
         match self.brief(task) {
             Some(view) => Reply::Attempts {
                 task: Box::new(view),

@@ -51,6 +51,7 @@ pub use read::samples::{AttemptEvent, AttemptSample};
 pub use read::troubles::{BusySchedule, FailingSchedule, OneOffRun};
 pub use read::upcoming::{DuePosition, StoredFire};
 pub use restore::RestoreError;
+pub use rows::attempt_details::ProgressRef;
 pub use rows::audit_log::{AuditAction, AuditEntry, NO_ACTOR, ScheduleFields};
 pub use rows::claims::Claim;
 pub use rows::dedup::{DedupPosition, FinishedTask};

@@ -6,6 +6,7 @@ use alloc::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::frame::Progress;
 use crate::id::{RunNumber, Token};
 use crate::spec::codec::{put_profile, put_recurrence};
 use crate::spec::{AttemptOutcome, Profile, ReasonCode, Recurrence, TraceContext, UpstreamOutcome};
@@ -364,4 +365,16 @@ pub struct AttemptView {
     pub started_at: Option<Timestamp>,
     /// When the handler ended, by the worker's clock. For `Lost`, this is replicated time.
     pub finished_at: Option<Timestamp>,
+    /// The last progress of a closed attempt. Level 3.
+    pub progress: Option<Box<ProgressView>>,
+    /// The exact delay before the retry, if the handler chose one. Level 3.
+    pub retry_delay_ms: Option<u64>,
+}
+
+/// Progress that has reached the leader.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ProgressView {
+    pub value: Progress,
+    /// When the leader received it.
+    pub at: Timestamp,
 }

@@ -246,6 +246,8 @@ impl RunningAttempt {
             again_after_ms: exit.again_after.map(millis),
             saved: None,
             retry_after_ms: exit.retry_after.map(millis),
+            retry_exactly: exit.retry_exactly,
+            progress: self.updates.as_ref().and_then(|updates| updates.last_progress()),
             not_started: false,
         };
         // P7.6: a handler that finishes after a stop request has that request's outcome.
@@ -322,6 +324,8 @@ impl FinishedAttempt {
             again_after_ms: None,
             saved: None,
             retry_after_ms: None,
+            retry_exactly: false,
+            progress: None,
             not_started: true,
         };
         Self { report, first_heartbeat, sent: false, written: 0 }

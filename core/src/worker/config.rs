@@ -85,3 +85,5 @@ pub const EARLY_STOPS_MAX: usize = 1_024;
 /// Remembered ranges of tokens that this instance has received (P7.5). Tokens arrive almost in
 /// order, so few ranges are needed. Older tokens count as received.
 pub const SEEN_RANGES_MAX: usize = 16_384;
+/// The minimum interval between two progress messages, and so the longest delay of a change.
+pub const PROGRESS_PERIOD: Duration = Duration::from_millis(250);

@@ -90,6 +90,8 @@ pub struct HandlerExit {
     pub again_after: Option<Duration>,
     /// With a retryable failure: the minimum delay before the retry, which uses up an attempt.
     pub retry_after: Option<Duration>,
+    /// `retry_after` replaces the task's backoff.
+    pub retry_exactly: bool,
     /// The handler knows that its work took effect, for example from an HTTP 200. This result is
     /// reported even if the worker was stopping the handler, because a retry would repeat the work.
     pub conclusive: bool,
@@ -109,6 +111,7 @@ impl HandlerExit {
             error: error.into(),
             again_after: None,
             retry_after: None,
+            retry_exactly: false,
             conclusive: false,
         }
     }

@@ -312,7 +312,7 @@ impl Worker {
         if let Some(reports) = self.attempts.take_reports() {
             send(reports);
         }
-        self.attempts.take_updates(now.mono, beat, &mut send);
+        self.attempts.take_updates(now.mono, &mut send);
         if beat {
             self.seq += 1;
             send(WorkerFrame::Heartbeat { seq: self.seq, tokens: self.attempts.tokens() });
@@ -411,12 +411,14 @@ impl Machine for Worker {
         let attempts = self.attempts.next_due().map(|at| (at, "stop a handler"));
         let output = (self.attempts.has_unsent_output() && self.has_session())
             .then_some((self.output_at, "send live output"));
+        let progress = self.attempts.progress_due().filter(|_| self.has_session());
+        let progress = progress.map(|at| (at, "send progress"));
         let drain = self.drain.as_ref().and_then(|drain| match drain.exit_at {
             Some(at) => Some((at, "results stay unacknowledged")),
             None if drain.interrupted => None,
             None => Some((drain.deadline, "the drain has taken too long")),
         });
-        [self.link.due(), attempts, output, drain]
+        [self.link.due(), attempts, output, progress, drain]
             .into_iter()
             .flatten()
             .min()

@@ -1,5 +1,7 @@
 //! Buffers a running handler's latest progress and checkpoint until they are sent to the leader.
 
+use alloc::boxed::Box;
+
 use bytes::Bytes;
 
 use crate::frame::Progress;
@@ -41,6 +43,11 @@ impl HandlerUpdates {
         core::mem::take(&mut self.progress_unsent).then(|| self.progress.clone())?
     }
 
+    /// The progress for the attempt's report, whether or not it has been sent.
+    pub(super) fn last_progress(&self) -> Option<Box<Progress>> {
+        self.progress.clone().map(Box::new)
+    }
+
     /// The checkpoint, if it has not been sent and the rate limit allows it. An oversized one would
     /// end the session, so it is left for the report, which fails the attempt.
     pub(super) fn take_save(&mut self, now: Instant) -> Option<Bytes> {
@@ -49,6 +56,10 @@ impl HandlerUpdates {
         }
         self.save_at = now + limits::SAVE_PERIOD;
         self.saved.clone().filter(|data| data.len() <= limits::SAVED_BYTES_MAX)
+    }
+
+    pub(super) const fn has_unsent_progress(&self) -> bool {
+        self.progress_unsent
     }
 
     pub(super) const fn has_unsent(&self) -> bool {

@@ -98,6 +98,8 @@ impl<'a> CommandLine<'a> {
             tail: self.pair("tail").unwrap_or_default().as_bytes().to_vec().into(),
             again_after_ms: None,
             retry_after_ms: self.millis("retry_after"),
+            retry_exactly: false,
+            progress: None,
             not_started: self.pair("started") == Some("no"),
             saved: None,
         }

@@ -281,6 +281,8 @@ fn close<'a>(u: &mut Unstructured<'_>, state: &State, text: &'a [u8]) -> Result<
         error: word(u)?,
         tail: &text[..u.choose_index(text.len())?],
         again_after_ms: None,
+        retry_exactly: false,
+        progress: None,
     })
 }
 

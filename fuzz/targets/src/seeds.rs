@@ -137,6 +137,8 @@ fn commands() -> Vec<Command<'static>> {
             error: "",
             tail: b"line\n",
             again_after_ms: None,
+            retry_exactly: false,
+            progress: None,
         }),
         Command::Fire(Fire {
             target: RecordRef { slot: Slot(2), serial: Serial(3) },
@@ -286,6 +288,8 @@ fn frames() -> Vec<Seed> {
         tail: Bytes::from_static(b"tail"),
         again_after_ms: None,
         retry_after_ms: None,
+        retry_exactly: false,
+        progress: None,
         not_started: false,
         saved: None,
     };

@@ -287,6 +287,8 @@ impl SessionHarness {
             tail: Bytes::from_static(b"tail"),
             again_after_ms: None,
             retry_after_ms: None,
+            retry_exactly: false,
+            progress: None,
             not_started: false,
             saved: None,
         })

@@ -102,6 +102,8 @@ fn check_usable(mut state: State) {
             error: "e",
             tail: b"",
             again_after_ms: None,
+            retry_exactly: false,
+            progress: None,
         }));
         builder.push(&Command::Trigger { target, rerun: Rerun::default() });
         builder.push(&Command::Cancel { target, key: None });

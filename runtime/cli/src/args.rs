@@ -160,7 +160,7 @@ pub(crate) enum Command {
     /// is exceeded.
     Forecast(Box<crate::forecast::ForecastArgs>),
 
-    /// List, limit, pause and resume queues
+    /// List, inspect, limit, pause and resume queues
     #[command(subcommand)]
     Queue(admin::QueueCommand),
     /// List and drain workers

@@ -161,6 +161,8 @@ fn attempt(number: u64, ordered: bool) -> AttemptRow {
             opened_at: at,
             started_at: Some(at),
             finished_at: Some(at),
+            progress: None,
+            retry_delay_ms: None,
         },
     }
 }

@@ -35,11 +35,11 @@ fn events(batch: &HistoryBatch) -> Vec<u8> {
     let mut one = v1::WatchEventsResponse { events: vec![v1::Event::default()] };
     let mut all = Vec::new();
     for (_, index) in order {
-        let mut id = std::mem::take(&mut one.events[0].task_id);
-        id.clear();
+        let mut buffers = std::mem::take(&mut one.events[0]);
+        buffers.clear();
         one.events[0] = match batch.tasks.get(index) {
-            Some(row) => task_event(row, id),
-            None => run_event(&batch.runs[index - batch.tasks.len()], id),
+            Some(row) => task_event(row, buffers),
+            None => run_event(&batch.runs[index - batch.tasks.len()], buffers),
         };
         one.encode(&mut all).expect("a vector grows");
     }
@@ -51,10 +51,12 @@ fn missed(cursor: u64) -> v1::Event {
     v1::Event { cursor, missed: true, ..v1::Event::default() }
 }
 
-fn task_event(row: &TaskRow, buffer: String) -> v1::Event {
+fn task_event(row: &TaskRow, buffers: v1::Event) -> v1::Event {
     v1::Event {
         cursor: row.number,
-        task_id: buffer + &row.view.id,
+        task_id: buffers.task_id + &row.view.id,
+        queue: buffers.queue + &row.view.profile.queue,
+        r#type: buffers.r#type + &row.view.profile.kind,
         incarnation: row.view.serial,
         status: status(row.view.status).into(),
         at: Some(row.view.updated_at.as_micros()),
@@ -63,11 +65,13 @@ fn task_event(row: &TaskRow, buffer: String) -> v1::Event {
     }
 }
 
-fn run_event(row: &RunRow, buffer: String) -> v1::Event {
+fn run_event(row: &RunRow, buffers: v1::Event) -> v1::Event {
     let at = row.view.finished_at.or(row.view.started_at).unwrap_or(row.view.scheduled_for);
     v1::Event {
         cursor: row.number,
-        task_id: buffer + &row.task_id,
+        task_id: buffers.task_id + &row.task_id,
+        queue: buffers.queue + &row.queue,
+        r#type: buffers.r#type + &row.kind,
         incarnation: row.incarnation,
         run: Some(row.view.run.0),
         status: status(row.view.status).into(),

@@ -6,6 +6,8 @@
 //! the decoding in `rows`. A madsim build has only the traits.
 
 #[cfg(not(madsim))]
+mod attempt_details;
+#[cfg(not(madsim))]
 mod changes;
 #[cfg(not(madsim))]
 mod claim;

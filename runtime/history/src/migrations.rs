@@ -34,6 +34,7 @@ const POSTGRES_FILES: &[MigrationFile] = files!("postgres":
     "0013_minutes"
     "0014_smaller_indexes"
     "0015_waits"
+    "0016_attempt_details"
 );
 
 const SQLITE_FILES: &[MigrationFile] = files!("sqlite":
@@ -56,6 +57,7 @@ const SQLITE_FILES: &[MigrationFile] = files!("sqlite":
     "0017_rejected_rows"
     "0018_minutes"
     "0019_waits"
+    "0020_attempt_details"
 );
 
 pub static POSTGRES: LazyLock<Migrator> = LazyLock::new(|| migrator(POSTGRES_FILES));

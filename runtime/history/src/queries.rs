@@ -15,7 +15,7 @@ use super::rejected::{IS_REJECTED_ROW, IS_RESTORE};
 use super::spans::{FilterStrategy, SpanFilter, SpanIndex};
 use super::tables::{ATTEMPTS, RUNS, TASKS};
 use super::{more, spans};
-use crate::read::{ExecutionQuery, RunQuery, SearchPosition, TaskQuery};
+use crate::read::{COUNT_TIME_MAX, ExecutionQuery, RunQuery, SearchPosition, TaskQuery};
 use crate::sql::{Sql, SqlValue, signed};
 
 /// Reads the number of the last stored change.
@@ -32,6 +32,25 @@ pub(super) fn has_table(name: &'static str, strategy: FilterStrategy) -> Sql {
         FilterStrategy::Indexes => format!("SELECT 1 WHERE to_regclass('{name}') IS NOT NULL"),
         FilterStrategy::Spans => format!("SELECT 1 FROM sqlite_master WHERE name = '{name}'"),
     })
+}
+
+/// Returns a row if `execution_logs` has the column `details`, which an older leader does not add.
+pub(super) fn has_details(strategy: FilterStrategy) -> Sql {
+    Sql::new(match strategy {
+        FilterStrategy::Indexes => {
+            "SELECT 1 FROM pg_attribute \
+             WHERE attrelid = to_regclass('execution_logs') AND attname = 'details'"
+        }
+        FilterStrategy::Spans => {
+            "SELECT 1 FROM pragma_table_info('execution_logs') WHERE name = 'details'"
+        }
+    })
+}
+
+/// Adds `details` to a list of columns of `execution_logs`, if the database has it. In SQLite it is
+/// behind the large columns, but a NULL is read from the row's header.
+pub(super) fn with_details(columns: String, has_details: bool) -> String {
+    if has_details { columns + ", details" } else { columns }
 }
 
 /// The newest incarnation of a task, unless it was deleted.
@@ -64,8 +83,9 @@ pub(super) fn gap_after(id: &str, has_rejected: bool) -> Sql {
     sql
 }
 
-pub(super) fn execution(token: Token) -> Sql {
-    let mut sql = Sql::new(format!("SELECT {} FROM execution_logs WHERE id = ", ATTEMPTS.common()));
+pub(super) fn execution(token: Token, has_details: bool) -> Sql {
+    let columns = with_details(ATTEMPTS.common(), has_details);
+    let mut sql = Sql::new(format!("SELECT {columns} FROM execution_logs WHERE id = "));
     sql.bind(SqlValue::Number(signed(token.0)));
     sql
 }
@@ -85,8 +105,9 @@ fn of_task(sql: &mut Sql, id: &str) {
 }
 
 /// The latest execution of a task, or of one of its runs.
-pub(super) fn latest_execution(task_id: &str, run: Option<RunNumber>) -> Sql {
-    let mut sql = Sql::new(format!("SELECT {} FROM execution_logs WHERE ", ATTEMPTS.common()));
+pub(super) fn latest_execution(task_id: &str, run: Option<RunNumber>, has_details: bool) -> Sql {
+    let columns = with_details(ATTEMPTS.common(), has_details);
+    let mut sql = Sql::new(format!("SELECT {columns} FROM execution_logs WHERE "));
     of_task(&mut sql, task_id);
     if let Some(run) = run {
         sql.push(" AND run = ").bind(SqlValue::Number(run.0.into()));
@@ -263,6 +284,16 @@ fn tasks_of(
     rows.order(sql, direction, &task_order(query));
 }
 
+/// The number of a queue's tasks in each status. It is one statement, so no task is counted twice.
+pub(super) fn status_counts(queue: &str, strategy: FilterStrategy) -> Sql {
+    let lists = [(spans::TASK_QUEUES, Some(queue))];
+    let mut sql = Sql { time_limit: Some(COUNT_TIME_MAX), ..Sql::new("") };
+    let rows = AccessPath::of("tasks", "created_at", strategy, false, lists);
+    rows.select(&mut sql, "status, count(*) AS tasks", None, None);
+    sql.push(" AND NOT deleted AND queue = ").text(queue).push(" GROUP BY status");
+    sql
+}
+
 /// Spans index single queues, but not namespace wildcards.
 fn is_one_queue(word: &&str) -> bool {
     namespace::wildcard_prefix(word).is_none()
@@ -294,18 +325,24 @@ fn later(one: Option<Timestamp>, other: Option<Timestamp>) -> Option<Timestamp> 
 }
 
 /// A page of executions, without their output.
-pub(super) fn execution_page(query: &ExecutionQuery, strategy: FilterStrategy) -> Sql {
+pub(super) fn execution_page(
+    query: &ExecutionQuery,
+    strategy: FilterStrategy,
+    has_details: bool,
+) -> Sql {
+    // In SQLite, `ready_at` is behind the large columns, so reading it would slow the list.
+    let columns = with_details(ATTEMPTS.readable(false), has_details);
     let outcomes: Vec<_> = query.outcomes.iter().map(|o| word(&OUTCOMES, o)).collect();
     let arms: Vec<_> = one_or_each(&outcomes).collect();
     let (_, direction) = keyset_order(query.newest_first);
     union(&format!("id {direction}"), query.limit, &arms, |sql, status| {
-        executions_of(sql, query, strategy, *status);
+        executions_of(sql, &columns, query, strategy, *status);
     })
 }
 
 /// The id of the last execution of a page. There is no row unless the page is full.
 pub(super) fn page_end(query: &ExecutionQuery, strategy: FilterStrategy) -> Sql {
-    let mut sql = execution_page(query, strategy);
+    let mut sql = execution_page(query, strategy, false);
     let last = if query.newest_first { "min" } else { "max" };
     sql.text.insert_str(0, &format!("SELECT {last}(id) AS id FROM ("));
     sql.push(format_args!(") AS page HAVING count(*) = {}", query.limit));
@@ -314,6 +351,7 @@ pub(super) fn page_end(query: &ExecutionQuery, strategy: FilterStrategy) -> Sql 
 
 fn executions_of(
     sql: &mut Sql,
+    columns: &str,
     query: &ExecutionQuery,
     strategy: FilterStrategy,
     status: Option<&str>,
@@ -325,8 +363,7 @@ fn executions_of(
     let id = rows.column();
     let after = query.after.map_or(-1, |after| signed(after.0));
     let before = query.before.map(|before| signed(before.0));
-    // In SQLite, `ready_at` is behind the large columns, so reading it would slow the list.
-    rows.select(sql, &ATTEMPTS.readable(false), Some(after), before);
+    rows.select(sql, columns, Some(after), before);
     sql.push(format_args!(" AND {id} > ")).bind(SqlValue::Number(after));
     if let Some(before) = before {
         sql.push(format_args!(" AND {id} < ")).bind(SqlValue::Number(before));

@@ -202,6 +202,9 @@ pub const RESTORE_ACT: &str = "restore";
 /// How many attempts of a task [`HistoryRead::run_attempts`] examines.
 pub const RUN_ATTEMPTS_SCAN: u32 = 2_000;
 
+/// The time limit for counting a queue's tasks. It is below PostgreSQL's limit for any query.
+pub const COUNT_TIME_MAX: Duration = Duration::from_secs(4);
+
 /// Selects the first `limit` rows from `from` to `to` inclusive, the last row before them and the
 /// first row after them. Rows are ordered by time and change number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -321,6 +324,11 @@ pub trait HistoryRead: Send + Sync + 'static {
     }
     /// One result for each id, in order. Each result comes from one snapshot of the database.
     fn stored_ids(&self, ids: Vec<ResentId>) -> QueryFuture<'_, Vec<StoredId>>;
+    /// The number of a queue's tasks in each status, from one snapshot of the database. The query is
+    /// stopped if it takes much longer than [`COUNT_TIME_MAX`].
+    fn status_counts(&self, _queue: &str) -> QueryFuture<'_, Vec<(TaskStatus, u64)>> {
+        Box::pin(async { Err(HistoryUnavailable("it cannot count tasks".into())) })
+    }
     /// A page of tasks, without payloads.
     fn tasks(&self, query: TaskQuery) -> QueryFuture<'_, Vec<TaskView>>;
     /// Searches for tasks whose id or name starts with `prefix`. Results have no payloads and are

@@ -11,7 +11,7 @@ use dtask_core::api::StoredId;
 use dtask_core::id::{ClusterId, RunNumber, Token};
 use dtask_core::state::AuditAction;
 use dtask_core::state::outbox::{self, AttemptRow, RunRow, WaitRow};
-use dtask_core::state::view::TaskView;
+use dtask_core::state::view::{TaskStatus, TaskView};
 use dtask_core::time::Timestamp;
 use futures_util::future::{BoxFuture, OptionFuture};
 use tokio::runtime::Runtime;
@@ -21,7 +21,7 @@ use super::rows::Columns;
 use super::spans::FilterStrategy;
 use super::sql::Sql;
 use super::stats::MINUTES;
-use super::tables::WAITS;
+use super::tables::{ATTEMPTS, WAITS};
 use super::{claim, losses, overviews, queries, rows, stored_ids, timeline, waits};
 use crate::read::{
     AuditQuery, AuditRow, BadRunQuery, ChangeEvents, ExecutionQuery, HistoryRead, HistoryTask,
@@ -92,6 +92,8 @@ struct ReaderShared {
     has_minutes: AtomicBool,
     /// The table `dtask_waits` is known to exist.
     has_waits: AtomicBool,
+    /// The column `execution_logs.details` is known to exist.
+    has_details: AtomicBool,
 }
 
 impl<S: ReadBackend> HistoryReader<S> {
@@ -106,9 +108,14 @@ impl<S: ReadBackend> HistoryReader<S> {
             let _inside = runtime.enter();
             source()
         };
-        let (has_rejected, has_minutes, has_waits) = Default::default();
-        let shared =
-            Arc::new(ReaderShared { runtime: Some(runtime), has_rejected, has_minutes, has_waits });
+        let (has_rejected, has_minutes, has_waits, has_details) = Default::default();
+        let shared = Arc::new(ReaderShared {
+            runtime: Some(runtime),
+            has_rejected,
+            has_minutes,
+            has_waits,
+            has_details,
+        });
         Ok(Self { source, shared, gate: None })
     }
 
@@ -183,9 +190,20 @@ impl<S: ReadBackend> HistoryReader<S> {
         name: &'static str,
         known: &AtomicBool,
     ) -> Result<bool, HistoryUnavailable> {
-        if !known.load(Ordering::Relaxed)
-            && self.first(queries::has_table(name, S::FILTER_STRATEGY), |_| Ok(())).await?.is_some()
-        {
+        self.has_row(|| queries::has_table(name, S::FILTER_STRATEGY), known).await
+    }
+
+    async fn has_details(&self) -> Result<bool, HistoryUnavailable> {
+        self.has_row(|| queries::has_details(S::FILTER_STRATEGY), &self.shared.has_details).await
+    }
+
+    /// Whether a query returns a row. Once it has, `known` answers instead.
+    async fn has_row(
+        &self,
+        query: impl FnOnce() -> Sql,
+        known: &AtomicBool,
+    ) -> Result<bool, HistoryUnavailable> {
+        if !known.load(Ordering::Relaxed) && self.first(query(), |_| Ok(())).await?.is_some() {
             known.store(true, Ordering::Relaxed);
         }
         Ok(known.load(Ordering::Relaxed))
@@ -269,11 +287,12 @@ impl<S: ReadBackend> HistoryRead for HistoryReader<S> {
     ) -> QueryFuture<'a, HistoryTask> {
         Box::pin(async move {
             let with_losses = self.has_rejected().await?;
+            let has_details = with_execution && self.has_details().await?;
             let of_task = RejectedQuery::OfTask { id: id.into(), run: None };
             let wanted = [
                 with_losses.then(|| losses::losses(&of_task)),
                 Some(queries::task(id)),
-                with_execution.then(|| queries::latest_execution(id, None)),
+                with_execution.then(|| queries::latest_execution(id, None, has_details)),
             ];
             let decode = move |tables: Vec<RowSet>| -> sqlx::Result<HistoryTask> {
                 let mut tables = tables.into_iter();
@@ -314,6 +333,10 @@ impl<S: ReadBackend> HistoryRead for HistoryReader<S> {
             }
             self.all(losses::losses(&query), rows::loss).await
         })
+    }
+
+    fn status_counts(&self, queue: &str) -> QueryFuture<'_, Vec<(TaskStatus, u64)>> {
+        self.all(queries::status_counts(queue, S::FILTER_STRATEGY), rows::status_count)
     }
 
     fn tasks(&self, query: TaskQuery) -> QueryFuture<'_, Vec<TaskView>> {
@@ -407,7 +430,10 @@ impl<S: ReadBackend> HistoryRead for HistoryReader<S> {
         let task_id = task_id.to_owned();
         Box::pin(async move {
             let (run, is_migrated) = ((&*task_id, incarnation, run), self.has_waits().await?);
-            let query = timeline::run_attempts(run, latest, limit, is_migrated);
+            let times = if is_migrated { ", ready_at" } else { "" };
+            let columns = ATTEMPTS.readable(false) + times;
+            let columns = queries::with_details(columns, self.has_details().await?);
+            let query = timeline::run_attempts(run, latest, limit, &columns);
             let mut attempts = self.all(query, rows::timed_attempt).await?;
             attempts.reverse();
             Ok(attempts)
@@ -435,7 +461,11 @@ impl<S: ReadBackend> HistoryRead for HistoryReader<S> {
     }
 
     fn executions(&self, query: ExecutionQuery) -> QueryFuture<'_, Vec<AttemptRow>> {
-        self.all(queries::execution_page(&query, S::FILTER_STRATEGY), rows::attempt_brief)
+        Box::pin(async move {
+            let page =
+                queries::execution_page(&query, S::FILTER_STRATEGY, self.has_details().await?);
+            self.all(page, rows::attempt_brief).await
+        })
     }
 
     fn page_end(&self, query: ExecutionQuery) -> QueryFuture<'_, Option<Token>> {
@@ -451,11 +481,16 @@ impl<S: ReadBackend> HistoryRead for HistoryReader<S> {
         task_id: &'a str,
         run: Option<RunNumber>,
     ) -> QueryFuture<'a, Option<AttemptRow>> {
-        self.first(queries::latest_execution(task_id, run), rows::attempt)
+        Box::pin(async move {
+            let query = queries::latest_execution(task_id, run, self.has_details().await?);
+            self.first(query, rows::attempt).await
+        })
     }
 
     fn execution(&self, token: Token) -> QueryFuture<'_, Option<AttemptRow>> {
-        self.first(queries::execution(token), rows::attempt)
+        Box::pin(async move {
+            self.first(queries::execution(token, self.has_details().await?), rows::attempt).await
+        })
     }
 
     fn changes(&self, after: u64) -> QueryFuture<'_, Option<ChangeEvents>> {

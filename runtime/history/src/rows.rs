@@ -5,7 +5,7 @@ use dtask_core::id::{RunNumber, Token};
 use dtask_core::spec::draft::keywords;
 use dtask_core::spec::{Profile, Recurrence, RecurrenceRule, RetryPolicy};
 use dtask_core::state::outbox::{self, AttemptRow, RunRow};
-use dtask_core::state::view::{AttemptView, RunView, TaskView, WaitView};
+use dtask_core::state::view::{AttemptView, RunView, TaskStatus, TaskView, WaitView};
 use dtask_core::state::{AuditAction, AuditEntry, OwnPayload};
 use dtask_core::time::Timestamp;
 use serde::de::DeserializeOwned;
@@ -72,6 +72,7 @@ pub(super) fn run(row: &dyn Columns) -> Result<RunRow> {
         task_id: text(row, "task_id")?,
         incarnation: number(row, "incarnation")?,
         queue: Box::default(),
+        kind: Box::default(),
         payload: OwnPayload::Unrecorded,
         view: RunView {
             run: RunNumber(number(row, "run")?),
@@ -117,7 +118,7 @@ pub(super) fn timed_attempt(row: &dyn Columns) -> Result<AttemptRow> {
 /// A row of `execution_logs` without its result, log tail and `ready_at`.
 pub(super) fn attempt_brief(row: &dyn Columns) -> Result<AttemptRow> {
     let run = RunNumber(number(row, "run")?);
-    Ok(AttemptRow {
+    let mut attempt = AttemptRow {
         number: number(row, "change")?,
         task_id: text(row, "task_id")?,
         incarnation: number(row, "incarnation")?,
@@ -142,8 +143,19 @@ pub(super) fn attempt_brief(row: &dyn Columns) -> Result<AttemptRow> {
             opened_at: time(row, "opened_at")?,
             started_at: row.time("started_at")?,
             finished_at: row.time("finished_at")?,
+            progress: None,
+            retry_delay_ms: None,
         },
-    })
+    };
+    if let Some(json) = if_selected(row.text("details"))? {
+        crate::attempt_details::read(json, &mut attempt.view)
+            .map_err(|error| Error::Decode(format!("column details: {error}").into()))?;
+    }
+    Ok(attempt)
+}
+
+pub(super) fn status_count(row: &dyn Columns) -> Result<(TaskStatus, u64)> {
+    Ok((choice(row, "status", &STATUSES)?, number(row, "tasks")?))
 }
 
 pub(super) fn opened(row: &dyn Columns) -> Result<(Token, Timestamp)> {

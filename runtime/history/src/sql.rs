@@ -1,6 +1,7 @@
 //! A builder for SQL statements with bound parameters.
 
 use std::fmt::Write as _;
+use std::time::Duration;
 
 use dtask_core::time::Timestamp;
 
@@ -17,11 +18,13 @@ pub(super) enum SqlValue {
 pub struct Sql {
     pub(super) text: String,
     pub(super) values: Vec<SqlValue>,
+    /// SQLite interrupts the statement after this time. PostgreSQL limits every statement.
+    pub(super) time_limit: Option<Duration>,
 }
 
 impl Sql {
     pub(super) fn new(text: impl Into<String>) -> Self {
-        Self { text: text.into(), values: Vec::new() }
+        Self { text: text.into(), values: Vec::new(), time_limit: None }
     }
 
     pub(super) fn push(&mut self, text: impl std::fmt::Display) -> &mut Self {

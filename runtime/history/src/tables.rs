@@ -12,7 +12,7 @@ use dtask_core::time::Timestamp;
 
 use super::keywords::{CAUSES, OUTCOMES, STATUSES, WAITS as WAIT_CODES, actor, word};
 use super::sql::signed;
-use super::{more, schedule_fields};
+use super::{attempt_details, more, schedule_fields};
 
 /// The schema of a history table. `Display` writes its column list.
 pub(super) struct TableSchema {
@@ -153,6 +153,7 @@ pub(super) static ATTEMPTS: TableSchema = TableSchema {
         column("started_at", Time),
         column("finished_at", Time),
         rare("ready_at", Time),
+        rare("details", Text),
     ],
     newer: "excluded.change >= execution_logs.change",
 };
@@ -379,6 +380,10 @@ pub(super) fn attempt<'r>(row: &mut impl BindRow<'r>, attempt: &'r AttemptRow) {
     row.maybe(view.exit_code.map(i64::from));
     row.time(view.scheduled_for).time(view.opened_at);
     row.maybe_time(view.started_at).maybe_time(view.finished_at).maybe_time(view.ready_at);
+    match attempt_details::write(view) {
+        Some(details) => row.owned_text(details),
+        None => row.nulls(1),
+    };
 }
 
 pub(super) fn audit_entry<'r>(

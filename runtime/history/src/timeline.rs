@@ -7,7 +7,7 @@ use dtask_core::time::Timestamp;
 
 use super::spans::FilterStrategy;
 use super::sql::{Sql, SqlValue, signed};
-use super::tables::{ATTEMPTS, AUDIT, WAITS};
+use super::tables::{AUDIT, WAITS};
 use crate::read::{RUN_ATTEMPTS_SCAN, TimeWindow};
 
 /// The rows of a line in and next to a window, in any order.
@@ -89,14 +89,14 @@ pub(super) fn run_attempts(
     (task_id, incarnation, run): (&str, u64, RunNumber),
     latest: Option<Token>,
     limit: u32,
-    is_migrated: bool,
+    columns: &str,
 ) -> Sql {
     let latest = latest.map_or(i64::MAX, |token| signed(token.0));
     let of_task = |sql: &mut Sql| {
         sql.push(" FROM execution_logs WHERE task_id = ").text(task_id);
         sql.push(" AND id <= ").bind(SqlValue::Number(latest));
     };
-    let mut sql = Sql::new(format!("SELECT {}", ATTEMPTS.readable(is_migrated)));
+    let mut sql = Sql::new(format!("SELECT {columns}"));
     of_task(&mut sql);
     of_task(sql.push(" AND id > coalesce((SELECT id"));
     sql.push(format_args!(" ORDER BY id DESC LIMIT 1 OFFSET {RUN_ATTEMPTS_SCAN}), -1)"));
@@ -160,7 +160,7 @@ mod tests {
 
         let search = "SEARCH execution_logs USING INDEX execution_logs_by_task";
         assert_eq!(
-            sqlite_plan(&run_attempts(("t", 1, RunNumber(1)), None, 9, true)),
+            sqlite_plan(&run_attempts(("t", 1, RunNumber(1)), None, 9, "*")),
             ["rowid>? AND rowid<?", "rowid<?"].map(|it| format!("{search} (task_id=? AND {it})"))
         );
     }

@@ -72,7 +72,7 @@ macro_rules! operations {
                 StreamLogs: Role(Read), Stream;
                 // An attached reader can stall a command's output, so `Read` is not enough.
                 AttachLogs: Role(Submit), Stream;
-                WatchEvents: Unscoped(Read), Stream;
+                WatchEvents: Role(Read), Stream;
             }
             service OverviewService(overview_service_client::OverviewServiceClient) {
                 ListTroubles: list_troubles(ListTroublesRequest) -> ListTroublesResponse,

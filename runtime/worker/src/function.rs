@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dtask_core::frame::{Assignment, Progress};
+use dtask_core::limits::PROGRESS_DATA_BYTES_MAX;
 use dtask_core::worker::{HandlerExit, HandlerSignal};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -42,9 +43,32 @@ impl TaskHandle {
         self.log.progress(Progress::new(percent, note)).await;
     }
 
+    /// Reports progress with `json`, which must be the text of a JSON value. Reports nothing and
+    /// returns a permanent failure if that is larger than 4 KiB.
+    pub async fn progress_with_data(
+        &self,
+        percent: u32,
+        note: &str,
+        json: &str,
+    ) -> Result<(), TaskError> {
+        check_progress_data(json).map_err(TaskError::fatal)?;
+        self.log.progress(Progress::new(percent, note).with_data(json)).await;
+        Ok(())
+    }
+
     /// Saves a checkpoint of at most 16 KiB, which the run's next attempt finds in its assignment.
     pub async fn save(&self, data: impl Into<Bytes>) {
         self.log.save(data.into()).await;
+    }
+}
+
+/// Fails with a message for the handler's author if the leader would drop this data.
+pub(super) fn check_progress_data(json: &str) -> Result<(), String> {
+    match json.len() {
+        ..=PROGRESS_DATA_BYTES_MAX => Ok(()),
+        bytes => Err(format!(
+            "the progress data has {bytes} bytes, but the limit is {PROGRESS_DATA_BYTES_MAX}"
+        )),
     }
 }
 
@@ -56,16 +80,23 @@ pub struct TaskError {
     pub retryable: bool,
     /// If set, this is not a failure: the function asks to be run again after this delay.
     pub again_after: Option<Duration>,
+    /// If set, the retry waits exactly this long instead of the task's backoff.
+    pub retry_after: Option<Duration>,
 }
 
 impl TaskError {
     pub fn retry(message: impl Into<String>) -> Self {
-        Self { message: message.into(), retryable: true, again_after: None }
+        Self { message: message.into(), retryable: true, again_after: None, retry_after: None }
+    }
+
+    /// A failure that uses up a retry, which waits exactly `wait` instead of the task's backoff.
+    pub fn retry_after(message: impl Into<String>, wait: Duration) -> Self {
+        Self { retry_after: Some(wait), ..Self::retry(message) }
     }
 
     /// A failure that is not retried.
     pub fn fatal(message: impl Into<String>) -> Self {
-        Self { message: message.into(), retryable: false, again_after: None }
+        Self { retryable: false, ..Self::retry(message) }
     }
 
     /// Requests another attempt after `wait`, without using up a retry.
@@ -99,9 +130,12 @@ where
             events.started().await;
             let ending = match function(handle).await {
                 Ok(output) => HandlerExit::success(output),
-                Err(TaskError { message, retryable, again_after }) => {
-                    HandlerExit { again_after, ..HandlerExit::failure(message, retryable) }
-                }
+                Err(TaskError { message, retryable, again_after, retry_after }) => HandlerExit {
+                    again_after,
+                    retry_after,
+                    retry_exactly: retry_after.is_some(),
+                    ..HandlerExit::failure(message, retryable)
+                },
             };
             events.ended(ending).await;
         });

@@ -8,6 +8,7 @@ use dtask_core::api::Reply;
 use dtask_core::effect::Effect;
 use dtask_core::frame::{LeaderFrame, Progress, WorkerFrame};
 use dtask_core::id::{SessionId, Token};
+use dtask_core::member::LEVEL_3;
 use dtask_core::spec::AttemptOutcome;
 use dtask_core::state::{Command, State};
 
@@ -20,6 +21,8 @@ pub struct Relay {
     term: u64,
     /// The latest progress of each attempt, with its session and the time of its arrival.
     progress: BTreeMap<Token, (SessionId, Progress, u64)>,
+    /// The attempts whose lease was renewed at level 3 after their latest progress arrived.
+    progress_in_time: BTreeSet<Token>,
     checkpoints: BTreeMap<Token, Checkpoint>,
     reported: BTreeSet<Token>,
     /// The session of each attempt's first report, until that is acknowledged.
@@ -39,6 +42,7 @@ impl Relay {
     pub fn on_frame(&mut self, at: u64, session: SessionId, frame: &WorkerFrame) {
         match frame {
             WorkerFrame::Progress(list) => {
+                self.progress_in_time.retain(|token| list.iter().all(|it| it.0 != *token));
                 let list = list.iter().map(|(token, it)| (*token, (session, it.clone(), at)));
                 self.progress.extend(list);
             }
@@ -51,6 +55,9 @@ impl Relay {
                     // S65 checks a report's own checkpoint, which replaces an earlier one.
                     if report.saved.is_some() {
                         self.checkpoints.remove(&report.token);
+                    }
+                    if report.progress.is_some() {
+                        self.progress.remove(&report.token);
                     }
                     if self.reported.insert(report.token) {
                         self.unacknowledged.insert(report.token, session);
@@ -94,6 +101,12 @@ impl Relay {
                     for (token, checkpoint) in &mut self.checkpoints {
                         checkpoint.is_in_time |= extends.contains(token);
                     }
+                    if state.level() >= LEVEL_3 {
+                        let has_progress = |token: &&Token| {
+                            self.progress.get(*token).is_some_and(|it| it.0 == *session)
+                        };
+                        self.progress_in_time.extend(extends.iter().filter(has_progress));
+                    }
                     let is_closed_by_report = |token: Token| {
                         let outcome = ledger.attempt(token).and_then(|it| it.outcome);
                         state.open_attempt(token).is_none() && outcome != Some(AttemptOutcome::Lost)
@@ -131,6 +144,17 @@ impl Relay {
         Ok(())
     }
 
+    /// S115: an attempt that ends without reporting its progress keeps the leader's last value.
+    pub fn s115_last_progress_is_proposed(&mut self, command: &Command<'_>) -> Verdict {
+        let Command::Close(close) = command else { return Ok(()) };
+        let is_owed = self.progress_in_time.remove(&close.token);
+        if let Some((_, sent, _)) = self.progress.get(&close.token).filter(|_| is_owed) {
+            let is_kept = close.progress.is_some_and(|it| it.to_view().value == *sent);
+            hold!("S115", is_kept, "{close:?} lacks {sent:?}");
+        }
+        Ok(())
+    }
+
     /// S93: a read that was sent at `sent_at` shows the progress that had reached the leader.
     pub fn s93_progress_is_shown(&self, sent_at: u64, reply: &Reply) -> Verdict {
         let Reply::Attempts { attempts, progress, .. } = reply else { return Ok(()) };
@@ -138,9 +162,8 @@ impl Relay {
             let Some((_, sent, _)) = self.progress.get(&token).filter(|it| it.2 <= sent_at) else {
                 continue;
             };
-            let shown = progress.iter().find(|it| it.token == token);
-            let is_shown =
-                shown.is_some_and(|it| (it.percent, &it.note) == (sent.percent, &sent.note));
+            let shown = progress.iter().find(|it| it.0 == token);
+            let is_shown = shown.is_some_and(|it| it.1.value == *sent);
             hold!("S93", is_shown, "token {token} reported {sent:?}, and a read shows {shown:?}");
         }
         Ok(())

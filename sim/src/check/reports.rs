@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dtask_core::frame::{AttemptReport, WorkerFrame};
 use dtask_core::id::{InstanceId, Token};
-use dtask_core::member::LEVEL_2;
+use dtask_core::member::{LEVEL_2, LEVEL_3};
 use dtask_core::spec::AttemptOutcome;
-use dtask_core::state::{Applied, Close, Command};
+use dtask_core::state::{Applied, Close, Command, ProgressRef};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::ledger::Ledger;
@@ -87,11 +87,27 @@ impl WorkerMessages {
                     is_expiry || reports.iter().any(matches),
                     "{close:?} with the checkpoint {saved:?} matches none of {reports:?}"
                 );
+                // The leader may close an attempt as lost without having read its report.
+                if let (false, Some((report, level))) = (is_expiry, reports.first()) {
+                    s115_close_has_the_reported_progress(report, *level, close)?;
+                }
             }
             _ => {}
         }
         Ok(())
     }
+}
+
+/// S115: from level 3, the progress of a report reaches the log.
+fn s115_close_has_the_reported_progress(
+    report: &AttemptReport,
+    level: u32,
+    close: &Close<'_>,
+) -> Verdict {
+    let Some(sent) = report.progress.as_deref().filter(|_| level >= LEVEL_3) else { return Ok(()) };
+    let logged = close.progress.map(ProgressRef::to_view);
+    hold!("S115", logged.is_some_and(|it| it.value == *sent), "{close:?} lacks {sent:?}");
+    Ok(())
 }
 
 fn is_close_of(report: &AttemptReport, level: u32, close: &Close<'_>, ledger: &Ledger) -> bool {
@@ -107,8 +123,10 @@ fn is_close_of(report: &AttemptReport, level: u32, close: &Close<'_>, ledger: &L
         tail,
         again_after_ms,
         retry_after_ms,
+        retry_exactly,
         not_started,
         saved: _,
+        progress: _,
     } = report;
     // S37: an interrupted at-most-once attempt counts as started unless the worker denies it.
     let assumed_start = ledger.attempt(*token).filter(|attempt| {
@@ -131,6 +149,9 @@ fn is_close_of(report: &AttemptReport, level: u32, close: &Close<'_>, ledger: &L
         error,
         tail,
         again_after_ms: again_after_ms.or(retry_after_ms.filter(|_| !is_dropped)),
+        retry_exactly: *retry_exactly && (level >= LEVEL_3 || close.retry_exactly),
+        // S115 checks it.
+        progress: close.progress,
     };
     expected == *close
 }

@@ -87,6 +87,7 @@ impl World {
                 exit_code,
                 again_after,
                 retry_after,
+                retry_exactly: token.0 % 8 == 1,
                 output: if polls { result_of(token) } else { Bytes::new() },
                 ..HandlerExit::failure(super::errors::error_of(token).1, rng.chance(7, 8))
             }
@@ -138,7 +139,11 @@ impl World {
         }
         if token.0 % 7 < 2 {
             let progress = Progress::new(percent, &format!("{token} is working"));
-            self.handler_input(who, Input::Progress { token, progress });
+            self.handler_input(who, Input::Progress { token, progress: progress.clone() });
+            if token.0.is_multiple_of(7) {
+                let progress = progress.with_data(&format!("[{percent}]"));
+                self.handler_input(who, Input::Progress { token, progress });
+            }
         }
     }
 

@@ -116,6 +116,7 @@ impl World {
                         self.probes.cover(&command);
                         let (host, ledger) = (&mut self.nodes[who], self.chain.ledger());
                         host.relay.s93_checkpoint_is_proposed(&command)?;
+                        host.relay.s115_last_progress_is_proposed(&command)?;
                         host.offers.s43_broadcast_names_its_workers(self.at, ledger, &command)?;
                     }
                     let (host, ledger) = (&mut self.nodes[who], self.chain.ledger());

@@ -347,6 +347,8 @@ pub(super) fn report(given: &Assignment) -> AttemptReport {
         tail: Bytes::new(),
         again_after_ms: None,
         retry_after_ms: None,
+        retry_exactly: false,
+        progress: None,
         not_started: false,
         saved: None,
     }

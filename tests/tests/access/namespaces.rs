@@ -144,6 +144,7 @@ fn over_http(secured: &SecuredCluster, team: &str, bearer: &str) -> Result<()> {
             "GET /v1/tasks/a/executions".to_owned(),
             "GET /v1/tasks/a/logs".to_owned(),
             "GET /v1/tasks?prefix=Night".to_owned(),
+            "GET /v1/queues/slow?count_finished=true".to_owned(),
             "POST /v1/queues/slow/pause".to_owned(),
             "POST /v1/queues/slow/resume".to_owned(),
         ];
@@ -177,7 +178,7 @@ fn submitter_of_another_namespace(secured: &SecuredCluster, bearer: &str) -> Res
         (r#"POST /v1/tasks {"steps":[{"name":"s","type":"t","queue":"shop2/q"}]}"#.to_owned(), 400),
         (r#"PATCH /v1/tasks/later {"queue":"shop2/mail"}"#.to_owned(), 400),
         (r#"POST /v1/tasks/batch {"request_id":"shop2/r"}"#.to_owned(), 400),
-        ("GET /v1/events".to_owned(), 403),
+        ("GET /v1/events?queue=shop2/mail".to_owned(), 400),
     ] {
         for node in secured.cluster.ids() {
             let (status, body) = secured.http(node, &[bearer, "dtask-forwarded: 1"], &line)?;

@@ -94,6 +94,8 @@ impl Stubs {
             again_after_ms: None,
             saved: None,
             retry_after_ms: None,
+            retry_exactly: false,
+            progress: None,
             not_started: false,
         };
         Some((handler, report))

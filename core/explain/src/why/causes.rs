@@ -310,6 +310,9 @@ impl<'a> Causes<'a> {
             let fire = spec.recurrence.filter(|_| self.facts.run.view.cause == RunCause::Schedule);
             return wait.from..after(fire.map_or(0, |it| it.details.jitter_ms));
         };
+        if let Some(chosen) = previous.retry_delay_ms {
+            return after(chosen)..after(chosen);
+        }
         match spec.retry.filter(|_| previous.outcome != Some(AttemptOutcome::Interrupted)) {
             // A handler can ask for a longer delay than the policy's, up to `backoff_max`.
             Some(retry) => {

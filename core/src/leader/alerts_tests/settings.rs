@@ -93,6 +93,8 @@ fn default_reports_an_existing_task_outside_its_namespace_with_link_and_log() {
         error: "exit code 1",
         tail: b"<!here> ```\n",
         again_after_ms: None,
+        retry_exactly: false,
+        progress: None,
     }));
     let [payload] = &rig.notifications()[..] else { panic!("{:?}", rig.notifications()) };
     let link = "https://ui/tasks/shop%2Fa/runs/1";

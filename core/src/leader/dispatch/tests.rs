@@ -147,6 +147,8 @@ impl DispatchFixture {
             error: "",
             tail: b"",
             again_after_ms: None,
+            retry_exactly: false,
+            progress: None,
         };
         self.apply(&[Command::Close(close)], "");
     }

@@ -72,6 +72,8 @@ fn finish_attempt(state: &mut State) {
         error: "",
         tail: b"",
         again_after_ms: None,
+        retry_exactly: false,
+        progress: None,
     };
     apply(state, Command::Close(close));
 }

@@ -91,6 +91,8 @@ fn finish(rig: &mut LeaderFixture, token: Option<Token>) {
         error: "",
         tail: &[],
         again_after_ms: None,
+        retry_exactly: false,
+        progress: None,
     }));
 }
 

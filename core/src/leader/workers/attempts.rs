@@ -114,6 +114,8 @@ impl Workers {
                         error: stored_text::LEASE_EXPIRED,
                         tail: &[],
                         again_after_ms: None,
+                        retry_exactly: false,
+                        progress: self.leases.final_progress(token, state),
                     };
                     drafts.push(at, &Command::Close(close), Origin::LeaseExpired { token });
                     let attempt = state.open_attempt(token);

@@ -6,11 +6,13 @@ use alloc::vec::Vec;
 use core::cmp::Reverse;
 use core::time::Duration;
 
-use crate::api::ProgressView;
 use crate::id::{InstanceId, RecordRef, Token};
 use crate::limits;
+use crate::member::LEVEL_3;
 use crate::seeded_bugs::Bug;
 use crate::spec::StopReason;
+use crate::state::view::ProgressView;
+use crate::state::{ProgressRef, State};
 use crate::time::Instant;
 
 /// How long a lease can still be extended after a stop: the worker's grace period, its report and a
@@ -145,11 +147,16 @@ impl Leases {
         lease
     }
 
-    /// Stores an attempt's progress if `instance` holds its lease.
-    pub fn set_progress(&mut self, instance: InstanceId, view: ProgressView) {
-        if self.open.get(&view.token).is_some_and(|lease| lease.instance == instance) {
-            self.progress.insert(view.token, view);
+    /// Stores an attempt's progress if `instance` holds its lease and has not reported its end.
+    pub fn set_progress(&mut self, instance: InstanceId, token: Token, view: ProgressView) {
+        if self.open.get(&token).is_some_and(|lease| lease.instance == instance && !lease.closing) {
+            self.progress.insert(token, view);
         }
+    }
+
+    /// The progress for an attempt's `Close`, if the cluster's feature level allows it (S115).
+    pub fn final_progress(&self, token: Token, state: &State) -> Option<ProgressRef<'_>> {
+        self.progress.get(&token).filter(|_| state.level() >= LEVEL_3).map(ProgressRef::of)
     }
 
     pub fn progress(&self, token: Token) -> Option<&ProgressView> {

@@ -19,13 +19,14 @@ use core::time::Duration;
 
 use super::confirm::Unconfirmed;
 use super::draft::Drafts;
-use crate::api::{ProgressView, Rejection, Reply};
+use crate::api::{Rejection, Reply};
 use crate::effect::{Effect, LogEvent};
-use crate::frame::{AttemptReport, LeaderFrame, Progress, WorkerFrame};
+use crate::frame::{AttemptReport, LeaderFrame, WorkerFrame};
 use crate::id::{InstanceId, SessionId, Token};
 use crate::limits;
 use crate::machine::Outbox;
 use crate::seeded_bugs::Bug;
+use crate::state::view::ProgressView;
 use crate::state::{Applied, State};
 use crate::time::{Instant, Now, Timestamp};
 use delivery::PendingDeliveries;
@@ -179,7 +180,7 @@ impl Workers {
                 Some(Unconfirmed::Heartbeat { session: id, seq, tokens })
             }
             WorkerFrame::Reports(reports) => {
-                self.on_reports(id, reports, out);
+                self.on_reports(now, id, reports, out);
                 None
             }
             WorkerFrame::Output { token, offset, data, end: _, attached } => {
@@ -192,9 +193,9 @@ impl Workers {
                 None
             }
             WorkerFrame::Progress(list) => {
-                for (token, Progress { percent, note }) in list {
-                    let view = ProgressView { token, percent, note, at: now.wall };
-                    self.leases.set_progress(session.hello.instance, view);
+                for (token, value) in list {
+                    let view = ProgressView { value, at: now.wall };
+                    self.leases.set_progress(session.hello.instance, token, view);
                 }
                 None
             }
@@ -341,15 +342,25 @@ impl Workers {
         self.send_subscriptions(token, attempt.instance);
     }
 
-    fn on_reports(&mut self, id: SessionId, reports: Vec<AttemptReport>, out: &mut Outbox<Effect>) {
+    fn on_reports(
+        &mut self,
+        now: Now,
+        id: SessionId,
+        reports: Vec<AttemptReport>,
+        out: &mut Outbox<Effect>,
+    ) {
         let Some(session) = self.sessions.session(id) else { return };
         // Reports before `Welcome` are ignored, because this node may be deposed.
         if !session.active {
             return;
         }
         let instance = session.hello.instance;
-        for report in reports {
+        for mut report in reports {
             let token = report.token;
+            if let Some(value) = report.progress.take() {
+                let view = ProgressView { value: *value, at: now.wall };
+                self.leases.set_progress(instance, token, view);
+            }
             match self.leases.lease_mut(token).filter(|lease| lease.instance == instance) {
                 Some(lease) if lease.closing => {}
                 Some(lease) => {

@@ -10,7 +10,7 @@ use crate::frame::AttemptReport;
 use crate::id::{SessionId, Token};
 use crate::leader::draft::Drafts;
 use crate::leader::origin::Origin;
-use crate::member::LEVEL_2;
+use crate::member::{LEVEL_2, LEVEL_3};
 use crate::spec::AttemptOutcome;
 use crate::state::{Close, Command, State};
 use crate::time::Timestamp;
@@ -60,6 +60,8 @@ impl Reports {
                 error: &report.error,
                 tail: &report.tail,
                 again_after_ms: report.again_after_ms.or(retry_after_ms),
+                retry_exactly: report.retry_exactly && state.level() >= LEVEL_3,
+                progress: leases.final_progress(token, state),
             };
             drafts.reserve_records(state.dependents_len(lease.target));
             drafts.push(at, &Command::Close(close), Origin::Report { session, token });

@@ -60,6 +60,8 @@ fn fail(sole: &mut TestNode, token: Token) {
         again_after_ms: None,
         saved: None,
         retry_after_ms: None,
+        retry_exactly: false,
+        progress: None,
         not_started: false,
     };
     tell(sole, WorkerFrame::Reports(alloc::vec![report]));

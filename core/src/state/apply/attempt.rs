@@ -15,6 +15,7 @@ use crate::seeded_bugs::Bug;
 use crate::spec::{AttemptOutcome, Backoff, Profile, RetryPolicy};
 use crate::state::apply::Changes;
 use crate::state::outbox::ChangeRef;
+use crate::state::rows::attempt_details::{AttemptDetails, ProgressRef};
 use crate::state::rows::attempts::{Attempt, AttemptEnd};
 use crate::state::rows::record::{Phase, Record, flag};
 use crate::state::rows::run_conditions::FinishReason;
@@ -181,7 +182,11 @@ impl State {
         };
         let times = (close.reported.started_at, finished_at);
         let texts = (close.error, close.output, close.tail);
-        let ending = AttemptEnd::new(close.outcome, times, close.reported.exit_code, texts);
+        let mut ending = AttemptEnd::new(close.outcome, times, close.reported.exit_code, texts);
+        ending.add_details(AttemptDetails {
+            progress: close.reported.progress.map(ProgressRef::bounded),
+            retry_delay_ms: exact_delay_ms(close.reported),
+        });
         let change = self.outbox.push(ChangeRef::Attempt { token });
         self.attempts.edit(token, &mut self.walk, |attempt| {
             (attempt.result, attempt.change) = (Some(Box::new(ending)), change);
@@ -262,6 +267,9 @@ impl State {
                     AfterAttempt::Finish(TaskStatus::Failed)
                 } else if stopped && !Bug::CancelledRunRetries.is_on() {
                     AfterAttempt::Finish(TaskStatus::Cancelled)
+                } else if let Some(millis) = exact_delay_ms(close.reported) {
+                    // Upholds S115: the handler's own delay replaces the backoff.
+                    AfterAttempt::Retry { wait: millis as i64 * 1_000, counts: true }
                 } else {
                     again(self.requested_wait(&profile.retry, close.reported))
                 }
@@ -333,6 +341,12 @@ impl State {
         };
         i64::try_from(micros).unwrap_or(i64::MAX)
     }
+}
+
+/// The delay before the retry, if a failed attempt's handler has chosen it exactly.
+fn exact_delay_ms(close: &Close<'_>) -> Option<u64> {
+    let applies = close.retry_exactly && close.outcome == AttemptOutcome::Failed;
+    close.again_after_ms.filter(|_| applies).map(|millis| millis.min(limits::DURATION_MS_MAX))
 }
 
 /// A `Close` command whose result, error and output tail are within their size limits.

@@ -12,8 +12,8 @@ use crate::state::rows::codec::{put_backfill, put_lease, put_run};
 use crate::state::rows::grants::put_grant;
 use crate::state::rows::tags::{archived, command, priority, rerun, start};
 use crate::state::{
-    ArchivedTaskRef, Close, Command, Create, Fire, RequestId, Rerun, RerunKind, SkippedFires,
-    Start, Update,
+    ArchivedTaskRef, Close, Command, Create, Fire, ProgressRef, RequestId, Rerun, RerunKind,
+    SkippedFires, Start, Update,
 };
 
 pub fn put_command(out: &mut Vec<u8>, command: &Command<'_>) {
@@ -320,7 +320,12 @@ fn put_close(out: &mut Vec<u8>, close: &Close<'_>) {
     out.put_bytes(close.output);
     out.put_text(close.error);
     out.put_bytes(close.tail);
-    if let Some(after) = close.again_after_ms {
+    if close.has_details() {
+        // This form never has 8 bytes, which distinguishes it from the one below.
+        out.put_option(close.again_after_ms, Vec::put_u64);
+        out.put_flag(close.retry_exactly);
+        out.put_option(close.progress, ProgressRef::put);
+    } else if let Some(after) = close.again_after_ms {
         out.put_u64(after);
     }
 }

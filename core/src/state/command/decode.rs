@@ -11,6 +11,7 @@ use crate::spec::SettingsUpdate;
 use crate::spec::TraceContext;
 use crate::spec::codec::{read_outcome, read_recurrence};
 use crate::spec::upstream::read_archived_upstreams;
+use crate::state::ProgressRef;
 use crate::state::rows::codec::{read_backfill, read_lease, read_run, read_status};
 use crate::state::rows::grants::read_grant;
 use crate::state::rows::settings::ClusterFault;
@@ -272,7 +273,7 @@ fn read_rerun<'a>(from: &mut Cursor<'a>) -> Result<Rerun<'a>, DecodeError> {
 }
 
 fn read_close<'a>(from: &mut Cursor<'a>) -> Result<Close<'a>, DecodeError> {
-    Ok(Close {
+    let mut close = Close {
         slot: Slot(from.u32()?),
         token: Token(from.u64()?),
         outcome: read_outcome(from)?,
@@ -283,8 +284,17 @@ fn read_close<'a>(from: &mut Cursor<'a>) -> Result<Close<'a>, DecodeError> {
         output: from.bytes()?,
         error: from.text()?,
         tail: from.bytes()?,
-        again_after_ms: from.trailing(Cursor::u64)?,
-    })
+        again_after_ms: None,
+        retry_exactly: false,
+        progress: None,
+    };
+    if matches!(from.remaining(), 0 | 8) {
+        return Ok(Close { again_after_ms: from.trailing(Cursor::u64)?, ..close });
+    }
+    close.again_after_ms = from.option(Cursor::u64)?;
+    close.retry_exactly = from.flag()?;
+    close.progress = from.option(ProgressRef::read)?;
+    if close.has_details() { Ok(close) } else { Err(DecodeError::Trailing) }
 }
 
 fn read_fire<'a>(from: &mut Cursor<'a>) -> Result<Fire<'a>, DecodeError> {

@@ -28,6 +28,9 @@ impl Command<'_> {
         {
             return LEVEL_3;
         }
+        if matches!(self, Self::Close(close) if close.has_details()) {
+            return LEVEL_3;
+        }
         let trace = match self {
             Self::Create(create) => create.trace,
             Self::Rerun { archived, .. } | Self::DeleteArchived { archived, .. } => archived.trace,

@@ -21,6 +21,7 @@ use crate::id::{InstanceId, NodeId, RecordRef, Serial, Slot, Token};
 use crate::member::FeatureLevels;
 use crate::spec::ArchivedUpstreams;
 use crate::spec::{AttemptOutcome, Recurrence, SettingsUpdate};
+use crate::state::ProgressRef;
 use crate::state::rows::settings::ClusterFault;
 use crate::state::rows::waits::WaitEntry;
 use crate::state::view::{BackfillView, RunView, ScheduleProgress, TaskStatus, TaskView};
@@ -388,6 +389,17 @@ pub struct Close<'a> {
     /// With `Interrupted`: the handler asks to run again after this delay. With `Failed`, from level 2
     /// on: the shortest wait before the retry.
     pub again_after_ms: Option<u64>,
+    /// With `Failed`: `again_after_ms` replaces the backoff. Level 3.
+    pub retry_exactly: bool,
+    /// The attempt's last progress. Level 3.
+    pub progress: Option<ProgressRef<'a>>,
+}
+
+impl Close<'_> {
+    /// Whether a field of level 3 is set.
+    pub const fn has_details(&self) -> bool {
+        self.retry_exactly || self.progress.is_some()
+    }
 }
 
 /// Creates the run for a due fire time, or records the fire time as skipped.

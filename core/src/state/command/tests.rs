@@ -195,7 +195,9 @@ fn command(m: &CommandParts, profile: u16) -> Command<'_> {
             output: &m.bytes,
             error: &m.text,
             tail: m.other.as_bytes(),
-            again_after_ms: None,
+            again_after_ms: m.exit.map(|_| m.numbers[0]),
+            retry_exactly: false,
+            progress: None,
         }),
         3 => Command::Fire(Fire {
             target,

@@ -196,10 +196,11 @@ impl State {
         let task = self.record(record.body.run_head().parent)?;
         let view = self.run_view(slot)?;
         let (task_id, incarnation) = (task.body.id().into(), task.serial);
-        let queue = self.records.profile(record.profile)?.profile.queue.clone();
+        let profile = &self.records.profile(record.profile)?.profile;
+        let (queue, kind) = (profile.queue.clone(), profile.kind.clone());
         let payload = self.own_payload(record);
         let size = task.body.bytes().len() + payload.bytes();
-        batch.runs.push(RunRow { number, task_id, incarnation, queue, view, payload });
+        batch.runs.push(RunRow { number, task_id, incarnation, queue, kind, view, payload });
         Some(size)
     }
 
@@ -233,6 +234,8 @@ impl State {
             opened_at: attempt.opened_at,
             started_at: ending.started_at,
             finished_at: ending.finished_at,
+            progress: None,
+            retry_delay_ms: None,
         };
         let (incarnation, queue) = (record.serial, Box::default());
         Some(AttemptRow { number, task_id, incarnation, run, queue, view })
@@ -245,7 +248,8 @@ impl State {
         let task = self.record(self.task_of(record.reference(attempt.slot))?)?;
         let view = self.attempt_view(token, attempt)?;
         let queue = self.records.profile(record.profile)?.profile.queue.clone();
-        let size = task.body.bytes().len() + view.output.len() + view.tail.len();
+        let details = attempt.result.as_deref().map_or(0, |result| result.split().1.len());
+        let size = task.body.bytes().len() + view.output.len() + view.tail.len() + details;
         batch.attempts.push(AttemptRow {
             number,
             task_id: task.body.id().into(),

@@ -76,8 +76,10 @@ pub struct RunRow {
     pub task_id: Box<str>,
     /// The serial of the run's task.
     pub incarnation: u64,
-    /// The run's queue, for metrics. It is not a column, so it is empty in rows that are read back.
+    /// The run's queue, for metrics and events. It is not a column, so stored rows lack it.
     pub queue: Box<str>,
+    /// The run's type, for events. It is not a column either.
+    pub kind: Box<str>,
     pub view: RunView,
     /// The payload of a manual run. Lists leave it out.
     pub payload: OwnPayload,

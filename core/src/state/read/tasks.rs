@@ -411,6 +411,7 @@ impl State {
     fn attempt_brief(&self, token: u64, attempt: &Attempt) -> Option<AttemptView> {
         let record = self.records.get(attempt.slot)?;
         let ending = attempt.result.as_deref();
+        let details = ending.map(AttemptEnd::details).unwrap_or_default();
         let name = self.attempts.instances().get(&attempt.instance).map_or("", |known| &known.name);
         let number =
             if record.has(flag::RUN) { record.body.run_head().number } else { RunNumber(1) };
@@ -430,6 +431,8 @@ impl State {
             opened_at: attempt.opened_at,
             started_at: ending.and_then(|ending| ending.started_at),
             finished_at: ending.and_then(|ending| ending.finished_at),
+            progress: details.progress.map(|progress| progress.to_view().into()),
+            retry_delay_ms: details.retry_delay_ms,
         })
     }
 }

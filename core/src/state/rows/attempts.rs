@@ -6,7 +6,8 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-use crate::cursor::Put;
+use super::attempt_details::AttemptDetails;
+use crate::cursor::{Cursor, Put};
 use crate::id::{InstanceId, Slot};
 use crate::spec::{AttemptOutcome, StopReason};
 use crate::time::Timestamp;
@@ -48,10 +49,12 @@ pub(crate) struct AttemptEnd {
     pub(crate) started_at: Option<Timestamp>,
     pub(crate) finished_at: Option<Timestamp>,
     pub(crate) exit_code: Option<i32>,
-    /// Error, output and tail in one allocation, in this order.
+    /// Error, output and tail in one allocation, in this order. If `has_details`, the encoded
+    /// details and their 16-bit length follow, so that other attempts need no space for them.
     texts: Box<[u8]>,
     error_len: u16,
     output_len: u32,
+    has_details: bool,
 }
 
 impl AttemptEnd {
@@ -74,10 +77,35 @@ impl AttemptEnd {
             texts: packed.into_boxed_slice(),
             error_len: error.len() as u16,
             output_len: output.len() as u32,
+            has_details: false,
         }
     }
 
-    /// The size of the error, output and tail.
+    /// Adds the details, which must be within their limits. Call it at most once.
+    pub(crate) fn add_details(&mut self, details: AttemptDetails<'_>) {
+        if details.is_empty() {
+            return;
+        }
+        let mut packed = core::mem::take(&mut self.texts).into_vec();
+        let start = packed.len();
+        details.put(&mut packed);
+        packed.put_u16((packed.len() - start) as u16);
+        (self.texts, self.has_details) = (packed.into_boxed_slice(), true);
+    }
+
+    pub(crate) fn details(&self) -> AttemptDetails<'_> {
+        AttemptDetails::read(&mut Cursor::new(self.split().1)).unwrap_or_default()
+    }
+
+    /// The texts, and the encoded details that follow them.
+    pub(crate) fn split(&self) -> (&[u8], &[u8]) {
+        match self.texts.split_last_chunk().filter(|_| self.has_details) {
+            Some((rest, len)) => rest.split_at(rest.len() - usize::from(u16::from_le_bytes(*len))),
+            None => (&self.texts, &[]),
+        }
+    }
+
+    /// The size of the error, output, tail and details.
     pub(crate) const fn bytes(&self) -> u64 {
         self.texts.len() as u64
     }
@@ -92,6 +120,6 @@ impl AttemptEnd {
     }
 
     pub(crate) fn tail(&self) -> &[u8] {
-        self.texts.get(self.error_len as usize + self.output_len as usize..).unwrap_or(&[])
+        self.split().0.get(self.error_len as usize + self.output_len as usize..).unwrap_or(&[])
     }
 }

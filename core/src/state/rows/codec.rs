@@ -4,6 +4,7 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
+use super::attempt_details::AttemptDetails;
 use super::attempts::{Attempt, AttemptEnd};
 use super::dedup::{DedupEntry, PartitionId};
 use super::extras::{RetainedPayload, TaskExtras};
@@ -325,14 +326,16 @@ pub(crate) fn put_attempt(out: &mut Vec<u8>, token: u64, attempt: &Attempt) {
         out.put_bytes(result.output());
         out.put_bytes(result.tail());
     });
-    if let Some(at) = attempt.ready_at() {
-        out.put_time(at);
+    let details = attempt.result.as_deref().map_or(&[][..], |result| result.split().1);
+    if attempt.ready_at().is_some() || !details.is_empty() {
+        out.put_time(attempt.ready_at);
+        out.raw(details);
     }
 }
 
 pub(crate) fn read_attempt(from: &mut Cursor<'_>) -> Result<(u64, Attempt), DecodeError> {
     let token = from.u64()?;
-    let attempt = Attempt {
+    let mut attempt = Attempt {
         slot: Slot(from.u32()?),
         serial: from.u64()?,
         number: from.u16()?,
@@ -347,6 +350,9 @@ pub(crate) fn read_attempt(from: &mut Cursor<'_>) -> Result<(u64, Attempt), Deco
         result: from.option(read_result)?,
         ready_at: from.trailing(Cursor::time)?.unwrap_or_default(),
     };
+    if let Some(result) = &mut attempt.result {
+        result.add_details(from.trailing(AttemptDetails::read)?.unwrap_or_default());
+    }
     Ok((token, attempt))
 }
 

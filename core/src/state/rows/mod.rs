@@ -1,5 +1,6 @@
 //! The replicated rows and their encodings, which the digest hashes and snapshots store.
 
+pub(super) mod attempt_details;
 pub(super) mod attempts;
 pub(super) mod audit_log;
 pub(crate) mod change_ages;

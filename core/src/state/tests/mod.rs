@@ -1,6 +1,7 @@
 //! Tests of the state machine, and their shared fixture. Most modules test one feature, while
 //! `property` compares random command sequences with the reference model in `model`.
 
+mod attempt_details;
 mod authorization;
 mod conditions;
 mod debounce;
@@ -226,6 +227,8 @@ fn close(token: Token, outcome: AttemptOutcome) -> Close<'static> {
         error: "",
         tail: b"",
         again_after_ms: None,
+        retry_exactly: false,
+        progress: None,
     }
 }
 

@@ -63,15 +63,7 @@ pub fn encode_worker_frame(session: Option<SessionId>, frame: WorkerFrame) -> pb
             ToLeader::Save(pb::WorkerSave { token: token.0, data })
         }
         WorkerFrame::Progress(list) => ToLeader::Progress(pb::WorkerProgress {
-            attempts: list
-                .into_iter()
-                .map(|(token, progress)| pb::AttemptProgress {
-                    data: bytes::Bytes::new(),
-                    token: token.0,
-                    percent: progress.percent.into(),
-                    note: progress.note.into_string(),
-                })
-                .collect(),
+            attempts: list.into_iter().map(|(token, it)| encode_progress(token, it)).collect(),
         }),
     };
     pb::WorkerToLeader { session: session.map_or(0, |s| s.0), frame: Some(frame) }
@@ -124,9 +116,7 @@ pub fn decode_worker_frame(
         }
         ToLeader::Progress(pb::WorkerProgress { attempts }) => {
             check_len("attempts", attempts.len(), limits::WORKER_HELD_MAX)?;
-            let list = attempts
-                .iter()
-                .map(|it| Ok((token(it.token)?, Progress::new(it.percent, &it.note))));
+            let list = attempts.iter().map(|it| Ok((token(it.token)?, decode_progress(it))));
             WorkerFrame::Progress(list.collect::<Result<_, FrameError>>()?)
         }
     };
@@ -276,8 +266,6 @@ fn decode_hello(hello: pb::WorkerHello) -> Result<Hello, FrameError> {
 
 fn encode_report(report: AttemptReport) -> pb::AttemptReport {
     pb::AttemptReport {
-        progress: None,
-        retry_exactly: false,
         token: report.token.0,
         outcome: encode_outcome(report.outcome).into(),
         started_at_us: report.started_at.map(Timestamp::as_micros),
@@ -290,8 +278,25 @@ fn encode_report(report: AttemptReport) -> pb::AttemptReport {
         again_after_ms: report.again_after_ms,
         saved: report.saved,
         retry_after_ms: report.retry_after_ms,
+        retry_exactly: report.retry_exactly,
+        progress: report.progress.map(|progress| encode_progress(report.token, *progress)),
         not_started: report.not_started,
     }
+}
+
+fn encode_progress(token: Token, progress: Progress) -> pb::AttemptProgress {
+    pb::AttemptProgress {
+        token: token.0,
+        percent: progress.percent.into(),
+        note: progress.note.into_string(),
+        data: progress.data.into_string().into(),
+    }
+}
+
+/// Drops data that is not UTF-8, and so cannot be JSON.
+fn decode_progress(progress: &pb::AttemptProgress) -> Progress {
+    let data = core::str::from_utf8(&progress.data).unwrap_or_default();
+    Progress::new(progress.percent, &progress.note).with_data(data)
 }
 
 fn decode_report(report: pb::AttemptReport) -> Result<AttemptReport, FrameError> {
@@ -317,6 +322,8 @@ fn decode_report(report: pb::AttemptReport) -> Result<AttemptReport, FrameError>
         again_after_ms: report.again_after_ms,
         saved: report.saved,
         retry_after_ms: report.retry_after_ms,
+        retry_exactly: report.retry_exactly,
+        progress: report.progress.map(|progress| decode_progress(&progress).into()),
         not_started: report.not_started,
     };
     report.enforce_limits();

@@ -39,7 +39,7 @@ fn worker_frames() -> Vec<WorkerFrame> {
         },
         WorkerFrame::Draining,
         WorkerFrame::Save { token: Token(3), data: Bytes::from_static(b"7") },
-        WorkerFrame::Progress(vec![(Token(3), Progress::new(40, "rows"))]),
+        WorkerFrame::Progress(vec![(Token(3), Progress::new(40, "rows").with_data("[1]"))]),
         WorkerFrame::Reports(vec![AttemptReport {
             outcome: AttemptOutcome::Interrupted,
             again_after_ms: Some(0),
@@ -62,6 +62,8 @@ fn report(output: Bytes) -> AttemptReport {
         tail: Bytes::from_static(b"tail"),
         again_after_ms: None,
         retry_after_ms: None,
+        retry_exactly: false,
+        progress: None,
         not_started: false,
         saved: None,
     }

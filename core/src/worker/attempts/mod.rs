@@ -55,6 +55,10 @@ pub(in crate::worker) struct WorkerAttempts {
     attached: BTreeSet<Token>,
     /// Attempts with progress or a checkpoint that the leader may not have.
     unsent_updates: BTreeSet<Token>,
+    /// The earliest time for the next progress message.
+    progress_at: Instant,
+    /// Some progress waits for `progress_at`.
+    is_progress_delayed: bool,
 }
 
 #[derive(Debug)]
@@ -93,6 +97,8 @@ impl WorkerAttempts {
             unsent_output: BTreeSet::new(),
             attached: BTreeSet::new(),
             unsent_updates: BTreeSet::new(),
+            progress_at: Instant::default(),
+            is_progress_delayed: false,
         }
     }
 

@@ -8,7 +8,7 @@ use crate::frame::WorkerFrame;
 use crate::id::Token;
 use crate::tail;
 use crate::time::Instant;
-use crate::worker::config::SAVES_PER_TURN;
+use crate::worker::config::{PROGRESS_PERIOD, SAVES_PER_TURN};
 use crate::worker::updates::HandlerUpdates;
 
 impl WorkerAttempts {
@@ -90,15 +90,15 @@ impl WorkerAttempts {
         }
     }
 
-    /// Sends the checkpoints that are due and, if a heartbeat is being sent, new progress. A
-    /// delayed checkpoint sets no deadline, because the next heartbeat is soon enough.
+    /// Sends the checkpoints and the progress that are due. A delayed checkpoint sets no deadline,
+    /// because the next heartbeat is soon enough.
     pub(in crate::worker) fn take_updates(
         &mut self,
         now: Instant,
-        is_heartbeat: bool,
         mut send: impl FnMut(WorkerFrame),
     ) {
         let (mut progress, mut saves) = (Vec::new(), 0);
+        self.is_progress_delayed = false;
         self.unsent_updates.retain(|&token| {
             let Some(HeldAttempt::Running(running)) = self.held.get_mut(&token) else {
                 return false;
@@ -110,14 +110,21 @@ impl WorkerAttempts {
                 saves += 1;
                 send(WorkerFrame::Save { token, data });
             }
-            if is_heartbeat {
+            if now >= self.progress_at {
                 progress.extend(updates.take_progress().map(|progress| (token, progress)));
             }
+            self.is_progress_delayed |= updates.has_unsent_progress();
             updates.has_unsent()
         });
         if !progress.is_empty() {
+            self.progress_at = now + PROGRESS_PERIOD;
             send(WorkerFrame::Progress(progress));
         }
+    }
+
+    /// When the progress that [`Self::take_updates`] has delayed is due.
+    pub(in crate::worker) fn progress_due(&self) -> Option<Instant> {
+        self.is_progress_delayed.then_some(self.progress_at)
     }
 
     /// The frame with the reports that were not sent in this session. It can exceed the size of a

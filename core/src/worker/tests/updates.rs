@@ -18,15 +18,45 @@ fn the_first_save_leaves_at_once_and_then_the_newest_after_ten_seconds() {
 fn progress_is_sent_once_and_resent_to_a_new_leader() {
     let mut bench = running();
     save(&mut bench, "1");
-    for percent in [10, 40] {
-        let progress = Progress::new(percent, "rows");
-        assert_eq!(updates(&bench.feed(Input::Progress { token: Token(5), progress })), []);
-    }
-    let forty = || WorkerFrame::Progress(vec![(Token(5), Progress::new(40, "rows"))]);
-    assert_eq!([(); 4].map(|()| beat(&mut bench)).concat(), [forty()]);
+    assert_eq!(updates(&report_progress(&mut bench, 40)), [progress_frame(40)]);
+    assert_eq!([(); 4].map(|()| beat(&mut bench)).concat(), []);
     bench.disconnect();
     let (_, joined) = bench.join(vec![Token(5)]);
-    assert_eq!([updates(&joined), beat(&mut bench)].concat(), [saved("1"), forty()]);
+    assert_eq!(updates(&joined), [saved("1"), progress_frame(40)]);
+}
+
+#[test]
+fn progress_that_follows_a_message_is_sent_250_ms_later() {
+    let mut bench = running();
+    report_progress(&mut bench, 10);
+    for percent in [20, 30] {
+        assert_eq!(updates(&report_progress(&mut bench, percent)), []);
+    }
+    let (times, effects): (Vec<_>, Vec<_>) = bench.run_for(secs(1)).into_iter().unzip();
+    assert_eq!(times, [Duration::from_millis(250)]);
+    assert_eq!(updates(&effects), [progress_frame(30)]);
+}
+
+#[test]
+fn report_has_the_last_progress_whether_or_not_it_was_sent() {
+    for (last, exit) in [(1, again()), (2, HandlerExit::success(Bytes::new()))] {
+        let mut bench = running();
+        for percent in 1..=last {
+            report_progress(&mut bench, percent);
+        }
+        let report = reports(&bench.end(5, exit)).remove(0);
+        assert_eq!(report.progress.as_deref(), Some(&progress(last)));
+    }
+}
+
+#[test]
+fn stop_overrides_an_exact_retry_delay() {
+    let failure = HandlerExit::failure("", true);
+    let exit = HandlerExit { retry_after: Some(secs(1)), retry_exactly: true, ..failure };
+    assert!(reports(&running().end(5, exit.clone()))[0].retry_exactly);
+    let mut bench = running();
+    bench.receive(LeaderFrame::Stop { token: Token(5), why: StopReason::TimedOut });
+    assert!(!reports(&bench.end(5, exit))[0].retry_exactly);
 }
 
 #[test]
@@ -77,6 +107,18 @@ fn running() -> WorkerHarness {
 
 fn again() -> HandlerExit {
     HandlerExit { again_after: Some(secs(30)), ..HandlerExit::failure("", true) }
+}
+
+fn progress(percent: u32) -> Progress {
+    Progress::new(percent, "rows").with_data("[1]")
+}
+
+fn report_progress(bench: &mut WorkerHarness, percent: u32) -> Vec<Effect> {
+    bench.feed(Input::Progress { token: Token(5), progress: progress(percent) })
+}
+
+fn progress_frame(percent: u32) -> WorkerFrame {
+    WorkerFrame::Progress(vec![(Token(5), progress(percent))])
 }
 
 fn save(bench: &mut WorkerHarness, data: &'static str) -> Vec<Effect> {

@@ -9,6 +9,7 @@ use dtask_proto::json::duration;
 use dtask_proto::v1;
 
 use super::limit::LimitArgs;
+use super::queue_counts::GetQueueArgs;
 use crate::client::Client;
 use crate::failure::{Failure, code};
 use crate::show::attempts::first_few;
@@ -56,6 +57,12 @@ pub(crate) enum QueueCommand {
     /// that can run the queue's tasks or, if there are none, those that only listen to the queue.
     #[command(after_help = "Examples:\n  dtask queue list")]
     List,
+    /// Show how many runs of a queue are waiting, ready and running
+    ///
+    /// A waiting run is delayed or paused, or waits for a retry or for another task. A queue needs
+    /// no creation, so an unused one shows zeros.
+    #[command(after_help = "Examples:\n  dtask queue get mail\n  dtask queue get mail --finished")]
+    Get(GetQueueArgs),
     /// Pause a queue: no new attempt starts, and running attempts continue
     #[command(after_help = "Examples:\n  dtask queue pause mail --note 'the relay is down'")]
     Pause {
@@ -106,6 +113,7 @@ impl QueueCommand {
                     .await?;
                 return out.show(&listed, |listed| queue_table(&listed.queues));
             }
+            Self::Get(args) => return args.run(client, out).await,
             Self::Pause { name, note } => {
                 let request = v1::PauseQueueRequest { name: name.clone(), note: note.clone() };
                 client

@@ -4,6 +4,7 @@ pub(super) mod admin;
 mod backup;
 mod doctor;
 mod limit;
+mod queue_counts;
 mod settings;
 pub(super) mod token;
 

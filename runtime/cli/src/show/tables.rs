@@ -402,9 +402,11 @@ pub(crate) fn own_name(id: &str, name: &str) -> String {
     if name == id { String::new() } else { name.to_owned() }
 }
 
-/// Formats progress, as in `40% rows (2026-01-05T09:00:00Z)`.
+/// Formats progress, as in `40% rows {"done":4} (2026-01-05T09:00:00Z)`.
 pub(crate) fn format_progress(progress: &v1::Progress) -> String {
-    let text = format!("{}% {}", progress.percent, progress.note.replace(char::is_control, " "));
+    let (note, data) = (&progress.note, String::from_utf8_lossy(&progress.data));
+    let text = format!("{}% {note}", progress.percent);
+    let text = format!("{} {data}", text.trim_end()).replace(char::is_control, " ");
     format!("{} ({})", text.trim_end(), format_time(Some(progress.at)))
 }
 

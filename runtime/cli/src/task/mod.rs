@@ -73,7 +73,11 @@ impl TaskCommand {
                         to.tasks.get_task(request.clone()).await
                     })
                     .await?;
-                let progress = runs::progress(client, &task, *stale).await;
+                let progress = if out.is_table() {
+                    runs::progress(client, &task, *stale).await
+                } else {
+                    String::new()
+                };
                 out.show(&task, |task| tables::task(task) + &progress)
             }
             Self::Steps(args) => args.run(client, out).await,

@@ -245,22 +245,28 @@ async fn zone(client: &Client, id: &str) -> Result<String, Failure> {
     }
 }
 
-/// Formats a line for each running attempt that has reported progress. Errors are ignored.
+/// Formats a line for each running attempt that has reported progress or, if none is running, for
+/// the latest attempt. Errors are ignored.
 pub(crate) async fn progress(client: &Client, task: &v1::Task, stale: bool) -> String {
-    if task.status() != v1::TaskStatus::Running {
-        return String::new();
-    }
-    let request = v1::ListExecutionsRequest {
+    let mut request = v1::ListExecutionsRequest {
         task_id: task.id.clone(),
         status: vec![v1::ExecutionStatus::Running.into()],
         stale,
         view: v1::View::Brief.into(),
         ..v1::ListExecutionsRequest::default()
     };
+    if task.status() != v1::TaskStatus::Running {
+        let Some(run) = task.last_run.as_ref().filter(|run| run.attempts > 0) else {
+            return String::new();
+        };
+        // The node has just shown this attempt, so the read need not wait for the leader.
+        (request.run, request.status, request.stale) = (Some(run.run), Vec::new(), true);
+        (request.order_by, request.page_size) = ("id desc".to_owned(), Some(1));
+    }
     let list = client
         .call(ResendPolicy::Read, async |mut to| to.tasks.list_executions(request.clone()).await);
-    let running = list.await.unwrap_or_default().executions;
-    let lines = running.iter().filter_map(|it| {
+    let executions = list.await.unwrap_or_default().executions;
+    let lines = executions.iter().filter_map(|it| {
         Some(format!(
             "\nprogress of execution {}: {}",
             it.id,

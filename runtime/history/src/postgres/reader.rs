@@ -78,18 +78,21 @@ impl PostgresReader {
             ExplainQuery::LatestRuns(task_ids, latest) => overviews::latest_runs(&task_ids, latest),
             ExplainQuery::BadRuns(query) => overviews::bad_runs(&query),
             ExplainQuery::Executions(query) => {
-                queries::execution_page(&query, PostgresBackend::FILTER_STRATEGY)
+                queries::execution_page(&query, PostgresBackend::FILTER_STRATEGY, true)
             }
-            ExplainQuery::Execution(token) => queries::execution(token),
+            ExplainQuery::Execution(token) => queries::execution(token, true),
             ExplainQuery::Opened(token) => queries::opened(token),
             ExplainQuery::Hours(query) => overviews::hours(&query, true),
             ExplainQuery::Waits(line, window) => timeline::waits(&line, window),
             ExplainQuery::AuditAround(target, action, window) => {
                 timeline::audit(&target, &[action], window, true, PostgresBackend::FILTER_STRATEGY)
             }
-            ExplainQuery::RunAttempts(id, incarnation, run, latest) => {
-                timeline::run_attempts((&id, incarnation, run), Some(latest), 200, true)
-            }
+            ExplainQuery::RunAttempts(id, incarnation, run, latest) => timeline::run_attempts(
+                (&id, incarnation, run),
+                Some(latest),
+                200,
+                &crate::tables::ATTEMPTS.brief(),
+            ),
         };
         statement.text.insert_str(0, "EXPLAIN (ANALYZE, BUFFERS) ");
         let line = |row: &dyn Columns| Ok(row.text("QUERY PLAN")?.unwrap_or_default().to_owned());
@@ -101,7 +104,7 @@ impl ReadBackend for PostgresBackend {
     const FILTER_STRATEGY: FilterStrategy = FilterStrategy::Indexes;
 
     async fn query(&self, statement: Sql) -> QueryResult {
-        let Sql { text, values } = statement;
+        let Sql { text, values, time_limit: _ } = statement;
         match self.pool.fetch(text, arguments(values)?).await {
             Ok(rows) => Ok(rows.into_iter().map(|row| Box::new(row) as _).collect()),
             // No row can match a text that the database's encoding cannot hold.

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::mpsc::{self, RecvTimeoutError};
 
 use dtask_core::time::Timestamp;
 use rusqlite::types::ValueRef;
@@ -28,6 +29,21 @@ pub(super) fn connect(path: &Path) -> rusqlite::Result<Connection> {
 
 /// Returns all rows of a query. It blocks the calling thread.
 pub(super) fn run(connection: &Connection, query: &Sql) -> rusqlite::Result<RowSet> {
+    let Some(limit) = query.time_limit else { return fetch(connection, query) };
+    let (handle, (running, ended)) = (connection.get_interrupt_handle(), mpsc::channel::<()>());
+    std::thread::scope(|scope| {
+        scope.spawn(move || {
+            // An interrupt has no effect before the statement starts, so it is repeated.
+            while ended.recv_timeout(limit) == Err(RecvTimeoutError::Timeout) {
+                handle.interrupt();
+            }
+        });
+        let _until_it_ends = running;
+        fetch(connection, query)
+    })
+}
+
+fn fetch(connection: &Connection, query: &Sql) -> rusqlite::Result<RowSet> {
     let mut statement = connection.prepare_cached(&query.text)?;
     for (value, number) in query.values.iter().zip(1..) {
         // To SQLite, `$2` is a name and not a position.
@@ -122,5 +138,23 @@ impl Columns for Row {
 
     fn time(&self, column: &str) -> sqlx::Result<Option<Timestamp>> {
         Ok(self.number(column)?.map(Timestamp::from_micros))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn time_limit_stops_a_query_and_leaves_the_connection_usable() {
+        let connection = Connection::open_in_memory().expect("in memory");
+        let text =
+            "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i FROM n) SELECT max(i) FROM n";
+        let endless = Sql { time_limit: Some(Duration::from_millis(1)), ..Sql::new(text) };
+        let error = run(&connection, &endless).err().and_then(|error| error.sqlite_error_code());
+        assert_eq!(error, Some(rusqlite::ErrorCode::OperationInterrupted));
+        assert!(run(&connection, &Sql::new("SELECT 1")).is_ok());
     }
 }

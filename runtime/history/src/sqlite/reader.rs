@@ -153,7 +153,7 @@ mod tests {
         }
         for page in [
             task_page(&TaskQuery::default(), FilterStrategy::Spans),
-            execution_page(&ExecutionQuery::default(), FilterStrategy::Spans),
+            execution_page(&ExecutionQuery::default(), FilterStrategy::Spans, true),
         ] {
             for large in ["payload", "output", "log_tail"] {
                 assert!(!page.text.contains(large), "{}", page.text);
@@ -275,12 +275,12 @@ mod tests {
             ),
             (ExecutionQuery { after: Some(Token(5)), ..base }, "PRIMARY KEY"),
         ];
-        let latest = plan(&mut db, latest_execution("x", None)).await;
+        let latest = plan(&mut db, latest_execution("x", None, true)).await;
         let index = "SEARCH execution_logs USING INDEX execution_logs_by_task (task_id=?)";
         assert!(latest.starts_with(index), "from the index's end: {latest}");
         assert!(!latest.contains("TEMP B-TREE"), "{latest}");
         for (query, index) in queries {
-            let plan = plan(&mut db, execution_page(&query, FilterStrategy::Spans)).await;
+            let plan = plan(&mut db, execution_page(&query, FilterStrategy::Spans, true)).await;
             assert!(plan.contains(index), "{index} is not used:\n{plan}");
             assert!(!plan.contains("SCAN"), "{plan}");
             assert!(!plan.contains("TEMP B-TREE"), "rows come in order:\n{plan}");

@@ -2,9 +2,11 @@
 //! epoch advance the cursor, and reads run concurrently with writes. Every case runs on every
 //! backend.
 
+mod attempt_details;
 mod changes;
 mod claims;
 mod concurrency;
+mod counts;
 mod overviews;
 mod pages;
 mod rejected;
@@ -29,9 +31,11 @@ use crate::rows::{at, attempt, one_shot, recurring};
 
 pub(crate) use crate::id_reuse::reused_id_does_not_inherit_history;
 
+pub(crate) use attempt_details::*;
 pub(crate) use changes::*;
 pub(crate) use claims::*;
 pub(crate) use concurrency::*;
+pub(crate) use counts::*;
 pub(crate) use overviews::*;
 pub(crate) use pages::*;
 pub(crate) use rejected::*;
@@ -126,6 +130,7 @@ pub(crate) async fn stored_rows_round_trip<B: Backend>() {
         task_id: "task-000001".into(),
         incarnation: 1,
         queue: "".into(),
+        kind: Box::default(),
         view: RunView {
             run: RunNumber(4),
             cause: RunCause::Schedule,

@@ -22,6 +22,7 @@ pub(crate) async fn reused_id_does_not_inherit_history<B: Backend>() {
         task_id: old.view.id.clone(),
         incarnation,
         queue: "".into(),
+        kind: Box::default(),
         view: RunView {
             run: RunNumber(1),
             cause: RunCause::Schedule,

@@ -69,6 +69,8 @@ macro_rules! contract_tests {
             reused_id_does_not_inherit_history
             a_reader_sees_whole_batches_while_the_writer_writes
             change_events_are_ordered_and_the_oldest_expire
+            every_read_of_an_attempt_has_its_details
+            status_counts_cover_the_current_tasks_of_one_queue
             sweep_deletes_only_expired_rows
             default_retention_spares_own_retentions_and_earlier_history
             wait_rows_round_trip_and_are_stored_once

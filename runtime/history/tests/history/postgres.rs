@@ -315,6 +315,7 @@ fn run_of(task: &TaskRow) -> RunRow {
         task_id,
         incarnation,
         queue,
+        kind: Box::default(),
         view,
         payload: dtask_core::state::OwnPayload::Unrecorded,
     }

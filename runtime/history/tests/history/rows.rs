@@ -108,6 +108,8 @@ pub(crate) fn attempt(number: u64) -> AttemptRow {
             opened_at: at(2),
             started_at: Some(at(3)),
             finished_at: Some(at(4)),
+            progress: None,
+            retry_delay_ms: None,
         },
     }
 }

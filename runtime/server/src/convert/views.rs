@@ -11,7 +11,7 @@ use dtask_core::spec::{
 };
 use dtask_core::state::ScheduleFields;
 use dtask_core::state::view::{
-    AttemptView, BackfillView, PauseView, RunCause, RunView, TaskStatus, TaskView,
+    AttemptView, BackfillView, PauseView, ProgressView, RunCause, RunView, TaskStatus, TaskView,
 };
 use dtask_core::stored_text;
 use dtask_core::time::Timestamp;
@@ -248,7 +248,17 @@ pub fn execution(task_id: &str, view: AttemptView) -> v1::Execution {
         // lost, the time of its dispatch is close enough.
         started_at: micros(view.started_at.or(unreported.then_some(view.opened_at))),
         finished_at: micros(view.finished_at),
+        progress: view.progress.map(|last| progress(*last)),
         ..v1::Execution::default()
+    }
+}
+
+pub fn progress(ProgressView { value, at }: ProgressView) -> v1::Progress {
+    v1::Progress {
+        percent: value.percent.into(),
+        note: value.note.into(),
+        at: at.as_micros(),
+        data: value.data.into_string().into(),
     }
 }
 

@@ -9,7 +9,7 @@ use dtask_client::api::json;
 use dtask_proto::v1;
 use futures_util::stream;
 
-use super::input::Path;
+use super::input::{Path, QueryString};
 use super::plain::respond;
 use super::response::HttpResult;
 use super::tasks::SMALL;
@@ -20,6 +20,10 @@ pub(super) async fn drain_worker(api: Api, Path(name): Path<String>, body: Body)
     let mut request: v1::DrainWorkerRequest = input::message(body, SMALL).await?;
     input::set_from_path("name", &mut request.name, name)?;
     respond::<op::DrainWorker>(&api, request).await
+}
+
+pub(super) async fn queue(api: Api, Path(name): Path<String>, pairs: QueryString) -> HttpResult {
+    respond::<op::GetQueue>(&api, input::query(&pairs, &[("name", name.into())])?).await
 }
 
 pub(super) async fn pause_queue(api: Api, Path(name): Path<String>, body: Body) -> HttpResult {

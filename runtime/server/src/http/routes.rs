@@ -136,6 +136,7 @@ pub(super) const ROUTES: &[Route] = &[
     Route::new("GET /v1/audit", "ListAudit", || get(query::<op::ListAudit>)),
     Route::new("GET /v1/stats", "GetStats", || get(query::<op::GetStats>)),
     Route::new("GET /v1/queues", "ListQueues", || get(query::<op::ListQueues>)),
+    Route::new("GET /v1/queues/{name}", "GetQueue", || get(cluster::queue)),
     Route::new("POST /v1/queues/{name}/pause", "PauseQueue", || post(cluster::pause_queue)).body(),
     Route::new("POST /v1/queues/{name}/resume", "ResumeQueue", || post(cluster::resume_queue))
         .body(),

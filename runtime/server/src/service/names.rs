@@ -93,6 +93,8 @@ localize! {
     Execution [task_id, task_name, queue]
     ListExecutionsResponse [executions]
     Queue [name]
+    WatchEventsResponse [events]
+    Event [task_id, queue]
 
     // These have no names, or describe the whole cluster.
     AccessToken [] CreateTokenResponse [] ListTokensResponse []

@@ -4,12 +4,11 @@
 use bytes::Bytes;
 use dtask_client::api::ApiError;
 use dtask_core::api::{
-    Accepted, ClusterView, DuePosition, Joined, ProgressView, QueueView, Rejection, Reply, Trouble,
-    WorkerView,
+    Accepted, ClusterView, DuePosition, Joined, QueueView, Rejection, Reply, Trouble, WorkerView,
 };
 use dtask_core::id::Token;
 use dtask_core::state::SettingsRow;
-use dtask_core::state::view::{AttemptView, RunView, TaskView};
+use dtask_core::state::view::{AttemptView, ProgressView, RunView, TaskView};
 
 use crate::convert::rejected;
 
@@ -42,7 +41,7 @@ pub(super) struct LiveTask {
     pub(super) task: TaskView,
     pub(super) runs: Vec<RunView>,
     pub(super) attempts: Vec<AttemptView>,
-    pub(super) progress: Vec<ProgressView>,
+    pub(super) progress: Vec<(Token, ProgressView)>,
 }
 
 pub(super) struct TaskPage {

@@ -90,6 +90,8 @@ fn attempt(outcome: Option<AttemptOutcome>) -> AttemptRow {
         opened_at: Timestamp::from_micros(1),
         started_at: None,
         finished_at: None,
+        progress: None,
+        retry_delay_ms: None,
         stop_requested: false,
     };
     AttemptRow {

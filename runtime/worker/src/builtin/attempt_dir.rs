@@ -18,11 +18,12 @@ use serde_json::value::RawValue;
 use tokio::sync::watch;
 
 use super::secrets::SecretMask;
+use crate::function::check_progress_data;
 use crate::runner::AttemptLog;
 
 /// The path that a command gets for a file without content.
 const DEV_NULL: &str = "/dev/null";
-/// How often the report file of a running command is read: several times per heartbeat.
+/// How often the report file of a running command is read. Progress is due within a second.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How much of the report file is read before yielding to other tasks.
 const READ_BYTES: u64 = 64 << 10;
@@ -32,6 +33,15 @@ const UNREAD_BYTES_MAX: u64 = 16 << 20;
 const LINE_BYTES_MAX: usize = 1 << 20;
 /// Example lines for error messages.
 const EXAMPLE: &str = r#"{"progress":40,"note":"…"}, {"save":…} or {"again_after":"30s"}"#;
+
+/// The delays that a command has asked for.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct RequestedDelays {
+    /// Before a rerun, which uses no retry.
+    pub(super) again_after: Option<Duration>,
+    /// Before the retry, in place of the task's backoff.
+    pub(super) retry_after: Option<Duration>,
+}
 
 /// The temporary directory of one attempt. Dropping it removes the directory.
 #[derive(Debug)]
@@ -76,13 +86,13 @@ impl AttemptDir {
         Ok((folder, env))
     }
 
-    /// Forwards the command's reports until `over` changes. Returns the delay of a requested rerun.
+    /// Forwards the command's reports until `over` changes.
     pub(super) async fn follow_report(
         &self,
         log: &AttemptLog,
         mask: &SecretMask,
         mut over: watch::Receiver<bool>,
-    ) -> Option<Duration> {
+    ) -> RequestedDelays {
         let mut lines = ReportReader::default();
         loop {
             let is_over = tokio::time::timeout(POLL_INTERVAL, over.changed()).await.is_ok();
@@ -93,7 +103,7 @@ impl AttemptDir {
             }
             if is_over {
                 lines.end_line(log, mask).await;
-                return lines.again_after;
+                return lines.delays;
             }
         }
     }
@@ -134,9 +144,9 @@ struct ReportReader {
     offset: u64,
     /// The last line, which is still incomplete.
     line: Vec<u8>,
-    /// The last reported progress, which a line with only a note keeps.
+    /// The last reported progress, which a line with only a note or data keeps.
     percent: u32,
-    again_after: Option<Duration>,
+    delays: RequestedDelays,
 }
 
 #[derive(Deserialize)]
@@ -144,9 +154,12 @@ struct ReportReader {
 struct ReportLine<'a> {
     progress: Option<f64>,
     note: Option<String>,
+    #[serde(borrow)]
+    data: Option<&'a RawValue>,
     #[serde(borrow, default, deserialize_with = "keep_null")]
     save: Option<&'a RawValue>,
     again_after: Option<String>,
+    retry_after: Option<String>,
 }
 
 impl ReportReader {
@@ -193,21 +206,27 @@ impl ReportReader {
     ) -> Result<(), String> {
         let line: ReportLine<'_> =
             serde_json::from_slice(line).map_err(|error| error.to_string())?;
-        if let Some(text) = &line.again_after {
-            let ms = parse_duration_ms("again_after", text);
-            let ms = ms.map_err(|wrong| format!("again_after: {}", wrong.detail))?;
-            self.again_after = Some(Duration::from_millis(ms));
-        }
-        if line.progress.is_some() || line.note.is_some() {
+        let data = line.data.map(|data| mask.text(data.get())).unwrap_or_default();
+        check_progress_data(&data)?;
+        self.delays = RequestedDelays {
+            again_after: delay("again_after", line.again_after)?.or(self.delays.again_after),
+            retry_after: delay("retry_after", line.retry_after)?.or(self.delays.retry_after),
+        };
+        if line.progress.is_some() || line.note.is_some() || line.data.is_some() {
             self.percent = line.progress.map_or(self.percent, |percent| percent as u32);
             let note = mask.text(&line.note.unwrap_or_default());
-            log.progress(Progress::new(self.percent, &note)).await;
+            log.progress(Progress::new(self.percent, &note).with_data(&data)).await;
         }
         if let Some(data) = line.save {
             log.save(mask.all(Bytes::copy_from_slice(data.get().as_bytes()))).await;
         }
         Ok(())
     }
+}
+
+fn delay(field: &'static str, text: Option<String>) -> Result<Option<Duration>, String> {
+    let millis = text.map(|text| parse_duration_ms(field, &text)).transpose();
+    Ok(millis.map_err(|wrong| format!("{field}: {}", wrong.detail))?.map(Duration::from_millis))
 }
 
 /// Deserializes `null` as `Some`, because it is a valid checkpoint.

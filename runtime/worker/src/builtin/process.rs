@@ -20,7 +20,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::{ChildStdin, Command};
 use tokio::sync::{mpsc, watch};
 
-use super::attempt_dir::{AttemptDir, random_stem};
+use super::attempt_dir::{AttemptDir, RequestedDelays, random_stem};
 use super::environment::{task_env, trace_env};
 use super::group::ProcessGroup;
 use super::last_line::StderrTail;
@@ -197,7 +197,7 @@ impl ProcessSpec {
         let stdin = write_stdin(child.stdin.take(), std::mem::take(&mut self.stdin));
         let (stdout, stderr) = (child.stdout.take(), child.stderr.take());
         let mut captured = CapturedStdout::new(self.stdout);
-        let mut again_after = None;
+        let mut delays = RequestedDelays::default();
         let mut stderr_tail = StderrTail::default();
         let is_cut_off = AtomicBool::new(false);
         let (status, killed) = {
@@ -217,7 +217,7 @@ impl ProcessSpec {
             let out = flow.read(stdout, shown, |data| captured.push(data));
             let err = flow.read(stderr, Some(Pipe::Stderr), |data| stderr_tail.push(data));
             let report = async {
-                again_after = folder.follow_report(flow.log, flow.mask, flow.over.clone()).await
+                delays = folder.follow_report(flow.log, flow.mask, flow.over.clone()).await
             };
             // A process that the command left behind may keep stdin open forever.
             let mut over = flow.over.clone();
@@ -256,7 +256,7 @@ impl ProcessSpec {
             return not_started(&self.argv[0], self.cwd.as_deref(), &error);
         }
         let mut ending = match status {
-            Ok(status) => ending(status, result_of(captured.data.into()), again_after),
+            Ok(status) => ending(status, result_of(captured.data.into()), delays),
             Err(error) => {
                 HandlerExit::failure(format!("cannot wait for the process: {error}"), true)
             }
@@ -440,8 +440,8 @@ pub(super) fn result_of(data: Vec<u8>) -> Bytes {
 
 /// Converts an exit status to the attempt's outcome. Every failure is marked retryable, because the
 /// leader applies the task's `no_retry_exit`.
-fn ending(status: ExitStatus, output: Bytes, again_after: Option<Duration>) -> HandlerExit {
-    let again_after = again_after.filter(|_| status.code() == Some(EX_TEMPFAIL));
+fn ending(status: ExitStatus, output: Bytes, delays: RequestedDelays) -> HandlerExit {
+    let again_after = delays.again_after.filter(|_| status.code() == Some(EX_TEMPFAIL));
     let (code, error) = match (status.code(), status.signal()) {
         (Some(0), _) => (0, String::new()),
         (Some(code), _) if again_after.is_some() => (code, RERUN_REQUESTED.to_owned()),
@@ -458,7 +458,8 @@ fn ending(status: ExitStatus, output: Bytes, again_after: Option<Duration>) -> H
         output,
         error: error.into(),
         again_after,
-        retry_after: None,
+        retry_after: delays.retry_after,
+        retry_exactly: delays.retry_after.is_some(),
         conclusive: false,
     }
 }

@@ -1,18 +1,19 @@
 //! The frames that wait for a worker's connection.
 //!
 //! On a slow link, many results can take longer to send than a lease lasts. A heartbeat therefore
-//! overtakes a backlog of results and output, and results leave in small frames.
+//! overtakes a backlog of results and output, and results leave in small frames. New progress
+//! replaces the progress of the same attempt that is still waiting.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
-use dtask_core::frame::{AttemptReport, WorkerFrame};
-use dtask_core::id::SessionId;
+use dtask_core::frame::{AttemptReport, Progress, WorkerFrame};
+use dtask_core::id::{SessionId, Token};
 
 /// A worker sends 1 or 2 frames per event-loop iteration, so this many mean a stuck connection.
 const FRAMES_MAX: usize = 1_024;
-/// The bytes of reports in one frame, unless one report is larger: 2 seconds at 1 Mbit/s.
+/// The bytes of reports or progress in one frame, unless one is larger: 2 seconds at 1 Mbit/s.
 const REPORT_BYTES_MAX: usize = 256 << 10;
 /// The reports in one frame, which the leader handles in one event-loop iteration.
 const REPORTS_MAX: usize = 1_000;
@@ -36,6 +37,9 @@ impl FrameQueue {
     /// Queues a frame. Returns false if the queue is full.
     pub(super) fn push(&self, session: Option<SessionId>, frame: WorkerFrame) -> bool {
         let mut queue = self.lock();
+        if let WorkerFrame::Progress(newer) = &frame {
+            queue.drop_progress(&newer.iter().map(|(token, _)| *token).collect());
+        }
         let mut position = queue.frames.len();
         if position >= FRAMES_MAX {
             return false;
@@ -65,16 +69,15 @@ impl FrameQueue {
             queue.reader = Some(context.waker().clone());
             return if queue.is_closed { Poll::Ready(None) } else { Poll::Pending };
         };
-        if let WorkerFrame::Reports(reports) = &mut frame {
-            let mut bytes = 0;
-            let fitting = reports.iter().take(REPORTS_MAX).take_while(|report| {
-                bytes += report_bytes(report);
-                bytes <= REPORT_BYTES_MAX
-            });
-            let count = fitting.count().max(1);
-            if count < reports.len() {
-                queue.frames.push_front((session, WorkerFrame::Reports(reports.split_off(count))));
+        let rest = match &mut frame {
+            WorkerFrame::Reports(list) => overflow(list, report_bytes).map(WorkerFrame::Reports),
+            WorkerFrame::Progress(list) => {
+                overflow(list, |(_, it)| progress_bytes(it)).map(WorkerFrame::Progress)
             }
+            _ => None,
+        };
+        if let Some(rest) = rest {
+            queue.frames.push_front((session, rest));
         }
         Poll::Ready(Some((session, frame)))
     }
@@ -85,11 +88,30 @@ impl FrameQueue {
 }
 
 impl FrameQueueState {
+    fn drop_progress(&mut self, tokens: &BTreeSet<Token>) {
+        self.frames.retain_mut(|(_, frame)| {
+            let WorkerFrame::Progress(list) = frame else { return true };
+            list.retain(|(token, _)| !tokens.contains(token));
+            !list.is_empty()
+        });
+    }
+
     fn wake(&mut self) {
         if let Some(reader) = self.reader.take() {
             reader.wake();
         }
     }
+}
+
+/// Removes and returns the entries that do not fit in one frame.
+fn overflow<T>(list: &mut Vec<T>, size: impl Fn(&T) -> usize) -> Option<Vec<T>> {
+    let mut bytes = 0;
+    let fitting = list.iter().take(REPORTS_MAX).take_while(|entry| {
+        bytes += size(entry);
+        bytes <= REPORT_BYTES_MAX
+    });
+    let count = fitting.count().max(1);
+    (count < list.len()).then(|| list.split_off(count))
 }
 
 /// The approximate size of a frame that a heartbeat may overtake. It overtakes no other, because
@@ -98,19 +120,24 @@ fn bulk_bytes(frame: &WorkerFrame) -> Option<usize> {
     match frame {
         WorkerFrame::Reports(reports) => Some(reports.iter().map(report_bytes).sum()),
         WorkerFrame::Output { data, .. } | WorkerFrame::Save { data, .. } => Some(data.len()),
-        WorkerFrame::Started(_) | WorkerFrame::Progress(_) => Some(0),
+        WorkerFrame::Progress(list) => Some(list.iter().map(|(_, it)| progress_bytes(it)).sum()),
+        WorkerFrame::Started(_) => Some(0),
         WorkerFrame::Hello(_) | WorkerFrame::Heartbeat { .. } | WorkerFrame::Draining => None,
     }
 }
 
 fn report_bytes(report: &AttemptReport) -> usize {
     let saved = report.saved.as_ref().map_or(0, |saved| saved.len());
-    saved + report.output.len() + report.error.len() + report.tail.len()
+    let progress = report.progress.as_deref().map_or(0, progress_bytes);
+    saved + progress + report.output.len() + report.error.len() + report.tail.len()
+}
+
+fn progress_bytes(progress: &Progress) -> usize {
+    progress.note.len() + progress.data.len()
 }
 
 #[cfg(test)]
 mod tests {
-    use dtask_core::id::Token;
     use dtask_core::spec::AttemptOutcome;
 
     use super::*;
@@ -129,6 +156,8 @@ mod tests {
             again_after_ms: None,
             saved: None,
             retry_after_ms: None,
+            retry_exactly: false,
+            progress: None,
             not_started: false,
         };
         WorkerFrame::Reports(tokens.iter().map(report).collect())
@@ -169,6 +198,16 @@ mod tests {
         assert!(sent(&frames) == frames);
         let frames = [reports(&[1], 1 << 20), WorkerFrame::Draining, heartbeat(1)];
         assert!(sent(&frames) == frames);
+    }
+
+    #[test]
+    fn waiting_progress_is_replaced_and_leaves_in_small_frames() {
+        let progress = |tokens: std::ops::Range<u64>, percent| {
+            let value = Progress::new(percent, "").with_data(&"1".repeat(4 << 10));
+            WorkerFrame::Progress(tokens.map(|token| (Token(token), value.clone())).collect())
+        };
+        let frames = [progress(0..2, 1), progress(1..3, 2), progress(1..70, 3)];
+        assert!(sent(&frames) == [progress(0..1, 1), progress(1..65, 3), progress(65..70, 3)]);
     }
 
     #[test]

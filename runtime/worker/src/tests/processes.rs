@@ -70,7 +70,8 @@ impl TestAttempt {
                 true
             }
             Input::Progress { progress, .. } => {
-                self.reports.push(format!("{} % {}", progress.percent, progress.note));
+                self.reports
+                    .push(format!("{} % {}{}", progress.percent, progress.note, progress.data));
                 true
             }
             Input::Saved { data, .. } => {
@@ -445,4 +446,16 @@ async fn rerun_request_counts_only_with_exit_code_75() {
         let shell = format!(r#"echo '{{"again_after":"30s"}}' >> $DTASK_TASK_REPORT; exit {code}"#);
         assert_eq!(TestAttempt::command(&shell, "").end().await.0.again_after, wait, "{code}");
     }
+}
+
+#[tokio::test]
+async fn command_reports_progress_data_and_chooses_its_retry_delay() {
+    let shell = r#"printf '{"progress":5,"data":[1]}\n{"data":"%04096d"}\n{"retry_after":"2h"}' 0 \
+        >> "$DTASK_TASK_REPORT"; exit 1"#;
+    let mut attempt = TestAttempt::exec(script(shell));
+    while attempt.next().await {}
+    assert_eq!(attempt.reports, ["5 % [1]"]);
+    let (exit, log) = attempt.end().await;
+    assert_eq!((exit.retry_after, exit.retry_exactly), (Some(Duration::from_secs(7_200)), true));
+    assert!(log.contains("the progress data has 4098 bytes, but the limit is 4096"), "{log}");
 }

@@ -237,6 +237,8 @@ pub(super) fn close<'a>(token: Token, edit: impl FnOnce(&mut state::Close<'a>)) 
         error: "",
         tail: &[],
         again_after_ms: None,
+        retry_exactly: false,
+        progress: None,
     };
     edit(&mut it);
     Close(it)

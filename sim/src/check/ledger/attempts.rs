@@ -111,6 +111,8 @@ impl Ledger {
             exit_code: close.exit_code,
             started_at: close.started_at,
             finished_at: if is_lost { Some(entry.at) } else { close.finished_at },
+            progress: close.progress.map(|it| it.to_view().into()),
+            retry_delay_ms: policy::chosen_delay_ms(close),
         });
         if let Some(open) = self.open_by_instance.get_mut(&attempt.instance) {
             *open -= 1;

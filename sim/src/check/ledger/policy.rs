@@ -46,6 +46,11 @@ pub(super) fn is_unknown(record: &LedgerRecord, close: &Close<'_>) -> bool {
             || close.outcome == AttemptOutcome::Interrupted && broken_off)
 }
 
+/// S115: the exact delay that a failed attempt has chosen, which replaces the backoff.
+pub(super) fn chosen_delay_ms(close: &Close<'_>) -> Option<u64> {
+    close.again_after_ms.filter(|_| close.retry_exactly && close.outcome == AttemptOutcome::Failed)
+}
+
 /// The shortest and longest wait before the next attempt, in microseconds. Jitter removes up to
 /// half of an exponential backoff.
 pub(super) fn backoff_range(record: &LedgerRecord, close: &Close<'_>) -> (i64, i64) {
@@ -56,6 +61,9 @@ pub(super) fn backoff_range(record: &LedgerRecord, close: &Close<'_>) -> (i64, i
         let wait =
             close.again_after_ms.map_or(seconds * 1_000, |asked| asked.max(100)) as i64 * 1_000;
         return (wait, wait);
+    }
+    if let Some(chosen) = chosen_delay_ms(close) {
+        return (chosen as i64 * 1_000, chosen as i64 * 1_000);
     }
     let (base, max) = (retry.backoff_base_ms, retry.backoff_max_ms.max(retry.backoff_base_ms));
     let (least, most) = match retry.backoff {

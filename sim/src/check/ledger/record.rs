@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use dtask_core::id::{InstanceId, Slot, Token};
 use dtask_core::spec::{AttemptOutcome, Profile, Recurrence, StopReason};
 use dtask_core::state::view::BackfillView;
+use dtask_core::state::view::ProgressView;
 use dtask_core::time::Timestamp;
 
 use super::conditions::ConditionState;
@@ -39,6 +40,8 @@ pub(super) struct AttemptResult {
     pub exit_code: Option<i32>,
     pub started_at: Option<Timestamp>,
     pub finished_at: Option<Timestamp>,
+    pub progress: Option<Box<ProgressView>>,
+    pub retry_delay_ms: Option<u64>,
 }
 
 /// Whether a record is a task or a run, with the state that only this kind has.

@@ -311,6 +311,8 @@ impl Ledger {
             opened_at,
             started_at,
             finished_at,
+            progress,
+            retry_delay_ms,
         } = view;
         let Some(known) = self.attempt(*token) else {
             return Err(Violation::new("S8", format!("token {token} was never opened")));
@@ -350,6 +352,12 @@ impl Ledger {
             started_at == &result.started_at,
             finished_at == &result.finished_at,
         );
+        hold_fields!(
+            "S115",
+            format_args!("attempt {token} of {}", record.id),
+            progress == &result.progress,
+            retry_delay_ms == &result.retry_delay_ms,
+        );
         Ok(())
     }
 
@@ -367,7 +375,7 @@ impl Ledger {
     }
 
     pub fn s66_run_row_matches(&self, row: &RunRow) -> Verdict {
-        let RunRow { task_id, incarnation, queue, view, payload, number: _ } = row;
+        let RunRow { task_id, incarnation, queue, kind, view, payload, number: _ } = row;
         self.s66_run_matches(*incarnation, view)?;
         let task = self.task_record(*incarnation)?;
         let Some(run) = self.run_record(task, view.run.0) else { return Ok(()) };
@@ -383,6 +391,7 @@ impl Ledger {
             format_args!("the row of run {} of {}", view.run, task.id),
             task_id == &task.id,
             queue == &run.profile.queue,
+            kind == &run.profile.kind,
             own_payload == run.visible.records_payload.then_some(own),
         );
         Ok(())

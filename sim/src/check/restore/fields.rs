@@ -376,6 +376,8 @@ fn same_attempt(id: &str, known: &AttemptView, restored: &AttemptView, may_stop:
         exit_code: _,
         started_at: _,
         finished_at: _,
+        progress: _,
+        retry_delay_ms: _,
     } = known;
     same!(id, restored, token, run, attempt, worker, outcome, scheduled_for, ready_at, opened_at);
     if *stop_requested || !may_stop {

@@ -263,7 +263,8 @@ impl AttemptModel {
         let times = (self.started.as_ref().map_or(now.wall, |it| it.value), now.wall);
         let (cause, saved) = (self.stop.map(|it| it.0), self.checkpoint.as_ref());
         let saved = saved.map(|it| it.value.clone());
-        let report = OwedReport::finished(self.token, times, exit, cause, saved);
+        let progress = self.progress.as_ref().map(|it| it.value.clone());
+        let report = OwedReport::finished(self.token, times, exit, cause, saved, progress);
         owed.extend(report.is_problem().then_some(Action::LogProblem(self.token)));
         // The report of any other outcome carries the checkpoint itself.
         if !exit.succeeded || (cause.is_some() && !exit.conclusive) {
@@ -305,7 +306,7 @@ impl AttemptModel {
     pub(super) fn take_messages(
         &mut self,
         now: Instant,
-        is_heartbeat: bool,
+        may_send_progress: bool,
         owed: &mut Vec<Action>,
     ) {
         let token = self.token;
@@ -328,8 +329,12 @@ impl AttemptModel {
             self.next_checkpoint = now + SAVE_PERIOD;
             owed.extend((data.len() <= SAVED_BYTES_MAX).then_some(Action::Save(token, data)));
         }
-        if is_heartbeat && let Some(progress) = Update::take_unsent(&mut self.progress) {
-            owed.push(Action::Progress(token, progress.percent, progress.note));
+        if may_send_progress && let Some(progress) = Update::take_unsent(&mut self.progress) {
+            owed.push(Action::Progress(token, progress.percent, progress.note, progress.data));
         }
+    }
+
+    pub(super) fn has_unsent_progress(&self) -> bool {
+        self.is_active() && self.progress.as_ref().is_some_and(|it| !it.is_sent)
     }
 }

@@ -2,6 +2,7 @@
 //! clock, a model derives the actions that are due. The worker must take exactly those, so an action
 //! can be neither early, late, missing nor altered.
 
+mod action;
 mod attempt;
 mod output;
 mod report;
@@ -10,13 +11,13 @@ mod session;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use bytes::Bytes;
 use dtask_core::frame::{Assignment, Hello, LeaderFrame, WorkerFrame};
 use dtask_core::id::Token;
 use dtask_core::spec::StopReason;
-use dtask_core::time::{Instant, Now, Timestamp};
-use dtask_core::worker::{Effect, HandlerSignal, Input, WorkerConfig, WorkerEvent, WorkerExit};
+use dtask_core::time::{Instant, Now};
+use dtask_core::worker::{Effect, Input, WorkerConfig, WorkerExit};
 
+use self::action::{Action, action_of};
 use self::attempt::{AttemptModel, Reader, Stage, StopTimes, Update};
 use self::report::{OwedReport, StopCause};
 use self::session::SessionModel;
@@ -24,29 +25,8 @@ use super::{Verdict, hold};
 
 /// How long a drained worker waits for the leader's last acknowledgments.
 const EXIT_WAIT: Duration = Duration::from_secs(10);
-
-/// An effect, or one element of a frame.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Action {
-    Disconnect,
-    Hello,
-    Heartbeat(u64, Vec<Token>),
-    Draining,
-    Start(Token),
-    Signal(Token, HandlerSignal),
-    AllowOutput(Token, u64),
-    Started(Token, Timestamp),
-    Progress(Token, u8, Box<str>),
-    Save(Token, Bytes),
-    Report(Token),
-    LogSessionStart,
-    LogSessionEnd,
-    LogDismissed,
-    LogDeclined(Token),
-    LogFenced(Token),
-    LogAborted(Token),
-    LogProblem(Token),
-}
+/// The time between two progress messages.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A graceful shutdown.
 #[derive(Debug, Default)]
@@ -76,6 +56,7 @@ pub struct WorkerContract {
     drain: Option<Drain>,
     refusal: Option<Box<str>>,
     watchdog: Option<Instant>,
+    next_progress: Instant,
     /// The actions that the current input requires.
     owed: Vec<Action>,
     /// The assignments whose handlers the current input must start.
@@ -95,6 +76,7 @@ impl WorkerContract {
             drain: config.failure_report.then(Drain::default),
             refusal: None,
             watchdog: None,
+            next_progress: Instant::default(),
             owed: Vec::new(),
             assigned: Vec::new(),
             config,
@@ -326,10 +308,19 @@ impl WorkerContract {
             drain.announced_by = heartbeat;
             self.owed.push(Action::Draining);
         }
+        let sends_progress = self.progress_due().is_some_and(|due| now >= due);
+        if sends_progress {
+            self.next_progress = now + PROGRESS_INTERVAL;
+        }
         for attempt in self.attempts.values_mut() {
-            attempt.take_messages(now, heartbeat.is_some(), &mut self.owed);
+            attempt.take_messages(now, sends_progress, &mut self.owed);
         }
         self.owed.extend(heartbeat.map(|seq| Action::Heartbeat(seq, tokens(&self.attempts))));
+    }
+
+    fn progress_due(&self) -> Option<Instant> {
+        let has_unsent = self.attempts.values().any(AttemptModel::has_unsent_progress);
+        (has_unsent && self.session.is_open()).then_some(self.next_progress)
     }
 
     /// How the worker must exit now, if at all.
@@ -440,10 +431,9 @@ impl WorkerContract {
             }
             WorkerFrame::Draining => taken.push(Action::Draining),
             WorkerFrame::Save { token, data } => taken.push(Action::Save(*token, data.clone())),
-            WorkerFrame::Progress(list) => taken.extend(
-                list.iter()
-                    .map(|(token, it)| Action::Progress(*token, it.percent, it.note.clone())),
-            ),
+            WorkerFrame::Progress(list) => taken.extend(list.iter().map(|(token, it)| {
+                Action::Progress(*token, it.percent, it.note.clone(), it.data.clone())
+            })),
             // S28 checks the content at its reader.
             WorkerFrame::Output { token, offset, data, end: false, attached: None } => {
                 self.set_follower(*token, Some(offset + data.len() as u64));
@@ -468,7 +458,8 @@ impl WorkerContract {
             .drain
             .as_ref()
             .and_then(|drain| drain.exit_at.or(drain.deadline.filter(|_| !drain.has_interrupted)));
-        let attempts = self.attempts.values().filter_map(|it| it.due(&self.times));
+        let attempts =
+            self.attempts.values().filter_map(|it| it.due(&self.times)).chain(self.progress_due());
         let Some(due) = attempts.chain(self.session.due()).chain(drain).min() else {
             return Ok(());
         };
@@ -480,16 +471,4 @@ impl WorkerContract {
 
 fn tokens(attempts: &BTreeMap<Token, AttemptModel>) -> Vec<Token> {
     attempts.keys().copied().collect()
-}
-
-fn action_of(event: &WorkerEvent) -> Action {
-    match event {
-        WorkerEvent::SessionStarted { .. } => Action::LogSessionStart,
-        WorkerEvent::SessionEnded { .. } => Action::LogSessionEnd,
-        WorkerEvent::Fenced { token } => Action::LogFenced(*token),
-        WorkerEvent::Aborted { token } => Action::LogAborted(*token),
-        WorkerEvent::Dismissed => Action::LogDismissed,
-        WorkerEvent::Declined { token, .. } => Action::LogDeclined(*token),
-        WorkerEvent::Problem(problem) => Action::LogProblem(problem.token),
-    }
 }

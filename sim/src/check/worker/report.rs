@@ -1,7 +1,7 @@
 //! The report that a worker owes for an attempt, derived from what its handler produced (P7.6, P7.8).
 
 use bytes::Bytes;
-use dtask_core::frame::AttemptReport;
+use dtask_core::frame::{AttemptReport, Progress};
 use dtask_core::id::Token;
 use dtask_core::limits::{
     ERROR_BYTES_MAX, OUTPUT_TAIL_BYTES_MAX, RESULT_BYTES_MAX, SAVED_BYTES_MAX,
@@ -62,6 +62,8 @@ impl OwedReport {
             again_after_ms: None,
             saved: None,
             retry_after_ms: None,
+            retry_exactly: false,
+            progress: None,
             not_started: true,
         };
         Self { fields, error: Box::default(), explanation: Some("worker") }
@@ -75,6 +77,7 @@ impl OwedReport {
         exit: &HandlerExit,
         stop: Option<StopCause>,
         saved: Option<Bytes>,
+        progress: Option<Progress>,
     ) -> Self {
         let (mut outcome, mut explanation, mut retryable) = match stop {
             Some(cause) if !exit.conclusive => {
@@ -111,6 +114,10 @@ impl OwedReport {
                 .retry_after
                 .filter(|_| outcome == AttemptOutcome::Failed)
                 .map(millis),
+            retry_exactly: exit.retry_exactly
+                && exit.retry_after.is_some()
+                && outcome == AttemptOutcome::Failed,
+            progress: progress.map(Box::new),
             not_started: false,
             ..Self::declined(token, now, StopCause::Cancel).fields
         };

@@ -55,7 +55,7 @@ fn run_round(solo: &mut Solo, round: u64, names: u64) -> Verdict {
     hold!("L16", started.len() as u64 == TASKS, "{} runs start in round {round}", started.len());
     for (number, hello) in (0..WORKERS).map(|it| (it, worker(it))) {
         let own = || started.iter().map(|it| &it.1).filter(|it| it.kind == hello.kinds[0]);
-        let progress = own().map(|it| (it.token, Progress { percent: 1, note: "".into() }));
+        let progress = own().map(|it| (it.token, Progress::new(1, "")));
         solo.send(SessionId(hello.instance.0), WorkerFrame::Progress(progress.collect()))?;
         // The other workers disconnect with their attempts, whose leases then expire.
         own().filter(|_| number % 4 < 2).try_for_each(|attempt| solo.finish(attempt))?;

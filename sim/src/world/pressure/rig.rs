@@ -96,6 +96,8 @@ pub(super) fn report(token: Token, outcome: AttemptOutcome) -> AttemptReport {
         again_after_ms: None,
         saved: None,
         retry_after_ms: None,
+        retry_exactly: false,
+        progress: None,
         not_started: false,
     }
 }

@@ -167,6 +167,7 @@ impl Source for TaskRows<'_> {
             task_id: self.task.id.clone(),
             incarnation: self.task.serial,
             queue: Box::default(),
+            kind: Box::default(),
             view: view.clone(),
             payload: OwnPayload::Unrecorded,
         });

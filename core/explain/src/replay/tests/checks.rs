@@ -138,6 +138,8 @@ fn trace_contains_no_free_text() {
         error: TEXT,
         tail: bytes,
         again_after_ms: None,
+        retry_exactly: false,
+        progress: None,
     };
     let (name, payload, skipped) = (TEXT, bytes, None);
     let update =

@@ -199,6 +199,8 @@ impl History {
             opened_at: at(opened),
             started_at: Some(at(opened)),
             finished_at: Some(at(end)),
+            progress: None,
+            retry_delay_ms: None,
         };
         let (task_id, incarnation, queue) = (self.task.id.clone(), 7, "reports".into());
         self.attempts.push(AttemptRow { number, task_id, incarnation, run, queue, view });
@@ -232,7 +234,15 @@ impl History {
             finished_at: end.map(at),
         };
         let (task_id, queue, payload) = (self.task.id.clone(), "".into(), OwnPayload::Unrecorded);
-        self.runs.push(RunRow { number, task_id, incarnation: 7, queue, view, payload });
+        self.runs.push(RunRow {
+            number,
+            task_id,
+            incarnation: 7,
+            queue,
+            kind: "".into(),
+            view,
+            payload,
+        });
         &mut self.runs.last_mut().expect("it was just added").view
     }
 

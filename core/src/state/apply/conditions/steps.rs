@@ -206,6 +206,8 @@ impl State {
             error: &error,
             tail: tail.as_bytes(),
             again_after_ms: None,
+            retry_exactly: false,
+            progress: None,
         };
         // The attempt is open, so this cannot be refused.
         let _ = self.close_open(slot, &close, changes);

@@ -33,6 +33,7 @@ fn run(task: &TaskRow, run: u32) -> RunRow {
         task_id: task.view.id.clone(),
         incarnation: task.view.serial,
         queue: "".into(),
+        kind: Box::default(),
         view: RunView {
             run: RunNumber(run),
             cause: RunCause::Schedule,

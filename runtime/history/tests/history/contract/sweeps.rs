@@ -42,6 +42,7 @@ pub(crate) async fn sweep_deletes_only_expired_rows<B: Backend>() {
             task_id: third.id.clone(),
             incarnation: 3,
             queue: "default".into(),
+            kind: Box::default(),
             view,
         });
     }
@@ -87,6 +88,7 @@ pub(crate) async fn default_retention_spares_own_retentions_and_earlier_history<
                 task_id: task.view.id.clone(),
                 incarnation: task.view.serial,
                 queue: "default".into(),
+                kind: Box::default(),
                 view: RunView { run: RunNumber(run), finished_at: Some(at(second)), ..last },
             });
         }

@@ -253,9 +253,14 @@ pub(crate) async fn database_without_wait_rows_is_readable_and_migrates<B: Backe
         "DROP TABLE dtask_waits",
         "DROP INDEX dtask_audit_by_act",
         "ALTER TABLE execution_logs DROP COLUMN ready_at",
+        "ALTER TABLE execution_logs DROP COLUMN details",
         "ALTER TABLE dtask_audit DROP COLUMN before",
         "ALTER TABLE dtask_audit DROP COLUMN after",
-        format!("DELETE FROM {} WHERE description = 'waits'", B::MIGRATIONS_TABLE).leak(),
+        format!(
+            "DELETE FROM {} WHERE description IN ('waits', 'attempt details')",
+            B::MIGRATIONS_TABLE
+        )
+        .leak(),
     ] {
         db.backend.execute(statement).await;
     }

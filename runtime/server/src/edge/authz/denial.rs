@@ -72,12 +72,17 @@ impl RequestContext {
 
     /// Fails unless the caller may pause or limit a whole queue.
     pub(crate) fn check_queue(&self, queue: &str) -> Result<(), ApiError> {
+        self.check_whole_queue("changing", queue)
+    }
+
+    /// Fails unless the caller may access all tasks of a queue. `action` names the request.
+    pub(crate) fn check_whole_queue(&self, action: &str, queue: &str) -> Result<(), ApiError> {
         let Some(holder) = self.scoped_token() else { return Ok(()) };
         if !holder.grant.covers_queue(queue) {
             return Err(out_of_scope(holder, &format!("it does not allow queue {queue:?}")));
         }
         if !holder.grant.scoped_kinds().is_empty() {
-            let why = format!("changing queue {queue:?} needs a token that allows all task types");
+            let why = format!("{action} queue {queue:?} needs a token that allows all task types");
             return Err(out_of_scope(holder, &why));
         }
         Ok(())

@@ -40,6 +40,16 @@ impl RequestContext {
         ))
     }
 
+    /// Returns the queue filter for a stream of events, which is the namespace by default.
+    pub(crate) fn restrict_events(&self, queue: String) -> Result<Option<String>, ApiError> {
+        let queue = Some(queue).filter(|name| !name.is_empty()).or_else(|| self.all_queues());
+        let Some(holder) = self.scoped_token() else { return Ok(queue) };
+        if queue.as_ref().is_some_and(|name| holder.grant.covers_queue(name)) {
+            return Ok(queue);
+        }
+        Err(out_of_scope(holder, "filter the events by a queue that the token allows"))
+    }
+
     /// Whether a search by id prefix could match tasks outside the caller's scope.
     pub(crate) fn prefix_may_exceed_scope(&self) -> bool {
         self.scoped_token().is_some_and(|it| {

@@ -4,6 +4,7 @@ use dtask_proto::v1::{self, TaskStatus};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 
+use super::http::call;
 use super::nodes::{TestCluster, submit, task};
 
 /// Reads a node's server-sent events up to the first for which `last` is true.
@@ -69,5 +70,28 @@ async fn grpc_streams_the_same_events() {
     let first =
         stream.expect("it has history").into_inner().message().await.expect("the stream continues");
     assert_eq!(first.expect("it has not ended").events.first(), Some(last));
+    cluster.stop_all().await;
+}
+
+#[tokio::test]
+async fn events_are_filtered_by_queue_within_a_namespace() {
+    let cluster = TestCluster::start(1, None);
+    cluster.leader().await;
+    let shop = "DTask-Namespace: shop\r\n";
+    for (id, queue, headers) in [("a", "mail", ""), ("b", "sms", shop), ("c", "mail", shop)] {
+        let task = serde_json::json!({"id": id, "type": "send", "queue": queue, "every": "1h"});
+        call(&cluster, 0, "POST /v1/tasks", headers, &task.to_string()).await;
+    }
+    call(&cluster, 0, "POST /v1/tasks/c/trigger", shop, "").await;
+    let seen = async |query: &str, headers: &str| {
+        let head = format!("?after=0{query} HTTP/1.1\r\n{headers}Host: localhost");
+        let events = follow(&cluster, 0, &head, |event| event.run.is_some()).await;
+        let names = events.iter().map(|it| format!("{} {} {}", it.task_id, it.queue, it.r#type));
+        Vec::from_iter(names.collect::<std::collections::BTreeSet<_>>())
+    };
+    assert_eq!(seen("&queue=mail", shop).await, ["c mail send"]);
+    assert_eq!(seen("", shop).await, ["b sms send", "c mail send"]);
+    assert_eq!(seen("&queue=shop/mail", "").await, ["shop/c shop/mail send"]);
+    assert_eq!(call(&cluster, 0, "GET /v1/events?queue=a%20b", "", "").await.status, 400);
     cluster.stop_all().await;
 }

@@ -13,6 +13,7 @@ mod http;
 mod lists;
 mod nodes;
 mod overview;
+mod queue_counts;
 mod reruns;
 mod resends;
 mod retries;

@@ -161,6 +161,11 @@ impl TestCluster {
         .await
     }
 
+    /// Waits until node `at` has applied the raise to feature level 3.
+    pub(super) async fn reach_level_3(&self, at: usize) {
+        self.until("level 3", async || (self.view(at).await.level >= 3).then_some(())).await;
+    }
+
     /// L5: every node has applied the same index with the same digest.
     pub(super) async fn converge(&self) {
         self.until("all nodes agree", async || {
@@ -194,6 +199,7 @@ impl TestCluster {
     /// - `hello`, which writes to its log
     /// - `echo`, which returns its payload and time zone
     /// - `clock`, which returns its fire time and time zone
+    /// - `reports`, which reports progress, and asks for a retry after 1 ms in its first attempt
     /// - `stays`, which runs until it is stopped
     pub(super) fn worker(&self) -> oneshot::Sender<()> {
         let (stop, stopping) = oneshot::channel::<()>();
@@ -217,6 +223,16 @@ impl TestCluster {
                 all.function("clock", async |task: dtask_worker::TaskHandle| {
                     let it = &task.assignment;
                     Ok(format!("{} {}", it.scheduled_for.as_micros(), it.timezone).into())
+                })
+            })
+            .and_then(|all| {
+                all.function("reports", async |task: dtask_worker::TaskHandle| {
+                    let attempt = task.assignment.attempt;
+                    task.progress(1, "first").await;
+                    task.progress_with_data(100, "last", &format!("[{attempt}]")).await?;
+                    let again =
+                        dtask_worker::TaskError::retry_after("busy", Duration::from_millis(1));
+                    if attempt == 1 { Err(again) } else { Ok(bytes::Bytes::new()) }
                 })
             })
             .and_then(|all| {

@@ -1,6 +1,7 @@
 //! Tests of draining a worker, and of progress reports.
 
 use dtask_proto::v1;
+use serde_json::json;
 
 use super::http::call;
 use super::nodes::{TestCluster, submit, task};
@@ -56,9 +57,45 @@ async fn every_node_reports_the_progress_of_a_running_attempt() {
         let alone = async || (get(node, &path).await["progress"]["note"] == "rows").then_some(());
         cluster.until("it is told alone", alone).await;
     }
+    cluster.reach_level_3(0).await;
     let cancel = v1::CancelTaskRequest { id: "long".into(), ..Default::default() };
     client.cancel_task(cancel).await.expect("it runs");
     let ended = async || Some(listed(0).await).filter(|it| it["status"] == "cancelled");
-    assert!(cluster.until("it ends", ended).await["progress"].is_null());
+    assert_eq!(cluster.until("it ends", ended).await["progress"]["percent"], 40);
+    cluster.stop_all().await;
+}
+
+#[tokio::test]
+async fn each_attempt_keeps_its_last_progress_and_an_exact_delay_shortens_the_backoff() {
+    let cluster = TestCluster::start(1, None);
+    let _worker = cluster.worker();
+    cluster.reach_level_3(0).await;
+    let slow = v1::TaskSpec { backoff_base: Some(3_600_000), ..task("a", "reports") };
+    submit(&mut cluster.tasks(0).await, slow).await;
+    let get = async |path: &str| call(&cluster, 0, &format!("GET {path}"), "", "").await.body;
+    let done = async || (get("/v1/tasks/a").await["status"] == "succeeded").then_some(());
+    cluster.until("the retry succeeds", done).await;
+    let stored = async || (cluster.view(0).await.history_lag == 0).then_some(());
+    cluster.until("the task leaves memory", stored).await;
+    let list = get("/v1/executions?view=brief").await;
+    for attempt in 1..=2 {
+        let progress = &list["executions"][attempt - 1]["progress"];
+        assert_eq!((&progress["note"], &progress["data"]), (&json!("last"), &json!([attempt])));
+    }
+    assert_eq!(get("/v1/tasks/a/wait").await["execution"]["progress"]["data"], json!([2]));
+    cluster.stop_all().await;
+}
+
+#[tokio::test]
+async fn below_level_3_progress_ends_with_its_attempt_and_the_backoff_applies() {
+    let cluster = TestCluster::start_held(1, None, Some(2));
+    let _worker = cluster.worker();
+    let slow = v1::TaskSpec { backoff_base: Some(3_600_000), ..task("a", "reports") };
+    submit(&mut cluster.tasks(0).await, slow).await;
+    let get = async |path: &str| call(&cluster, 0, &format!("GET {path}"), "", "").await.body;
+    let first = async || get("/v1/tasks/a/executions").await["executions"][0].clone();
+    let failed = async || Some(first().await).filter(|it| it["status"] == "failed");
+    assert!(cluster.until("it fails", failed).await["progress"].is_null());
+    assert_eq!(get("/v1/tasks/a").await["wait"]["code"], "backoff");
     cluster.stop_all().await;
 }

@@ -2,6 +2,7 @@
 
 pub(super) mod backup;
 mod capacity;
+mod finished;
 mod members;
 mod queues;
 mod settings;

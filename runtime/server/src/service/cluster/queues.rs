@@ -36,9 +36,11 @@ impl Api {
         request: v1::GetQueueRequest,
     ) -> Result<v1::Queue, ApiError> {
         check_queue(&request.name)?;
+        let finished = self.finished_counts(&request).await?;
         let only = Some(request.name.into());
         let queue = self.ask_local(Request::Queues { only, stale: false }).await?;
-        Ok(describe(queue, self.list_workers(false).await.ok().as_ref()))
+        let queue = describe(queue, self.list_workers(false).await.ok().as_ref());
+        Ok(v1::Queue { finished, ..queue })
     }
 
     pub(in crate::service) async fn pause_queue(

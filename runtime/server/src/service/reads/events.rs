@@ -5,12 +5,15 @@ use std::time::Duration;
 
 use dtask_client::api::{ApiError, Reason};
 use dtask_core::limits::TOKEN_EVENTS_MAX;
+use dtask_core::namespace;
+use dtask_core::spec::draft::check_name;
 use dtask_proto::v1;
 use prost::Message as _;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::sleep;
 use tonic::Code;
 
+use crate::convert::spec::invalid_fields;
 use crate::service::Api;
 
 /// The most event streams on one port. Each polls the database 10 times per second.
@@ -23,6 +26,8 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 pub struct EventReader {
     api: Api,
     after: u64,
+    /// A queue, or a pattern such as `shop/*`. `None` selects all events.
+    queue: Option<String>,
     /// The client must first be told that it has missed events.
     missed: bool,
     /// The port's permit, and the token's.
@@ -32,8 +37,13 @@ pub struct EventReader {
 impl Api {
     pub async fn watch_events(
         &self,
-        request: v1::WatchEventsRequest,
+        mut request: v1::WatchEventsRequest,
     ) -> Result<EventReader, ApiError> {
+        self.qualify(&mut [&mut request.queue]);
+        if !request.queue.is_empty() && namespace::wildcard_prefix(&request.queue).is_none() {
+            check_name("queue", &request.queue).map_err(|wrong| invalid_fields(&[wrong]))?;
+        }
+        let queue = self.context.restrict_events(request.queue)?;
         if self.history.is_none() {
             return Err(ApiError::no_history());
         }
@@ -58,7 +68,7 @@ impl Api {
             (Some(seen), Ok(_) | Err(_)) => (seen, false),
             (None, last) => (last?, false),
         };
-        Ok(EventReader { api: self.clone(), after, missed, _permits: (permit, own) })
+        Ok(EventReader { api: self.clone(), after, queue, missed, _permits: (permit, own) })
     }
 }
 
@@ -76,7 +86,7 @@ impl EventReader {
         loop {
             match self.poll().await {
                 Ok(Some(events)) if events.is_empty() => {}
-                Ok(Some(events)) => return v1::WatchEventsResponse { events },
+                Ok(Some(events)) => return self.api.localize(v1::WatchEventsResponse { events }),
                 Ok(None) => sleep(POLL_INTERVAL).await,
                 Err(HistoryDown) => sleep(RETRY_DELAY).await,
             }
@@ -94,6 +104,10 @@ impl EventReader {
         let stored = v1::WatchEventsResponse::decode(changes.events).map_err(|_| HistoryDown)?;
         let mut events = stored.events;
         events.retain(|event| event.cursor > self.after);
+        if let Some(queue) = &self.queue {
+            events = of_queue(events, queue);
+            events.retain(|it| it.missed || self.api.context.may_see(&it.queue, &it.r#type));
+        }
         if changes.first > self.after + 1 {
             events.insert(0, missed_up_to(changes.first - 1));
         }
@@ -102,8 +116,29 @@ impl EventReader {
     }
 }
 
+/// Selects a queue's events from one transaction. A leader of version 0.2.0 or older stored no
+/// queues, so its events count as missed.
+fn of_queue(mut events: Vec<v1::Event>, queue: &str) -> Vec<v1::Event> {
+    if let Some(last) = events.last().filter(|last| last.queue.is_empty()) {
+        return vec![missed_up_to(last.cursor)];
+    }
+    events.retain(|event| namespace::matches(queue, &event.queue));
+    events
+}
+
 fn missed_up_to(cursor: u64) -> v1::Event {
     v1::Event { cursor, missed: true, ..v1::Event::default() }
 }
 
 struct HistoryDown;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn filter_reports_events_without_a_queue_as_missed() {
+        let old = |cursor| v1::Event { cursor, task_id: "a".into(), ..v1::Event::default() };
+        assert_eq!(of_queue(vec![old(4), old(5)], "mail"), [missed_up_to(5)]);
+    }
+}

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use dtask_proto::v1::{self, ExecutionStatus};
 
 use super::one::DETAILS_MAX;
+use crate::convert::views;
 use crate::service::{Api, op};
 
 type ByExecution = BTreeMap<u64, v1::Progress>;
@@ -21,20 +22,17 @@ impl Api {
             self.leaders_progress(id).await
         };
         let Some(mut known) = known else { return };
-        for execution in all {
+        for execution in all.iter_mut().filter(|it| it.status() == ExecutionStatus::Running) {
             execution.progress = known.remove(&execution.id);
         }
     }
 
     async fn local_progress(&self, id: &str) -> Option<ByExecution> {
-        let each = self.live(id, true).await.ok()??.progress.into_iter().map(|it| {
-            let (percent, note) = (it.percent.into(), it.note.into());
-            (
-                it.token.0,
-                v1::Progress { percent, note, at: it.at.as_micros(), ..Default::default() },
-            )
-        });
-        Some(each.collect())
+        let live = self.live(id, true).await.ok()??;
+        // An attempt may have finished since it was read.
+        let finished = live.attempts.into_iter().filter_map(|it| Some((it.token, *it.progress?)));
+        let each = live.progress.into_iter().chain(finished);
+        Some(each.map(|(token, view)| (token.0, views::progress(view))).collect())
     }
 
     /// The request is a stale read, so the leader does not forward it again.

@@ -201,6 +201,7 @@ impl Source for Rows<'_> {
             task_id: task.id.clone(),
             incarnation: task.serial,
             queue: task.profile.queue.clone(),
+            kind: task.profile.kind.clone(),
             view: view.clone(),
             payload: OwnPayload::Unrecorded,
         });
