@@ -230,6 +230,7 @@ impl RestoreBaseline {
             && (known.serial, restored.revision_of(task)) == (serial, 1)
         {
             let most = (known.profile.retry.max_retries + interrupted).max(known_run.attempts) + 1;
+            let most = most + known.profile.conditions().lost_retries.unwrap_or(0) as u16;
             hold!("S14", *attempt <= most, "{id} starts attempt {attempt} of at most {most}");
         }
         Ok(())

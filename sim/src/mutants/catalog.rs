@@ -17,8 +17,6 @@ macro_rules! catalog {
 }
 
 catalog! {
-    CancelSkipsHook: "A cancelled run gets no `on_finish` hook.",
-    RerunIgnoresUniqueKey: "A finished task runs again while another task holds its unique key.",
     // Raft and storage
     FollowerRepliesBeforeFsync: "A follower or candidate sends messages before its log is durable.",
     VoteNotPersisted: "A node does not write its vote to disk.",
@@ -51,6 +49,7 @@ catalog! {
     DelayedFirstTryRunsAgain: "A first try that its evicted resend overtook runs again.",
     EvictedResendRunsAgain: "A marked resend of an evicted id is accepted without a history check.",
     RequestIdForgotten: "A repeated request with an idempotency key executes again.",
+    RerunIgnoresUniqueKey: "A finished task runs again while another task holds its unique key.",
     StaleRevisionAccepted: "An update applies although the task has a newer revision.",
     LastRevokeNotEnforced: "A node keeps accepting the last access token after its revocation.",
     FullKeyNotReported: "A run that waits for its concurrency key shows another wait reason.",
@@ -75,6 +74,7 @@ catalog! {
     DebouncedRetrySurvives: "A debounced task is retried after a newer one has started.",
     CheckpointLost: "A checkpoint does not reach the next attempt.",
     EveryFailureNotifies: "Every failure of a streak creates a notification.",
+    CancelSkipsHook: "A cancelled run gets no `on_finish` hook.",
 
     // History and disaster recovery
     HistoryBacklogUnbounded: "The history backlog grows beyond its limit.",

@@ -15,10 +15,10 @@ use dtask_core::id::{Incarnation, NodeId, RunNumber, Serial, Token};
 use dtask_core::member::NodeInfo;
 use dtask_core::spec::steps::{self, StepTask, WorkflowStep};
 use dtask_core::spec::{
-    Backoff, Conditions, Debounce, DstFold, DstGap, ExcludedDate, Misfire, NewTask, NotifyEvent,
-    NotifyTargets, OnFailure, Overlap, Profile, QuotasUpdate, Rate, Recurrence, RecurrenceRule,
-    RetryPolicy, Schedule, ScheduleDetails, SettingsUpdate, StrictDedup, TaskMetadata,
-    TraceContext, UpstreamResult, WorkerRequirements,
+    Backoff, Conditions, Debounce, DstFold, DstGap, ExcludedDate, Hooks, Misfire, NewTask,
+    NotifyEvent, NotifyTargets, OnFailure, Overlap, Profile, QuotasUpdate, Rate, Recurrence,
+    RecurrenceRule, RetryPolicy, Schedule, ScheduleDetails, SettingsUpdate, StrictDedup,
+    TaskMetadata, TraceContext, UpstreamResult, WorkerRequirements,
 };
 use dtask_core::state::view::TaskStatus;
 use dtask_core::state::{Command, LimitsPatch, MissedFires, Patch, RerunKind, RunInput};
@@ -187,12 +187,14 @@ cover! {
         Conditions {
             queue_timeout_ms, deadline_ms, at_most_once, needs, after, on_failure, notify,
             late_after_ms, retain_ms, no_default_notify,
-            unique: _, unique_for_ms: _, hooks: _, hook_retries: _, lost_retries: _,
+            unique, unique_for_ms, hooks, hook_retries, lost_retries,
         } => [
             queue_timeout_ms, deadline_ms, at_most_once, needs, after, on_failure, notify,
-            late_after_ms, retain_ms, no_default_notify
+            late_after_ms, retain_ms, no_default_notify,
+            unique, unique_for_ms, hooks, hook_retries, lost_retries
         ],
     }
+    Hooks { Hooks { on_finish, on_failure, queue } => [on_finish, on_failure, queue], }
     WorkerRequirements {
         WorkerRequirements { require, prefer, extra_slots: more_slots, broadcast }
             => [require, prefer, more_slots, broadcast],

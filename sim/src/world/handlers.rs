@@ -8,6 +8,7 @@ use dtask_core::frame::{Assignment, Pipe, Progress};
 use dtask_core::id::Token;
 use dtask_core::limits;
 use dtask_core::rng::mix;
+use dtask_core::spec::defaults;
 use dtask_core::worker::{HandlerExit, HandlerSignal, Input};
 
 use super::World;
@@ -78,7 +79,9 @@ impl World {
         let length = log_uniform(rng, 1_000, most.max(1_000));
         let length = if assignment.payload == FILL { FILL_MICROS } else { length };
         let fails = !healed && rng.chance(config.worker.fail_permille, 1_000);
-        let hangs = !healed && rng.chance(config.worker.hang_permille, 1_000);
+        // A hook has the default timeout, which is longer than a seed.
+        let may_hang = !healed && assignment.run_timeout_ms < defaults::RUN_TIMEOUT_MS;
+        let hangs = may_hang && rng.chance(config.worker.hang_permille, 1_000);
         let mut ending = if fails {
             let exit_code = Some(1 + rng.below(3) as i32);
             let again_after = polls.then(|| Duration::from_micros(length));

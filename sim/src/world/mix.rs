@@ -19,6 +19,9 @@ pub enum Feature {
     After,
     Workflow,
     Broadcast,
+    Hooks,
+    Unique,
+    LostRetries,
     Labels,
     Slots,
 }
@@ -43,6 +46,8 @@ impl Mix {
         // These keep a task from running when no worker fits, which hides its other features.
         odds[Feature::Labels as usize] /= 2;
         odds[Feature::Slots as usize] /= 2;
+        // A hook doubles the cost of each run of a schedule.
+        odds[Feature::Hooks as usize] /= 2;
         Self { is_dense, odds }
     }
 

@@ -1,12 +1,13 @@
 //! Draws the specs that clients submit, and edits of them. Every spec is one that the API accepts.
 
 use bytes::Bytes;
+use dtask_core::member::LEVEL_3;
 use dtask_core::rng::Rng;
 use dtask_core::spec::conditions::KEEP_FOREVER;
 use dtask_core::spec::steps::{self, StepTask, WorkflowStep};
 use dtask_core::spec::{
-    Backoff, Conditions, Debounce, Misfire, NewTask, NotifyEvent, OnFailure, Overlap, Profile,
-    RecurrenceRule, RetryPolicy, Schedule, TaskMetadata, TraceContext, WorkerRequirements,
+    Backoff, Conditions, Debounce, Hooks, Misfire, NewTask, NotifyEvent, OnFailure, Overlap,
+    Profile, RecurrenceRule, RetryPolicy, Schedule, TaskMetadata, TraceContext, WorkerRequirements,
 };
 use dtask_core::time::Timestamp;
 use dtask_core::{limits, namespace};
@@ -26,6 +27,8 @@ pub(super) struct Specs<'a> {
     pub(super) config: &'a Config,
     /// The replicated time, around which due times are drawn.
     pub(super) now: Timestamp,
+    /// The cluster's feature level.
+    pub(super) level: u32,
 }
 
 impl Specs<'_> {
@@ -44,6 +47,12 @@ impl Specs<'_> {
         conditions.retain_ms = self.has(Feature::Retain).then(|| draw_retention(self.rng));
         (conditions.after, conditions.on_failure) = (after, pick(self.rng, &OnFailure::ALL));
         self.draw_notifications(&mut conditions);
+        self.draw_hooks(namespace::of(&id), &mut conditions);
+        if self.has_at_level_3(Feature::Unique) {
+            conditions.unique = Some(pick(self.rng, &self.config.names.keys).into());
+            conditions.unique_for_ms =
+                self.rng.chance(1, 2).then(|| log_uniform(self.rng, 100, 20_000));
+        }
         let mut profile = Profile {
             kind: pick(self.rng, &self.config.names.kinds).into(),
             queue: queue.into(),
@@ -87,7 +96,7 @@ impl Specs<'_> {
         for _ in 0..count {
             let profile = &mut task.profile;
             let has_table = *profile.kind == *steps::KIND || *new.kind == *steps::KIND;
-            match self.rng.below(26) {
+            match self.rng.below(30) {
                 0..=4 if has_table => {
                     (task.payload, profile.kind) = (other.payload.clone(), new.kind.clone());
                 }
@@ -112,6 +121,14 @@ impl Specs<'_> {
                 // An update must refuse other upstream tasks (P18.6).
                 19 if self.rng.chance(1, 3) => own.after.clear(),
                 19 => own.on_failure = pick(self.rng, &OnFailure::ALL),
+                20 | 21 => {
+                    (own.hooks, own.hook_retries) = (wanted.hooks.clone(), wanted.hook_retries)
+                }
+                22 => own.lost_retries = wanted.lost_retries,
+                // An update must refuse another unique key (P8.8).
+                23 => {
+                    (own.unique, own.unique_for_ms) = (wanted.unique.clone(), wanted.unique_for_ms)
+                }
                 _ => schedules::edit(self.rng, &mut task.schedule, self.now),
             }
         }
@@ -125,6 +142,7 @@ impl Specs<'_> {
         if let Schedule::Recurring(recurrence) = &mut task.schedule {
             (task.profile.debounce, task.trace) = Default::default();
             conditions.after.clear();
+            (conditions.unique, conditions.unique_for_ms) = (None, None);
             // A schedule whose runs need several slots would keep workers from filling (L14).
             conditions.needs.extra_slots = 0;
             if (recurrence.misfire, recurrence.overlap) == (Misfire::FireAll, Overlap::Skip) {
@@ -153,6 +171,9 @@ impl Specs<'_> {
         if conditions.after.is_empty() {
             conditions.on_failure = OnFailure::default();
         }
+        if conditions.at_most_once {
+            conditions.lost_retries = conditions.lost_retries.map(|_| 0);
+        }
         conditions.after.sort_unstable();
         conditions.after.dedup();
         task.profile.debounce = task.profile.debounce.filter(|_| !task.profile.key.is_empty());
@@ -163,6 +184,11 @@ impl Specs<'_> {
 
     fn has(&mut self, feature: Feature) -> bool {
         self.config.mix.has(self.rng, feature)
+    }
+
+    /// A cluster below level 3 refuses the whole task, so it rarely gets such a feature.
+    fn has_at_level_3(&mut self, feature: Feature) -> bool {
+        self.has(feature) && (self.level >= LEVEL_3 || self.rng.chance(1, 16))
     }
 
     fn duration_if(&mut self, feature: Feature) -> Option<u64> {
@@ -222,6 +248,20 @@ impl Specs<'_> {
         conditions.late_after_ms = has_late.then(|| log_uniform(self.rng, 1_000, 10_000));
     }
 
+    /// Draws the hooks of a task in the namespace `home`.
+    fn draw_hooks(&mut self, home: &str, conditions: &mut Conditions) {
+        if !self.has_at_level_3(Feature::Hooks) {
+            return;
+        }
+        let (rng, names) = (&mut *self.rng, self.config.names);
+        let kinds = Vec::from_iter(names.kinds.into_iter().filter(|kind| *kind != "exec"));
+        let [on_finish, on_failure] = pick(rng, &[[true, false], [false, true], [true, true]])
+            .map(|is_set| is_set.then(|| pick(rng, &kinds).into()));
+        let queue = rng.chance(1, 3).then(|| names.queue_for(rng, home).into());
+        conditions.hooks = Hooks { on_finish, on_failure, queue };
+        conditions.hook_retries = rng.chance(1, 2).then(|| rng.below(3) as u32);
+    }
+
     /// Draws the conditions that a step can have as well as a task.
     fn step_conditions(&mut self, is_one_off: bool) -> Conditions {
         let mut needs = WorkerRequirements::default();
@@ -232,9 +272,12 @@ impl Specs<'_> {
         if is_one_off && self.has(Feature::Slots) {
             needs.extra_slots = 1 + self.rng.below(3) as u32;
         }
+        let at_most_once = self.has(Feature::AtMostOnce);
+        let has_lost_retries = self.has_at_level_3(Feature::LostRetries) && !at_most_once;
         Conditions {
             queue_timeout_ms: self.duration_if(Feature::QueueTimeout),
-            at_most_once: self.has(Feature::AtMostOnce),
+            at_most_once,
+            lost_retries: has_lost_retries.then(|| self.rng.below(3) as u32),
             needs,
             ..Conditions::default()
         }

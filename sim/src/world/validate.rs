@@ -3,7 +3,7 @@
 
 use dtask_core::spec::conditions::{KEEP_FOREVER, NO_DEFAULT_NOTIFY, RETAIN_FOREVER};
 use dtask_core::spec::{
-    ConditionsDraft, Debounce, NewTask, RecurrenceRule, Schedule, TaskDraft, steps,
+    ConditionsDraft, Debounce, HooksDraft, NewTask, RecurrenceRule, Schedule, TaskDraft, steps,
 };
 
 /// Panics unless the API accepts `task` and each of its steps, and leaves their fields unchanged.
@@ -45,11 +45,15 @@ fn assert_accepted(task: &NewTask) {
         owner: &profile.about.owner,
         tags: profile.about.tags.iter().map(|(name, value)| (&**name, &**value)).collect(),
         conditions: ConditionsDraft {
-            unique: "",
-            unique_for_ms: None,
-            hooks: Default::default(),
-            hook_retries: None,
-            lost_retries: None,
+            unique: conditions.unique.as_deref().unwrap_or(""),
+            unique_for_ms: conditions.unique_for_ms.map(millis),
+            hooks: HooksDraft {
+                on_finish: conditions.hooks.on_finish.as_deref().unwrap_or(""),
+                on_failure: conditions.hooks.on_failure.as_deref().unwrap_or(""),
+                queue: conditions.hooks.queue.as_deref().unwrap_or(""),
+            },
+            hook_retries: conditions.hook_retries,
+            lost_retries: conditions.lost_retries,
             queue_timeout_ms: conditions.queue_timeout_ms.map(millis),
             deadline_ms: conditions.deadline_ms.map(millis),
             at_most_once: conditions.at_most_once,

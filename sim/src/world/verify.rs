@@ -292,8 +292,12 @@ impl World {
                         id,
                         serial,
                     )?;
-                    self.promises.s7_accepted_task_is_not_deleted(call.sent_at, id, accepted)?;
                     self.chain.ledger().s66_acceptance_matches(id, accepted)?;
+                    if accepted.holder.is_some() {
+                        self.chain.ledger().s111_reply_names_the_holder(task, accepted)?;
+                        continue;
+                    }
+                    self.promises.s7_accepted_task_is_not_deleted(call.sent_at, id, accepted)?;
                     let before = self.promises.acknowledged(
                         (who, self.at),
                         &task.id,

@@ -164,6 +164,9 @@ impl<'a> Accepted<'a, '_> {
     /// The variants to apply just after the command.
     pub(super) fn after(&self) -> Variants<'a> {
         let (command, name, mut out) = (self.command, text(NAME_BYTES_MAX), Variants::new());
+        if let Applied::Duplicate { .. } = self.answer {
+            return vec![(command.clone(), Some(self.answer))];
+        }
         vary! { out, command,
             Create(it) => (it.name, it.is_resend) = (name, false) => no(IdConflict);
             Create(it) if self.is_thorough

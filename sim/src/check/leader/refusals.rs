@@ -51,6 +51,7 @@ impl Figures {
             let delays = match limit {
                 Limit::Other if what.contains("overloaded") => 100..=100,
                 Limit::Other if what.contains("snapshot") => 200..=200,
+                Limit::Other if what.contains("is being stopped") => 500..=500,
                 Limit::Other => 1_000..=10_000,
                 Limit::HistoryBacklog | Limit::LiveTasks => 1_000..=1_000,
                 Limit::OwnQuota => 10_000..=10_000,

@@ -75,12 +75,15 @@ impl<'a> GrantModel<'a> {
         self.names(kind) || self.names("*") || self.0.kinds.is_empty() && is_implied
     }
 
-    /// Whether the token can cause a task to run, with its notifications.
+    /// Whether the token can cause a task to run, with its notifications and hooks.
     pub(super) fn may_start(self, task: &Profile) -> bool {
         let may_notify = || {
             self.may_start_type("http") && self.has_queue(&notify_queue(self.home().unwrap_or("")))
         };
+        let hooks = &task.conditions().hooks;
         self.sees(task)
+            && hooks.on_finish.iter().chain(&hooks.on_failure).all(|it| self.may_start_type(it))
+            && hooks.queue.iter().all(|queue| self.has_queue(queue))
             && self.may_start_type(&task.kind)
             // Debounce replaces tasks of the same key whatever their types.
             && (task.debounce.is_none() || self.has_all_types())

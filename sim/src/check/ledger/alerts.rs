@@ -6,9 +6,9 @@ use std::time::Duration;
 use dtask_core::api::FailingType;
 
 use dtask_core::limits;
-use dtask_core::member::LEVEL_2;
+use dtask_core::member::{LEVEL_2, LEVEL_3};
 use dtask_core::spec::conditions::KEEP_FOREVER;
-use dtask_core::spec::{NotifyEvent, Overlap};
+use dtask_core::spec::{Hooks, NotifyEvent, Overlap, Profile};
 use dtask_core::state::Fire;
 use dtask_core::time::Timestamp;
 
@@ -88,6 +88,11 @@ impl Results {
     }
 }
 
+pub(super) fn needs_level_3(profile: &Profile) -> bool {
+    let own = profile.conditions();
+    own.unique.is_some() || own.hooks != Hooks::NONE || own.lost_retries.is_some()
+}
+
 impl Ledger {
     /// Classifies a fire time before its run is added. `None` if it affects no streak.
     pub(super) fn classify_skip(&self, fire: &Fire<'_>) -> Option<FireSkip> {
@@ -143,8 +148,12 @@ impl Ledger {
         }
     }
 
-    /// S24: at level 1 no task uses a feature that release 0.1.0 cannot decode.
+    /// S24: no task uses a feature that a node at the cluster's level cannot decode.
     pub(super) fn s24_task_fits_the_level(&self, serial: u64) -> Verdict {
+        if let Some(task) = self.record(serial).filter(|_| self.level < LEVEL_3) {
+            let is_new = self.profiles(&task.profile, task.payload_hash).any(needs_level_3);
+            hold!("S24", !is_new, "{} uses a level 3 feature at level {}", task.id, self.level);
+        }
         if let Some(task) = self.record(serial).filter(|_| self.level < LEVEL_2) {
             let conditions = task.profile.conditions();
             let is_new_url = |(event, url): &(NotifyEvent, Box<str>)| {

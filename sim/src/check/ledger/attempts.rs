@@ -152,7 +152,9 @@ impl Ledger {
             record.profile.retry
         );
         let failed = given_up || policy::fails(record, close);
-        if close.outcome == AttemptOutcome::Interrupted {
+        let is_loss = retried && policy::lost_retries(record, close).is_some();
+        record.flow.losses += u32::from(is_loss);
+        if close.outcome == AttemptOutcome::Interrupted || is_loss {
             record.counted -= 1;
         }
         self.alerts.on_close(serial, retried.then_some((entry.at, record.counted)));

@@ -103,6 +103,11 @@ fn fields(
             "retain",
             if own.retain_ms == Some(0) { plain(Some("forever")) } else { duration(own.retain_ms) },
         ),
+        ("on_finish", list(&own.hooks.on_finish)),
+        ("on_failure", list(&own.hooks.on_failure)),
+        ("hook_queue", list(&own.hooks.queue)),
+        ("hook_retries", plain(own.hook_retries)),
+        ("lost_retries", plain(own.lost_retries)),
     ]);
     fields
 }

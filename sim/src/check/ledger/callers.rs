@@ -185,7 +185,7 @@ impl Ledger {
     }
 
     /// The profiles of a task and of its steps. `payload` is the hash of its payload.
-    fn profiles<'a>(
+    pub(super) fn profiles<'a>(
         &'a self,
         task: &'a Profile,
         payload: u64,

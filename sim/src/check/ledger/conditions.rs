@@ -14,6 +14,7 @@ use dtask_core::time::Timestamp;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::derived::Notification;
+use super::hooks::is_hook;
 use super::steps::{PassedOutcome, WorkflowRun};
 use super::{FinalStatus, Ledger, LedgerEvent, LedgerRecord, RecordKind};
 use crate::check::{Verdict, Violation, hold};
@@ -27,6 +28,8 @@ pub(super) struct ConditionState {
     is_late_notified: bool,
     /// The number of interrupted attempts.
     pub(super) interruptions: u32,
+    /// The number of lost attempts that count against `lost_retries`.
+    pub(super) losses: u32,
     /// The checkpoint with which the latest attempt opened, and each one saved since.
     pub(super) checkpoints: Vec<Vec<u8>>,
     /// The serials of its upstream tasks, each with its outcome once it has finished.
@@ -126,6 +129,7 @@ impl Ledger {
     ) -> Result<Vec<LedgerEvent>, Violation> {
         let mut meanings = Vec::new();
 
+        self.expect_hooks_of_skipped_fires();
         self.check_quotas(state, changes)?;
         self.update_alarms();
         self.time_out_workflows(state);
@@ -143,9 +147,14 @@ impl Ledger {
             let payload = || state.task_view(made).map(|view| view.payload).unwrap_or_default();
             meanings.push(match self.records[&serial].flow.workflow {
                 Some(run) => self.s36_step_is_due(run, serial)?,
+                None if is_hook(&self.records[&serial].id) => {
+                    self.s110_hook_has_a_cause(serial, &payload())?
+                }
                 None => self.s40_notification_has_a_cause(serial, &payload())?,
             });
         }
+        self.s110_no_hook_is_missing()?;
+        self.s111_claims_match(state)?;
         // Only a task that was created or finished since the first pass can change its result.
         if !changes.spawned.is_empty() || !changes.finished.is_empty() {
             self.update_alarms();
@@ -226,6 +235,7 @@ impl Ledger {
         let of = self.enter_step(&view.id, serial);
         let payload_hash = xxh3_64(&view.payload);
         self.payload_sizes.insert(payload_hash, view.payload.len());
+        self.largest_payload = self.largest_payload.max(view.payload.len() as u64);
         if let Some(task) = self.records.get_mut(&serial) {
             (task.payload_hash, task.priority, task.flow.workflow) =
                 (payload_hash, view.priority, of);

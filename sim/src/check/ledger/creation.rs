@@ -26,6 +26,9 @@ impl Ledger {
         let Ok(profile) = entry.bytes.profile(create.profile) else {
             return Err(Violation::new("S8", format!("entry {} lacks a profile", entry.index)));
         };
+        if let Some(meaning) = self.s111_submit_meets_the_holder(create.id, &profile, answer)? {
+            return Ok(meaning);
+        }
         let said =
             hash_spec(create.id, create.name, create.priority, create.payload, &create.start);
         let (task, opened) = match answer {

@@ -164,6 +164,7 @@ fn broadcast_copy(task: &Profile, worker: &str) -> Profile {
         at_most_once,
         needs,
         retain_ms,
+        lost_retries,
         // These apply to the broadcast as a whole.
         deadline_ms: _,
         after: _,
@@ -175,7 +176,6 @@ fn broadcast_copy(task: &Profile, worker: &str) -> Profile {
         unique_for_ms: _,
         hooks: _,
         hook_retries: _,
-        lost_retries: _,
     } = task.conditions().clone();
     let others = needs.require.iter().filter(|label| !label.starts_with("worker=")).cloned();
     let require = others.chain([format!("worker={worker}").into()]).collect();
@@ -184,6 +184,7 @@ fn broadcast_copy(task: &Profile, worker: &str) -> Profile {
         at_most_once,
         needs: WorkerRequirements { require, broadcast: false, ..needs },
         retain_ms,
+        lost_retries,
         ..Conditions::default()
     };
     Profile { key: Box::default(), debounce: None, conditions: conditions.boxed(), ..task.clone() }

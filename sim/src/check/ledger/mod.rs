@@ -17,6 +17,7 @@ mod details;
 mod edits;
 mod eviction;
 mod fires;
+mod hooks;
 mod ids;
 mod key_limits;
 mod limits;
@@ -39,6 +40,7 @@ mod settings;
 mod steps;
 mod stops;
 mod troubles;
+mod unique;
 mod views;
 mod waiting;
 mod waits;
@@ -66,6 +68,7 @@ pub use self::observation::{LedgerEvent, PriorTask};
 pub use self::pauses::Touched;
 pub use self::plans::is_planned;
 pub use self::record::{FinalStatus, LedgerAttempt, LedgerRecord, RecordKind};
+pub use self::unique::Holder;
 pub use self::waiting::Causes;
 
 /// The model of everything that the log has done so far.
@@ -124,6 +127,8 @@ pub struct Ledger {
     waits: waits::WaitModel,
     flows: conditions::ConditionsModel,
     alerts: alerts::Alerts,
+    hooks: hooks::HooksModel,
+    unique: unique::UniqueModel,
     defaults: settings::SettingsModel,
     /// The feature level, which only `RaiseLevel` changes.
     level: u32,
@@ -178,6 +183,7 @@ impl Ledger {
         command: &Command<'_>,
         answer: Applied,
     ) -> Result<LedgerEvent, Violation> {
+        self.expect_hooks_of_skipped_fires();
         match command {
             Command::Create(create) => self.remember_table(create.payload),
             Command::Update(update) => self.remember_table(update.payload),

@@ -2,7 +2,9 @@
 
 use dtask_core::id::Token;
 use dtask_core::spec::AttemptOutcome;
-use dtask_core::state::view::WaitCode;
+use dtask_core::state::view::{TaskStatus, WaitCode};
+
+use super::Holder;
 
 /// Whether an earlier task with a new task's id was deleted within the deduplication window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -91,6 +93,15 @@ pub enum LedgerEvent {
     DeletedSince,
     /// The caller's access token did not cover the command, or was no longer valid.
     Forbidden,
+    /// A hook was created for a run that finished with this status.
+    Hooked {
+        status: TaskStatus,
+        has_attempt: bool,
+    },
+    /// A submit met the holder of its unique key.
+    MetHolder(Holder),
+    /// A finished task did not run again, because another one held its unique key.
+    RerunMetHolder,
     Notified,
     NotifiedByDefault,
     /// A run failed by its `queue_timeout` or `deadline`.

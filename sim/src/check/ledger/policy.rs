@@ -9,10 +9,23 @@ use super::LedgerRecord;
 use crate::check::timetable::Timetable;
 use crate::check::{Verdict, hold};
 
+/// The run's `lost_retries`, if `close` counts against it instead of `max_retries`.
+pub(super) fn lost_retries(record: &LedgerRecord, close: &Close<'_>) -> Option<u32> {
+    record.profile.conditions().lost_retries.filter(|_| close.outcome == AttemptOutcome::Lost)
+}
+
+/// Whether a retry is left for the attempt that `close` ends.
+fn has_retry_left(record: &LedgerRecord, close: &Close<'_>) -> bool {
+    match lost_retries(record, close) {
+        Some(max) => record.flow.losses < max,
+        None => record.counted <= u32::from(record.profile.retry.max_retries),
+    }
+}
+
 /// Whether the retry policy calls for another attempt after `close`.
 pub(super) fn is_retried(record: &LedgerRecord, close: &Close<'_>) -> bool {
     let retry = &record.profile.retry;
-    let left = record.counted <= u32::from(retry.max_retries);
+    let left = has_retry_left(record, close);
     let is_fatal_exit = close.exit_code.is_some_and(|code| retry.no_retry_exit.contains(&code));
     let wanted = match close.outcome {
         AttemptOutcome::Succeeded | AttemptOutcome::Cancelled => false,
@@ -27,7 +40,7 @@ pub(super) fn is_retried(record: &LedgerRecord, close: &Close<'_>) -> bool {
 /// was cancelled.
 pub(super) fn fails(record: &LedgerRecord, close: &Close<'_>) -> bool {
     let retry = &record.profile.retry;
-    let spent = record.counted > u32::from(retry.max_retries);
+    let spent = !has_retry_left(record, close);
     let is_fatal_exit = close.exit_code.is_some_and(|code| retry.no_retry_exit.contains(&code));
     match close.outcome {
         AttemptOutcome::Failed => spent || is_fatal_exit || !close.retryable,
@@ -54,7 +67,7 @@ pub(super) fn chosen_delay_ms(close: &Close<'_>) -> Option<u64> {
 /// The shortest and longest wait before the next attempt, in microseconds. Jitter removes up to
 /// half of an exponential backoff.
 pub(super) fn backoff_range(record: &LedgerRecord, close: &Close<'_>) -> (i64, i64) {
-    let (retry, failures) = (&record.profile.retry, record.counted);
+    let (retry, failures) = (&record.profile.retry, record.counted + record.flow.losses);
     if close.outcome == AttemptOutcome::Interrupted {
         let seconds =
             [0, 0, 0, 0, 1, 2, 4, 8, 16, 32].get(record.flow.interruptions as usize).unwrap_or(&60);

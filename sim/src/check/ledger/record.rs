@@ -95,7 +95,8 @@ pub struct LedgerRecord {
     /// The latest time at which it becomes due. The ledger does not know jitter.
     pub due_by: Timestamp,
     pub open: Option<Token>,
-    /// The attempts that count toward `max_retries`, which excludes interrupted ones.
+    /// The attempts that count toward `max_retries`, which excludes interrupted ones and those
+    /// that `lost_retries` covers.
     pub counted: u32,
     /// Whether it was cancelled, or stopped by a policy or its workflow.
     pub cancelled: bool,

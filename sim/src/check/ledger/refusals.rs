@@ -11,6 +11,7 @@ use dtask_core::state::{
 
 use super::access::namespace;
 use super::ids::hash_spec;
+use super::unique::unique_key;
 use super::{EntryContext, Ledger, LedgerRecord, RecordKind};
 use crate::check::{Verdict, hold};
 
@@ -184,6 +185,12 @@ impl Ledger {
             Refusal::UpstreamUnknown => profile.conditions().after.iter().any(|id| is_unknown(id)),
             Refusal::TooManyDependents => self.flows.watched.len() >= limits::DEPENDENTS_MAX,
             Refusal::NamespaceFull => self.may_be_over_quota(&profile.queue),
+            // S111 checks this reason.
+            Refusal::UniqueKeyHeld => true,
+            Refusal::UniqueKeysFull => {
+                profile.conditions().unique_for_ms.is_some()
+                    && self.claimed_keys() as u64 >= self.defaults.settings.quotas.live_tasks_max
+            }
             _ => false,
         };
         reasons.may(refusal, applies);
@@ -203,6 +210,8 @@ impl Ledger {
         reasons.must(Refusal::RevisionMismatch, update.revision != task.revision);
         let (before, after) = (task.profile.conditions(), profile.conditions());
         reasons.must(Refusal::UpstreamsChanged, before.after != after.after);
+        let unique = |it: &Profile| (unique_key("", it), it.conditions().unique_for_ms);
+        reasons.must(Refusal::UniqueKeyChanged, unique(&task.profile) != unique(profile));
         let Start::Recurring { recurrence, next } = &update.start else {
             return reasons
                 .must(Refusal::AlreadyStarted, task.began.is_some() || task.rerun_index > 0);
@@ -237,6 +246,8 @@ impl Ledger {
             return reasons.must(Refusal::OwnPayload, rerun.payload.is_some());
         }
         reasons.must(Refusal::IsStep, task.flow.workflow.is_some());
+        // S111 checks that this refusal is not left out.
+        reasons.may(Refusal::UniqueKeyHeld, self.other_holder(serial).is_some());
         reasons.must(Refusal::Full, unfinished.len() >= limits::UNFINISHED_RUNS_MAX);
         let has_payload = rerun.payload.or(rerun.original.and_then(|it| it.payload)).is_some();
         reasons.may(Refusal::RetainedPayloadsFull, has_payload && unfinished.len() >= 4);
@@ -272,7 +283,7 @@ impl Ledger {
 
     /// Whether the namespace of `queue` can have reached its quota, if every task and run that it
     /// ever had is still in memory and has a class of its own, as does the new one.
-    fn may_be_over_quota(&self, queue: &str) -> bool {
+    pub(super) fn may_be_over_quota(&self, queue: &str) -> bool {
         let own =
             self.records.values().filter(|it| namespace(&it.profile.queue) == namespace(queue));
         let most = limits::CLASS_COST + limits::FREQUENT_SCHEDULE_COST + self.largest_payload;

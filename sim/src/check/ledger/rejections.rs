@@ -1,11 +1,12 @@
 //! S67 for the rejections that a node sends without a command, and S66 for the reply to a submit.
 
 use dtask_core::api::{Accepted, BackfillRange, Mutation, Rejection, Reply, Request};
-use dtask_core::member::LEVEL_2;
-use dtask_core::spec::{RecurrenceRule, Schedule};
+use dtask_core::member::{LEVEL_2, LEVEL_3};
+use dtask_core::spec::{RecurrenceRule, Schedule, steps};
 use dtask_core::state::RerunKind;
 use dtask_core::state::view::TaskStatus;
 
+use super::alerts::needs_level_3;
 use super::views::hold_fields;
 use super::{Ledger, LedgerRecord, RecordKind};
 use crate::check::{Verdict, hold};
@@ -30,6 +31,14 @@ impl Ledger {
         let Some((serial, task)) = self.find(id) else { return Ok(()) };
         let has_reason = match (request, reply) {
             (_, Reply::NotLive { .. }) => task.done.is_some(),
+            (
+                Request::Mutate(Mutation::Update { task: new, .. }),
+                Reply::Rejected(Rejection::NeedsLevel { needed: LEVEL_3, .. }),
+            ) => {
+                let steps = steps::read(&new.payload).unwrap_or_default();
+                let mut profiles = steps.iter().map(|it| &it.work.profile).chain([&new.profile]);
+                self.level < LEVEL_3 && profiles.any(needs_level_3)
+            }
             (_, Reply::Rejected(Rejection::NeedsLevel { .. })) => self.level < LEVEL_2,
             (
                 Request::Mutate(Mutation::Update { expected, .. }),
@@ -98,6 +107,7 @@ impl Ledger {
     /// S66: the reply to a submit has the task's creation time, and a new task that is not yet due waits
     /// for the time that it named.
     pub fn s66_acceptance_matches(&self, id: &str, accepted: &Accepted) -> Verdict {
+        // S111 checks the holder.
         let Accepted { new, holder: _, serial, status, created_at, next_run_at } = *accepted;
         let Some(task) = self.record(serial) else { return Ok(()) };
         hold_fields!(

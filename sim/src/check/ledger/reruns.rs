@@ -60,6 +60,9 @@ impl Ledger {
         rerun: Rerun<'_>,
         answer: Applied,
     ) -> Result<LedgerEvent, Violation> {
+        if answer == Applied::Refused(Refusal::UniqueKeyHeld) {
+            return Ok(LedgerEvent::RerunMetHolder);
+        }
         if let Some(key) = rerun.key {
             // The steps that a retry takes over are not part of the request.
             let own = rerun.payload.filter(|payload| !steps::is_table(payload)).map(xxh3_64);
@@ -72,6 +75,7 @@ impl Ledger {
         let Applied::Fired { run: Some(run), opened } = answer else {
             return Ok(LedgerEvent::Nothing);
         };
+        self.s111_rerun_finds_its_key_free(serial)?;
         self.touched.tasks.insert(serial);
         let ended = self.records.get(&serial).is_some_and(|task| task.done.is_some());
         if run.serial.0 == serial || self.records.contains_key(&run.serial.0) {

@@ -50,6 +50,7 @@ impl Ledger {
             finished_at: Some(self.at),
         };
         record.visible.closed_runs.insert(number, run);
+        self.hooks.skipped_fires.push((task, number));
     }
 
     /// The number of runs that a task has had.

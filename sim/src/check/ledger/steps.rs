@@ -13,6 +13,7 @@ use dtask_core::stored_text::NO_STEPS;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::access::local_name;
+use super::views::reason_as_json;
 use super::{
     EntryContext, FinalStatus, Ledger, LedgerAttempt, LedgerEvent, LedgerRecord, RecordKind,
 };
@@ -44,6 +45,8 @@ pub(super) struct PassedOutcome {
     pub(super) status: Option<TaskStatus>,
     /// The successful attempt and its result.
     pub(super) result: Option<(Token, Vec<u8>)>,
+    /// The error that handlers are told from level 3 on, if the ledger knows it.
+    pub(super) error: Option<Box<str>>,
 }
 
 /// The progress of one step.
@@ -271,7 +274,8 @@ impl Ledger {
         };
         let end = |task: &LedgerRecord| {
             if known(task) && !task.deleted {
-                task.flow.outcome.clone()
+                // The outcome may come from history, which does not supply the error.
+                PassedOutcome { error: None, ..task.flow.outcome.clone() }
             } else {
                 PassedOutcome::default()
             }
@@ -320,10 +324,9 @@ impl Ledger {
         let Some(step) = graph.steps.iter().find(|step| *step.name == *name) else {
             return PassedOutcome::default();
         };
-        let all_good = step
-            .after
-            .iter()
-            .all(|it| self.step_state(graph, it) == StepState::Finished { good: true });
+        let is_good = |it: &str| self.step_state(graph, it) == StepState::Finished { good: true };
+        let cause = step.after.iter().find(|it| !is_good(it));
+        let all_good = cause.is_none();
         let (status, result) = match &step.work.reused_result {
             Some(end) if runs(step.on_failure, all_good) => {
                 let output = end.output.as_ref().map(|output| output.as_bytes().to_vec());
@@ -332,7 +335,9 @@ impl Ledger {
             _ if step.on_failure == OnFailure::Fail => (TaskStatus::Failed, None),
             _ => (TaskStatus::Skipped, None),
         };
-        PassedOutcome { good: None, status: Some(status), result }
+        let cause = cause.filter(|_| !runs(step.on_failure, all_good));
+        let error = cause.and_then(|cause| self.step_outcome(graph, cause).error);
+        PassedOutcome { good: None, status: Some(status), result, error }
     }
 
     /// S36: the result of a finished workflow lists each step with its status and its task.
@@ -396,14 +401,31 @@ impl Ledger {
         let count = told.matches(r#":{"status":""#).count();
         let is_right = count == upstreams.len() || !is_complete && count < upstreams.len();
         hold!("S38", is_right, "{id} is given {told} for {upstreams:?}");
-        for (name, PassedOutcome { status, result, .. }) in upstreams {
+        for (name, PassedOutcome { status, result, error, .. }) in upstreams {
             let Some(status) = status else { continue };
             let result = result.map(|(token, output)| {
                 format!(r#","execution":{token},"output":"{}""#, String::from_utf8_lossy(&output))
             });
             let wanted =
                 format!(r#""{name}":{{"status":"{}"{}"#, status.name(), result.unwrap_or_default());
-            hold!("S38", told.contains(&wanted), "{id} is given {told}, without {wanted}");
+            let has_error = |rest: &str| {
+                let rest = rest.trim_start_matches(r#","execution":"#);
+                let rest = rest.trim_start_matches(|it: char| it.is_ascii_digit());
+                match (&error, rest.strip_prefix(r#","error":"#)) {
+                    (Some(error), given) => {
+                        given.is_some_and(|it| it.starts_with(&reason_as_json(error)))
+                    }
+                    (None, Some(_)) => status != TaskStatus::Succeeded,
+                    (None, None) => status == TaskStatus::Succeeded || rest.starts_with('}'),
+                }
+            };
+            // Upstream tasks of different namespaces can have the same local name.
+            let is_right = told.split(&wanted).skip(1).any(has_error);
+            hold!(
+                "S38",
+                is_right,
+                "{id} is given {told}, without {wanted} and the error {error:?}"
+            );
         }
         Ok(())
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use dtask_core::id::{InstanceId, RecordRef, Token};
+use dtask_core::member::LEVEL_3;
 use dtask_core::spec::StopReason;
 use dtask_core::state::{Applied, Changes, RequestId};
 use dtask_core::time::Timestamp;
@@ -24,8 +25,13 @@ impl Ledger {
         self.paused.remove(&serial);
         record.flow.outcome.good.get_or_insert(end == FinalStatus::Succeeded);
         record.flow.outcome.status = Some(record.run_status());
+        let has_error = matches!(end, FinalStatus::Failed | FinalStatus::Skipped)
+            && record.flow.outcome.good == Some(false)
+            && self.level >= LEVEL_3;
+        record.flow.outcome.error = has_error.then(|| record.visible.reason.clone());
         let outcome = record.flow.outcome.clone();
-        let RecordKind::Run { parent } = record.kind else {
+        self.expect_hooks(serial);
+        let RecordKind::Run { parent } = self.records[&serial].kind else {
             self.count_kept_task(serial);
             self.last_finished = serial;
             return self.notify_downstream(serial, &outcome);

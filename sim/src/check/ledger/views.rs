@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use dtask_core::id::{InstanceId, RunNumber, Token};
 use dtask_core::spec::AttemptOutcome;
+use dtask_core::spec::text::JsonString;
 use dtask_core::state::OwnPayload;
 use dtask_core::state::outbox::{AttemptRow, HistoryBatch, RunRow, TaskRow};
 use dtask_core::state::view::{AttemptView, PauseView, RunCause, RunView, TaskStatus, TaskView};
@@ -412,6 +413,13 @@ impl Ledger {
         );
         Ok(())
     }
+}
+
+/// A [`Visible::reason`] or an error as a JSON string, which stays open if only its start is known.
+pub(super) fn reason_as_json(reason: &str) -> String {
+    let mut json = JsonString(reason).to_string();
+    json.truncate(json.len() - usize::from(reason.ends_with(": ")));
+    json
 }
 
 /// The reason of a run whose last attempt failed with `error`.

@@ -34,6 +34,13 @@ retain <- retain={3600000..} | of=settings&retain={3600000..}
 after_task <- after=t%×{..100} | after=-b | after=a | id=t/a&after=a | id=t/a&after=u/b
 after_task <- after=b&every=1000 | after=b&cron=@daily
 on_upstream_failure <- on_failure=
+unique <- unique=a×{..1024} | unique=a&every=1000
+unique_for <- unique_for=1 | unique=a&unique_for={1..} | unique=a&retain=3600000&unique_for={1..3600000}
+on_finish <- on_finish=a×{..128} | on_finish=exec
+on_failure <- failure_hook=a×{..128} | failure_hook=http
+hook_queue <- hook_queue=q | on_finish=h&hook_queue=a×{..128} | id=a/b&on_finish=h&hook_queue=c/d
+hook_retries <- hook_retries=1 | on_finish=h&hook_retries={..10000}
+lost_retries <- lost_retries={..10000} | at_most_once=&lost_retries=1
 notify <- notify=late:http://a×{1..1993} | notify=late:secret:a×{1..128} | notify=late:secret:.a
 notify <- notify=late:ftp://a | notify=late:http://a b | notify=late:secret:a/b | notify=node:http://a
 late_after <- late_after=1000 | notify=late:http://a&late_after={1000..}

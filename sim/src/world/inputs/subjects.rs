@@ -11,8 +11,8 @@ use dtask_core::spec::keywords::{MISFIRE, OVERLAP, parse_keyword};
 use dtask_core::spec::steps::{self, StepTask, WorkflowStep};
 use dtask_core::spec::text::*;
 use dtask_core::spec::{
-    AttemptOutcome, ConditionsDraft, DstFold, DstGap, FieldError, NewTask, OnFailure, Quotas,
-    QuotasDraft, Rate, SettingsDraft, TaskDraft, codec,
+    AttemptOutcome, ConditionsDraft, DstFold, DstGap, FieldError, HooksDraft, NewTask, OnFailure,
+    Quotas, QuotasDraft, Rate, SettingsDraft, TaskDraft, codec,
 };
 use dtask_core::state::command::{Command, entry::EntryBuilder, entry::EntryRef};
 use dtask_core::time::Timestamp;
@@ -126,11 +126,15 @@ impl Input<'_> {
             traceparent: self.text("traceparent"),
             tracestate: self.text("tracestate"),
             conditions: ConditionsDraft {
-                unique: "",
-                unique_for_ms: None,
-                hooks: Default::default(),
-                hook_retries: None,
-                lost_retries: None,
+                unique: self.text("unique"),
+                unique_for_ms: self.number("unique_for"),
+                hooks: HooksDraft {
+                    on_finish: self.text("on_finish"),
+                    on_failure: self.text("failure_hook"),
+                    queue: self.text("hook_queue"),
+                },
+                hook_retries: self.number("hook_retries"),
+                lost_retries: self.number("lost_retries"),
                 queue_timeout_ms: self.number("queue_timeout"),
                 deadline_ms: self.number("deadline"),
                 at_most_once: self.get("at_most_once").is_some(),

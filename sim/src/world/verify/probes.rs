@@ -1,8 +1,10 @@
 //! Counts the ledger's observations as coverage probes.
 
+use dtask_core::id::Token;
 use dtask_core::spec::AttemptOutcome;
+use dtask_core::state::view::TaskStatus;
 
-use crate::check::ledger::{LedgerEvent, PriorTask};
+use crate::check::ledger::{Holder, LedgerEvent, PriorTask};
 use crate::world::World;
 use crate::world::trace::Probe;
 
@@ -58,8 +60,11 @@ impl World {
             LedgerEvent::Created { after: PriorTask::Deleted, .. } => Probe::SubmittedAnew,
             LedgerEvent::Created { opened: true, .. } => Probe::OpenedAtOnce,
             LedgerEvent::Created { opened: false, .. } => return,
-            LedgerEvent::Closed { token: _, outcome, retried } => {
+            LedgerEvent::Closed { token, outcome, retried } => {
                 match outcome {
+                    AttemptOutcome::Lost if retried && self.has_lost_retries(token) => {
+                        self.probes.hit(Probe::LossRetried);
+                    }
                     AttemptOutcome::TimedOut => self.probes.hit(Probe::TimedOut),
                     AttemptOutcome::Interrupted => self.probes.hit(Probe::Interrupted),
                     AttemptOutcome::Succeeded
@@ -102,6 +107,15 @@ impl World {
             LedgerEvent::DeletedSince => Probe::DeletedSince,
             LedgerEvent::Dropped => Probe::ChangesDropped,
             LedgerEvent::Forbidden => Probe::Forbidden,
+            LedgerEvent::Hooked { status: TaskStatus::Cancelled, .. } => Probe::HookAfterCancel,
+            LedgerEvent::Hooked { has_attempt: false, .. } => Probe::HookWithoutAttempt,
+            LedgerEvent::Hooked { status: TaskStatus::Failed, .. } => Probe::HookAfterFailure,
+            LedgerEvent::Hooked { .. } => Probe::Hooked,
+            LedgerEvent::MetHolder(Holder::Answered(_)) => Probe::HolderAnsweredAgain,
+            LedgerEvent::MetHolder(Holder::Unfinished(_)) => Probe::HolderUnfinished,
+            LedgerEvent::MetHolder(Holder::Stopping(_)) => Probe::HolderStopping,
+            LedgerEvent::MetHolder(Holder::Finished(_)) => Probe::HolderFinished,
+            LedgerEvent::RerunMetHolder => Probe::RerunMetHolder,
             LedgerEvent::Notified => Probe::Notified,
             LedgerEvent::NotifiedByDefault => Probe::NotifiedByDefault,
             LedgerEvent::AlarmExpired => Probe::TimeRanOut,
@@ -113,5 +127,11 @@ impl World {
             LedgerEvent::StepBegan { .. } => return,
         };
         self.probes.hit(probe);
+    }
+
+    fn has_lost_retries(&self, token: Token) -> bool {
+        let ledger = self.chain.ledger();
+        let run = ledger.attempt(token).and_then(|attempt| ledger.record(attempt.serial));
+        run.is_some_and(|run| run.profile.conditions().lost_retries.is_some())
     }
 }

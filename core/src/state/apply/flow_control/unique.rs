@@ -95,6 +95,11 @@ impl State {
         self.claims.rows().get(&ClaimId::Answer(answer))
     }
 
+    /// The number of claims in memory, for keys and for answers.
+    pub fn claims_len(&self) -> usize {
+        self.claims.rows().len()
+    }
+
     fn live_claim(&self, id: ClaimId) -> Option<&Claim> {
         self.claims.rows().get(&id).filter(|claim| claim.until > self.meta.at)
     }

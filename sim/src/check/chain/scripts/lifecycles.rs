@@ -14,7 +14,8 @@ use dtask_core::state::{
 use super::super::variants::{close, text};
 use super::*;
 
-pub(super) const SCRIPTS: [Script; 4] = [fire_times, period_from_finish, ids, departures];
+pub(super) const SCRIPTS: [Script; 5] =
+    [fire_times, period_from_finish, ids, unique_keys, departures];
 
 /// A command that moves the next fire time must fit the one that is due (P2.2), and a full
 /// namespace refuses every command that adds work (P12.10).
@@ -114,6 +115,25 @@ fn ids(it: &mut Bench) -> Verdict {
         3600: [] => Done if it.state.remembered_ids() == 0 && !it.state.forgets_ids_early()
             && it.state.dedup_position().expired == 0,
         4200: [] => Done if it.state.dedup_position().expired == it.state.changes(),
+    }
+    Ok(())
+}
+
+/// `unique_for` and the answers for resends end on time, and leave no claim behind (P8.8).
+fn unique_keys(it: &mut Bench) -> Verdict {
+    let (unique, unique_for_ms) = (Some("k".into()), Some(10_000));
+    it.profile.conditions = Conditions { unique, unique_for_ms, ..Default::default() }.boxed();
+    let submit = |id| create(id, |_| ());
+    let cancel = |it: &Bench, id| Cancel { target: it.task(id), key: None };
+    script! { it,
+        0: [submit("a"), submit("b")] => Duplicate { .. } if it.state.claims_len() == 2,
+        9: [cancel(it, "a"), submit("c")] => Duplicate { .. },
+        10: [submit("d")] => Created { .. },
+        10: [cancel(it, "d"), set_quotas(|it| it.live_tasks_max = Some(1)), submit("other/e")]
+            => Refused(UniqueKeysFull),
+        3599: [submit("b")] => Duplicate { .. } if it.state.claims_len() == 2,
+        3600: [submit("b")] => Created { .. },
+        3610: [] => Done if it.state.claims_len() == 0,
     }
     Ok(())
 }
