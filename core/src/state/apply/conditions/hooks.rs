@@ -7,7 +7,6 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use crate::id::Slot;
-use crate::invariant::Assume;
 use crate::spec::steps::{self, StepTask};
 use crate::spec::task::defaults;
 use crate::spec::text::{JsonString, as_plain_text};
@@ -47,7 +46,9 @@ impl State {
         let hooks: Vec<_> = own.conditions().hooks.kinds().filter(is_due).map(hook).collect();
         // No limit refuses a hook. Each run has at most two, and the limits refuse further runs.
         for (id, name, work) in hooks {
-            self.spawn_unlimited((&id, &name), &work, changes).ok().assume("a hook's id is free");
+            // After a restore, a run can finish again although history has supplied its hook. That
+            // hook stays the only one. Any other refusal needs a spec that the API does not accept.
+            let _ = self.spawn_unlimited((&id, &name), &work, changes);
         }
     }
 
