@@ -30,9 +30,18 @@ export function course(row, at) {
       <span class="muted">· ${row.finished_at ? 'ran' : 'running for'}</span>
       ${span(end - begun)}
     </p>
-    ${progress ? html`<p><meter max="100" .value=${progress.percent} aria-label="Progress"></meter> ${progress.percent}% <bdi class="muted">${plain(progress.note)}</bdi></p>` : nothing}
+    ${progress ? progressReport(progress, !!row.finished_at) : nothing}
   </div>`;
 }
+
+/** @param {import('./schema.js').Progress} progress @param {boolean} finished */
+const progressReport = ({ percent, note, data }, finished) =>
+  html`<p>
+      ${finished ? html`<span class="muted">last progress</span>` : nothing}
+      <meter max="100" .value=${percent} aria-label="Progress"></meter> ${percent}%
+      <bdi class="muted">${plain(note)}</bdi>
+    </p>
+    ${(data ?? '') === '' ? nothing : html`<p><code class="progress-data">${plain(JSON.stringify(data))}</code></p>`}`;
 
 /** @param {any} row @param {At} at */
 export const facts = (row, at) =>

@@ -17,9 +17,9 @@ export const shortId = (id) => id.replace(GENERATED, '$1…$2$3');
  * @param {{id: string, name?: string, type?: string}} task @returns {[string, string]}
  */
 export function labels({ id, name, type }) {
-  // The default name is the ID, possibly without its namespace or a workflow step's execution number.
-  const named =
-    name && ![id, id.replace(/~\d+~/, '~')].some((own) => `/${own}`.endsWith(`/${name}`)) ? name : '';
+  // The default name is the ID, possibly without its namespace or the number of a workflow step or a hook.
+  const defaults = [id, id.replace(/~\d+~/, '~'), id.replace(/(~on_\w+)\.\d+$/, '$1')];
+  const named = name && !defaults.some((own) => `/${own}`.endsWith(`/${name}`)) ? name : '';
   if (!isGenerated(id)) return [id, named];
   if (!named && id.includes('~')) return [shortId(id), ''];
   return named || type ? [named || type || '', shortId(id)] : [shortId(id), ''];

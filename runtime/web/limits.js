@@ -8,24 +8,50 @@ import { say } from './say.js';
 import { number, part, plain } from './text.js';
 
 /** @typedef {import('./schema.js').Queue} Queue */
-/** @typedef {'concurrency' | 'rate' | 'per_key'} Limit */
-/** @typedef {Record<Limit, string>} Form  the text of each field */
+/** @typedef {'concurrency' | 'rate' | 'per_key' | 'key_rate' | 'burst' | 'ordered'} Limit */
+/** @typedef {Record<Limit, string>} Form  the text of each field; a checkbox is `true` or empty */
 
 /** The API stores counts in 32 bits. */
 const COUNT_MAX = 2 ** 32 - 1;
 
-/** @type {{name: Limit, label: string, help: string}[]} */
+/** @type {{name: Limit, kind: 'count' | 'rate' | 'flag', label: string, help: string, empty?: string}[]} */
 const FIELDS = [
-  { name: 'concurrency', label: 'Concurrency', help: 'Maximum number of attempts running at once.' },
+  {
+    name: 'concurrency',
+    kind: 'count',
+    label: 'Concurrency',
+    help: 'Maximum number of attempts running at once.',
+  },
   {
     name: 'rate',
+    kind: 'rate',
     label: 'Rate',
     help: 'Maximum rate at which attempts start, such as 100/1m. Starts are spaced evenly.',
   },
   {
     name: 'per_key',
+    kind: 'count',
     label: 'Concurrency per key',
     help: 'Maximum number of runs with the same concurrency key running at once. The default is 1.',
+  },
+  {
+    name: 'key_rate',
+    kind: 'rate',
+    label: 'Rate per key',
+    help: 'Maximum rate at which attempts with the same concurrency key start, such as 10/1m.',
+  },
+  {
+    name: 'burst',
+    kind: 'count',
+    label: 'Burst',
+    help: 'Number of attempts that the rates let start at once after an idle time.',
+    empty: '1',
+  },
+  {
+    name: 'ordered',
+    kind: 'flag',
+    label: 'Ordered keys',
+    help: 'A run keeps its concurrency key between attempts, so runs with one key finish in order.',
   },
 ];
 
@@ -34,6 +60,9 @@ export const formOf = (queue) => ({
   concurrency: String(queue.concurrency ?? ''),
   rate: queue.rate ?? '',
   per_key: String(queue.per_key ?? ''),
+  key_rate: queue.key_rate ?? '',
+  burst: String(queue.burst ?? ''),
+  ordered: queue.ordered ? 'true' : '',
 });
 
 /**
@@ -41,20 +70,21 @@ export const formOf = (queue) => ({
  * @param {Pick<Queue, 'name' | Limit>} queue @param {Form} form
  */
 export function limitChange(queue, form) {
-  /** Null removes a limit. @type {Partial<Record<Limit, string | number | null>>} */
+  /** Null removes a limit. @type {Partial<Record<Limit, string | number | boolean | null>>} */
   const body = {};
   /** @type {Partial<Record<Limit, string>>} */
   const errors = {};
   const command = ['queue', 'limit', queue.name];
-  for (const { name } of FIELDS) {
+  for (const { name, kind } of FIELDS) {
     const text = form[name].trim();
-    const value = /^(none)?$/i.test(text) ? null : name === 'rate' ? text : Number(text);
+    const limit = /^(none)?$/i.test(text) ? null : kind === 'rate' ? text : Number(text);
+    const value = kind === 'flag' ? text === 'true' : limit;
     if (typeof value === 'number' && !(/^\d+$/.test(text) && value >= 1 && value <= COUNT_MAX)) {
-      errors[name] =
-        `Enter a whole number from 1 to ${number(COUNT_MAX)}, or leave the field empty for no limit.`;
+      errors[name] = `Enter a whole number from 1 to ${number(COUNT_MAX)}, or leave the field empty.`;
     } else if (value !== queue[name]) {
       body[name] = value;
-      command.push(`--${name.replace('_', '-')}`, String(value ?? 'none'));
+      const option = `--${name.replace('_', '-')}`;
+      command.push(...(kind === 'flag' ? [`${option}=${value}`] : [option, String(value ?? 'none')]));
     }
   }
   const wish = { method: 'POST', path: `/v1/queues/${part(queue.name)}/limit`, body };
@@ -100,20 +130,23 @@ export function editLimits(queue, at) {
     /** @type {HTMLElement | null} */ (dialog.querySelector('[aria-invalid=true]'))?.focus();
   };
   /** @param {(typeof FIELDS)[number]} field */
-  const input = ({ name, label, help }) =>
+  const input = ({ name, kind, label, help, empty = 'No limit' }) =>
     html`<div class="limit">
       <label for="limit-${name}">${label}</label>
       <input
         id="limit-${name}"
-        placeholder="No limit"
+        type=${kind === 'flag' ? 'checkbox' : 'text'}
+        placeholder=${kind === 'flag' ? nothing : empty}
         autocomplete="off"
         spellcheck="false"
-        inputmode=${name === 'rate' ? 'text' : 'numeric'}
+        inputmode=${kind === 'count' ? 'numeric' : nothing}
         aria-describedby="help-${name} error-${name}"
         aria-invalid=${!!errors[name]}
         .value=${form[name]}
+        .checked=${form[name] === 'true'}
         @input=${(/** @type {Event} */ event) => {
-          form[name] = /** @type {HTMLInputElement} */ (event.target).value;
+          const { checked, value } = /** @type {HTMLInputElement} */ (event.target);
+          form[name] = kind !== 'flag' ? value : checked ? 'true' : '';
           delete errors[name];
           draw();
         }}

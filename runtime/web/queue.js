@@ -54,6 +54,11 @@ export const queueNamed = (at, name) =>
     concurrency: null,
     rate: null,
     per_key: 1,
+    key_rate: null,
+    burst: null,
+    ordered: false,
+    waiting: 0,
+    finished: null,
     types: [],
     workers: [],
     other_workers: [],
@@ -100,7 +105,8 @@ export function stateOf(queue, at) {
   if (queue.ready) {
     const types = leaderView(at, queue.name)?.types ?? [];
     if (queue.concurrency && queue.running >= queue.concurrency) return ['waiting', 'At concurrency limit'];
-    if (queue.rate && types.some((type) => type.free_slots)) return ['waiting', 'Rate limited'];
+    if ((queue.rate || queue.key_rate) && types.some((type) => type.free_slots))
+      return ['waiting', 'Rate limited'];
     if (types.length && types.every((type) => type.free_slots === 0)) return ['waiting', 'No free slots'];
   }
   if (queue.running) return ['running', 'Running'];
@@ -118,11 +124,14 @@ export function oldestWait(queue, at) {
 export const blocked = (queue) => (queue.behind ? `+${number(queue.behind)} blocked by key` : '');
 
 /** A queue's limits as short phrases. @param {Queue} queue */
-export const limitTexts = ({ concurrency, rate, per_key: perKey }) =>
+export const limitTexts = ({ concurrency, rate, per_key: perKey, key_rate: keyRate, burst, ordered }) =>
   [
     concurrency && `${number(concurrency)} at once`,
     rate && `rate ${rate}`,
     perKey ? `${number(perKey)} per key` : 'unlimited per key',
+    keyRate && `rate ${keyRate} per key`,
+    burst && burst > 1 && `bursts of ${number(burst)}`,
+    ordered && 'ordered keys',
   ].filter(Boolean);
 
 /** The workers of a queue in one line. @param {Queue} queue @param {At} at @param {number} most */

@@ -70,6 +70,14 @@ export function specOf(form) {
   return spec;
 }
 
+/**
+ * Whether a submit returned the task that holds its unique key. A spec without an ID, or with only a
+ * namespace, gets the request's idempotency key as its ID.
+ * @param {string} id @param {Record<string, any>} spec @param {string} key
+ */
+export const isOtherTask = (id, spec, key) =>
+  !!spec.unique && id.split('/').pop() !== (spec.id?.split('/').pop() || key);
+
 /** What was not JSON is a text. @param {string} text */
 function json(text) {
   try {

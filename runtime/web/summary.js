@@ -4,7 +4,7 @@ import { copy } from './copy.js';
 import { isGenerated, queueLink } from './identity.js';
 import { when } from './parts.js';
 import { rule } from './rule.js';
-import { plain, query } from './text.js';
+import { line, plain, query } from './text.js';
 
 const PAYLOAD_MAX = 600;
 /** Their payloads often have credentials in variables or headers, so they stay in the collapsed definition. */
@@ -41,6 +41,12 @@ function preview(payload) {
   >`;
 }
 
+/** @param {import('./schema.js').Task} task */
+const uniqueKey = ({ unique, unique_for: span }) =>
+  unique &&
+  html`<bdi>${line(unique, 120)}</bdi>
+    ${span ? html`<span class="muted">for at least ${span}</span>` : nothing}`;
+
 /** @param {import('./schema.js').Task} task @param {import('./app.js').At} at */
 export function summary(task, at) {
   const tags = Object.entries(task.tags).map(([name, value]) => similar('tag', `${name}=${value}`, 'tag'));
@@ -48,10 +54,13 @@ export function summary(task, at) {
   return html`<dl class="facts summary">
     ${fact('Schedule', (task.cron_expr || task.every || task.at) && rule(task, at, true))}
     ${fact('Type', similar('type', task.type))} ${fact('Queue', queueLink(task.queue))}
-    ${fact('Concurrency key', plain(task.key))} ${fact('Owner', similar('owner', task.owner))}
-    ${fact('Created', when(task.created_at, at))} ${fact('Tags', tags.length && tags)}
-    ${copyable('ID', isGenerated(task.id) ? task.id : '')} ${copyable('Trace ID', trace)}
-    ${fact('Payload', !BUILT_IN.includes(task.type) && preview(task.payload))}
+    ${fact('Concurrency key', plain(task.key))} ${fact('Unique key', uniqueKey(task))}
+    ${fact('On finish', similar('type', task.on_finish))}
+    ${fact('On failure', similar('type', task.on_failure))}
+    ${fact('Retries after a lost worker', String(task.lost_retries ?? ''))}
+    ${fact('Owner', similar('owner', task.owner))} ${fact('Created', when(task.created_at, at))}
+    ${fact('Tags', tags.length && tags)} ${copyable('ID', isGenerated(task.id) ? task.id : '')}
+    ${copyable('Trace ID', trace)} ${fact('Payload', !BUILT_IN.includes(task.type) && preview(task.payload))}
   </dl>`;
 }
 

@@ -185,14 +185,36 @@ test('the color scale covers every count once', () => {
   assert.deepEqual(ranges(0, 12), ['1: 1-2', '2: 3-4', '3: 5-7', '4: 8-9', '5: 10-12']);
 });
 
-const QUEUE = { name: 'shop/mail', concurrency: 5, rate: '20/1m', per_key: 1 };
+const QUEUE = {
+  name: 'shop/mail',
+  concurrency: 5,
+  rate: '20/1m',
+  per_key: 1,
+  key_rate: null,
+  burst: null,
+  ordered: false,
+};
 
 test('the limit form sends only what changed', () => {
   assert.equal(limitChange(QUEUE, formOf(QUEUE)).changed, false);
-  const { wish, command } = limitChange(QUEUE, { concurrency: ' 5 ', rate: '', per_key: '3' });
+  const { wish, command } = limitChange(QUEUE, {
+    ...formOf(QUEUE),
+    concurrency: ' 5 ',
+    rate: '',
+    per_key: '3',
+  });
   assert.deepEqual(wish.body, { rate: null, per_key: 3 });
   assert.equal(wish.path, '/v1/queues/shop%2Fmail/limit');
   assert.equal(command.join(' '), 'queue limit shop/mail --rate none --per-key 3');
+});
+
+test('the limit form edits the rate per key, the burst and the order', () => {
+  const limits = { key_rate: '10/1m', burst: 4, ordered: true };
+  const limited = { ...QUEUE, ...limits };
+  assert.deepEqual(limitChange(QUEUE, formOf(limited)).wish.body, limits);
+  const { wish, command } = limitChange(limited, formOf(QUEUE));
+  assert.deepEqual(wish.body, { key_rate: null, burst: null, ordered: false });
+  assert.equal(command.slice(3).join(' '), '--key-rate none --burst none --ordered=false');
 });
 
 test('an invalid count is an error and never removes a limit', () => {

@@ -9,7 +9,8 @@ Object.assign(globalThis, {
   location: { origin: 'http://node:7180' },
 });
 const WEB = '../../runtime/web';
-const { formOf, specOf, words } = await import(`${WEB}/spec.js`);
+const { formOf, isOtherTask, specOf, words } = await import(`${WEB}/spec.js`);
+const { hookCalls, hookLinks, hookSource } = await import(`${WEB}/hooks.js`);
 const { default: page } = await import(`${WEB}/pages/edit.js`);
 
 const table = readFileSync(new URL('../../proto/task_fields.txt', import.meta.url), 'utf8');
@@ -37,7 +38,9 @@ const isListener = (/** @type {unknown} */ value) => typeof value === 'function'
 test('each field has a control for the tasks that it applies to', () => {
   const kinds = { at: ['once'], every: ['schedule', 'every'], cron_expr: ['schedule', 'cron'] };
   for (const [rule, own] of Object.entries(kinds)) {
-    const found = ['other', 'steps'].flatMap((type) => shown(rule, { type, key: 'a' }));
+    const found = ['other', 'steps'].flatMap((type) =>
+      shown(rule, { type, key: 'a', unique: 'a', on_finish: 'a' }),
+    );
     const expected = rows
       .filter(({ applies }) => applies === 'all' || own.includes(applies))
       .map(({ field }) => field);
@@ -53,4 +56,23 @@ test('each field is converted to its text and back, and to its option of the CLI
     assert.deepEqual(specOf(formOf(task)), task, field);
     if (cli.startsWith('--')) assert.equal(words({ [field]: value }, 'a')[3], cli);
   }
+});
+
+test('a submit that returns the holder of its unique key is recognized', () => {
+  assert.ok(isOtherTask('scan-1', { unique: 'a' }, 'scan-2'));
+  assert.ok(isOtherTask('shop/rescan', { unique: 'a', id: 'shop/scan' }, 'key'));
+  assert.ok(!isOtherTask('shop/key', { unique: 'a', id: 'shop/' }, 'key'));
+  assert.ok(!isOtherTask('scan', { unique: 'a', id: 'scan' }, 'key'));
+});
+
+test('a run links to its own hooks, and a hook to its run', () => {
+  const task = { id: 'a', on_finish: 'record', on_failure: 'alert' };
+  const run = { run: 2, status: 'cancelled', finished_at: '2026-01-01T00:00:00Z' };
+  assert.deepEqual(Object.keys(hookCalls(task, { run: 2, status: 'running' })), []);
+  assert.deepEqual(Object.keys(hookCalls(task, run)), ['on_finish']);
+  assert.deepEqual(Object.keys(hookCalls(task, { ...run, status: 'failed' })), ['on_finish', 'on_failure']);
+  const tasks = [1, 2].map((run) => ({ id: `a~on_finish.${run + 6}`, status: 'ready', payload: { run } }));
+  assert.ok(parts(hookLinks(task, run, { got: { on_finish: { tasks } } })).includes('a~on_finish.8'));
+  assert.ok(parts(hookSource(tasks[1])).includes('/tasks/a/runs/2'));
+  assert.ok(!parts(hookSource({ id: 'a~7~on_finish.1' })).includes('finish'));
 });

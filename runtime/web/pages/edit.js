@@ -7,7 +7,7 @@ import { FIELDS } from '../fields.js';
 import { local, mark } from '../fires.js';
 import { head, refusal } from '../parts.js';
 import { say } from '../say.js';
-import { changes, formOf, RARE, specOf, words, yaml } from '../spec.js';
+import { changes, formOf, isOtherTask, RARE, specOf, words, yaml } from '../spec.js';
 import { part, plain, query } from '../text.js';
 import { away, HERE } from '../time.js';
 
@@ -20,8 +20,21 @@ const HINTS = {
   priority: '0 to 9 (highest), default 5',
   starts_at: 'start time of the schedule',
   no_retry_exit: 'non-retryable codes, e.g. 2, 64',
+  unique: 'one unfinished task per type and key',
+  unique_for: 'also after it finishes, e.g. 10m',
+  lost_retries: 'default: part of max retries',
+  on_finish: 'task type to run after each run',
+  on_failure: 'task type to run after a failed run',
+  hook_queue: "default: the task's queue",
   require: 'role=web',
   notify: 'failure=URL, recovered=URL, late=URL, missed=URL, overlap=URL',
+};
+/** Labels that say more than the field's name. @type {Record<string, string>} */
+const LABELS = {
+  unique: 'Unique key',
+  lost_retries: 'Retries after a lost worker',
+  on_finish: 'Hook on finish',
+  on_failure: 'Hook on failure',
 };
 /** What a task that runs once may want when another one of its key waits. */
 const OF_KEYS = ['buffer_one', 'buffer_latest'];
@@ -54,6 +67,8 @@ const recurs = (at) => ['cron_expr', 'every'].includes(at.ui.rule);
 function matters(at, name) {
   if (name === 'overlap') return recurs(at) || !!form(at).key;
   if (name === 'postpone_max' && !form(at).key) return false;
+  if (name === 'unique_for' && !form(at).unique) return false;
+  if (name.startsWith('hook_') && !form(at).on_finish && !form(at).on_failure) return false;
   const { applies } = FIELDS[name];
   const kind = at.ui.rule === 'cron_expr' ? 'cron' : 'every';
   return ['all', ...(recurs(at) ? ['schedule', kind] : ['once'])].includes(applies);
@@ -129,6 +144,15 @@ function field(at, name, label, how = {}) {
   return html`<label class="field"><span>${label}</span>${control}${wrong(at, name)}</label>`;
 }
 
+/** A field under "Advanced options". @param {At} at @param {string} name */
+const advancedField = (at, name) =>
+  field(at, name, LABELS[name] ?? name[0].toUpperCase() + name.slice(1).replaceAll('_', ' '), {
+    hint: HINTS[name] ?? FIELDS[name].hint,
+    list: ['on_finish', 'on_failure'].includes(name) ? 'types' : undefined,
+    // A unique key cannot be updated.
+    fixed: !!at.params.id && name.startsWith('unique'),
+  });
+
 /** What an expression means, and when it fires. @param {At} at */
 function meaning(at) {
   const { cron } = at.got;
@@ -203,8 +227,11 @@ async function submit(at, event) {
   // One key for one form: whoever presses twice makes one task.
   at.ui.key ??= keyOf(form(at));
   try {
-    const task = await send(wish(at), at.ui.key);
-    say(at.params.id ? 'Task updated' : 'Task submitted');
+    const request = wish(at);
+    const task = await send(request, at.ui.key);
+    if (at.params.id) say('Task updated');
+    else if (!isOtherTask(task.id, request.body, at.ui.key)) say('Task submitted');
+    else say(`No task was created, because task ${plain(task.id)} has the same type and unique key.`, 30_000);
     at.go(`/tasks/${part(task.id)}`);
   } catch (error) {
     if (!(error instanceof Problem)) throw error;
@@ -262,9 +289,9 @@ export default {
         <details
           ?open=${at.ui.problem?.errors.some((/** @type {any} */ error) => RARE.includes(error.field))}
         >
-          <summary>Advanced options (queue, retries, timeouts)</summary>
+          <summary>Advanced options (queue, retries, timeouts, unique key, hooks)</summary>
           <div class="many">
-            ${field(at, 'name', 'Name', { hint: 'defaults to the ID' })}${rare.map((name) => field(at, name, name[0].toUpperCase() + name.slice(1).replaceAll('_', ' '), { hint: HINTS[name] ?? FIELDS[name].hint }))}
+            ${field(at, 'name', 'Name', { hint: 'defaults to the ID' })}${rare.map((name) => advancedField(at, name))}
           </div>
         </details>
         ${at.ui.problem ? refusal(at.ui.problem) : nothing}

@@ -30,7 +30,7 @@ import {
 } from '../queue.js';
 import { attempts } from '../series.js';
 import { shape } from '../shape.js';
-import { count, line, number, plain, query } from '../text.js';
+import { count, line, number, part, plain, query } from '../text.js';
 import { away } from '../time.js';
 
 /** @typedef {import('../app.js').At} At */
@@ -39,6 +39,8 @@ import { away } from '../time.js';
 
 const ERRORS_MAX = 5;
 const WORKERS_MAX = 20;
+/** Counting finished tasks reads the history database, so it is repeated less often than other requests. */
+const RECOUNT_MS = 30_000;
 
 /** @param {At} at */
 const scope = (at) => ({ from: rangeStart(at), queue: at.params.name });
@@ -84,8 +86,32 @@ function settings(queue, at) {
   return html`<dl class="facts">
     ${fact('Concurrency', queue.concurrency && number(queue.concurrency))} ${fact('Rate', queue.rate)}
     ${fact('Concurrency per key', queue.per_key && number(queue.per_key))}
-    ${fact('Served by', workerNames(queue, at, 8))}
+    ${queue.key_rate ? fact('Rate per key', queue.key_rate) : nothing}
+    ${queue.burst && queue.burst > 1 ? fact('Burst', number(queue.burst)) : nothing}
+    ${queue.ordered ? fact('Keys', 'Ordered') : nothing} ${fact('Served by', workerNames(queue, at, 8))}
   </dl>`;
+}
+
+/** The request for the numbers of finished tasks, if they are due. @param {At} at */
+function countsCall({ got, wrong, ui, params }) {
+  const answer = got.counts ?? wrong.counts;
+  if (answer !== ui.counted?.answer) ui.counted = { answer, at: Date.now() };
+  const isDue = !answer || Date.now() - ui.counted.at > RECOUNT_MS;
+  return isDue && `/v1/queues/${part(params.name)}?count_finished=true`;
+}
+
+/** The runs that are not ready yet, and the finished tasks. @param {Queue} queue @param {At} at */
+function counts(queue, at) {
+  /** @type {Queue | undefined} */
+  const counted = at.wrong.counts ? undefined : at.got.counts;
+  const link = (/** @type {string} */ status, /** @type {number} */ value) =>
+    html`<a href="/tasks${query({ queue: queue.name, status })}">${number(value)} ${status}</a>`;
+  const finished = Object.entries(counted?.finished ?? {}).map(([status, value]) => link(status, value));
+  return html`<p class="counts">
+    ${queue.waiting === null ? nothing : html`<span class="muted">Not ready yet:</span> ${link('waiting', queue.waiting)}`}
+    <span class="muted">Finished tasks:</span>
+    ${at.wrong.counts ? html`<span>Unknown: ${plain(at.wrong.counts.message)}</span>` : finished}
+  </p>`;
 }
 
 /** @param {string} title @param {string[]} columns @param {unknown[]} rows @param {unknown} empty */
@@ -212,6 +238,7 @@ export default {
     ...QUEUE_CALLS,
     stats: statsCall(at, scope(at)),
     errors: `/v1/errors${query(scope(at))}`,
+    counts: countsCall(at),
   }),
   view(at) {
     const queue = queueNamed(at, at.params.name);
@@ -233,7 +260,7 @@ export default {
           : nothing
       }
       <div class="head">${settings(queue, at)}${rangeTabs(at)}</div>
-      ${tiles(queue, data, at)}${statsNotice(at)}${data ? queueCharts(data, scope(at), at) : nothing}
+      ${tiles(queue, data, at)}${counts(queue, at)}${statsNotice(at)}${data ? queueCharts(data, scope(at), at) : nothing}
       <div class="columns">${backlogByType(queue, at)}${workers(queue, at)}${errors(at)}</div>`;
   },
   command: (at) => statsCommand(at, scope(at)),

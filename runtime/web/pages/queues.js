@@ -43,6 +43,11 @@ function row(queue, data, at) {
       <a class="name" href="/tasks${query({ queue: queue.name, status: 'ready' })}">${number(queue.ready)}</a>
       ${queue.behind ? html`<small>${blocked(queue)}</small>` : nothing}
     </td>
+    <td class="right" data-name="Waiting">
+      <a class="name" href="/tasks${query({ queue: queue.name, status: 'waiting' })}"
+        >${queue.waiting === null ? '–' : number(queue.waiting)}</a
+      >
+    </td>
     <td class="right" data-name="Oldest wait">${oldestWait(queue, at)}</td>
     <td class="right" data-name="Running">
       <a class="name" href="/executions${query({ queue: queue.name, status: 'running' })}"
@@ -81,6 +86,7 @@ export default {
                 <tr>
                   <th scope="col">Queue</th>
                   <th scope="col" class="right">Backlog</th>
+                  <th scope="col" class="right">Waiting</th>
                   <th scope="col" class="right">Oldest wait</th>
                   <th scope="col" class="right">Running</th>
                   ${TREND_HEADINGS}
@@ -101,8 +107,9 @@ export default {
                 : nothing
             }
             <p class="muted">
-              The backlog is the number of runs that are ready to start. Throughput, mean wait and failure
-              rate cover the ${rangeName(at)}, and each trend is scaled to its own peak.
+              The backlog is the number of runs that are ready to start. Waiting runs are delayed or paused,
+              or wait for a retry or another task. Throughput, mean wait and failure rate cover the
+              ${rangeName(at)}, and each trend is scaled to its own peak.
             </p>`
         : nothingHere(
             `No queue has been active in the ${rangeName(at)}. A queue exists as soon as a task uses it:`,

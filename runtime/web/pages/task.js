@@ -3,6 +3,7 @@ import { html, nothing } from '../vendor/lit-html/lit-html.js';
 import { cancel, remove, restOfTask, retry, trigger } from '../acts.js';
 import { attempts, course, facts, live, log } from '../attempt.js';
 import { fireList } from '../fires.js';
+import { hookCalls, hookLinks, hookSource } from '../hooks.js';
 import { labels } from '../identity.js';
 import { head, runPath, taskLink, when } from '../parts.js';
 import { explained } from '../rule.js';
@@ -138,6 +139,7 @@ function runPart(task, run, at) {
         ${whole(task) ? nothing : over ? html`<button @click=${() => at.act(retry(task.id, run.run))}>Retry this run</button>` : html`<button @click=${() => at.act(cancel(task.id, run.run))}>Cancel this run</button>`}
       </div>
     </header>
+    ${hookLinks(task, run, at)}
     ${
       last
         ? html`${hasSteps(task) ? nothing : course(last, at)}${last.error ? html`<p class="error">${plain(last.error)}</p>` : nothing}
@@ -236,6 +238,7 @@ export default {
       ...explained(at.got.main && [at.got.main]),
       history: hasHistory(at) && runsCall(at),
       ...stepCalls(at),
+      ...hookCalls(at.got.main, run),
     };
   },
   view(at) {
@@ -246,7 +249,7 @@ export default {
     const [title, subtitle] = labels(task);
     return html` ${head(html`<bdi>${plain(title)}</bdi> <bdi class="muted">${line(subtitle, 100)}</bdi>`, acts(task, at))}
     ${whole(task) ? html`<p>Step of workflow ${taskLink({ id: whole(task) })}</p>` : nothing}
-    ${stands(task, at)} ${summary(task, at)}
+    ${hookSource(task)} ${stands(task, at)} ${summary(task, at)}
     ${at.got.runs?.runs.length > 1 ? runChart(at.got.runs.runs, at, run?.run) : nothing} ${why(at)}
     ${run ? runPart(task, run, at) : html`<p class="muted">This task has not run yet.</p>`}
     ${hasSteps(task) && (!run || run.attempts) ? steps(at) : nothing}

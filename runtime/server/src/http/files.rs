@@ -44,6 +44,7 @@ files! {
         "ends.js"
         "fires.js"
         "frame.js"
+        "hooks.js"
         "identity.js"
         "keys.js"
         "log.js"
