@@ -4,6 +4,7 @@ use bytes::Bytes;
 use dtask_client::api::fields::{self, Fields};
 use dtask_client::api::{ApiError, json as body};
 use dtask_core::limits;
+use dtask_core::spec::conditions::LEVEL_3_MARK;
 use dtask_core::spec::task::defaults;
 use dtask_proto::fields::{Applies, FIELDS, Field, Role, named};
 use dtask_proto::v1;
@@ -29,7 +30,9 @@ pub fn merge_update(
         );
         return Err(ApiError::invalid("task", detail, "shorten the task's names, lists or steps"));
     }
-    let change = edit.task.clone().unwrap_or_default();
+    let mut change = edit.task.clone().unwrap_or_default();
+    // The mark alone must not replace the task's notifications.
+    change.notify.retain(|event, url| (&**event, &**url) != LEVEL_3_MARK);
     if edit.replace {
         return Ok(v1::TaskSpec { id: task.id, ..change });
     }
