@@ -3,7 +3,7 @@
 use dtask_core::client::{ResendPolicy, TryResult};
 use tonic::{Code, Status};
 
-use crate::api::{ApiError, Reason};
+use crate::api::{ApiError, Reason, level};
 use crate::net;
 
 /// Why a request failed after all of its retries.
@@ -82,7 +82,7 @@ pub(crate) fn classify(status: &Status) -> (TryResult, SendError) {
             }
             _ => TryResult::Replied,
         };
-        return (verdict, SendError::Api(error));
+        return (verdict, SendError::Api(level::explain(error)));
     }
     if net::requires_authentication(status) {
         return (TryResult::Replied, SendError::AuthenticationRequired);

@@ -1,4 +1,4 @@
-//! Tests of bulk operations against a node of version 0.2.0, which ignores `one_off`.
+//! Tests against a node of version 0.2.0, which ignores `one_off` and the fields of level 3.
 
 use dtask_proto::v1;
 
@@ -15,4 +15,30 @@ fn one_off_filter_that_a_node_ignores_changes_nothing() {
         assert_eq!(output.status.code(), Some(4));
         assert!(node.script().bulk_requests.iter().all(|request| request.dry_run), "{line}");
     }
+}
+
+#[test]
+fn field_that_a_node_would_ignore_asks_for_an_upgrade() {
+    let file = std::env::temp_dir().join(format!("dtask-old-node-{}.yaml", std::process::id()));
+    std::fs::write(&file, "id: nobody\ntype: scan\non_failure: alert\n").expect("a file");
+    for (line, code) in [
+        ("submit scan --unique a", 4),
+        ("run --lost-retries 1 -- true", 125),
+        ("task update a --on-finish record", 4),
+        (&format!("apply -f {}", file.display()), 1),
+    ] {
+        let task = r#"{"id":"a","type":"scan","queue":"default","timeout":"1h","timezone":"UTC",
+            "backoff_base":"1s","backoff_max":"1m"}"#;
+        let task = Some(serde_json::from_str(task).expect("a task"));
+        let (node, server) =
+            MockNode::start(MockScript { is_old: true, task, ..MockScript::default() });
+        let output = dtask(&server, &Vec::from_iter(line.split(' ')));
+        let text =
+            String::from_utf8_lossy(&[&*output.stdout, &output.stderr].concat()).into_owned();
+        assert!(text.contains("upgrade the cluster") && !text.contains("needs_dtask"), "{text}");
+        assert_eq!(output.status.code(), Some(code), "{line}");
+        assert!(node.script().submitted.is_empty() && node.script().updated.is_empty(), "{line}");
+        assert!(dtask(&server, &["submit", "scan"]).status.success());
+    }
+    std::fs::remove_file(file).expect("the file exists");
 }

@@ -162,17 +162,12 @@ impl ApplyArgs {
             | ApplyResult::Left
             | ApplyResult::Failed => None,
             _ if self.dry_run => Some(Timing::predicted(&wanted, crate::now(), is_paused)),
-            ApplyResult::Created => {
-                let Some(timing) = create(client, &wanted, placeholder).await? else {
-                    let note = "the task was already submitted; apply again to compare it";
-                    return Ok(ApplyRow {
-                        result: ApplyResult::Left,
-                        note: note.to_owned(),
-                        ..row
-                    });
-                };
-                Some(timing)
-            }
+            ApplyResult::Created => match create(client, &wanted, placeholder).await? {
+                Creation::Done(timing) => Some(timing),
+                Creation::Left(note) => {
+                    return Ok(ApplyRow { result: ApplyResult::Left, note, ..row });
+                }
+            },
             ApplyResult::Updated => {
                 change(client, &wanted, seen, &row.changes).await.map_err(with_retry_hint)?
             }
@@ -186,6 +181,9 @@ impl ApplyArgs {
             None => pitfalls::ignored_zone(&wanted).map(note).into_iter().collect(),
         };
         row.messages.extend(notes.into_iter().map(note));
+        if self.dry_run && row.result == ApplyResult::Created && !wanted.unique.is_empty() {
+            row.messages.push(note("it is created only if its unique key is free".to_owned()));
+        }
         Ok(row)
     }
 
@@ -315,17 +313,28 @@ pub(crate) fn plan(
     }
 }
 
-/// Creates a task; with a placeholder, creates it paused. Returns `None` if the id already existed.
+/// The result of [`create`].
+enum Creation {
+    Done(Timing),
+    /// Nothing was created, for this reason.
+    Left(String),
+}
+
+/// Creates a task; with a placeholder, creates it paused.
 async fn create(
     client: &Client,
     wanted: &v1::TaskSpec,
     placeholder: Option<v1::TaskSpec>,
-) -> Result<Option<Timing>, Failure> {
+) -> Result<Creation, Failure> {
     let is_paused = placeholder.is_some();
     let first = placeholder.unwrap_or_else(|| wanted.clone());
     let accepted = submit::submit(client, first, None).await.map_err(with_retry_hint)?;
-    if !accepted.created || !is_paused {
-        return Ok(accepted.created.then(|| Timing::accepted(&accepted)));
+    if !accepted.created {
+        let repeated = || "the task was already submitted; apply again to compare it".to_owned();
+        return Ok(Creation::Left(submit::holder_note(wanted, &accepted).unwrap_or_else(repeated)));
+    }
+    if !is_paused {
+        return Ok(Creation::Done(Timing::accepted(&accepted)));
     }
     let unfinished = |failure: Failure| {
         failure.hint("the task exists but cannot fire yet; apply again to finish it")
@@ -333,7 +342,7 @@ async fn create(
     let task = pause::pause(client, &wanted.id).await.map_err(unfinished)?;
     let seen = Some((task.incarnation, task.revision));
     let task = update(client, wanted.clone(), seen).await.map_err(unfinished)?;
-    Ok(Some(Timing::changed(&task)))
+    Ok(Creation::Done(Timing::changed(&task)))
 }
 
 /// Applies the changes to an existing task, and returns its timing if its spec changed. A pause
@@ -362,9 +371,10 @@ async fn change(
 /// Replaces a task's spec if its incarnation and revision still equal `seen`. Safe to resend.
 async fn update(
     client: &Client,
-    task: v1::TaskSpec,
+    mut task: v1::TaskSpec,
     seen: Option<(u64, u32)>,
 ) -> Result<v1::Task, Failure> {
+    dtask_client::api::level::mark(&mut task);
     let (incarnation, revision) = seen.unzip();
     let request = v1::UpdateTaskRequest {
         task: Some(task),

@@ -12,7 +12,8 @@ pub(crate) enum ApplyResult {
     Removed,
     Updated,
     Unchanged,
-    /// Left as it is: a one-off task that has started, or a task that was already submitted.
+    /// Left as it is: a one-off task that has started, a task that was already submitted, or
+    /// one whose unique key another task holds.
     Left,
     Failed,
 }

@@ -8,9 +8,9 @@ use dtask_proto::v1::{self, ExecutionStatus, TaskStatus};
 use dtask_server::convert::failure_text;
 use serde_json::Value;
 
-use super::logs::{LogCursor, StreamEnd};
+use super::logs::{self, LogCursor, LogSelector, StreamEnd};
 use super::options::{TaskOptions, read};
-use super::submit::submit;
+use super::submit::{holder_note, submit};
 use super::{attach, wait};
 use crate::client::Client;
 use crate::failure::{Failure, code};
@@ -82,12 +82,43 @@ impl RunArgs {
                 // The submit may already be accepted or in flight.
                 return cancel(client, &id, stopped.map_err(signal_failure)?).await;
             }
-            accepted = submit(client, spec, None) => accepted.map_err(run_failure)?,
+            accepted = submit(client, spec.clone(), None) => accepted.map_err(run_failure)?,
         };
+        let held = holder_note(&spec, &accepted);
+        held.iter().for_each(|text| out::note(&format!("note: {text}")));
         if self.detach {
             return out.show(&accepted, |accepted| accepted.id.clone());
         }
-        follow(client, &accepted.id, once).await
+        match held {
+            Some(_) => wait_for_holder(client, &accepted.id).await,
+            None => follow(client, &accepted.id, once).await,
+        }
+    }
+}
+
+/// Waits for a task that another client created, and prints its retained output. That client may
+/// be attached to the task and relies on it, so a signal ends only the wait.
+async fn wait_for_holder(client: &Client, id: &str) -> Result<(), Failure> {
+    let finished = async {
+        let ended = wait::until_done(client, id, None, None).await?;
+        let last = wait::last_execution(client, id, None).await?;
+        if let Some(last) = &last {
+            let selector = LogSelector { execution: Some(last.id), run: None };
+            logs::print(client, &Printer::new(out::Format::Table), id, selector, false).await?;
+        }
+        Ok((ended, last))
+    };
+    tokio::select! {
+        biased;
+        stopped = signals::next_stop_signal() => {
+            let why = format!("stopped waiting; task {id} was not cancelled");
+            Err(Failure::new(code::SIGNAL + stopped.map_err(signal_failure)?, why))
+        }
+        finished = finished => {
+            let (ended, last) = finished.map_err(|it| run_failure(wait::after_accepted(id, it)))?;
+            outcome(&ended, last.as_ref(), false)
+        }
+        never = wait::report_wait_reason(client, id, String::new()) => match never {},
     }
 }
 

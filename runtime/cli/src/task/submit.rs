@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 use dtask_client::api::exec::EXEC;
-use dtask_client::api::fields;
+use dtask_client::api::{fields, level};
 use dtask_core::client::ResendPolicy;
 use dtask_core::spec::text::shell_quote;
 use dtask_proto::v1::{self, TaskStatus, WaitCode};
@@ -96,6 +96,8 @@ impl SubmitArgs {
         };
         let delay = duration_ms("in", self.options.what.schedule.r#in.as_ref())?;
         let accepted = submit(client, spec.clone(), delay).await?;
+        let held = holder_note(&spec, &accepted);
+        held.iter().for_each(|text| out::note(&format!("note: {text}")));
         if accepted.created {
             super::delivery::Delivery::of_tasks([&spec]).warn(client).await;
         }
@@ -119,7 +121,7 @@ impl SubmitArgs {
                 }
                 out::note(&format!("note: task {id} was skipped: {why_skipped}"));
             }
-            if let Some(how) = finished_status(&accepted) {
+            if let Some(how) = finished_status(&accepted).filter(|_| held.is_none()) {
                 // Resubmitting a cancelled schedule is an error, because the user expects it to
                 // fire. One that ran to its end has fired.
                 if recurring && accepted.status() == TaskStatus::Cancelled {
@@ -243,6 +245,7 @@ pub(crate) async fn submit(
     let [parent, state] =
         ["TRACEPARENT", "TRACESTATE"].map(|it| std::env::var(it).unwrap_or_default());
     convert::trace::inherit(&parent, &state, std::slice::from_mut(&mut spec));
+    level::mark(&mut spec);
     let answer = client
         .call(ResendPolicy::SameId, async |mut to| {
             let retry = to.is_resend;
@@ -260,6 +263,23 @@ pub(crate) async fn submit(
         // The user does not know a generated id, so the hint includes it.
         code::UNKNOWN => failure.hint(format!("repeat the command with --id {}", spec.id)),
         _ => failure,
+    })
+}
+
+/// Explains a submit that returned the task that holds its unique key. `None` for any other submit.
+pub(crate) fn holder_note(
+    spec: &v1::TaskSpec,
+    accepted: &v1::SubmitTaskResponse,
+) -> Option<String> {
+    // Both tasks are in one namespace, which only one of the ids may include.
+    let is_own = accepted.id.rsplit('/').next() == spec.id.rsplit('/').next();
+    (!is_own && !spec.unique.is_empty()).then(|| {
+        let ended = finished_status(accepted).map(|how| format!("; it has ended ({how})"));
+        format!(
+            "no task was created, because task {} has the same type and unique key{}",
+            accepted.id,
+            ended.unwrap_or_default()
+        )
     })
 }
 

@@ -54,7 +54,7 @@ impl UpdateArgs {
         let current = client
             .call(ResendPolicy::Read, async |mut to| to.tasks.get_task(look.clone()).await)
             .await?;
-        let edit = self.edit(&current)?;
+        let mut edit = self.edit(&current)?;
         // The node validates again. Checking here also covers a dry run.
         let wanted = merge_update(current.clone(), &edit)?;
         let after = spec::new_task(wanted.clone(), String::new)?;
@@ -78,6 +78,7 @@ impl UpdateArgs {
             announce(Timing::predicted(&wanted, crate::now(), current.paused.is_some()));
             return out.show(&changes, |changes| changes::changed(changes));
         }
+        edit.task.iter_mut().for_each(dtask_client::api::level::mark);
         let task = client
             .call(ResendPolicy::SameId, async |mut to| to.tasks.update_task(edit.clone()).await)
             .await?;

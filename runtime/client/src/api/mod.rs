@@ -7,6 +7,7 @@ pub mod fields;
 #[cfg(feature = "http-task")]
 pub mod http;
 pub mod json;
+pub mod level;
 mod reason;
 pub mod when;
 
