@@ -23,6 +23,10 @@ pub struct TaskHandle {
 }
 
 impl TaskHandle {
+    pub(super) fn new(assignment: Arc<Assignment>, log: AttemptLog) -> Self {
+        Self { assignment, stop: CancellationToken::new(), log }
+    }
+
     /// Resolves when the function must stop: on cancellation, timeout, lease loss or the end of a
     /// drain. After a grace period, its future is dropped.
     pub async fn stopped(&mut self) {
@@ -121,10 +125,8 @@ where
     R: Future<Output = Result<Bytes, TaskError>> + Send + 'static,
 {
     fn begin(&self, assignment: Box<Assignment>, events: AttemptEvents) -> RunnerStart {
-        let stop = CancellationToken::new();
-        let cancel_token = stop.clone();
-        let log = events.log().clone();
-        let handle = TaskHandle { assignment: Arc::from(assignment), stop, log };
+        let handle = TaskHandle::new(assignment.into(), events.log().clone());
+        let cancel_token = handle.stop.clone();
         let function = self.function.clone();
         let task = tokio::spawn(async move {
             events.started().await;

@@ -8,6 +8,7 @@ mod alarm;
 #[cfg_attr(not(feature = "builtin"), path = "no_builtin.rs")]
 mod builtin;
 mod config;
+mod detached;
 mod function;
 mod grace;
 mod handlers;
@@ -27,6 +28,7 @@ pub use builtin::{HttpSettings, SecretPattern, Secrets, SecretsError, UrlPrefix,
 #[doc(hidden)]
 pub use builtin::{SecretMask, StderrTail, retry_after};
 pub use config::{Drained, WorkConfig, WorkError, random_instance};
+pub use detached::run_detached;
 pub use function::{TaskError, TaskHandle};
 pub use grace::Grace;
 pub use handlers::{HandlerError, Handlers};

@@ -27,6 +27,18 @@ struct Instructions {
     saves: Vec<Value>,
     again_ms: u64,
     index: u32,
+    steps: Vec<ProgressStep>,
+    wait: f64,
+    fail: bool,
+    delay_ms: u64,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct ProgressStep {
+    progress: u32,
+    note: String,
+    data: Option<Value>,
 }
 
 impl Instructions {
@@ -79,6 +91,19 @@ async fn tell(instructions: Instructions, context: Context) -> Result<(), Failur
     Err(Failure::again_after(Duration::from_millis(instructions.again_ms)))
 }
 
+async fn advance(instructions: Instructions, context: Context) -> Result<(), Failure> {
+    for step in &instructions.steps {
+        match &step.data {
+            Some(data) => context.progress_with(step.progress, &step.note, data).await?,
+            None => context.progress(step.progress, &step.note).await,
+        }
+        tokio::time::sleep(Duration::from_secs_f64(instructions.seconds)).await;
+    }
+    let wait = tokio::time::sleep(Duration::from_secs_f64(instructions.wait));
+    context.cancellation().run_until_cancelled(wait).await;
+    if instructions.fail { Err("failed as instructed".into()) } else { Ok(()) }
+}
+
 async fn throw(instructions: Instructions, _: Context) -> Result<(), Failure> {
     match instructions.index % 3 {
         0 => panic!("a panic with a message"),
@@ -108,6 +133,10 @@ async fn main() -> Result<(), dtask::Error> {
         .handle(Task::new("print"), print)
         .handle(Task::new("given"), given)
         .handle(Task::new("tell"), tell)
+        .handle(Task::new("advance"), advance)
+        .handle(Task::<Instructions>::new("retry"), async |it, _| {
+            Err(Failure::retry_after(Duration::from_millis(it.delay_ms), "try later"))
+        })
         .handle(Task::new("throw"), throw)
         .handle(Task::new("spawn"), spawn)
         .handle(Task::new("zone"), async |(), it: Context| Ok(it.timezone().map(str::to_owned)))

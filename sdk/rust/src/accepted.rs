@@ -4,8 +4,9 @@
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Accepted {
-    /// The id of the accepted task.
+    /// The id of the accepted task, or of the task that holds its unique key.
     pub id: String,
-    /// False if the cluster had already accepted the same task with this id.
+    /// False if the cluster had already accepted the same task with this id, or if another task
+    /// holds its unique key.
     pub created: bool,
 }

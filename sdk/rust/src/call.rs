@@ -10,7 +10,7 @@ use bytes::Bytes;
 use serde_json::{Map, Value};
 
 use crate::middleware::NewTask;
-use crate::{Error, Workflow};
+use crate::{Error, Outcome, Task, Workflow};
 
 /// A builder for a task that has not been submitted yet, whose result has the type `R`.
 ///
@@ -21,6 +21,14 @@ pub struct Call<R> {
     /// The call's result comes from the steps of its run.
     pub(crate) has_steps: bool,
     result: PhantomData<fn() -> R>,
+}
+
+impl Call<()> {
+    /// Creates a call without a type or payload, whose options you can pass to
+    /// [`Client::update`](crate::Client::update).
+    pub fn changes() -> Self {
+        Self::new(Ok(Bytes::new()), None)
+    }
 }
 
 impl<R> Call<R> {
@@ -36,6 +44,25 @@ impl<R> Call<R> {
     /// task. With a different payload or options, the submission fails with `ID_CONFLICT`.
     pub fn id(self, id: &str) -> Self {
         self.option("id", id)
+    }
+
+    /// Sets a unique key of 1 to 1,024 bytes, such as a path, for a one-off task.
+    ///
+    /// While a task with the same namespace, type and key is unfinished, a submit creates nothing
+    /// and returns that task, whatever its payload. All workflows have the same type.
+    pub fn unique(self, key: &str) -> Self {
+        self.option("unique", key)
+    }
+
+    /// Makes the cluster create a task of the type `hook` whenever a run finishes, even after a
+    /// timeout, a crash, a cancel or a skip. It replaces the client's default.
+    pub fn on_finish<H>(self, hook: Task<Outcome, H>) -> Self {
+        self.option("on_finish", hook.name)
+    }
+
+    /// Like [`Call::on_finish`], but only for a run that has failed after its last retry.
+    pub fn on_failure<H>(self, hook: Task<Outcome, H>) -> Self {
+        self.option("on_failure", hook.name)
     }
 
     /// Sets the maximum number of retries after the first attempt. The default is 3.

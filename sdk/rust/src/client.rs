@@ -1,11 +1,15 @@
 //! The client and its construction. Its operations are in the submodules.
 
+mod bulk;
 mod control;
+mod events;
 mod list;
 mod logs;
+mod queue;
 mod read;
 mod submit;
 
+use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -19,7 +23,10 @@ use dtask_core::time::Timestamp;
 use dtask_server::serve::manual_clock::ManualClock;
 use tonic::{Response, Status};
 
+pub use self::bulk::{Action, BulkResult};
+pub use self::events::{Change, Event};
 pub use self::list::Filter;
+pub use self::queue::{FinishedCounts, Limits, Queue, QueueCounts, WorkerInfo};
 pub use self::submit::Submitted;
 use crate::accepted::Accepted;
 use crate::error::Error;
@@ -27,6 +34,7 @@ use crate::middleware::submit::SubmitLayer;
 use crate::middleware::{NextSubmit, Submission};
 use crate::runtime::BackgroundRuntime;
 use crate::target::Target;
+use crate::{Outcome, Task};
 
 /// A client for submitting and managing tasks in a DTask cluster.
 ///
@@ -45,6 +53,11 @@ pub struct Client {
     /// The test kit's simulated clock, which replaces the system clock.
     #[cfg(feature = "testing")]
     pub(crate) calendar: Option<ManualClock>,
+    /// The test kit's replacement of the cluster.
+    #[cfg(feature = "testing")]
+    pub(crate) offline: Option<Arc<crate::testing::Backend>>,
+    /// The default hooks, as the names of their fields and their task types.
+    hooks: Arc<BTreeMap<&'static str, &'static str>>,
     /// Ordered from outermost to innermost.
     pub(crate) middleware: Arc<AssertUnwindSafe<Vec<SubmitLayer>>>,
 }
@@ -92,6 +105,9 @@ impl Client {
             runtime,
             #[cfg(feature = "testing")]
             calendar: None,
+            #[cfg(feature = "testing")]
+            offline: None,
+            hooks: Arc::default(),
             middleware: Arc::default(),
         })
     }
@@ -125,6 +141,22 @@ impl Client {
         Self { middleware: Arc::new(AssertUnwindSafe(layers)), ..self }
     }
 
+    /// Sets the default of [`Call::on_finish`](crate::Call::on_finish) for the tasks that this client
+    /// submits or schedules. Existing clones are not affected. To opt a task out, give it
+    /// `option("on_finish", "")`.
+    #[must_use]
+    pub fn on_finish<H>(mut self, hook: Task<Outcome, H>) -> Self {
+        Arc::make_mut(&mut self.hooks).insert("on_finish", hook.name);
+        self
+    }
+
+    /// Like [`Client::on_finish`], for [`Call::on_failure`](crate::Call::on_failure).
+    #[must_use]
+    pub fn on_failure<H>(mut self, hook: Task<Outcome, H>) -> Self {
+        Arc::make_mut(&mut self.hooks).insert("on_failure", hook.name);
+        self
+    }
+
     /// Sends a request, and resends it as far as `repeat` allows.
     pub(crate) async fn call<T: Send, F>(
         &self,
@@ -147,6 +179,10 @@ impl Client {
     where
         F: Future<Output = Result<Response<T>, Status>> + Send,
     {
+        #[cfg(feature = "testing")]
+        if self.offline.is_some() {
+            return Err(Error::setup("this request needs a scheduler; use `testing::Scheduler`"));
+        }
         self.runtime.run(self.cluster.call(wait, repeat, request)).await.map_err(Error::request)
     }
 

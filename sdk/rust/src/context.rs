@@ -122,10 +122,25 @@ impl Context {
         self.handle.log(line.into() + "\n").await;
     }
 
-    /// Reports the attempt's progress as a percentage from 0 to 100 and a short note. The web UI
-    /// shows the latest report.
+    /// Reports the attempt's progress as a percentage from 0 to 100 and a short note.
+    /// [`Client::progress`] and the web UI show the latest report.
     pub async fn progress(&self, percent: u32, note: &str) {
         self.handle.progress(percent, note).await;
+    }
+
+    /// Like [`Context::progress`], with a value for [`Progress::data`](crate::Progress::data).
+    ///
+    /// # Errors
+    /// A non-retryable failure if `data` cannot be serialized or exceeds 4 KiB as JSON.
+    pub async fn progress_with(
+        &self,
+        percent: u32,
+        note: &str,
+        data: &impl Serialize,
+    ) -> Result<(), Failure> {
+        let json = to_vec(data).map_err(Failure::for_good)?;
+        let json = String::from_utf8_lossy(&json);
+        self.handle.progress_with_data(percent, note, &json).await.map_err(Failure::for_good)
     }
 
     /// Saves a checkpoint that later attempts of this run can read with [`Context::saved`].
@@ -179,6 +194,17 @@ impl Context {
             .map_err(|why| Failure::for_good(format!("cannot read upstream {name}: {why}")))?;
         let result = output.map(|output| read(output.as_bytes())).transpose();
         result.map_err(|error| format!("cannot read upstream {name}: {error}").into())
+    }
+
+    /// Returns the error of a step or task that this one depends on, or `None` if it succeeded or
+    /// its error is unknown. For a skipped step, it is the error that caused the skip.
+    ///
+    /// # Errors
+    /// A non-retryable failure if there is no such dependency.
+    pub fn upstream_error(&self, name: &str) -> Result<Option<String>, Failure> {
+        let upstream = find(&self.handle.assignment.upstreams, name)
+            .map_err(|why| Failure::for_good(format!("cannot read upstream {name}: {why}")))?;
+        Ok(upstream["error"].as_str().filter(|error| !error.is_empty()).map(str::to_owned))
     }
 
     /// Like [`Context::upstream`], but for a workflow or a broadcast this returns what

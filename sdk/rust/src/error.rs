@@ -212,6 +212,15 @@ impl Failure {
         Self { error: TaskError::fatal(why.to_string()), error_type: error_type_of(&why) }
     }
 
+    /// Creates a failure with the message `why`, whose retry waits exactly `wait` instead of the
+    /// task's backoff. It uses up a retry, and fails the run if none is left.
+    pub fn retry_after(wait: Duration, why: impl fmt::Display) -> Self {
+        Self {
+            error: TaskError::retry_after(why.to_string(), wait),
+            error_type: error_type_of(&why),
+        }
+    }
+
     /// Ends this attempt and requests a new one after `wait`, without using up a retry. The run
     /// keeps its saved checkpoint.
     pub fn again_after(wait: Duration) -> Self {

@@ -41,7 +41,7 @@ impl Status {
         matches!(self, Self::Succeeded | Self::Failed | Self::Cancelled | Self::Skipped)
     }
 
-    const fn new(status: v1::TaskStatus) -> Self {
+    pub(crate) const fn new(status: v1::TaskStatus) -> Self {
         match status {
             v1::TaskStatus::Waiting => Self::Waiting,
             v1::TaskStatus::Ready => Self::Ready,
@@ -93,6 +93,8 @@ pub struct TaskInfo {
     pub priority: u32,
     /// The concurrency key, if the task has one.
     pub key: Option<String>,
+    /// The unique key, if the task has one.
+    pub unique: Option<String>,
     /// The team that the task belongs to, if any.
     pub owner: Option<String>,
     /// The tags by name.
@@ -155,6 +157,7 @@ impl TaskInfo {
             queue: task.queue,
             priority: task.priority,
             key: unless_empty(task.key),
+            unique: unless_empty(task.unique),
             owner: unless_empty(task.owner),
             tags: task.tags,
             retries: task.max_retries,
@@ -176,6 +179,33 @@ impl TaskInfo {
             traceparent: unless_empty(task.traceparent),
             payload: Some(task.payload),
         }
+    }
+}
+
+/// The progress that a handler has reported.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Progress {
+    /// From 0 to 100.
+    pub percent: u32,
+    /// A short text for people. May be empty.
+    pub note: String,
+    /// When the leader received the report.
+    pub at: SystemTime,
+    data: Bytes,
+}
+
+impl Progress {
+    /// Returns the value from [`Context::progress_with`](crate::Context::progress_with), if any.
+    ///
+    /// # Errors
+    /// `JSON_INVALID` if the value cannot be deserialized as a `T`.
+    pub fn data<T: DeserializeOwned>(&self) -> Result<Option<T>, Error> {
+        json::parse(&self.data, format_args!("the progress data"))
+    }
+
+    pub(crate) fn new(v1::Progress { percent, note, at, data }: v1::Progress) -> Self {
+        Self { percent, note, at: from_micros(at), data }
     }
 }
 

@@ -15,6 +15,7 @@ mod json;
 pub mod middleware;
 mod new_task;
 pub mod options;
+mod outcome;
 mod runtime;
 mod schedule;
 mod target;
@@ -31,11 +32,15 @@ mod workflow;
 
 pub use accepted::Accepted;
 pub use call::Call;
-pub use client::{Client, ClientBuilder, Filter, Submitted};
+pub use client::{
+    Action, BulkResult, Change, Client, ClientBuilder, Event, Filter, FinishedCounts, Limits,
+    Queue, QueueCounts, Submitted, WorkerInfo,
+};
 pub use context::Context;
 pub use error::{Error, ErrorKind, Failure, InvalidField};
-pub use info::{PauseInfo, RunInfo, Status, StepInfo, TaskInfo, WaitInfo};
+pub use info::{PauseInfo, Progress, RunInfo, Status, StepInfo, TaskInfo, WaitInfo};
 pub use items::Items;
+pub use outcome::Outcome;
 pub use task::Task;
 pub use tokio_util::sync::CancellationToken;
 pub use worker::Worker;

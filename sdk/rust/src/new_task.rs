@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dtask_client::api::{ApiError, json};
+use dtask_client::api::{ApiError, json, level};
 use dtask_core::spec::task::defaults;
 use dtask_core::time::Timestamp;
 use dtask_proto::v1;
@@ -38,6 +38,17 @@ impl NewTask {
     /// Returns the task's queue.
     pub fn queue(&self) -> &str {
         self.text("queue").unwrap_or(defaults::QUEUE)
+    }
+
+    /// Returns the task's payload.
+    ///
+    /// # Errors
+    /// `JSON_INVALID` if the payload could not be serialized, or cannot be deserialized as a `P`.
+    pub fn payload<P: DeserializeOwned>(&self) -> Result<P, Error> {
+        crate::json::parse(
+            &self.payload.clone()?,
+            format_args!("the payload of task {}", self.id()),
+        )
     }
 
     /// Returns the value of a tag.
@@ -103,6 +114,7 @@ impl NewTask {
         if let Some(workflow) = self.workflow {
             spec.steps = workflow.into_steps()?;
         }
+        level::mark(&mut spec);
         Ok(spec)
     }
 
@@ -113,6 +125,8 @@ impl NewTask {
         let (field, detail, hint) =
             if self.option("cron_expr").is_some_and(|expression| expression == "") {
                 ("cron_expr", "must not be empty", "use an expression such as `0 2 * * *`")
+            } else if self.option("unique").is_some_and(|key| key == "") {
+                ("unique", "must not be empty", "use a key such as a path, or remove the option")
             } else if has("payload") {
                 ("payload", "is not an option", "pass it to `Task::with`")
             } else if has("steps") && self.workflow.is_some() {

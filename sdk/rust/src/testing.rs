@@ -1,20 +1,24 @@
-//! Test handlers against a real in-process scheduler with a simulated clock.
+//! Test handlers against a real in-process scheduler with a simulated clock, or without any
+//! scheduler through [`Inline`] and [`Capture`].
+
+mod inline;
+mod offline;
 
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 use dtask_client::ClientConfig;
-use dtask_core::client::ResendPolicy;
 use dtask_core::id::NodeId;
 use dtask_core::limits;
 use dtask_core::spec::text::parse_time;
-use dtask_proto::v1;
 use dtask_server::serve::manual_clock::ManualClock;
 use dtask_server::serve::node::{self, RunningNode};
 use dtask_server::serve::{HistoryChoice, Listen, ServeConfig};
 use dtask_worker::{self, Drained, WorkError};
 use tokio::task::JoinSet;
 
+pub(crate) use self::offline::Backend;
+pub use self::offline::{Capture, Inline};
 use crate::time::system_time;
 use crate::{Client, Error, Worker};
 
@@ -105,10 +109,7 @@ impl Scheduler {
     }
 
     async fn has_worker(&self) -> Result<bool, Error> {
-        let listed = self.client.call(ResendPolicy::Read, async |mut to| {
-            to.workers.list_workers(v1::ListWorkersRequest {}).await
-        });
-        Ok(!listed.await?.workers.is_empty())
+        Ok(!self.client.workers().await?.is_empty())
     }
 }
 

@@ -1,5 +1,6 @@
 //! Tests the crate through its public API, against the scheduler of its test kit.
 
+mod applications;
 mod connections;
 mod dependencies;
 mod middleware;

@@ -199,6 +199,13 @@ impl Worker {
         }
     }
 
+    /// The handlers by task type, each inside all middleware.
+    pub(crate) fn wrapped_handlers(&self) -> impl Iterator<Item = (&'static str, ErasedHandler)> {
+        self.handlers.iter().cloned().map(|(kind, handler)| {
+            (kind, self.middleware.iter().rfold(handler, |inner, layer| layer.wrap(inner)))
+        })
+    }
+
     /// Builds the worker's configuration from the settings made in code, without reading the
     /// environment.
     pub(crate) fn config(
@@ -208,8 +215,7 @@ impl Worker {
         client: ClientConfig,
     ) -> Result<WorkConfig, Error> {
         let mut handlers = Handlers::new();
-        for (kind, handler) in self.handlers {
-            let handler = self.middleware.iter().rfold(handler, |inner, layer| layer.wrap(inner));
+        for (kind, handler) in self.wrapped_handlers() {
             let timer = self.kill_timer.clone();
             let untyped = move |handle: TaskHandle| {
                 let (handler, timer) = (handler.clone(), timer.clone());

@@ -47,13 +47,6 @@ impl<R> Call<R> {
         self.option("key", text)
     }
 
-    /// Unique key of a one-off task, such as a path. While a task with the same namespace, type and
-    /// key is unfinished, a submit creates nothing and returns that task with `created` false. At
-    /// most 1 KiB. It cannot be updated. Empty means no key.
-    pub fn unique(self, text: &str) -> Self {
-        self.option("unique", text)
-    }
-
     /// Also keeps the unique key for this long after the task was created, even if the task has
     /// finished. Default: the key is free once the task finishes.
     pub fn unique_for(self, span: Duration) -> Self {
@@ -143,17 +136,6 @@ impl<R> Call<R> {
     /// What to do if a task in [`Call::after_task`] does not succeed. Default: `Skip`.
     pub fn on_upstream_failure(self, choice: options::OnUpstreamFailure) -> Self {
         self.option("on_upstream_failure", choice)
-    }
-
-    /// Type of a hook: a task that the cluster creates whenever a run finishes, whatever its
-    /// status. The hook's payload describes the outcome. See docs/guides/hooks.md.
-    pub fn on_finish(self, text: &str) -> Self {
-        self.option("on_finish", text)
-    }
-
-    /// Type of a hook that the cluster creates whenever a run fails, after its last retry.
-    pub fn on_failure(self, text: &str) -> Self {
-        self.option("on_failure", text)
     }
 
     /// Queue of the hooks. Default: the task's queue.

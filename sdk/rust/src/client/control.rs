@@ -3,14 +3,46 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
+use dtask_client::api::ApiError;
 use dtask_core::client::ResendPolicy;
 use dtask_proto::v1;
 use serde::Serialize;
+use serde_json::Value;
 
 use crate::options::Missed;
-use crate::{Client, Error, TaskInfo, json};
+use crate::{Call, Client, Error, TaskInfo, json};
 
 impl Client {
+    /// Changes the options that `changes` sets, and returns the task. The others keep their values.
+    ///
+    /// Start with [`Call::changes`], or with [`Task::with`](crate::Task::with) to also replace the
+    /// payload. A null, false or empty value resets its field, as in `option("timeout", ())`. Tags
+    /// and other maps are replaced as a whole.
+    ///
+    /// # Errors
+    /// - `NOT_FOUND` if the task does not exist, or `FIELD_INVALID` if an option is invalid.
+    /// - `BEGUN` or `TERMINAL` if a one-off task has started, or the task has finished.
+    pub async fn update<R>(&self, id: &str, changes: Call<R>) -> Result<TaskInfo, Error> {
+        if !["", id].contains(&changes.task.id()) {
+            return Err(Error::refused(ApiError::invalid("id", "cannot be updated", "remove it")));
+        }
+        let mut task = changes.id(id).task;
+        // The API keeps the value of a field that is empty in the request.
+        let is_empty =
+            |value: &Value| ["null", "false", "\"\"", "[]", "{}"].contains(&&*value.to_string());
+        let emptied = task.fields.iter().filter(|(name, value)| *name != "id" && is_empty(value));
+        let mut reset: Vec<String> = emptied.map(|(name, _)| name.clone()).collect();
+        task.fields.retain(|name, _| !reset.contains(name));
+        let spec = v1::TaskSpec { id: id.to_owned(), ..task.into_spec(self.now())? };
+        if !spec.r#type.is_empty() && spec.payload.is_empty() {
+            reset.push("payload".to_owned());
+        }
+        let request = v1::UpdateTaskRequest { task: Some(spec), reset, ..Default::default() };
+        let updated = self
+            .call(ResendPolicy::SameId, async |mut to| to.tasks.update_task(request.clone()).await);
+        updated.await.map(TaskInfo::new)
+    }
+
     /// Starts a run now, without changing the task's schedule, and returns the task.
     ///
     /// A one-off task that is still waiting runs early instead of getting a second run.
@@ -182,6 +214,6 @@ impl Client {
     }
 }
 
-fn request_id() -> String {
+pub(super) fn request_id() -> String {
     uuid::Uuid::now_v7().to_string()
 }

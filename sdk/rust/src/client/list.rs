@@ -11,10 +11,11 @@ use crate::{Client, Error, Items, RunInfo, Status, TaskInfo};
 
 const PAGE_SIZE: u32 = 200;
 
-/// Selects tasks for [`Client::list`]. A task must match all conditions.
+/// Selects tasks for [`Client::list`] and [`Client::act_on`]. A task must match all conditions. An
+/// empty name is no condition.
 #[derive(Clone, Debug, Default)]
 #[must_use]
-pub struct Filter(v1::ListTasksRequest);
+pub struct Filter(pub(super) v1::ListTasksRequest);
 
 impl Filter {
     /// Creates a filter that matches all tasks.

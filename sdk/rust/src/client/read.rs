@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use dtask_client::api::ApiError;
 use dtask_core::client::ResendPolicy;
 use dtask_proto::v1::{self, TaskStatus};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
@@ -11,7 +12,7 @@ use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 
 use crate::json::parse;
-use crate::{Client, Error, StepInfo, TaskInfo, workflow};
+use crate::{Client, Error, Progress, StepInfo, TaskInfo, workflow};
 
 /// How long one request waits for a run to finish before it is sent again.
 const WAIT: Duration = Duration::from_secs(20);
@@ -25,6 +26,19 @@ impl Client {
     /// `NOT_FOUND` if the task does not exist.
     pub async fn get(&self, id: &str) -> Result<TaskInfo, Error> {
         self.fetch(id).await.map(TaskInfo::new)
+    }
+
+    /// Returns the last progress that the latest attempt of a task has reported, if any. A report
+    /// arrives within a second, and is kept when the attempt ends.
+    ///
+    /// # Errors
+    /// `NOT_FOUND` if the task does not exist, or `HISTORY_UNAVAILABLE` if its attempts are unknown.
+    pub async fn progress(&self, id: &str) -> Result<Option<Progress>, Error> {
+        let mut list = self.list_last_attempt(id, None, v1::View::Brief).await?;
+        if list.partial && list.executions.is_empty() {
+            return Err(Error::refused(ApiError::history_unavailable()));
+        }
+        Ok(list.executions.pop().and_then(|attempt| attempt.progress).map(Progress::new))
     }
 
     /// Waits until a run has finished, successfully or not, and returns the task. `None` selects
@@ -50,6 +64,10 @@ impl Client {
     /// - `NOT_FOUND` if the task does not exist.
     /// - `HISTORY_UNAVAILABLE` if the result cannot be read from the history database.
     pub async fn result<R: DeserializeOwned>(&self, id: &str) -> Result<R, Error> {
+        #[cfg(feature = "testing")]
+        if let Some(backend) = &self.offline {
+            return parse(&backend.result(id)?, format_args!("the result of task {id}"));
+        }
         let (task, attempt) = self.wait_for(id, None, true).await?;
         let run = succeeded_run(&task)?;
         let attempt = match attempt {
@@ -69,6 +87,10 @@ impl Client {
     /// # Errors
     /// `FIELD_INVALID` if the task is not a workflow, and the errors of [`Client::result`].
     pub async fn workflow_result<R: DeserializeOwned>(&self, id: &str) -> Result<R, Error> {
+        #[cfg(feature = "testing")]
+        if self.offline.is_some() {
+            return self.result(id).await;
+        }
         let (task, _) = self.wait_for(id, None, false).await?;
         let steps = self.steps(id, Some(succeeded_run(&task)?)).await?;
         self.result_of_steps(id, &task, steps).await
@@ -189,19 +211,28 @@ impl Client {
         }
     }
 
-    async fn last_attempt(&self, id: &str, run: Option<u32>) -> Result<v1::Execution, Error> {
+    async fn list_last_attempt(
+        &self,
+        id: &str,
+        run: Option<u32>,
+        view: v1::View,
+    ) -> Result<v1::ListExecutionsResponse, Error> {
         let request = v1::ListExecutionsRequest {
             task_id: id.to_owned(),
             run,
             order_by: "id desc".to_owned(),
             page_size: Some(1),
-            view: v1::View::Full.into(),
+            view: view.into(),
             ..Default::default()
         };
         let list = self.call(ResendPolicy::Read, async |mut to| {
             to.tasks.list_executions(request.clone()).await
         });
-        list.await?.executions.pop().ok_or_else(|| {
+        list.await
+    }
+
+    async fn last_attempt(&self, id: &str, run: Option<u32>) -> Result<v1::Execution, Error> {
+        self.list_last_attempt(id, run, v1::View::Full).await?.executions.pop().ok_or_else(|| {
             let message = format!(
                 "task {id} succeeded, but its result is not in the history database; \
                  try again later"

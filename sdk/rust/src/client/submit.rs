@@ -3,14 +3,14 @@
 use std::marker::PhantomData;
 use std::time::Duration;
 
-use dtask_client::api::ApiError;
+use dtask_client::api::{ApiError, level};
 use dtask_core::client::ResendPolicy;
 use dtask_proto::v1;
 use prost::Message as _;
 use serde::de::DeserializeOwned;
 
-use crate::middleware::{NextSubmit, Submission};
-use crate::{Accepted, Call, Client, Error, schedule};
+use crate::middleware::{NewTask, NextSubmit, Submission};
+use crate::{Accepted, Call, Client, Error, Progress, schedule};
 
 /// Limits of one request of a batch. They leave a margin below the cluster's limits.
 const REQUEST_TASKS_MAX: usize = 5_000;
@@ -36,7 +36,7 @@ impl Client {
     ///   MiB.
     /// - `ID_CONFLICT` if a task with the same id but a different payload or options exists.
     pub async fn submit<R>(&self, call: Call<R>) -> Result<Submitted<R>, Error> {
-        let submission = Submission::new(vec![call.task], false);
+        let submission = Submission::new(vec![self.with_hooks(call.task)], false);
         let accepted = self.through_middleware(submission).await?.swap_remove(0);
         Ok(self.handle(accepted, call.has_steps))
     }
@@ -54,7 +54,7 @@ impl Client {
         calls: impl IntoIterator<Item = Call<R>>,
     ) -> Result<Vec<Submitted<R>>, Error> {
         let (tasks, has_steps): (Vec<_>, Vec<_>) =
-            calls.into_iter().map(|call| (call.task, call.has_steps)).unzip();
+            calls.into_iter().map(|call| (self.with_hooks(call.task), call.has_steps)).unzip();
         if tasks.is_empty() {
             return Ok(Vec::new());
         }
@@ -78,12 +78,25 @@ impl Client {
             let detail = format!("is {:?}, but the schedule's id is {id:?}", call.task.id());
             return Err(Error::refused(ApiError::invalid("id", detail, "remove it from the call")));
         }
-        let spec = call.id(id).task.into_spec(self.now())?;
+        let task = self.with_hooks(call.id(id).task);
+        let spec = task.clone().into_spec(self.now())?;
         if spec.cron_expr.is_empty() && spec.every.is_none() {
             let remedy = "a schedule requires cron() or every(); use submit() for a one-off task";
             return Err(Error::new("FIELD_INVALID", remedy));
         }
+        #[cfg(feature = "testing")]
+        if let Some(backend) = &self.offline {
+            return backend.schedule(task, self).await;
+        }
         schedule::declare(self, spec).await
+    }
+
+    /// Gives a task the client's default hooks, unless it has its own.
+    fn with_hooks(&self, mut task: NewTask) -> NewTask {
+        for (&field, &hook) in self.hooks.iter() {
+            task.fields.entry(field).or_insert_with(|| hook.into());
+        }
+        task
     }
 
     /// Returns exactly one acknowledgement for each task.
@@ -103,14 +116,19 @@ impl Client {
     /// Sends a submission that has passed all middleware.
     pub(crate) async fn send(&self, submission: Submission) -> Result<Vec<Accepted>, Error> {
         let (now, is_batch) = (self.now(), submission.is_batch());
-        let in_batch = |index: usize, error: Error| match is_batch {
-            true => error.within(format_args!("the task at index {index} of the batch")),
-            false => error,
-        };
+        #[cfg(feature = "testing")]
+        if let Some(backend) = &self.offline {
+            let mut results = Vec::new();
+            for task in submission.tasks {
+                results.push(backend.submit(task, self).await);
+            }
+            return if is_batch { all_accepted(results) } else { results.into_iter().collect() };
+        }
         let delay = submission.tasks.first().and_then(|task| task.delay);
         let specs = submission.tasks.into_iter().enumerate();
-        let specs =
-            specs.map(|(index, task)| task.into_spec(now).map_err(|it| in_batch(index, it)));
+        let specs = specs.map(|(index, task)| {
+            task.into_spec(now).map_err(|it| if is_batch { in_batch(index, it) } else { it })
+        });
         let mut specs = specs.collect::<Result<Vec<_>, _>>()?;
         if !is_batch && let Some(spec) = specs.pop() {
             return Ok(vec![accepted(self.create(spec, delay).await?)]);
@@ -126,12 +144,7 @@ impl Client {
                 }
             }
         }
-        let failed =
-            results.iter().enumerate().find_map(|(index, it)| Some((index, it.as_ref().err()?)));
-        match failed {
-            Some((index, error)) => Err(in_batch(index, error.clone()).with_batch(results)),
-            None => results.into_iter().collect(),
-        }
+        all_accepted(results)
     }
 
     /// `spec.at` was computed from `delay`, which lets the cluster recognize a repeated submit.
@@ -160,7 +173,7 @@ impl Client {
         });
         let outcome = |result: v1::SubmitResult| match result.accepted {
             Some(response) => Ok(accepted(response)),
-            None => Err(Error::refused(result.error.unwrap_or_default().into())),
+            None => Err(Error::refused(level::explain(result.error.unwrap_or_default().into()))),
         };
         Ok(response.await?.results.into_iter().map(outcome).collect())
     }
@@ -171,15 +184,25 @@ impl Client {
 }
 
 impl<R> Submitted<R> {
-    /// Returns the task's id: the one given to [`Call::id`], or else a generated UUID.
+    /// Returns the task's id: the one given to [`Call::id`], or else a generated UUID. If another
+    /// task holds the [`Call::unique`] key, this handle and its id belong to that task.
     pub fn id(&self) -> &str {
         &self.accepted.id
     }
 
     /// Returns false if the cluster had already accepted the same task with this id. That includes
-    /// the case in which the client resent its request after losing the response.
+    /// the case in which the client resent its request after losing the response. Also
+    /// returns false if another task holds the unique key.
     pub const fn created(&self) -> bool {
         self.accepted.created
+    }
+
+    /// Returns the progress of the task's latest attempt, as [`Client::progress`] does.
+    ///
+    /// # Errors
+    /// The same as for [`Client::progress`].
+    pub async fn progress(&self) -> Result<Option<Progress>, Error> {
+        self.client.progress(self.id()).await
     }
 
     /// Waits for the task to finish, including retries, and returns its result. For a
@@ -196,6 +219,20 @@ impl<R> Submitted<R> {
         }
         self.client.result(self.id()).await
     }
+}
+
+/// Fails with the first error of a batch, which then carries all of its results.
+fn all_accepted(results: Vec<Result<Accepted, Error>>) -> Result<Vec<Accepted>, Error> {
+    let failed =
+        results.iter().enumerate().find_map(|(index, it)| Some((index, it.as_ref().err()?)));
+    match failed {
+        Some((index, error)) => Err(in_batch(index, error.clone()).with_batch(results)),
+        None => results.into_iter().collect(),
+    }
+}
+
+fn in_batch(index: usize, error: Error) -> Error {
+    error.within(format_args!("the task at index {index} of the batch"))
 }
 
 fn accepted(response: v1::SubmitTaskResponse) -> Accepted {

@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 
 use super::{HALVE, HOUR, NEW_YEAR, start};
 use crate::testing::Scheduler;
-use crate::{Client, Context, Error, Filter, Task, Worker};
+use crate::{Client, Context, Error, Event, Filter, Task, Worker};
 
 #[derive(Default)]
 struct Faults {
@@ -159,5 +159,22 @@ async fn followed_log_resumes_without_repeating_text() -> Result<(), Error> {
     assert_eq!(log.next().await.transpose()?.as_deref(), Some("two\n"));
     permits.add_permits(1);
     assert_eq!(log.into_vec().await?.concat(), "three\n");
+    Ok(())
+}
+
+#[tokio::test]
+async fn events_continue_after_a_lost_connection_or_report_a_gap() -> Result<(), Error> {
+    let (kit, _ran) = start(NEW_YEAR).await?;
+    let proxy = Proxy::start(&kit).await?;
+    let mut events = proxy.client.events(Some("mail"), None).await?;
+    proxy.faults.disconnect.notify_waiters();
+    assert_eq!(events.next().await.transpose()?, Some(Event::Missed));
+    for id in ["a", "b"] {
+        let later = |queue| HALVE.with(2).queue(queue).delay(HOUR);
+        kit.client().submit_many([later("other"), later("mail").id(id)]).await?;
+        let event = events.next().await.transpose()?;
+        assert!(matches!(&event, Some(Event::Changed(it)) if it.task_id == id), "{event:?}");
+        proxy.faults.disconnect.notify_waiters();
+    }
     Ok(())
 }

@@ -1,0 +1,113 @@
+//! Applies one action to all tasks that match a filter.
+
+use std::time::Duration;
+
+use dtask_core::client::ResendPolicy;
+use dtask_proto::v1;
+
+use super::control::request_id;
+use super::queue::too_old;
+use crate::{Client, Error, Filter};
+
+/// A node works on one request for 20 seconds, and then finishes its current page.
+const PAGE_WAIT: Duration = Duration::from_secs(40);
+const ERRORS_MAX: usize = 20;
+
+/// An action for [`Client::act_on`]. Each variant names the tasks that it selects if the filter has
+/// no status.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Action {
+    /// Cancels unfinished tasks.
+    Cancel,
+    /// Retries failed tasks.
+    Retry,
+    /// Deletes tasks of any status. Running tasks refuse this.
+    Delete,
+    /// Pauses unfinished tasks.
+    Pause,
+    /// Resumes unfinished tasks, and skips the fire times that they missed.
+    Resume,
+}
+
+/// The result of [`Client::act_on`].
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct BulkResult {
+    /// The number of tasks for which the action succeeded.
+    pub done: u64,
+    /// The number of tasks that refused the action.
+    pub refused: u64,
+    /// The ids and errors of the first 20 tasks that refused the action.
+    pub errors: Vec<(String, Error)>,
+}
+
+impl Client {
+    /// Applies `action` to each task that matches `filter`, which includes schedules unless it has
+    /// [`Filter::one_off`]. Each task accepts or refuses the action individually.
+    ///
+    /// # Errors
+    /// - `FIELD_INVALID` if the filter has no condition other than [`Filter::one_off`].
+    /// - `HISTORY_UNAVAILABLE` if finished tasks may have been missed.
+    ///
+    /// After an error, the action may have been applied to some tasks.
+    pub async fn act_on(&self, filter: Filter, action: Action) -> Result<BulkResult, Error> {
+        let act = match action {
+            Action::Cancel => v1::Act::Cancel,
+            Action::Retry => v1::Act::Retry,
+            Action::Delete => v1::Act::Delete,
+            Action::Pause => v1::Act::Pause,
+            Action::Resume => v1::Act::Resume,
+        };
+        let is_one_off = filter.0.one_off;
+        let mut request = v1::ActOnTasksRequest {
+            act: act.into(),
+            filter: Some(v1::ListTasksRequest { page_size: None, ..filter.0 }),
+            request_id: request_id(),
+            ..Default::default()
+        };
+        // Nodes of version 0.2.0 ignore `one_off`, but refuse the `seen` value of this dry run.
+        if is_one_off {
+            let preview = v1::ActOnTasksRequest { dry_run: true, ..request.clone() };
+            let preview = self.act_on_page(&preview).await?;
+            preview.schedule_count.ok_or_else(|| too_old("bulk actions on one-off tasks"))?;
+            request.seen = preview.seen;
+        }
+        let (mut sum, mut is_partial) = (BulkResult::default(), false);
+        let stopped = |done: u64, error: Error| match done {
+            0 => error,
+            _ => error.within(format_args!("stopped after changing {done} tasks")),
+        };
+        loop {
+            let page = self.act_on_page(&request).await.map_err(|it| stopped(sum.done, it))?;
+            sum.done += u64::from(page.done);
+            sum.refused += u64::from(page.refused);
+            let error =
+                |it: v1::RefusedTask| (it.id, Error::refused(it.error.unwrap_or_default().into()));
+            sum.errors
+                .extend(page.faults.into_iter().map(error).take(ERRORS_MAX - sum.errors.len()));
+            is_partial |= page.partial;
+            request.page_token = page.next_page_token;
+            if request.page_token.is_empty() {
+                break;
+            }
+        }
+        if is_partial {
+            let message = "more tasks may match, because the history database is unavailable or \
+                           behind; try again later";
+            return Err(stopped(sum.done, Error::new("HISTORY_UNAVAILABLE", message)));
+        }
+        Ok(sum)
+    }
+
+    async fn act_on_page(
+        &self,
+        request: &v1::ActOnTasksRequest,
+    ) -> Result<v1::ActOnTasksResponse, Error> {
+        let page = self.call_with_wait(PAGE_WAIT, ResendPolicy::SameId, async |mut to| {
+            let request = v1::ActOnTasksRequest { retry: to.is_resend, ..request.clone() };
+            to.tasks.act_on_tasks(request).await
+        });
+        page.await
+    }
+}

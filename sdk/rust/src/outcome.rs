@@ -1,0 +1,96 @@
+//! The payload of a hook, which describes a finished run.
+
+use std::collections::BTreeMap;
+
+use dtask_core::limits::HOOK_VALUE_BYTES_MAX;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Deserializer};
+
+use crate::{Client, Error, Status, json};
+
+/// How a run ended. It is the payload of a hook; see [`Call::on_finish`](crate::Call::on_finish).
+#[derive(Clone, Debug, Deserialize, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Outcome {
+    /// The id of the task whose run has finished.
+    pub task_id: String,
+    /// The task type, which is `steps` for a workflow.
+    #[serde(rename = "type")]
+    pub task_type: String,
+    /// The task's queue.
+    pub queue: String,
+    /// The number of the run within its task, starting at 1.
+    pub run: u32,
+    /// `Succeeded`, `Failed`, `Cancelled` or `Skipped`.
+    #[serde(deserialize_with = "status")]
+    pub status: Status,
+    /// For a failure: `error`, `timeout`, `lost`, `deadline`, `queue_timeout`, `outcome_unknown` or
+    /// `upstream`. For a skipped run, the reason of the skip. Otherwise empty.
+    pub reason: String,
+    /// The error of the last attempt. May be empty.
+    pub error: String,
+    /// The number of attempts.
+    pub attempts: u32,
+    /// The id of the last attempt, if there was one.
+    #[serde(rename = "execution_id")]
+    pub execution: Option<u64>,
+    /// The task's tags by name.
+    pub tags: BTreeMap<String, String>,
+    /// `None` if the cluster has left the value out, here and in `result`.
+    payload: Option<String>,
+    result: Option<String>,
+}
+
+impl Outcome {
+    /// Returns the payload of the run.
+    ///
+    /// A payload over 16 KiB is read from the task with `client`, which then needs the role `read`.
+    /// That is the task's current payload, so keep payloads small if you update them or override
+    /// them for single runs.
+    ///
+    /// # Errors
+    /// - `JSON_INVALID` if the payload cannot be deserialized as a `P`.
+    /// - `NOT_FOUND` if the payload has to be read and the task was deleted.
+    /// - `RUN_INPUT_UNKNOWN` if the run evidently had another payload than the task has now.
+    pub async fn payload<P: DeserializeOwned>(&self, client: &Client) -> Result<P, Error> {
+        let id = &self.task_id;
+        let payload = match &self.payload {
+            Some(text) => text.clone().into(),
+            None => {
+                let task = client.fetch(id).await?;
+                let is_only_run = self.run == 1 && task.every.is_none() && task.cron_expr.is_none();
+                if !is_only_run && task.payload.len() <= HOOK_VALUE_BYTES_MAX {
+                    let message = format!(
+                        "the payload of run {} of task {id} was not passed to the hook, and the \
+                         task may have another one; keep the payloads of single runs below 16 KiB",
+                        self.run
+                    );
+                    return Err(Error::new("RUN_INPUT_UNKNOWN", message));
+                }
+                task.payload
+            }
+        };
+        json::parse(&payload, format_args!("the payload of task {id}"))
+    }
+
+    /// Returns the result of the run, or `None` if it did not succeed. For a workflow or a
+    /// broadcast, that is what [`Client::workflow_result`] returns.
+    ///
+    /// `client` is used only for those and for a result over 16 KiB. It then needs the role `read`.
+    ///
+    /// # Errors
+    /// The same as for [`Client::output`].
+    pub async fn result<R: DeserializeOwned>(&self, client: &Client) -> Result<Option<R>, Error> {
+        if self.status != Status::Succeeded {
+            return Ok(None);
+        }
+        let (execution, output) = (self.execution.unwrap_or_default(), self.result.as_deref());
+        client.result_of_execution(&self.task_id, execution, output).await.map(Some)
+    }
+}
+
+fn status<'de, D: Deserializer<'de>>(from: D) -> Result<Status, D::Error> {
+    let name = String::deserialize(from)?;
+    let known = [Status::Succeeded, Status::Failed, Status::Cancelled, Status::Skipped];
+    Ok(known.into_iter().find(|status| status.to_string() == name).unwrap_or(Status::Unknown))
+}
