@@ -50,6 +50,8 @@ const uniqueKey = ({ unique, unique_for: span }) =>
 /** @param {import('./schema.js').Task} task @param {import('./app.js').At} at */
 export function summary(task, at) {
   const tags = Object.entries(task.tags).map(([name, value]) => similar('tag', `${name}=${value}`, 'tag'));
+  // A hook's payload includes that of its task.
+  const types = [task.type, task.id.includes('~on_') && task.payload?.type];
   const trace = task.traceparent?.split('-')[1];
   return html`<dl class="facts summary">
     ${fact('Schedule', (task.cron_expr || task.every || task.at) && rule(task, at, true))}
@@ -60,7 +62,8 @@ export function summary(task, at) {
     ${fact('Retries after a lost worker', String(task.lost_retries ?? ''))}
     ${fact('Owner', similar('owner', task.owner))} ${fact('Created', when(task.created_at, at))}
     ${fact('Tags', tags.length && tags)} ${copyable('ID', isGenerated(task.id) ? task.id : '')}
-    ${copyable('Trace ID', trace)} ${fact('Payload', !BUILT_IN.includes(task.type) && preview(task.payload))}
+    ${copyable('Trace ID', trace)}
+    ${fact('Payload', !types.some((type) => BUILT_IN.includes(type)) && preview(task.payload))}
   </dl>`;
 }
 

@@ -20,17 +20,18 @@ const HINTS = {
   priority: '0 to 9 (highest), default 5',
   starts_at: 'start time of the schedule',
   no_retry_exit: 'non-retryable codes, e.g. 2, 64',
-  unique: 'one unfinished task per type and key',
+  unique: 'one unfinished task per key',
   unique_for: 'also after it finishes, e.g. 10m',
   lost_retries: 'default: part of max retries',
-  on_finish: 'task type to run after each run',
-  on_failure: 'task type to run after a failed run',
+  on_finish: 'type to run after each run',
+  on_failure: 'type to run after a failure',
   hook_queue: "default: the task's queue",
   require: 'role=web',
   notify: 'failure=URL, recovered=URL, late=URL, missed=URL, overlap=URL',
 };
 /** Labels that say more than the field's name. @type {Record<string, string>} */
 const LABELS = {
+  key: 'Concurrency key',
   unique: 'Unique key',
   lost_retries: 'Retries after a lost worker',
   on_finish: 'Hook on finish',

@@ -116,7 +116,7 @@ function acts(task, at) {
     ${whole(task) ? nothing : html`<button @click=${() => at.act(trigger(task.id))}>Run now</button>`}
     ${ended ? nothing : html`<button @click=${() => at.act(task.paused ? rest.resume : rest.pause)}>${task.paused ? 'Resume' : 'Pause'}</button>`}
     ${task.status === 'cancelled' && (task.cron_expr || task.every) ? html`<button @click=${() => at.act(rest.resume)}>Reactivate</button>` : nothing}
-    ${ended || begun || whole(task) ? nothing : html`<a class="button" href="/tasks/${part(task.id)}/edit">Edit</a>`}
+    ${ended || begun || task.id.includes('~') ? nothing : html`<a class="button" href="/tasks/${part(task.id)}/edit">Edit</a>`}
     <a class="button" href="/new?from=${encodeURIComponent(task.id)}">Duplicate</a>
     ${ended ? nothing : html`<button @click=${() => at.act(cancel(task.id))}>Cancel</button>`}
     <button @click=${() => at.act(remove(task.id))}>Delete</button>
