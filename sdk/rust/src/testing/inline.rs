@@ -102,8 +102,8 @@ impl Runner {
     pub(super) async fn run_hooks(&self, task: &NewTask, ended: &Finished) -> Result<(), Error> {
         let (profile, conditions, status) =
             (&task.profile, task.profile.conditions(), ended.status());
-        let (result, error) =
-            if status == Status::Succeeded { (&*ended.text, "") } else { ("", &*ended.text) };
+        let result = if status == Status::Succeeded { &*ended.text } else { "" };
+        let error = if status == Status::Failed && ended.attempts > 0 { &*ended.text } else { "" };
         let reason = match ended.outcome {
             UpstreamOutcome::Succeeded | UpstreamOutcome::Cancelled => "",
             UpstreamOutcome::Failed if ended.attempts > 0 => "error",

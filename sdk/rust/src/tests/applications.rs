@@ -52,7 +52,6 @@ async fn story(
         HALVE.with(8).id("even").unique("key").tag("team", "shop"),
         HALVE.with(3).id("odd").unique("key").retries(0),
         HALVE.with(2).id("skipped").after_task("odd"),
-        RESUME.with(()).id("resumed"),
         steps(4).id("steps"),
         steps(3).id("broken").retries(0),
     ] {
@@ -76,6 +75,7 @@ async fn inline_tasks_and_their_hooks_end_as_on_a_scheduler() -> Result<(), Erro
     let seen = story(kit.client(), real_outcomes).await?;
     assert_eq!(seen[1], "odd halve failed error 1 {} (Some(3), None) Err(TaskFailed)");
     assert_eq!(story(inline.client(), inline_outcomes).await?, seen);
+    assert_eq!(inline.client().submit(RESUME.with(()).retries(0)).await?.result().await?, 7);
     let step = kit.client().steps("broken", None).await?.remove(2).task_id.expect("it ran");
     assert_eq!(kit.client().result::<String>(&step).await?, "it is odd");
     Ok(())

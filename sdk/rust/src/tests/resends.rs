@@ -169,11 +169,19 @@ async fn events_continue_after_a_lost_connection_or_report_a_gap() -> Result<(),
     let mut events = proxy.client.events(Some("mail"), None).await?;
     proxy.faults.disconnect.notify_waiters();
     assert_eq!(events.next().await.transpose()?, Some(Event::Missed));
+    let mut cursor = 0;
     for id in ["a", "b"] {
         let later = |queue| HALVE.with(2).queue(queue).delay(HOUR);
         kit.client().submit_many([later("other"), later("mail").id(id)]).await?;
-        let event = events.next().await.transpose()?;
-        assert!(matches!(&event, Some(Event::Changed(it)) if it.task_id == id), "{event:?}");
+        loop {
+            let event = events.next().await.transpose()?;
+            let Some(Event::Changed(change)) = event else { panic!("{event:?}") };
+            assert!(change.queue == "mail" && change.cursor > cursor, "{change:?}");
+            cursor = change.cursor;
+            if change.task_id == id {
+                break;
+            }
+        }
         proxy.faults.disconnect.notify_waiters();
     }
     Ok(())
