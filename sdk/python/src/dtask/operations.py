@@ -106,11 +106,6 @@ class Operations:
         if both := {field_name(name) for name in reset} & is_set:
             raise ValueError(f"update() cannot both set and reset {min(both)}")
         request = w.UpdateTaskRequest(task=spec, reset=sorted(names - is_set), revision=revision)
-        if spec.notify and "notify" not in names:
-            # The mark of a level 3 option would replace the stored notifications, so they are sent along with it.
-            stored = await self._call("GetTask", w.GetTaskRequest(id=id), t.Task)
-            request.task.notify.update(stored.notify)
-            request.revision = stored.revision if revision is None else revision
         return Task.of(await self._call("UpdateTask", request, t.Task))
 
     async def bulk(
