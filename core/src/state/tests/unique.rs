@@ -104,7 +104,7 @@ fn rerun_and_edit_cannot_give_a_key_two_tasks() {
     let second = created(rig.submit_with("b", &scan));
     assert_eq!(rig.one(trigger(first, None)), Applied::Refused(Refusal::UniqueKeyHeld));
     let plain = rig.submit("c");
-    let update = Command::Update(edit(&rig, plain, create("c")));
+    let update = Command::Update(edit(&rig, plain, create("c")).into());
     assert_eq!(rig.run_with(&scan, &[update]), [Applied::Refused(Refusal::UniqueKeyChanged)]);
     rig.run_to_end(second, AttemptOutcome::Succeeded);
     assert!(matches!(rig.one(trigger(first, None)), Applied::Fired { .. }));

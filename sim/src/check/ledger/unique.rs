@@ -16,13 +16,15 @@ use crate::check::{Verdict, Violation, hold};
 
 /// A namespace, a type and a unique key.
 type UniqueKey = [Box<str>; 3];
+/// The serial of the task that answered a submit, and the time of the answer.
+type Answer = (u64, Timestamp);
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct UniqueModel {
     /// The serials of all tasks with each key.
     tasks: BTreeMap<UniqueKey, Vec<u64>>,
     /// The holders with which submits of each key and id were answered, and when, oldest first.
-    answers: BTreeMap<(UniqueKey, Box<str>), Vec<(u64, Timestamp)>>,
+    answers: BTreeMap<(UniqueKey, Box<str>), Vec<Answer>>,
     /// Each `Applied::Duplicate` of the current entry, with the serial that it must stand for.
     unverified: Vec<(u64, u64)>,
 }
