@@ -112,9 +112,16 @@ fn catch_up(run: &mut RunView, task: &TaskView, attempts: &[AttemptRow]) -> bool
     let Some(newest) = newest.filter(|it| (it.attempt, it.outcome.is_some()) > seen) else {
         return false;
     };
+    // With `lost_retries`, lost attempts and other failures each have their own limit.
+    let lost_retries = |outcome| {
+        task.profile.conditions().lost_retries.filter(|_| outcome == AttemptOutcome::Lost)
+    };
+    let limit = newest.outcome.and_then(lost_retries);
+    let outcomes = own().filter_map(|it| it.outcome);
     let failures =
-        own().filter(|it| it.outcome.is_some_and(|it| it != AttemptOutcome::Interrupted));
-    let is_spent = failures.count() > task.profile.retry.max_retries.into();
+        outcomes.filter(|it| *it != AttemptOutcome::Interrupted && lost_retries(*it) == limit);
+    let is_spent =
+        failures.count() > limit.unwrap_or_else(|| task.profile.retry.max_retries.into()) as usize;
     run.attempts = newest.attempt;
     run.status = match newest.outcome {
         None => TaskStatus::Running,

@@ -1,7 +1,7 @@
 //! Scripts for restores from history rows (S45).
 
 use dtask_core::limits::PAYLOAD_BYTES_MAX;
-use dtask_core::spec::AttemptOutcome::{Cancelled, Failed, Interrupted, Succeeded};
+use dtask_core::spec::AttemptOutcome::{Cancelled, Failed, Interrupted, Lost, Succeeded};
 use dtask_core::spec::Conditions;
 use dtask_core::spec::steps::{self, StepTask, WorkflowStep};
 use dtask_core::state::Refusal::Forgotten;
@@ -129,6 +129,7 @@ fn story_is_restored(base: &Profile, words: &[&str], at: usize, expected: Option
 fn step(it: &mut Bench, base: &Profile, spec: &str, word: &str) -> Result<String, Violation> {
     let has = |what| word.contains(what) || spec.contains(what) && (word != "a" || what == "key");
     let mut own = Conditions { at_most_once: has("once"), ..Default::default() };
+    own.lost_retries = has("lossy").then_some(2);
     own.after.extend(has("after").then(|| "a".into()));
     (own.needs.broadcast, own.retain_ms) = (has("all"), has("retain").then_some(20_000));
     let kind = if has("flow") { steps::KIND } else { ["k", "l"][usize::from(has("type"))] }.into();
@@ -162,6 +163,7 @@ fn step(it: &mut Bench, base: &Profile, spec: &str, word: &str) -> Result<String
         "start" if begins => ready.map(|run| Command::Begin { target: run.target, workers }),
         "start" => next.map(Command::Open),
         "end" => end(if has("bad") { Failed } else { Succeeded }),
+        "lose" => end(Lost),
         "halt" => end(if has("cancel") { Cancelled } else { Interrupted }),
         "fire" => due.map(|_| it.fire(now, now + 1_000, false)),
         "trigger" => Some(it.trigger(rerun)),
