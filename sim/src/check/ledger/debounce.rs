@@ -76,9 +76,6 @@ impl Ledger {
         });
         for other in older.map(|(other, _)| other).collect::<Vec<_>>() {
             self.skip(other, self.at);
-            if let Some(task) = self.records.get_mut(&other).filter(|it| it.began.is_some()) {
-                task.visible.reason = "replaced".into();
-            }
         }
         Ok(())
     }
@@ -95,7 +92,8 @@ impl Ledger {
     fn skip(&mut self, serial: u64, at: Timestamp) {
         self.touched.skipped.insert(serial);
         if let Some(task) = self.records.get_mut(&serial) {
-            let is_first_kept = task.profile.debounce == Some(Debounce::BufferOne);
+            let is_first_kept =
+                task.profile.debounce == Some(Debounce::BufferOne) && task.began.is_none();
             task.visible.reason = if is_first_kept { "overlap" } else { "replaced" }.into();
         }
         self.end(serial, FinalStatus::Skipped, at);
