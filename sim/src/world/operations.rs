@@ -156,7 +156,13 @@ impl World {
                 let (id, now) = (self.new_id(who, namespace::of(&task.id)), self.workload_now());
                 let is_debounced = task.profile.debounce.is_some();
                 if is_debounced {
-                    self.continue_burst(&task.id);
+                    // The next sibling comes before this one is due, so that a burst can reach its
+                    // `postpone_max`.
+                    self.follow_soon(&task.id, Operation::Sibling);
+                }
+                if task.profile.conditions().unique.is_some() {
+                    // If the task has finished, the sibling then holds its key.
+                    self.follow_soon(&task.id, Operation::Trigger);
                 }
                 let mut specs = self.specs(who);
                 let schedule = match sometimes {

@@ -157,11 +157,10 @@ impl World {
         }
     }
 
-    /// Usually submits another sibling of a debounced task before the previous one is due, so that
-    /// a burst can reach its `postpone_max`.
-    pub(super) fn continue_burst(&mut self, id: &str) {
+    /// Usually performs `operation` on a task within 2 s.
+    pub(super) fn follow_soon(&mut self, id: &str, operation: Operation) {
         if self.steering.rng.chance(5, 6) {
-            let (task, operation) = (Some(id.into()), Some(Operation::Sibling));
+            let (task, operation) = (Some(id.into()), Some(operation));
             let at = self.at + self.steering.rng.range(1, 2_000_000);
             self.agenda
                 .push(at, SimEvent::FollowUp(FollowUp { task, operation, ..FollowUp::default() }));
