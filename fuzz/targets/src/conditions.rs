@@ -5,7 +5,7 @@ use arbitrary::{Arbitrary as _, Result, Unstructured};
 use bytes::Bytes;
 use dtask_core::spec::steps::{self, StepTask, WorkflowStep};
 use dtask_core::spec::{
-    Conditions, NotifyEvent, OnFailure, Profile, UpstreamOutcome, UpstreamResult,
+    Conditions, Hooks, NotifyEvent, OnFailure, Profile, UpstreamOutcome, UpstreamResult,
     WorkerRequirements,
 };
 use dtask_core::state::{Command, State};
@@ -32,7 +32,15 @@ pub(crate) fn profile(u: &mut Unstructured<'_>) -> Result<Profile> {
 }
 
 fn step_profile(u: &mut Unstructured<'_>) -> Result<Profile> {
+    let mut name = |odds: u8| -> Result<Option<Box<str>>> {
+        Ok(if u.ratio(1, odds)? { Some(word(u)?.into()) } else { None })
+    };
     let conditions = Conditions {
+        unique: name(4)?,
+        hooks: Hooks { on_finish: name(4)?, on_failure: name(4)?, queue: name(8)? },
+        unique_for_ms: span(u)?,
+        hook_retries: retries(u)?,
+        lost_retries: retries(u)?,
         queue_timeout_ms: span(u)?,
         deadline_ms: span(u)?,
         at_most_once: u.ratio(1, 4)?,
@@ -48,6 +56,10 @@ fn step_profile(u: &mut Unstructured<'_>) -> Result<Profile> {
 
 fn span(u: &mut Unstructured<'_>) -> Result<Option<u64>> {
     u.choose(&[None, None, None, Some(0), Some(20_000), Some(200_000), Some(u64::MAX)]).copied()
+}
+
+fn retries(u: &mut Unstructured<'_>) -> Result<Option<u32>> {
+    u.choose(&[None, None, None, Some(0), Some(1), Some(u32::MAX)]).copied()
 }
 
 fn end(u: &mut Unstructured<'_>) -> Result<UpstreamResult> {
