@@ -89,7 +89,7 @@ async def chosen_retry_delay_is_exact(it: Case) -> None:
     for delay in (30_000, 0):
         report = await session.report(await session.open("retry", {"delay_ms": delay}), within=15)
         must_end(report, "failed")
-        is_exact = report.retryable and report.retry_exactly and report.HasField("retry_after_ms")
+        is_exact = not report.not_retryable and report.retry_exactly and report.HasField("retry_after_ms")
         must(is_exact and report.retry_after_ms == delay, f"for a delay of {delay} ms, the report is {report}")
     report = await session.report(await session.open("fail", {"error": "no"}), within=15)
     must(not report.retry_exactly, "an ordinary failure sets retry_exactly")

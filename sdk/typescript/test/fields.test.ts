@@ -12,7 +12,6 @@ const [header, ...cells] = readFileSync(`${process.env['DTASK_PROTO']}/task_fiel
   .map((line) => line.split(/ +/));
 const rows = cells.map((row) => Object.fromEntries(header!.map((column, at) => [column, row[at]])) as Row);
 // The example of `delivery` is at-most-once, which allows no other value.
-rows.find((row) => row.field === 'lost_retries')!.example = '0';
 const options = rows.filter((row) => !row.typescript.startsWith('('));
 
 const ran: number[] = [];
