@@ -44,10 +44,12 @@ pub struct BulkResult {
 
 impl Client {
     /// Applies `action` to each task that matches `filter`, which includes schedules unless it has
-    /// [`Filter::one_off`]. Each task accepts or refuses the action individually.
+    /// [`Filter::one_off`]. Each task accepts or refuses the action individually. Tasks that are
+    /// created or changed during the call are left alone.
     ///
     /// # Errors
-    /// - `FIELD_INVALID` if the filter has no condition other than [`Filter::one_off`].
+    /// - `FIELD_INVALID` if the filter has an empty name, or no condition other than
+    ///   [`Filter::one_off`].
     /// - `HISTORY_UNAVAILABLE` if finished tasks may have been missed.
     ///
     /// After an error, the action may have been applied to some tasks.
@@ -59,6 +61,11 @@ impl Client {
             Action::Pause => v1::Act::Pause,
             Action::Resume => v1::Act::Resume,
         };
+        if filter.1 {
+            let message = "the filter has an empty name, which would select all tasks; remove \
+                           that condition or give it a value";
+            return Err(Error::new("FIELD_INVALID", message));
+        }
         let is_one_off = filter.0.one_off;
         let mut request = v1::ActOnTasksRequest {
             act: act.into(),
@@ -66,10 +73,12 @@ impl Client {
             request_id: request_id(),
             ..Default::default()
         };
+        // The time of a dry run keeps later submits out of a long action.
+        let preview = v1::ActOnTasksRequest { dry_run: true, ..request.clone() };
+        let preview = self.act_on_page(&preview).await?;
+        request.as_of = Some(preview.as_of);
         // Nodes of version 0.2.0 ignore `one_off`, but refuse the `seen` value of this dry run.
         if is_one_off {
-            let preview = v1::ActOnTasksRequest { dry_run: true, ..request.clone() };
-            let preview = self.act_on_page(&preview).await?;
             preview.schedule_count.ok_or_else(|| too_old("bulk actions on one-off tasks"))?;
             request.seen = preview.seen;
         }

@@ -12,10 +12,13 @@ use crate::{Client, Error, Items, RunInfo, Status, TaskInfo};
 const PAGE_SIZE: u32 = 200;
 
 /// Selects tasks for [`Client::list`] and [`Client::act_on`]. A task must match all conditions. An
-/// empty name is no condition.
+/// empty name is no condition in a list, and an error in an action.
 #[derive(Clone, Debug, Default)]
 #[must_use]
-pub struct Filter(pub(super) v1::ListTasksRequest);
+pub struct Filter(pub(super) v1::ListTasksRequest, pub(super) HasEmptyName);
+
+/// Whether a condition was given an empty name, which would widen an action.
+type HasEmptyName = bool;
 
 impl Filter {
     /// Creates a filter that matches all tasks.
@@ -31,22 +34,25 @@ impl Filter {
 
     /// Selects tasks of this type.
     pub fn task_type(self, task_type: &str) -> Self {
-        Self(v1::ListTasksRequest { r#type: task_type.to_owned(), ..self.0 })
+        Self(
+            v1::ListTasksRequest { r#type: task_type.to_owned(), ..self.0 },
+            self.1 || task_type.is_empty(),
+        )
     }
 
     /// Selects tasks in this queue.
     pub fn queue(self, queue: &str) -> Self {
-        Self(v1::ListTasksRequest { queue: queue.to_owned(), ..self.0 })
+        Self(v1::ListTasksRequest { queue: queue.to_owned(), ..self.0 }, self.1 || queue.is_empty())
     }
 
     /// Selects tasks with this display name.
     pub fn name(self, name: &str) -> Self {
-        Self(v1::ListTasksRequest { name: name.to_owned(), ..self.0 })
+        Self(v1::ListTasksRequest { name: name.to_owned(), ..self.0 }, self.1 || name.is_empty())
     }
 
     /// Selects tasks with this owner.
     pub fn owner(self, owner: &str) -> Self {
-        Self(v1::ListTasksRequest { owner: owner.to_owned(), ..self.0 })
+        Self(v1::ListTasksRequest { owner: owner.to_owned(), ..self.0 }, self.1 || owner.is_empty())
     }
 
     /// Adds a tag. A task must have all tags that you add.
@@ -58,38 +64,47 @@ impl Filter {
     /// Selects tasks whose id or name starts with `prefix`, sorted by that id or name. You can
     /// combine it only with [`Filter::recurring`], [`Filter::failing`] and [`Filter::one_off`].
     pub fn prefix(self, prefix: &str) -> Self {
-        Self(v1::ListTasksRequest { prefix: prefix.to_owned(), ..self.0 })
+        Self(
+            v1::ListTasksRequest { prefix: prefix.to_owned(), ..self.0 },
+            self.1 || prefix.is_empty(),
+        )
     }
 
     /// Selects schedules that have not ended, in no particular order.
     pub fn recurring(self) -> Self {
-        Self(v1::ListTasksRequest { recurring: true, ..self.0 })
+        Self(v1::ListTasksRequest { recurring: true, ..self.0 }, self.1)
     }
 
     /// Selects tasks that are not schedules.
     pub fn one_off(self) -> Self {
-        Self(v1::ListTasksRequest { one_off: true, ..self.0 })
+        Self(v1::ListTasksRequest { one_off: true, ..self.0 }, self.1)
     }
 
     /// Selects schedules that have not ended and have failed since their last success.
     pub fn failing(self) -> Self {
-        Self(v1::ListTasksRequest { failing: true, ..self.0 })
+        Self(v1::ListTasksRequest { failing: true, ..self.0 }, self.1)
     }
 
     /// Selects tasks that were created at or after `time`.
     pub fn created_after(self, time: SystemTime) -> Self {
-        Self(v1::ListTasksRequest { created_after: Some(timestamp(time).as_micros()), ..self.0 })
+        Self(
+            v1::ListTasksRequest { created_after: Some(timestamp(time).as_micros()), ..self.0 },
+            self.1,
+        )
     }
 
     /// Selects tasks that were created before `time`.
     pub fn created_before(self, time: SystemTime) -> Self {
-        Self(v1::ListTasksRequest { created_before: Some(timestamp(time).as_micros()), ..self.0 })
+        Self(
+            v1::ListTasksRequest { created_before: Some(timestamp(time).as_micros()), ..self.0 },
+            self.1,
+        )
     }
 
     /// Sets how many tasks each request fetches, up to 1,000. The default is 200. This does not
     /// limit the length of the list.
     pub fn page_size(self, count: u32) -> Self {
-        Self(v1::ListTasksRequest { page_size: Some(count), ..self.0 })
+        Self(v1::ListTasksRequest { page_size: Some(count), ..self.0 }, self.1)
     }
 }
 
