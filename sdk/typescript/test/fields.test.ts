@@ -11,7 +11,6 @@ const [header, ...cells] = readFileSync(`${process.env['DTASK_PROTO']}/task_fiel
   .match(/^\w.*/gm)!
   .map((line) => line.split(/ +/));
 const rows = cells.map((row) => Object.fromEntries(header!.map((column, at) => [column, row[at]])) as Row);
-// The example of `delivery` is at-most-once, which allows no other value.
 const options = rows.filter((row) => !row.typescript.startsWith('('));
 
 const ran: number[] = [];

@@ -174,6 +174,8 @@ async fn queue_is_counted_limited_and_purged() -> Result<(), Error> {
     client.schedule("hourly", call().every(HOUR)).await?;
     assert!(client.queue("").purge().await.is_err());
     assert!(client.act_on(Filter::new().one_off(), Action::Cancel).await.is_err());
+    let unnamed = Filter::new().queue("").task_type("nothing");
+    assert!(client.act_on(unnamed, Action::Cancel).await.is_err());
     assert_eq!(mail.purge().await?.done, 3);
     assert_eq!(mail.finished_counts().await?.cancelled, 3);
     mail.resume().await?;
