@@ -113,6 +113,8 @@ fn every_field_survives_submit_update_export_audit_and_history() -> Result<()> {
         wait_for(&cluster, "history_lag", 0.into())?;
         has_examples(&get("")?, &all, "history")?;
 
+        // A finished task keeps its unique key for `unique_for`, unless it is deleted.
+        run(&cluster, &format!("task delete {id}"))?;
         let copy = exported.replacen(&format!("id: {id}"), &format!("id: {id}-copy"), 1);
         std::fs::write(cluster.folder().join("copy.yaml"), copy)?;
         run(&cluster, "apply -f copy.yaml")?;
@@ -121,6 +123,7 @@ fn every_field_survives_submit_update_export_audit_and_history() -> Result<()> {
         run(&cluster, &format!("task cancel {id}-copy"))?;
 
         // Each example must be a change from the default, and the audit log must name it.
+        let definition = except(&definition, |field| field.name.starts_with("unique"));
         let editable = except(&definition, |field| field.name == "after_task");
         run(&cluster, &format!("submit other --id {id}-edited {least}"))?;
         run(&cluster, &format!("task update {id}-edited --type render {}", options(&editable)?))?;

@@ -37,9 +37,11 @@ pub(crate) fn changes(
     let namespace_prefix = wanted.id.strip_suffix(&current.id).unwrap_or_default().to_owned();
     let steps = wanted.steps.iter_mut().map(|step| &mut step.queue);
     let name = (wanted.name == wanted.id).then_some(&mut wanted.name);
-    for name in
-        steps.chain(name).chain(&mut wanted.after_task).chain([&mut wanted.id, &mut wanted.queue])
-    {
+    for name in steps.chain(name).chain(&mut wanted.after_task).chain([
+        &mut wanted.id,
+        &mut wanted.queue,
+        &mut wanted.hook_queue,
+    ]) {
         *name = name.strip_prefix(&namespace_prefix).unwrap_or(name).to_owned();
     }
     let wanted = values(&wanted)?;

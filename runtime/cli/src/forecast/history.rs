@@ -193,7 +193,7 @@ impl History {
         task: v1::Task,
         templates: &mut BTreeMap<String, usize>,
     ) -> Result<(), Failure> {
-        // The cluster creates steps and notifications, whose ids contain `~`.
+        // The cluster creates steps, hooks and notifications, whose ids contain `~`.
         if task.every.is_some() || task.cron_expr.is_some() || task.id.contains('~') {
             return Ok(());
         }
@@ -203,6 +203,9 @@ impl History {
             id: model::group_name(&task.r#type),
             at: None,
             postpone_max: None,
+            // History has only the tasks that were created, so none of them was a duplicate.
+            unique: String::new(),
+            unique_for: None,
             key,
             owner,
             after_task,
