@@ -213,6 +213,8 @@ pub(super) fn placeholder(kind: &str) -> &'static str {
 pub(super) fn strip(mut spec: v1::TaskSpec) -> v1::TaskSpec {
     spec.payload = Bytes::from(placeholder(&spec.r#type));
     spec.steps.iter_mut().for_each(|step| step.payload = placeholder(&step.r#type).into());
+    // A forecast does not model hooks, for which it has no durations.
+    (spec.on_finish, spec.on_failure, spec.hook_queue, spec.hook_retries) = Default::default();
     let (name, tags, notify, traceparent, tracestate) = Default::default();
     let (retain, late_after) = (None, None);
     v1::TaskSpec { name, tags, notify, traceparent, tracestate, retain, late_after, ..spec }
