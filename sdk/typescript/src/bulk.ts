@@ -108,20 +108,18 @@ export async function act(
   // A node refuses a filter that has only `oneOff`, unless `all` is set.
   const all = filter.oneOff && Object.keys(selection).length === 1;
   const request = { act: action, filter, all, cancel, note, missed, requestId: randomUUID() };
-  const send = (more: { dryRun?: boolean; seen?: string; pageToken?: string }) =>
+  const send = (more: { dryRun?: boolean; seen?: string; asOf?: number; pageToken?: string }) =>
     calls.ask(service.actOnTasks, { ...request, ...more }, { signal, wait: PAGE_TIME });
   const result: BulkResult = { matched: 0, done: 0, refused: 0, errors: [], partial: false };
-  let seen = '';
-  if (dryRun || filter.oneOff) {
-    // An older node would include schedules. It refuses the `seen` value, which covers a failover too.
-    const preview = await send({ dryRun: true });
-    if (filter.oneOff && preview.scheduleCount === undefined) throw needsUpgrade('select only one-off tasks');
-    if (dryRun) return { ...result, matched: preview.count, partial: preview.partial || preview.capped };
-    seen = preview.seen;
-  }
+  const preview = await send({ dryRun: true });
+  // An older node would include schedules. It refuses the `seen` value, which covers a failover too.
+  if (filter.oneOff && preview.scheduleCount === undefined) throw needsUpgrade('select only one-off tasks');
+  if (dryRun) return { ...result, matched: preview.count, partial: preview.partial || preview.capped };
+  // `asOf` keeps a long action from including tasks that are submitted while it runs.
+  const { seen, asOf } = preview;
   let pageToken = '';
   do {
-    const page = await send({ seen, pageToken });
+    const page = await send({ seen, asOf, pageToken });
     result.matched += page.count;
     result.done += page.done;
     result.refused += page.refused;
@@ -145,4 +143,10 @@ function checkSelection(selection: Selection): void {
     throw new TypeError('bulk: the filter is empty; pass one such as { queue: "mail" }');
   const empty = entries.find(([, value]) => isEmpty(value));
   if (empty) throw new TypeError(`bulk: the filter ${empty[0]} has no value; pass one, or leave it out`);
+  // The protocol cannot tell a false value from an absent one. Only `recurring: false` has its own field.
+  const ignored = entries.find(([name, value]) => !value && !(name === 'recurring' && value === false));
+  if (ignored) {
+    const [name, value] = ignored;
+    throw new TypeError(`bulk: the filter ${name} cannot be ${value}; pass another value, or leave it out`);
+  }
 }

@@ -70,6 +70,7 @@ test('a bulk action changes the selected tasks, and refuses a filter without a v
   ]) {
     await assert.rejects(client.bulk('delete', filter as never), /filter is empty|has no value/);
   }
+  await assert.rejects(client.bulk('delete', { queue: 'a', failing: false }), /failing cannot be false/);
   await assert.rejects(client.bulk('cancel', { queue: 'a' }, { note: 'b' }), /unknown option note/);
 });
 
@@ -147,12 +148,37 @@ test('events of a queue resume after a lost connection, also before the first ev
   await assert.rejects(pending, { name: 'AbortError' });
 });
 
+const files = ['dtask/v1/task.proto', 'dtask/v1/admin.proto'];
+const definition = loadSync(files, { includeDirs: [process.env['DTASK_PROTO']!], defaults: true });
+const { TaskService, QueueService } = (loadPackageDefinition(definition) as any).dtask.v1;
+const reply = (answer: (request: any) => object) => (call: any, done: any) =>
+  done(null, answer(call.request));
+
+async function clientOf(t: TestContext, node: Server): Promise<Client> {
+  const port = await new Promise((resolve) =>
+    node.bindAsync('127.0.0.1:0', ServerCredentials.createInsecure(), (_, bound) => resolve(bound)),
+  );
+  t.after(() => node.forceShutdown());
+  return new Client({ servers: [`127.0.0.1:${port}`] });
+}
+
+test('every page of a bulk action or a purge has the time of its dry run', async (t) => {
+  const times: number[] = [];
+  const node = new Server();
+  node.addService(TaskService.service, {
+    ActOnTasks: reply(({ dryRun, asOf, pageToken }) => {
+      if (dryRun) return { asOf: 7, scheduleCount: 0 };
+      times.push(Number(asOf));
+      return { asOf: 8, nextPageToken: pageToken ? '' : 'next' };
+    }),
+  });
+  const paged = await clientOf(t, node);
+  await paged.bulk('cancel', { queue: 'mail' });
+  await paged.queue('mail').purge();
+  assert.deepEqual(times, [7, 7, 7, 7]);
+});
+
 test('a node that ignores the new fields causes an error, not a wrong result', async (t) => {
-  const files = ['dtask/v1/task.proto', 'dtask/v1/admin.proto'];
-  const definition = loadSync(files, { includeDirs: [process.env['DTASK_PROTO']!], defaults: true });
-  const { TaskService, QueueService } = (loadPackageDefinition(definition) as any).dtask.v1;
-  const reply = (answer: (request: any) => object) => (call: any, done: any) =>
-    done(null, answer(call.request));
   const resultOf = ({ notify }: { notify: object }) => {
     const errors = Object.keys(notify).map((name) => ({
       field: 'notify',
@@ -168,11 +194,7 @@ test('a node that ignores the new fields causes an error, not a wrong result', a
     ActOnTasks: reply(({ dryRun }) => ({ count: 1, done: dryRun ? 0 : 1 })),
     WatchEvents: (call: any) => call.write({ events: [{ cursor: 1, taskId: 'a' }] }),
   });
-  const port = await new Promise((resolve) =>
-    old.bindAsync('127.0.0.1:0', ServerCredentials.createInsecure(), (_, bound) => resolve(bound)),
-  );
-  t.after(() => old.forceShutdown());
-  const outdated = new Client({ servers: [`127.0.0.1:${port}`] });
+  const outdated = await clientOf(t, old);
   const results = await outdated.submitBatch([
     { type: echo, input: 1, onFinish: null },
     { type: echo, input: 1, unique: 'a' },
