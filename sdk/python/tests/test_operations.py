@@ -1,15 +1,19 @@
 """Queues, workers, updates, bulk actions and events, against a scheduler and against the answers of older nodes."""
 
 import asyncio
+import threading
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
+import grpc
 import pytest
 
 import dtask
 from dtask.errors import LEVEL_3_MARK, FieldError, refusal
 from dtask.nodes import Nodes
 from dtask.testing import Scheduler
+from dtask.v1 import task_pb2 as w
 
 CALL = dtask.call("unhandled", order=7)
 
@@ -55,11 +59,14 @@ def test_workers_are_listed(dtask_scheduler: Scheduler, dtask_client: dtask.Clie
 def test_update_changes_only_what_is_given(dtask_client: dtask.Client) -> None:
     notify: Any = {"failure": "https://hooks.example/ops"}
     id = dtask_client.submit(CALL, delay="1h", priority=1, tags={"a": "b"}, key="k", notify=notify).id
-    task = dtask_client.update(id, lost_retries=2, on_finish="record", tags={}, reset=["priority"], delay="2h")
+    with pytest.raises(TypeError, match="on_finish and on_failure together"):
+        dtask_client.update(id, on_finish="record")
+    hooks: Any = {"on_finish": "record", "on_failure": False}
+    task = dtask_client.update(id, lost_retries=2, tags={}, reset=["priority"], delay="2h", **hooks)
     stored = task.message
     assert (stored.lost_retries, stored.on_finish, stored.tags, stored.priority) == (2, "record", {}, 5)
     assert (stored.key, stored.notify, task.payload) == ("k", notify, {"order": 7})
-    task = dtask_client.update(id, dtask.call("other"), on_finish=False)
+    task = dtask_client.update(id, dtask.call("other"), on_finish=False, on_failure=False)
     assert (task.type, task.payload, task.message.on_finish) == ("other", None, "")
     assert dtask_client.update(id, lost_retries=3, reset=["notify"]).message.notify == {}
     with pytest.raises(dtask.Conflict):
@@ -96,6 +103,30 @@ def test_events_of_a_queue_resume_after_a_restart_before_and_after_the_first_one
             client.cancel(id)
             seen = next(it for it in events if it.status not in ("waiting", "ready") and it.run is None)
             assert (seen.task_id, seen.type, seen.queue, seen.status) == (id, "unhandled", "watched", "cancelled")
+
+
+def test_cursor_request_names_the_queue_and_times_out_without_a_leader(monkeypatch: pytest.MonkeyPatch) -> None:
+    queues: list[str] = []
+
+    def stay_silent(request: w.WatchEventsRequest, context: Any) -> Iterator[bytes]:
+        queues.append(request.queue)
+        ended = threading.Event()
+        if context.add_callback(ended.set):
+            ended.wait()
+        yield from ()
+
+    monkeypatch.setattr("dtask.events._CURSOR_SECONDS", 0.2)
+    methods = {"WatchEvents": grpc.unary_stream_rpc_method_handler(stay_silent, w.WatchEventsRequest.FromString)}
+    node = grpc.server(ThreadPoolExecutor(2), [grpc.method_handlers_generic_handler("dtask.v1.TaskService", methods)])
+    port = node.add_insecure_port("127.0.0.1:0")
+    node.start()
+    try:
+        with dtask.Client(f"127.0.0.1:{port}", patience=1) as client:
+            with pytest.raises(dtask.DTaskError, match="timed out"):
+                client.events(queue="mail")
+    finally:
+        node.stop(0)
+    assert set(queues) == {"mail"}
 
 
 @pytest.fixture

@@ -164,6 +164,24 @@ def test_hook_of_a_workflow_gets_the_result_of_its_final_step(either: None) -> N
     assert (job.result(30), outcome_of(job).result) == ((Decimal(4), ""), ["4", ""])
 
 
+def test_first_step_gets_the_upstreams_of_its_workflow(either: None) -> None:
+    failed = throw.submit("KeyError").id
+    workflow = dtask.steps(dtask.step("clean", clean.call()))
+    job = workflow.options(after_task=failed, on_upstream_failure="run").submit()
+    assert job.result(30) == {failed: ["failed", "KeyError: 'no luck'"]}
+
+
+def test_hook_does_not_get_the_newer_arguments_of_an_edited_schedule() -> None:
+    id = app.client.schedule("edited", double.call(Decimal(1), "x" * 20_000), every="1h").id
+    app.client.trigger(id)
+    while (outcome := outcomes.get(timeout=30)).task_id != id:
+        pass
+    app.client.update(id, double.call(Decimal(2), "x" * 20_000))
+    with pytest.raises(dtask.Fail, match="was changed or replaced after run 1"):
+        _ = outcome.arguments
+    app.client.delete(id)
+
+
 def test_hook_follows_a_skip(either: None) -> None:
     outcome = outcome_of(double.options(after_task=throw.submit("KeyError").id).submit(Decimal(1)))
     assert (outcome.status, outcome.reason, outcome.attempts, outcome.execution) == ("skipped", "upstream", 0, None)

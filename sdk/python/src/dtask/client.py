@@ -145,7 +145,8 @@ class Client:
 
         The iterator never ends. After an outage of any length, it continues after the last event.
         """
-        cursor = finish(current_cursor(self.words)) if after is None else after
+        name = "" if queue is None else option_values.named("queue", option_values.nonempty, queue)
+        cursor = finish(current_cursor(self.words, name)) if after is None else after
         return _each(Words.events)(self, queue=queue, after=cursor)
 
     def close(self) -> None:

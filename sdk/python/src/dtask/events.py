@@ -11,13 +11,14 @@ from typing import TYPE_CHECKING
 from dtask import times
 from dtask.errors import OutcomeUnknown, Unreachable, outdated
 from dtask.model import _STATUS, Status
-from dtask.v1 import admin_pb2 as a
 from dtask.v1 import task_pb2 as w
 
 if TYPE_CHECKING:
     from dtask.operations import Operations
 
 _RECONNECT_SECONDS = 0.5
+# A node that has no leader does not return its cursor, so the request is repeated after this long.
+_CURSOR_SECONDS = 5.0
 _LAST_CURSOR = 2**64 - 1
 
 
@@ -45,13 +46,12 @@ class Event:
         return cls(it.cursor, it.task_id, it.type, it.queue, it.run or None, status, at, it.deleted, it.missed, it)
 
 
-async def current_cursor(client: Operations) -> int:
+async def current_cursor(client: Operations, queue: str) -> int:
     """The cursor of the present. Without one, a stream that breaks before its first event would skip events."""
-    # This read raises if the cluster has no leader, in which case the stream would wait for the cursor below.
-    await client._call("QueueService/ListQueues", a.ListQueuesRequest(), a.ListQueuesResponse)
     # A node answers a cursor from the future with a `missed` event that has the current one.
-    request = w.WatchEventsRequest(after=_LAST_CURSOR)
-    async with aclosing(client._stream("WatchEvents", request, w.WatchEventsResponse)) as batches:
+    # An access token that is limited to some queues must name one.
+    request = w.WatchEventsRequest(queue=queue, after=_LAST_CURSOR)
+    async with aclosing(client._stream("WatchEvents", request, w.WatchEventsResponse, _CURSOR_SECONDS)) as batches:
         async for batch in batches:
             for event in batch.events:
                 return event.cursor
@@ -59,7 +59,7 @@ async def current_cursor(client: Operations) -> int:
 
 
 async def watch(client: Operations, queue: str, after: int | None) -> AsyncIterator[Event]:
-    request = w.WatchEventsRequest(queue=queue, after=await current_cursor(client) if after is None else after)
+    request = w.WatchEventsRequest(queue=queue, after=await current_cursor(client, queue) if after is None else after)
     while True:
         try:
             async with aclosing(client._stream("WatchEvents", request, w.WatchEventsResponse)) as batches:

@@ -174,23 +174,26 @@ class Nodes:
         for connection in self._connections.clear():
             await self._transport.close(connection.channel)
 
-    async def stream(self, method: str, request: Any, answer: Any) -> AsyncGenerator[Any, None]:
+    async def stream(
+        self, method: str, request: Any, answer: Any, timeout: float | None = None
+    ) -> AsyncGenerator[Any, None]:
         """Reads a stream. When its node is lost another one gets `request` as it is then: the reader keeps in it where
-        he has come to."""
+        he has come to. A stream that is still open after `timeout` seconds counts as lost."""
         until, wait = time.monotonic() + self._patience, BACKOFF_MIN
         while True:
             await self._find_node()
             server = self._servers[self._current % len(self._servers)]
             connection, failed = self._connections.acquire(server), False
             try:
-                async with aclosing(self._transport.stream(connection, method, request, answer)) as messages:
+                async with aclosing(self._transport.stream(connection, method, request, answer, timeout)) as messages:
                     async for message in messages:
                         until, wait = time.monotonic() + self._patience, BACKOFF_MIN
                         yield message
                 return
             except grpc.RpcError as error:
                 failed, refused = _is_broken(error), explain(error, server)
-                if not _may_repeat(refused) or time.monotonic() >= until:
+                timed_out = timeout is not None and error.code() is grpc.StatusCode.DEADLINE_EXCEEDED
+                if not (timed_out or _may_repeat(refused)) or time.monotonic() >= until:
                     raise refused from None
             finally:
                 await self._release(connection, failed)

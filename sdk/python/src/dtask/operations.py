@@ -91,6 +91,7 @@ class Operations:
         """Changes the given options of a schedule or of a task that has not started, and resets those in `reset`.
 
         A `call` replaces only the type and the arguments. With `revision`, Conflict is raised if the task has changed.
+        To change a hook, pass both `on_finish` and `on_failure`.
         """
         given = override({}, {"at": at, "delay": delay, "cron": cron, "every": every, **options})
         changed = Call[Any]("") if call is None else Call(call.type, call.payload, steps=call.steps)
@@ -101,6 +102,9 @@ class Operations:
         # The cluster keeps the stored value of an empty field, so an empty value has to be sent as a reset.
         names = {field_name(name) for name in (*given, *named("reset", texts, reset)) if name != "delay"}
         names |= {"type", "payload", "steps"} if call else set()
+        # The two hooks share a queue and retries, which cannot be derived from one of them.
+        if given.keys() & hooks.OPTIONS and not names.issuperset(hooks.OPTIONS):
+            raise TypeError("update() takes on_finish and on_failure together; pass False for an unwanted hook")
         names |= {"hook_queue", "hook_retries"} if names.issuperset(hooks.OPTIONS) else set()
         is_set = {it.name for it, _ in spec.ListFields()} - ({"notify"} if [*spec.notify] == [LEVEL_3_MARK] else set())
         if both := {field_name(name) for name in reset} & is_set:
@@ -196,10 +200,12 @@ class Operations:
         nodes = relay.route(self._nodes, self._blocking)
         return await nodes.call(_path(method), request, answer, takes)  # type: ignore[no-any-return]
 
-    def _stream(self, method: str, request: Message, answer: type[M]) -> AsyncGenerator[M, None]:
+    def _stream(
+        self, method: str, request: Message, answer: type[M], timeout: float | None = None
+    ) -> AsyncGenerator[M, None]:
         if local := self._local or interception.cluster:
             raise local.unsupported(method)
-        return relay.route(self._nodes, self._blocking).stream(_path(method), request, answer)
+        return relay.route(self._nodes, self._blocking).stream(_path(method), request, answer, timeout)
 
 
 def _path(method: str) -> str:

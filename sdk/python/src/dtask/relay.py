@@ -84,14 +84,18 @@ class _Relayed:
         with self._begin(method, request, answer, takes) as connection:
             return answer.FromString(await self._exchange(connection, request))
 
-    async def stream(self, method: str, request: Any, answer: Any) -> AsyncGenerator[Any, None]:
-        with self._begin(method, request, answer, None) as connection:
+    async def stream(
+        self, method: str, request: Any, answer: Any, timeout: float | None = None
+    ) -> AsyncGenerator[Any, None]:
+        with self._begin(method, request, answer, None, timeout) as connection:
             while (response := await self._exchange(connection, request)) is not None:
                 yield answer.FromString(response)
 
-    def _begin(self, method: str, request: Any, answer: Any, takes: float | None) -> Connection:
+    def _begin(
+        self, method: str, request: Any, answer: Any, takes: float | None, timeout: float | None = None
+    ) -> Connection:
         connection = self._helper.connect()
-        connection.send((self._settings, method, type(request).__name__, answer.__name__, takes))
+        connection.send((self._settings, method, type(request).__name__, answer.__name__, takes, timeout))
         return connection
 
     async def _exchange(self, connection: Connection, request: Any) -> Any:
@@ -128,19 +132,21 @@ def _nodes(access: Access, patience: float) -> Nodes:
 
 def _serve_call(connection: Connection) -> None:
     with connection, suppress(EOFError, OSError):
-        settings, method, request_type, answer_type, takes = connection.recv()
+        settings, method, request_type, answer_type, takes, timeout = connection.recv()
         request, answer = _MESSAGES[request_type].FromString(connection.recv()), _MESSAGES[answer_type]
         try:
             if takes is not None:
                 connection.send(finish(_nodes(*settings).call(method, request, answer, takes)).SerializeToString())
             else:
-                finish(_serve_stream(connection, _nodes(*settings), method, request, answer))
+                finish(_serve_stream(connection, _nodes(*settings), method, request, answer, timeout))
         except Exception as error:
             connection.send(error)
 
 
-async def _serve_stream(connection: Connection, nodes: Nodes, method: str, request: Any, answer: Any) -> None:
-    async for response in nodes.stream(method, request, answer):
+async def _serve_stream(
+    connection: Connection, nodes: Nodes, method: str, request: Any, answer: Any, timeout: float | None
+) -> None:
+    async for response in nodes.stream(method, request, answer, timeout):
         connection.send(response.SerializeToString())
         request.ParseFromString(connection.recv())
     connection.send(None)

@@ -47,7 +47,9 @@ class Transport(Protocol):
     async def call(self, to: Connection, method: str, request: Any, answer: Any, timeout: float) -> Any:
         """Returns the response or raises grpc.RpcError. Cheaper than `begin`, for which gRPC starts a thread."""
 
-    def stream(self, to: Connection, method: str, request: Any, answer: Any) -> AsyncGenerator[Any, None]: ...
+    def stream(
+        self, to: Connection, method: str, request: Any, answer: Any, timeout: float | None
+    ) -> AsyncGenerator[Any, None]: ...
     async def sleep(self, seconds: float) -> None: ...
 
 
@@ -90,9 +92,11 @@ class BlockingTransport:
         finally:
             call.cancel()
 
-    async def stream(self, to: Connection, method: str, request: Any, answer: Any) -> AsyncGenerator[Any, None]:
+    async def stream(
+        self, to: Connection, method: str, request: Any, answer: Any, timeout: float | None
+    ) -> AsyncGenerator[Any, None]:
         call = to.channel.unary_stream(method, serialize, answer.FromString)
-        stream = call(request, metadata=self._access.metadata)
+        stream = call(request, timeout=timeout, metadata=self._access.metadata)
         try:
             for message in stream:
                 yield message
@@ -143,9 +147,11 @@ class AsyncTransport:
         call = to.unary(method, answer)
         return await call(request, timeout=timeout, metadata=self._access.metadata)
 
-    async def stream(self, to: Connection, method: str, request: Any, answer: Any) -> AsyncGenerator[Any, None]:
+    async def stream(
+        self, to: Connection, method: str, request: Any, answer: Any, timeout: float | None
+    ) -> AsyncGenerator[Any, None]:
         call = to.channel.unary_stream(method, serialize, answer.FromString)
-        stream = call(request, metadata=self._access.metadata)
+        stream = call(request, timeout=timeout, metadata=self._access.metadata)
         try:
             async for message in stream:
                 yield message

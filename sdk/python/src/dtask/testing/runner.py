@@ -94,7 +94,11 @@ class Runner:
             raise InlineError(f"{_DEPTH_MAX} submits are nested at task type {task.type!r}; use dtask.testing.capture")
         entered = callers.set((*callers.get(), task))
         try:
-            await self._decide(task, upstreams, "", blocking)
+            if _admit(task, upstreams, is_step=False):
+                if task.message.steps:
+                    await self._run_steps(task, upstreams, blocking)
+                else:
+                    await self._run_attempts(task, upstreams, "", blocking)
             return [task, *await self.run_hooks(task, blocking)]
         finally:
             callers.reset(entered)
@@ -115,21 +119,7 @@ class Runner:
                 hooks += await self.run(self._add(hook), {}, blocking)
         return hooks
 
-    async def _decide(self, task: Recorded, upstreams: Mapping[str, Recorded], step: str, blocking: bool) -> None:
-        """Applies `on_upstream_failure`, and runs the task unless that forbids it."""
-        policy = task.message.on_upstream_failure or t.ON_UPSTREAM_FAILURE_SKIP
-        failed = next((it for it in upstreams.values() if not _is_success(it)), None)
-        if failed and policy in (t.ON_UPSTREAM_FAILURE_SKIP, t.ON_UPSTREAM_FAILURE_FAIL):
-            task.reason, task.error = "upstream", failed.error if step else ""
-            task.status = "skipped" if policy == t.ON_UPSTREAM_FAILURE_SKIP else "failed"
-        elif not failed and policy == t.ON_UPSTREAM_FAILURE_ONLY:
-            task.reason, task.status = "not_needed", "skipped"
-        elif task.message.steps:
-            await self._run_steps(task, blocking)
-        else:
-            await self._run_attempts(task, upstreams, step, blocking)
-
-    async def _run_steps(self, workflow: Recorded, blocking: bool) -> None:
+    async def _run_steps(self, workflow: Recorded, upstreams: Mapping[str, Recorded], blocking: bool) -> None:
         workflow.status, token = "running", next(self._tokens)
         declared = {step.name: step for step in workflow.message.steps}
         inherited = {it.name: value for it, value in workflow.message.ListFields() if it.name in _INHERITED}
@@ -138,7 +128,10 @@ class Runner:
         for name in _in_order(declared):
             own = {it.name: value for it, value in declared[name].ListFields() if it.name != "after"}
             step = steps[name] = self._add(t.TaskSpec(**inherited | own, id=f"{workflow.id}~{token}~{name}"))
-            await self._decide(step, {it: steps[it] for it in declared[name].after}, name, blocking)
+            before = {it: steps[it] for it in declared[name].after}
+            if _admit(step, before, is_step=True):
+                # A first step receives the workflow's upstreams, but its own policy does not apply to them.
+                await self._run_attempts(step, before or upstreams, name, blocking)
             row: dict[str, Any] = {"name": name, "after": [*declared[name].after], "execution_id": step.execution}
             row["task_id"], row["reason"] = (step.id, step.error) if step.executions else ("", step.reason)
             rows.append(row | {"status": step.status})
@@ -215,6 +208,20 @@ def _in_order(steps: Mapping[str, t.Step]) -> list[str]:
         return list(TopologicalSorter({name: step.after for name, step in steps.items()}).static_order())
     except CycleError as error:
         raise refusal("STEP_CYCLE", f"these steps form a cycle: {', '.join(error.args[1])}") from None
+
+
+def _admit(task: Recorded, upstreams: Mapping[str, Recorded], *, is_step: bool) -> bool:
+    """Applies `on_upstream_failure`. Returns whether the task may run, and ends it otherwise."""
+    policy = task.message.on_upstream_failure or t.ON_UPSTREAM_FAILURE_SKIP
+    failed = next((it for it in upstreams.values() if not _is_success(it)), None)
+    if failed and policy in (t.ON_UPSTREAM_FAILURE_SKIP, t.ON_UPSTREAM_FAILURE_FAIL):
+        task.reason, task.error = "upstream", failed.error if is_step else ""
+        task.status = "skipped" if policy == t.ON_UPSTREAM_FAILURE_SKIP else "failed"
+    elif not failed and policy == t.ON_UPSTREAM_FAILURE_ONLY:
+        task.reason, task.status = "not_needed", "skipped"
+    else:
+        return True
+    return False
 
 
 def _is_success(task: Recorded) -> bool:
