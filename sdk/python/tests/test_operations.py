@@ -59,8 +59,6 @@ def test_workers_are_listed(dtask_scheduler: Scheduler, dtask_client: dtask.Clie
 def test_update_changes_only_what_is_given(dtask_client: dtask.Client) -> None:
     notify: Any = {"failure": "https://hooks.example/ops"}
     id = dtask_client.submit(CALL, delay="1h", priority=1, tags={"a": "b"}, key="k", notify=notify).id
-    with pytest.raises(TypeError, match="on_finish and on_failure together"):
-        dtask_client.update(id, on_finish="record")
     hooks: Any = {"on_finish": "record", "on_failure": False}
     task = dtask_client.update(id, lost_retries=2, tags={}, reset=["priority"], delay="2h", **hooks)
     stored = task.message
@@ -73,6 +71,11 @@ def test_update_changes_only_what_is_given(dtask_client: dtask.Client) -> None:
         dtask_client.update(id, priority=2, revision=1)
     with pytest.raises(ValueError, match="cannot both set and reset priority"):
         dtask_client.update(id, priority=2, reset=["priority"])
+
+
+def test_update_of_only_one_hook_is_refused(dtask_client: dtask.Client) -> None:
+    with pytest.raises(TypeError, match="on_finish and on_failure together"):
+        dtask_client.update("any", on_finish="record")
 
 
 def test_bulk_action_selects_by_filter_or_by_id(dtask_client: dtask.Client) -> None:

@@ -167,7 +167,7 @@ def test_hook_of_a_workflow_gets_the_result_of_its_final_step(either: None) -> N
 def test_first_step_gets_the_upstreams_of_its_workflow(either: None) -> None:
     failed = throw.submit("KeyError").id
     workflow = dtask.steps(dtask.step("clean", clean.call()))
-    job = workflow.options(after_task=failed, on_upstream_failure="run").submit()
+    job = app.client.submit(workflow, after_task=failed, on_upstream_failure="run")
     assert job.result(30) == {failed: ["failed", "KeyError: 'no luck'"]}
 
 
