@@ -10,7 +10,7 @@ use dtask_tests::{files, required_roles, root, text};
 type Names = BTreeSet<String>;
 
 /// The rows of docs/reference/limits.md, in order.
-const LIMITS: [(&str, u64); 43] = [
+const LIMITS: [(&str, u64); 47] = [
     ("Payload", limits::PAYLOAD_BYTES_MAX as u64),
     ("`--payload` file or `dtask run --stdin` input", limits::PAYLOAD_BYTES_MAX as u64 >> 20),
     ("Result", limits::RESULT_BYTES_MAX as u64),
@@ -23,6 +23,8 @@ const LIMITS: [(&str, u64); 43] = [
     ("Cron expression", limits::CRON_CHARS_MAX as u64),
     ("Unfinished runs per schedule", limits::UNFINISHED_RUNS_MAX as u64),
     ("Fire times per backfill", limits::BACKFILL_FIRES_MAX as u64),
+    ("Unique key", limits::UNIQUE_KEY_BYTES_MAX as u64),
+    ("Payload or result in a hook's outcome", limits::HOOK_VALUE_BYTES_MAX as u64),
     ("Pause note", limits::NOTE_BYTES_MAX as u64),
     ("Notification URL", limits::URL_BYTES_MAX as u64),
     ("Log in a notification", limits::NOTIFY_LOG_BYTES_MAX as u64),
@@ -40,9 +42,11 @@ const LIMITS: [(&str, u64); 43] = [
     ("History backlog", limits::OUTBOX_BYTES_MAX),
     ("Remembered ids and idempotency keys", limits::DEDUP_IDS_MAX as u64),
     ("Records of resends that overtook their first try", limits::RESENT_IDS_MAX),
+    ("Remembered answers to duplicates of unique tasks", limits::UNIQUE_ANSWERS_MAX as u64),
     ("Paused queues", limits::QUEUES_PAUSED_MAX as u64),
     ("Queues with a limit", limits::QUEUES_LIMITED_MAX as u64),
     ("Burst of a rate limit", limits::BURST_MAX as u64),
+    ("Keys that `key_rate` remembers", limits::RECORD_COST),
     ("Access tokens", limits::GRANTS_MAX as u64),
     ("Default notifications per 10 minutes", limits::NOTIFY_SCHEDULES_MAX as u64),
     ("Connected workers", limits::WORKERS_MAX as u64),

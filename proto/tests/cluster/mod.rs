@@ -48,6 +48,8 @@ fn workers_and_cluster_match_their_golden_files() {
         ordered: Some(true),
     };
     golden("LimitQueueRequest", &limits);
+    golden("GetQueueRequest", &GetQueueRequest { name: "mail".into(), count_finished: true });
+    golden("FinishedCounts", &FinishedCounts { succeeded: 9, failed: 2, cancelled: 1, skipped: 0 });
     golden("QueueType", &queue.types[0]);
     golden("Queue", &queue);
     golden("ListQueuesResponse", &ListQueuesResponse { queues: vec![queue] });

@@ -66,7 +66,7 @@ impl State {
     }
 
     /// The only run of a key that may start next, if its queue is ordered: the oldest run that is
-    /// between two attempts, or else the oldest that is due. Upholds S113.
+    /// between two attempts, or else the oldest that is due. Upholds S113 (P17.15).
     pub(crate) fn next_in_order(&self, key: KeyId) -> Option<Slot> {
         self.limits_of_key(key).filter(|limits| limits.ordered)?;
         let keys = &self.classes.keys;
