@@ -139,6 +139,9 @@ def test_last_progress_is_kept(either: None) -> None:
     failure_of(job := throw.submit("ConnectionError"))
     assert job.progress() == dtask.Progress(30, "ConnectionError", {"attempt": 3})
     assert double.submit(Decimal(1)).progress() is None
+    release.set()
+    (plain := hold.options(on_finish=False).submit()).result(30)
+    assert plain.progress() == dtask.Progress(50, "half")
 
 
 def test_cleanup_step_gets_the_error_and_the_workflow_gets_one_hook(either: None) -> None:

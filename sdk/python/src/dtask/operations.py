@@ -179,7 +179,7 @@ class Operations:
     async def progress(self, id: str) -> Progress | None:
         """The progress of the latest attempt of a task's latest run, even if it has ended; None if it reported none."""
         run = (await self._call("GetStatus", w.GetTaskRequest(id=id), w.GetStatusResponse)).last_run
-        if not run.HasField("execution_id"):
+        if not run.run:
             return None
         request = w.ListExecutionsRequest(task_id=id, run=run.run, order_by="id desc", page_size=1, view=t.VIEW_BRIEF)
         found = (await self._call("ListExecutions", request, w.ListExecutionsResponse)).executions
