@@ -42,6 +42,8 @@ class Leader:
         )
         service, method = p.SESSION.strip("/").split("/")
         options = [("grpc.so_reuseport", 0), ("grpc.max_receive_message_length", MAX_MESSAGE)]
+        # A worker pings an idle connection twice a second, which gRPC would answer by closing it.
+        options.append(("grpc.http2.max_ping_strikes", 0))
         self._server = grpc.aio.server(options=options)
         self._server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler(service, {method: handler}),))
         while not self.address:

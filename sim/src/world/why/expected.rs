@@ -333,7 +333,10 @@ impl<'a> Life<'a> {
             Some(it) if it.outcome == Some(AttemptOutcome::Interrupted) => {
                 (WaitCode::Backoff, [0, u64::MAX])
             }
-            Some(_) => (WaitCode::Backoff, backoff_ms(spec.retry?)),
+            Some(it) => match it.retry_delay_ms {
+                Some(chosen) => (WaitCode::Backoff, [chosen; 2]),
+                None => (WaitCode::Backoff, backoff_ms(spec.retry?)),
+            },
             None if run.cause == RunCause::Schedule => (WaitCode::NotDue, [0, spec.jitter_ms]),
             None => (WaitCode::NotDue, [0, 0]),
         };
