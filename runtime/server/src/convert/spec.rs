@@ -169,7 +169,14 @@ mod tests {
         let gated = || FIELDS.iter().filter(|it| it.role != Role::Context && it.name != "steps");
         for (every, cron) in [(false, false), (true, false), (false, true)] {
             for field in gated().filter(|field| field.applies.to(every, cron)) {
-                let is_set = |it: &&Field| it.level < field.level.max(2) || it.name == field.name;
+                let needed = match field.name {
+                    "unique_for" => "unique",
+                    "hook_queue" | "hook_retries" => "on_finish",
+                    name => name,
+                };
+                let is_set = |it: &&Field| {
+                    it.level < field.level.max(2) || [field.name, needed].contains(&it.name)
+                };
                 let set = gated().filter(is_set).filter(|it| it.applies.to(every, cron));
                 let json = |it: &Field| serde_json::from_str(it.example).expect(it.name);
                 let spec = to_spec(&set.map(|it| (it.name.to_owned(), json(it))).collect());

@@ -92,6 +92,6 @@ async fn events_are_filtered_by_queue_within_a_namespace() {
     assert_eq!(seen("&queue=mail", shop).await, ["c mail send"]);
     assert_eq!(seen("", shop).await, ["b sms send", "c mail send"]);
     assert_eq!(seen("&queue=shop/mail", "").await, ["shop/c shop/mail send"]);
-    assert_eq!(call(&cluster, 0, "GET /v1/events?queue=a%20b", "", "").await.status, 400);
+    assert_eq!(call(&cluster, 0, "GET /v1/events?queue=a%00b", "", "").await.status, 400);
     cluster.stop_all().await;
 }

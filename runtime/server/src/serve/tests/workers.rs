@@ -82,7 +82,10 @@ async fn each_attempt_keeps_its_last_progress_and_an_exact_delay_shortens_the_ba
         let progress = &list["executions"][attempt - 1]["progress"];
         assert_eq!((&progress["note"], &progress["data"]), (&json!("last"), &json!([attempt])));
     }
-    assert_eq!(get("/v1/tasks/a/wait").await["execution"]["progress"]["data"], json!([2]));
+    assert_eq!(
+        get("/v1/tasks/a/wait?include_execution=true").await["execution"]["progress"]["data"],
+        json!([2])
+    );
     cluster.stop_all().await;
 }
 
