@@ -174,9 +174,9 @@ fn retries(delivery: i32, task: &v1::Task) -> u32 {
     }
 }
 
-/// The default `lost_retries` of a step. An at-most-once step has none.
+/// The default `lost_retries` of a step. An at-most-once step inherits only a 0.
 fn lost_retries(delivery: i32, task: &v1::Task) -> Option<u32> {
-    task.lost_retries.filter(|_| delivery != Delivery::AtMostOnce as i32)
+    task.lost_retries.filter(|count| *count == 0 || delivery != Delivery::AtMostOnce as i32)
 }
 
 fn or_inherit<T: Clone + Default + PartialEq>(own: T, inherited: &T) -> T {
