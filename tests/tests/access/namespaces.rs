@@ -178,7 +178,6 @@ fn submitter_of_another_namespace(secured: &SecuredCluster, bearer: &str) -> Res
         (r#"POST /v1/tasks {"steps":[{"name":"s","type":"t","queue":"shop2/q"}]}"#.to_owned(), 400),
         (r#"PATCH /v1/tasks/later {"queue":"shop2/mail"}"#.to_owned(), 400),
         (r#"POST /v1/tasks/batch {"request_id":"shop2/r"}"#.to_owned(), 400),
-        ("GET /v1/events?queue=shop2/mail".to_owned(), 400),
     ] {
         for node in secured.cluster.ids() {
             let (status, body) = secured.http(node, &[bearer, "dtask-forwarded: 1"], &line)?;
@@ -196,7 +195,8 @@ fn submitter_of_another_namespace(secured: &SecuredCluster, bearer: &str) -> Res
     // A token for queues outside all namespaces uses qualified names, and `apply` refuses these.
     let mailer = secured.bearer("mailer", &["--role", "submit", "--queue", "mail"])?;
     let claim = r#"POST /v1/tasks/batch {"request_id":"shop2/r"}"#.to_owned();
-    for line in [submit(r#""id":"shop2/b","queue":"mail""#), claim] {
+    let events = ["GET /v1/events", "GET /v1/events?queue=shop2/mail"].map(str::to_owned);
+    for line in [submit(r#""id":"shop2/b","queue":"mail""#), claim].into_iter().chain(events) {
         let (status, body) = secured.http(2, &[&mailer], &line)?;
         ensure!(status == 403, "{line}: {status} {body}");
     }

@@ -195,7 +195,7 @@ fn rare_type(secured: &SecuredCluster) -> Result<()> {
     execute(
         "WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 100000) \
          INSERT INTO execution_logs SELECT 1000000 + i, 0, 'hi', 0, 1, 1, 'bulk', 'w', \
-         'succeeded', 0, '', 0, 0, 0, 0, 0, x'', x'', NULL FROM n",
+         'succeeded', 0, '', 0, 0, 0, 0, 0, x'', x'', NULL, NULL FROM n",
     )?;
     let first = secured.admin("executions --type greet")?;
     ensure!(first["executions"] == json!([]) && first["partial"] == false, "{first}");
