@@ -226,6 +226,7 @@ impl<'a> Life<'a> {
         }
         if let Some(spec) = &self.spec {
             let delays = spec.retry.map_or([0; 2], backoff_ms).into_iter().chain([spec.jitter_ms]);
+            let delays = delays.chain(self.attempts.iter().filter_map(|it| it.retry_delay_ms));
             edges.extend(delays.map(|millis| wait.start + Duration::from_millis(millis)));
         }
         edges.retain(|edge| wait.contains(edge));

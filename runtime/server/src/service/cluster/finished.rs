@@ -35,7 +35,8 @@ impl Api {
             return Err(rejected("a task that may be in this queue"));
         }
         let deadline = Instant::now() + COUNT_TIME_MAX;
-        let counts = match tokio::time::timeout_at(deadline, history.status_counts(queue)).await {
+        let counts = match tokio::time::timeout(COUNT_TIME_MAX, history.status_counts(queue)).await
+        {
             Ok(Ok(counts)) => counts,
             Ok(Err(away)) if Instant::now() < deadline => return Err(self.history_failed(&away)),
             Ok(Err(_)) | Err(_) => return Err(too_slow()),
