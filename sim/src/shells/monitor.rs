@@ -303,6 +303,9 @@ impl Monitor {
                 | LedgerEvent::CancelTooLate
                 | LedgerEvent::Forbidden
                 | LedgerEvent::Notified
+                | LedgerEvent::Hooked { .. }
+                | LedgerEvent::MetHolder(_)
+                | LedgerEvent::RerunMetHolder
                 | LedgerEvent::NotifiedByDefault
                 | LedgerEvent::AlarmExpired
                 | LedgerEvent::FinishedByUpstream
