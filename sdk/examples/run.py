@@ -71,7 +71,7 @@ with tempfile.TemporaryDirectory() as generated:
     examples = {folder.name: folder for folder in [*folders, *write_examples(Path(generated))]}
     names = sys.argv[1:] or list(examples)
     # The examples from pages start as others end, so that they do not raise the peak load.
-    with ThreadPoolExecutor(len(folders)) as pool:
+    with ThreadPoolExecutor(min(6, len(folders))) as pool:
         wrong = list(pool.map(judge, [examples[name] for name in names]))
 for name, why in zip(names, wrong):
     print(f"example {name}: {why or 'passed'}")
