@@ -177,8 +177,8 @@ class Nodes:
     async def stream(
         self, method: str, request: Any, answer: Any, timeout: float | None = None
     ) -> AsyncGenerator[Any, None]:
-        """Reads a stream. When its node is lost another one gets `request` as it is then: the reader keeps in it where
-        he has come to. A stream that is still open after `timeout` seconds counts as lost."""
+        """Reads a stream. If its node is lost, `request` goes to another node, so the caller must keep its position
+        in `request`. A stream that is still open after `timeout` seconds counts as lost."""
         until, wait = time.monotonic() + self._patience, BACKOFF_MIN
         while True:
             await self._find_node()
