@@ -18,6 +18,10 @@ use super::reads::one::CATCH_UP_MAX;
 /// How long a successful check is trusted. An operator can replace the database at any time.
 const VERIFIED_FOR: Duration = Duration::from_secs(5);
 
+/// How long a read waits for a new cluster to create its database. The history thread has a low
+/// priority, so on a busy machine that takes seconds.
+const CREATION_MAX: Duration = Duration::from_secs(8);
+
 /// How often a waiting reader asks the leader again, because the request can be lost.
 const WANT_EVERY: Duration = Duration::from_millis(250);
 
@@ -102,9 +106,11 @@ impl Api {
         }
         let mut found = history.claim().await;
         // A new cluster's first leader may still be creating the database, which is not an outage.
-        if seen.is_none() && !matches!(found, Ok(Some(_))) && history.covers(0, CATCH_UP_MAX).await
-        {
-            found = history.claim().await;
+        if seen.is_none() && !matches!(found, Ok(Some(_))) {
+            let is_new = found.is_ok() && self.local_view().await?.history_epoch == 0;
+            if history.covers(0, if is_new { CREATION_MAX } else { CATCH_UP_MAX }).await {
+                found = history.claim().await;
+            }
         }
         let (found, epoch) =
             found.map_err(|away| self.history_failed(&away))?.ok_or_else(|| {

@@ -119,6 +119,8 @@ struct RacingHistory {
     gap: bool,
     /// The leader holds back this many recent changes, and they never arrive.
     held: u64,
+    /// How much longer a new cluster needs to create the database.
+    creation: std::sync::Mutex<Duration>,
 }
 
 const OURS: ClusterId = ClusterId(9);
@@ -137,13 +139,17 @@ impl RacingHistory {
 }
 
 impl HistoryRead for RacingHistory {
-    fn covers(&self, change: u64, _: Duration) -> BoxFuture<'_, bool> {
+    fn covers(&self, change: u64, within: Duration) -> BoxFuture<'_, bool> {
+        let mut creation = self.creation.lock().expect("no test panics with it");
+        *creation = creation.saturating_sub(within);
         let stored = cluster_view().changes.saturating_sub(self.held);
         Box::pin(async move { self.held == 0 || change <= stored })
     }
 
     fn claim(&self) -> QueryFuture<'_, Option<(ClusterId, u64)>> {
-        Box::pin(async { Ok(Some((self.other.unwrap_or(OURS), EPOCH - u64::from(self.earlier)))) })
+        let exists = self.creation.lock().expect("no test panics with it").is_zero();
+        let claim = (self.other.unwrap_or(OURS), EPOCH - u64::from(self.earlier));
+        Box::pin(async move { Ok(exists.then_some(claim)) })
     }
 
     fn task<'a>(&'a self, _: &'a str) -> QueryFuture<'a, Option<TaskView>> {
@@ -258,7 +264,7 @@ fn cluster_view() -> ClusterView {
 }
 
 /// A fake node that has no tasks in memory, and remembers the `deleted` ids.
-async fn empty_node(mut inbox: Inbox, deleted: &[&str], history_lag: u64) {
+async fn empty_node(mut inbox: Inbox, deleted: &[&str], view: ClusterView) {
     while let Some(arrival) = inbox.arrivals.recv().await {
         let HostMessage::Request { request, reply_to: ReplySender::Once(answer), .. } = arrival
         else {
@@ -266,9 +272,7 @@ async fn empty_node(mut inbox: Inbox, deleted: &[&str], history_lag: u64) {
         };
         let reply = match request {
             Request::Barrier => Reply::Applied { index: 9, changes: 9 },
-            Request::Cluster => {
-                Reply::Cluster(Box::new(ClusterView { history_lag, ..cluster_view() }))
-            }
+            Request::Cluster => Reply::Cluster(Box::new(view.clone())),
             Request::Tasks { .. } => {
                 let deleted = deleted.iter().map(|id| Box::from(*id)).collect();
                 Reply::Tasks { tasks: Vec::new(), deleted, next: None }
@@ -286,9 +290,18 @@ fn api(history: RacingHistory) -> Api {
 
 fn api_with_deleted(history: RacingHistory, deleted: &'static [&'static str]) -> Api {
     let (node, inbox) = inbox();
-    tokio::spawn(empty_node(inbox, deleted, history.held));
+    let exists = history.creation.lock().expect("no test panics with it").is_zero();
+    let history_epoch = if exists { EPOCH } else { 0 };
+    let view = ClusterView { history_lag: history.held, history_epoch, ..cluster_view() };
+    tokio::spawn(empty_node(inbox, deleted, view));
     let status = Arc::new(NodeStatus::new(NodeId(1)));
     Arc::new(Service::new(node, status, Some(Arc::new(history)))).anonymous()
+}
+
+#[tokio::test]
+async fn read_waits_for_a_busy_machine_to_create_the_database() {
+    let history = RacingHistory { creation: Duration::from_secs(5).into(), ..Default::default() };
+    assert!(api(history).history().await.is_ok_and(|it| it.is_some()));
 }
 
 #[tokio::test]
