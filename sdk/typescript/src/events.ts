@@ -44,6 +44,8 @@ const EVENTS: Known<EventOptions> = { queue: true, after: true, ...CALL };
 const CURSOR_WAIT = 5_000;
 const CURSOR_TRIES = 6;
 const REOPEN_PAUSE = 50;
+/** Unlike an empty filter, this keeps to the client's namespace. */
+const ALL_QUEUES = '*';
 
 export function watchEvents(calls: Calls, options: EventOptions = {}): Events {
   checkOptions('events', options, EVENTS);
@@ -58,9 +60,8 @@ export function watchEvents(calls: Calls, options: EventOptions = {}): Events {
     let cursor = await start;
     // A node that shuts down may end the stream without an error.
     for (; ; await sleep(REOPEN_PAUSE)) {
-      for await (const { events } of calls.read(service.watchEvents, () => ({ queue, after: cursor }), {
-        signal,
-      })) {
+      const request = () => ({ queue: queue ?? ALL_QUEUES, after: cursor });
+      for await (const { events } of calls.read(service.watchEvents, request, { signal })) {
         for (const event of events) {
           signal?.throwIfAborted();
           if (queue && !event.missed && !event.queue) throw needsUpgrade('select events by queue');
@@ -79,7 +80,7 @@ export function watchEvents(calls: Calls, options: EventOptions = {}): Events {
  */
 async function currentCursor(calls: Calls, { queue, signal }: EventOptions): Promise<number> {
   // An access token that is limited to some queues must name one.
-  const request = () => ({ queue, after: Number.MAX_SAFE_INTEGER });
+  const request = () => ({ queue: queue ?? ALL_QUEUES, after: Number.MAX_SAFE_INTEGER });
   for (let tries = 0; tries < CURSOR_TRIES; tries++) {
     const timeout = AbortSignal.timeout(CURSOR_WAIT);
     const either = signal ? AbortSignal.any([signal, timeout]) : timeout;

@@ -19,6 +19,7 @@ if TYPE_CHECKING:
 _RECONNECT_SECONDS = 0.5
 # A node that has no leader does not return its cursor, so the request is repeated after this long.
 _CURSOR_SECONDS = 5.0
+_ALL_QUEUES = "*"
 _LAST_CURSOR = 2**64 - 1
 
 
@@ -50,7 +51,7 @@ async def current_cursor(client: Operations, queue: str) -> int:
     """The cursor of the present. Without one, a stream that breaks before its first event would skip events."""
     # A node answers a cursor from the future with a `missed` event that has the current one.
     # An access token that is limited to some queues must name one.
-    request = w.WatchEventsRequest(queue=queue, after=_LAST_CURSOR)
+    request = w.WatchEventsRequest(queue=queue or _ALL_QUEUES, after=_LAST_CURSOR)
     async with aclosing(client._stream("WatchEvents", request, w.WatchEventsResponse, _CURSOR_SECONDS)) as batches:
         async for batch in batches:
             for event in batch.events:
@@ -59,7 +60,8 @@ async def current_cursor(client: Operations, queue: str) -> int:
 
 
 async def watch(client: Operations, queue: str, after: int | None) -> AsyncIterator[Event]:
-    request = w.WatchEventsRequest(queue=queue, after=await current_cursor(client, queue) if after is None else after)
+    after = await current_cursor(client, queue) if after is None else after
+    request = w.WatchEventsRequest(queue=queue or _ALL_QUEUES, after=after)
     while True:
         try:
             async with aclosing(client._stream("WatchEvents", request, w.WatchEventsResponse)) as batches:

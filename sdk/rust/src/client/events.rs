@@ -3,6 +3,7 @@
 use std::time::SystemTime;
 
 use dtask_core::client::ResendPolicy;
+use dtask_core::namespace::WILDCARD;
 use dtask_proto::v1;
 use futures_util::{TryStreamExt as _, stream};
 use tonic::Streaming;
@@ -58,7 +59,8 @@ impl Client {
         queue: Option<&str>,
         after: Option<u64>,
     ) -> Result<Items<Event>, Error> {
-        let queue = queue.map(|name| self.queue(name).name()).transpose()?.unwrap_or_default();
+        let queue = queue.map(|name| self.queue(name).name()).transpose()?;
+        let queue = queue.unwrap_or_else(|| WILDCARD.to_owned());
         let request = v1::WatchEventsRequest { after, queue };
         let reader =
             EventReader { batches: open(self, &request).await?, client: self.clone(), request };
@@ -95,7 +97,7 @@ impl EventReader {
         if event.missed {
             return Ok(Event::Missed);
         }
-        if event.queue.is_empty() && !self.request.queue.is_empty() {
+        if event.queue.is_empty() && self.request.queue != WILDCARD {
             return Err(too_old("the events of one queue"));
         }
         Ok(Event::Changed(Change {

@@ -90,7 +90,10 @@ async fn events_are_filtered_by_queue_within_a_namespace() {
         Vec::from_iter(names.collect::<std::collections::BTreeSet<_>>())
     };
     assert_eq!(seen("&queue=mail", shop).await, ["c mail send"]);
-    assert_eq!(seen("", shop).await, ["b sms send", "c mail send"]);
+    assert_eq!(seen("&queue=*", shop).await, ["b sms send", "c mail send"]);
+    let all = ["a mail send", "shop/b shop/sms send", "shop/c shop/mail send"];
+    assert_eq!(seen("&queue=*", "").await, all);
+    assert_eq!(seen("", shop).await, all);
     assert_eq!(seen("&queue=shop/mail", "").await, ["shop/c shop/mail send"]);
     assert_eq!(call(&cluster, 0, "GET /v1/events?queue=a%00b", "", "").await.status, 400);
     cluster.stop_all().await;

@@ -39,11 +39,19 @@ impl Api {
         &self,
         mut request: v1::WatchEventsRequest,
     ) -> Result<EventReader, ApiError> {
-        self.qualify(&mut [&mut request.queue]);
+        let mut api = self.clone();
+        // Released clients name no queue, and get the whole cluster's events even in a namespace.
+        if request.queue.is_empty() && self.context.scoped_token().is_none() {
+            api.context.namespace = None;
+        }
+        if request.queue == namespace::WILDCARD {
+            request.queue.clear();
+        }
+        api.qualify(&mut [&mut request.queue]);
         if !request.queue.is_empty() && namespace::wildcard_prefix(&request.queue).is_none() {
             check_name("queue", &request.queue).map_err(|wrong| invalid_fields(&[wrong]))?;
         }
-        let queue = self.context.restrict_events(request.queue)?;
+        let queue = api.context.restrict_events(request.queue)?;
         if self.history.is_none() {
             return Err(ApiError::no_history());
         }
@@ -68,7 +76,7 @@ impl Api {
             (Some(seen), Ok(_) | Err(_)) => (seen, false),
             (None, last) => (last?, false),
         };
-        Ok(EventReader { api: self.clone(), after, queue, missed, _permits: (permit, own) })
+        Ok(EventReader { api, after, queue, missed, _permits: (permit, own) })
     }
 }
 
