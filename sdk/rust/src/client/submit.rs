@@ -86,7 +86,7 @@ impl Client {
         }
         #[cfg(feature = "testing")]
         if let Some(backend) = &self.offline {
-            return backend.schedule(task, self).await;
+            return backend.schedule(task, self);
         }
         schedule::declare(self, spec).await
     }
@@ -118,10 +118,7 @@ impl Client {
         let (now, is_batch) = (self.now(), submission.is_batch());
         #[cfg(feature = "testing")]
         if let Some(backend) = &self.offline {
-            let mut results = Vec::new();
-            for task in submission.tasks {
-                results.push(backend.submit(task, self).await);
-            }
+            let results = backend.submit(submission.tasks, self).await;
             return if is_batch { all_accepted(results) } else { results.into_iter().collect() };
         }
         let delay = submission.tasks.first().and_then(|task| task.delay);

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use dtask_client::ClientConfig;
 use dtask_client::api::ApiError;
 use dtask_core::spec::{self, Schedule};
+use dtask_proto::v1;
 use dtask_server::convert;
 
 use super::inline::{Finished, Runner};
@@ -55,6 +56,13 @@ struct State {
 struct Entry {
     task: spec::NewTask,
     finished: Option<Finished>,
+}
+
+/// An accepted task that [`Inline`] has yet to run.
+struct Run {
+    runner: Arc<Runner>,
+    task: spec::NewTask,
+    spec: v1::TaskSpec,
 }
 
 impl Capture {
@@ -111,46 +119,57 @@ impl Offline {
 }
 
 impl Backend {
-    /// Accepts a task and, for [`Inline`], runs it and its hooks.
-    pub(crate) async fn submit(&self, given: NewTask, client: &Client) -> Result<Accepted, Error> {
+    /// Accepts all tasks, as a cluster accepts a batch. For [`Inline`], then runs them in order.
+    pub(crate) async fn submit(
+        &self,
+        tasks: Vec<NewTask>,
+        client: &Client,
+    ) -> Vec<Result<Accepted, Error>> {
+        let accepted = Vec::from_iter(tasks.into_iter().map(|task| self.accept(task, client)));
+        let mut results = Vec::new();
+        for each in accepted {
+            results.push(match each {
+                Ok((accepted, Some(run))) => self.run(run).await.map(|()| accepted),
+                other => other.map(|(accepted, _)| accepted),
+            });
+        }
+        results
+    }
+
+    fn accept(&self, given: NewTask, client: &Client) -> Result<(Accepted, Option<Run>), Error> {
         let spec = given.clone().into_spec(client.now())?;
         let task = convert::spec::new_task(spec.clone(), String::new).map_err(Error::refused)?;
-        let id = task.id.to_string();
-        let (runner, upstreams) = {
-            let mut state = self.state();
-            if let Some(id) = state.existing(&task)? {
-                return Ok(Accepted { id, created: false });
-            }
-            let runner =
-                state.runner.clone().filter(|_| !matches!(task.schedule, Schedule::Recurring(_)));
-            let mut upstreams = Vec::new();
-            if let Some(runner) = &runner {
-                runner.check(&task)?;
-                for id in &spec.after_task {
-                    upstreams.push((id.clone(), state.finished(id)?.clone()));
-                }
-            }
-            state.created.push(given);
-            state.by_id.insert(id.clone(), Entry { task: task.clone(), finished: None });
-            (runner, upstreams)
-        };
-        if let Some(runner) = runner {
-            let finished = runner.run(&task, &spec.steps, &upstreams).await;
-            // A hook can read the result, and submit the same unique key again.
-            self.state()
-                .by_id
-                .entry(id.clone())
-                .and_modify(|it| it.finished = Some(finished.clone()));
-            runner.run_hooks(&task, &finished).await?;
+        let (id, mut state) = (task.id.to_string(), self.state());
+        if let Some(id) = state.existing(&task)? {
+            return Ok((Accepted { id, created: false }, None));
         }
-        Ok(Accepted { id, created: true })
+        let runner =
+            state.runner.clone().filter(|_| !matches!(task.schedule, Schedule::Recurring(_)));
+        if let Some(runner) = &runner {
+            runner.check(&task)?;
+            spec.after_task.iter().try_for_each(|id| state.entry(id).map(drop))?;
+        }
+        state.created.push(given);
+        state.by_id.insert(id.clone(), Entry { task: task.clone(), finished: None });
+        Ok((Accepted { id, created: true }, runner.map(|runner| Run { runner, task, spec })))
+    }
+
+    async fn run(&self, Run { runner, task, spec }: Run) -> Result<(), Error> {
+        let upstream = |id: &String| Ok((id.clone(), self.state().finished(id)?.clone()));
+        let upstreams = spec.after_task.iter().map(upstream).collect::<Result<Vec<_>, Error>>()?;
+        let finished = runner.run(&task, &spec.steps, &upstreams).await;
+        // A hook can read the result, and submit the same unique key again.
+        if let Some(entry) = self.state().by_id.get_mut(&*task.id) {
+            entry.finished = Some(finished.clone());
+        }
+        runner.run_hooks(&task, &finished).await
     }
 
     /// Records a schedule in place of an earlier one with its id.
-    pub(crate) async fn schedule(&self, given: NewTask, client: &Client) -> Result<(), Error> {
+    pub(crate) fn schedule(&self, given: NewTask, client: &Client) -> Result<(), Error> {
         self.state().by_id.remove(given.id());
         self.state().created.retain(|task| task.id() != given.id());
-        self.submit(given, client).await.map(drop)
+        self.accept(given, client).map(drop)
     }
 
     pub(crate) fn result(&self, id: &str) -> Result<Bytes, Error> {
@@ -181,10 +200,12 @@ impl State {
         Ok(holder.map(|it| it.task.id.to_string()))
     }
 
+    fn entry(&self, id: &str) -> Result<&Entry, Error> {
+        self.by_id.get(id).ok_or_else(|| Error::refused(ApiError::not_found("task", id)))
+    }
+
     fn finished(&self, id: &str) -> Result<&Finished, Error> {
-        let entry =
-            self.by_id.get(id).ok_or_else(|| Error::refused(ApiError::not_found("task", id)))?;
-        entry.finished.as_ref().ok_or_else(|| {
+        self.entry(id)?.finished.as_ref().ok_or_else(|| {
             Error::setup(format!(
                 "task {id} has not finished, and a test client without a scheduler cannot wait; \
                  use `testing::Scheduler`"
