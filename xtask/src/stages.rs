@@ -186,9 +186,9 @@ fn deny() -> Result<()> {
 }
 
 fn doc(lane: Lane) -> Result<()> {
-    let mut command =
-        cargo(&["doc", "--workspace", "--no-deps", "--document-private-items", "--quiet"]);
-    command.env("RUSTDOCFLAGS", "-D warnings");
+    let mut command = cargo(&["doc", "--no-deps", "--document-private-items", "--quiet"]);
+    // With Clippy's features, the dependencies are already checked.
+    command.args(WORKSPACE).env("RUSTDOCFLAGS", "-D warnings");
     lane.check(command)
 }
 
