@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use dtask_core::limits::HOOK_VALUE_BYTES_MAX;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer};
 
@@ -39,30 +38,34 @@ pub struct Outcome {
     /// `None` if the cluster has left the value out, here and in `result`.
     payload: Option<String>,
     result: Option<String>,
+    /// When the task had the payload that is left out, in Unix microseconds.
+    payload_as_of: Option<i64>,
 }
 
 impl Outcome {
     /// Returns the payload of the run.
     ///
     /// A payload over 16 KiB is read from the task with `client`, which then needs the role `read`.
-    /// That is the task's current payload, so keep payloads small if you update them or override
-    /// them for single runs.
     ///
     /// # Errors
     /// - `JSON_INVALID` if the payload cannot be deserialized as a `P`.
     /// - `NOT_FOUND` if the payload has to be read and the task was deleted.
-    /// - `RUN_INPUT_UNKNOWN` if the run evidently had another payload than the task has now.
+    /// - `RUN_INPUT_UNKNOWN` if it has to be read, but the run had a payload of its own or the task
+    ///   has changed since.
     pub async fn payload<P: DeserializeOwned>(&self, client: &Client) -> Result<P, Error> {
         let id = &self.task_id;
         let payload = match &self.payload {
             Some(text) => text.clone().into(),
             None => {
                 let task = client.fetch(id).await?;
-                let is_only_run = self.run == 1 && task.every.is_none() && task.cron_expr.is_none();
-                if !is_only_run && task.payload.len() <= HOOK_VALUE_BYTES_MAX {
+                let is_same = |as_of| {
+                    task.created_at <= as_of
+                        && (task.revision == 1 || task.spec_changed_at < Some(as_of))
+                };
+                if !self.payload_as_of.is_some_and(is_same) {
                     let message = format!(
-                        "the payload of run {} of task {id} was not passed to the hook, and the \
-                         task may have another one; keep the payloads of single runs below 16 KiB",
+                        "the payload of run {} of task {id} was too large for the hook, and the \
+                         run had a payload of its own, or the task was changed or replaced",
                         self.run
                     );
                     return Err(Error::new("RUN_INPUT_UNKNOWN", message));

@@ -39,20 +39,18 @@ export interface HookPayload extends Pick<
   execution_id: number | null;
   payload: string | null;
   result: string | null;
+  /** When the task had the payload that is left out, in Unix microseconds. */
+  payload_as_of?: number;
 }
-
-/** A task's payload of up to this many bytes is copied to its hooks. */
-const COPIED_MAX = 16 << 10;
 
 /** Whether the cluster has created this task as a hook. A client cannot submit an id with a `~`. */
 export function isHook({ taskId, step }: AttemptAssignment): boolean {
   return !step && /~on_(finish|failure)\.\d+$/.test(taskId);
 }
 
-/** Decodes the payload of a hook that was created at `createdAt`, and fetches the values that it omits. */
+/** Decodes the payload of a hook, and fetches the values that it omits. */
 export async function outcomeOf(
   given: HookPayload,
-  createdAt: number,
   calls: () => Calls,
   options: CallOptions,
 ): Promise<Outcome> {
@@ -73,10 +71,11 @@ export async function outcomeOf(
     }
   };
   await define('input', given.payload, async () => {
+    const asOf = given.payload_as_of;
+    if (asOf === undefined) throw new Error('the run had an input of its own');
     const task = await calls().ask(service.getTask, { id: taskId }, options);
-    const isReplaced = Math.max(task.createdAt, task.specChangedAt ?? 0) > createdAt;
+    const isReplaced = task.createdAt > asOf || (task.revision > 1 && (task.specChangedAt ?? 0) >= asOf);
     if (isReplaced) throw new Error('the task has been changed or replaced since the run finished');
-    if (run > 1 && task.payload.length <= COPIED_MAX) throw new Error('the run had an input of its own');
     return task.payload;
   });
   await define(

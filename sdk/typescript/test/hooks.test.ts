@@ -216,6 +216,15 @@ test('a hook whose large input is gone still runs, and cannot read another input
   assert.throws(() => outcome!.input, /the input of task reused .* changed or replaced/);
 });
 
+test("a hook cannot mistake the task's large input for that of a retry", async () => {
+  client = new Client(scheduler);
+  const submitted = await client.submit(echo, 'x'.repeat(20_000), { onFinish: record });
+  await outcomesOf(submitted);
+  await client.retry(submitted.id, { payload: 'y'.repeat(20_000) });
+  const [, second] = await outcomesOf(submitted, 2);
+  assert.throws(() => second!.input, /the run had an input of its own/);
+});
+
 test('a hook that the cluster cannot run as defined is an error', () => {
   const hook = (options: object) => task('hook', () => {}, options);
   const owner = (options: object) => () => task('owner', () => {}, options);

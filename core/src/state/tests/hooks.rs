@@ -83,7 +83,9 @@ fn large_or_binary_payload_is_passed_by_reference() {
     for payload in [&[b'x'; (16 << 10) + 1][..], b"\xff", b"\0"] {
         let (mut rig, target) = with_task(&hooked(0, Conditions::default()), payload);
         rig.one(Command::Cancel { target, key: None });
-        assert!(hooks(&rig)[0].1.ends_with(r#""payload":null,"result":""}"#));
+        let now = rig.state.at().as_micros();
+        let end = alloc::format!(r#""payload":null,"payload_as_of":{now},"result":""}}"#);
+        assert!(hooks(&rig)[0].1.ends_with(&end));
     }
 }
 

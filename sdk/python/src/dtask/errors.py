@@ -149,7 +149,8 @@ class TaskFailed(DTaskError):
     def exception(self) -> str | None:
         """The exception's class name, such as "ValueError", which starts `error`. None if it starts otherwise.
 
-        Timeouts, lost workers and `dtask.Fail` add no class name to the error.
+        Timeouts, lost workers and `dtask.Fail` add no class name to the error. A `Fail` whose message
+        starts like one, as in "Declined: no funds", is read as that name.
         """
         return exception_name(self.error)
 

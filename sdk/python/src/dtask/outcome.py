@@ -9,7 +9,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Any, Literal
 
 from dtask import graph, values
-from dtask.context import Upstream, current
+from dtask.context import Upstream
 from dtask.errors import Fail, exception_name
 from dtask.v1 import task_pb2 as w
 from dtask.v1 import types_pb2 as t
@@ -19,8 +19,6 @@ if TYPE_CHECKING:
     from dtask.task import Signature
     from dtask.words import Words
 
-# The cluster passes a payload or result of up to this size to a hook. A larger one must be fetched.
-VALUE_BYTES_MAX = 16 << 10
 _SAME_NAMES = ("task_id", "type", "status", "reason", "error", "queue", "run", "attempts", "tags")
 
 
@@ -47,8 +45,8 @@ class Outcome:
     """The JSON of the result; None in the same cases as `payload_text`."""
     app: App | None = field(default=None, compare=False, repr=False)
     """The app whose annotations decode the arguments and the result, and whose client fetches them."""
-    _finished_us: int | None = field(default=None, compare=False, repr=False)
-    """When the cluster created the hook, in Unix microseconds; None outside an attempt."""
+    _as_of_us: int | None = field(default=None, compare=False, repr=False)
+    """When the task had the arguments that were not passed, in Unix microseconds; None if it had others."""
 
     @classmethod
     def of(cls, payload: Any, app: App | None) -> Outcome:
@@ -58,7 +56,7 @@ class Outcome:
             execution, arguments, result = payload["execution_id"], payload["payload"], payload["result"]
         except (KeyError, TypeError):
             raise ValueError("expected the outcome of a run; the task is a hook, so do not submit it") from None
-        same["_finished_us"] = context._scheduled_for_us if (context := current.get(None)) else None
+        same["_as_of_us"] = payload.get("payload_as_of")
         return cls(**same, execution=execution, payload_text=arguments, result_text=result, app=app)
 
     def _encode(self) -> bytes:
@@ -102,14 +100,12 @@ class Outcome:
         return (self.app or graph._default_app()).client.words
 
     def _fetch_payload(self) -> bytes:
+        if self._as_of_us is None:
+            raise Fail(f"run {self.run} of task {self.task_id} had large arguments of its own, which are not stored")
         words = self._words()
         task = words.block(words.get(self.task_id)).message
-        if self._finished_us is not None and max(task.created_at, task.spec_changed_at) > self._finished_us:
+        if task.created_at > self._as_of_us or (task.revision > 1 and task.spec_changed_at >= self._as_of_us):
             raise Fail(f"task {self.task_id} was changed or replaced after run {self.run}; its arguments are lost")
-        # A later run whose payload was too large, although the task's is not, was triggered with its own payload.
-        is_small_text = len(task.payload) <= VALUE_BYTES_MAX and task.payload.isascii()
-        if task.type != self.type or (is_small_text and (self.run > 1 or task.revision > 1)):
-            raise Fail(f"the arguments of run {self.run} of task {self.task_id} are no longer stored")
         return task.payload
 
     def _fetch_result(self) -> bytes:

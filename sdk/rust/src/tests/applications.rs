@@ -91,10 +91,21 @@ async fn hook_reads_values_that_are_too_large_to_be_passed() -> Result<(), Error
     assert_eq!(outcome.payload::<String>(client).await?, large);
     assert_eq!(outcome.result(client).await?, Some(large.clone()));
 
-    client.clone().on_finish(RECORD).schedule("a", ECHO.with("small".into()).every(HOUR)).await?;
+    client
+        .clone()
+        .on_finish(RECORD)
+        .schedule("a", ECHO.with("y".repeat(20_000)).every(HOUR))
+        .await?;
     client.trigger_with("a", &large).await?;
     let other = outcomes.recv().await.expect("the worker runs").payload::<String>(client).await;
     assert_eq!(other.expect_err("the task has another payload").reason(), "RUN_INPUT_UNKNOWN");
+
+    client.trigger("a").await?;
+    let outcome = outcomes.recv().await.expect("the worker runs");
+    assert_eq!(outcome.payload::<String>(client).await?, "y".repeat(20_000));
+    client.schedule("a", ECHO.with(large).every(HOUR)).await?;
+    let edited = outcome.payload::<String>(client).await;
+    assert_eq!(edited.expect_err("the task has changed").reason(), "RUN_INPUT_UNKNOWN");
     Ok(())
 }
 
@@ -134,6 +145,8 @@ async fn inline_handler_submits_tasks_and_holds_its_key_only_while_it_runs() -> 
         assert_eq!((task.created(), task.result().await?), (true, (false, 4)));
     }
     assert_eq!(inline.tasks().len(), 4);
+    let batch = inline.client().submit_many([2, 4].map(|it| HALVE.with(it).unique("b"))).await?;
+    assert_eq!((batch[1].created(), batch[1].result().await?), (false, 1));
     let unknown = inline.client().submit(CLEAN.with(())).await.expect_err("no handler");
     assert!(unknown.to_string().contains("clean has no handler"), "{unknown}");
     Ok(())

@@ -53,7 +53,7 @@ export async function invoke(
     let input = json.value;
     if (isHook(assignment)) {
       const reader = () => (task.client ? callsOf(task.client) : calls());
-      input = await outcomeOf(input as HookPayload, assignment.scheduledForUs, reader, context);
+      input = await outcomeOf(input as HookPayload, reader, context);
     } else if (task.schema) {
       input = await parseInput(place, task.schema, json);
     } else {

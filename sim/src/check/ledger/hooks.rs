@@ -31,6 +31,8 @@ struct DueHook {
     source: Option<u64>,
     /// The profile and the hash of the payload of that run.
     spec: (Profile, u64),
+    /// The hash of its task's payload, which a hook can read.
+    task_payload: u64,
     run: RunView,
 }
 
@@ -41,9 +43,9 @@ impl Ledger {
         if !has_hooks(run) {
             return;
         }
-        let unstarted = || self.records[&self.task_of(serial)].payload_hash;
-        let payload = run.began.map(|it| it.1).or(run.payload_override).unwrap_or_else(unstarted);
-        let due = hooks_of(run, Some(serial), payload, &self.run_view(run));
+        let of_task = self.records[&self.task_of(serial)].payload_hash;
+        let payload = run.began.map(|it| it.1).or(run.payload_override).unwrap_or(of_task);
+        let due = hooks_of(run, Some(serial), [payload, of_task], &self.run_view(run));
         self.hooks.due.extend(due);
     }
 
@@ -53,7 +55,7 @@ impl Ledger {
         for (serial, number) in std::mem::take(&mut self.hooks.skipped_fires) {
             let task = &self.records[&serial];
             let run = &task.visible.closed_runs[&number];
-            self.hooks.due.extend(hooks_of(task, None, task.payload_hash, run));
+            self.hooks.due.extend(hooks_of(task, None, [task.payload_hash; 2], run));
         }
     }
 
@@ -95,6 +97,7 @@ impl Ledger {
         let (error, rest) = rest.split_once(r#","attempts":"#)?;
         let (middle, rest) = rest.split_once(r#","payload":"#)?;
         let (payload, result) = rest.strip_suffix('}')?.split_once(r#","result":"#)?;
+        let (payload, as_of) = payload.split_once(r#","payload_as_of":"#).unwrap_or((payload, ""));
 
         let (run, (profile, payload_hash)) = (&hook.run, &hook.spec);
         let attempt = run.token.and_then(|token| self.attempt(token));
@@ -149,6 +152,9 @@ impl Ledger {
             TaskStatus::Succeeded if is_workflow => result.starts_with(r#""{\"steps\":["#),
             _ => result == JsonString(&output).to_string(),
         };
+        let is_readable = payload == "null" && hook.task_payload == *payload_hash;
+        let true_as_of = if is_readable { self.at.as_micros().to_string() } else { String::new() };
+        let has_payload = has_payload && as_of == true_as_of;
         let has_values = has_error && has_payload && (has_result || is_omitted(result));
         Some(head == true_head && middle == true_middle && has_values)
     }
@@ -168,7 +174,7 @@ fn has_hooks(record: &LedgerRecord) -> bool {
 fn hooks_of(
     record: &LedgerRecord,
     source: Option<u64>,
-    payload: u64,
+    [payload, task_payload]: [u64; 2],
     run: &RunView,
 ) -> Vec<DueHook> {
     let (task, own) = (&record.profile, record.profile.conditions());
@@ -191,7 +197,7 @@ fn hooks_of(
             conditions: Conditions { retain_ms: own.retain_ms, ..Conditions::default() }.boxed(),
         };
         let (name, spec) = (format!("{}~{field}", record.id), (task.clone(), payload));
-        Some(DueHook { name, profile, source, spec, run: run.clone() })
+        Some(DueHook { name, profile, source, spec, task_payload, run: run.clone() })
     };
     let kinds = [("on_finish", own.hooks.on_finish.as_deref()), ("on_failure", on_failure)];
     kinds.into_iter().filter_map(hook).collect()

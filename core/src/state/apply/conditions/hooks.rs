@@ -75,10 +75,18 @@ impl State {
         let payload = if *own.kind == *steps::KIND { &[] } else { self.records.payload_of(slot) };
         // P12.10: a namespace at its hard limit gets its hooks, but without these copies.
         let max = if self.is_at_hard_quota(slot) { 0 } else { limits::HOOK_VALUE_BYTES_MAX };
-        let [payload, result] = [payload, result].map(|bytes| {
+        let [copy, result] = [payload, result].map(|bytes| {
             let text = Some(bytes).filter(|it| it.len() <= max).and_then(as_plain_text);
-            text.map_or_else(|| "null".into(), |text| format!("{}", JsonString(text)))
+            text.map(|text| format!("{}", JsonString(text)))
         });
+        // A run can have another payload than its task, and the task can be edited later.
+        let parent = self.records.parent_of(slot);
+        let is_readable =
+            copy.is_none() && parent.is_none_or(|it| self.records.payload_of(it.slot) == payload);
+        let as_of =
+            is_readable.then(|| format!(r#","payload_as_of":{}"#, self.meta.at.as_micros()));
+        let as_of = as_of.unwrap_or_default();
+        let [payload, result] = [copy, result].map(|it| it.unwrap_or_else(|| "null".into()));
         let tag = |(name, value): &(Box<str>, Box<str>)| {
             format!("{}:{}", JsonString(name), JsonString(value))
         };
@@ -93,7 +101,7 @@ impl State {
             r#"{{"task_id":{task},"type":{kind},"queue":{queue},"run":{number},"status":"{status}","#
         ) + &format!(
             r#""reason":{reason},"error":{error},"attempts":{attempts},"execution_id":{execution},"#
-        ) + &format!(r#""tags":{{{tags}}},"payload":{payload},"result":{result}}}"#)
+        ) + &format!(r#""tags":{{{tags}}},"payload":{payload}{as_of},"result":{result}}}"#)
     }
 }
 
