@@ -13,8 +13,6 @@ use dtask_sim::world::config::{Config, FaultProfile};
 const GOLDEN: &str = include_str!("../seeds/golden.txt");
 /// The number of seeds that also run in a second process. The golden hashes come from a third.
 const RERUN_SEEDS: usize = 1;
-/// The number of golden hashes that are compared without `DTASK_LONG=1`.
-const QUICK_SEEDS: usize = 6;
 
 fn hashes(seeds: usize) -> String {
     let output = Command::new(env!("CARGO_BIN_EXE_dtask-sim"))
@@ -29,8 +27,7 @@ fn hashes(seeds: usize) -> String {
 fn traces_match_across_processes_and_the_golden_hashes() {
     let golden: Vec<_> = GOLDEN.lines().collect();
     assert_eq!(golden.len(), 20);
-    let is_long = std::env::var_os("DTASK_LONG").is_some_and(|it| !it.is_empty());
-    let seeds = if is_long { golden.len() } else { QUICK_SEEDS };
+    let seeds = golden.len();
     let (first, second) = (hashes(seeds), hashes(RERUN_SEEDS));
     assert_eq!(first.lines().count(), seeds);
     assert_eq!(second.lines().count(), RERUN_SEEDS);

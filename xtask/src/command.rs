@@ -97,6 +97,11 @@ pub(crate) fn cargo(arguments: &[&str]) -> Command {
     cargo
 }
 
+/// Whether the long forms of the tests are asked for.
+pub(crate) fn is_long() -> bool {
+    std::env::var_os("DTASK_LONG").is_some_and(|it| !it.is_empty())
+}
+
 /// Whether a program can be started and exits with status 0.
 pub(crate) fn succeeds(program: &str, arguments: &[&str]) -> bool {
     command(program, arguments).output().is_ok_and(|output| output.status.success())

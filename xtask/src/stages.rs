@@ -6,7 +6,7 @@ use std::process::Command;
 use anyhow::{Result, bail, ensure};
 
 pub(crate) use crate::command::check;
-use crate::command::{Lane, cargo, command, succeeds};
+use crate::command::{Lane, cargo, command, is_long, succeeds};
 use crate::schedule::Step::{Background, First, Foreground, Independent};
 use crate::schedule::{self, Stage};
 use crate::suites::{self, Group, WORKSPACE};
@@ -39,7 +39,7 @@ const QUICK: &[Stage] = &[
             First(|| suites::build(Group::Unit)),
             First(suites::run_documentation),
             Foreground(|| suites::run_timing_sensitive(false)),
-            Background(|lane| suites::run_deterministic(lane, &["determinism", "seeds"])),
+            Background(suites::run_deterministic),
         ],
     },
 ];
@@ -63,15 +63,12 @@ const STAGES: &[Stage] = &[
             First(|| packages::all().and_then(|()| suites::build(Group::Unit))),
             First(suites::run_documentation),
             Foreground(|| suites::run_timing_sensitive(true)),
-            // `world` runs the same seeds as the target `seeds`, in a build that is 3 times faster.
-            Background(|lane| {
-                suites::run_deterministic(lane, if is_long() { &[] } else { &["seeds"] })
-            }),
+            Background(suites::run_deterministic),
         ],
     },
     Stage {
         name: "world",
-        summary: "simulation of the core: 100 seeds, regressions, small scopes and 1 planted bug",
+        summary: "simulation of the core: 100 seeds, regressions, hashes, small scopes and 1 planted bug",
         steps: &[First(build), Background(world)],
     },
     Stage {
@@ -160,10 +157,6 @@ pub(crate) fn baseline(arguments: &[&str]) -> Result<()> {
     check(command("target/debug/examples/record_baseline", &[release, dtask]))
 }
 
-fn is_long() -> bool {
-    std::env::var_os("DTASK_LONG").is_some_and(|it| !it.is_empty())
-}
-
 fn fmt() -> Result<()> {
     check(cargo(&["fmt", "--all", "--", "--check"]))
 }
@@ -212,6 +205,8 @@ fn world(lane: Lane) -> Result<()> {
     simulate(&["canary"])?;
     simulate(&["regressions"])?;
     simulate(&["scopes"])?;
+    let golden = "target/release/dtask-sim hashes --seeds 20 | diff sim/seeds/golden.txt -";
+    lane.check(command("sh", &["-c", golden]))?;
     simulate(&["run", "--seeds", if is_long() { "200" } else { "100" }])
 }
 

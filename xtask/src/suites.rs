@@ -12,7 +12,7 @@ use std::time::Instant;
 use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;
 
-use crate::command::{Lane, cargo, check, output};
+use crate::command::{Lane, cargo, check, is_long, output};
 
 /// The packages and features of every debug build and of Clippy.
 pub(crate) const WORKSPACE: &[&str] =
@@ -20,6 +20,18 @@ pub(crate) const WORKSPACE: &[&str] =
 
 /// Packages whose tests never depend on the wall clock.
 const DETERMINISTIC: &[&str] = &["dtask-core", "dtask-proto", "dtask-sim", "dtask-fuzz"];
+
+/// The test targets of `dtask-sim` that simulate whole clusters, which takes minutes without
+/// optimization. They run only in the long form. The stage `world` runs seeds in a release build.
+const LONG_SIMULATIONS: &[&str] = &["determinism", "forecast", "seeds", "why"];
+
+/// Optimizes the simulated crates in the long form. In a short run, compiling them that way takes
+/// longer than it saves.
+const OPTIMIZED: &[&str] = &[
+    "--config=profile.dev.package.dtask-core.opt-level=1",
+    "--config=profile.dev.package.dtask-explain.opt-level=1",
+    "--config=profile.dev.package.dtask-sim.opt-level=1",
+];
 
 /// The targets on real processes whose tests mostly wait, and how many tests run at a time. The
 /// other targets have tight deadlines, keep the CPU busy or use fixed ports.
@@ -94,14 +106,11 @@ pub(crate) fn build_sdk_examples() -> Result<()> {
     check(command)
 }
 
-/// Runs the unit tests that do not depend on the wall clock, except the `omitted` test targets of
-/// `dtask-sim`.
-pub(crate) fn run_deterministic(lane: Lane, omitted: &[&str]) -> Result<()> {
-    let is_omitted = |it: &Target| it.package == "dtask-sim" && omitted.contains(&&*it.name);
+/// Runs the unit tests that do not depend on the wall clock.
+pub(crate) fn run_deterministic(lane: Lane) -> Result<()> {
     lane.check(build_command(Group::Deterministic)?)?;
     let libraries = suites(Group::Unit)?.iter().filter(|suite| suite.is_deterministic());
     let suites = libraries.chain(suites(Group::Deterministic)?);
-    let suites = suites.filter(|suite| !is_omitted(&suite.target));
     run(suites, lane, &[], |_| vec!["--quiet"])
 }
 
@@ -194,7 +203,7 @@ fn suites(group: Group) -> Result<&'static [Suite]> {
 fn build_command(group: Group) -> Result<Command> {
     let targets = group_targets(group)?;
     let mut command = cargo(&["test", "--no-run"]);
-    command.args(WORKSPACE);
+    command.args(WORKSPACE).args(if is_long() { OPTIMIZED } else { &[] });
     if targets.iter().any(|target| target.kind == "lib") {
         command.arg("--lib");
     }
@@ -232,6 +241,9 @@ fn targets() -> Result<Vec<Target>> {
         for target in list(&package["targets"]) {
             let is_real = list(&target["required-features"]).iter().any(|it| it == "real");
             let is_deterministic = DETERMINISTIC.iter().any(|name| package["name"] == *name);
+            let is_left_out = package["name"] == "dtask-sim"
+                && LONG_SIMULATIONS.iter().any(|name| target["name"] == *name)
+                && !is_long();
             let group = if is_real {
                 Group::Real
             } else if is_deterministic && target["kind"][0] == "test" {
@@ -244,7 +256,7 @@ fn targets() -> Result<Vec<Target>> {
                 manifest: text(&package["manifest_path"]).into(),
                 name: text(&target["name"]),
                 kind: text(&target["kind"][0]),
-                group: (target["test"] == true).then_some(group),
+                group: (target["test"] == true && !is_left_out).then_some(group),
             });
         }
     }
