@@ -16,7 +16,7 @@ use tonic::Code;
 
 use super::seen::{ONE_OFF, SeenRevisions};
 use super::selection::{
-    Selection, count_schedule, is_one_off, merge_schedules, missing_action, which,
+    Selection, count_schedule, is_kept_hook, is_one_off, merge_schedules, missing_action, which,
 };
 use crate::convert::spec::task_filter;
 use crate::convert::views::{self, is_schedule};
@@ -178,7 +178,9 @@ impl Api {
             if matches!(which, Selection::Matching { .. }) && is_no_op(request.act(), &task) {
                 continue;
             }
-            if is_one_off(request) && self.keep_if_scheduled(&task, response).await? {
+            if is_kept_hook(request, &task)
+                || is_one_off(request) && self.keep_if_scheduled(&task, response).await?
+            {
                 continue;
             }
             // Without `as_of`, the client means the tasks as they are now.

@@ -50,6 +50,16 @@ pub(super) fn is_one_off(request: &v1::ActOnTasksRequest) -> bool {
     request.filter.as_ref().is_some_and(|filter| filter.one_off)
 }
 
+/// Whether a task is a hook that `one_off` protects from a purge, because its run has already
+/// finished. A filter that names the hook's type selects it.
+pub(super) fn is_kept_hook(request: &v1::ActOnTasksRequest, task: &v1::Task) -> bool {
+    request.filter.as_ref().is_some_and(|filter| filter.one_off && filter.r#type.is_empty())
+        && matches!(request.act(), v1::Act::Cancel | v1::Act::Delete)
+        && task.finished_at.is_none()
+        && ["~on_finish.", "~on_failure."].iter().any(|mark| task.id.contains(mark))
+        && steps::parse_id(&task.id).is_none()
+}
+
 /// Counts and names a selected or changed task, if it is a schedule.
 pub(super) fn count_schedule(task: &v1::Task, response: &mut v1::ActOnTasksResponse) {
     if !is_schedule(task) {
