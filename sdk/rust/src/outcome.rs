@@ -11,8 +11,11 @@ use crate::{Client, Error, Status, json};
 #[derive(Clone, Debug, Deserialize, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Outcome {
-    /// The id of the task whose run has finished.
+    /// The id of the task whose run has finished, within its namespace.
     pub task_id: String,
+    /// The task's namespace, or empty if it has none.
+    #[serde(default)]
+    pub namespace: String,
     /// The task type, which is `steps` for a workflow.
     #[serde(rename = "type")]
     pub task_type: String,
@@ -53,7 +56,7 @@ impl Outcome {
     /// - `RUN_INPUT_UNKNOWN` if it has to be read, but the run had a payload of its own or the task
     ///   has changed since.
     pub async fn payload<P: DeserializeOwned>(&self, client: &Client) -> Result<P, Error> {
-        let id = &self.task_id;
+        let id = &self.full_id();
         let payload = match &self.payload {
             Some(text) => text.clone().into(),
             None => {
@@ -88,7 +91,15 @@ impl Outcome {
             return Ok(None);
         }
         let (execution, output) = (self.execution.unwrap_or_default(), self.result.as_deref());
-        client.result_of_execution(&self.task_id, execution, output).await.map(Some)
+        client.result_of_execution(&self.full_id(), execution, output).await.map(Some)
+    }
+
+    /// The id that also identifies the task for a client outside its namespace.
+    pub fn full_id(&self) -> String {
+        match &*self.namespace {
+            "" => self.task_id.clone(),
+            space => format!("{space}/{}", self.task_id),
+        }
     }
 }
 

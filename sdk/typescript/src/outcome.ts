@@ -6,7 +6,10 @@ import { TaskService as service, type AttemptAssignment } from './wire/schema.js
 
 /** How a run ended. `Input` and `Output` are the JSON forms of the task's input and result. */
 export interface Outcome<Input = unknown, Output = unknown> {
+  /** The task's id within its namespace. A client outside it must use `${namespace}/${taskId}`. */
   taskId: string;
+  /** The task's namespace, if it has one. */
+  namespace?: string;
   type: string;
   queue: string;
   run: number;
@@ -33,7 +36,7 @@ export interface Outcome<Input = unknown, Output = unknown> {
 /** The payload of a hook. `payload` and `result` are null if they must be fetched. */
 export interface HookPayload extends Pick<
   Outcome,
-  'type' | 'queue' | 'run' | 'status' | 'reason' | 'error' | 'attempts' | 'tags'
+  'namespace' | 'type' | 'queue' | 'run' | 'status' | 'reason' | 'error' | 'attempts' | 'tags'
 > {
   task_id: string;
   execution_id: number | null;
@@ -56,7 +59,8 @@ export async function outcomeOf(
 ): Promise<Outcome> {
   const { task_id: taskId, execution_id: id, type, queue, run, status, reason, attempts, tags } = given;
   const ending = { status, reason, ...splitError(given.error), attempts, execution: id ?? undefined };
-  const outcome = { taskId, type, queue, run, ...ending, tags };
+  const { namespace } = given;
+  const outcome = { taskId, ...(namespace && { namespace }), type, queue, run, ...ending, tags };
   const define = async (name: string, text: string | null, fetch: () => Promise<Uint8Array>) => {
     try {
       const value = valueOf(text === null ? await fetch() : Buffer.from(text), { type, name });
@@ -73,7 +77,8 @@ export async function outcomeOf(
   await define('input', given.payload, async () => {
     const asOf = given.payload_as_of;
     if (asOf === undefined) throw new Error('the run had an input of its own');
-    const task = await calls().ask(service.getTask, { id: taskId }, options);
+    const fullId = namespace ? `${namespace}/${taskId}` : taskId;
+    const task = await calls().ask(service.getTask, { id: fullId }, options);
     const isReplaced = task.createdAt > asOf || (task.revision > 1 && (task.specChangedAt ?? 0) >= asOf);
     if (isReplaced) throw new Error('the task has been changed or replaced since the run finished');
     return task.payload;

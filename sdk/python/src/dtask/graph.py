@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from functools import cache
 from typing import TYPE_CHECKING, Any
 
-from dtask import values
+from dtask import hooks, values
 from dtask.errors import Fail
 from dtask.model import Step
 from dtask.spec import Call, Options, ScheduleOptions, StepOptions, fields
@@ -122,6 +122,12 @@ def step(
     declared: Mapping[str, Any] = function._options if function else {}
     own = {key: value for key, value in call.options.items() if key not in _LABELS or value != declared.get(key)}
     given = {key: value for key, value in {**own, **(call.when or {}), **options}.items() if value is not None}
+    given = {key: value for key, value in given.items() if not (key in hooks.OPTIONS and value is False)}
+    if hook := given.keys() & set(hooks.OPTIONS):
+        raise TypeError(
+            f"step {name!r}: a step cannot have a hook; call it with options({min(hook)}=False), "
+            "and pass the hook to the workflow's submit() or schedule()"
+        )
     if whole := given.keys() - StepOptions.__optional_keys__:
         raise TypeError(f"step {name!r}: {min(whole)!r} is not a step option; pass it to submit() or schedule()")
     before = [after] if isinstance(after, str) else after
@@ -168,7 +174,7 @@ async def upstream_result(words: Words, upstream: Upstream) -> Any:
     if upstream.status != "succeeded":
         return None
     output = await words.output(upstream.execution or 0) if upstream.text is None else upstream.value
-    if not _is_step_table(output, upstream.execution):
+    if not is_step_table(output, upstream.execution):
         return output
     stored = (await words.get(upstream.name)).message
     if stored.broadcast:
@@ -189,7 +195,7 @@ async def upstream_result(words: Words, upstream: Upstream) -> Any:
     return await result(words, states, Call("steps", steps=ran))
 
 
-def _is_step_table(output: Any, execution: int | None) -> bool:
+def is_step_table(output: Any, execution: int | None) -> bool:
     """Whether this is the table of that execution. A handler that returns a table has another execution."""
     try:
         rows = output["steps"] if output.keys() == {"steps"} else []

@@ -27,6 +27,7 @@ class Outcome:
     """How a run has ended. A task function with a parameter of this type can be an `on_finish` or `on_failure` hook."""
 
     task_id: str
+    """The task's id within its namespace. A client outside that namespace must use `full_id`."""
     type: str
     status: Literal["succeeded", "failed", "cancelled", "skipped"]
     reason: str = ""
@@ -45,6 +46,8 @@ class Outcome:
     """The JSON of the result; None in the same cases as `payload_text`."""
     app: App | None = field(default=None, compare=False, repr=False)
     """The app whose annotations decode the arguments and the result, and whose client fetches them."""
+    namespace: str = ""
+    """The task's namespace; empty if it has none."""
     _as_of_us: int | None = field(default=None, compare=False, repr=False)
     """When the task had the arguments that were not passed, in Unix microseconds; None if it had others."""
 
@@ -57,11 +60,17 @@ class Outcome:
         except (KeyError, TypeError):
             raise ValueError("expected the outcome of a run; the task is a hook, so do not submit it") from None
         same["_as_of_us"] = payload.get("payload_as_of")
+        same["namespace"] = payload.get("namespace", "")
         return cls(**same, execution=execution, payload_text=arguments, result_text=result, app=app)
 
     def _encode(self) -> bytes:
         renamed = {"execution_id": self.execution, "payload": self.payload_text, "result": self.result_text}
-        return values.to_json({name: getattr(self, name) for name in _SAME_NAMES} | renamed)
+        return values.to_json({name: getattr(self, name) for name in (*_SAME_NAMES, "namespace")} | renamed)
+
+    @property
+    def full_id(self) -> str:
+        """The id that also identifies the task for a client outside its namespace."""
+        return f"{self.namespace}/{self.task_id}" if self.namespace else self.task_id
 
     @property
     def exception(self) -> str | None:
@@ -82,9 +91,14 @@ class Outcome:
         if self.status != "succeeded":
             return None
         if self.type == "steps":
-            words, upstream = self._words(), Upstream(self.status, self.execution, self.result_text, self.task_id)
+            words, upstream = self._words(), Upstream(self.status, self.execution, self.result_text, self.full_id)
             return words.block(graph.upstream_result(words, upstream))
         value = values.from_result(self._fetch_result() if self.result_text is None else self.result_text.encode())
+        if graph.is_step_table(value, self.execution):
+            raise Fail(
+                f"task {self.task_id} is a broadcast and has one result per worker; "
+                "use client.steps(id) and client.output(step.execution)"
+            )
         signature = self._signature()
         return signature.result(value) if signature else value
 
@@ -103,7 +117,7 @@ class Outcome:
         if self._as_of_us is None:
             raise Fail(f"run {self.run} of task {self.task_id} had large arguments of its own, which are not stored")
         words = self._words()
-        task = words.block(words.get(self.task_id)).message
+        task = words.block(words.get(self.full_id)).message
         if task.created_at > self._as_of_us or (task.revision > 1 and task.spec_changed_at >= self._as_of_us):
             raise Fail(f"task {self.task_id} was changed or replaced after run {self.run}; its arguments are lost")
         return task.payload
@@ -111,6 +125,6 @@ class Outcome:
     def _fetch_result(self) -> bytes:
         words = self._words()
         found = words.block(words._call("GetExecution", w.GetExecutionRequest(id=self.execution), t.Execution))
-        if found.task_id != self.task_id:
+        if found.task_id not in (self.task_id, self.full_id):
             raise Fail(f"execution {self.execution} is not of task {self.task_id}; check the app's server address")
         return found.output

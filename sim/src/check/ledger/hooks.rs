@@ -113,8 +113,10 @@ impl Ledger {
         let id = hook.name.split('~').next()?;
         let [task, queue] = [id, &profile.queue].map(|name| local_name(id, name));
         let (kind, number, status) = (&profile.kind, run.run, run.status.name());
+        let space = id.split_once('/').map(|(space, _)| format!(r#""namespace":"{space}","#));
+        let space = space.unwrap_or_default();
         let true_head = format!(
-            r#"{{"task_id":"{task}","type":"{kind}","queue":"{queue}","run":{number},"status":"{status}","reason":"{reason}""#
+            r#"{{"task_id":"{task}",{space}"type":"{kind}","queue":"{queue}","run":{number},"status":"{status}","reason":"{reason}""#
         );
         let execution = run.token.map_or_else(|| "null".into(), |token| token.to_string());
         let tags = profile.about.tags.iter().map(|(name, value)| format!(r#""{name}":"{value}""#));

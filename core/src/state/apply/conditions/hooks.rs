@@ -92,16 +92,17 @@ impl State {
         };
         let tags = own.about.tags.iter().map(tag).collect::<Vec<_>>().join(",");
         let execution = run.token.map_or_else(|| "null".into(), |token| format!("{token}"));
-        let [task, queue] =
-            [task, &own.queue].map(|it| namespace::local_name(namespace::of(task), it));
+        let space = namespace::of(task);
+        let [task, queue] = [task, &own.queue].map(|it| namespace::local_name(space, it));
+        let space = Some(space).filter(|it| !it.is_empty()).map(JsonString);
+        let space = space.map(|it| format!(r#""namespace":{it},"#)).unwrap_or_default();
         let [task, kind, queue, reason, error] =
             [task, &own.kind, queue, reason, error].map(JsonString);
         let (number, status, attempts) = (run.run, run.status.name(), run.attempts);
-        format!(
-            r#"{{"task_id":{task},"type":{kind},"queue":{queue},"run":{number},"status":"{status}","#
-        ) + &format!(
-            r#""reason":{reason},"error":{error},"attempts":{attempts},"execution_id":{execution},"#
-        ) + &format!(r#""tags":{{{tags}}},"payload":{payload}{as_of},"result":{result}}}"#)
+        format!(r#"{{"task_id":{task},{space}"type":{kind},"queue":{queue},"run":{number},"#)
+            + &format!(r#""status":"{status}","reason":{reason},"error":{error},"#)
+            + &format!(r#""attempts":{attempts},"execution_id":{execution},"tags":{{{tags}}},"#)
+            + &format!(r#""payload":{payload}{as_of},"result":{result}}}"#)
     }
 }
 
