@@ -185,6 +185,33 @@ def test_hook_does_not_get_the_newer_arguments_of_an_edited_schedule() -> None:
     app.client.delete(id)
 
 
+def test_hook_outside_its_namespace_fetches_the_arguments_of_its_own_task() -> None:
+    double.options(id="twin", on_finish=False).submit(Decimal(1), "x" * 20_000)
+    double.options(id="shop/twin").submit(Decimal(2), "y" * 20_000)
+    while (outcome := outcomes.get(timeout=30)).task_id != "twin":
+        pass
+    assert (outcome.namespace, outcome.result) == ("shop", (Decimal(4), "y" * 20_000))
+    assert Decimal(2) in outcome.arguments.values()
+
+
+def test_hook_of_a_broadcast_has_no_single_result() -> None:
+    outcome = outcome_of(double.options(broadcast=True).submit(Decimal(1)))
+    with pytest.raises(dtask.Fail, match="one result per worker"):
+        _ = outcome.result
+
+
+def test_task_with_a_hook_can_be_a_step_only_without_it() -> None:
+    with pytest.raises(TypeError, match=r"options\(on_finish=False\)"):
+        dtask.step("a", double.options(on_finish="record").call(Decimal(1)))
+    assert dtask.step("a", double.options(on_finish=False).call(Decimal(1)))
+
+
+def test_invalid_unique_key_is_refused(either: None) -> None:
+    for function in (double.options(unique="é" * 513), double.options(unique_for="1h")):
+        with pytest.raises(dtask.Invalid):
+            function.submit(Decimal(1))
+
+
 def test_hook_follows_a_skip(either: None) -> None:
     outcome = outcome_of(double.options(after_task=throw.submit("KeyError").id).submit(Decimal(1)))
     assert (outcome.status, outcome.reason, outcome.attempts, outcome.execution) == ("skipped", "upstream", 0, None)

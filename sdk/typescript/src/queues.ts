@@ -36,7 +36,7 @@ export interface QueueInfo {
 
 /** The numbers of a queue's unfinished runs. */
 export interface LiveCounts {
-  /** Delayed, paused, or waiting for a retry or for another task. */
+  /** Delayed, paused, or waiting for a retry, for another task or for their concurrency key. */
   waiting: number;
   /** Due, and waiting for a worker. */
   ready: number;
@@ -109,9 +109,9 @@ export class Queue {
   async counts(options: CallOptions & { finished?: boolean } = {}): Promise<LiveCounts> {
     checkOptions('counts', options, { finished: true, ...CALL });
     const { finished: countFinished = true, signal } = options;
-    const { waiting, ready, running, finished } = await this.#read(countFinished, { signal });
+    const { waiting, behind, ready, running, finished } = await this.#read(countFinished, { signal });
     if (waiting === undefined || (countFinished && !finished)) throw needsUpgrade("count a queue's tasks");
-    return { waiting, ready, running, ...finished };
+    return { waiting: waiting + behind, ready, running, ...finished };
   }
 
   #read(countFinished: boolean, options: CallOptions | undefined): Promise<StoredQueue> {
@@ -149,7 +149,7 @@ export class Queue {
     return queueInfo(queue);
   }
 
-  /** Cancels the one-off tasks that are not running, including delayed ones. Schedules are not changed. */
+  /** Cancels the one-off tasks that are not running, including delayed ones. Schedules and hooks stay. */
   purge(options: Pick<BulkOptions, 'dryRun' | 'signal'> = {}): Promise<BulkResult> {
     return act(this.#calls, 'cancel', { queue: this.name, status: 'pending', recurring: false }, options);
   }

@@ -56,6 +56,9 @@ export function specOf(type: string, payload: Buffer, policies: Policies, when?:
   checkOptions(`backoff of task ${type}`, policies.backoff, BACKOFF);
   if (policies.unique === '')
     throw new TypeError(`task ${type}: unique is empty; pass a key, or leave it out`);
+  // The encoder would replace it, and different keys would become equal.
+  if (policies.unique?.isWellFormed?.() === false)
+    throw new TypeError(`task ${type}: unique has half of a surrogate pair; pass well-formed text`);
   const spec: Draft<TaskSpec> = { type, payload };
   setFields(spec, policies, POLICIES);
   if (spec.onFinish !== undefined || spec.onFailure !== undefined)

@@ -17,6 +17,9 @@ const LABELS = ['name', 'owner', 'tags'];
 const OF_THE_WHOLE = Object.keys(POLICIES).filter((it) => !(it in STEP_POLICIES) && !LABELS.includes(it));
 
 export interface StepOptions<Name extends string> extends StepPolicies {
+  /** A step cannot have a hook. `null` leaves out the hook that its task declares. */
+  onFinish?: null;
+  onFailure?: null;
   /** Steps that must have ended first. */
   after?: Name[];
 }
@@ -42,9 +45,13 @@ export class Steps<Name extends string = never> {
     const whole =
       OF_THE_WHOLE.find((option) => (policies[option as keyof Policies] ?? undefined) !== undefined) ??
       LABELS.find((option) => option in options);
+    if (whole === 'onFinish' || whole === 'onFailure') {
+      const advice = `pass { ${whole}: null } to add(), and the hook to submit() or schedule()`;
+      throw new TypeError(`step ${name}: a step cannot have a hook; ${advice}`);
+    }
     if (whole)
       throw new TypeError(`step ${name}: ${whole} is not a step option; pass it to submit() or schedule()`);
-    checkOptions(`step ${name}`, given, { ...STEP_POLICIES, after: '["first"]' });
+    checkOptions(`step ${name}`, given, { ...STEP_POLICIES, after: '["first"]' }, ['onFinish', 'onFailure']);
     const place = { type: own.type, name: 'input', step: name };
     const payload = serialize(input, place);
     const step = { ...specOf(own.type, payload, policies), name, after };

@@ -101,6 +101,9 @@ for (const mode of ['cluster', 'inline']) {
       assert.equal(await next.result(), 'scanned e');
       assert.equal(await (await client.submit(scan, 'f', { unique: '/my photos' })).result(), 'scanned e');
       await assert.rejects(client.submit(scan, 'g', { unique: '' }), /unique is empty/);
+      await assert.rejects(client.submit(scan, 'g', { unique: '\ud800' }), /surrogate/);
+      for (const options of [{ unique: 'é'.repeat(513) }, { uniqueFor: '1h' } as const])
+        await assert.rejects(client.submit(scan, 'g', options), { reason: 'FIELD_INVALID' });
     });
 
     test('each item of a batch has its own type, id and options', async () => {
@@ -223,6 +226,38 @@ test("a hook cannot mistake the task's large input for that of a retry", async (
   await client.retry(submitted.id, { payload: 'y'.repeat(20_000) });
   const [, second] = await outcomesOf(submitted, 2);
   assert.throws(() => second!.input, /the run had an input of its own/);
+});
+
+test('a hook outside its namespace fetches the input of its own task', async () => {
+  client = new Client(scheduler);
+  await client.submit(echo, 'x'.repeat(20_000), { id: 'twin' });
+  await client.submit(echo, 'y'.repeat(20_000), { id: 'shop/twin', onFinish: record });
+  const [outcome] = await outcomesOf({ id: 'twin' });
+  assert.deepEqual([outcome!.namespace, outcome!.input], ['shop', 'y'.repeat(20_000)]);
+});
+
+test('a purge keeps waiting hooks, and counts include tasks that wait for their key', async () => {
+  client = new Client(scheduler);
+  const queue = client.queue('hooks');
+  await queue.pause();
+  const submitted = await client.submit(echo, 'a', { onFinish: record });
+  await submitted.result();
+  await client.submitMany(echo, ['b', 'c', 'd'], { queue: 'hooks', key: 'one' });
+  const { waiting, ready } = await queue.counts({ finished: false });
+  assert.deepEqual([waiting + ready, (await queue.purge()).done], [4, 3]);
+  await queue.resume();
+  assert.equal((await outcomesOf(submitted))[0]!.result, 'a');
+});
+
+test('a task with a hook can be a step only without it', () => {
+  const hooked = task('hooked', () => {}, { onFinish: record });
+  assert.throws(() => steps().add('a', hooked, undefined), /pass { onFinish: null } to add/);
+  assert.equal(steps().add('a', hooked, undefined, { onFinish: null }).steps.length, 1);
+});
+
+test('progress without a percentage fails only its attempt', async () => {
+  const wrong = task('wrong', (_: void, { progress }) => progress({ done: 3 } as never));
+  assert.match((await attempt(wrong, undefined)).error, /must be a percentage/);
 });
 
 test('a hook that the cluster cannot run as defined is an error', () => {

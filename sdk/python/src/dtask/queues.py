@@ -24,7 +24,7 @@ class QueueCounts:
     """The numbers of a queue's tasks by status. Those of finished tasks are None if they were not requested."""
 
     waiting: int
-    """Runs that are delayed or paused, or that wait for a retry or for another task."""
+    """Runs that are delayed or paused, or that wait for a retry, for another task or for their concurrency key."""
     ready: int
     running: int
     succeeded: int | None
@@ -57,7 +57,8 @@ class AsyncQueue:
         statuses = ("succeeded", "failed", "cancelled", "skipped")
         ended = {status: getattr(queue.finished, status) if finished else None for status in statuses}
         paused = queue.HasField("paused")
-        return QueueCounts(queue.waiting, queue.ready, queue.running, **ended, paused=paused, message=queue)
+        waiting = queue.waiting + queue.behind
+        return QueueCounts(waiting, queue.ready, queue.running, **ended, paused=paused, message=queue)
 
     async def pause(self, note: str = "") -> None:
         """Starts no more attempts until `resume`. Running attempts continue, and tasks are still accepted."""
@@ -98,7 +99,7 @@ class AsyncQueue:
             raise outdated("the limit burst")
 
     async def purge(self, *, dry_run: bool = False) -> BulkResult:
-        """Cancels the queue's one-off tasks that are not running, including delayed ones. Schedules are kept."""
+        """Cancels the queue's one-off tasks that are not running, including delayed ones. Schedules and hooks stay."""
         return await self._client.bulk("cancel", queue=self.name, status="pending", recurring=False, dry_run=dry_run)
 
     async def _call(self, method: str, request: Any) -> a.Queue:

@@ -9,6 +9,7 @@ import type { Execution, Task, TaskSpec } from '../wire/schema.js';
 import { Job, type Runner } from './runner.js';
 
 const HOOK_RETRIES = 10;
+const UNIQUE_MAX = 1 << 10;
 const PAYLOAD_MAX = 1 << 20;
 /** A task that always submits itself would never end, because delays are ignored. */
 const DEPTH_MAX = 100;
@@ -92,6 +93,9 @@ export class MemoryCluster {
     const { id, type, unique, payload, afterTask } = spec;
     if (payload.length > PAYLOAD_MAX) {
       throw new DTaskError('PAYLOAD_TOO_LARGE', `the input of task ${type} exceeds ${PAYLOAD_MAX} bytes`);
+    }
+    if (unique ? Buffer.byteLength(unique) > UNIQUE_MAX : spec.uniqueFor !== undefined) {
+      throw new DTaskError('FIELD_INVALID', `task ${type} needs a unique key of 1 to ${UNIQUE_MAX} bytes`);
     }
     const earlier = this.jobs.get(id);
     if (earlier) {

@@ -30,6 +30,9 @@ export class Notes {
   }
 
   setProgress(percent: number, note: string, value: unknown, type: string): void {
+    if (Number.isNaN(Number(percent || 0))) {
+      throw new TypeError('progress: the first argument must be a percentage; pass other data as the third');
+    }
     const data = encode(value, { type, name: 'progress' });
     if (data.length > PROGRESS_DATA_MAX) {
       throw new Fail(

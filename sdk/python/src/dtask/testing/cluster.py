@@ -19,13 +19,14 @@ from dtask.v1 import types_pb2 as t
 from dtask.worker.attempts import RESULT_BYTES_MAX
 
 _POLL_SECONDS = 0.01
+_UNIQUE_BYTES_MAX = 1 << 10
 
 
 def inline(app: App, *more_apps: App, propagate: bool = False) -> AbstractContextManager[list[Recorded]]:
     """Runs each task during its submit, and yields the list of all tasks. No client in the process connects.
 
-    Delays and retry delays are skipped, and timeouts and queue limits do not apply. With `propagate`, a submit raises
-    the exception that failed its task, after the hooks have run.
+    Delays and retry delays are skipped, and timeouts, deadlines and queue limits do not apply. With `propagate`, a
+    submit raises the exception that failed its task, after the hooks have run.
     """
     for each in (app, *more_apps):
         each.signatures()
@@ -118,6 +119,8 @@ class LocalCluster:
     def _accept(self, spec: t.TaskSpec) -> w.SubmitTaskResponse:
         if len(spec.payload) > RESULT_BYTES_MAX:
             raise refusal("PAYLOAD_TOO_LARGE", f"the payload is {len(spec.payload)} bytes, but the limit is 1 MiB")
+        if len(spec.unique.encode()) > _UNIQUE_BYTES_MAX or (spec.unique_for and not spec.unique):
+            raise refusal("FIELD_INVALID", f"task {spec.type} needs a unique key of 1 to {_UNIQUE_BYTES_MAX} bytes")
         with self._lock:
             if same := self._tasks.get(spec.id):
                 if _definition(same.message) != _definition(spec):
