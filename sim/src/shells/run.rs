@@ -32,6 +32,8 @@ pub struct SeedOutcome {
 
 /// A run that exceeds this simulated time is stuck.
 const TIME_MAX: Duration = Duration::from_secs(1_000);
+/// An unoptimized build has large stack frames, and overflows the default of 2 MiB.
+const STACK_BYTES: usize = 32 << 20;
 
 /// Runs a seed on a new thread, because the seed also determines the thread's hash map keys.
 pub fn run_seed(seed: u64, sabotage: Sabotage, verbose: bool) -> SeedOutcome {
@@ -39,7 +41,8 @@ pub fn run_seed(seed: u64, sabotage: Sabotage, verbose: bool) -> SeedOutcome {
     let witness = MonitorHandle::new(draw.clone(), verbose);
     let own = witness.clone();
     let drawn = draw.clone();
-    let thread = std::thread::Builder::new().name(format!("seed-{seed}")).spawn(move || {
+    let thread = std::thread::Builder::new().name(format!("seed-{seed}")).stack_size(STACK_BYTES);
+    let thread = thread.spawn(move || {
         let mut config = madsim::Config::default();
         config.net.send_latency =
             Duration::from_micros(200)..Duration::from_micros(200 + drawn.net.latency_max);
