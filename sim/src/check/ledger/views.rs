@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 
 use dtask_core::id::{InstanceId, RunNumber, Token};
-use dtask_core::spec::AttemptOutcome;
 use dtask_core::spec::text::JsonString;
+use dtask_core::spec::{AttemptOutcome, Profile};
 use dtask_core::state::OwnPayload;
 use dtask_core::state::outbox::{AttemptRow, HistoryBatch, RunRow, TaskRow};
 use dtask_core::state::view::{AttemptView, PauseView, RunCause, RunView, TaskStatus, TaskView};
@@ -319,9 +319,11 @@ impl Ledger {
             return Err(Violation::new("S8", format!("token {token} was never opened")));
         };
         let (record, worker) = (&self.records[&known.serial], &**worker);
-        // A run that its key took out of the ready queue records no time.
-        let (queue, key) = (&record.profile.queue, &record.profile.key);
-        if view.ready_at.is_some() || key.is_empty() || !self.ever_demoting.contains(queue) {
+        // A run that its key took out of the ready queue records no time, also after an edit.
+        let may_demote =
+            |it: &Profile| !it.key.is_empty() && self.ever_demoting.contains(&it.queue);
+        let mut profiles = record.former_profiles.iter().chain([&record.profile]);
+        if view.ready_at.is_some() || record.profile.key.is_empty() || !profiles.any(may_demote) {
             super::waits::s81_late_attempt_has_ready_time(view, known.level)?;
         }
         let registered = self.instances.get(&known.instance);
