@@ -19,7 +19,8 @@ pub(crate) const WORKSPACE: &[&str] =
     &["--workspace", "--features", "dtask-tests/real,dtask-history/real,dtask/opentelemetry-tests"];
 
 /// Packages whose tests never depend on the wall clock.
-const DETERMINISTIC: &[&str] = &["dtask-core", "dtask-proto", "dtask-sim", "dtask-fuzz"];
+const DETERMINISTIC: &[&str] =
+    &["dtask-core", "dtask-explain", "dtask-proto", "dtask-sim", "dtask-fuzz"];
 
 /// The test targets of `dtask-sim` that simulate whole clusters, which takes minutes without
 /// optimization. They run only in the long form. The stage `world` runs seeds in a release build.

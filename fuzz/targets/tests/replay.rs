@@ -1,4 +1,4 @@
-//! Replays every committed fuzz input on stable Rust: the minimized corpora and one regression file
+//! Replays the committed fuzz inputs on stable Rust: the minimized corpora and one regression file
 //! for each fixed bug. It also checks that targets, binaries and corpora match, so that none is
 //! skipped.
 
@@ -24,6 +24,13 @@ const EDGES: [&str; 10] = [
     "task_file",
 ];
 
+/// Without `DTASK_LONG`, one in this many inputs of a corpus runs.
+const SHORT_STRIDE: usize = 4;
+
+fn is_long() -> bool {
+    std::env::var_os("DTASK_LONG").is_some()
+}
+
 fn fuzz() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the crate is in fuzz/").to_owned()
 }
@@ -43,7 +50,7 @@ fn names(directory: &Path) -> BTreeSet<String> {
 }
 
 #[test]
-fn every_committed_input_passes() {
+fn committed_inputs_pass() {
     // One thread per target, because memory is measured per thread.
     std::thread::scope(|scope| {
         for target in TARGETS {
@@ -57,6 +64,9 @@ fn replay(target: &FuzzTarget) {
     let corpus = files(&fuzz().join("corpus").join(target.name));
     assert!(!corpus.is_empty(), "{} has no corpus", target.name);
     let found = files(&fuzz().join("regressions").join(target.name));
+    // An input that once failed always runs.
+    let stride = if is_long() { 1 } else { SHORT_STRIDE };
+    let corpus = Vec::from_iter(corpus.into_iter().step_by(stride));
     for path in corpus.iter().chain(&found) {
         let input = fs::read(path).expect("it can be read");
         let run = std::panic::catch_unwind(|| (target.run)(&input));
@@ -92,7 +102,7 @@ fn every_target_has_a_binary_and_every_directory_a_target() {
 /// Random input gives long entry sequences, which a minimized corpus lacks.
 #[test]
 fn entries_made_of_noise_are_applied() {
-    let seeds = if std::env::var_os("DTASK_LONG").is_some() { 30_000 } else { 500 };
+    let seeds = if is_long() { 30_000 } else { 500 };
     for seed in 0..seeds {
         let mut rng = Rng::new(seed);
         let input: Vec<u8> = (0..6_000).map(|_| rng.below(256) as u8).collect();

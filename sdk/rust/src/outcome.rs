@@ -62,8 +62,9 @@ impl Outcome {
             None => {
                 let task = client.fetch(id).await?;
                 let is_same = |as_of| {
-                    task.created_at <= as_of
-                        && (task.revision == 1 || task.spec_changed_at < Some(as_of))
+                    // The time of an edit can be unknown.
+                    let is_older = task.spec_changed_at.is_some_and(|at| at < as_of);
+                    task.created_at <= as_of && (task.revision == 1 || is_older)
                 };
                 if !self.payload_as_of.is_some_and(is_same) {
                     let message = format!(

@@ -52,6 +52,7 @@ export function watchEvents(calls: Calls, options: EventOptions = {}): Events {
   const { queue, after, signal } = options;
   if (queue === '')
     throw new TypeError('events: queue is empty; pass a name, or leave it out for all queues');
+  const isFiltered = queue || process.env['DTASK_NAMESPACE'];
   const start = after === undefined ? currentCursor(calls, options) : Promise.resolve(after);
   const ready = start.then(() => {});
   // The iterator throws the same error.
@@ -64,7 +65,8 @@ export function watchEvents(calls: Calls, options: EventOptions = {}): Events {
       for await (const { events } of calls.read(service.watchEvents, request, { signal })) {
         for (const event of events) {
           signal?.throwIfAborted();
-          if (queue && !event.missed && !event.queue) throw needsUpgrade('select events by queue');
+          if (isFiltered && !event.missed && !event.queue)
+            throw needsUpgrade('select events by queue or namespace');
           cursor = event.cursor;
           yield eventOf(event);
         }

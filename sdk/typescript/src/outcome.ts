@@ -79,7 +79,7 @@ export async function outcomeOf(
     if (asOf === undefined) throw new Error('the run had an input of its own');
     const fullId = namespace ? `${namespace}/${taskId}` : taskId;
     const task = await calls().ask(service.getTask, { id: fullId }, options);
-    const isReplaced = task.createdAt > asOf || (task.revision > 1 && (task.specChangedAt ?? 0) >= asOf);
+    const isReplaced = task.createdAt > asOf || (task.revision > 1 && (task.specChangedAt ?? asOf) >= asOf);
     if (isReplaced) throw new Error('the task has been changed or replaced since the run finished');
     return task.payload;
   });

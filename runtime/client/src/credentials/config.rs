@@ -35,6 +35,11 @@ impl ClientConfig {
         Ok(self)
     }
 
+    /// Whether requests name a namespace.
+    pub fn has_namespace(&self) -> bool {
+        self.headers.0.as_deref().into_iter().flatten().any(|(name, _)| *name == NAMESPACE)
+    }
+
     /// Authenticates with the token of an access file, and trusts that file's CAs.
     pub fn with_access(mut self, access: &AccessFile) -> Result<Self, String> {
         let bearer = format!("Bearer {}", access.token).parse::<AsciiMetadataValue>();

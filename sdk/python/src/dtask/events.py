@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import AsyncIterator
 from contextlib import aclosing
 from dataclasses import dataclass, field
@@ -67,8 +68,8 @@ async def watch(client: Operations, queue: str, after: int | None) -> AsyncItera
             async with aclosing(client._stream("WatchEvents", request, w.WatchEventsResponse)) as batches:
                 async for batch in batches:
                     for event in batch.events:
-                        if queue and not event.missed and not event.queue:
-                            raise outdated("watching the events of one queue")
+                        if (queue or os.environ.get("DTASK_NAMESPACE")) and not event.missed and not event.queue:
+                            raise outdated("watching the events of one queue or namespace")
                         request.after = event.cursor
                         yield Event.of(event)
         except (Unreachable, OutcomeUnknown) as error:

@@ -118,7 +118,9 @@ class Outcome:
             raise Fail(f"run {self.run} of task {self.task_id} had large arguments of its own, which are not stored")
         words = self._words()
         task = words.block(words.get(self.full_id)).message
-        if task.created_at > self._as_of_us or (task.revision > 1 and task.spec_changed_at >= self._as_of_us):
+        # The time of an edit can be unknown.
+        is_edited = task.revision > 1 and not 0 < task.spec_changed_at < self._as_of_us
+        if task.created_at > self._as_of_us or is_edited:
             raise Fail(f"task {self.task_id} was changed or replaced after run {self.run}; its arguments are lost")
         return task.payload
 

@@ -52,8 +52,8 @@ impl Client {
     /// task in quick succession may be merged into the last one.
     ///
     /// # Errors
-    /// `HISTORY_UNAVAILABLE` if the cluster has no history database. With `queue`, the stream yields
-    /// `FEATURE_LEVEL_TOO_LOW` if the node is of version 0.2.0 or older.
+    /// `HISTORY_UNAVAILABLE` if the cluster has no history database. With `queue` or in a namespace,
+    /// the stream yields `FEATURE_LEVEL_TOO_LOW` if the node is of version 0.2.0 or older.
     pub async fn events(
         &self,
         queue: Option<&str>,
@@ -97,8 +97,9 @@ impl EventReader {
         if event.missed {
             return Ok(Event::Missed);
         }
-        if event.queue.is_empty() && self.request.queue != WILDCARD {
-            return Err(too_old("the events of one queue"));
+        let has_namespace = self.client.cluster.config().has_namespace();
+        if event.queue.is_empty() && (self.request.queue != WILDCARD || has_namespace) {
+            return Err(too_old("the events of one queue or namespace"));
         }
         Ok(Event::Changed(Change {
             status: Status::new(event.status()),

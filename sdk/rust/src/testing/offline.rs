@@ -156,7 +156,8 @@ impl Backend {
 
     async fn run(&self, Run { runner, task, spec }: Run) -> Result<(), Error> {
         let upstream = |id: &String| Ok((id.clone(), self.state().finished(id)?.clone()));
-        let upstreams = spec.after_task.iter().map(upstream).collect::<Result<Vec<_>, Error>>()?;
+        let upstreams: Result<Vec<_>, Error> = spec.after_task.iter().map(upstream).collect();
+        let upstreams = upstreams.inspect_err(|_| self.state().forget(&task.id))?;
         let finished = runner.run(&task, &spec.steps, &upstreams).await;
         // A hook can read the result, and submit the same unique key again.
         if let Some(entry) = self.state().by_id.get_mut(&*task.id) {
@@ -167,8 +168,7 @@ impl Backend {
 
     /// Records a schedule in place of an earlier one with its id.
     pub(crate) fn schedule(&self, given: NewTask, client: &Client) -> Result<(), Error> {
-        self.state().by_id.remove(given.id());
-        self.state().created.retain(|task| task.id() != given.id());
+        self.state().forget(given.id());
         self.accept(given, client).map(drop)
     }
 
@@ -198,6 +198,11 @@ impl State {
                 && (finished.is_none() || conditions.unique_for_ms.is_some())
         });
         Ok(holder.map(|it| it.task.id.to_string()))
+    }
+
+    fn forget(&mut self, id: &str) {
+        self.by_id.remove(id);
+        self.created.retain(|task| task.id() != id);
     }
 
     fn entry(&self, id: &str) -> Result<&Entry, Error> {

@@ -178,7 +178,7 @@ impl Api {
             if matches!(which, Selection::Matching { .. }) && is_no_op(request.act(), &task) {
                 continue;
             }
-            if is_kept_hook(request, &task)
+            if matches!(which, Selection::Matching { .. }) && is_kept_hook(request, &task)
                 || is_one_off(request) && self.keep_if_scheduled(&task, response).await?
             {
                 continue;
