@@ -11,6 +11,7 @@ use alloc::vec::Vec;
 use crate::id::{InstanceId, RecordRef, RunNumber, Serial, Slot, Token};
 use crate::spec::{UpstreamOutcome, UpstreamResult, steps};
 use crate::state::State;
+use crate::state::rows::record::flag;
 use crate::state::rows::run_conditions::{ConditionsHead, Dependency, RunConditions};
 use crate::state::view::{TaskStatus, TaskView};
 use crate::stored_text;
@@ -78,8 +79,14 @@ impl DependencyLinks {
         before: &[Dependency],
         (name, id): (&str, &str),
     ) -> Option<Dependency> {
-        let known =
-            before.iter().find(|part| *part.name == *name && part.outcome.is_some()).cloned();
+        // A deleted task that is still stopping cannot be found by its id.
+        let is_stopping = |task: RecordRef| {
+            let record = state.records.get(task.slot).filter(|it| it.serial == task.serial.0);
+            record.is_some_and(|it| it.has(flag::DELETED) && !it.is_done())
+        };
+        let is_kept =
+            |part: &Dependency| part.outcome.is_some() || part.task.is_some_and(is_stopping);
+        let known = before.iter().find(|part| *part.name == *name && is_kept(part)).cloned();
         let part = known.or_else(|| state.resolve_upstream(id, &Vec::new()).ok()).or_else(|| {
             let remembered = || {
                 state
