@@ -108,6 +108,17 @@ async fn find_at<S: Source>(reader: &mut Reader<'_, S>, at: Timestamp) -> Result
     }
     let through = low.saturating_add(RUNS_AFTER).min(count);
     let mut nearby = Nearby { at, runs: reader.runs(through, RUNS_BEFORE + RUNS_AFTER).await? };
+    // A backfill whose runs started after `at` can hide later fire times from the search.
+    for _ in 0..FURTHER_READS {
+        let newest = nearby.runs.first().map_or(count, |run| run.view.run.0);
+        let is_undated = |run: &Run| due_time(&run.view).is_none();
+        if newest >= count || nearby.fires()[1].is_some() || !nearby.runs.iter().any(is_undated) {
+            break;
+        }
+        let through = newest.saturating_add(RUNS_BEFORE).min(count);
+        let later = reader.runs(through, through - newest).await?;
+        nearby.runs.splice(..0, later.into_iter().filter(|run| run.view.run.0 > newest));
+    }
     // The runs of a backfill can lie between that position and the last fire time.
     for _ in 0..FURTHER_READS {
         let oldest = nearby.runs.last().map_or(0, |run| run.view.run.0);
