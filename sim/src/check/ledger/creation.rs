@@ -157,6 +157,7 @@ impl Ledger {
             done: None,
             done_at: Timestamp::default(),
             rerun_index: 0,
+            has_outlived_id: false,
             deleted: false,
             spec_hash: 0,
             payload_hash: 0,

@@ -5,6 +5,7 @@ use dtask_core::limits;
 use dtask_core::member::LEVEL_3;
 use dtask_core::spec::Profile;
 use dtask_core::state::{Create, Start};
+use dtask_core::time::Timestamp;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{EntryContext, Ledger, LedgerEvent, LedgerRecord, PriorTask, RecordKind};
@@ -23,6 +24,14 @@ pub(super) fn hash_spec(id: &str, name: &str, priority: u8, payload: &[u8], star
 }
 
 impl LedgerRecord {
+    /// Makes a finished task unfinished again, in the entry with this index and time.
+    pub(super) fn reopen(&mut self, index: u64, at: Timestamp) {
+        if self.done.take().is_some() {
+            self.rerun_index = index;
+            self.has_outlived_id |= at.since(self.done_at) >= limits::DEDUP_WINDOW;
+        }
+    }
+
     /// Whether the task was submitted with this spec.
     pub(super) fn had_original_spec(&self, spec_hash: u64, profile: &Profile) -> bool {
         match self.former_specs.first() {
@@ -74,7 +83,9 @@ impl Ledger {
         let tasks = self.records.values().rev().filter(|it| *it.id == *create.id);
         let mut own = false;
         for held in tasks.filter(|it| !matches!(it.kind, RecordKind::Run { .. })) {
-            own |= held.had_original_spec(spec_hash, profile) && held.deleted && !long_ago(held);
+            let is_known = held.revision == 1 || !held.has_outlived_id;
+            let is_same = is_known && held.had_original_spec(spec_hash, profile);
+            own |= is_same && held.deleted && !long_ago(held);
             if entry.at.since(held.created_at()) >= limits::DEDUP_WINDOW {
                 break;
             }

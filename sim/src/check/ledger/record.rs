@@ -104,6 +104,8 @@ pub struct LedgerRecord {
     pub done_at: Timestamp,
     /// The index of the entry that last made the finished task run again, or 0.
     pub rerun_index: u64,
+    /// Whether it ran again after its id had expired, when its original spec was no longer known.
+    pub(super) has_outlived_id: bool,
     pub deleted: bool,
     /// A hash of a task's spec apart from its profile; 0 for a run.
     pub spec_hash: u64,

@@ -218,10 +218,8 @@ impl Ledger {
                 return Err(Violation::new("S8", format!("{id}: a run is given a run")));
             }
         }
-        if task.done.take().is_some() {
-            task.cancelled = false;
-            task.rerun_index = index;
-        }
+        task.cancelled &= task.done.is_none();
+        task.reopen(index, self.at);
         hold!("S17", !task.cancelled, "{id} gets a run after its cancel");
         let profile = task.profile.clone();
         let kind = RecordKind::Run { parent: serial };

@@ -84,9 +84,7 @@ impl Ledger {
         *awaits_finish = recurrence.details.from_finish && !at_rest;
         *next = Some(first).filter(|_| !*awaits_finish);
         (task.cancelled, task.resumed_at) = (false, entry.at);
-        if task.done.take().is_some() {
-            task.rerun_index = entry.index;
-        }
+        task.reopen(entry.index, entry.at);
         self.touched.tasks.insert(serial);
         self.end_streaks(serial);
         Ok(LedgerEvent::Revived)

@@ -7,7 +7,7 @@ use dtask_core::id::RunNumber;
 use dtask_core::limits;
 use dtask_core::member::{LEVEL_2, LEVEL_3};
 use dtask_core::state::outbox::AttemptRow;
-use dtask_core::state::view::WaitCode::{Backoff, NotDue};
+use dtask_core::state::view::WaitCode::{Backoff, KeyLimit, NotDue};
 use dtask_core::state::view::{AttemptView, TaskStatus, TaskView};
 use dtask_core::state::{AuditAction, QueueView, State};
 use dtask_core::time::Timestamp;
@@ -159,7 +159,10 @@ impl Comparison<'_> {
         hold!("S45", !is_lost, "{id} has lost the phase of its interval");
         let until = wait.as_ref().and_then(|wait| wait.until).filter(|at| *at > restored.at());
         // A ready run's time is that of its queue's rate limit.
-        if until.is_some() && recurrence.is_none() && *status == TaskStatus::Waiting {
+        let is_waiting = recurrence.is_none() && *status == TaskStatus::Waiting;
+        // A key's rate limit is not the task's own time, and a pause takes the task out of its queue.
+        let has_left_key = is_held && wait.as_ref().is_some_and(|wait| wait.code == KeyLimit);
+        if until.is_some() && is_waiting && !has_left_key {
             let restored = view.wait.as_ref().and_then(|wait| wait.until);
             hold!("S45", restored == until, "{id} waits until {restored:?}, not {until:?}");
             let codes = [wait, &view.wait].map(|wait| wait.as_ref().map(|wait| wait.code));
