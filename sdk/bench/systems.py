@@ -26,16 +26,21 @@ class System:
     worker: list[str]
     """The concurrency is appended."""
     client: list[str]
-    """The number of tasks is appended."""
+    """The load and the number of tasks are appended."""
     peer: str | None = None
     """The key of the system that this one is compared with."""
 
 
-def dtask(directory: Path) -> Server:
+def dtask(directory: Path, hosts: tuple[str, ...] = ("127.0.0.1",)) -> Server:
     grpc, http = free_ports(2)
     command = [os.environ["DTASK_BIN"], "dev", "--dir", str(directory / "data"), "--workers", "0"]
     command += ["--grpc", f"127.0.0.1:{grpc}", "--http", f"127.0.0.1:{http}"]
-    return Server(command, grpc, {"DTASK_SERVER": f"127.0.0.1:{grpc}"})
+    return Server(command, grpc, {"DTASK_SERVER": ",".join(f"{host}:{grpc}" for host in hosts)})
+
+
+def dtask_with_two_addresses(directory: Path) -> Server:
+    """Still one node, like Redis, but its clients prepare for a failover as those of a cluster do."""
+    return dtask(directory, ("127.0.0.1", "localhost"))
 
 
 def redis(directory: Path) -> Server:
@@ -46,9 +51,9 @@ def redis(directory: Path) -> Server:
     return Server(command, port, {"REDIS_PORT": str(port)})
 
 
-def _dtask_python(title: str, option: str, peer: str) -> System:
+def _dtask_python(title: str, option: str, peer: str, server: Callable[[Path], Server] = dtask) -> System:
     worker = [sys.executable, "-m", "dtask", "work", "with_dtask:app", option]
-    return System(title, dtask, worker, [sys.executable, "-m", "with_dtask"], peer)
+    return System(title, server, worker, [sys.executable, "-m", "with_dtask"], peer)
 
 
 def _celery(pool: str) -> System:
@@ -65,6 +70,9 @@ def _node(title: str, server: Callable[[Path], Server], script: str, peer: str |
 
 SYSTEMS = {
     "threads": _dtask_python("DTask Python, threads", "--slots", peer="celery-threads"),
+    "addresses": _dtask_python(
+        "DTask Python, threads, 2 addresses", "--slots", "celery-threads", dtask_with_two_addresses
+    ),
     "celery-threads": _celery("threads"),
     "processes": _dtask_python("DTask Python, processes", "--processes", peer="celery-prefork"),
     "celery-prefork": _celery("prefork"),

@@ -1,4 +1,4 @@
-// BullMQ. Usage: `with_bullmq.mjs work CONCURRENCY` or `with_bullmq.mjs submit TASKS`.
+// BullMQ. Usage: `with_bullmq.mjs work CONCURRENCY` or `with_bullmq.mjs submit LOAD TASKS`.
 import { Queue, QueueEvents, Worker } from "bullmq";
 import { run } from "./workload.mjs";
 
@@ -12,9 +12,11 @@ if (role === "work") {
   const queue = new Queue("bench", { connection });
   const events = new QueueEvents("bench", { connection });
   await events.waitUntilReady();
+  // Each job that is awaited adds a listener.
+  queue.setMaxListeners(0);
   await run(
-    Number(count),
     (number) => queue.add("echo", { number }),
+    (numbers) => queue.addBulk(numbers.map((number) => ({ name: "echo", data: { number } }))),
     (job) => job.waitUntilFinished(events, 60_000),
   );
 }

@@ -1,10 +1,9 @@
 """Celery's task and client. `compare.py` starts the worker with `python -m celery`."""
 
 import os
-import sys
 
 import workload
-from celery import Celery
+from celery import Celery, group
 
 url = f"redis://127.0.0.1:{os.environ['REDIS_PORT']}"
 app = Celery("with_celery", broker=url, backend=url)
@@ -19,4 +18,4 @@ def _echo(number: int) -> int:
 echo = app.task(_echo, name="echo")
 
 if __name__ == "__main__":
-    workload.run(int(sys.argv[1]), echo.delay, lambda task: task.get(timeout=60))
+    workload.run(echo.delay, lambda numbers: group(map(echo.s, numbers))().results, lambda task: task.get(timeout=60))

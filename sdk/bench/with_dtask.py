@@ -1,7 +1,5 @@
 """DTask's Python task and client. `compare.py` starts the worker with `python -m dtask`."""
 
-import sys
-
 import workload
 
 import dtask
@@ -15,4 +13,8 @@ def echo(number: int) -> int:
 
 
 if __name__ == "__main__":
-    workload.run(int(sys.argv[1]), echo.submit, lambda task: task.result(timeout=60))
+    workload.run(
+        echo.submit,
+        lambda numbers: app.client.submit_many(map(echo.call, numbers)),
+        lambda task: task.result(timeout=60),
+    )
