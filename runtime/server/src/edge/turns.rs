@@ -4,10 +4,10 @@
 use dtask_core::fair_queue::Principal;
 
 /// The work that a thread does before its other tasks run again, in bytes to decode.
-pub(crate) const TURN_BYTES: u64 = 128 << 10;
+pub(crate) const TURN_BYTES: u64 = 32 << 10;
 
 /// The cost of small work that can arrive by the thousand at once.
-pub(crate) const SMALL_BYTES: u64 = TURN_BYTES / 32;
+pub(crate) const SMALL_BYTES: u64 = TURN_BYTES / 8;
 
 /// The party that waits for a turn. A principal's workers wait apart from its clients, so that
 /// results do not wait behind submits.

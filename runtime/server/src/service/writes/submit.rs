@@ -23,6 +23,9 @@ const FULL_ERRORS_MAX: usize = 100;
 /// The length to which those later messages are truncated.
 const BRIEF_BYTES_MAX: usize = 300;
 
+/// How many tasks of a batch are validated or answered before other requests get the thread.
+const SLICE_TASKS: usize = 100;
+
 /// A spec as an idempotency key identifies it. A resent request may belong to another trace.
 fn untraced(spec: &v1::TaskSpec) -> v1::TaskSpec {
     v1::TaskSpec { traceparent: String::new(), tracestate: String::new(), ..spec.clone() }
@@ -156,7 +159,7 @@ impl Api {
             }
         };
         let mut outcomes = outcomes.into_iter();
-        let results = results.into_iter().enumerate().map(|(index, result)| match result {
+        let mut results = results.into_iter().enumerate().map(|(index, result)| match result {
             Err(error) => refused_one(error),
             Ok(id) => match outcomes.next() {
                 Some(Ok(accepted)) => accepted_one(views::accepted(id, &accepted)),
@@ -168,7 +171,13 @@ impl Api {
                 )),
             },
         });
-        Ok(v1::SubmitTasksResponse { results: results.collect() })
+        let mut answers = Vec::with_capacity(results.len());
+        while results.len() > SLICE_TASKS {
+            self.take_turn().await;
+            answers.extend(results.by_ref().take(SLICE_TASKS));
+        }
+        answers.extend(results);
+        Ok(v1::SubmitTasksResponse { results: answers })
     }
 
     /// Validates a task, and checks it against the caller's access token, because the refusal of
@@ -201,7 +210,7 @@ impl Api {
                 )));
                 continue;
             }
-            if is_expensive(draft) {
+            if is_expensive(draft) || !results.is_empty() && results.len() % SLICE_TASKS == 0 {
                 self.take_turn().await;
             }
             match self.take_allowed_task(draft) {
