@@ -271,6 +271,8 @@ pub struct ResentId {
 /// The rows of one task that [`HistoryRead::stored_task`] reads.
 #[derive(Debug)]
 pub struct HistoryTask {
+    /// The cursor before the rows were read, if it is known. They include all changes up to it.
+    pub through: Option<u64>,
     pub rejected: Vec<RejectedRow>,
     /// The newest incarnation, unless it was deleted.
     pub task: Option<TaskView>,
@@ -319,7 +321,7 @@ pub trait HistoryRead: Send + Sync + 'static {
             let task = self.task(id).await?;
             let execution =
                 if with_execution { self.latest_execution(id, None).await? } else { None };
-            Ok(HistoryTask { rejected, task, execution })
+            Ok(HistoryTask { through: None, rejected, task, execution })
         })
     }
     /// One result for each id, in order. Each result comes from one snapshot of the database.

@@ -290,6 +290,7 @@ impl<S: ReadBackend> HistoryRead for HistoryReader<S> {
             let has_details = with_execution && self.has_details().await?;
             let of_task = RejectedQuery::OfTask { id: id.into(), run: None };
             let wanted = [
+                Some(Sql::new(queries::THROUGH)),
                 with_losses.then(|| losses::losses(&of_task)),
                 Some(queries::task(id)),
                 with_execution.then(|| queries::latest_execution(id, None, has_details)),
@@ -297,9 +298,11 @@ impl<S: ReadBackend> HistoryRead for HistoryReader<S> {
             let decode = move |tables: Vec<RowSet>| -> sqlx::Result<HistoryTask> {
                 let mut tables = tables.into_iter();
                 let mut next = || tables.next().unwrap_or_default();
+                let through = next().first().map(|row| row.number("through")).transpose()?;
                 let losses = if with_losses { next() } else { RowSet::new() };
                 let losses = losses.iter().map(|row| rows::loss(&**row));
                 Ok(HistoryTask {
+                    through: through.flatten().map(i64::unsigned_abs),
                     rejected: losses.collect::<sqlx::Result<_>>()?,
                     task: next().first().map(|row| rows::task(&**row)).transpose()?,
                     execution: next().first().map(|row| rows::attempt(&**row)).transpose()?,

@@ -45,14 +45,18 @@ impl Api {
     /// after looking in memory.
     pub(super) async fn history(&self) -> Result<Option<&dyn HistoryRead>, ApiError> {
         let Some(history) = self.verified_history().await? else { return Ok(None) };
-        let view = self.local_view().await?;
-        if history.covers(view.changes.saturating_sub(view.history_lag), CATCH_UP_MAX).await {
+        if history.covers(self.last_change_out_of_memory().await?, CATCH_UP_MAX).await {
             return Ok(Some(history));
         }
         let detail = "the history database is behind or unavailable, and the requested data is no \
                       longer in memory; retry later";
         Err(ApiError::new(Code::Unavailable, Reason::HistoryUnavailable, detail)
             .retry_after_ms(2_000))
+    }
+
+    pub(super) async fn last_change_out_of_memory(&self) -> Result<u64, ApiError> {
+        let view = self.local_view().await?;
+        Ok(view.changes.saturating_sub(view.history_lag))
     }
 
     /// Tells the leader that a reader waits for `change`, so that it is not delayed (P9.6).

@@ -3,6 +3,8 @@
 //! The history database proves something only if its cursor covers every change that has left this
 //! node's memory, which [`Api::history`] checks, and if it did not reject the row in question.
 
+use std::time::Duration;
+
 use dtask_client::api::{ApiError, Reason};
 use dtask_core::id::{RunNumber, Token};
 use dtask_core::state::view::{AttemptView, TaskView};
@@ -12,6 +14,9 @@ use tonic::Code;
 
 use crate::convert::views;
 use crate::service::Api;
+
+/// After this long, a read checks that the database is available, which has a short time limit.
+const PROMPT_READ_MAX: Duration = Duration::from_millis(100);
 
 /// The rejected rows of one task.
 #[derive(Debug, Default)]
@@ -53,11 +58,23 @@ impl Api {
         with_execution: bool,
     ) -> Result<(TaskView, Option<AttemptView>), ApiError> {
         let missing = || ApiError::not_found("task", id);
-        let Some(history) = self.history().await? else { return Err(missing()) };
-        let HistoryTask { rejected, task, execution } = history
-            .stored_task(id, with_execution)
-            .await
-            .map_err(|away| self.history_failed(&away))?;
+        let Some(history) = self.verified_history().await? else { return Err(missing()) };
+        let needed = self.last_change_out_of_memory().await?;
+        // The database is rarely behind, so its cursor is read in the same job as the rows.
+        let mut first = history.stored_task(id, with_execution);
+        let mut read = match tokio::time::timeout(PROMPT_READ_MAX, &mut first).await {
+            Ok(read) => read,
+            Err(_) => {
+                self.history().await?;
+                first.await
+            }
+        };
+        if !read.as_ref().is_ok_and(|read| read.through >= Some(needed)) {
+            self.history().await?;
+            read = history.stored_task(id, with_execution).await;
+        }
+        let HistoryTask { through: _, rejected, task, execution } =
+            read.map_err(|away| self.history_failed(&away))?;
         let rejected = RejectedRows(rejected);
         if rejected.is_deleted() {
             return Err(missing());
