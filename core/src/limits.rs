@@ -132,6 +132,10 @@ pub const DEDUP_WINDOW: Duration = Duration::from_secs(3_600);
 pub const REQUEST_ID_BYTES_MAX: usize = 128;
 /// Clients that wait for a task on one node.
 pub const WAITERS_MAX: usize = 100_000;
+/// Tasks whose results one node is to push. Beyond it, the oldest is dropped.
+pub const PUSHES_MAX: usize = 100_000;
+/// The largest result that is pushed to its submitter, which may never read it.
+pub const PUSHED_RESULT_BYTES_MAX: usize = 4 << 10;
 /// Slots of one worker. One acknowledgement frame can name all their attempts.
 pub const WORKER_SLOTS_MAX: u32 = 10_000;
 /// Running or unacknowledged attempts on one worker, and attempts in one frame. It is twice the

@@ -72,6 +72,7 @@ fn check_parts(kind: TypeId, bytes: &[u8]) -> Result<(), Status> {
     let with_specs = [
         TypeId::of::<v1::SubmitTaskRequest>(),
         TypeId::of::<v1::SubmitTasksRequest>(),
+        TypeId::of::<v1::SubmitWithResultsRequest>(),
         TypeId::of::<v1::UpdateTaskRequest>(),
     ];
     let paths: &[&[u32]] = match bytes.len() > 2 * PARTS_MAX {

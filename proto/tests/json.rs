@@ -161,6 +161,7 @@ fn accepted() -> SubmitTaskResponse {
         status: TaskStatus::Ready.into(),
         created_at: NINE,
         next_run_at: None,
+        incarnation: 7,
     }
 }
 
@@ -303,7 +304,14 @@ fn requests_match_their_golden_files() {
 #[test]
 fn responses_match_their_golden_files() {
     golden("SubmitTaskResponse", &accepted());
-    golden("SubmitTasksResponse", &SubmitTasksResponse { results: results() });
+    let batch = SubmitTasksResponse { results: results() };
+    golden("SubmitTasksResponse", &batch);
+    let pushed = PushedResult { incarnation: 7, has_output: true, output: "[1]".into() };
+    golden("PushedResult", &pushed);
+    let response = SubmitWithResultsResponse { batch: Some(batch), pushed: vec![pushed] };
+    golden("SubmitWithResultsResponse", &response);
+    let request = SubmitWithResultsRequest { push_results: true, ..Default::default() };
+    golden("SubmitWithResultsRequest", &request);
     golden("SubmitResult", &results()[0]);
     let status = GetStatusResponse {
         id: "report".into(),

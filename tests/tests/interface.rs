@@ -10,7 +10,7 @@ use dtask_tests::{files, required_roles, root, text};
 type Names = BTreeSet<String>;
 
 /// The rows of docs/reference/limits.md, in order.
-const LIMITS: [(&str, u64); 47] = [
+const LIMITS: [(&str, u64); 49] = [
     ("Payload", limits::PAYLOAD_BYTES_MAX as u64),
     ("`--payload` file or `dtask run --stdin` input", limits::PAYLOAD_BYTES_MAX as u64 >> 20),
     ("Result", limits::RESULT_BYTES_MAX as u64),
@@ -36,6 +36,8 @@ const LIMITS: [(&str, u64); 47] = [
     ("gRPC request for a call that takes no payload", limits::PLAIN_REQUEST_BYTES_MAX as u64),
     ("Tasks, steps, tags and other list items per gRPC message", dtask_proto::PARTS_MAX as u64),
     ("Waiting clients per node", limits::WAITERS_MAX as u64),
+    ("Results that a node is to push", limits::PUSHES_MAX as u64),
+    ("Pushed result", limits::PUSHED_RESULT_BYTES_MAX as u64),
     ("Unfinished tasks", limits::LIVE_TASKS_MAX),
     ("Memory of a node in a cgroup", limits::MEMORY_PERCENT_MAX),
     ("Changes in flight on the leader", limits::INFLIGHT_BYTES_MAX as u64),

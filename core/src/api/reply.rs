@@ -7,12 +7,13 @@ use bytes::Bytes;
 
 use crate::api::QueueView;
 use crate::api::{ClusterView, Rejection, Trouble, WorkerView};
-use crate::id::{ClusterId, Incarnation, NodeId, Token};
+use crate::id::{ClusterId, Incarnation, NodeId, Serial, Token};
 use crate::state::view::{AttemptView, ProgressView, RunView, TaskStatus, TaskView};
 use crate::state::{DuePosition, SettingsRow, State};
 use crate::time::Timestamp;
 
-/// The reply to a `Request`. Each gets exactly one, but `Output` and `BackupChunk` are streamed.
+/// The reply to a `Request`. Each gets exactly one, but `Output`, `Results` and `BackupChunk` are
+/// streamed.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Reply {
     /// The result for each task of a submit, in order.
@@ -64,6 +65,9 @@ pub enum Reply {
         /// The chunk comes from stderr. Only attached readers get this distinction.
         stderr: bool,
     },
+    /// Tasks that have finished, each with the result of its first run. Without a result, the
+    /// client has to read the task.
+    Results(Vec<(Serial, Option<Bytes>)>),
     Claimed {
         /// The key was already recorded, so each submit under it is a resend (P8.2).
         repeated: bool,

@@ -5,7 +5,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::Mutation;
-use crate::id::{Incarnation, NodeId, RunNumber, Token};
+use crate::id::{Incarnation, NodeId, RunNumber, Serial, Token};
 use crate::member::NodeInfo;
 use crate::spec::NewTask;
 use crate::state::DuePosition;
@@ -75,6 +75,10 @@ pub enum Request {
         id: Box<str>,
         run: Option<RunNumber>,
     },
+    /// Asks for the results of tasks that were just accepted, by id and serial. They arrive in any
+    /// number of `Reply::Results`, and some may never arrive (P8.9). A ticket can ask repeatedly. The
+    /// host ends it with `Input::Abandon`.
+    Results(Vec<(Box<str>, Serial)>),
     Settings {
         stale: bool,
     },

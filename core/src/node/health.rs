@@ -68,6 +68,7 @@ impl Node {
             let term = self.role.term;
             out.push(Effect::Note(LogEvent::Following { term, leader: None }));
         }
+        self.pushes.clear();
         for ticket in self.waits.take_all().into_iter().chain(self.snapshots.take_backup_requests())
         {
             out.push(Effect::reject(ticket, self.not_leader()));

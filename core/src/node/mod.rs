@@ -14,6 +14,7 @@ mod health;
 mod input;
 mod lag;
 mod members;
+mod pushes;
 mod query;
 mod reads;
 mod requests;
@@ -34,6 +35,7 @@ use announcer::Announcer;
 use fitness::Fitness;
 use lag::Lag;
 use members::MembershipRequests;
+use pushes::Pushes;
 use reads::{PendingRead, Reads};
 use snapshots::Snapshots;
 use waits::Waits;
@@ -69,6 +71,7 @@ pub struct Node {
     snapshots: Snapshots,
     reads: Reads,
     waits: Waits,
+    pushes: Pushes,
     membership_requests: MembershipRequests,
     failures: RecentFailures,
     sampler: samples::Sampler,
@@ -232,6 +235,7 @@ impl Node {
     fn abandon(&mut self, ticket: Ticket) {
         self.reads.abandon(ticket);
         self.waits.abandon(ticket);
+        self.pushes.abandon(ticket);
         self.membership_requests.abandon(ticket);
         self.snapshots.abandon(ticket);
         if let Some(leader) = &mut self.leader {

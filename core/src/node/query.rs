@@ -40,6 +40,7 @@ impl Node {
                 Some(reply) => reply,
                 None => return,
             },
+            Request::Results(tasks) => return self.pushes.add(ticket, &tasks, &self.state, out),
             Request::Backup => return self.snapshots.request_backup(ticket),
             Request::Barrier => {
                 Reply::Applied { index: self.state.applied_index(), changes: self.state.changes() }

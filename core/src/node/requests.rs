@@ -36,7 +36,8 @@ impl Node {
             Request::Task { .. } if Bug::DeposedLeaderServesRead.is_on() && self.is_leading() => {
                 self.serve_read(ticket, request, out);
             }
-            Request::Task { stale: true, .. }
+            Request::Results(_)
+            | Request::Task { stale: true, .. }
             | Request::Tasks { stale: true, .. }
             | Request::Upcoming { stale: true, .. }
             | Request::Attempts { stale: true, .. }
@@ -141,6 +142,7 @@ impl Node {
             | Request::Upcoming { .. }
             | Request::Attempts { .. }
             | Request::Wait { .. }
+            | Request::Results(_)
             | Request::Settings { .. }
             | Request::Queues { .. }
             | Request::Cluster

@@ -8,6 +8,7 @@ use super::announcer::Announcer;
 use super::config::NodeConfig;
 use super::digests::DigestChecker;
 use super::fitness::Fitness;
+use super::pushes::Pushes;
 use super::reads::Reads;
 use super::snapshots::Snapshots;
 use super::vitals::PeerVitals;
@@ -48,6 +49,7 @@ impl Node {
             role,
             reads: Reads::default(),
             waits: Waits::default(),
+            pushes: Pushes::default(),
             failures: crate::api::RecentFailures::default(),
             sampler: super::samples::Sampler::default(),
             snapshots,

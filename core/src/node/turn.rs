@@ -215,6 +215,7 @@ impl Node {
                 leader.wake(now, &self.state, out);
             }
         }
+        self.pushes.on_applied(&self.state, &self.changes, out);
         if self.waits.is_empty() {
             return;
         }

@@ -93,6 +93,7 @@ pub(crate) fn reply(what: &str, reply: &Reply, began: Timestamp) -> Option<Strin
         | Reply::Joined(_)
         | Reply::Settings(_)
         | Reply::BackupChunk { .. }
+        | Reply::Results(_)
         | Reply::Applied { .. } => return None,
     })
 }

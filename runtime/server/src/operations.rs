@@ -69,6 +69,7 @@ macro_rules! operations {
                     Role(Read), Small, qualify [], forward Never => execution;
             } streams {
                 SubmitStream: Role(Submit), Payload;
+                SubmitWithResults: Role(Submit), Payload;
                 StreamLogs: Role(Read), Stream;
                 // An attached reader can stall a command's output, so `Read` is not enough.
                 AttachLogs: Role(Submit), Stream;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 /// The events that the seeds must reach.
-pub const ALL: [&str; 32] = [
+pub const ALL: [&str; 35] = [
     KILLED,
     POWER_LOST,
     STOPPED,
@@ -36,6 +36,9 @@ pub const ALL: [&str; 32] = [
     BY_CLI,
     BY_GRPC,
     BY_HTTP,
+    PUSHED_BY_LEADER,
+    PUSHED_BY_FOLLOWER,
+    PUSHED_NO_RESULT,
 ];
 
 pub const KILLED: &str = "node killed";
@@ -73,6 +76,9 @@ pub const COMMIT_ACK_LOST: &str = "COMMIT acknowledgement lost";
 pub const BY_CLI: &str = "answered over the command line's client";
 pub const BY_GRPC: &str = "answered over gRPC";
 pub const BY_HTTP: &str = "answered over HTTP";
+pub const PUSHED_BY_LEADER: &str = "result pushed by the leader";
+pub const PUSHED_BY_FOLLOWER: &str = "result pushed by a follower";
+pub const PUSHED_NO_RESULT: &str = "end pushed without a result";
 
 /// How often each event has occurred.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

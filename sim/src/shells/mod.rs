@@ -19,6 +19,7 @@ pub mod monitor;
 pub mod observed;
 pub mod params;
 pub mod phases;
+mod pushes;
 pub mod reader;
 pub mod relay;
 pub mod replies;

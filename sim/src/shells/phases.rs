@@ -67,6 +67,7 @@ async fn clients(cluster: Arc<SimCluster>) {
     for who in 0..cluster.draw.load.clients {
         madsim::task::spawn_local(load::client(cluster.clone(), reported.clone(), who));
     }
+    madsim::task::spawn_local(super::pushes::client(cluster.clone(), reported.clone()));
     let latest = loop {
         if let Some(latest) = witness.books().fresh_until {
             break latest;

@@ -163,7 +163,7 @@ async fn stub(
     })
 }
 
-fn batch_reply(answers: v1::SubmitTasksResponse) -> ClientReply {
+pub(super) fn batch_reply(answers: v1::SubmitTasksResponse) -> ClientReply {
     let each = answers.results.into_iter().map(|result| match (result.accepted, result.error) {
         (Some(accepted), _) => Ok((accepted.id, accepted.created)),
         (None, error) => Err(error.map(|error| error.reason).unwrap_or_default()),

@@ -158,7 +158,7 @@ impl Script {
         match fails {
             true if rng.chance(7, 8) => Err(TaskError::retry("scripted")),
             true => Err(TaskError::fatal("scripted")),
-            false => Ok(Bytes::from_static(b"\"done\"")),
+            false => Ok(token.0.to_string().into()),
         }
     }
 }

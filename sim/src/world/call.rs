@@ -389,6 +389,7 @@ fn request_name(request: &Request) -> &'static str {
         Request::Troubles => "request troubles",
         Request::Cluster => "request cluster",
         Request::Barrier => "request barrier",
+        Request::Results(_) => "request results",
     }
 }
 
@@ -409,6 +410,7 @@ fn reply_name(reply: &Reply) -> &'static str {
         Reply::Settings(_) => "reply settings",
         Reply::Joined(_) => "reply joined",
         Reply::BackupChunk { .. } => "reply backup",
+        Reply::Results(_) => "reply results",
         Reply::Cluster(_) => "reply cluster",
         Reply::Applied { .. } => "reply applied",
         Reply::Rejected(_) => "reply rejected",

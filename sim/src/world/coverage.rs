@@ -105,6 +105,8 @@ cover! {
         Request::Transfer { to } => [to],
         Request::Dismiss { worker } => [worker],
         Request::Mutate(mutation) => [mutation],
+    } - {
+        Request::Results(_) => "pushed results, which the simulator of the runtime asks for",
     }
     Mutation {
         Mutation::Cancel { id, run, request, retry } => [id, run, request, retry],

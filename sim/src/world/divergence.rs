@@ -171,6 +171,7 @@ impl World {
             | Reply::Workers(_)
             | Reply::Joined(_)
             | Reply::BackupChunk { .. }
+            | Reply::Results(_)
             | Reply::Troubles { .. }
             | Reply::Settings(_)
             | Reply::Applied { .. } => false,

@@ -92,7 +92,10 @@ impl PendingReplies {
             | Request::Transfer { .. }
             | Request::Mutate(Mutation::SetTokenGrant { .. }) => ReplyKind::Change,
             // These can wait indefinitely for a quorum, a disk or output.
-            Request::Members(_) | Request::Backup | Request::Follow { .. } => return,
+            Request::Members(_)
+            | Request::Backup
+            | Request::Follow { .. }
+            | Request::Results(_) => return,
         };
         self.on_request.insert((node, ticket), PendingReply { since: at, what });
     }

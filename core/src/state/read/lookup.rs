@@ -65,6 +65,15 @@ impl State {
         (!(record.is_done() && record.has(flag::DELETED))).then(|| record.reference(slot))
     }
 
+    /// The serial that the next task or run will get.
+    pub const fn next_serial(&self) -> crate::id::Serial {
+        crate::id::Serial(self.meta.next_serial)
+    }
+
+    pub fn has_finished(&self, record: RecordRef) -> bool {
+        self.record(record).is_some_and(|record| record.is_done())
+    }
+
     /// The dedup entry of a task that has left memory (P8.2).
     pub fn finished_task(&self, id: &str) -> Option<FinishedTask> {
         self.ids.finished(id_hash(self.key, id.as_bytes())).map(|ended| ended.view())

@@ -51,6 +51,21 @@ impl State {
         self.attempts.get(token.0).and_then(|it| it.result.as_deref()).map_or(&[], AttemptEnd::tail)
     }
 
+    /// The result of a one-off task that has had one run, which a worker has completed. `None` if the
+    /// task has been edited or deleted, since its submitter may then not be allowed to read it.
+    pub fn sole_result(&self, task: RecordRef) -> Option<&[u8]> {
+        let record = self.record(task)?;
+        let is_as_submitted = self.records.series(task.slot).is_none()
+            && self.records.revision(task.slot) == 1
+            && !record.has(flag::DELETED);
+        let attempt = self.attempts.get(record.last_token).filter(|attempt| {
+            is_as_submitted
+                && record.phase == Phase::Done(TaskStatus::Succeeded)
+                && attempt.instance != InstanceId::SCHEDULER
+        });
+        attempt?.result.as_deref().map(AttemptEnd::output)
+    }
+
     /// Whether debounce or conditions, besides its start time, can affect a new task's status.
     pub fn is_conditional(&self, task: RecordRef) -> bool {
         self.profile_of(task).is_some_and(|it| it.debounce.is_some() || it.conditions.is_some())

@@ -134,6 +134,7 @@ type ReplyStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 #[tonic::async_trait]
 impl TaskService for MockNode {
     type SubmitStreamStream = ReplyStream<v1::SubmitTasksResponse>;
+    type SubmitWithResultsStream = ReplyStream<v1::SubmitWithResultsResponse>;
     type StreamLogsStream = ReplyStream<v1::LogChunk>;
     type AttachLogsStream = ReplyStream<v1::LogChunk>;
 
@@ -256,6 +257,13 @@ impl TaskService for MockNode {
         &self,
         _: Request<Streaming<v1::SubmitTasksRequest>>,
     ) -> Reply<Self::SubmitStreamStream> {
+        Err(unimplemented_status())
+    }
+
+    async fn submit_with_results(
+        &self,
+        _: Request<Streaming<v1::SubmitWithResultsRequest>>,
+    ) -> Reply<Self::SubmitWithResultsStream> {
         Err(unimplemented_status())
     }
 

@@ -33,6 +33,7 @@ pub fn accepted(id: String, accepted: &Accepted) -> v1::SubmitTaskResponse {
         status: status(accepted.status).into(),
         created_at: accepted.created_at.as_micros(),
         next_run_at: micros(accepted.next_run_at),
+        incarnation: accepted.serial,
     }
 }
 

@@ -5,6 +5,7 @@ mod admin;
 mod peer;
 pub mod port;
 mod session;
+mod submit_stream;
 mod task;
 
 pub use admin::AdminGrpc;

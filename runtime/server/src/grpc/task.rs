@@ -2,54 +2,19 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::Poll;
 
 use dtask_client::api::ApiError;
-use dtask_client::net::WINDOW_BYTES;
-use dtask_core::limits;
 use dtask_proto::v1;
 use dtask_proto::v1::task_service_server::TaskService;
-use futures_util::stream::FuturesOrdered;
-use futures_util::{Stream, StreamExt, stream};
-use prost::Message as _;
-use tokio::task::{JoinError, JoinHandle};
+use futures_util::{Stream, stream};
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{GrpcResult, api, unary};
+use super::{GrpcResult, api, submit_stream, unary};
 use crate::edge::listener;
-use crate::edge::quota::MemoryCharge;
-use crate::service::{BatchOrder, Service, batch_bytes};
-
-/// The batches of one `SubmitStream` in flight: enough to keep the log busy while responses travel,
-/// and too few for one client to fill the inbox.
-const STREAM_BATCHES_MAX: usize = 32;
-
-/// The decoded size of its batches in flight above which a `SubmitStream` stops reading.
-const STREAM_BYTES_MAX: usize = limits::MESSAGE_BYTES_MAX;
-
-/// The eighths of its quota above which a token opens no `SubmitStream`. The streams that it has
-/// need the rest for their batches.
-const NEW_STREAM_EIGHTHS: usize = 4;
+use crate::service::Service;
 
 #[derive(Clone)]
 pub struct TaskGrpc(pub Arc<Service>);
-
-const MESSAGE_PREFIX_BYTES: usize = 5;
-
-/// The task that submits one batch of a stream. It is aborted when the stream is dropped.
-struct BatchTask<T>(JoinHandle<T>);
-
-impl<T> BatchTask<T> {
-    async fn join(&mut self) -> Result<T, JoinError> {
-        (&mut self.0).await
-    }
-}
-
-impl<T> Drop for BatchTask<T> {
-    fn drop(&mut self) {
-        self.0.abort();
-    }
-}
 
 #[tonic::async_trait]
 impl TaskService for TaskGrpc {
@@ -62,56 +27,18 @@ impl TaskService for TaskGrpc {
         &self,
         request: Request<Streaming<v1::SubmitTasksRequest>>,
     ) -> GrpcResult<Self::SubmitStreamStream> {
-        let api = api(&self.0, &request)?;
-        let (account, quota) = (api.context().account.clone(), api.context().quota.clone());
-        if let Some(quota) = &quota {
-            quota.account.check_held(NEW_STREAM_EIGHTHS).map_err(ApiError::from)?;
-        }
-        // Under backpressure, the client's data fills the HTTP/2 window.
-        let window = MemoryCharge::new(quota.as_ref(), WINDOW_BYTES as usize);
-        let (release, mut order) = (listener::request_releaser(&request), BatchOrder::default());
-        let mut submit = move |batch: Result<v1::SubmitTasksRequest, Status>| {
-            let _as_long_as_the_stream = &window;
-            let (api, release, turn) = (api.clone(), release.clone(), order.next_turn());
-            // Spawned, because the stream is not polled while its client does not read, and a
-            // stalled batch that holds a gate's permit would block every other client's.
-            BatchTask(tokio::spawn(async move {
-                let batch = batch?;
-                let bytes = MESSAGE_PREFIX_BYTES + batch.encoded_len();
-                let answer = api.submit_in_order(batch, turn).await;
-                release(bytes);
-                let answer = api.localize(answer.map_err(ApiError::into_status)?);
-                let held = answer.results.len() * size_of::<v1::SubmitResult>();
-                let quota = api.context().quota.as_ref();
-                let charge = quota.map(|_| MemoryCharge::new(quota, held + answer.encoded_len()));
-                Ok((answer, charge))
-            }))
-        };
-        let mut batches = request.into_inner().fuse();
-        let (mut in_flight, mut in_flight_bytes) = (FuturesOrdered::new(), 0);
-        let responses = stream::poll_fn(move |context| {
-            // A stream that stops reading has a batch in flight, whose response wakes it.
-            while in_flight.is_empty()
-                || (in_flight.len() < STREAM_BATCHES_MAX
-                    && in_flight_bytes < STREAM_BYTES_MAX
-                    && account.as_ref().is_none_or(|account| account.has_room_for_message()))
-            {
-                let Poll::Ready(Some(batch)) = batches.poll_next_unpin(context) else { break };
-                let bytes = batch.as_ref().map_or(0, batch_bytes);
-                let mut task = submit(batch);
-                in_flight_bytes += bytes;
-                in_flight.push_back(async move { (bytes, task.join().await) });
-            }
-            if in_flight.is_empty() && !batches.is_done() {
-                return Poll::Pending;
-            }
-            in_flight.poll_next_unpin(context).map(|next| {
-                let (bytes, answer) = next?;
-                in_flight_bytes -= bytes;
-                let answer = answer.unwrap_or_else(|_| Err(ApiError::stopping().into_status()));
-                Some(answer.map(|(answer, _charge)| answer))
-            })
-        });
+        let responses = submit_stream::without_results(api(&self.0, &request)?, request)?;
+        Ok(Response::new(Box::pin(responses)))
+    }
+
+    type SubmitWithResultsStream =
+        Pin<Box<dyn Stream<Item = Result<v1::SubmitWithResultsResponse, Status>> + Send>>;
+
+    async fn submit_with_results(
+        &self,
+        request: Request<Streaming<v1::SubmitWithResultsRequest>>,
+    ) -> GrpcResult<Self::SubmitWithResultsStream> {
+        let responses = submit_stream::with_results(api(&self.0, &request)?, request);
         Ok(Response::new(Box::pin(responses)))
     }
 

@@ -5,6 +5,7 @@
 //! they share one log entry, one append per follower and one fsync.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -17,6 +18,7 @@ use dtask_core::machine::{Driver, Machine};
 use dtask_core::node::Input;
 use dtask_core::time::Now;
 use tokio::sync::watch;
+use tokio::time::Sleep;
 
 use super::backup;
 use super::inbox::{HostMessage, Inbox, ReplySender};
@@ -29,6 +31,8 @@ use crate::ports::{Disk, HistorySink};
 const TRANSFER_MAX: Duration = Duration::from_secs(2);
 /// How long a stopping node without peers keeps replying to requests that it has proposed.
 const SETTLE_MAX: Duration = Duration::from_millis(300);
+/// How late the timer may be. Two readings of the clocks give slightly different deadlines.
+const TIMER_SLACK: Duration = Duration::from_micros(100);
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum StopReason {
@@ -87,6 +91,7 @@ where
         durable,
         reported: 0,
         shutdown,
+        timer: None,
     };
     host.run().await
 }
@@ -102,6 +107,9 @@ struct EventLoop<M: Machine, C, D, H> {
     /// The newest durable number that the node has received.
     reported: u64,
     shutdown: watch::Receiver<bool>,
+    /// It is kept between turns, because setting a timer costs two system calls. If the node's next
+    /// deadline has moved to a later time, the timer only causes an idle turn.
+    timer: Option<Pin<Box<Sleep>>>,
 }
 
 /// The event that ended the wait between two turns.
@@ -159,7 +167,13 @@ where
             match sleep {
                 // The timer has a resolution of 1 ms, and work that is already due must not wait.
                 Some(Duration::ZERO) => {}
-                Some(sleep) => tokio::time::sleep(sleep).await,
+                Some(sleep) => {
+                    let due = tokio::time::Instant::now() + sleep;
+                    self.timer.take_if(|timer| timer.deadline() > due + TIMER_SLACK);
+                    let new = || Box::pin(tokio::time::sleep_until(due));
+                    self.timer.get_or_insert_with(new).await;
+                    self.timer = None;
+                }
                 None => std::future::pending().await,
             }
         };
@@ -347,7 +361,7 @@ impl<D: Disk, H: HistorySink> EffectRunner<D, H> {
 
     /// Sends a reply. If the receiver is gone, its `Abandon` input is already in flight.
     fn reply(&mut self, ticket: Ticket, reply: Reply) {
-        let more = matches!(reply, Reply::Output { end: false, .. });
+        let more = matches!(reply, Reply::Output { end: false, .. } | Reply::Results(_));
         let Some(answer) = self.waiters.remove(&ticket) else { return };
         let sender = match answer {
             ReplySender::Once(sender) => return drop(sender.send(reply)),

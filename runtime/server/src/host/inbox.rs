@@ -54,7 +54,7 @@ pub enum ReplySender {
 }
 
 /// The sending end of a [`ReplyStream`].
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct StreamSender {
     pieces: mpsc::Sender<(Reply, MemoryCharge)>,
     quota: Option<Arc<ConnectionQuota>>,
@@ -63,7 +63,14 @@ pub struct StreamSender {
 impl StreamSender {
     /// Sends a chunk without waiting. Returns false if the receiver is gone or too far behind.
     pub fn try_send(&self, piece: Reply) -> bool {
-        let bytes = if let Reply::Output { data, .. } = &piece { data.len() } else { 0 };
+        let bytes = match &piece {
+            Reply::Output { data, .. } => data.len(),
+            Reply::Results(results) => {
+                let outputs = results.iter().filter_map(|(_, output)| output.as_ref());
+                size_of_val(&**results) + outputs.map(|output| output.len()).sum::<usize>()
+            }
+            _ => 0,
+        };
         self.pieces.try_send((piece, MemoryCharge::new(self.quota.as_ref(), bytes))).is_ok()
     }
 
@@ -183,14 +190,22 @@ impl NodeHandle {
         request: Request,
         quota: Option<Arc<ConnectionQuota>>,
     ) -> Result<ReplyStream, NodeStopped> {
-        let ticket = self.next_ticket();
         let ahead = if request == Request::Backup { BACKUP_CHUNKS_MAX } else { OUTPUT_CHUNKS_MAX };
-        let (sender, receiver) = mpsc::channel(ahead);
-        let reply_to = ReplySender::Stream(StreamSender { pieces: sender, quota });
-        let by = Requester { actor: None, principal: self.principal.clone() };
-        let ask = HostMessage::Request { ticket, request, by, reply_to };
-        self.arrivals.send(ask).await?;
-        Ok(ReplyStream { handle: self.clone(), ticket, receiver, first: None })
+        let (requests, replies) = self.open_stream(ahead, quota);
+        self.arrivals.send(requests.message(request)).await?;
+        Ok(replies)
+    }
+
+    /// Opens a stream in which up to `ahead` replies can wait, and sends no request yet.
+    pub fn open_stream(
+        &self,
+        ahead: usize,
+        quota: Option<Arc<ConnectionQuota>>,
+    ) -> (StreamRequests, ReplyStream) {
+        let (ticket, (pieces, receiver)) = (self.next_ticket(), mpsc::channel(ahead));
+        let sender = StreamSender { pieces, quota };
+        let replies = ReplyStream { handle: self.clone(), ticket, receiver, first: None };
+        (StreamRequests { handle: self.clone(), ticket, sender }, replies)
     }
 
     pub async fn send(&self, input: Input) -> Result<(), NodeStopped> {
@@ -218,6 +233,28 @@ impl NodeHandle {
 
     fn next_ticket(&self) -> Ticket {
         Ticket(self.shared.ticket.fetch_add(1, Ordering::Relaxed) + 1)
+    }
+}
+
+/// Sends requests whose replies all go to one [`ReplyStream`].
+#[derive(Debug)]
+pub struct StreamRequests {
+    handle: NodeHandle,
+    ticket: Ticket,
+    sender: StreamSender,
+}
+
+impl StreamRequests {
+    /// Sends a request, unless the node's inbox is full or closed.
+    pub fn offer(&self, request: Request) {
+        let message = self.message(request);
+        let _or_dropped = self.handle.arrivals.of(&message).try_send(message);
+    }
+
+    fn message(&self, request: Request) -> HostMessage {
+        let by = Requester { actor: None, principal: self.handle.principal.clone() };
+        let reply_to = ReplySender::Stream(self.sender.clone());
+        HostMessage::Request { ticket: self.ticket, request, by, reply_to }
     }
 }
 

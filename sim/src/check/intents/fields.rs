@@ -148,6 +148,7 @@ pub(super) fn intents_of_request(request: &Request, level: u32) -> Vec<(usize, I
         | Request::Workers
         | Request::Troubles
         | Request::Cluster
+        | Request::Results(_)
         | Request::Barrier => return Vec::new(),
     };
     vec![(0, intent)]

@@ -165,6 +165,7 @@ fn cost(message: &HostMessage) -> u64 {
     match message {
         HostMessage::Request { request, .. } => match request {
             Request::Submit(tasks) | Request::Resubmit(tasks) => items(tasks.len() / 32),
+            Request::Results(tasks) => items(tasks.len() / 16),
             Request::Tasks { limit, .. } | Request::Upcoming { limit, .. } => {
                 SCAN_COST + u64::from(*limit)
             }

@@ -1,7 +1,7 @@
-//! The order in which the batches of one `SubmitStream` are accepted.
+//! The order in which the batches of one stream are accepted, and the results that it pushes.
 
 use dtask_proto::v1;
-use futures_util::{TryStreamExt as _, stream};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::nodes::{TestCluster, submit, task, with_retries};
 
@@ -63,6 +63,39 @@ async fn batches_of_a_stream_are_accepted_in_order_at_the_leader_and_at_follower
         tasks.sort_by_key(|task| task.incarnation);
         let created = tasks.into_iter().map(|task| task.id).filter(|id| id.ends_with("-0"));
         assert_eq!(created.collect::<Vec<_>>(), ids, "at node {node}");
+    }
+    cluster.stop_all().await;
+}
+
+#[tokio::test]
+async fn only_batches_that_ask_for_pushes_get_them_at_the_leader_and_at_followers() {
+    let cluster = TestCluster::start(3, None);
+    let mut streams = 0..;
+    for node in 0..3 {
+        let mut client = cluster.tasks(node).await;
+        // Nothing runs these tasks, and a cancelled one is pushed without a result.
+        let ends = cluster.until("a stream is answered without an election", async || {
+            let stream = streams.next()?;
+            let batches = [false, true].map(|push_results| v1::SubmitWithResultsRequest {
+                tasks: vec![task(&format!("p{stream}-{push_results}"), "nobody")],
+                push_results,
+                ..Default::default()
+            });
+            let requests = stream::iter(batches).chain(stream::pending());
+            let mut responses = client.submit_with_results(requests).await.ok()?.into_inner();
+            let mut incarnation = 0;
+            for _ in 0..2 {
+                let mut batch =
+                    responses.message().await.ok()??.batch.expect("a batch comes first");
+                let accepted = batch.results.remove(0).accepted?;
+                incarnation = accepted.incarnation;
+                let cancel = v1::CancelTaskRequest { id: accepted.id, ..Default::default() };
+                client.cancel_task(cancel).await.ok()?;
+            }
+            Some((incarnation, responses.message().await.ok()??.pushed))
+        });
+        let (incarnation, pushed) = ends.await;
+        assert_eq!(pushed, [v1::PushedResult { incarnation, ..Default::default() }], "node {node}");
     }
     cluster.stop_all().await;
 }

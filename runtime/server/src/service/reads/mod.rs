@@ -9,6 +9,7 @@ pub(super) mod logs;
 pub(super) mod one;
 mod prefix;
 mod progress;
+mod pushed;
 mod reasons;
 pub(super) mod runs;
 mod scan;

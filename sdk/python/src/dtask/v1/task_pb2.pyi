@@ -36,18 +36,20 @@ class SubmitTaskRequest(_message.Message):
     def __init__(self, task: _Optional[_Union[_types_pb2.TaskSpec, _Mapping]] = ..., request_id: _Optional[str] = ..., retry: _Optional[bool] = ..., delay: _Optional[int] = ...) -> None: ...
 
 class SubmitTaskResponse(_message.Message):
-    __slots__ = ("id", "created", "status", "created_at", "next_run_at")
+    __slots__ = ("id", "created", "status", "created_at", "next_run_at", "incarnation")
     ID_FIELD_NUMBER: _ClassVar[int]
     CREATED_FIELD_NUMBER: _ClassVar[int]
     STATUS_FIELD_NUMBER: _ClassVar[int]
     CREATED_AT_FIELD_NUMBER: _ClassVar[int]
     NEXT_RUN_AT_FIELD_NUMBER: _ClassVar[int]
+    INCARNATION_FIELD_NUMBER: _ClassVar[int]
     id: str
     created: bool
     status: _types_pb2.TaskStatus
     created_at: int
     next_run_at: int
-    def __init__(self, id: _Optional[str] = ..., created: _Optional[bool] = ..., status: _Optional[_Union[_types_pb2.TaskStatus, str]] = ..., created_at: _Optional[int] = ..., next_run_at: _Optional[int] = ...) -> None: ...
+    incarnation: int
+    def __init__(self, id: _Optional[str] = ..., created: _Optional[bool] = ..., status: _Optional[_Union[_types_pb2.TaskStatus, str]] = ..., created_at: _Optional[int] = ..., next_run_at: _Optional[int] = ..., incarnation: _Optional[int] = ...) -> None: ...
 
 class SubmitTasksRequest(_message.Message):
     __slots__ = ("tasks", "request_id", "retry")
@@ -72,6 +74,36 @@ class SubmitResult(_message.Message):
     accepted: SubmitTaskResponse
     error: _types_pb2.Error
     def __init__(self, accepted: _Optional[_Union[SubmitTaskResponse, _Mapping]] = ..., error: _Optional[_Union[_types_pb2.Error, _Mapping]] = ...) -> None: ...
+
+class SubmitWithResultsRequest(_message.Message):
+    __slots__ = ("tasks", "request_id", "push_results", "retry")
+    TASKS_FIELD_NUMBER: _ClassVar[int]
+    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    PUSH_RESULTS_FIELD_NUMBER: _ClassVar[int]
+    RETRY_FIELD_NUMBER: _ClassVar[int]
+    tasks: _containers.RepeatedCompositeFieldContainer[_types_pb2.TaskSpec]
+    request_id: str
+    push_results: bool
+    retry: bool
+    def __init__(self, tasks: _Optional[_Iterable[_Union[_types_pb2.TaskSpec, _Mapping]]] = ..., request_id: _Optional[str] = ..., push_results: _Optional[bool] = ..., retry: _Optional[bool] = ...) -> None: ...
+
+class SubmitWithResultsResponse(_message.Message):
+    __slots__ = ("batch", "pushed")
+    BATCH_FIELD_NUMBER: _ClassVar[int]
+    PUSHED_FIELD_NUMBER: _ClassVar[int]
+    batch: SubmitTasksResponse
+    pushed: _containers.RepeatedCompositeFieldContainer[PushedResult]
+    def __init__(self, batch: _Optional[_Union[SubmitTasksResponse, _Mapping]] = ..., pushed: _Optional[_Iterable[_Union[PushedResult, _Mapping]]] = ...) -> None: ...
+
+class PushedResult(_message.Message):
+    __slots__ = ("incarnation", "has_output", "output")
+    INCARNATION_FIELD_NUMBER: _ClassVar[int]
+    HAS_OUTPUT_FIELD_NUMBER: _ClassVar[int]
+    OUTPUT_FIELD_NUMBER: _ClassVar[int]
+    incarnation: int
+    has_output: bool
+    output: bytes
+    def __init__(self, incarnation: _Optional[int] = ..., has_output: _Optional[bool] = ..., output: _Optional[bytes] = ...) -> None: ...
 
 class GetTaskRequest(_message.Message):
     __slots__ = ("id", "stale")
