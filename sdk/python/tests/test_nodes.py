@@ -21,14 +21,14 @@ Answer = Callable[[Any, grpc.ServicerContext], Any]
 class Node:
     """A gRPC server with one answer for SubmitTask."""
 
-    def __init__(self, answer: Answer) -> None:
+    def __init__(self, answer: Answer, **other_methods: Any) -> None:
         self.requests: list[task_pb2.SubmitTaskRequest] = []
         self.answer = answer
         self._server = grpc.server(futures.ThreadPoolExecutor(4))
         submit = grpc.unary_unary_rpc_method_handler(
             self._submit, task_pb2.SubmitTaskRequest.FromString, task_pb2.SubmitTaskResponse.SerializeToString
         )
-        handler = grpc.method_handlers_generic_handler("dtask.v1.TaskService", {"SubmitTask": submit})
+        handler = grpc.method_handlers_generic_handler("dtask.v1.TaskService", {"SubmitTask": submit, **other_methods})
         self._server.add_generic_rpc_handlers((handler,))
         self.address = f"127.0.0.1:{self._server.add_insecure_port('127.0.0.1:0')}"
         self._server.start()

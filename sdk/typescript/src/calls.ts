@@ -2,14 +2,17 @@
 //
 // Every node answers every call. Each change carries an id under which the cluster does it once, so a
 // request whose answer was lost is sent again, marked as such.
-import type { ClientReadableStream, ServiceError } from '@grpc/grpc-js';
 import type { Cluster } from './access.js';
-import { Unreachable } from './connection.js';
-import { DTaskError, refusalOf } from './errors.js';
+import { Unreachable, type Connection, type Limits } from './connection.js';
+import { DTaskError, errorOf, refusalOf } from './errors.js';
+import { MESSAGE_BYTES_MAX, type CallError } from './grpc.js';
 import { BYTES_PER_MS, Nodes } from './nodes.js';
 import type { Known } from './options.js';
+import { Demand, outdatePushes, type Push } from './pushed.js';
+import { SubmitStream, type Results } from './submit-stream.js';
 import { sleep } from './timers.js';
 import type { Draft, Method } from './wire/message.js';
+import { TaskService, type TaskSpec } from './wire/schema.js';
 
 /** How long a call may take altogether, in milliseconds: several elections. */
 const PATIENCE = 30_000;
@@ -24,6 +27,24 @@ const BUSY_MAX = 5_000;
 
 /** Calls that change nothing. */
 const READS = /\/(Get|List|Wait|Stream)\w+$/;
+/** Calls after which a finished task may have another result. */
+const RERUNS = /\/(Retry|Trigger|Delete|ActOn)Tasks?$/;
+/** A larger request would hold up the submits behind it in a stream. */
+const STREAMED_BYTES_MAX = 256 << 10;
+
+/** An accepted task, and the place for its result if the node is to push that. */
+export interface Accepted {
+  id: string;
+  created: boolean;
+  push?: Push;
+}
+
+/** Makes the first try of a request. If it returns `undefined`, it has changed nothing, and the usual way is taken. */
+type FirstTry<Answer> = (
+  connection: Connection,
+  message: Buffer,
+  limits: Limits,
+) => Promise<Answer | undefined>;
 
 /** For one call. */
 export interface CallOptions {
@@ -40,10 +61,45 @@ export type Substitute = (method: Method<any, any>, request: Buffer) => Promise<
 export const testing: { substitute?: Substitute | undefined } = {};
 
 export class Calls {
+  readonly demand = new Demand();
   readonly #nodes: Nodes;
+  readonly #streams = new WeakMap<Connection, SubmitStream>();
 
   constructor(readonly cluster: Cluster) {
     this.#nodes = new Nodes(cluster);
+  }
+
+  /** `delay` is the time in milliseconds from which the task's `at` was computed. */
+  submit(task: Draft<TaskSpec>, delay: number | undefined, { signal }: CallOptions): Promise<Accepted> {
+    const first = async (connection: Connection, message: Buffer, limits: Limits) => {
+      const [result] = (await this.#stream(connection, message, undefined, limits)) ?? [];
+      if (result?.error) throw errorOf(result.error);
+      return result?.accepted ?? undefined;
+    };
+    const isStreamed = delay === undefined && isQuick(task);
+    return this.ask(TaskService.submitTask, { task, delay }, { signal }, isStreamed && first);
+  }
+
+  async submitBatch(tasks: Draft<TaskSpec>[], requestId: string, { signal }: CallOptions): Promise<Results> {
+    const first = async (connection: Connection, message: Buffer, limits: Limits) => {
+      const results = await this.#stream(connection, message, tasks.length, limits);
+      return results && { results };
+    };
+    const isStreamed = tasks.length > 0 && tasks.every(isQuick);
+    return (await this.ask(TaskService.submitTasks, { tasks, requestId }, { signal }, isStreamed && first))
+      .results;
+  }
+
+  #stream(
+    connection: Connection,
+    message: Buffer,
+    batch: number | undefined,
+    limits: Limits,
+  ): Promise<Results | undefined> | undefined {
+    if (message.length > STREAMED_BYTES_MAX) return undefined;
+    if (!this.#streams.has(connection))
+      this.#streams.set(connection, new SubmitStream(connection, this.demand));
+    return this.#streams.get(connection)!.send(message, batch, limits);
   }
 
   /** Asks until a node answers; its answer may take `wait` milliseconds by its own nature. */
@@ -51,6 +107,7 @@ export class Calls {
     method: Method<Ask, Answer>,
     ask: Draft<Ask>,
     { signal, wait = 0 }: CallOptions & { wait?: number } = {},
+    first?: FirstTry<Answer> | false,
   ): Promise<Answer> {
     const until = performance.now() + PATIENCE + wait;
     let message = method.ask.encode(ask);
@@ -58,6 +115,14 @@ export class Calls {
       signal?.throwIfAborted();
       return method.answer.decode(await testing.substitute(method, message));
     }
+    if (message.length > MESSAGE_BYTES_MAX) {
+      const reason = method.path === TaskService.submitTasks.path ? 'BATCH_TOO_LARGE' : 'PAYLOAD_TOO_LARGE';
+      throw new DTaskError(
+        reason,
+        `the request has ${message.length} bytes, but the limit is ${MESSAGE_BYTES_MAX}`,
+      );
+    }
+    if (RERUNS.test(method.path)) outdatePushes();
     /** An earlier sending may have been done. */
     let again = false;
     let pauses = 0;
@@ -71,7 +136,9 @@ export class Calls {
       try {
         const connection = await use.connection;
         const within = Math.min(TRY + wait + message.length / BYTES_PER_MS, until - performance.now());
-        const answer = await connection.ask(method, message, { signal, within });
+        const limits = { signal, within };
+        const streamed = first && pauses === 0 ? await first(connection, message, limits) : undefined;
+        const answer = streamed ?? (await connection.ask(method, message, limits));
         use.end(true);
         return answer;
       } catch (error) {
@@ -86,7 +153,7 @@ export class Calls {
           if (unreached >= ROUNDS_MAX * this.cluster.servers.length) throw again ? unknown() : refusal;
         } else {
           unreached = 0;
-          const told = refusalOf(error as ServiceError);
+          const told = error instanceof DTaskError ? error : refusalOf(error as CallError);
           refusal = told ?? this.#unreachable(error as Error);
           refusal.isRepeat = again;
           if ((!told || told.reason === 'OUTCOME_UNKNOWN') && !READS.test(method.path)) {
@@ -120,26 +187,19 @@ export class Calls {
     for (;;) {
       signal?.throwIfAborted();
       const server = this.#nodes.current;
-      let stream: ClientReadableStream<Answer> | undefined;
       let openedAt = Infinity;
-      const end = () => stream?.cancel();
-      signal?.addEventListener('abort', end, { once: true });
+      const opened = () => void (openedAt = performance.now());
       const use = this.#nodes.use(server, 0);
       try {
-        stream = (await use.connection).read(method, ask());
-        stream.once('metadata', () => (openedAt = performance.now()));
-        // Its last word may come after the reader has left.
-        stream.on('error', () => {});
-        // The signal may have been aborted while the connection was being opened.
-        signal?.throwIfAborted();
-        for await (const answer of stream as AsyncIterable<Answer>) {
+        const connection = await use.connection;
+        for await (const answer of connection.read(method, method.ask.encode(ask()), { signal, opened })) {
           heard = performance.now();
           yield answer;
         }
         return;
       } catch (error) {
         signal?.throwIfAborted();
-        const told = error instanceof Unreachable ? undefined : refusalOf(error as ServiceError);
+        const told = error instanceof Unreachable ? undefined : refusalOf(error as CallError);
         if (told && !isPassing(told)) throw told;
         // A stream that was open but quiet has not used up the time for reconnecting.
         if (performance.now() - openedAt > PAUSE_MAX) heard = performance.now();
@@ -147,8 +207,6 @@ export class Calls {
         this.#nodes.avoid(server);
       } finally {
         use.end(false);
-        signal?.removeEventListener('abort', end);
-        end();
       }
       await sleep(PAUSE_MIN);
     }
@@ -164,6 +222,11 @@ export class Calls {
     const detail = 'details' in error ? `connection lost: ${error.details}` : error.message;
     return new DTaskError('UNREACHABLE', detail, [], undefined, advice);
   }
+}
+
+/** Whether a node accepts this task without work that would hold up the submits behind it in a stream. */
+function isQuick({ steps, afterTask }: Draft<TaskSpec>): boolean {
+  return !steps?.length && !afterTask?.length;
 }
 
 /** Whether the same call may fare better in a moment. */

@@ -3,7 +3,7 @@ import { randomUUID } from 'node:crypto';
 import { CONNECT, OF_SCHEDULER, clusterOf, type Connect } from './access.js';
 import { SELECTION, act, filterOf } from './bulk.js';
 import type { BulkAction, BulkOptions, BulkResult, Selection } from './bulk.js';
-import { CALL, Calls, type CallOptions } from './calls.js';
+import { CALL, Calls, type Accepted, type CallOptions } from './calls.js';
 import { draft, hasSchema, nameOf, oneOff, refusal, sendBatch, withDefaults } from './drafts.js';
 import type { AnyType, BatchItem, OutputOf, TypeOf } from './drafts.js';
 import { DTaskError, TaskFailed, WaitTimeout } from './errors.js';
@@ -127,8 +127,8 @@ export class Client {
       const error = hasSchema(type) && (await refusal(type, input, place, task));
       if (error) throw error;
       // With the delay itself, the cluster recognizes a repeat although its start time is later.
-      const ask = { task, delay: optional(millis, delay ?? undefined) };
-      return new Submitted<Json<Output>>(this, await this.#calls.ask(service.submitTask, ask, { signal }));
+      const accepted = await this.#calls.submit(task, optional(millis, delay ?? undefined), { signal });
+      return this.#handle<Json<Output>>(accepted, type);
     });
   }
 
@@ -144,7 +144,7 @@ export class Client {
     return submit(withRegistered(this.#middleware), request, async ({ signal, ...options }) => {
       checkOptions(`task ${request.type}`, options, BATCH);
       const items = inputs.map((input) => ({ type, input, options }));
-      return this.#handles(await sendBatch(this.#calls, items, { requestId, signal }));
+      return this.#handles(items, await sendBatch(this.#calls, items, { requestId, signal }));
     });
   }
 
@@ -170,12 +170,32 @@ export class Client {
         const tags = { ...defaults.tags, ...shared.tags, ...own.tags };
         return { type, input, options: { ...defaults, ...defined(shared), ...defined(own), tags } };
       });
-      return this.#handles(await sendBatch(this.#calls, resolved, { requestId, signal }));
+      return this.#handles(resolved, await sendBatch(this.#calls, resolved, { requestId, signal }));
     }) as never;
   }
 
-  #handles<Output>(results: Awaited<ReturnType<typeof sendBatch>>): (Submitted<Output> | DTaskError)[] {
-    return results.map((it) => (it instanceof DTaskError ? it : new Submitted(this, it)));
+  #handles<Output>(
+    items: { type: AnyType }[],
+    results: (Accepted | DTaskError)[],
+  ): (Submitted<Output> | DTaskError)[] {
+    return results.map((it, at) => (it instanceof DTaskError ? it : this.#handle(it, items[at]!.type)));
+  }
+
+  /** A handle whose first read of the result uses the one that the node pushes, if there is one. */
+  #handle<Output>({ id, created, push }: Accepted, type: AnyType): Submitted<Output> {
+    return new Submitted(this, { id, created }, async (options = {}) => {
+      checkOptions('result', options, RESULT);
+      this.#calls.demand.onRead();
+      const { run, timeout, signal } = options;
+      const pushed = run === undefined ? push : undefined;
+      push = undefined;
+      if (!pushed) return this.result<Output>(id, options);
+      const [began, limit] = [performance.now(), timeout === undefined ? Infinity : millis(timeout)];
+      const output = await waitingForTask(pushed.take(limit, signal));
+      if (output) return resultOf(output, nameOf(type)) as Output;
+      const left = Math.max(0, Math.ceil(began + limit - performance.now()));
+      return this.result<Output>(id, timeout === undefined ? options : { signal, timeout: left });
+    });
   }
 
   /**

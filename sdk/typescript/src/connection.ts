@@ -1,23 +1,22 @@
 // One connection to one node: encrypted and with the token, if there is one.
-import type { Socket } from 'node:net';
-import { Client, Metadata, connectivityState as states, credentials, status as codes } from '@grpc/grpc-js';
-import type {
-  ChannelCredentials,
-  ChannelOptions,
-  ClientDuplexStream,
-  ClientReadableStream,
-  ServiceError,
-} from '@grpc/grpc-js';
+import http2, { type ClientHttp2Session, type OutgoingHttpHeaders } from 'node:http2';
+import net, { type Socket } from 'node:net';
+import tls from 'node:tls';
 import type { Access } from './access.js';
-import { outageEnds } from './outage.js';
-import type { Draft, Method } from './wire/message.js';
+import { CODES, Call, CallError, type Listener } from './grpc.js';
+import { hostAndPort, outageEnds } from './outage.js';
+import { clearTimeout, setImmediate, setTimeout } from './timers.js';
+import type { Method } from './wire/message.js';
 
 /** Every node's certificate has this name, whatever its address. */
 const NODE = 'node.dtask.internal';
-const MESSAGE_BYTES_MAX = 16 << 20;
-const HEALTH_CHECK = '/grpc.health.v1.Health/Check';
+const HEALTH_CHECK = { path: '/grpc.health.v1.Health/Check', answer: { decode: () => true } };
 /** Statuses that gRPC produces without a response from the node. */
-const UNANSWERED = [codes.UNAVAILABLE, codes.DEADLINE_EXCEEDED, codes.CANCELLED];
+const UNANSWERED: number[] = [CODES.UNAVAILABLE, CODES.DEADLINE_EXCEEDED, CODES.CANCELLED];
+/** Milliseconds between two pings of `keepAlive`. Each must be answered before the next. */
+const PING_PERIOD = 5_000;
+/** Milliseconds for which a closed connection may still send what it has buffered. */
+const LINGER = 1_000;
 
 /** A node that cannot be connected to. Nothing was said to it. */
 export class Unreachable extends Error {}
@@ -33,197 +32,228 @@ export interface Limits {
 }
 
 export class Connection {
-  readonly #client: Client;
-  readonly #metadata = new Metadata();
-  readonly #handshakes = new Handshakes();
-  readonly #calls = new Set<{ cancel(): void }>();
+  readonly #address: string;
+  readonly #socket: Socket;
+  readonly #session: ClientHttp2Session;
+  readonly #headers: OutgoingHttpHeaders;
+  readonly #calls = new Set<Call>();
+  /** The calls that do not keep the process alive. `close` closes their sending side. */
+  readonly #background = new Set<Call>();
+  /** Why the connection has failed. */
+  #failure: CallError | undefined;
+  #isClosing = false;
 
   /** Connects within so many milliseconds, or is `Unreachable`. */
   static async open(
     address: string,
     access: Access | undefined,
     within: number,
-    options: ChannelOptions = {},
     signal?: AbortSignal,
   ): Promise<Connection> {
-    const connection = new Connection(address, access, options);
-    const close = () => connection.close();
-    signal?.addEventListener('abort', close);
+    const connection = new Connection(address, access);
+    const session = connection.#session;
     const done = new AbortController();
-    // After an outage, a new attempt is faster than one that waits to send its first packet again.
-    let isOvertaken = false;
-    void outageEnds(address, done.signal).then((hasEnded) => {
-      isOvertaken = hasEnded && !connection.#handshakes.hasBegun;
-      if (isOvertaken) close();
-    });
+    let timer: NodeJS.Timeout | undefined;
+    let abort = (): void => {};
     try {
-      await connection.#stand(address, Date.now() + within);
-      return connection;
+      const isOpen = await new Promise<boolean>((resolve, reject) => {
+        const silent = `${address} is not responding`;
+        session.once('remoteSettings', () => resolve(true));
+        session.once('close', () => reject(new Unreachable(`cannot connect to ${address}`)));
+        timer = setTimeout(() => setImmediate(() => reject(new ConnectTimeout(silent))), within);
+        abort = () => reject(new Unreachable(silent));
+        signal?.addEventListener('abort', abort);
+        // After an outage, a new attempt is faster than one that waits to send its first packet again.
+        void outageEnds(address, done.signal).then((hasEnded) => {
+          if (hasEnded && connection.#socket.connecting) resolve(false);
+        });
+      });
+      if (isOpen) return connection.#settle();
     } catch (error) {
-      connection.close();
-      connection.#handshakes.abandon();
-      if (!isOvertaken || signal?.aborted) throw error;
+      connection.#socket.destroy();
+      throw error;
     } finally {
+      clearTimeout(timer);
       done.abort();
-      signal?.removeEventListener('abort', close);
+      signal?.removeEventListener('abort', abort);
     }
-    return Connection.open(address, access, within, options, signal);
+    connection.#socket.destroy();
+    return Connection.open(address, access, within, signal);
   }
 
-  private constructor(address: string, access: Access | undefined, options: ChannelOptions) {
-    const named = access?.authority ? { 'grpc.ssl_target_name_override': NODE } : {};
-    const authority = access?.authority ? Buffer.from(access.authority) : null;
-    this.#client = new Client(
-      address,
-      this.#handshakes.observe(access ? credentials.createSsl(authority) : credentials.createInsecure()),
-      {
-        'grpc.max_receive_message_length': MESSAGE_BYTES_MAX,
-        'grpc.max_send_message_length': MESSAGE_BYTES_MAX,
-        // Whether a call may be sent again is decided where its meaning is known.
-        'grpc.enable_retries': 0,
-        'grpc.enable_http_proxy': 0,
-        // Another connection's failure says nothing about this one.
-        'grpc.use_local_subchannel_pool': 1,
-        ...named,
-        ...options,
-      },
-    );
-    if (access) this.#metadata.set('authorization', `Bearer ${access.token}`);
+  private constructor(address: string, access: Access | undefined) {
+    this.#address = address;
+    const { host, port } = hostAndPort(address);
+    const servername = access?.authority ? NODE : net.isIP(host) ? undefined : host;
+    const secured = { ca: access?.authority || undefined, servername };
+    const socket = access
+      ? tls.connect({ host, port, ALPNProtocols: ['h2'], ...secured })
+      : net.connect({ host, port });
+    this.#socket = socket.setNoDelay().on('error', () => {});
+    this.#session = http2.connect(`${access ? 'https' : 'http'}://${NODE}`, {
+      createConnection: () => socket,
+      // With the default of 10 MB, a few large requests make Node refuse further ones.
+      maxSessionMemory: 2 ** 31,
+      settings: { enablePush: false },
+    });
+    this.#session.on('error', ({ message }: Error) => (this.#failure ??= unavailable(message)));
+    this.#session.on('goaway', (code: number) => {
+      // That is how a secured node refuses a client without TLS.
+      if (code !== http2.constants.NGHTTP2_INADEQUATE_SECURITY) return;
+      this.#failure = new CallError(CODES.PERMISSION_DENIED, 'the node requires TLS');
+    });
     const namespace = process.env['DTASK_NAMESPACE'];
-    if (namespace) this.#metadata.set('dtask-namespace', namespace);
+    this.#headers = {
+      ':method': 'POST',
+      ':authority': access?.authority ? NODE : address,
+      'content-type': 'application/grpc',
+      te: 'trailers',
+      ...(access && { authorization: `Bearer ${access.token}` }),
+      ...(namespace && { 'dtask-namespace': namespace }),
+    };
   }
 
-  /** One answer to one question, which is encoded already: what is wrong with it is not the connection's. */
-  ask<Answer>(method: Method<any, Answer>, message: Buffer, limits: Limits = {}): Promise<Answer> {
-    return this.#unary(method.path, message, read(method), limits);
+  /** False once either side has begun to close the connection. Calls in flight may still continue. */
+  get isUsable(): boolean {
+    return !(this.#isClosing || this.#session.closed || this.#session.destroyed);
+  }
+
+  /** Pings the node while calls are in flight, and fails them if it does not answer. */
+  keepAlive(): this {
+    let isAnswered = true;
+    const check = (): void => {
+      if (this.#session.destroyed) return;
+      if (!isAnswered) return void this.#socket.destroy(new Error('the node does not answer pings'));
+      // Node cancels the pings of a session that has received GOAWAY.
+      if (this.#calls.size > 0 && !this.#session.closed) {
+        isAnswered = false;
+        this.#session.ping(() => (isAnswered = true));
+      }
+      timer.refresh();
+    };
+    // After the event loop was blocked, the answer may be waiting to be read.
+    const timer = setTimeout(() => setImmediate(check), PING_PERIOD).unref();
+    this.#session.once('close', () => clearTimeout(timer));
+    return this;
+  }
+
+  /** Sends one encoded request and returns the response. */
+  ask<Answer>(
+    method: Pick<Method<never, never>, 'path'> & { answer: { decode(bytes: Uint8Array): Answer } },
+    message: Buffer,
+    { signal, within }: Limits = {},
+  ): Promise<Answer> {
+    return new Promise((resolve, reject) => {
+      if (signal?.aborted) return reject(signal.reason);
+      let answer: Answer | undefined;
+      const call = this.start(method.path, {
+        message: (bytes) => (answer = method.answer.decode(bytes)),
+        ended(error) {
+          clearTimeout(timer);
+          signal?.removeEventListener('abort', abort);
+          if (!error && answer !== undefined) resolve(answer);
+          else if (signal?.aborted) reject(signal.reason);
+          else reject(error ?? new CallError(CODES.UNIMPLEMENTED, 'the response is empty'));
+        },
+      });
+      const timer = within === undefined ? undefined : setTimeout(() => call.cancel(timedOut()), within);
+      const abort = () => call.cancel();
+      signal?.addEventListener('abort', abort, { once: true });
+      call.end(message);
+    });
   }
 
   /** Whether the node responds to a health check. Any response counts, including NOT_SERVING or a refusal. */
   answers(limits: Limits): Promise<boolean> {
-    return this.#unary(HEALTH_CHECK, Buffer.alloc(0), () => true, limits).catch(
-      (error: ServiceError) => !limits.signal?.aborted && !UNANSWERED.includes(error.code),
+    return this.ask(HEALTH_CHECK, Buffer.alloc(0), limits).catch(
+      (error: unknown) => error instanceof CallError && !UNANSWERED.includes(error.code),
     );
   }
 
-  /** Fails the unary calls and server streams that are in flight. */
+  /** Sends one request and yields the responses. It reads from the network only while the caller waits. */
+  async *read<Answer>(
+    method: Method<any, Answer>,
+    message: Buffer,
+    { signal, opened }: { signal?: AbortSignal | undefined; opened(): void },
+  ): AsyncGenerator<Answer, void> {
+    signal?.throwIfAborted();
+    const unread: Answer[] = [];
+    let end: { error: CallError | undefined } | undefined;
+    let wake = (): void => {};
+    const call = this.start(method.path, {
+      opened,
+      message(bytes) {
+        if (unread.push(method.answer.decode(bytes)) > 1) call.setPaused(true);
+        wake();
+      },
+      ended(error) {
+        end = { error };
+        wake();
+      },
+    });
+    const abort = () => call.cancel();
+    signal?.addEventListener('abort', abort, { once: true });
+    try {
+      call.end(message);
+      while (unread.length > 0 || !end) {
+        signal?.throwIfAborted();
+        if (unread.length > 0) yield unread.shift()!;
+        else await new Promise<void>((resolve) => ((wake = resolve), call.setPaused(false)));
+      }
+      if (end.error) throw end.error;
+    } finally {
+      signal?.removeEventListener('abort', abort);
+      abort();
+    }
+  }
+
+  /** Begins a call, or throws `Unreachable`. */
+  start(path: string, listener: Listener, { isBackground = false } = {}): Call {
+    if (!this.isUsable) throw new Unreachable(`the connection to ${this.#address} was closed`);
+    const ended = (error: CallError | undefined): void => {
+      this.#calls.delete(call);
+      this.#background.delete(call);
+      this.#settle();
+      listener.ended(error);
+    };
+    const stream = this.#session.request({ ':path': path, ...this.#headers });
+    const lost = () => this.#failure ?? unavailable('the connection was closed');
+    const call = new Call(stream, { ...listener, ended }, lost);
+    this.#calls.add(call);
+    if (isBackground) this.#background.add(call);
+    this.#settle();
+    return call;
+  }
+
+  /** Fails the calls that are in flight. */
   cancelCalls(): void {
     for (const call of this.#calls) call.cancel();
   }
 
-  #unary<Answer>(
-    path: string,
-    message: Buffer,
-    decode: (bytes: Buffer) => Answer,
-    limits: Limits,
-  ): Promise<Answer> {
-    return new Promise((resolve, reject) => {
-      const { signal, within } = limits;
-      if (signal?.aborted) return reject(signal.reason);
-      const options = within === undefined ? {} : { deadline: Date.now() + within };
-      const call = this.#client.makeUnaryRequest<Buffer, Answer>(
-        path,
-        (encoded) => encoded,
-        decode,
-        message,
-        this.#metadata,
-        options,
-        (error, answer) => {
-          this.#calls.delete(call);
-          signal?.removeEventListener('abort', abort);
-          if (error) reject(signal?.aborted ? signal.reason : error);
-          else resolve(answer!);
-        },
-      );
-      this.#calls.add(call);
-      const abort = () => call.cancel();
-      signal?.addEventListener('abort', abort, { once: true });
-    });
-  }
-
-  /** Many answers to one question. */
-  read<Ask, Answer>(method: Method<Ask, Answer>, ask: Draft<Ask>): ClientReadableStream<Answer> {
-    const { path } = method;
-    const stream = this.#client.makeServerStreamRequest(
-      path,
-      write(method),
-      read(method),
-      ask,
-      this.#metadata,
-    );
-    this.#calls.add(stream);
-    return stream.once('status', () => this.#calls.delete(stream));
-  }
-
-  /** A conversation. The caller encodes the messages that it writes. */
-  converse<Ask, Answer>(method: Method<Ask, Answer>): ClientDuplexStream<Buffer, Answer> {
-    return this.#client.makeBidiStreamRequest(
-      method.path,
-      (encoded: Buffer) => encoded,
-      read(method),
-      this.#metadata,
-    );
-  }
-
+  /** Closes the connection as soon as its calls have ended. */
   close(): void {
-    this.#client.close();
+    this.#isClosing = true;
+    for (const call of this.#background) call.end();
+    this.#settle();
   }
 
-  async #stand(address: string, until: number): Promise<void> {
-    const channel = this.#client.getChannel();
-    for (;;) {
-      const state = channel.getConnectivityState(true);
-      if (state === states.READY) return;
-      if (state === states.TRANSIENT_FAILURE) throw new Unreachable(`cannot connect to ${address}`);
-      if (state === states.SHUTDOWN) throw new Unreachable(`${address} is not responding`);
-      await new Promise<void>((resolve, reject) => {
-        channel.watchConnectivityState(state, until, (late) => {
-          if (late) reject(new ConnectTimeout(`${address} is not responding`));
-          else resolve();
-        });
-      });
+  /** Keeps the process alive exactly while a call needs it, and completes `close`. */
+  #settle(): this {
+    if (this.#session.destroyed) return this;
+    if (this.#calls.size > this.#background.size) this.#session.ref();
+    else this.#session.unref();
+    if (this.#isClosing && this.#calls.size === 0) {
+      setImmediate(() => this.#session.destroy());
+      setTimeout(() => this.#socket.destroy(), LINGER).unref();
     }
+    return this;
   }
 }
 
-/**
- * The socket of one connection attempt. grpc-js does not close a socket that is still in its handshake, so
- * a frozen node would keep the process from exiting. Only its experimental connector interface exposes it.
- */
-class Handshakes {
-  #socket: Socket | undefined;
-  #isAbandoned = false;
-
-  /** Whether the TCP connection is established. */
-  get hasBegun(): boolean {
-    return this.#socket !== undefined;
-  }
-
-  observe(secured: ChannelCredentials): ChannelCredentials {
-    const create = secured._createSecureConnector?.bind(secured);
-    if (!create) return secured;
-    secured._createSecureConnector = (...parameters) => {
-      const connector = create(...parameters);
-      const connect = connector.connect.bind(connector);
-      connector.connect = (socket) => {
-        this.#socket = socket;
-        // After a rejection, grpc-js destroys the socket.
-        return this.#isAbandoned ? Promise.reject(new Error('abandoned')) : connect(socket);
-      };
-      return connector;
-    };
-    return secured;
-  }
-
-  abandon(): void {
-    this.#isAbandoned = true;
-    this.#socket?.destroy();
-  }
+export function timedOut(): CallError {
+  return new CallError(CODES.DEADLINE_EXCEEDED, 'the node did not respond in time');
 }
 
-function write<Ask>(method: Method<Ask, unknown>): (message: Draft<Ask>) => Buffer {
-  return (message) => method.ask.encode(message);
-}
-
-function read<Answer>(method: Method<never, Answer> | Method<any, Answer>): (bytes: Buffer) => Answer {
-  return (bytes) => method.answer.decode(bytes);
+function unavailable(details: string): CallError {
+  return new CallError(CODES.UNAVAILABLE, details);
 }

@@ -1,5 +1,5 @@
 // Builds the spec that a client sends for a task or workflow, and sends batches of them.
-import type { CallOptions, Calls } from './calls.js';
+import type { Accepted, CallOptions, Calls } from './calls.js';
 import type { SubmitOptions } from './client.js';
 import { errorOf, type DTaskError } from './errors.js';
 import { hooksFor, type Hooks } from './hooks.js';
@@ -11,7 +11,7 @@ import type { Policies } from './task-fields.js';
 import type { Task } from './task.js';
 import { encode, serialize, type Place } from './values.js';
 import type { Draft } from './wire/message.js';
-import { TaskService as service, type TaskSpec } from './wire/schema.js';
+import type { TaskSpec } from './wire/schema.js';
 
 /** A task type: its definition, its name if the definition cannot be imported, or a workflow. */
 export type TypeOf<Input, Output> =
@@ -90,7 +90,7 @@ export async function sendBatch(
   calls: Calls,
   items: { type: AnyType; input: unknown; options: SubmitOptions }[],
   { requestId, signal }: CallOptions & { requestId: string },
-): Promise<({ id: string; created: boolean } | DTaskError)[]> {
+): Promise<(Accepted | DTaskError)[]> {
   const place = (index: number) => ({ type: nameOf(items[index]!.type), name: 'input', index });
   const specs = items.map(({ type, input, options }, at) =>
     oneOff(`item ${at}`, type, input, place(at), options),
@@ -104,7 +104,7 @@ export async function sendBatch(
     : [];
   const tasks = specs.filter((_, at) => !errors[at]);
   if (tasks.length === 0 && specs.length > 0) return errors as DTaskError[];
-  const { results } = await calls.ask(service.submitTasks, { tasks, requestId }, { signal });
+  const results = await calls.submitBatch(tasks, requestId, { signal });
   let answered = 0;
   return specs.map((_, at) => {
     if (errors[at]) return errors[at];

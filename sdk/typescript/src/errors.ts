@@ -1,6 +1,6 @@
 // What can go wrong when the cluster is asked, and whose move it is.
-import { status as codes, type Metadata, type ServiceError } from '@grpc/grpc-js';
 import { splitError } from './error-class.js';
+import { CODES, type CallError } from './grpc.js';
 import { millis, type Duration } from './times.js';
 import { Error as Refusal, Status } from './wire/schema.js';
 
@@ -176,22 +176,21 @@ export function errorOf(error: {
 }
 
 /** What a node says about its refusal. `undefined` when it was not a node that spoke, but the transport. */
-export function refusalOf(error: ServiceError): DTaskError | undefined {
-  const told = refusalIn(error.metadata);
+export function refusalOf(error: CallError): DTaskError | undefined {
+  const told = refusalIn(error.status);
   if (told) return errorOf(told);
   // A node with a key says so by HTTP/2's word alone to those who do not encrypt.
-  if (error.code === codes.PERMISSION_DENIED || error.code === codes.UNAUTHENTICATED) {
+  if (error.code === CODES.PERMISSION_DENIED || error.code === CODES.UNAUTHENTICATED) {
     return new DTaskError('UNAUTHENTICATED', 'this cluster requires an access token');
   }
-  if (error.code === codes.UNIMPLEMENTED || error.code === codes.INVALID_ARGUMENT) {
+  if (error.code === CODES.UNIMPLEMENTED || error.code === CODES.INVALID_ARGUMENT) {
     const advice = 'check that the server is a DTask scheduler of a compatible version';
     return Object.assign(new DTaskError('INTERNAL', error.details, [], undefined, advice), { cause: error });
   }
   return undefined;
 }
 
-function refusalIn(metadata: Metadata | undefined): Refusal | undefined {
-  const [bytes] = metadata?.get('grpc-status-details-bin') ?? [];
+function refusalIn(bytes: Uint8Array | undefined): Refusal | undefined {
   if (!(bytes instanceof Uint8Array)) return undefined;
   const detail = Status.decode(bytes).details.find((it) => it.typeUrl.endsWith('/dtask.v1.Error'));
   return detail && Refusal.decode(detail.value);

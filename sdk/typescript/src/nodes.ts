@@ -24,8 +24,6 @@ const SCALE_STEP = 4;
 const SCALE_MAX = 64;
 /** The longer time applies until there has been no failover for this long. */
 const SCALE_LIFETIME = 30_000;
-/** Ends a dead connection when no other node answers. */
-const KEEPALIVE = { 'grpc.keepalive_time_ms': 5_000, 'grpc.keepalive_timeout_ms': 5_000 };
 
 interface Node {
   readonly server: string;
@@ -39,7 +37,8 @@ interface Node {
   quietSince: number;
   /** How many calls it has answered. */
   answers: number;
-  isConnected: boolean;
+  /** Set once the connection is established. */
+  opened?: Connection;
   isWatched: boolean;
   isNetworkWatched: boolean;
   /** Ends the check of the network, which would keep the process alive after the last call. */
@@ -101,9 +100,10 @@ export class Nodes {
 
   #node(server: string): Node {
     const known = this.#nodes.get(server);
-    if (known) return known;
+    if (known && known.opened?.isUsable !== false) return known;
+    if (known) this.#close(known);
     const closing = new AbortController();
-    const connection = Connection.open(server, this.cluster.access, CONNECT_WAIT, KEEPALIVE, closing.signal);
+    const connection = Connection.open(server, this.cluster.access, CONNECT_WAIT, closing.signal);
     const node: Node = {
       server,
       connection,
@@ -112,11 +112,11 @@ export class Nodes {
       bytes: 0,
       quietSince: 0,
       answers: 0,
-      isConnected: false,
       isWatched: false,
       isNetworkWatched: false,
     };
-    connection.then(() => (node.isConnected = true)).catch(() => {});
+    // The pings end a dead connection when no other node answers.
+    connection.then((it) => (node.opened = it.keepAlive())).catch(() => {});
     this.#nodes.set(server, node);
     return node;
   }
@@ -151,7 +151,7 @@ export class Nodes {
     while (node.calls > 0 && !node.closing.signal.aborted) {
       const { answers } = node;
       await pause(OUTAGE_QUIET);
-      if (node.calls === 0 || !node.isConnected || node.answers !== answers) continue;
+      if (node.calls === 0 || !node.opened || node.answers !== answers) continue;
       const done = (node.networkCheck = new AbortController());
       const { signal } = done;
       const checked = node.connection
@@ -180,13 +180,13 @@ export class Nodes {
       node.closing.signal.aborted;
 
     const asked = performance.now();
-    if (node.isConnected && (await survives(HEAD_START))) return undefined;
+    if (node.opened && (await survives(HEAD_START))) return undefined;
     const others = this.#servers
       .filter((server) => server !== node.server)
       .map(async (server) => ((await this.#answers(this.#node(server), signal)) ? server : Promise.reject()));
     const successor = await Promise.race([alive, Promise.any(others).catch(() => undefined)]);
     if (typeof successor !== 'string') return undefined;
-    if (!node.isConnected) return successor;
+    if (!node.opened) return successor;
     if (performance.now() > this.#scaleUntil) this.#scale = 1;
     const deadline =
       Math.max(asked + this.#scale * QUIET, performance.now()) + (this.#scale * node.bytes) / BYTES_PER_MS;

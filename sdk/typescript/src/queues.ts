@@ -1,8 +1,8 @@
 // Reads and controls queues, and lists workers.
-import { status as codes } from '@grpc/grpc-js';
 import { act, type BulkOptions, type BulkResult } from './bulk.js';
 import { CALL, type CallOptions, type Calls } from './calls.js';
 import { needsUpgrade } from './errors.js';
+import { CODES } from './grpc.js';
 import { checkOptions, defined, snakeCase, type Known } from './options.js';
 import { date } from './times.js';
 import { QueueService as service, type Queue as StoredQueue } from './wire/schema.js';
@@ -116,7 +116,7 @@ export class Queue {
 
   #read(countFinished: boolean, options: CallOptions | undefined): Promise<StoredQueue> {
     return this.#calls.ask(service.getQueue, { name: this.name, countFinished }, options).catch((error) => {
-      throw error?.cause?.code === codes.UNIMPLEMENTED ? needsUpgrade('read one queue') : error;
+      throw error?.cause?.code === CODES.UNIMPLEMENTED ? needsUpgrade('read one queue') : error;
     });
   }
 

@@ -10,16 +10,26 @@ export class Submitted<Output = unknown> {
   /** False if the same task had been accepted before, or if another task holds the `unique` key. */
   readonly created: boolean;
   readonly #client: Client;
+  readonly #read: (options?: ResultOptions) => Promise<Output>;
 
-  constructor(client: Client, { id, created }: { id: string; created: boolean }) {
+  constructor(
+    client: Client,
+    { id, created }: { id: string; created: boolean },
+    read = (options?: ResultOptions): Promise<Output> => client.result<Output>(id, options),
+  ) {
     this.#client = client;
+    this.#read = read;
     this.id = id;
     this.created = created;
   }
 
-  /** Waits for the task to finish, and returns its result or throws `TaskFailed`. */
+  /**
+   * Waits for the task to finish, and returns its result or throws `TaskFailed`. If the run that the submit
+   * created has succeeded, the first call may return its result although another process has since run the task
+   * again or deleted it. `Client.result` always reads the latest run.
+   */
   result(options?: ResultOptions): Promise<Output> {
-    return this.#client.result<Output>(this.id, options);
+    return this.#read(options);
   }
 
   /** Waits for a workflow's end and returns the result of its final step. See `Client.lastResult`. */

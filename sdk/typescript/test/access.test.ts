@@ -53,6 +53,18 @@ test('access files open a closed cluster, as far as their roles reach', { timeou
       /rejected this worker: the worker's access token does not allow task type other/,
     );
 
+    // One token's quota covers the streams of many processes: their results need no further call.
+    const clients = Array.from({ length: 40 }, () => new Client({ access: ci }));
+    const handles = await Promise.all(clients.map((it, at) => it.submit(double, at)));
+    await Promise.all(clients.map((it, at) => it.wait(handles[at]!.id)));
+    scheduler.kill('SIGSTOP');
+    const results = await Promise.all(handles.map((it) => it.result({ signal: AbortSignal.timeout(5_000) })));
+    assert.deepEqual(
+      results,
+      [...clients.keys()].map((at) => 2 * at),
+    );
+    scheduler.kill('SIGCONT');
+
     await worker.stop();
     await working;
   } finally {

@@ -23,6 +23,11 @@ class Connection:
         self.server, self.channel = server, channel
         self.opened_at = time.monotonic()
         self.answered_at = float("-inf")
+        self.submits: Any = None
+        """The latest `SubmitStream` on this connection."""
+        self.recent_tasks = 0
+        """How many tasks were submitted since the last pause."""
+        self.submitted_at = float("-inf")
         self._methods: dict[str, Any] = {}
 
     def unary(self, method: str, answer: Any) -> Any:
@@ -92,6 +97,11 @@ class Connections:
                 del self._current[connection.server]
             idle = [it for it, users in self._users.copy().items() if not users]
             return [it for it in idle if self._current.get(it.server) is not it and self._users.pop(it, None) == 0]
+
+    def close_streams(self) -> None:
+        for connection in self._users.copy():
+            if connection.submits is not None:
+                connection.submits.close()
 
     def clear(self) -> list[Connection]:
         """Forgets all connections, and returns them for the caller to close."""

@@ -13,18 +13,23 @@ from __future__ import annotations
 import sys
 import threading
 import time
+import weakref
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
+from functools import partial
 from typing import Any
 
 import grpc
 from google.protobuf.empty_pb2 import Empty
 
+from dtask import greenlets
 from dtask.access import Access
 from dtask.connections import Connection, Connections
 from dtask.errors import DTaskError, FieldError, OutcomeUnknown, Unreachable, refusal
-from dtask.transport import Call, Transport
-from dtask.v1 import refusal_pb2, types_pb2
+from dtask.pushed import Demand, Push
+from dtask.submit_stream import REQUEST_BYTES_MAX, Refused, SubmitStream
+from dtask.transport import BlockingTransport, Call, Transport
+from dtask.v1 import refusal_pb2, task_pb2, types_pb2
 
 # Seconds of silence before a node gets a health check, and again before the other nodes get one.
 PATIENCE = 0.25
@@ -38,6 +43,8 @@ BYTES_PER_SECOND_MIN = 62_500
 PROBE_PERIOD, PROBE_TIMEOUT = 0.5, 4.0
 # A connection that has answered within so many seconds is assumed to work.
 TRUSTED = 1.0
+# A client opens a stream once it has submitted so many tasks without a pause of `TRUSTED` seconds.
+BUSY_TASKS = 20
 POLL = 0.01
 ALIVE = "/grpc.health.v1.Health/Check"
 BACKOFF_MIN, BACKOFF_MAX = 0.05, 1.0
@@ -57,9 +64,17 @@ class Nodes:
         self._patience = patience
         self._current = 0
         self._in_flight: dict[Call, tuple[Connection, Any]] = {}
+        self.demand = Demand()
+        if isinstance(transport, BlockingTransport):
+            # The threads of a stream would outlive a client that is dropped without `close`.
+            weakref.finalize(self, self._connections.close_streams)
 
-    async def call(self, method: str, request: Any, answer: Any, takes: float = 0.0) -> Any:
+    async def call(
+        self, method: str, request: Any, answer: Any, takes: float = 0.0, pushes: dict[int, Push] | None = None
+    ) -> Any:
         """Calls a method until a node answers. `takes`: so many seconds the answer itself may take.
+
+        A submit with `pushes` may be streamed. That dictionary then gets the places for its results, by incarnation.
 
         Whoever repeats a request whose answer was lost says so in its field `retry`.
         """
@@ -72,10 +87,12 @@ class Nodes:
             try:
                 # Watching a call doubles its CPU time, so a busy client of one node goes without.
                 is_trusted = self._has_one_address and not takes and connection.answered_within(TRUSTED)
-                if is_trusted or not _can_start_thread():
+                response = None if pushes is None or tries else await self._streamed(connection, request, until, pushes)
+                if response is None and (is_trusted or not _can_start_thread()):
                     response = await self._transport.call(connection, method, request, answer, _timeout(until))
-                else:
-                    response = await self._watched(connection, method, request, answer, until, scale)
+                elif response is None:
+                    call = self._transport.begin(connection, method, request, answer, _timeout(until))
+                    response = await self._watched(connection, call, request, until, scale)
                 connection.answered_at = time.monotonic()
                 return response
             except grpc.RpcError as error:
@@ -97,8 +114,31 @@ class Nodes:
                 await self._transport.sleep(pause)
                 wait = min(wait * 2, BACKOFF_MAX)
 
-    async def _watched(self, to: Connection, method: str, request: Any, answer: Any, until: float, scale: int) -> Any:
-        call = self._transport.begin(to, method, request, answer, _timeout(until))
+    async def _streamed(self, to: Connection, request: Any, until: float, pushes: dict[int, Push]) -> Any:
+        """Makes the first try of a submit in the connection's stream. Returns None if that has changed nothing."""
+        is_batch = isinstance(request, task_pb2.SubmitTasksRequest)
+        # These tasks take longer to accept, and would hold up the submits behind them.
+        is_slow = any(task.steps or task.after_task for task in (request.tasks if is_batch else [request.task]))
+        if is_slow or len(message := request.SerializeToString()) > REQUEST_BYTES_MAX:
+            return None
+        # A stream needs threads, which a client that submits rarely does better without.
+        earlier = to.recent_tasks if time.monotonic() - to.submitted_at < TRUSTED else 0
+        to.recent_tasks, to.submitted_at = earlier + (len(request.tasks) if is_batch else 1), time.monotonic()
+        if to.recent_tasks < BUSY_TASKS or _is_exiting() or greenlets.is_patched():
+            return None
+        if to.submits is None or to.submits.is_replaceable:
+            to.submits = SubmitStream(self._transport, to, self.demand, partial(_stream_failure, to.server))
+        sent = to.submits.send(message, len(request.tasks) if is_batch else 0, until)
+        if (results := await self._watched(to, sent, request, until, 1)) is None:
+            return None
+        pushes.update(sent.pushes)
+        if is_batch:
+            return task_pb2.SubmitTasksResponse(results=results)
+        if results[0].HasField("error"):
+            raise Refused(_refusal_of(results[0].error))
+        return results[0].accepted
+
+    async def _watched(self, to: Connection, call: Call, request: Any, until: float, scale: int) -> Any:
         self._in_flight[call] = (to, request)
         try:
             patience = PATIENCE
@@ -172,6 +212,8 @@ class Nodes:
 
     async def close(self) -> None:
         for connection in self._connections.clear():
+            if connection.submits is not None:
+                await connection.submits.join()
             await self._transport.close(connection.channel)
 
     async def stream(
@@ -231,6 +273,10 @@ def _can_start_thread() -> bool:
     return True
 
 
+def _is_exiting() -> bool:
+    return sys.is_finalizing() or getattr(threading, "_SHUTTING_DOWN", False)
+
+
 def _timeout(until: float) -> float:
     return max(until - time.monotonic(), 0.001)
 
@@ -239,6 +285,8 @@ def _is_broken(error: Any) -> bool:
     """Whether the connection failed, as opposed to the node refusing the call."""
     if isinstance(error, Silent):
         return True
+    if isinstance(error, Refused):
+        return error.is_broken
     return error.code() in (*_LOST, grpc.StatusCode.DEADLINE_EXCEEDED) and _refusal_in(error) is None
 
 
@@ -253,6 +301,8 @@ def explain(error: Any, server: str) -> DTaskError:
     """What a failed call means. A connection that broke may have carried the request, or not: it is sent again."""
     if isinstance(error, Silent):
         return refusal("OUTCOME_UNKNOWN", f"{server} is not responding", retry_after=0.0)
+    if isinstance(error, Refused):
+        return error.error
     if found := _refusal_in(error):
         return found
     code, detail = error.code(), error.details() or ""
@@ -270,6 +320,10 @@ def explain(error: Any, server: str) -> DTaskError:
     return refusal(code.name, detail)
 
 
+def _stream_failure(server: str, error: Any) -> Refused:
+    return Refused(explain(error, server), is_broken=_refusal_in(error) is None)
+
+
 def _was_sent(detail: str) -> bool:
     """gRPC says so of a connection that never stood; any other may have carried the request."""
     return "failed to connect" not in detail.lower() and "connection refused" not in detail.lower()
@@ -283,8 +337,11 @@ def _refusal_in(error: Any) -> DTaskError | None:
 def _details(status: bytes) -> DTaskError | None:
     for detail in refusal_pb2.Refusal.FromString(status).details:
         if detail.type_url.endswith("/dtask.v1.Error"):
-            error = types_pb2.Error.FromString(detail.value)
-            fields = tuple(FieldError(one.field, one.detail, one.hint) for one in error.errors)
-            after = error.retry_after / 1000 if error.HasField("retry_after") else None
-            return refusal(error.reason, error.detail, fields, after)
+            return _refusal_of(types_pb2.Error.FromString(detail.value))
     return None
+
+
+def _refusal_of(error: types_pb2.Error) -> DTaskError:
+    fields = tuple(FieldError(one.field, one.detail, one.hint) for one in error.errors)
+    after = error.retry_after / 1000 if error.HasField("retry_after") else None
+    return refusal(error.reason, error.detail, fields, after)

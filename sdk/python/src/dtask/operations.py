@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Literal, TypeVar
 
 from google.protobuf.message import Message
 
-from dtask import hooks, interception, relay
+from dtask import hooks, interception, pushed, relay
 from dtask.errors import LEVEL_3_MARK, DTaskError, outdated, refusal
 from dtask.events import Event, watch
 from dtask.model import Progress, Status, Task, status_numbers
@@ -192,13 +192,22 @@ class Operations:
         """
         return watch(self, "" if queue is None else named("queue", nonempty, queue), after)
 
-    async def _call(self, method: str, request: Message, answer: type[M], takes: float = 0.0) -> M:
+    async def _call(
+        self,
+        method: str,
+        request: Message,
+        answer: type[M],
+        takes: float = 0.0,
+        pushes: dict[int, pushed.Push] | None = None,
+    ) -> M:
         if local := self._local or interception.cluster:
             return await local.call(method, request, self._blocking)  # type: ignore[no-any-return]
         if method.startswith("Submit"):
             interception.warn_about_submit(self._nodes._servers)
+        elif method in pushed.RERUNS:
+            pushed.outdate()
         nodes = relay.route(self._nodes, self._blocking)
-        return await nodes.call(_path(method), request, answer, takes)  # type: ignore[no-any-return]
+        return await nodes.call(_path(method), request, answer, takes, pushes)  # type: ignore[no-any-return]
 
     def _stream(
         self, method: str, request: Message, answer: type[M], timeout: float | None = None

@@ -80,7 +80,8 @@ class _Relayed:
         self._helper, self._blocking = helper, blocking
         self._settings = nodes._transport._access, nodes._patience  # type: ignore[attr-defined]
 
-    async def call(self, method: str, request: Any, answer: Any, takes: float = 0.0) -> Any:
+    async def call(self, method: str, request: Any, answer: Any, takes: float = 0.0, pushes: object = None) -> Any:
+        """No results are pushed through the helper."""
         with self._begin(method, request, answer, takes) as connection:
             return answer.FromString(await self._exchange(connection, request))
 

@@ -7,8 +7,11 @@ their end without an event loop.
 from __future__ import annotations
 
 import asyncio
+import queue
+import threading
 import time
-from collections.abc import AsyncGenerator, Coroutine
+from collections.abc import AsyncGenerator, Callable, Coroutine, Iterator
+from contextlib import suppress
 from typing import Any, Protocol, TypeVar
 
 import grpc
@@ -18,6 +21,7 @@ from dtask.access import Access
 from dtask.connections import Connection, serialize
 
 T = TypeVar("T")
+_CALL_END_SECONDS = 0.02
 
 
 class Call(Protocol):
@@ -36,6 +40,17 @@ class Call(Protocol):
     def cancel(self) -> Any: ...
 
 
+class Signal(Protocol):
+    """Wakes one waiter, now or at its next wait."""
+
+    def set(self) -> None: ...
+    async def wait(self, seconds: float) -> None: ...
+
+
+Conversation = tuple[Callable[[], Any], AsyncGenerator[Any, None]]
+"""A function that cancels a call, and the call's responses."""
+
+
 class Transport(Protocol):
     """Carries calls to nodes."""
 
@@ -50,6 +65,14 @@ class Transport(Protocol):
     def stream(
         self, to: Connection, method: str, request: Any, answer: Any, timeout: float | None
     ) -> AsyncGenerator[Any, None]: ...
+    def converse(self, to: Connection, method: str, messages: AsyncGenerator[bytes, None], answer: Any) -> Conversation:
+        """Begins a call that streams in both directions."""
+
+    def spawn(self, work: Coroutine[Any, Any, None]) -> Any:
+        """Runs `work` in the background, and returns its thread or task."""
+
+    async def join(self, spawned: Any, seconds: float) -> None: ...
+    def signal(self) -> Signal: ...
     async def sleep(self, seconds: float) -> None: ...
 
 
@@ -103,8 +126,47 @@ class BlockingTransport:
         finally:
             stream.cancel()
 
+    def converse(self, to: Connection, method: str, messages: AsyncGenerator[bytes, None], answer: Any) -> Conversation:
+        def each() -> Iterator[bytes]:
+            with suppress(StopAsyncIteration):
+                while True:
+                    yield finish(messages.__anext__())
+
+        call = to.channel.stream_stream(method, None, answer.FromString)(each(), metadata=self._access.metadata)
+
+        async def responses() -> AsyncGenerator[Any, None]:
+            for message in call:
+                yield message
+
+        return call.cancel, responses()
+
+    def spawn(self, work: Coroutine[Any, Any, None]) -> Any:
+        thread = threading.Thread(target=finish, args=[work], name="dtask-submits", daemon=True)
+        thread.start()
+        return thread
+
+    async def join(self, spawned: Any, seconds: float) -> None:
+        spawned.join(seconds)
+
+    def signal(self) -> Signal:
+        return _BlockingSignal()
+
     async def sleep(self, seconds: float) -> None:
         time.sleep(seconds)
+
+
+class _BlockingSignal:
+    def __init__(self) -> None:
+        # Unlike `threading.Event`, it can be used in a signal handler.
+        self._tokens: queue.SimpleQueue[None] = queue.SimpleQueue()
+
+    def set(self) -> None:
+        if self._tokens.empty():
+            self._tokens.put(None)
+
+    async def wait(self, seconds: float) -> None:
+        with suppress(queue.Empty):
+            self._tokens.get(timeout=seconds)
 
 
 class _BlockingCall:
@@ -158,8 +220,47 @@ class AsyncTransport:
         finally:
             stream.cancel()
 
+    def converse(self, to: Connection, method: str, messages: AsyncGenerator[bytes, None], answer: Any) -> Conversation:
+        call = to.channel.stream_stream(method, None, answer.FromString)(messages, metadata=self._access.metadata)
+
+        async def responses() -> AsyncGenerator[Any, None]:
+            try:
+                async for message in call:
+                    yield message
+            finally:
+                call.cancel()
+                # gRPC reports the end of the call's operations to this event loop, which may be about to close.
+                await asyncio.sleep(_CALL_END_SECONDS)
+
+        return call.cancel, responses()
+
+    def spawn(self, work: Coroutine[Any, Any, None]) -> Any:
+        return asyncio.ensure_future(work)
+
+    async def join(self, spawned: Any, seconds: float) -> None:
+        await asyncio.wait({spawned}, timeout=seconds)
+
+    def signal(self) -> Signal:
+        return _AsyncSignal()
+
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)
+
+
+class _AsyncSignal:
+    def __init__(self) -> None:
+        self._event = asyncio.Event()
+
+    def set(self) -> None:
+        self._event.set()
+
+    async def wait(self, seconds: float) -> None:
+        timer = asyncio.get_running_loop().call_later(seconds, self.set)
+        try:
+            await self._event.wait()
+        finally:
+            timer.cancel()
+        self._event.clear()
 
 
 class _AsyncCall:

@@ -21,6 +21,7 @@ from dtask.middleware import Middleware
 from dtask.model import Progress, Run, Status, Step, Task, status_numbers
 from dtask.operations import Operations
 from dtask.option_values import choice, flag, named
+from dtask.pushed import Push
 from dtask.spec import Call, Options, R, ScheduleOptions
 from dtask.times import Duration, seconds
 from dtask.v1 import task_pb2 as w
@@ -48,9 +49,14 @@ class Submitted(Generic[R]):
             words = copy.copy(words)
             words._local = interception.cluster
         self._words, self._call = words, call
+        self._push: Push | None = None
 
     def result(self, timeout: Duration | None = None) -> R:
-        """Blocks until the task has ended. TaskFailed when it did not succeed, TimeoutError when the time is up."""
+        """Blocks until the task has ended. TaskFailed when it did not succeed, TimeoutError when the time is up.
+
+        If the run that the submit created has succeeded, the first call may return its result although another process
+        has since run the task again or deleted it. `client.result(job.id)` always reads the latest run.
+        """
         return self._words.block(self._words.result(self, timeout))
 
     def progress(self) -> Progress | None:
@@ -95,8 +101,16 @@ class Words(Operations):
         return await submitting.one(self, task, {"id": id, "at": at, "delay": delay, **options})
 
     async def _send(self, task: Call[R], request: w.SubmitTaskRequest) -> Submitted[R]:
-        answer = await self._call("SubmitTask", request, w.SubmitTaskResponse)
-        return Submitted(self, answer.id, answer.created, task)
+        pushes: dict[int, Push] = {}
+        # Only `SubmitTask` takes a delay.
+        streamed = None if request.HasField("delay") else pushes
+        answer = await self._call("SubmitTask", request, w.SubmitTaskResponse, 0.0, streamed)
+        return self._handle(task, answer, pushes)
+
+    def _handle(self, task: Call[R], accepted: w.SubmitTaskResponse, pushes: dict[int, Push]) -> Submitted[R]:
+        submitted = Submitted(self, accepted.id, accepted.created, task)
+        submitted._push = pushes.pop(accepted.incarnation, None)
+        return submitted
 
     async def submit_many(self, tasks: Iterable[Call[R]]) -> builtins.list[Submitted[R]]:
         """Submits many tasks to run now, thousands a call. Raises the first refusal; tasks before it are accepted."""
@@ -109,13 +123,14 @@ class Words(Operations):
         self, batch: builtins.list[Call[R]], specs: builtins.list[t.TaskSpec]
     ) -> builtins.list[Submitted[R]]:
         request = w.SubmitTasksRequest(tasks=specs, request_id=str(uuid.uuid4()))
-        answer = await self._call("SubmitTasks", request, w.SubmitTasksResponse)
+        pushes: dict[int, Push] = {}
+        answer = await self._call("SubmitTasks", request, w.SubmitTasksResponse, 0.0, pushes)
         submitted: builtins.list[Submitted[R]] = []
         for task, result in zip(batch, answer.results):
             if result.HasField("error"):
                 wrong = tuple(FieldError(it.field, it.detail, it.hint) for it in result.error.errors)
                 raise refusal(result.error.reason, result.error.detail, wrong)
-            submitted.append(Submitted(self, result.accepted.id, result.accepted.created, task))
+            submitted.append(self._handle(task, result.accepted, pushes))
         return submitted
 
     async def schedule(
@@ -140,6 +155,16 @@ class Words(Operations):
 
     async def result(self, task: Submitted[R] | str, timeout: Duration | None = None) -> R:
         """Waits until a task has finished and returns its result. Given an id, it returns plain JSON values."""
+        if isinstance(task, Submitted) and task._words is self:
+            self._nodes.demand.on_read()
+            push, task._push = task._push, None
+            if push is not None:
+                until = time.monotonic() + (float("inf") if timeout is None else seconds(timeout))
+                with waits.waiting():
+                    output = await push.take(self._nodes._transport.signal(), until)
+                if output is not None:
+                    return task.read(output)
+                timeout = None if timeout is None else max(until - time.monotonic(), 0.0)
         if isinstance(task, str):
             stored = (await self.get(task)).message
             task = Submitted(self, task, False, Call(stored.type, steps=stored.steps))

@@ -25,6 +25,7 @@ import type { StartedAttempt__Output } from './generated/dtask/v1/StartedAttempt
 import type { Step__Output } from './generated/dtask/v1/Step.js';
 import type { StepState__Output } from './generated/dtask/v1/StepState.js';
 import type { StopReason__Output } from './generated/dtask/v1/StopReason.js';
+import type { SubmitResult__Output } from './generated/dtask/v1/SubmitResult.js';
 import type { Task__Output } from './generated/dtask/v1/Task.js';
 import type { TaskSpec__Output } from './generated/dtask/v1/TaskSpec.js';
 import type { TaskStatus__Output } from './generated/dtask/v1/TaskStatus.js';
@@ -90,6 +91,7 @@ export type StartedAttempt = Plain<StartedAttempt__Output>;
 export type Step = Plain<Step__Output>;
 export type StepState = Plain<StepState__Output>;
 export type StopReason = Plain<StopReason__Output>;
+export type SubmitResult = Plain<SubmitResult__Output>;
 export type Task = Plain<Task__Output>;
 export type TaskSpec = Plain<TaskSpec__Output>;
 export type TaskStatus = Plain<TaskStatus__Output>;

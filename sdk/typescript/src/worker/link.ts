@@ -1,10 +1,10 @@
 // The way to the leader: which node is asked, when again, and which heartbeats are answered.
 //
 // Knows nothing of attempts.
-import type { ClientDuplexStream, ServiceError } from '@grpc/grpc-js';
 import type { Cluster } from '../access.js';
 import { ConnectTimeout, Connection } from '../connection.js';
 import { refusalOf } from '../errors.js';
+import type { Call } from '../grpc.js';
 import { sleep } from '../timers.js';
 import type { Draft } from '../wire/message.js';
 import { WorkerService, type LeaderToWorker, type WorkerHello, type WorkerToLeader } from '../wire/schema.js';
@@ -45,7 +45,7 @@ export class Link {
   /** Why no leader is found, for people. */
   trouble = '';
   #session = 0;
-  #stream: ClientDuplexStream<Buffer, LeaderToWorker> | undefined;
+  #stream: Call | undefined;
   #unanswered: { seq: number; sent: number; mark: Mark }[] = [];
   #uplink = new Uplink();
   #connectWait = timings.CONNECT_WAIT;
@@ -129,20 +129,16 @@ export class Link {
       if (error instanceof ConnectTimeout) this.#connectWait = connectWait(this.#connectWait);
       return { why: (error as Error).message };
     }
-    const stream = connection.converse(WorkerService.session);
+    let stream: Call | undefined;
     let timer: NodeJS.Timeout | undefined;
     try {
       return await new Promise<Parting>((resolve) => {
         this.#part = resolve;
         if (this.#isClosed) resolve({ why: 'closed' });
-        stream.on('error', (error: ServiceError) =>
-          resolve({ why: refusalOf(error)?.message ?? error.details }),
-        );
-        stream.on('end', () => resolve({ why: 'the connection was closed' }));
+        if (!connection.isUsable) return resolve({ why: 'the connection was closed' });
         const sent = now();
-        stream.write(WorkerService.session.ask.encode({ hello: this.speaker.hello() }));
         timer = setTimeout(() => resolve({ why: 'the node did not respond in time' }), timings.WELCOME_WAIT);
-        stream.on('data', (frame: LeaderToWorker) => {
+        const hear = (frame: LeaderToWorker): void => {
           if (frame.welcome && !this.isJoined) {
             clearTimeout(timer);
             [this.#stream, this.#session, this.answered] = [stream, frame.welcome.session, sent];
@@ -159,14 +155,22 @@ export class Link {
           } else {
             this.#hear(frame);
           }
+        };
+        stream = connection.start(WorkerService.session.path, {
+          message: (bytes) => hear(WorkerService.session.answer.decode(bytes)),
+          ended: (error) =>
+            resolve({
+              why: error ? (refusalOf(error)?.message ?? error.details) : 'the connection was closed',
+            }),
         });
+        stream.write(WorkerService.session.ask.encode({ hello: this.speaker.hello() }));
       });
     } finally {
       clearTimeout(timer);
       this.#part = undefined;
       [this.#stream, this.#session, this.#unanswered] = [undefined, 0, []];
       this.#uplink = new Uplink();
-      stream.cancel();
+      stream?.cancel();
       connection.close();
       this.speaker.parted();
     }
