@@ -136,7 +136,7 @@ def test_cursor_request_names_the_queue_and_times_out_without_a_leader(monkeypat
 def old_client(monkeypatch: pytest.MonkeyPatch) -> Iterator[dtask.Client]:
     """A client whose node answers as version 0.2.0 does."""
 
-    async def call(_: Nodes, method: str, request: Any, answer: Any, takes: float) -> Any:
+    async def call(_: Nodes, method: str, request: Any, answer: Any, takes: float, pushes: Any) -> Any:
         if method.endswith("GetQueue"):
             raise refusal("UNIMPLEMENTED", "")
         if method.endswith(("SubmitTask", "UpdateTask")) and LEVEL_3_MARK in request.task.notify:
