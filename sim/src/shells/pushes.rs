@@ -14,7 +14,7 @@ use dtask_proto::v1;
 use dtask_proto::v1::task_service_client::TaskServiceClient;
 use futures_util::stream;
 use tokio::sync::mpsc;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, timeout};
 
 use super::clock::at;
 use super::cluster::{self, SimCluster};
@@ -39,7 +39,7 @@ struct PushClient {
 }
 
 /// Runs the client until the faults end.
-pub async fn client(cluster: Arc<SimCluster>, checker: SharedReplyChecker) {
+pub(super) async fn client(cluster: Arc<SimCluster>, checker: SharedReplyChecker) {
     let rng = Rng::new(cluster.draw.seed).fork("pushes");
     let mut client = PushClient { cluster, checker, rng, tasks: Vec::new() };
     while !client.should_stop() {
@@ -73,7 +73,8 @@ impl PushClient {
                 v1::SubmitWithResultsRequest { tasks, push_results: true, ..Default::default() };
             requests.send(batch).ok()?;
             let until = Instant::now() + Duration::from_millis(self.rng.below(2_000));
-            while let Ok(response) = timeout_at(until, responses.message()).await {
+            let left = || until.saturating_duration_since(Instant::now());
+            while let Ok(response) = timeout(left(), responses.message()).await {
                 let response = response.ok()??;
                 if let Some(batch) = response.batch {
                     let accepted = batch.results.iter().filter_map(|it| it.accepted.as_ref());
