@@ -149,6 +149,26 @@ def test_exactly_the_submits_that_may_have_been_accepted_are_marked_as_resends(f
     assert {it.task.id: it.retry for it in node.requests} == {"first": marks[0], "second": marks[1]}
 
 
+@pytest.mark.parametrize("reason", ["NO_LEADER", "QUEUE_FULL"])
+def test_outcome_stays_unknown_if_every_resend_is_refused(reason):
+    def answer(request, context):
+        error = types_pb2.Error(reason=reason if request.retry else "OUTCOME_UNKNOWN", retry_after=1)
+        refused(error, grpc.StatusCode.UNAVAILABLE)(request, context)
+
+    node = Node(answer)
+    with dtask.Client(node.address, patience=2) as client, pytest.raises(dtask.OutcomeUnknown):
+        client.submit(dtask.call("mail"))
+    node.stop()
+
+
+@pytest.mark.parametrize("middleware", [[], [lambda _, call_next: call_next()]])
+def test_repeat_of_a_generated_id_counts_as_created(middleware):
+    node = Node(lambda request, _: w.SubmitTaskResponse(id=request.task.id, created=False))
+    with dtask.Client(node.address, middleware=middleware) as client:
+        assert [client.submit(dtask.call("mail"), id=id).created for id in (None, "own")] == [True, False]
+    node.stop()
+
+
 def test_older_node_gets_unmarked_unary_submits():
     node = Node(accepted)
 

@@ -128,6 +128,8 @@ export class Client {
       if (error) throw error;
       // With the delay itself, the cluster recognizes a repeat although its start time is later.
       const accepted = await this.#calls.submit(task, optional(millis, delay ?? undefined), { signal });
+      // The cluster reports a resend as a repeat, but only this call can have used the id.
+      accepted.created ||= accepted.id === generatedId;
       return this.#handle<Json<Output>>(accepted, type);
     });
   }

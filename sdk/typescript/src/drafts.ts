@@ -108,7 +108,9 @@ export async function sendBatch(
   let answered = 0;
   return specs.map((_, at) => {
     if (errors[at]) return errors[at];
-    const { accepted, error } = results[answered++] ?? {};
+    const { accepted, error } = results[answered] ?? {};
+    // The cluster reports a resend as a repeat, but only this call can have used such an id.
+    if (accepted?.id === `${requestId}:${answered++}`) accepted.created = true;
     return accepted ?? errorOf(error ?? { reason: 'INTERNAL', detail: '', errors: [] });
   });
 }

@@ -65,7 +65,10 @@ test('a node that freezes in the midst costs less than a second, and nothing is 
   // Questions arrive, answers do not.
   for (const [near, far] of sockets) far.unpipe(near).pause();
   let id = '';
-  const submit = asked.submit('nothing', null, { tags: { sent: 'twice' } }).then((it) => (id = it.id));
+  const submit = asked.submit('nothing', null, { tags: { sent: 'twice' } }).then((it) => {
+    assert.equal(it.created, true);
+    id = it.id;
+  });
   assert.ok((await took(submit)) < 1_000);
   const found: string[] = [];
   for await (const task of asked.list({ tags: { sent: 'twice' } })) found.push(task.id);

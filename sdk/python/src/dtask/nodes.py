@@ -10,6 +10,7 @@ A new connection to the same node counts as another node, because an outage can 
 
 from __future__ import annotations
 
+import re
 import sys
 import threading
 import time
@@ -50,6 +51,7 @@ ALIVE = "/grpc.health.v1.Health/Check"
 BACKOFF_MIN, BACKOFF_MAX = 0.05, 1.0
 # A secured node closes a connection without TLS with INADEQUATE_SECURITY. gRPC reports that code only in its text.
 _TLS_REQUIRED = "GOAWAY received; Error code: 12;"
+_READS = re.compile(r"/(Get|List|Wait|Check)\w*$")
 _LOST = (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.CANCELLED)
 
 
@@ -79,7 +81,7 @@ class Nodes:
         Whoever repeats a request whose answer was lost says so in its field `retry`.
         """
         until, wait, tries = time.monotonic() + self._patience + takes, BACKOFF_MIN, 0
-        scale = 1
+        scale, may_be_applied = 1, False
         while True:
             index = self._current % len(self._servers)
             server, successor = self._servers[index], index + 1
@@ -101,7 +103,9 @@ class Nodes:
                 failed, refused = _is_broken(error), explain(error, server)
                 if refused.reason == "OUTCOME_UNKNOWN" and hasattr(request, "retry"):
                     request.retry = True
-                if not _may_repeat(refused):
+                may_be_applied |= refused.reason == "OUTCOME_UNKNOWN" and not _READS.search(method)
+                # A busy node can refuse a resend without having looked for the original.
+                if not (_may_repeat(refused) or (may_be_applied and refused.reason == "QUEUE_FULL")):
                     raise refused from None
             finally:
                 await self._release(connection, failed)
@@ -109,6 +113,8 @@ class Nodes:
             self._current = successor
             pause = max(refused.retry_after or 0, wait) if tries % len(self._servers) == 0 else 0
             if time.monotonic() + pause >= until:
+                if may_be_applied and refused.reason != "OUTCOME_UNKNOWN":
+                    refused = refusal("OUTCOME_UNKNOWN", f"a response was lost, and no resend succeeded: {refused.detail}")
                 raise refused from None
             if pause:
                 await self._transport.sleep(pause)

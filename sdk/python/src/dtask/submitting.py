@@ -25,7 +25,7 @@ _STARTS = ("at", "delay")
 class Submission:
     """A task that is about to be submitted. Submit middleware can change its options, tags and trace context."""
 
-    __slots__ = ("_call", "_id", "_start", "options", "tags", "traceparent", "tracestate")
+    __slots__ = ("_call", "_id", "_is_id_generated", "_start", "options", "tags", "traceparent", "tracestate")
 
     def __init__(self, call: Call[Any], given: Mapping[str, Any]) -> None:
         self._call = call
@@ -35,7 +35,9 @@ class Submission:
             for name, value in call.merged(given).items()
         }
         """The other options by name, such as `priority` or `delay`. Options that nobody set are absent."""
-        self._id: str = pop_id(self.options) or str(uuid.uuid4())
+        given_id = pop_id(self.options)
+        self._id: str = given_id or str(uuid.uuid4())
+        self._is_id_generated = not given_id
         check_start(self.options)
         self._start = next((name for name in _STARTS if self.options.get(name) is not None), "")
         self.tags: dict[str, str] = fields({"tags": self.options.pop("tags", None)}).get("tags", {})
@@ -110,6 +112,8 @@ async def _through_middleware(
 
     async def action() -> list[Submitted[R]]:
         accepted[:] = await send()
+        for submission, job in zip(submissions, accepted, strict=False):
+            job.created |= submission._is_id_generated and job.id == submission.id
         return list(accepted)
 
     if not words._blocking:
@@ -152,10 +156,14 @@ def build_spec(call: Call[Any], given: dict[str, Any]) -> t.TaskSpec:
 async def _send(words: Words, call: Call[R], given: dict[str, Any]) -> Submitted[R]:
     delay = given.get("delay")
     request = w.SubmitTaskRequest(task=build_spec(call, given))
-    if not request.task.id:
+    is_id_generated = not request.task.id
+    if is_id_generated:
         # An id makes a resend harmless. A `request_id` would too, but it costs the cluster a second commit.
         request.task.id = str(uuid.uuid4())
     if delay is not None:
         # With it, the cluster recognizes a repeat although `at` is later each time.
         request.delay = max(milliseconds(delay), 0)
-    return await words._send(call, request)
+    job = await words._send(call, request)
+    # The cluster reports a resend as a repeat, but only this call can have used the id.
+    job.created |= is_id_generated and job.id == request.task.id
+    return job

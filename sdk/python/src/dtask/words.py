@@ -130,6 +130,8 @@ class Words(Operations):
             if result.HasField("error"):
                 wrong = tuple(FieldError(it.field, it.detail, it.hint) for it in result.error.errors)
                 raise refusal(result.error.reason, result.error.detail, wrong)
+            # The cluster reports a resend as a repeat, but only this call can have used such an id.
+            result.accepted.created |= result.accepted.id == f"{request.request_id}:{len(submitted)}"
             submitted.append(self._handle(task, result.accepted, pushes))
         return submitted
 
