@@ -1,7 +1,8 @@
 //! The history reader for both databases. Any node can use it, and it runs on its own threads.
 
+mod backend;
+
 use std::fmt;
-use std::future::Future;
 use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
@@ -17,8 +18,9 @@ use futures_util::future::{BoxFuture, OptionFuture};
 use tokio::runtime::Runtime;
 use tokio::sync::oneshot;
 
+pub(super) use backend::{QueryResult, QueryResults, ReadBackend, RowSet};
+
 use super::rows::Columns;
-use super::spans::FilterStrategy;
 use super::sql::Sql;
 use super::stats::MINUTES;
 use super::tables::{ATTEMPTS, WAITS};
@@ -33,36 +35,6 @@ const COVERS_POLL: Duration = Duration::from_millis(10);
 /// The longest interval for polling the cursor. The backoff keeps waiting readers from loading a
 /// database that is behind.
 const COVERS_POLL_MAX: Duration = Duration::from_millis(100);
-
-pub(super) type RowSet = Vec<Box<dyn Columns + Send>>;
-pub(super) type QueryResult = sqlx::Result<RowSet>;
-pub(super) type QueryResults = sqlx::Result<Vec<RowSet>>;
-
-/// The database-specific part of a [`HistoryReader`].
-pub trait ReadBackend: fmt::Debug + Clone + Send + Sync + 'static {
-    const FILTER_STRATEGY: FilterStrategy;
-    /// How long a query waits at its gate. While the database is unavailable, each query ahead of it
-    /// can take seconds.
-    const GATE_WAIT_MAX: Duration = Duration::from_secs(3);
-
-    fn query(&self, statement: Sql) -> impl Future<Output = QueryResult> + Send;
-
-    fn query_each(&self, queries: Vec<Sql>) -> impl Future<Output = QueryResults> + Send {
-        async move {
-            let mut tables = Vec::with_capacity(queries.len());
-            for query in queries {
-                tables.push(self.query(query).await?);
-            }
-            Ok(tables)
-        }
-    }
-
-    /// The number of the last stored change.
-    fn through(&self) -> impl Future<Output = sqlx::Result<i64>> + Send;
-
-    /// Formats an error for users, without secrets.
-    fn describe_error(&self, error: &sqlx::Error) -> String;
-}
 
 /// Runs and decodes the API's queries on one history database.
 pub struct HistoryReader<S> {
