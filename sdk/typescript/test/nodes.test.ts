@@ -37,6 +37,11 @@ async function took(work: Promise<unknown>): Promise<number> {
   return performance.now() - begun;
 }
 
+test('a new cluster has the newest feature level as soon as it has started', async () => {
+  const { level } = (await (await fetch(`${scheduler.page}/v1/cluster`)).json()) as { level: number };
+  assert.equal(level, 3);
+});
+
 test('every node takes a submit, whoever leads', async () => {
   for (const server of scheduler.servers) {
     assert.equal((await client(server).submit('nothing', null)).created, true);

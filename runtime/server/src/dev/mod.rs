@@ -12,8 +12,10 @@ use std::io::Write as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use dtask_client::ClientConfig;
 use dtask_core::id::NodeId;
 use dtask_core::limits;
+use dtask_core::member::FeatureLevels;
 use dtask_core::time::Timestamp;
 use dtask_worker;
 use dtask_worker::{Handlers, WorkConfig};
@@ -26,6 +28,7 @@ use crate::serve::config::{HistoryChoice, Listen, ServeConfig, connection_limit}
 use crate::serve::manual_clock::ManualClock;
 use crate::serve::node;
 use crate::serve::node::RunningNode;
+use crate::serve::probe::probe;
 
 #[derive(Clone, Debug)]
 pub struct DevConfig {
@@ -85,9 +88,14 @@ pub async fn run(config: DevConfig, shutdown: impl Future<Output = ()>) -> Resul
     let servers: Vec<String> = nodes.iter().map(|node| node.grpc.to_string()).collect();
     let (stop, stopping) = watch::channel(false);
     let mut workers = start_workers(&config, &servers, &stopping);
-    print_addresses(&config, &nodes);
+    let addresses = addresses(&config, &nodes);
     let ended = {
         let life = async {
+            // Programs start to submit as soon as they have read the addresses.
+            if new {
+                wait_for_newest_level(&servers).await;
+            }
+            print_line(&addresses);
             match &clock {
                 Some(clock) => {
                     clock::wait_for_workers(&servers[0], config.workers).await;
@@ -113,6 +121,23 @@ pub async fn run(config: DevConfig, shutdown: impl Future<Output = ()>) -> Resul
     match ended {
         None => Ok(()),
         Some(at) => Err(ServeError::Halted(format!("node {} stopped unexpectedly", at + 1))),
+    }
+}
+
+/// Waits until a new cluster on this machine has risen to the newest feature level. It accepts
+/// requests slightly earlier, and then refuses those that use a newer feature.
+pub async fn wait_for_newest_level(servers: &[String]) {
+    let has_risen = async || {
+        let answers = probe(&ClientConfig::default(), servers).await;
+        answers.iter().any(|(_, cluster)| cluster.level == FeatureLevels::SUPPORTED.max)
+    };
+    let risen = async {
+        while !has_risen().await {
+            tokio::time::sleep(welcome::RETRY).await;
+        }
+    };
+    if tokio::time::timeout(welcome::TIMEOUT, risen).await.is_err() {
+        tracing::warn!("the cluster has not reached the newest feature level yet");
     }
 }
 
@@ -245,20 +270,21 @@ async fn stop_nodes(nodes: Vec<RunningNode>) -> Result<(), ServeError> {
     Ok(())
 }
 
-fn print_addresses(config: &DevConfig, nodes: &[RunningNode]) {
+fn addresses(config: &DevConfig, nodes: &[RunningNode]) -> String {
+    let mut lines = Vec::new();
     let count =
         |number: u32, word: &str| format!("{number} {word}{}", if number == 1 { "" } else { "s" });
     if let Some(node) = nodes.first() {
-        print_line(&format!("Web UI: http://{}", node.http));
+        lines.push(format!("Web UI: http://{}", node.http));
     }
-    print_line(&format!(
+    lines.push(format!(
         "DTask is running {} and {}, with data in {}",
         count(config.nodes, "scheduler node"),
         count(config.workers, "worker"),
         config.dir.display()
     ));
     for node in nodes {
-        print_line(&format!("  node {}  HTTP http://{}  gRPC {}", node.id, node.http, node.grpc));
+        lines.push(format!("  node {}  HTTP http://{}  gRPC {}", node.id, node.http, node.grpc));
     }
     for (word, requested, got) in [
         ("HTTP", &config.http, nodes.first().map(|node| node.http)),
@@ -266,13 +292,14 @@ fn print_addresses(config: &DevConfig, nodes: &[RunningNode]) {
     ] {
         let Some(got) = got.map(|address| address.to_string()) else { continue };
         if requested.movable && requested.address != got {
-            print_line(&format!(
+            lines.push(format!(
                 "  {} is in use, so {word} is listening on {got}",
                 requested.address
             ));
         }
     }
-    print_line(&format!("  history  {}", config.dir.join("history.db").display()));
+    lines.push(format!("  history  {}", config.dir.join("history.db").display()));
+    lines.join("\n")
 }
 
 /// Example commands that work as printed.

@@ -29,7 +29,7 @@ mod monitor;
 #[cfg(not(madsim))]
 pub mod node;
 #[cfg(not(madsim))]
-mod probe;
+pub(crate) mod probe;
 #[cfg(not(madsim))]
 mod replace;
 #[cfg(not(madsim))]

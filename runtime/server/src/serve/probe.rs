@@ -12,7 +12,7 @@ use tokio::time::timeout;
 pub(super) const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The cluster status of each node that responds in time.
-pub(super) async fn probe(
+pub(crate) async fn probe(
     client: &ClientConfig,
     addresses: &[String],
 ) -> Vec<(String, v1::Cluster)> {
