@@ -60,6 +60,11 @@ impl<'db> RowBinder<'db> {
     }
 }
 
+/// Many columns are empty, and `memcmp` is slow for the dangling pointer of an empty value.
+fn is_same(held: &[u8], value: &[u8]) -> bool {
+    if value.is_empty() { held.is_empty() } else { held == value }
+}
+
 impl BindRow<'_> for RowBinder<'_> {
     fn unique_text(&mut self, value: &str) -> &mut Self {
         *self.next() = BoundValue::Unknown;
@@ -68,7 +73,7 @@ impl BindRow<'_> for RowBinder<'_> {
 
     fn text(&mut self, value: &str) -> &mut Self {
         match self.next() {
-            BoundValue::Text(held) if held == value => return self,
+            BoundValue::Text(held) if is_same(held.as_bytes(), value.as_bytes()) => return self,
             BoundValue::Text(held) if value.len() <= CACHED_BYTES_MAX => {
                 held.clear();
                 held.push_str(value);
@@ -89,7 +94,7 @@ impl BindRow<'_> for RowBinder<'_> {
 
     fn bytes(&mut self, value: &[u8]) -> &mut Self {
         match self.next() {
-            BoundValue::Bytes(held) if held == value => return self,
+            BoundValue::Bytes(held) if is_same(held, value) => return self,
             BoundValue::Bytes(held) if value.len() <= CACHED_BYTES_MAX => {
                 held.clear();
                 held.extend_from_slice(value);
