@@ -33,7 +33,7 @@ jobs:
   linux:
     needs: version
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: 150
     container:
       # The binary needs at most the glibc of the system that builds it.
       image: rust:1.95-bookworm
@@ -43,6 +43,7 @@ jobs:
         with:
           persist-credentials: false
       - uses: ./.github/actions/debian
+      - run: rustup component add llvm-tools
       - run: cargo xtask package --check-full
       - uses: actions/upload-artifact@v4
         with:
@@ -53,12 +54,12 @@ jobs:
   macos:
     needs: version
     runs-on: macos-15
-    timeout-minutes: 60
+    timeout-minutes: 120
     steps:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
-      - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
+      - run: rustup toolchain install 1.95 --profile minimal -c llvm-tools && rustup default 1.95
       - run: cargo xtask package tarball
       - uses: actions/upload-artifact@v4
         with:

@@ -9,6 +9,7 @@ mod deb;
 mod elf;
 mod image;
 mod licenses;
+mod optimized;
 mod sdk;
 mod tarball;
 mod tree;
@@ -21,7 +22,7 @@ use std::sync::OnceLock;
 
 use anyhow::{Context as _, Result, bail, ensure};
 
-use crate::command::{cargo, check, command};
+use crate::command::{check, command};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 const SUMMARY: &str = "Distributed task queue and cron scheduler";
@@ -70,10 +71,7 @@ impl Job {
         if let Some(binary) = self.binary.get() {
             return Ok(binary.clone());
         }
-        let mut build = cargo(&["build", "--release", "--locked", "--package=dtask-bin"]);
-        build.arg("--bin=dtask");
-        check(build)?;
-        let binary = verified(&target_directory().join("release/dtask"))?;
+        let binary = verified(&optimized::build(&self.work)?)?;
         Ok(self.binary.get_or_init(|| binary).clone())
     }
 
@@ -142,7 +140,9 @@ pub(crate) fn stage() -> Result<()> {
 /// Builds the image, and rehearses the Compose file and the Kubernetes manifests with it.
 pub(crate) fn rehearse() -> Result<()> {
     crate::packages::all()?;
-    let job = Job::new(&target_directory().join("dist-test"), None)?;
+    crate::stages::build()?;
+    let binary = target_directory().join("release/dtask");
+    let job = Job::new(&target_directory().join("dist-test"), binary.to_str())?;
     job.build(&["image"])?;
     check(command("tests/rehearsal/run", &[&image::archive(&job)?.to_string_lossy()]))
 }
