@@ -20,8 +20,8 @@ const CLIENT_API: [&str; 5] = ["types", "task", "admin", "cluster", "overview"];
 
 /// Integer fields that are timestamps, besides those whose names end in `_at`.
 static TIMESTAMPS: LazyLock<Vec<&str>> = LazyLock::new(|| {
-    let others =
-        "failing_since since until scheduled_for created_after created_before from to as_of";
+    let others = "failing_since since until scheduled_for created_after created_before from to \
+                  as_of finished_after finished_before";
     others.split(' ').chain(task_fields::of_kind(&["time"])).collect()
 });
 

@@ -324,6 +324,10 @@ fn responses_match_their_golden_files() {
     let tasks = ListTasksResponse { tasks: vec![task()], ..ListTasksResponse::default() };
     golden("ListTasksResponse", &tasks);
     golden(
+        "StatusCount",
+        &StatusCount { status: TaskStatus::Failed.into(), count: 7, exact: true },
+    );
+    golden(
         "WaitTaskResponse",
         &WaitTaskResponse { done: true, task: Some(task()), execution: None },
     );

@@ -9,6 +9,7 @@ import {
   failureRate,
   meanDuration,
   meanWait,
+  waitPercentile,
   resolution,
   total,
 } from './series.js';
@@ -26,7 +27,7 @@ import { filter, span } from './time.js';
  */
 
 export const FAILED = 'failed,timed_out,lost';
-/** The overview lists this many of the busiest queues. */
+/** The overview lists this many queues. */
 const QUEUES_MAX = 8;
 /** More bars than this would be too thin to see in a sparkline. */
 const TREND_BUCKETS_MAX = 25;
@@ -36,6 +37,9 @@ const SIZE_NAMES = { [MINUTE]: 'minute', [HOUR]: 'hour', [DAY]: 'day' };
 /** @param {Scope} scope @param {number} now */
 const rangeOf = ({ from, to }, now) =>
   resolution(filter(from || '-24h', now) ?? now, filter(to ?? null, now) ?? now, now);
+
+/** @param {number | null} ms */
+const durationText = (ms) => (ms === null ? '–' : DURATION.format(ms));
 
 /** @param {number} step */
 const stepText = (step) => (step === HOUR ? '1h' : `${step / MINUTE}m`);
@@ -112,7 +116,9 @@ const OUTCOMES = [
 /** @type {Series} */
 const SKIPPED = { name: 'Skipped runs', tone: 'skipped', value: (bucket) => bucket.skipped };
 /** @type {Series} */
-const WAIT = { name: 'Mean wait', tone: 'mean', value: meanWait };
+const P50 = { name: 'p50', tone: 'mean', value: (bucket) => waitPercentile(bucket, 50) };
+/** @type {Series} */
+const P99 = { name: 'p99', tone: 'longest', value: (bucket) => waitPercentile(bucket, 99) };
 /** @type {Series} */
 const FAILURES = { name: 'Failed, timed out or lost', tone: 'failed', value: failureRate };
 
@@ -155,8 +161,9 @@ export function queueCharts(data, scope, at) {
       title: 'Wait time',
       axis: 'from due time to first attempt',
       unit: DURATION,
-      series: [WAIT],
-      detail: (bucket) => count(bucket.firstAttempts, 'first attempt'),
+      series: [P50, P99],
+      detail: (bucket) =>
+        `${count(bucket.firstAttempts, 'first attempt')}, mean ${durationText(meanWait(bucket))}`,
     },
     {
       ...common,
@@ -184,20 +191,21 @@ export function queueCharts(data, scope, at) {
   </div>`;
 }
 
-/** The throughput, mean wait and failure rate of a whole range, as text. @param {Bucket[]} buckets @param {number} now */
+/** The throughput, waits and failure rate of a whole range, as text. @param {Bucket[]} buckets @param {number} now */
 export function figures(buckets, now) {
   const sums = total(buckets, now);
-  const [wait, failures] = [meanWait(sums), failureRate(sums)];
+  const failures = failureRate(sums);
   return {
     sums,
     throughput: sums.elapsed ? rate(attempts(sums), sums.elapsed) : '–',
-    wait: wait === null ? '–' : DURATION.format(wait),
+    wait: sums.waits.length ? [50, 99].map((it) => durationText(waitPercentile(sums, it))).join(' / ') : '–',
+    meanWait: durationText(meanWait(sums)),
     failures: failures === null ? '–' : PERCENT.format(failures),
   };
 }
 
 /** The headings of the cells that `trendCells` returns. */
-export const TREND_HEADINGS = ['Throughput', 'Mean wait', 'Failure rate'].map(
+export const TREND_HEADINGS = ['Throughput', 'Wait p50 / p99', 'Failure rate'].map(
   (name) => html`<th scope="col" class="trend">${name}</th>`,
 );
 
@@ -213,22 +221,26 @@ export function trendCells(data, queue) {
     </td>`;
   return [
     cell(throughput, { axis: 'Throughput', kind: 'bars', unit: COUNT, series: OUTCOMES }),
-    cell(wait, { axis: 'Mean wait', kind: 'lines', unit: DURATION, series: [WAIT] }),
+    cell(wait, { axis: 'Wait p50 / p99', kind: 'lines', unit: DURATION, series: [P50] }),
     cell(failures, { axis: 'Failure rate', kind: 'lines', unit: PERCENT, series: [FAILURES] }),
   ];
 }
 
-/** The overview's table of the busiest queues. The scope must be `byQueue`. @param {At} at @param {Scope} scope */
-export function busiestQueues(at, scope) {
+/**
+ * The overview's table of queues, those with the most failures first. The scope must be `byQueue`.
+ * @param {At} at @param {Scope} scope @param {string} range  its name, such as "last 1 h"
+ */
+export function busiestQueues(at, scope, range) {
   const data = historyOf(at, scope);
   if (!data) return nothing;
   const rows = data.queues
-    .map((name) => ({ name, finished: attempts(total(data.of(name), data.now)) }))
-    .sort((a, b) => b.finished - a.finished);
-  const more = rows.length > QUEUES_MAX ? `, the ${QUEUES_MAX} busiest of ${number(rows.length)}` : '';
+    .map((name) => ({ name, sums: total(data.of(name), data.now) }))
+    .sort((a, b) => b.sums.failed - a.sums.failed || attempts(b.sums) - attempts(a.sums));
+  const more = rows.length > QUEUES_MAX ? `, ${QUEUES_MAX} of ${number(rows.length)}` : '';
   return html`<section class="busiest">
     <h2>
-      <a href="/queues${query({ from: scope.from })}">Queues</a> <span class="muted">last 24 h${more}</span>
+      <a href="/queues${query({ from: scope.from })}">Queues</a>
+      <span class="muted">${range}, most failures first${more}</span>
     </h2>
     ${
       rows.length

@@ -12,6 +12,7 @@ import { count, part } from './text.js';
  * @property {string[]} [ids]  the first of those that it concerns
  * @property {{label: string, act: Act}} [wider]  a checkbox that replaces it with an act on more tasks
  * @property {boolean} [note]  it takes a reason, for people
+ * @property {number} [total]  the number of tasks of a bulk action
  * @property {boolean} [atOnce]  it can be taken back by a click, so nobody is asked
  * @property {boolean} [grave]
  * @property {string} [then]  where to go afterwards
@@ -199,6 +200,7 @@ export function many(verb, chosen, seen, command) {
     grave: verb === 'cancel' || verb === 'delete',
     note: verb === 'pause',
     ids: seen.first,
+    total: seen.count,
     wish,
     command,
     done(answer) {

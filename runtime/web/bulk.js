@@ -2,10 +2,11 @@
 // those are touched, whatever came or changed meanwhile.
 import { html, nothing } from './vendor/lit-html/lit-html.js';
 import { firstIds, INCOMPLETE, MANY, many } from './acts.js';
-import { Problem, send } from './api.js';
-import { isOn, options, SWITCHES } from './command.js';
+import { now, Problem, send } from './api.js';
+import { isOn, options, SEARCH, SWITCHES } from './command.js';
 import { say } from './say.js';
 import { count, plain } from './text.js';
+import { filter as timeOf } from './time.js';
 
 /** @typedef {import('./app.js').At} At */
 /** @typedef {keyof typeof MANY} Verb */
@@ -23,7 +24,15 @@ const FILTERS = [
   'recurring',
   'failing',
   'one_off',
+  ...SEARCH,
 ];
+
+/** A JSON body has numbers, and no relative times. The node reports an invalid value. @param {string} name @param {string} text */
+function scalarOf(name, text) {
+  if (name === 'exit_code' && /^\d+$/.test(text)) return Number(text);
+  const time = /_(after|before)$/.test(name) && text.startsWith('-') && timeOf(text, now());
+  return time ? new Date(time).toISOString() : text;
+}
 
 /** The address's filters as a body. @param {URLSearchParams} query */
 function filterOf(query) {
@@ -35,9 +44,9 @@ function filterOf(query) {
       ? isOn(query, name)
       : name === 'status'
         ? query.getAll(name).flatMap((list) => list.split(','))
-        : name === 'tag'
+        : name === 'tag' || name === 'payload_field'
           ? query.getAll(name)
-          : value;
+          : scalarOf(name, value);
   }
   // An older node ignores `recurring: false`, but refuses `one_off`.
   if (filter.recurring === false && !filter.failing) filter.one_off = true;
@@ -53,8 +62,27 @@ export function act(at, verb, ids) {
   const all =
     !ids.length &&
     filter.one_off &&
-    Object.entries(filter).every(([name, value]) => name === 'one_off' || !value);
+    Object.entries(filter).every(([name, value]) => name === 'one_off' || value === false || value === '');
   return confirm(at, verb, all ? { ...chosen, all } : chosen, ['task', verb, ...words, '--yes']);
+}
+
+/**
+ * Retries the failed tasks that match these filters or, if there are none, the failing schedules.
+ * @param {At} at @param {URLSearchParams} query
+ */
+export function retryMatching(at, query) {
+  /** @param {URLSearchParams} filters @param {() => Promise<void>} [otherwise] */
+  const retry = (filters, otherwise) =>
+    confirm(
+      at,
+      'retry',
+      { filter: filterOf(filters) },
+      ['task', 'retry', ...options(filters, FILTERS), '--yes'],
+      otherwise,
+    );
+  const schedules = new URLSearchParams([...query, ['failing', 'true']]);
+  for (const name of ['status', 'finished_after', 'finished_before']) schedules.delete(name);
+  return retry(query, () => retry(schedules));
 }
 
 /** Cancels the one-off tasks that wait in a queue. @param {At} at @param {string} queue */
@@ -66,8 +94,10 @@ export function purge(at, queue) {
 /**
  * Counts the tasks, asks, and does it. Schedules among one-off tasks are left out unless you include them.
  * @param {At} at @param {Verb} verb @param {any} chosen @param {string[]} command
+ * @param {() => Promise<void>} [otherwise]  runs instead if no task matches
+ * @returns {Promise<void>}
  */
-async function confirm(at, verb, chosen, command) {
+async function confirm(at, verb, chosen, command, otherwise) {
   const preview = (/** @type {any} */ body) =>
     send(
       { method: 'POST', path: `/v1/tasks/${verb}`, body: { ...body, dry_run: true } },
@@ -75,6 +105,7 @@ async function confirm(at, verb, chosen, command) {
     );
   try {
     const seen = await preview(chosen);
+    if (otherwise && !seen.count && !seen.capped && !seen.partial) return otherwise();
     if (!seen.count && !seen.capped)
       return seen.partial ? say(INCOMPLETE, 10_000) : say('This action does not apply to any of these tasks');
     let offer = many(verb, chosen, seen, command);

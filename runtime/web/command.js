@@ -10,6 +10,17 @@ export function command(page, at) {
 
 export const SWITCHES = ['recurring', 'failing', 'one_off'];
 
+/** Filters that the node checks task by task. */
+export const SEARCH = [
+  'error',
+  'error_group',
+  'exit_code',
+  'worker',
+  'finished_after',
+  'finished_before',
+  'payload_field',
+];
+
 /** Whether the API reads a switch of the address as set. @param {URLSearchParams} query @param {string} name */
 export const isOn = (query, name) => ['', 'true', '1'].includes(query.getAll(name).at(-1) ?? 'false');
 

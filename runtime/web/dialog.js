@@ -5,9 +5,12 @@ import { Problem, send } from './api.js';
 import { copy, curl, dtask } from './copy.js';
 import { refusal } from './parts.js';
 import { say } from './say.js';
-import { count, plain } from './text.js';
+import { count, number, plain } from './text.js';
 
 /** @typedef {import('./acts.js').Act} Act */
+
+/** The tasks of one request of a bulk action. Progress is shown after each. */
+const PAGE_SIZE = 1000;
 
 /** Names a request: whoever sends it twice has it done once. */
 const fresh = () =>
@@ -31,10 +34,11 @@ export async function perform(act, cluster) {
  * Sends it. Work on many tasks answers after some seconds, and says where to go on: under the same key, so
  * that whoever begins once more after a problem does nothing twice.
  * @param {Act} act @param {import('./api.js').Wish} wish @param {string} key
+ * @param {(done: number) => boolean} [progress]  returns false to stop
  */
-async function done(act, wish, key) {
+async function done(act, wish, key, progress = () => true) {
   let answer = await send(wish, key);
-  while (answer?.next_page_token) {
+  while (answer?.next_page_token && progress(answer.done)) {
     const body = { ...wish.body, page_token: answer.next_page_token };
     const rest = await send({ ...wish, body }, key).catch((problem) => {
       throw Object.assign(problem, {
@@ -60,18 +64,34 @@ function ask(act, cluster, first) {
   const key = fresh();
   let busy = false;
   let note = '';
+  let rate = 0;
+  let changed = 0;
   let problem = first;
   /** @type {any} */
   let result = null;
-  const wish = () => (act.note && note ? { ...act.wish, body: { ...act.wish.body, note } } : act.wish);
-  const command = () => [...act.command, ...(act.note && note ? ['--note', note] : [])];
+  const extras = () => ({ ...(act.note && note && { note }), ...(rate && { rate }) });
+  /** @param {object} fields */
+  const withFields = (fields) =>
+    Object.keys(fields).length ? { ...act.wish, body: { ...act.wish.body, ...fields } } : act.wish;
+  const wish = () => withFields(extras());
+  const command = () => [
+    ...act.command,
+    ...Object.entries(extras()).flatMap(([name, value]) => [`--${name}`, String(value)]),
+  ];
+  /** Closing the dialog stops a bulk action after its current request. @param {number} done */
+  const progress = (done) => {
+    changed = done;
+    draw();
+    return dialog.open;
+  };
   const go = async (/** @type {Event} */ event) => {
     event.preventDefault();
     if (busy) return;
     busy = true;
     draw();
     try {
-      result = await done(act, wish(), key);
+      const paging = act.total && { page_size: Math.min(PAGE_SIZE, 2 * rate || PAGE_SIZE) };
+      result = await done(act, withFields({ ...extras(), ...paging }), key, progress);
       dialog.close();
     } catch (error) {
       if (!(error instanceof Problem)) throw error;
@@ -122,6 +142,24 @@ function ask(act, cluster, first) {
               /></label>`
             : nothing
         }
+        ${
+          (act.total ?? 0) > 1 && !act.wish.body.ids
+            ? html`<label
+                >Tasks per second (optional)
+                <input
+                  name="rate"
+                  type="number"
+                  min="1"
+                  max="1000000"
+                  ?disabled=${busy}
+                  @input=${(/** @type {any} */ event) => {
+                    rate = Number(event.target.value);
+                    draw();
+                  }}
+              /></label>`
+            : nothing
+        }
+        ${busy && act.total ? html`<p role="status">${number(changed)} of ${count(act.total, 'task')} done</p>` : nothing}
         ${problem ? refusal(problem) : nothing}
         <div class="buttons">
           <button type="submit" class=${act.grave ? 'grave' : 'main'} aria-disabled=${busy}>

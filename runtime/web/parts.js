@@ -55,7 +55,7 @@ export const refusal = (problem) =>
 
 /**
  * Links of which one is where we are.
- * @param {[string, string][]} links @param {string} here @param {string} label
+ * @param {[string, unknown][]} links @param {string} here @param {string} label
  */
 export const tabs = (links, here, label) =>
   html`<nav class="tabs" aria-label=${label}>

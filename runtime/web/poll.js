@@ -7,6 +7,8 @@ const EVERY = 5000;
 const QUIET = 30_000;
 const LEFT_AFTER = 10 * 60_000;
 const SHARE = 20;
+/** Calls that can read many rows. Each keeps to the share by itself, so that the rest of its page stays live. */
+const EXPENSIVE = ['errors', 'counts'];
 /** A slow answer beside the page's own does not keep that one back for longer. */
 const TOGETHER = 300;
 
@@ -35,6 +37,10 @@ export class Poll {
     this.answers = { got: {}, wrong: {} };
     this.abort = new AbortController();
     this.paused = false;
+    /** When each expensive call may be repeated. @type {Map<string, number>} */
+    this.due = new Map();
+    /** The longest expensive call of the current refresh, in milliseconds. */
+    this.longest = 0;
     /** @type {ReturnType<typeof setTimeout> | undefined} */
     this.timer = undefined;
     this.seen = () => document.visibilityState === 'visible' && this.ask();
@@ -47,10 +53,12 @@ export class Poll {
     this.abort.abort();
     const abort = (this.abort = new AbortController());
     const began = performance.now();
+    this.longest = 0;
+    if (fresh) this.due.clear();
     await this.round(fresh, abort.signal, new Set());
     if (abort.signal.aborted) return;
     this.hear(this.answers, true);
-    const took = performance.now() - began;
+    const took = performance.now() - began - this.longest;
     const left = Date.now() - touched > LEFT_AFTER;
     const pause = left ? QUIET : (this.every(this.answers.got) ?? EVERY);
     if (!this.paused) this.timer = setTimeout(() => this.tick(), Math.max(pause, SHARE * took));
@@ -67,7 +75,9 @@ export class Poll {
       for (const [name, path] of calls) {
         if (!path && this.answers.wrong[name]?.status === 0) delete this.answers.wrong[name];
       }
-      const wanted = calls.filter(([name, path]) => path && !asked.has(`${name} ${path}`));
+      const isDue = (/** @type {string} */ call) =>
+        !asked.has(call) && (this.due.get(call) ?? 0) <= performance.now();
+      const wanted = calls.filter(([name, path]) => path && isDue(`${name} ${path}`));
       if (!wanted.length) break;
       /** A slow answer does not keep back the next questions either. @type {Promise<void> | undefined} */
       let beside;
@@ -76,7 +86,12 @@ export class Poll {
       await Promise.all(
         wanted.map(async ([name, path]) => {
           asked.add(`${name} ${path}`);
+          const sent = performance.now();
           await this.one(name, String(path), { fresh, signal });
+          if (!EXPENSIVE.includes(name) || signal.aborted) return;
+          const took = performance.now() - sent;
+          this.longest = Math.max(this.longest, took);
+          this.due.set(`${name} ${path}`, sent + SHARE * took);
         }),
       );
       clearTimeout(soon);

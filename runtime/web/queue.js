@@ -2,35 +2,12 @@
 import { html, nothing } from './vendor/lit-html/lit-html.js';
 import { restOfQueue } from './acts.js';
 import { editLimits } from './limits.js';
-import { tabs } from './parts.js';
-import { count, number, plain, query } from './text.js';
+import { count, number, plain } from './text.js';
 import { span } from './time.js';
 
 /** @typedef {import('./app.js').At} At */
 /** @typedef {import('./schema.js').Queue} Queue */
 /** @typedef {import('./schema.js').Worker} Worker */
-
-const RANGES = [
-  ['-1h', '1 h'],
-  ['-6h', '6 h'],
-  ['-24h', '24 h'],
-  ['-7d', '7 d'],
-  ['-30d', '30 d'],
-];
-
-/** The start of the time range in the URL. @param {At} at */
-export const rangeStart = (at) => RANGES.find(([from]) => from === at.query.get('from'))?.[0] ?? '-24h';
-
-/** Such as "last 24 h". @param {At} at */
-export const rangeName = (at) => `last ${RANGES.find(([from]) => from === rangeStart(at))?.[1]}`;
-
-/** @param {At} at */
-export const rangeTabs = (at) =>
-  tabs(
-    RANGES.map(([from, name]) => [at.path + query({ from }), name]),
-    at.path + query({ from: rangeStart(at) }),
-    'Time range',
-  );
 
 /** Any node can answer `main`. Only the leader knows the workers, so they are separate requests. */
 export const QUEUE_CALLS = {

@@ -14,6 +14,7 @@ import { duration } from './time.js';
  * @property {number} skipped  runs without an attempt
  * @property {number} firstAttempts
  * @property {number} waited  total wait of the first attempts
+ * @property {number[]} waits  the histogram of those waits, as in `Stats.wait_counts`
  * @property {number} ran
  * @property {number} longest
  *
@@ -57,9 +58,13 @@ const zero = () => ({
   skipped: 0,
   firstAttempts: 0,
   waited: 0,
+  waits: [],
   ran: 0,
   longest: 0,
 });
+
+/** Adds two histograms. @param {number[]} a @param {number[]} b */
+const merge = (a, b) => Array.from(a.length > b.length ? a : b, (_, i) => (a[i] ?? 0) + (b[i] ?? 0));
 
 /** @param {Sums} sums @param {Stats} row */
 function add(sums, row) {
@@ -68,6 +73,7 @@ function add(sums, row) {
   else sums.stopped += row.count;
   sums.firstAttempts += row.first_attempts;
   sums.waited += 1000 * (row.wait_mean_s ?? 0) * row.first_attempts;
+  sums.waits = merge(sums.waits, row.wait_counts ?? []);
   sums.ran += 1000 * row.run_s;
   sums.longest = Math.max(sums.longest, 1000 * row.run_s_max);
 }
@@ -124,7 +130,8 @@ export function total(buckets, now) {
   const sums = { ...zero(), elapsed: 0 };
   for (const bucket of buckets.filter(({ state }) => state !== 'unknown')) {
     for (const name of /** @type {(keyof Sums)[]} */ (Object.keys(zero())))
-      sums[name] = name === 'longest' ? Math.max(sums[name], bucket[name]) : sums[name] + bucket[name];
+      if (name === 'waits') sums.waits = merge(sums.waits, bucket.waits);
+      else sums[name] = name === 'longest' ? Math.max(sums[name], bucket[name]) : sums[name] + bucket[name];
     sums.elapsed += Math.min(bucket.to, now) - bucket.from;
   }
   return sums;
@@ -150,6 +157,12 @@ export const failureRate = ({ failed, succeeded }) =>
 
 /** The mean time from when a run was due until its first attempt. @param {Sums} sums */
 export const meanWait = ({ waited, firstAttempts }) => (firstAttempts ? waited / firstAttempts : null);
+
+/** A percentile of those waits, or null if none is known. @param {Sums} sums @param {number} percent */
+export function waitPercentile({ waits }, percent) {
+  let left = Math.ceil((waits.reduce((sum, count) => sum + count, 0) * percent) / 100);
+  return left ? Math.round(2 ** ((waits.findIndex((count) => (left -= count) <= 0) - 0.5) / 4)) : null;
+}
 
 /** @param {Sums} sums */
 export const meanDuration = (sums) => (attempts(sums) ? sums.ran / attempts(sums) : null);

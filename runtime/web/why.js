@@ -13,21 +13,38 @@ export function whyCall(at, run) {
   return `/v1/tasks/${part(at.params.id)}/why${query(time ? { at: time } : { run })}`;
 }
 
-/** The class that gives a span its color. @param {RunSpan} it */
-const color = ({ code }) => (/^(running|unknown|no_leader|paused)/.exec(code) ?? ['waiting'])[0];
+/** The class of each kind of cause. @type {[RegExp, string][]} */
+const COLORS = [
+  [/^running$/, 'running'],
+  [/^unknown$/, 'unknown'],
+  [/^paused/, 'paused'],
+  [/^no_(leader|worker)/, 'unserved'],
+  [/^no_free_slot$|_limit$/, 'limited'],
+  [/^(dependency|previous_run)$/, 'dependent'],
+];
+
+/**
+ * The class that gives a span its color. An attempt has failed if a retry follows it or the run ends with it.
+ * @param {RunSpan} it @param {RunSpan | undefined} next @param {string | null | undefined} status  of the run
+ */
+function color({ code }, next, status) {
+  if (code === 'running' && (next ? next.code === 'backoff' : status === 'failed')) return 'failure';
+  return COLORS.find(([codes]) => codes.test(code))?.[1] ?? 'waiting';
+}
 
 /** @param {RunSpan} it */
 const length = (it) => Date.parse(it.to) - Date.parse(it.from);
 
-/** @param {RunSpan[]} spans @param {At} at */
-function timeline(spans, at) {
+/** @param {RunSpan[]} spans @param {string | null | undefined} status @param {At} at */
+function timeline(spans, status, at) {
+  const classOf = (/** @type {RunSpan} */ it) => color(it, spans[spans.indexOf(it) + 1], status);
   const origin = Date.parse(spans[0].from);
   const whole = Math.max(1, Date.parse(spans[spans.length - 1].to) - origin);
   const date = (/** @type {RunSpan} */ it) => day(it.from, at.zone, at.now, true);
   const dated = spans.some((it) => date(it) !== date(spans[0]));
   /** A very short span is drawn a few pixels wide. @param {RunSpan} it */
   const rect = (it) =>
-    svg`<rect class=${color(it)} x="${(99.5 * (Date.parse(it.from) - origin)) / whole}%" width="${0.5 + (99.5 * length(it)) / whole}%" height="100%" data-says="${it.code}: ${span(length(it))}"/>`;
+    svg`<rect class=${classOf(it)} x="${(99.5 * (Date.parse(it.from) - origin)) / whole}%" width="${0.5 + (99.5 * length(it)) / whole}%" height="100%" data-says="${it.code}: ${span(length(it))}"/>`;
   /** @param {RunSpan} it */
   const item = (it) =>
     html`<li>
@@ -35,7 +52,7 @@ function timeline(spans, at) {
         >${dated ? date(it) : nothing} ${clock(it.from, at.zone, true)} ${letters(it.from, at.zone)}</time
       >
       <span class="right">${span(length(it))}</span>
-      <code class=${color(it)}>${it.code}</code>
+      <code class=${classOf(it)}>${it.code}</code>
       <p><bdi>${plain(it.message)}</bdi> ${it.tasks.map((id) => html` · ${taskLink({ id })}`)}</p>
     </li>`;
   return html`<svg aria-hidden="true">${spans.map(rect)}</svg>
@@ -68,6 +85,6 @@ export function why(at) {
       <bdi>${plain(answer?.summary)}</bdi>
       ${answer?.partial ? html`<span class="muted">(The history of this run may be incomplete.)</span>` : nothing}
     </p>
-    ${answer?.spans.length ? timeline(answer.spans, at) : nothing}
+    ${answer?.spans.length ? timeline(answer.spans, answer.run?.status, at) : nothing}
   </section>`;
 }

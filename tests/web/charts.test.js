@@ -10,8 +10,17 @@ const { formOf, limitChange } = await import('../../runtime/web/limits.js');
 const { listensTo, workersOf } = await import('../../runtime/web/queue.js');
 const { colorScale, COUNT, DAY, DURATION, HOUR, MINUTE, PERCENT, rate, timeTicks } =
   await import('../../runtime/web/scales.js');
-const { attempts, bucketing, coarsen, failureRate, meanDuration, meanWait, resolution, total } =
-  await import('../../runtime/web/series.js');
+const {
+  attempts,
+  bucketing,
+  coarsen,
+  failureRate,
+  meanDuration,
+  meanWait,
+  resolution,
+  total,
+  waitPercentile,
+} = await import('../../runtime/web/series.js');
 
 const time = (/** @type {string} */ text) => Date.parse(`2026-${text}Z`);
 const labels = (/** @type {{label: string}[]} */ ticks) => ticks.map(({ label }) => label).join(' | ');
@@ -246,4 +255,16 @@ test('only the leader decides which workers match a queue', () => {
   assert.deepEqual(workersOf({ got, wrong: {} }, 'fax'), { matched: true, names: [], total: 0 });
   assert.deepEqual(workersOf({ got, wrong: {} }, 'idle'), { matched: false, names: ['a'], total: 1 });
   assert.equal(workersOf({ got, wrong: { leader: { status: 503 } } }, 'fax'), undefined);
+});
+
+test('percentiles of waits come from the sum of the histograms', () => {
+  const bins = (/** @type {number} */ bin, /** @type {number} */ count) => [...Array(bin).fill(0), count];
+  const rows = [
+    row('03-17T11:00', 'succeeded', 98, { wait_counts: bins(16, 98) }),
+    row('03-17T11:01', 'failed', 2, { wait_counts: bins(40, 2) }),
+  ];
+  const buckets = bucketsOf('03-17T11:00', '03-17T11:03', { rows });
+  const sums = total(buckets, time('03-17T11:03'));
+  assert.deepEqual([waitPercentile(sums, 50), waitPercentile(sums, 99)], [15, 939]);
+  assert.equal(waitPercentile(buckets[2], 50), null);
 });

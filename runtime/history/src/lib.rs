@@ -6,6 +6,8 @@
 //! the decoding in `rows`. A madsim build has only the traits.
 
 #[cfg(not(madsim))]
+mod access_path;
+#[cfg(not(madsim))]
 mod attempt_details;
 #[cfg(not(madsim))]
 mod changes;
@@ -17,6 +19,8 @@ mod conditions;
 mod default_sweep;
 #[cfg(not(madsim))]
 mod keywords;
+#[cfg(not(madsim))]
+mod lookups;
 #[cfg(not(madsim))]
 mod losses;
 #[cfg(not(madsim))]

@@ -35,6 +35,7 @@ const POSTGRES_FILES: &[MigrationFile] = files!("postgres":
     "0014_smaller_indexes"
     "0015_waits"
     "0016_attempt_details"
+    "0017_wait_counts"
 );
 
 const SQLITE_FILES: &[MigrationFile] = files!("sqlite":
@@ -58,6 +59,7 @@ const SQLITE_FILES: &[MigrationFile] = files!("sqlite":
     "0018_minutes"
     "0019_waits"
     "0020_attempt_details"
+    "0021_wait_counts"
 );
 
 pub static POSTGRES: LazyLock<Migrator> = LazyLock::new(|| migrator(POSTGRES_FILES));

@@ -3,7 +3,7 @@
 use super::keywords::{STATUSES, word};
 use super::queries::{of_queue, union};
 use super::sql::{Sql, SqlValue, signed};
-use super::stats::{HOURS, MINUTES};
+use super::stats::{HOURS, MINUTES, WAIT_COUNTS};
 use super::tables::{AUDIT, RUNS};
 use crate::read::{AuditQuery, BadRunQuery, RunPosition, StatsQuery};
 
@@ -80,26 +80,10 @@ pub(super) fn audit_page(query: &AuditQuery, is_migrated: bool) -> Sql {
     sql
 }
 
-/// The summaries of the given tasks. The list must not be empty.
-pub(super) fn labels(task_ids: &[Box<str>]) -> Sql {
-    let mut sql = Sql::new("SELECT id, incarnation, name, type, queue FROM tasks WHERE id IN (");
-    for (number, task_id) in task_ids.iter().enumerate() {
-        sql.push(if number == 0 { "" } else { ", " }).text(task_id.clone());
-    }
-    sql.push(")");
-    sql
-}
-
 /// Statistics by hour or by minute. Sums are cast, since PostgreSQL's are wider than their columns.
 /// `is_migrated` says whether the database counts first attempts.
 pub(super) fn hours(query: &StatsQuery, is_migrated: bool) -> Sql {
-    let mut by = String::from("at");
-    for (column, _) in
-        [("status", query.by_status), ("queue", query.by_queue)].iter().filter(|it| it.1)
-    {
-        by.push_str(", ");
-        by.push_str(column);
-    }
+    let by = grouping(query);
     let mut sql = Sql::new(format!("SELECT {by}"));
     for column in ["count", "wait", "run"] {
         sql.push(format_args!(", CAST(sum({column}) AS bigint) AS {column}"));
@@ -109,11 +93,35 @@ pub(super) fn hours(query: &StatsQuery, is_migrated: bool) -> Sql {
         sql.push(format_args!(", CAST(sum({value}) AS bigint) AS {column}"));
     }
     let table = if query.by_minute { MINUTES.name } else { HOURS.name };
-    sql.push(format_args!(", max(run_max) AS run_max FROM {table} WHERE at >= "));
-    sql.bind(SqlValue::Time(query.from)).push(" AND at < ").bind(SqlValue::Time(query.to));
+    sql.push(format_args!(", max(run_max) AS run_max FROM {table} WHERE "));
+    in_range(&mut sql, query, &by);
+    sql
+}
+
+/// The bins of the histogram of waits, grouped as in [`hours`].
+pub(super) fn wait_counts(query: &StatsQuery) -> Sql {
+    let (by, table) = (grouping(query) + ", bin", if query.by_minute { MINUTES } else { HOURS });
+    let mut sql = Sql::new(format!(
+        "SELECT {by}, CAST(sum(count) AS bigint) AS count FROM {WAIT_COUNTS} WHERE minutes = {} AND ",
+        table.minutes()
+    ));
+    in_range(&mut sql, query, &by);
+    sql
+}
+
+fn grouping(query: &StatsQuery) -> String {
+    let columns = [("at", true), ("status", query.by_status), ("queue", query.by_queue)];
+    Vec::from_iter(columns.into_iter().filter(|it| it.1).map(|it| it.0)).join(", ")
+}
+
+/// Appends a query's conditions, grouping and limit.
+fn in_range(sql: &mut Sql, query: &StatsQuery, by: &str) {
+    sql.push("at >= ")
+        .bind(SqlValue::Time(query.from))
+        .push(" AND at < ")
+        .bind(SqlValue::Time(query.to));
     if let Some(queue) = &query.queue {
-        of_queue(&mut sql, queue);
+        of_queue(sql, queue);
     }
     sql.push(format_args!(" GROUP BY {by} ORDER BY {by} LIMIT {}", query.limit));
-    sql
 }

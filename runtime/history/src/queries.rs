@@ -4,15 +4,17 @@
 //! filter with several values becomes a UNION with one arm per value. Each arm reads its index in
 //! page order and stops at the limit, which neither `IN` nor `OR` would do.
 
+use dtask_core::api::TaskFilter;
 use dtask_core::id::{RunNumber, Token};
 use dtask_core::limits::TAGS_MAX;
 use dtask_core::namespace;
 use dtask_core::state::view::TaskStatus;
 use dtask_core::time::Timestamp;
 
+use super::access_path::{AccessPath, PageOrder};
 use super::keywords::{OUTCOMES, STATUSES, word};
 use super::rejected::{IS_REJECTED_ROW, IS_RESTORE};
-use super::spans::{FilterStrategy, SpanFilter, SpanIndex};
+use super::spans::FilterStrategy;
 use super::tables::{ATTEMPTS, RUNS, TASKS};
 use super::{more, spans};
 use crate::read::{COUNT_TIME_MAX, ExecutionQuery, RunQuery, SearchPosition, TaskQuery};
@@ -24,27 +26,6 @@ pub(super) const THROUGH: &str = "SELECT through FROM dtask_cursor WHERE one = 1
 /// Reads the owning cluster and the database's epoch.
 pub(super) fn claim() -> Sql {
     Sql::new("SELECT cluster_id, epoch FROM dtask_cursor WHERE one = 1")
-}
-
-/// Returns a row if the table exists. A leader of an older release does not create the newest ones.
-pub(super) fn has_table(name: &'static str, strategy: FilterStrategy) -> Sql {
-    Sql::new(match strategy {
-        FilterStrategy::Indexes => format!("SELECT 1 WHERE to_regclass('{name}') IS NOT NULL"),
-        FilterStrategy::Spans => format!("SELECT 1 FROM sqlite_master WHERE name = '{name}'"),
-    })
-}
-
-/// Returns a row if `execution_logs` has the column `details`, which an older leader does not add.
-pub(super) fn has_details(strategy: FilterStrategy) -> Sql {
-    Sql::new(match strategy {
-        FilterStrategy::Indexes => {
-            "SELECT 1 FROM pg_attribute \
-             WHERE attrelid = to_regclass('execution_logs') AND attname = 'details'"
-        }
-        FilterStrategy::Spans => {
-            "SELECT 1 FROM pragma_table_info('execution_logs') WHERE name = 'details'"
-        }
-    })
 }
 
 /// Adds `details` to a list of columns of `execution_logs`, if the database has it. In SQLite it is
@@ -203,27 +184,49 @@ enum NameMatch {
 
 /// A page of tasks, without their payloads.
 pub(super) fn task_page(query: &TaskQuery, strategy: FilterStrategy) -> Sql {
-    let filter = &query.filter;
+    union(&task_order(query), query.limit, &task_arms(&query.filter), |sql, arm| {
+        let (_, direction) = keyset_order(query.newest_first);
+        tasks_of(sql, &TASKS.brief(), query, strategy, *arm).append(
+            sql,
+            direction,
+            &task_order(query),
+        );
+    })
+}
+
+/// The number of matching tasks in each status.
+pub(super) fn task_counts(filter: TaskFilter, strategy: FilterStrategy) -> Sql {
+    let query = TaskQuery { filter, ..TaskQuery::default() };
+    let mut sql = Sql::new("SELECT status, count(*) AS tasks FROM (");
+    for (number, arm) in task_arms(&query.filter).into_iter().enumerate() {
+        sql.push(if number == 0 { "" } else { " UNION ALL " });
+        tasks_of(&mut sql, "status", &query, strategy, arm);
+    }
+    sql.push(") AS matches GROUP BY status");
+    Sql { time_limit: Some(COUNT_TIME_MAX), ..sql }
+}
+
+/// The status and the kind of name that one index range has.
+type TaskArm = (Option<&'static str>, Option<NameMatch>);
+
+fn task_arms(filter: &TaskFilter) -> Vec<TaskArm> {
     let statuses: Vec<_> = filter.statuses.iter().map(|s| word(&STATUSES, s)).collect();
     let names: &[NameMatch] = match filter.name {
         Some(_) => &[NameMatch::ByName, NameMatch::ById],
         None => &[],
     };
-    let arms: Vec<_> = one_or_each(&statuses)
-        .flat_map(|status| one_or_each(names).map(move |name| (status, name)))
-        .collect();
-    union(&task_order(query), query.limit, &arms, |sql, (status, name)| {
-        tasks_of(sql, query, strategy, *status, *name);
-    })
+    let arms = |status| one_or_each(names).map(move |name| (status, name));
+    one_or_each(&statuses).flat_map(arms).collect()
 }
 
+/// Appends a query for the tasks of one arm, without an order.
 fn tasks_of(
     sql: &mut Sql,
+    columns: &str,
     query: &TaskQuery,
     strategy: FilterStrategy,
-    status: Option<&str>,
-    named: Option<NameMatch>,
-) {
+    (status, named): TaskArm,
+) -> PageOrder {
     let filter = &query.filter;
     // No task has more tags, and SQLite joins at most 64 tables.
     let tags: Vec<_> = filter.tags.iter().take(TAGS_MAX).map(spans::tag).collect();
@@ -235,7 +238,7 @@ fn tasks_of(
     let indexed = named.is_some() || owned || is_rare(status);
     let rows = AccessPath::of("tasks", "created_at", strategy, indexed, lists);
     let created_at = rows.column();
-    let (beyond, direction) = keyset_order(query.newest_first);
+    let (beyond, _) = keyset_order(query.newest_first);
     let after = query.after.as_ref().map(|(at, _)| *at);
     let (from, to) = if query.newest_first {
         (filter.created_after, earlier(filter.created_before, after))
@@ -243,7 +246,7 @@ fn tasks_of(
         (later(filter.created_after, after), filter.created_before)
     };
     let micros = |at: Option<Timestamp>| at.map(Timestamp::as_micros);
-    rows.select(sql, &TASKS.brief(), micros(from), micros(to));
+    rows.select(sql, columns, micros(from), micros(to));
     sql.push(" AND NOT deleted");
     if let Some(status) = status {
         of_status(sql, status);
@@ -281,7 +284,7 @@ fn tasks_of(
         sql.push(format_args!(" AND ({created_at}, id) {beyond} (")).bind(SqlValue::Time(*at));
         sql.push(", ").text(id.clone()).push(")");
     }
-    rows.order(sql, direction, &task_order(query));
+    rows.page_order()
 }
 
 /// The number of a queue's tasks in each status. It is one statement, so no task is counted twice.
@@ -391,59 +394,7 @@ fn executions_of(
         sql.push(" AND t.incarnation = execution_logs.incarnation) = ").text(kind.clone());
     }
     let (_, direction) = keyset_order(query.newest_first);
-    rows.order(sql, direction, &format!("id {direction}"));
-}
-
-/// The access path of a page. PostgreSQL has indexes for types, queues and workers. SQLite has
-/// none, and uses spans for those unless another index is more selective.
-struct AccessPath<'q> {
-    table: &'static str,
-    /// The first column of the page's sort order.
-    column: &'static str,
-    spans: Option<SpanFilter<'q>>,
-}
-
-impl<'q> AccessPath<'q> {
-    fn of(
-        table: &'static str,
-        column: &'static str,
-        strategy: FilterStrategy,
-        indexed: bool,
-        lists: impl IntoIterator<Item = (SpanIndex, Option<&'q str>)>,
-    ) -> Self {
-        let spans = match strategy {
-            FilterStrategy::Spans if !indexed => SpanFilter::of(lists),
-            FilterStrategy::Spans | FilterStrategy::Indexes => None,
-        };
-        Self { table, column, spans }
-    }
-
-    /// Appends the query up to its first condition. The bounds select only spans, so the caller
-    /// must still compare each row with them.
-    fn select(&self, sql: &mut Sql, columns: &str, from: Option<i64>, to: Option<i64>) {
-        sql.push(format_args!("SELECT {columns} FROM "));
-        match &self.spans {
-            Some(spans) => spans.of_rows(sql, self.table, self.column, from, to),
-            None => {
-                sql.push(format_args!("{} WHERE TRUE", self.table));
-            }
-        }
-    }
-
-    /// The column for a condition. With spans, a unary `+` keeps SQLite from using its index.
-    fn column(&self) -> String {
-        let sign = if self.spans.is_some() { "+" } else { "" };
-        format!("{sign}{}", self.column)
-    }
-
-    /// Appends the ORDER BY clause. Sorting by span first lets SQLite avoid a full sort.
-    fn order(&self, sql: &mut Sql, direction: &str, order: &str) {
-        sql.push(" ORDER BY ");
-        if self.spans.is_some() {
-            sql.push(format_args!("spans.span {direction}, "));
-        }
-        sql.push(order);
-    }
+    rows.page_order().append(sql, direction, &format!("id {direction}"));
 }
 
 /// The status indexes exclude `succeeded`, and are used only if the query excludes it too.

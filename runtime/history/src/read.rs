@@ -119,6 +119,27 @@ pub struct StatsRow {
     pub first_wait_ms: u64,
 }
 
+/// The first attempts of one hour or minute whose waits are in one bin.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WaitCount {
+    pub at: Timestamp,
+    /// As in [`StatsRow`].
+    pub status: Option<Box<str>>,
+    pub queue: Option<Box<str>>,
+    /// See [`wait_bin`].
+    pub bin: u8,
+    pub count: u64,
+}
+
+/// The bin of a wait: the lowest N for which it is at most 2^(N/4) milliseconds.
+pub const fn wait_bin(wait_ms: u64) -> u8 {
+    let fourth_power = (wait_ms as u128).saturating_pow(4);
+    (u128::BITS - fourth_power.saturating_sub(1).leading_zeros()) as u8
+}
+
+/// The largest payload that [`HistoryRead::small_tasks`] returns, so that a page has at most 16 MB.
+pub const SMALL_PAYLOAD_BYTES: usize = 16 << 10;
+
 /// Selects a page of the table `execution_logs`, ordered by fencing token.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ExecutionQuery {
@@ -331,6 +352,19 @@ pub trait HistoryRead: Send + Sync + 'static {
     fn status_counts(&self, _queue: &str) -> QueryFuture<'_, Vec<(TaskStatus, u64)>> {
         Box::pin(async { Err(HistoryUnavailable("it cannot count tasks".into())) })
     }
+    /// Like [`Self::status_counts`], for the tasks that match a filter with at least one status.
+    fn count_tasks(&self, _filter: TaskFilter) -> QueryFuture<'_, Vec<(TaskStatus, u64)>> {
+        Box::pin(async { Err(HistoryUnavailable("it cannot count tasks".into())) })
+    }
+    /// Some of the tasks with these ids, in any order: those with a small payload whose rows are
+    /// certain to include change `through`. Read the others singly.
+    fn small_tasks(&self, _ids: Vec<Box<str>>, _through: u64) -> QueryFuture<'_, Vec<TaskView>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
+    /// The latest stored attempts of some of these tasks, without results and logs, in any order.
+    fn latest_attempts(&self, _task_ids: Vec<Box<str>>) -> QueryFuture<'_, Vec<AttemptRow>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
     /// A page of tasks, without payloads.
     fn tasks(&self, query: TaskQuery) -> QueryFuture<'_, Vec<TaskView>>;
     /// Searches for tasks whose id or name starts with `prefix`. Results have no payloads and are
@@ -391,6 +425,10 @@ pub trait HistoryRead: Send + Sync + 'static {
         Box::pin(async { Ok(Vec::new()) })
     }
     fn stats(&self, query: StatsQuery) -> QueryFuture<'_, Vec<StatsRow>>;
+    /// The histogram of the waits that [`Self::stats`] sums up. Empty bins are left out.
+    fn wait_counts(&self, _query: StatsQuery) -> QueryFuture<'_, Vec<WaitCount>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
     /// A page of executions, without their results and output.
     fn executions(&self, query: ExecutionQuery) -> QueryFuture<'_, Vec<AttemptRow>>;
     /// The last execution of a page, or `None` if the page has fewer than `query.limit` rows.

@@ -1,14 +1,14 @@
 //! The history reader for both databases. Any node can use it, and it runs on its own threads.
 
 mod backend;
+mod schema;
 
 use std::fmt;
 use std::ops::RangeInclusive;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use dtask_core::api::StoredId;
+use dtask_core::api::{StoredId, TaskFilter};
 use dtask_core::id::{ClusterId, RunNumber, Token};
 use dtask_core::state::AuditAction;
 use dtask_core::state::outbox::{self, AttemptRow, RunRow, WaitRow};
@@ -20,15 +20,15 @@ use tokio::sync::oneshot;
 
 pub(super) use backend::{QueryResult, QueryResults, ReadBackend, RowSet};
 
+use self::schema::KnownSchema;
 use super::rows::Columns;
 use super::sql::Sql;
-use super::stats::MINUTES;
-use super::tables::{ATTEMPTS, WAITS};
-use super::{claim, losses, overviews, queries, rows, stored_ids, timeline, waits};
+use super::tables::ATTEMPTS;
+use super::{claim, lookups, losses, overviews, queries, rows, stored_ids, timeline, waits};
 use crate::read::{
     AuditQuery, AuditRow, BadRunQuery, ChangeEvents, ExecutionQuery, HistoryRead, HistoryTask,
     HistoryUnavailable, QueryFuture, QueryGate, RejectedQuery, RejectedRow, ResentId, RunQuery,
-    SearchPosition, StatsQuery, StatsRow, TaskQuery, TaskSummary, TimeWindow,
+    SearchPosition, StatsQuery, StatsRow, TaskQuery, TaskSummary, TimeWindow, WaitCount,
 };
 
 const COVERS_POLL: Duration = Duration::from_millis(10);
@@ -58,14 +58,7 @@ struct ReaderShared {
     /// Owns the timers and connections, whichever runtime calls the reader. It is shut down in the
     /// background, because a runtime cannot be dropped inside another.
     runtime: Option<Runtime>,
-    /// The table `dtask_rejected` is known to exist.
-    has_rejected: AtomicBool,
-    /// The table `dtask_minutes` is known to exist.
-    has_minutes: AtomicBool,
-    /// The table `dtask_waits` is known to exist.
-    has_waits: AtomicBool,
-    /// The column `execution_logs.details` is known to exist.
-    has_details: AtomicBool,
+    schema: KnownSchema,
 }
 
 impl<S: ReadBackend> HistoryReader<S> {
@@ -80,14 +73,7 @@ impl<S: ReadBackend> HistoryReader<S> {
             let _inside = runtime.enter();
             source()
         };
-        let (has_rejected, has_minutes, has_waits, has_details) = Default::default();
-        let shared = Arc::new(ReaderShared {
-            runtime: Some(runtime),
-            has_rejected,
-            has_minutes,
-            has_waits,
-            has_details,
-        });
+        let shared = Arc::new(ReaderShared { runtime: Some(runtime), schema: Default::default() });
         Ok(Self { source, shared, gate: None })
     }
 
@@ -153,41 +139,6 @@ impl<S: ReadBackend> HistoryReader<S> {
                 .await
                 .map_err(|_| HistoryUnavailable("the history reader has stopped".into()))?
         })
-    }
-
-    /// Whether a table exists, which `known` then remembers. A new table does not exist until a leader
-    /// has migrated the database.
-    async fn has_table(
-        &self,
-        name: &'static str,
-        known: &AtomicBool,
-    ) -> Result<bool, HistoryUnavailable> {
-        self.has_row(|| queries::has_table(name, S::FILTER_STRATEGY), known).await
-    }
-
-    async fn has_details(&self) -> Result<bool, HistoryUnavailable> {
-        self.has_row(|| queries::has_details(S::FILTER_STRATEGY), &self.shared.has_details).await
-    }
-
-    /// Whether a query returns a row. Once it has, `known` answers instead.
-    async fn has_row(
-        &self,
-        query: impl FnOnce() -> Sql,
-        known: &AtomicBool,
-    ) -> Result<bool, HistoryUnavailable> {
-        if !known.load(Ordering::Relaxed) && self.first(query(), |_| Ok(())).await?.is_some() {
-            known.store(true, Ordering::Relaxed);
-        }
-        Ok(known.load(Ordering::Relaxed))
-    }
-
-    async fn has_rejected(&self) -> Result<bool, HistoryUnavailable> {
-        self.has_table("dtask_rejected", &self.shared.has_rejected).await
-    }
-
-    /// Whether the database has `dtask_waits`, and so the columns that the same migration adds.
-    async fn has_waits(&self) -> Result<bool, HistoryUnavailable> {
-        self.has_table(WAITS.name, &self.shared.has_waits).await
     }
 
     fn first<T: Send + 'static>(
@@ -314,6 +265,18 @@ impl<S: ReadBackend> HistoryRead for HistoryReader<S> {
         self.all(queries::status_counts(queue, S::FILTER_STRATEGY), rows::status_count)
     }
 
+    fn count_tasks(&self, filter: TaskFilter) -> QueryFuture<'_, Vec<(TaskStatus, u64)>> {
+        self.all(queries::task_counts(filter, S::FILTER_STRATEGY), rows::status_count)
+    }
+
+    fn small_tasks(&self, ids: Vec<Box<str>>, through: u64) -> QueryFuture<'_, Vec<TaskView>> {
+        self.all(lookups::small_tasks(&ids, through), rows::task)
+    }
+
+    fn latest_attempts(&self, task_ids: Vec<Box<str>>) -> QueryFuture<'_, Vec<AttemptRow>> {
+        self.all(lookups::latest_attempts(&task_ids), rows::attempt_brief)
+    }
+
     fn tasks(&self, query: TaskQuery) -> QueryFuture<'_, Vec<TaskView>> {
         self.all(queries::task_page(&query, S::FILTER_STRATEGY), rows::task_brief)
     }
@@ -355,7 +318,7 @@ impl<S: ReadBackend> HistoryRead for HistoryReader<S> {
         if task_ids.is_empty() {
             return Box::pin(async { Ok(Vec::new()) });
         }
-        self.all(overviews::labels(&task_ids), rows::label)
+        self.all(lookups::labels(&task_ids), rows::label)
     }
 
     fn audit(&self, query: AuditQuery) -> QueryFuture<'_, Vec<AuditRow>> {
@@ -424,7 +387,7 @@ impl<S: ReadBackend> HistoryRead for HistoryReader<S> {
 
     fn stats(&self, query: StatsQuery) -> QueryFuture<'_, Vec<StatsRow>> {
         Box::pin(async move {
-            let is_migrated = self.has_table(MINUTES.name, &self.shared.has_minutes).await?;
+            let is_migrated = self.has_minutes().await?;
             if query.by_minute && !is_migrated {
                 let why =
                     "it has no statistics by minute until an upgraded node has been the leader";
@@ -432,6 +395,15 @@ impl<S: ReadBackend> HistoryRead for HistoryReader<S> {
             }
             self.all(overviews::hours(&query, is_migrated), move |row| rows::hour(row, &query))
                 .await
+        })
+    }
+
+    fn wait_counts(&self, query: StatsQuery) -> QueryFuture<'_, Vec<WaitCount>> {
+        Box::pin(async move {
+            if !self.has_wait_counts().await? {
+                return Ok(Vec::new());
+            }
+            self.all(overviews::wait_counts(&query), move |row| rows::wait_count(row, &query)).await
         })
     }
 

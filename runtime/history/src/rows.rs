@@ -15,7 +15,7 @@ use super::keywords::{CAUSES, KEY_ACTOR, OUTCOMES, STATUSES, WAITS, value};
 use super::more::MoreColumn;
 use super::schedule_fields;
 use crate::read::{
-    AuditRow, ChangeEvents, RejectedRow, RowKind, StatsQuery, StatsRow, TaskSummary,
+    AuditRow, ChangeEvents, RejectedRow, RowKind, StatsQuery, StatsRow, TaskSummary, WaitCount,
 };
 
 /// Typed access to a row's columns, which each database implements. Any column can be NULL here,
@@ -213,6 +213,16 @@ pub(super) fn hour(row: &dyn Columns, query: &StatsQuery) -> Result<StatsRow> {
         run_max_ms: number(row, "run_max")?,
         first_attempts: number(row, "first_attempts")?,
         first_wait_ms: number(row, "first_wait")?,
+    })
+}
+
+pub(super) fn wait_count(row: &dyn Columns, query: &StatsQuery) -> Result<WaitCount> {
+    Ok(WaitCount {
+        at: time(row, "at")?,
+        status: query.by_status.then(|| text(row, "status")).transpose()?,
+        queue: query.by_queue.then(|| text(row, "queue")).transpose()?,
+        bin: number(row, "bin")?,
+        count: number(row, "count")?,
     })
 }
 

@@ -10,7 +10,7 @@ use dtask_core::state::view::TaskStatus;
 use dtask_core::time::Timestamp;
 
 use super::keywords::{OUTCOMES, STATUSES, word};
-use crate::read::MINUTES_KEPT;
+use crate::read::{MINUTES_KEPT, wait_bin};
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct StatsTable {
@@ -21,6 +21,16 @@ pub(super) struct StatsTable {
 
 pub(super) const HOURS: StatsTable = StatsTable { name: "dtask_hours", micros: 3_600_000_000 };
 pub(super) const MINUTES: StatsTable = StatsTable { name: "dtask_minutes", micros: 60_000_000 };
+
+pub(super) const WAIT_COUNTS: &str = "dtask_wait_counts";
+
+/// The statement that adds `rows` to [`WAIT_COUNTS`].
+pub(super) fn upsert_wait_counts(rows: &str) -> String {
+    format!(
+        "INSERT INTO {WAIT_COUNTS} AS old (minutes, at, status, queue, bin, count) {rows} \
+         ON CONFLICT (minutes, at, status, queue, bin) DO UPDATE SET count = old.count + excluded.count"
+    )
+}
 
 const COLUMNS: &str = "at, status, queue, count, wait, run, run_max, first_attempts, first_wait";
 
@@ -35,6 +45,10 @@ impl StatsTable {
             self.name,
             sums.join(", ")
         )
+    }
+
+    pub(super) const fn minutes(self) -> i64 {
+        self.micros / MINUTES.micros
     }
 
     /// The beginning of the bucket that contains `at`.
@@ -83,6 +97,8 @@ const COUNTED_MS_MAX: u128 = 30 * 86_400_000;
 pub(super) struct StatsDelta<'b> {
     pub(super) minutes: BTreeMap<StatsKey<'b>, Sums>,
     pub(super) hours: BTreeMap<StatsKey<'b>, Sums>,
+    /// The counts of [`WAIT_COUNTS`], by the length of the bucket in minutes, its key and the bin.
+    pub(super) waits: BTreeMap<(i64, StatsKey<'b>, i64), i64>,
     /// Minutes before this time have expired.
     pub(super) expired: Timestamp,
 }
@@ -93,6 +109,7 @@ pub(super) fn of(batch: &HistoryBatch) -> Option<StatsDelta<'_>> {
     let millis =
         |from: Timestamp, to: Timestamp| to.since(from).as_millis().min(COUNTED_MS_MAX) as i64;
     let repeated = batch.repeated_runs();
+    let mut bins: BTreeMap<(i64, StatsKey<'_>), i64> = BTreeMap::new();
     // The latest time that is known to have passed. A skipped run can be due in the future.
     let mut newest = Timestamp::default();
     for row in batch.attempts.iter().filter(|row| row.view.outcome.is_some()) {
@@ -107,6 +124,9 @@ pub(super) fn of(batch: &HistoryBatch) -> Option<StatsDelta<'_>> {
             .map_or(0, |end| millis(view.started_at.unwrap_or(view.opened_at), end));
         let sums = Sums { count: 1, first_attempts: is_first.into(), wait, run, run_max: run };
         minutes.entry(key).or_default().add(sums);
+        if is_first {
+            *bins.entry((wait_bin(wait.unsigned_abs()) as i64, key)).or_default() += 1;
+        }
     }
     for row in batch.runs.iter().filter(|row| row.view.status == TaskStatus::Skipped) {
         newest = newest.max(row.view.finished_at.unwrap_or_default());
@@ -123,5 +143,13 @@ pub(super) fn of(batch: &HistoryBatch) -> Option<StatsDelta<'_>> {
     }
     let expired = MINUTES.start(newest).plus_micros(-(MINUTES_KEPT.as_micros() as i64));
     minutes.retain(|key, _| key.at >= expired);
-    Some(StatsDelta { minutes, hours, expired })
+    let mut waits = BTreeMap::new();
+    for ((bin, key), count) in bins {
+        let tables = [HOURS].into_iter().chain((key.at >= expired).then_some(MINUTES));
+        for table in tables {
+            let key = StatsKey { at: table.start(key.at), ..key };
+            *waits.entry((table.minutes(), key, bin)).or_default() += count;
+        }
+    }
+    Some(StatsDelta { minutes, hours, waits, expired })
 }

@@ -1,6 +1,6 @@
 // Failures grouped by what they say: thousands of them are often three errors.
 import { html, nothing } from '../vendor/lit-html/lit-html.js';
-import { act } from '../bulk.js';
+import { retryMatching } from '../bulk.js';
 import { options } from '../command.js';
 import { filterBar, SUGGESTIONS, withQuery, workFields } from '../filters.js';
 import { queueLink } from '../identity.js';
@@ -11,6 +11,7 @@ import { count, line, number, query } from '../text.js';
 
 /** @type {[string, string][]} */
 const RANGES = [
+  ['-15m', '15 min'],
   ['-1h', '1 h'],
   ['-24h', '24 h'],
   ['-7d', '7 d'],
@@ -23,6 +24,20 @@ const filtersOf = (at) => ({
   ...Object.fromEntries(at.query),
 });
 
+/** The filters for the failed tasks of a group. @param {import('../schema.js').ErrorGroup} row @param {At} at */
+function tasksOf(row, at) {
+  const { type, queue, worker, from, to } = /** @type {Record<string, string>} */ (filtersOf(at));
+  return query({
+    status: 'failed',
+    error_group: row.id,
+    type,
+    queue,
+    worker,
+    finished_after: from,
+    finished_before: to,
+  });
+}
+
 /** @template T @param {T[]} values @param {(value: T) => unknown} show */
 const some = (values, show) =>
   html`${values.slice(0, EXAMPLES).map((value) => html`<div>${show(value)}</div>`)}
@@ -33,6 +48,7 @@ const group = (row, total, at) =>
   html`<tr>
     <td class="number right">
       <b>${number(row.count)} ×</b>
+      <div class="muted">${count(row.task_count, 'task')}</div>
       <meter max=${total} .value=${row.count} aria-label="Share of the failures"></meter>
     </td>
     <td class="grow">
@@ -53,7 +69,14 @@ const group = (row, total, at) =>
     </td>
     <td class="acts">
       <a class="button" href="/executions/${row.latest_execution}">Log</a>
-      <button @click=${() => act(at, 'retry', row.task_ids)}>Retry</button>
+      ${
+        row.id
+          ? html`<a class="button" href="/tasks${tasksOf(row, at)}">Tasks</a>
+              <button @click=${() => retryMatching(at, new URLSearchParams(tasksOf(row, at)))}>
+                Retry…
+              </button>`
+          : nothing
+      }
     </td>
   </tr>`;
 

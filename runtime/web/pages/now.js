@@ -4,6 +4,7 @@ import { cancel, restOfCluster, retry } from '../acts.js';
 import { fromTasks } from '../fires.js';
 import { queueLink } from '../identity.js';
 import { between, nothingHere, partial, runPath, taskLink, when } from '../parts.js';
+import { rangeName, rangeStart, rangeTabs } from '../ranges.js';
 import { shape } from '../shape.js';
 import { strip } from '../strip.js';
 import { count, line, number, part, query } from '../text.js';
@@ -15,7 +16,12 @@ import { apart, troubles, wrong } from '../troubles.js';
 
 const ROWS = 10;
 const TROUBLES = 20;
-const HISTORY = { from: '-24h', byQueue: true };
+const ERRORS = 5;
+/** The request for the default range, which need not wait until the charts have loaded. */
+const LIVE_STATS = '/v1/stats?from=-15m&step=1m&by=status,queue';
+
+/** @param {At} at */
+const scope = (at) => ({ from: rangeStart(at), byQueue: true });
 
 /** The charts load after the first render. @type {typeof import('../activity.js') | undefined} */
 let charts;
@@ -36,6 +42,10 @@ const KINDS = {
   paused: ['paused', 'pause has lasted over a day', 'pauses have lasted over a day'],
 };
 
+/** Problems of the cluster can cause all others. Then come those that affect the most tasks. @param {Trouble[]} rows */
+const worstFirst = (rows) =>
+  rows.toSorted((a, b) => Number(a.kind in KINDS) - Number(b.kind in KINDS) || b.count - a.count);
+
 /** @param {Trouble} trouble */
 const alone = (trouble) => trouble.count === 1 && trouble.task_ids.length === 1;
 
@@ -44,7 +54,7 @@ const heard = (at, call) => at.got[call] || at.wrong[call];
 
 /** @param {At} at */
 function sentence(at) {
-  const rows = troubles(at.got);
+  const rows = worstFirst(troubles(at.got));
   /** @type {Map<string, {count: number, errors: Set<string>}>} */
   const sums = new Map();
   for (const { kind, count, error, message } of rows) {
@@ -138,7 +148,7 @@ function troubleRow(trouble, at) {
 
 /** @param {At} at */
 function troubleTable(at) {
-  const rows = apart(troubles(at.got));
+  const rows = apart(worstFirst(troubles(at.got)));
   const paused = at.got.cluster?.paused;
   return html` ${
     paused
@@ -248,11 +258,11 @@ function next(at) {
   </section>`;
 }
 
-/** The only task with an error, or else the types of its tasks. @param {import('../schema.js').ErrorGroup} group */
-function affected({ tasks, task_ids: ids, types }) {
+/** The only task with an error, or else the types of its tasks. @param {import('../schema.js').ErrorGroup} group @param {At} at */
+function affected({ tasks, task_ids: ids, types }, at) {
   if (ids.length === 1 || !types.length)
     return html`${taskLink(tasks[0] ?? { id: ids[0] })}${ids.length > 1 ? ' and others' : ''}`;
-  const href = `/errors${query({ from: '-24h', type: types[0] })}`;
+  const href = `/errors${query({ from: rangeStart(at), type: types[0] })}`;
   return html`<a class="name" href=${href}><bdi>${line(types[0])}</bdi></a
     >${andMore(types.length - 1)}`;
 }
@@ -261,27 +271,33 @@ function affected({ tasks, task_ids: ids, types }) {
 function errors(at) {
   const { errors: rows = [], looked_at: looked = 0, more = false } = at.got.errors ?? {};
   if (!rows.length && !at.got.errors?.partial) return nothing;
-  return html`<section class="wide">
+  return html`<section class="wide recent-failures">
     <h2>
-      <a href="/errors?from=-24h">Recent failures</a>
-      <span class="muted">last 24 h, by error${more ? ` · latest ${number(looked)} only` : ''}</span>
+      <a href="/errors?from=${rangeStart(at)}">Recent failures</a>
+      <span class="muted">${rangeName(at)}, by error${more ? ` · latest ${number(looked)} only` : ''}</span>
     </h2>
     ${partial(at.got.errors)}
     <table>
       <caption class="unseen">
-        Failures in the last 24 hours
+        Failures in the ${rangeName(at)}
       </caption>
       <tbody>
-        ${rows.slice(0, 8).map(
+        ${rows.slice(0, ERRORS).map(
           (/** @type {import('../schema.js').ErrorGroup} */ row) =>
             html`<tr>
-              <td class="number">${number(row.count)} ×</td>
+              <td class="number right">
+                <strong
+                  >${row.task_count > 1 ? count(row.task_count, 'task') : `${number(row.count)} ×`}</strong
+                >
+              </td>
               <td class="grow">
                 <a class="name reason" href="/executions/${row.latest_execution}">${line(row.error, 160)}</a>
               </td>
-              <td class="number">${affected(row)}</td>
+              <td class="number">${affected(row, at)}</td>
               <td>${queueLink(row.queues[0])}${andMore(row.queues.length - 1)}</td>
-              <td class="away right">${away(row.last_at, at.now)}</td>
+              <td class="away right">
+                first ${away(row.first_at, at.now)}, last ${away(row.last_at, at.now)}
+              </td>
             </tr>`,
         )}
       </tbody>
@@ -300,15 +316,15 @@ export default {
       charts = module;
       at.draw();
     });
-    const ids = apart(troubles(at.got))
+    const ids = apart(worstFirst(troubles(at.got)))
       .filter((row) => row.kind === 'failing' && alone(row))
       .slice(0, TROUBLES)
       .map((row) => row.task_ids[0]);
     return {
       running: `/v1/executions${query({ status: 'running', page_size: ROWS })}`,
       schedules: `/v1/tasks${query({ recurring: true, order_by: 'next_run_at', page_size: ROWS })}`,
-      stats: '/v1/stats?from=-24h&step=1h&by=status,queue',
-      errors: '/v1/errors?from=-24h',
+      stats: rangeStart(at) === '-15m' ? LIVE_STATS : charts?.statsCall(at, scope(at)),
+      errors: `/v1/errors?from=${rangeStart(at)}`,
       strips: ids.length && `/v1/runs${query({ task_id: ids.join(','), latest: 20 })}`,
     };
   },
@@ -320,9 +336,10 @@ export default {
         ${nothingHere('Run a command every 10 seconds:', 'dtask submit --every 10s --id tick -- date')}`;
     }
     return html`${sentence(at)}${troubleTable(at)}
+      <div class="head">${rangeTabs(at)}</div>
       <div class="columns">
-        ${charts?.attemptsChart(at, HISTORY)}${charts?.busiestQueues(at, HISTORY)}
-        ${heard(at, 'running') && running(at)}${heard(at, 'schedules') && next(at)} ${errors(at)}
+        ${errors(at)}${charts?.attemptsChart(at, scope(at))}${charts?.busiestQueues(at, scope(at), rangeName(at))}
+        ${heard(at, 'running') && running(at)}${heard(at, 'schedules') && next(at)}
       </div>`;
   },
   command: () => ['troubles'],

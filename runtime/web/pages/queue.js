@@ -21,13 +21,11 @@ import {
   QUEUE_CALLS,
   queueActions,
   queueNamed,
-  rangeName,
-  rangeStart,
-  rangeTabs,
   stateOf,
   workerNames,
   workersOf,
 } from '../queue.js';
+import { rangeName, rangeStart, rangeTabs } from '../ranges.js';
 import { attempts } from '../series.js';
 import { shape } from '../shape.js';
 import { count, line, number, part, plain, query } from '../text.js';
@@ -54,7 +52,7 @@ const tile = (name, value, detail) =>
 
 /** @param {Queue} queue @param {import('../activity.js').History | undefined} data @param {At} at */
 function tiles(queue, data, at) {
-  const { sums, throughput, wait, failures } = figures(data?.all() ?? [], data?.now ?? 0);
+  const { sums, throughput, wait, meanWait, failures } = figures(data?.all() ?? [], data?.now ?? 0);
   const { name } = queue;
   const tasks = (/** @type {string} */ status, /** @type {string} */ text) =>
     html`<a href="/tasks${query({ queue: name, status })}">${text}</a>`;
@@ -68,7 +66,7 @@ function tiles(queue, data, at) {
       tasks('running', 'Running tasks'),
     )}
     ${tile(`Throughput, ${rangeName(at)}`, throughput, data && html`<a href="/executions${query(scope(at))}">${count(attempts(sums), 'attempt')}</a>`)}
-    ${tile(`Mean wait, ${rangeName(at)}`, wait, 'Until the first attempt')}
+    ${tile(`Wait p50 / p99, ${rangeName(at)}`, wait, `Until the first attempt. Mean: ${meanWait}`)}
     ${tile(`Failure rate, ${rangeName(at)}`, failures, [
       data ? html`<a href=${failed}>${count(sums.failed, 'attempt')}</a> · ` : nothing,
       tasks('failed', 'Failed tasks'),

@@ -10,12 +10,10 @@ import {
   QUEUE_CALLS,
   queueActions,
   queueNamed,
-  rangeName,
-  rangeStart,
-  rangeTabs,
   stateOf,
   workerNames,
 } from '../queue.js';
+import { rangeName, rangeStart, rangeTabs } from '../ranges.js';
 import { shape } from '../shape.js';
 import { line, number, part, plain, query } from '../text.js';
 
@@ -108,7 +106,7 @@ export default {
             }
             <p class="muted">
               The backlog is the number of runs that are ready to start. Waiting runs are delayed or paused,
-              or wait for a retry or another task. Throughput, mean wait and failure rate cover the
+              or wait for a retry or another task. Throughput, wait and failure rate cover the
               ${rangeName(at)}, and each trend is scaled to its own peak.
             </p>`
         : nothingHere(

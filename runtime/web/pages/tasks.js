@@ -1,7 +1,7 @@
 // Schedules with their latest runs, and lists of tasks by any filter.
 import { html, nothing } from '../vendor/lit-html/lit-html.js';
 import { box, bulk } from '../bulk.js';
-import { isOn, options } from '../command.js';
+import { isOn, options, SEARCH } from '../command.js';
 import { filterBar, SUGGESTIONS, withQuery, workFields } from '../filters.js';
 import { queueLink } from '../identity.js';
 import {
@@ -20,7 +20,7 @@ import { explained, rule } from '../rule.js';
 import { shape, standing } from '../shape.js';
 import { steady } from '../steady.js';
 import { strip } from '../strip.js';
-import { line, query } from '../text.js';
+import { line, number, query } from '../text.js';
 
 /** @typedef {import('../app.js').At} At */
 
@@ -29,12 +29,7 @@ const TABS = [
   ['All', {}, 'One-off tasks and schedules, newest first.'],
   ['Waiting', { status: 'waiting' }, 'Tasks that wait for their start time, a retry or another task.'],
   ['Ready', { status: 'ready' }, 'Tasks that are due and have not been assigned to a worker yet.'],
-  [
-    'Running',
-    { status: 'running' },
-    html`Tasks that are running. To filter by worker, use
-      <a href="/executions?status=running">running executions</a>.`,
-  ],
+  ['Running', { status: 'running' }, 'Tasks that are running.'],
   ['Succeeded', { status: 'succeeded' }, 'Tasks that have finished successfully.'],
   [
     'Failed',
@@ -62,7 +57,13 @@ const OPTIONS = [
   'failing',
   'recurring',
   'one_off',
+  ...SEARCH,
 ];
+
+/** No index has the succeeded tasks, so they are counted only up to this many attempts in the cluster. */
+const COUNTED_MAX = 500_000;
+/** The same with a search filter, which reads each task. */
+const SEARCHED_MAX = 10_000;
 
 /** Lists of schedules show their history; others when each task ran. @param {At} at */
 const ofSchedules = (at) => isOn(at.query, 'recurring') || isOn(at.query, 'failing');
@@ -144,7 +145,9 @@ const tabOf = (at) =>
 
 /** @param {At} at @param {import('../schema.js').Task[]} rows */
 const fields = (at, rows) => [
-  ...workFields(at, rows).filter(({ name }) => name !== 'worker'),
+  ...workFields(at, rows),
+  { name: 'error', label: 'Error', example: 'any text' },
+  { name: 'payload_field', label: 'Payload', example: 'path=value' },
   {
     name: 'name',
     label: 'Name',
@@ -158,9 +161,28 @@ const fields = (at, rows) => [
   },
 ];
 
+/** The request for the numbers on the status tabs. @param {At} at */
+function countsCall(at) {
+  const filters = new URLSearchParams(at.query);
+  for (const name of [...Object.keys(VIEW), 'prefix', 'page_token', 'page_size']) filters.delete(name);
+  const limit = SEARCH.some((name) => filters.has(name)) ? SEARCHED_MAX : COUNTED_MAX;
+  const isSmall = (at.got.cluster?.executions_opened ?? Infinity) <= limit;
+  filters.set('status', `waiting,ready,running,failed${isSmall ? ',succeeded' : ''}`);
+  return `/v1/tasks?${filters}&count=true`;
+}
+
+/** A tab's name with the number of its tasks. @param {At} at @param {string} name @param {string} [status] */
+function tabName(at, name, status) {
+  /** @type {import('../schema.js').ListTasksResponse | undefined} */
+  const answer = at.wrong.counts ? undefined : at.got.counts;
+  const counted = answer?.counts.find((it) => it.status === status);
+  if (!counted || (!counted.exact && !counted.count)) return name;
+  return html`${name} <span class="muted">${number(counted.count)}${counted.exact ? '' : '+'}</span>`;
+}
+
 /** @param {At} at */
 function empty(at) {
-  if (at.got.main?.partial) return nothing;
+  if (at.got.main?.partial || at.got.main?.stopped) return nothing;
   const asked = [...at.query.keys()].filter((name) => !['order_by', 'page_size'].includes(name));
   if (isOn(at.query, 'failing') && asked.length === 1) return nothingHere('No failing schedules.');
   if (isOn(at.query, 'recurring') && asked.length === 1) {
@@ -181,6 +203,7 @@ export default {
     const ids = ofSchedules(at) ? tasks.slice(0, 100).map((/** @type {any} */ task) => task.id) : [];
     return {
       main: `/v1/tasks${at.search}`,
+      counts: at.got.main && countsCall(at),
       why:
         !ofSchedules(at) &&
         tasks.some(untold) &&
@@ -208,7 +231,7 @@ export default {
       withQuery(at, { ...VIEW, ...view, prefix: null });
     return html` ${head('Tasks', html`<a class="button" href="/new">New task</a>`)}
       ${tabs(
-        TABS.map(([name, view]) => [url(view), name]),
+        TABS.map(([name, view]) => [url(view), tabName(at, name, view.status)]),
         tab ? url(tab[1]) : '',
         'Task views',
       )}
@@ -217,6 +240,7 @@ export default {
         ${filterBar(at, fields(at, rows), tab ? Object.keys(VIEW) : [])}${newer(list)}${rows.length ? bulk(at) : nothing}
       </div>
       ${partial(at.got.main, at.got.strips)}
+      ${at.got.main?.stopped ? html`<p class="notice">The search stopped at its time limit. It continues on the next page, and is faster with a status.</p>` : nothing}
       ${
         rows.length
           ? html`<table class="list ${kind}">

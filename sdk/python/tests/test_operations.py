@@ -87,7 +87,21 @@ def test_bulk_action_selects_by_filter_or_by_id(dtask_client: dtask.Client) -> N
     assert dtask_client.bulk("delete", ids=[]) == dtask.BulkResult(0)
 
 
-@pytest.mark.parametrize("empty", [{"queue": ""}, {"status": []}, {"tags": {}}])
+def test_search_filters_narrow_lists_counts_and_bulk_actions(dtask_client: dtask.Client) -> None:
+    ids = [dtask_client.submit(dtask.call("sought", order={"id": 2**70 + n, "paid": n > 0})).id for n in range(3)]
+    assert dtask_client.count(type="sought") == 3
+    assert dtask_client.count(type="sought", payload_fields={"order.paid": True}) == 2
+    assert [it.id for it in dtask_client.list(payload_fields={"order.id": 2**70 + 1})] == [ids[1]]
+    assert dtask_client.bulk("cancel", type="sought", exit_code=0).done == 0
+    assert dtask_client.bulk("cancel", payload_fields={"order.paid": False}, rate=50).done == 1
+    assert [dtask_client.get(id).status for id in ids] == ["cancelled", "ready", "ready"]
+    wrongs: list[Any] = [{"error": None}, {"eror": "x"}, {"payload_fields": {}}, {"exit_code": None}, {"rate": 0}]
+    for wrong in wrongs:
+        with pytest.raises((TypeError, ValueError), match=next(iter(wrong))):
+            dtask_client.bulk("delete", type="sought", **wrong)
+
+
+@pytest.mark.parametrize("empty", [{"queue": ""}, {"status": []}, {"tags": {}}, {"error": ""}])
 def test_empty_filter_does_not_widen_a_bulk_action(dtask_client: dtask.Client, empty: Any) -> None:
     with pytest.raises(ValueError, match="empty"):
         dtask_client.bulk("delete", type="unhandled", **empty)
@@ -141,6 +155,8 @@ def old_client(monkeypatch: pytest.MonkeyPatch) -> Iterator[dtask.Client]:
             raise refusal("UNIMPLEMENTED", "")
         if method.endswith(("SubmitTask", "UpdateTask")) and LEVEL_3_MARK in request.task.notify:
             raise refusal("FIELD_INVALID", "invalid", (FieldError("notify", f'unknown event "{LEVEL_3_MARK}"'),))
+        if method.endswith("ActOnTasks") and not request.HasField("filter"):
+            raise refusal("FIELD_INVALID", "invalid", (FieldError("filter", "is empty"),))
         return answer()
 
     monkeypatch.setattr(Nodes, "call", call)
@@ -157,6 +173,10 @@ def old_client(monkeypatch: pytest.MonkeyPatch) -> Iterator[dtask.Client]:
         lambda client: client.update("a", lost_retries=0),
         lambda client: client.queue("a").counts(),
         lambda client: client.queue("a").purge(),
+        lambda client: client.count(),
+        lambda client: list(client.list(error="declined")),
+        lambda client: client.bulk("retry", queue="a", error="declined"),
+        lambda client: client.bulk("retry", queue="a", rate=5),
         lambda client: client.queue("a").limit(key_rate="1/1s"),
         lambda client: client.queue("a").limit(burst=2),
         lambda client: client.queue("a").limit(ordered=True),

@@ -1,7 +1,7 @@
 // Filters that select tasks, and the actions that change all selected tasks.
 import { randomUUID } from 'node:crypto';
 import { CALL, type CallOptions, type Calls } from './calls.js';
-import { errorOf, needsUpgrade, type DTaskError } from './errors.js';
+import { DTaskError, errorOf, needsUpgrade } from './errors.js';
 import { checkOptions, defined, type Known } from './options.js';
 import { POLICIES } from './task-fields.js';
 import { micros, optional, type Moment } from './times.js';
@@ -25,13 +25,26 @@ export interface Selection {
   recurring?: boolean;
   /** Only schedules that failed since they last succeeded. */
   failing?: boolean;
+  /** Text in the latest error, in any case. This and the following filters require DTask 0.3.0. */
+  error?: string;
+  /** The id that `dtask errors` shows for the error of the latest attempt. */
+  errorGroup?: string;
+  exitCode?: number;
+  /** The worker of the latest attempt. */
+  worker?: string;
+  finishedAfter?: Moment;
+  finishedBefore?: Moment;
+  /** Values in the input by their paths, such as `{ 'order.id': 7 }`. */
+  payloadFields?: Record<string, string | number | bigint | boolean | null>;
 }
 
 export type BulkAction = 'cancel' | 'retry' | 'delete' | 'pause' | 'resume';
 
 export interface BulkOptions extends CallOptions {
-  /** Only counts the tasks, up to 10,000. */
+  /** Only counts the tasks, for up to 20 seconds. */
   dryRun?: boolean;
+  /** Changes at most this many tasks per second. */
+  rate?: number;
   /** For `delete`: also stops and deletes running tasks. */
   cancel?: boolean;
   /** For `pause`: explains the pause. */
@@ -64,6 +77,13 @@ export const SELECTION: Known<Selection> = {
   createdBefore: true,
   recurring: true,
   failing: true,
+  error: true,
+  errorGroup: true,
+  exitCode: true,
+  worker: true,
+  finishedAfter: true,
+  finishedBefore: true,
+  payloadFields: "{ 'order.id': 7 }",
 };
 const OWN_OPTIONS: Record<BulkAction, Partial<Known<BulkOptions>>> = {
   cancel: {},
@@ -75,19 +95,62 @@ const OWN_OPTIONS: Record<BulkAction, Partial<Known<BulkOptions>>> = {
 /** A node works on one request for this many milliseconds, and then finishes its current page. */
 const PAGE_TIME = 20_000;
 const ERRORS_MAX = 20;
+/** A node counts for 4 seconds, and then finishes its current page. */
+const COUNT_TIME = 8_000;
+
+/** Whether a filter has a part that older nodes ignore. */
+export function isSearch(filter: Draft<ListTasksRequest>): boolean {
+  const { error, errorGroup, worker, payloadField, exitCode, finishedAfter, finishedBefore } = filter;
+  const hasNumber = (exitCode ?? finishedAfter ?? finishedBefore) !== undefined;
+  return hasNumber || Boolean(error || errorGroup || worker || payloadField?.length);
+}
+
+function payloadField(call: string, [path, value]: [string, unknown]): string {
+  const isScalar = value === null || ['string', 'number', 'bigint', 'boolean'].includes(typeof value);
+  if (path.includes('=') || !isScalar)
+    throw new TypeError(
+      `${call}: payloadFields.${path} needs a path without "=", and a value that is not an object`,
+    );
+  return `${path}=${String(value)}`;
+}
 
 export function filterOf(call: string, selection: Selection): Draft<ListTasksRequest> {
   if (selection.recurring === false && selection.failing)
     throw new TypeError(`${call}: failing selects only schedules, but recurring is false; pass only one`);
-  const { status = [], tags = {}, createdAfter, createdBefore, ...others } = selection;
+  const { status = [], tags = {}, payloadFields = {}, createdAfter, createdBefore, ...others } = selection;
+  const { exitCode, finishedAfter, finishedBefore } = selection;
+  if (exitCode !== undefined && !(Number.isInteger(exitCode) && exitCode >= 0 && exitCode < 2 ** 31))
+    throw new TypeError(`${call}: exitCode must be an integer of at least 0, got ${exitCode}`);
   return {
     ...others,
+    payloadField: Object.entries(defined(payloadFields)).map((field) => payloadField(call, field)),
+    finishedAfter: optional(micros, finishedAfter),
+    finishedBefore: optional(micros, finishedBefore),
     status: [status].flat(),
     tag: Object.entries(defined(tags)).map(([name, value]) => `${name}=${value}`),
     createdAfter: optional(micros, createdAfter),
     createdBefore: optional(micros, createdBefore),
     oneOff: selection.recurring === false,
   };
+}
+
+export async function count(calls: Calls, selection: Selection, options: CallOptions): Promise<number> {
+  checkOptions('count', selection, SELECTION);
+  checkOptions('count', options, CALL);
+  const request = { ...filterOf('count', selection), count: true };
+  const page = await calls.ask(service.listTasks, request, { signal: options.signal, wait: COUNT_TIME });
+  if (page.counts.length === 0) throw needsUpgrade('count tasks');
+  if (page.partial || page.stopped) {
+    const detail = 'cannot count all tasks, because the history database is unavailable, behind or too slow';
+    throw new DTaskError(
+      'HISTORY_UNAVAILABLE',
+      detail,
+      [],
+      undefined,
+      'try again, or add a status to the filter',
+    );
+  }
+  return page.counts.reduce((sum, it) => sum + it.count, 0);
 }
 
 export async function act(
@@ -102,14 +165,29 @@ export async function act(
     );
   }
   checkSelection(selection);
-  checkOptions(`bulk ${action}`, options, { dryRun: true, ...OWN_OPTIONS[action], ...CALL });
-  const { dryRun, cancel, note, missed, signal } = options;
+  checkOptions(`bulk ${action}`, options, { dryRun: true, rate: true, ...OWN_OPTIONS[action], ...CALL });
+  const { dryRun, rate, cancel, note, missed, signal } = options;
+  if (rate !== undefined && !(Number.isInteger(rate) && rate > 0 && rate < 2 ** 32))
+    throw new TypeError(`bulk: rate must be a whole number of tasks per second, at least 1, got ${rate}`);
   const filter = filterOf('bulk', selection);
   // A node refuses a filter that has only `oneOff`, unless `all` is set.
   const all = filter.oneOff && Object.keys(selection).length === 1;
-  const request = { act: action, filter, all, cancel, note, missed, requestId: randomUUID() };
+  // An older node would ignore the new fields in `filter`. This way it finds no filter, and refuses.
+  const search =
+    rate !== undefined || isSearch(filter) ? { ...filter, ...(all && { createdAfter: 0 }) } : undefined;
+  const request = {
+    act: action,
+    ...(search ? { search, rate } : { filter, all }),
+    cancel,
+    note,
+    missed,
+    requestId: randomUUID(),
+  };
   const send = (more: { dryRun?: boolean; seen?: string; asOf?: number; pageToken?: string }) =>
-    calls.ask(service.actOnTasks, { ...request, ...more }, { signal, wait: PAGE_TIME });
+    calls.ask(service.actOnTasks, { ...request, ...more }, { signal, wait: PAGE_TIME }).catch((error) => {
+      const isOld = search && error instanceof DTaskError && error.fields.some((it) => it.field === 'filter');
+      throw isOld ? needsUpgrade('apply search filters or a rate') : error;
+    });
   const result: BulkResult = { matched: 0, done: 0, refused: 0, errors: [], partial: false };
   const preview = await send({ dryRun: true });
   // An older node would include schedules. It refuses the `seen` value, which covers a failover too.
@@ -143,8 +221,10 @@ function checkSelection(selection: Selection): void {
     throw new TypeError('bulk: the filter is empty; pass one such as { queue: "mail" }');
   const empty = entries.find(([, value]) => isEmpty(value));
   if (empty) throw new TypeError(`bulk: the filter ${empty[0]} has no value; pass one, or leave it out`);
-  // The protocol cannot tell a false value from an absent one. Only `recurring: false` has its own field.
-  const ignored = entries.find(([name, value]) => !value && !(name === 'recurring' && value === false));
+  // The protocol cannot tell a false value from an absent one. Only these are exceptions.
+  const isSent = ([name, value]: [string, unknown]) =>
+    name === 'exitCode' || (name === 'recurring' && value === false);
+  const ignored = entries.find((entry) => !entry[1] && !isSent(entry));
   if (ignored) {
     const [name, value] = ignored;
     throw new TypeError(`bulk: the filter ${name} cannot be ${value}; pass another value, or leave it out`);

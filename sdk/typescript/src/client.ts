@@ -1,12 +1,12 @@
 // What can be asked of a cluster: submit and schedule tasks, look at them, stop them, have their results.
 import { randomUUID } from 'node:crypto';
 import { CONNECT, OF_SCHEDULER, clusterOf, type Connect } from './access.js';
-import { SELECTION, act, filterOf } from './bulk.js';
+import { SELECTION, act, count, filterOf, isSearch } from './bulk.js';
 import type { BulkAction, BulkOptions, BulkResult, Selection } from './bulk.js';
 import { CALL, Calls, type Accepted, type CallOptions } from './calls.js';
 import { draft, hasSchema, nameOf, oneOff, refusal, sendBatch, withDefaults } from './drafts.js';
 import type { AnyType, BatchItem, OutputOf, TypeOf } from './drafts.js';
-import { DTaskError, TaskFailed, WaitTimeout } from './errors.js';
+import { DTaskError, TaskFailed, WaitTimeout, needsUpgrade } from './errors.js';
 import { watchEvents, type EventOptions, type Events } from './events.js';
 import { outputOf, workflowResult } from './final-steps.js';
 import { hookFields, type Hooks } from './hooks.js';
@@ -364,6 +364,7 @@ export class Client {
     const ask = { ...filterOf('list', selection), view: withInput ? 'full' : 'brief' } as const;
     yield* pages(async (pageToken) => {
       const page = await this.#calls.ask(service.listTasks, { ...ask, pageToken }, { signal });
+      if (isSearch(ask) && !page.searched) throw needsUpgrade('apply search filters');
       // Nodes of version 0.2.0 ignore `oneOff`.
       const tasks = page.tasks.filter((task) => !(ask.oneOff && (task.every || task.cronExpr)));
       return { ...page, items: tasks.map(taskInfo) };
@@ -419,6 +420,11 @@ export class Client {
    */
   bulk(action: BulkAction, filter: Selection, options: BulkOptions = {}): Promise<BulkResult> {
     return act(this.#calls, action, filter, options);
+  }
+
+  /** The exact number of tasks that match. */
+  count(filter: Selection = {}, options: CallOptions = {}): Promise<number> {
+    return count(this.#calls, filter, options);
   }
 
   /** The queue with this name, for counts, pauses, limits and purges. */

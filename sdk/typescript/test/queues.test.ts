@@ -47,6 +47,24 @@ test('a purge leaves running tasks, schedules and other queues, and counts follo
   for (const name of ['', 'shop/*']) assert.throws(() => client.queue(name), /name of one queue/);
 });
 
+test('search filters narrow lists, counts and bulk actions', async () => {
+  const queue = 'sought';
+  const jobs = await Promise.all(
+    [1, 2, 3].map((id) => client.submit('fails', { order: { id } }, { queue, retries: 0 })),
+  );
+  await Promise.all(jobs.map(({ id }) => client.wait(id)));
+  assert.equal(await client.count({ queue, error: 'NO' }), 3);
+  assert.equal(await client.count({ queue, finishedBefore: new Date(1) }), 0);
+  const second = { queue, payloadFields: { 'order.id': 2 } };
+  const found: string[] = [];
+  for await (const { id } of client.list(second)) found.push(id);
+  assert.deepEqual(found, [jobs[1]!.id]);
+  assert.equal((await client.bulk('delete', { queue, exitCode: 0 })).done, 0);
+  await assert.rejects(client.bulk('delete', { queue, error: '' }), /error has no value/);
+  assert.equal((await client.bulk('delete', second, { rate: 50 })).done, 1);
+  assert.equal((await client.bulk('delete', { queue })).done, 2);
+});
+
 test('limits are set, kept and removed', async () => {
   const queue = client.queue('api');
   const limits = { concurrency: 2, rate: '100/1m', perKey: 1, keyRate: '10/1m', burst: 5, ordered: true };
@@ -191,7 +209,8 @@ test('a node that ignores the new fields causes an error, not a wrong result', a
   old.addService(TaskService.service, {
     SubmitTasks: reply(({ tasks }) => ({ results: tasks.map(resultOf) })),
     UpdateTask: reply(() => ({})),
-    ActOnTasks: reply(({ dryRun }) => ({ count: 1, done: dryRun ? 0 : 1 })),
+    ListTasks: reply(() => ({})),
+    ActOnTasks: reply(({ dryRun, filter }) => ({ count: filter ? 1 : 0, done: dryRun || !filter ? 0 : 1 })),
     WatchEvents: (call: any) => call.write({ events: [{ cursor: 1, taskId: 'a' }] }),
   });
   const outdated = await clientOf(t, old);
@@ -211,5 +230,8 @@ test('a node that ignores the new fields causes an error, not a wrong result', a
   await assert.rejects(queue.limit({ keyRate: '1/1s', ordered: true }), /cannot apply keyRate or ordered/);
   await assert.rejects(queue.counts(), { reason });
   await assert.rejects(queue.purge(), { reason });
+  await assert.rejects(outdated.count(), { reason });
+  await assert.rejects(outdated.list({ exitCode: 0 }).next(), { reason });
+  assert.equal((await outdated.bulk('retry', { queue: 'mail', error: 'declined' })).done, 0);
   await assert.rejects(outdated.events({ queue: 'mail' }).next(), { reason });
 });

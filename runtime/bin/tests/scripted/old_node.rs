@@ -18,6 +18,30 @@ fn one_off_filter_that_a_node_ignores_changes_nothing() {
 }
 
 #[test]
+fn search_filter_that_a_node_ignores_selects_nothing() {
+    let (node, server) = MockNode::start(MockScript {
+        bulk_replies: [v1::ActOnTasksResponse::default(), v1::ActOnTasksResponse::default()].into(),
+        ..MockScript::default()
+    });
+    for line in ["task list --error declined", "task list --count"] {
+        let output = dtask(&server, &Vec::from_iter(line.split(' ')));
+        assert!(String::from_utf8_lossy(&output.stderr).contains("0.2.0"), "{output:?}");
+        assert_eq!((output.status.code(), &*output.stdout), (Some(4), &b""[..]));
+    }
+    for line in [
+        "task retry --queue pay --exit-code 0 --yes",
+        "task delete --all --rate 5 --yes",
+        "task delete --all --error declined --yes",
+        "task delete a b --error declined --yes",
+    ] {
+        dtask(&server, &Vec::from_iter(line.split(' ')));
+    }
+    // The node knows only these fields, and refuses a request without any of them.
+    let selects = |it: &v1::ActOnTasksRequest| it.filter.is_some() || it.all || !it.ids.is_empty();
+    assert_eq!(Vec::from_iter(node.script().bulk_requests.iter().map(selects)), [false, false]);
+}
+
+#[test]
 fn field_that_a_node_would_ignore_asks_for_an_upgrade() {
     let file = std::env::temp_dir().join(format!("dtask-old-node-{}.yaml", std::process::id()));
     std::fs::write(&file, "id: nobody\ntype: scan\non_failure: alert\n").expect("a file");

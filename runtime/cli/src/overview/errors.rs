@@ -15,9 +15,9 @@ use crate::task::runs;
 /// `dtask errors`
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:\n  dtask errors\n  dtask errors --from -12h --queue reports\n\n\
-    Errors that differ only in numbers, ids, times, addresses and paths are grouped together, and \
-    only the newest 1,000 failed attempts are examined. EXECUTION is the id of the group's most \
-    recent attempt.")]
+    Errors that differ only in numbers, ids, times, addresses and paths are grouped together. \
+    COUNT is the number of failed attempts, and EXECUTION is the id of the most recent one. To \
+    retry the tasks of a group, run `dtask task retry --error-group GROUP`.")]
 pub(crate) struct ErrorsArgs {
     /// Include only attempts started at or after this time, such as 2026-03-01T09:00:00Z or -12h
     #[arg(long, value_name = "TIME", default_value = "-24h", allow_hyphen_values = true)]
@@ -72,15 +72,30 @@ fn error_table(errors: &[v1::ErrorGroup], now: Timestamp) -> String {
             error.error.clone(),
             times::relative(now, error.first_at),
             times::relative(now, error.last_at),
+            error.id.clone(),
             error.latest_execution.to_string(),
             attempts::first_few(&error.types),
             attempts::first_few(&error.queues),
             attempts::first_few(&error.workers),
-            attempts::tasks(&error.task_ids, &error.tasks),
+            match error.task_count {
+                0 | 1 => attempts::tasks(&error.task_ids, &error.tasks),
+                count => format!("{count}: {}", attempts::tasks(&error.task_ids, &error.tasks)),
+            },
         ]
     });
     table(
-        ["COUNT", "ERROR", "FIRST", "LAST", "EXECUTION", "TYPES", "QUEUES", "WORKERS", "TASKS"],
+        [
+            "COUNT",
+            "ERROR",
+            "FIRST",
+            "LAST",
+            "GROUP",
+            "EXECUTION",
+            "TYPES",
+            "QUEUES",
+            "WORKERS",
+            "TASKS",
+        ],
         rows,
     )
 }

@@ -18,8 +18,8 @@ use crate::task::{parse, runs};
     dtask stats --from -7d --step 24h --by status,queue\n  \
     dtask stats --from -1h --step 1m --queue mail\n\n\
     COUNT is the number of finished attempts and skipped runs. WAITED is the average time from the \
-    fire time to the first attempt. RAN is the average duration of an attempt, and LONGEST is the \
-    maximum.")]
+    fire time to the first attempt, and P50 and P99 are its percentiles. RAN is the average duration \
+    of an attempt, and LONGEST is the maximum.")]
 pub(crate) struct StatsArgs {
     /// Start of the period, such as 2026-03-01T09:00:00Z or -12h; rounded down to the hour, or to
     /// the minute if --step is not a whole number of hours
@@ -70,16 +70,18 @@ impl StatsArgs {
 
 fn stats_table(rows: &[v1::Stats]) -> String {
     let rows = rows.iter().map(|row| {
-        let time = |seconds: f64| duration::format((seconds * 1_000.0) as i64);
+        let time = |seconds: f64| duration::format((seconds * 1_000.0).round() as i64);
         [
             tables::format_time(Some(row.at)),
             row.status.clone().unwrap_or_default(),
             row.queue.clone().unwrap_or_default(),
             row.count.to_string(),
             row.wait_mean_s.map(time).unwrap_or_default(),
+            row.wait_p50_s.map(time).unwrap_or_default(),
+            row.wait_p99_s.map(time).unwrap_or_default(),
             time(row.run_s / row.count as f64),
             time(row.run_s_max),
         ]
     });
-    table(["FROM", "STATUS", "QUEUE", "COUNT", "WAITED", "RAN", "LONGEST"], rows)
+    table(["FROM", "STATUS", "QUEUE", "COUNT", "WAITED", "P50", "P99", "RAN", "LONGEST"], rows)
 }

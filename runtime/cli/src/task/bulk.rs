@@ -5,6 +5,7 @@ use std::io::{self, IsTerminal as _};
 use std::time::Duration;
 
 use clap::Args;
+use dtask_client::api::search;
 use dtask_core::client::ResendPolicy;
 use dtask_proto::v1::{self, Act};
 use dtask_server::service::fresh_id;
@@ -17,6 +18,8 @@ use crate::show::out::{self, Printer, counted};
 
 /// The number of tasks per request. Progress is reported after each request.
 const PAGE_SIZE: u32 = 1_000;
+/// With `--rate`, a request has the tasks of this many seconds.
+const PACED_REQUEST_SECONDS: u32 = 2;
 /// The time limit for a request: the node works for 20 seconds, then finishes its current page.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(40);
 /// The most ids and errors kept for JSON output, the same as in one reply.
@@ -34,6 +37,10 @@ pub(crate) struct BulkArgs {
     /// Select all tasks
     #[arg(long, help_heading = "Bulk operations")]
     all: bool,
+    /// Change at most this many tasks per second
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(conflicts_with = "ids", help_heading = "Bulk operations")]
+    rate: Option<u32>,
     #[command(flatten)]
     confirm: ConfirmArgs,
 }
@@ -86,6 +93,7 @@ impl BulkArgs {
             filter: (filter != v1::ListTasksRequest::default()).then_some(filter),
             ids: self.ids.clone(),
             all: self.all || is_all,
+            rate: self.rate,
             ..with
         };
         run(client, out, request, self.confirm).await
@@ -101,6 +109,7 @@ pub(crate) async fn run(
     ConfirmArgs { dry_run, yes }: ConfirmArgs,
 ) -> Result<(), Failure> {
     request.request_id = fresh_id();
+    search::protect(&mut request).map_err(|error| Failure::usage(error.0.detail))?;
     let (act, by_id) = (request.act(), !request.ids.is_empty());
     // Tasks that are named by id need no confirmation, except on a terminal to end a schedule.
     let has_terminal = io::stdin().is_terminal() && io::stderr().is_terminal();
@@ -120,14 +129,16 @@ pub(crate) async fn run(
         request.as_of = Some(seen.as_of).filter(|_| !by_id);
         request.seen.clone_from(&seen.seen);
         if asks && !confirm_selection(act, &seen, by_id)? {
-            request.filter.get_or_insert_default().one_off = true;
+            let filter = request.search.as_mut();
+            filter.unwrap_or_else(|| request.filter.get_or_insert_default()).one_off = true;
             seen = preview(client, &request).await?;
             request.seen.clone_from(&seen.seen);
         }
         total = Some(report::amount(&seen, seen.count));
         counted_tasks = if by_id { 0 } else { seen.count };
     }
-    request.page_size = Some(PAGE_SIZE);
+    let paced = request.rate.map(|rate| rate.saturating_mul(PACED_REQUEST_SECONDS));
+    request.page_size = Some(paced.unwrap_or(PAGE_SIZE).min(PAGE_SIZE));
     let done = run_pages(client, request, total).await?;
     out.show(&done, |done| report::result(act, done))?;
     let gone = counted_tasks.saturating_sub(done.count + done.left);
@@ -148,7 +159,13 @@ pub(crate) async fn run(
 }
 
 fn is_one_off(request: &v1::ActOnTasksRequest) -> bool {
-    request.filter.as_ref().is_some_and(|filter| filter.one_off)
+    request.search.iter().chain(&request.filter).any(|filter| filter.one_off)
+}
+
+/// The failure for a request that a node of version 0.2.0 or older does not understand.
+pub(super) fn too_old(action: &str) -> Failure {
+    let why = format!("the node cannot {action}, because it runs DTask 0.2.0 or older");
+    Failure { no_effect: true, ..Failure::new(code::REFUSED, why).hint(NEWER_NODE) }
 }
 
 /// Sends the dry run. Fails if the node ignored `one_off`. Its `seen` value then protects the real
@@ -159,12 +176,7 @@ async fn preview(
 ) -> Result<v1::ActOnTasksResponse, Failure> {
     let seen = send(client, &v1::ActOnTasksRequest { dry_run: true, ..request.clone() }).await?;
     if is_one_off(request) && seen.schedule_count.is_none() {
-        let why = "the node cannot tell one-off tasks from schedules, because it runs DTask 0.2.0 \
-                   or older";
-        return Err(Failure {
-            no_effect: true,
-            ..Failure::new(code::REFUSED, why).hint(NEWER_NODE)
-        });
+        return Err(too_old("tell one-off tasks from schedules"));
     }
     Ok(seen)
 }
@@ -232,7 +244,7 @@ async fn send(
     client
         .call_with_wait(REQUEST_TIMEOUT, ResendPolicy::SameId, async |mut to| {
             let request = v1::ActOnTasksRequest { retry: to.is_resend, ..request.clone() };
-            to.tasks.act_on_tasks(request).await
+            to.tasks.act_on_tasks(request.clone()).await.map_err(|it| search::explain(&request, it))
         })
         .await
 }

@@ -45,6 +45,27 @@ pub(crate) struct FilterArgs {
     /// Only schedules that have failed since their last success
     #[arg(long, help_heading = "Filters")]
     failing: bool,
+    /// Only tasks whose latest error contains this text, ignoring case
+    #[arg(long, value_name = "TEXT", value_parser = not_empty, help_heading = "Search filters")]
+    error: Option<String>,
+    /// Only tasks whose latest attempt is in this group of `dtask errors`
+    #[arg(long, value_name = "GROUP", value_parser = not_empty, help_heading = "Search filters")]
+    error_group: Option<String>,
+    /// Only tasks whose latest attempt ended with this exit code
+    #[arg(long, value_name = "CODE", help_heading = "Search filters")]
+    exit_code: Option<u16>,
+    /// Only tasks whose latest attempt was on this worker
+    #[arg(long, value_name = "NAME", value_parser = not_empty, help_heading = "Search filters")]
+    worker: Option<String>,
+    /// Only tasks that finished at or after this time
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true, help_heading = "Search filters")]
+    finished_after: Option<String>,
+    /// Only tasks that finished before this time
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true, help_heading = "Search filters")]
+    finished_before: Option<String>,
+    /// Only tasks whose JSON payload has this value, such as order.id=7 (repeatable)
+    #[arg(long, value_name = "PATH=VALUE", help_heading = "Search filters")]
+    payload_field: Vec<String>,
 }
 
 impl FilterArgs {
@@ -65,6 +86,13 @@ impl FilterArgs {
             recurring: self.recurring,
             one_off: self.one_off,
             failing: self.failing,
+            error: self.error.clone().unwrap_or_default(),
+            error_group: self.error_group.clone().unwrap_or_default(),
+            exit_code: self.exit_code.map(i32::from),
+            worker: self.worker.clone().unwrap_or_default(),
+            finished_after: time_option("finished_after", self.finished_after.as_ref())?,
+            finished_before: time_option("finished_before", self.finished_before.as_ref())?,
+            payload_field: self.payload_field.clone(),
             ..v1::ListTasksRequest::default()
         })
     }

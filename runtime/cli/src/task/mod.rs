@@ -5,6 +5,7 @@ pub(super) mod bulk;
 mod bulk_report;
 mod command;
 pub(super) mod conditions;
+mod counts;
 pub(super) mod delivery;
 pub(super) mod filter;
 mod logs;
@@ -23,6 +24,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use clap::Args;
+use dtask_client::api::search;
 use dtask_core::client::ResendPolicy;
 use dtask_core::spec::text::shell_quote;
 use dtask_proto::v1::{self, Act};
@@ -31,7 +33,7 @@ use dtask_server::service::fresh_id;
 
 use super::client::Client;
 use super::failure::{Failure, code};
-use super::show::out::Printer;
+use super::show::out::{Printer, note};
 use super::show::tables;
 pub(crate) use command::TaskCommand;
 use filter::FilterArgs;
@@ -43,6 +45,7 @@ use runs::{PageArgs, time_option};
 #[command(after_help = "Examples:
   dtask task list --failing
   dtask task list --status pending,running
+  dtask task list --queue mail --error 'connection refused' --count
   dtask task list --queue mail --created-after -24h -o json")]
 pub(crate) struct ListArgs {
     #[command(flatten)]
@@ -58,6 +61,9 @@ pub(crate) struct ListArgs {
     /// shorter
     #[arg(long)]
     full: bool,
+    /// Show the number of matching tasks in each status instead of the tasks
+    #[arg(long, conflicts_with_all = ["full", "page_token"])]
+    count: bool,
     #[command(flatten)]
     page: PageArgs,
 }
@@ -209,15 +215,25 @@ impl ListArgs {
             stale: self.page.stale,
             view: if self.full { v1::View::Full } else { runs::view(out) }.into(),
             prefix: self.prefix.clone().unwrap_or_default(),
+            count: self.count,
             ..self.filter.request()?
         };
         let mut page = client
             .call(ResendPolicy::Read, async |mut to| to.tasks.list_tasks(request.clone()).await)
             .await?;
+        if search::was_ignored(&request, &page) {
+            return Err(bulk::too_old("search or count tasks"));
+        }
+        if self.count {
+            return counts::show(out, &page);
+        }
         // Nodes of version 0.2.0 ignore this filter.
         page.tasks.retain(|task| !(request.one_off && is_schedule(task)));
         out.check_complete(page.partial, page.tasks.is_empty())?;
         out.show(&page, |page| tables::tasks(&page.tasks, super::now()))?;
+        if page.stopped && out.is_table() {
+            note("note: the search stopped at its time limit, so more tasks may match");
+        }
         runs::print_next_page(out, &page.next_page_token);
         Ok(())
     }

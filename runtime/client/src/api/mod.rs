@@ -9,6 +9,7 @@ pub mod http;
 pub mod json;
 pub mod level;
 mod reason;
+pub mod search;
 pub mod when;
 
 pub use error::ApiError;

@@ -1,4 +1,4 @@
-//! Writes `dtask_hours` and `dtask_minutes` (see `history::stats`).
+//! Writes the tables of statistics (see `history::stats`).
 
 use std::sync::LazyLock;
 
@@ -12,6 +12,8 @@ use crate::tables::BindRow as _;
 const VALUES: &str = "VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)";
 static UPSERT_HOUR: LazyLock<String> = LazyLock::new(|| HOURS.upsert(VALUES, "max"));
 static UPSERT_MINUTE: LazyLock<String> = LazyLock::new(|| MINUTES.upsert(VALUES, "max"));
+static UPSERT_WAITS: LazyLock<String> =
+    LazyLock::new(|| stats::upsert_wait_counts("VALUES (?, ?, ?, ?, ?, ?)"));
 
 /// Adds a batch to the statistics, and deletes the minutes that have expired.
 pub(super) fn add_batch(db: &Connection, batch: &HistoryBatch) -> rusqlite::Result<()> {
@@ -25,6 +27,16 @@ pub(super) fn add_batch(db: &Connection, batch: &HistoryBatch) -> rusqlite::Resu
             row.store()?;
         }
     }
-    let mut delete = db.prepare_cached("DELETE FROM dtask_minutes WHERE at < ?1")?;
-    delete.execute([added.expired.as_micros()]).map(drop)
+    let mut row = RowBinder::new(db, &UPSERT_WAITS)?;
+    for ((minutes, key, bin), count) in added.waits {
+        row.signed(minutes).time(key.at).text(key.status).text(key.queue).signed(bin).signed(count);
+        row.store()?;
+    }
+    for delete in [
+        "DELETE FROM dtask_minutes WHERE at < ?1",
+        "DELETE FROM dtask_wait_counts WHERE minutes = 1 AND at < ?1",
+    ] {
+        db.prepare_cached(delete)?.execute([added.expired.as_micros()])?;
+    }
+    Ok(())
 }

@@ -211,6 +211,10 @@ pub(crate) async fn rewritten_tasks_keep_the_cursor_until_the_gap_is_recorded<B:
     for (id, before_gap) in [("task-000002", true), ("task-000010", false), ("nobody", false)] {
         assert_eq!(db.reader().is_before_gap(id).await, Ok(before_gap), "{id}");
     }
+    let ids = Vec::from(["task-000002", "task-000010", "nobody"].map(Box::from));
+    for (through, expected) in [(10, vec![one_shot(10).view]), (11, vec![])] {
+        assert_eq!(db.reader().small_tasks(ids.clone(), through).await, Ok(expected), "{through}");
+    }
     // The drop counts are cumulative, so the earlier gap is subtracted.
     let gap = gap.map(|gap| HistoryGap {
         from: 11,

@@ -4,6 +4,7 @@
 pub(crate) mod check;
 mod conditions;
 pub mod edit;
+pub(crate) mod error_group;
 pub mod history_lag;
 pub mod limits;
 pub mod outcome;

@@ -53,6 +53,7 @@ files! {
         "pages/task.js"
         "parts.js"
         "poll.js"
+        "ranges.js"
         "rule.js"
         "runs.js"
         "say.js"

@@ -11,9 +11,11 @@ use serde::de::value::{Error, MapDeserializer, SeqDeserializer};
 use serde::de::{DeserializeOwned, Deserializer, Error as _, IntoDeserializer, Visitor};
 use serde_json::Value;
 
-/// The only list whose values can contain a comma. All others hold statuses, ids or other fixed words,
-/// and are split at encoded commas too.
+/// A list whose values can contain a comma. Lists of statuses, ids or other fixed words are split at
+/// encoded commas too.
 const TAG: &str = "tag";
+/// A list that is never split. Repeat the parameter for each value.
+const PAYLOAD_FIELD: &str = "payload_field";
 
 pub type QueryString = axum::extract::RawQuery;
 
@@ -48,7 +50,7 @@ fn fields(
         fields.insert((*key).to_owned(), vec![word]);
     }
     let field = |(key, values): (String, _)| {
-        let is_split = key == TAG;
+        let is_split = key == TAG || key == PAYLOAD_FIELD;
         (key, ParamValues { values, is_split })
     };
     Ok(fields.into_iter().map(field).collect())
@@ -108,6 +110,10 @@ impl<'de> Deserializer<'de> for ParamValues {
         visitor.visit_some(self)
     }
 
+    fn deserialize_i32<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_u32(self.number()?)
+    }
+
     fn deserialize_u32<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         visitor.visit_u32(self.number()?)
     }
@@ -148,7 +154,7 @@ impl<'de> Deserializer<'de> for ParamValues {
     }
 
     serde::forward_to_deserialize_any! {
-        i8 i16 i32 i64 i128 u8 u16 u128 f32 f64 char str string bytes byte_buf unit unit_struct tuple
+        i8 i16 i64 i128 u8 u16 u128 f32 f64 char str string bytes byte_buf unit unit_struct tuple
         tuple_struct map struct enum identifier ignored_any
     }
 }

@@ -4,7 +4,7 @@ use axum::body::Body;
 use axum::http::header::{ALLOW, ETAG, LOCATION};
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, Uri};
 use axum::response::{IntoResponse as _, Response};
-use dtask_client::api::{ApiError, Reason, json};
+use dtask_client::api::{ApiError, Reason, json, search};
 use dtask_core::limits;
 use dtask_proto::json::names;
 use dtask_proto::v1;
@@ -93,7 +93,32 @@ struct Recurring {
 
 #[derive(Deserialize)]
 struct BulkBody {
-    filter: Option<Recurring>,
+    filter: Option<WrittenFilter>,
+    search: Option<WrittenFilter>,
+}
+
+/// The parts of a bulk action's filter whose default values differ from leaving them out.
+#[derive(Deserialize)]
+struct WrittenFilter {
+    recurring: Option<bool>,
+    error: Option<String>,
+    error_group: Option<String>,
+    worker: Option<String>,
+}
+
+impl WrittenFilter {
+    /// Refuses an empty search text. It is probably an unset variable, and would select more tasks.
+    fn apply(self, filter: &mut v1::ListTasksRequest) -> Result<(), ApiError> {
+        Recurring { recurring: self.recurring }.apply(filter);
+        let texts =
+            [("error", self.error), ("error_group", self.error_group), ("worker", self.worker)];
+        match texts.iter().find(|(_, text)| text.as_deref() == Some("")) {
+            Some((field, _)) => {
+                Err(ApiError::invalid(field, "is empty", "pass a value, or omit the field"))
+            }
+            None => Ok(()),
+        }
+    }
 }
 
 impl Recurring {
@@ -106,10 +131,11 @@ impl Recurring {
 async fn bulk_action(api: &Api, act: i32, headers: &HeaderMap, body: Body) -> HttpResult {
     let body = input::text(body, BULK).await?;
     let mut request: v1::ActOnTasksRequest = json::read(&body)?;
-    if let (Some(filter), BulkBody { filter: Some(given) }) =
-        (&mut request.filter, json::read(&body)?)
-    {
-        given.apply(filter);
+    let BulkBody { filter, search } = json::read(&body)?;
+    for (filter, given) in [(&mut request.filter, filter), (&mut request.search, search)] {
+        if let (Some(filter), Some(given)) = (filter, given) {
+            given.apply(filter)?;
+        }
     }
     if request.act != 0 && request.act != act {
         return Err(ApiError::invalid(
@@ -120,6 +146,8 @@ async fn bulk_action(api: &Api, act: i32, headers: &HeaderMap, body: Body) -> Ht
         .into());
     }
     request.act = act;
+    // Older nodes refuse unknown fields over HTTP, so any filter may be in `filter` here.
+    search::protect(&mut request)?;
     let idempotency = IdempotencyHeaders::read(headers, REQUEST_ID_OF_BULK_MAX)?;
     idempotency.apply(&mut request.request_id, &mut request.retry);
     respond::<op::ActOnTasks>(api, request).await

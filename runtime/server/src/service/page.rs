@@ -9,7 +9,7 @@ use dtask_proto::v1;
 use prost::Message;
 
 const PAGE_DEFAULT: u32 = 50;
-const PAGE_MAX: u32 = 1_000;
+pub(super) const PAGE_MAX: u32 = 1_000;
 
 /// A page ends with the row that takes it over this size. With a largest row of 1 MB, it stays
 /// below the default 4 MiB limit of gRPC clients.
@@ -19,7 +19,7 @@ const PAGE_BYTES: usize = 2 << 20;
 pub(super) const CONCURRENT_LOOKUPS: usize = 4;
 
 /// The encoded size of a page so far.
-#[derive(Debug, Default)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(super) struct PageSize(usize);
 
 impl PageSize {
@@ -107,6 +107,11 @@ pub(super) fn fingerprint(request: &impl Message) -> u32 {
     crc32c::crc32c(&request.encode_to_vec())
 }
 
+pub(super) fn foreign_token() -> ApiError {
+    let hint = "omit the page token to start from the first page";
+    ApiError::invalid("page_token", "does not match this list and its filters", hint)
+}
+
 impl PagePosition {
     pub fn token(&self, fingerprint: u32) -> String {
         match self {
@@ -136,15 +141,8 @@ impl PagePosition {
         if token.is_empty() {
             return Ok(None);
         }
-        let foreign = || {
-            ApiError::invalid(
-                "page_token",
-                "does not match this list and its filters",
-                "omit the page token to start from the first page",
-            )
-        };
-        let rest = token.strip_prefix(&format!("{fingerprint:08x}.")).ok_or_else(foreign)?;
-        Self::parse(rest).map(Some).ok_or_else(foreign)
+        let rest = token.strip_prefix(&format!("{fingerprint:08x}.")).ok_or_else(foreign_token)?;
+        Self::parse(rest).map(Some).ok_or_else(foreign_token)
     }
 
     /// Like [`Self::read`], but accepts a page token from any view, because the view does not

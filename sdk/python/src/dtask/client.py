@@ -133,6 +133,7 @@ class Client:
     delete = _blocking(Words.delete)
     update = _blocking(Words.update)
     bulk = _blocking(Words.bulk)
+    count = _blocking(Words.count)
     progress = _blocking(Words.progress)
     workers = _blocking(Words.workers)
 

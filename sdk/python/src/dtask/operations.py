@@ -16,6 +16,8 @@ from dtask.events import Event, watch
 from dtask.model import Progress, Status, Task, status_numbers
 from dtask.nodes import Nodes
 from dtask.option_values import choice, flag, mapping, named, nonempty, texts
+from dtask.search import Search
+from dtask.search import add as add_search
 from dtask.spec import Call, ScheduleOptions, field_name, override
 from dtask.submitting import build_spec
 from dtask.times import Duration, microseconds
@@ -31,6 +33,8 @@ if TYPE_CHECKING:
 M = TypeVar("M", bound=Message)
 # A node works on one page of a bulk action for up to this long.
 _BULK_SECONDS = 20.0
+# A node counts for 4 seconds, and then finishes its current page.
+_COUNT_SECONDS = 8.0
 
 
 @dataclass(frozen=True)
@@ -126,11 +130,14 @@ class Operations:
         ids: Iterable[str] | None = None,
         all: bool = False,
         dry_run: bool = False,
+        rate: int | None = None,
+        **search: Unpack[Search],
     ) -> BulkResult:
         """Applies an action to the tasks that match all given filters, or to `ids`, or to `all` tasks.
 
         Filters also match schedules unless `recurring` is False. Without `status`, `retry` selects failed tasks,
         `delete` selects any task, and the other actions select unfinished tasks. Later submits are not affected.
+        `rate` is the most tasks to change per second.
         """
         request = w.ActOnTasksRequest(act=named("action", choice("ACT", w), action), all=named("all", flag, all))
         # An empty value would select more tasks, so it is an error.
@@ -147,11 +154,57 @@ class Operations:
             request.filter.created_before = named("created_before", microseconds, created_before)
         if recurring is not None:
             setattr(request.filter, "recurring" if named("recurring", flag, recurring) else "one_off", True)
+        if search or rate is not None:
+            return await self._act_on_search(request, search, rate, dry_run, has_ids=ids is not None)
         if ids is not None:
             request.ids.extend(named("ids", texts, ids))
             if not request.ids:
                 return BulkResult(0)
         return await self._act(request, dry_run)
+
+    async def _act_on_search(
+        self, request: w.ActOnTasksRequest, search: Search, rate: int | None, dry_run: bool, *, has_ids: bool
+    ) -> BulkResult:
+        if has_ids:
+            raise ValueError("ids cannot be combined with rate or with search filters such as error")
+        if rate is not None:
+            if not isinstance(rate, int) or not 0 < rate < 2**32:
+                raise ValueError(f"rate must be a whole number of tasks per second, at least 1, not {rate!r}")
+            request.rate = rate
+        # An older node would ignore the new fields in `filter`. This way it finds no filter, and refuses.
+        request.search.CopyFrom(request.filter)
+        request.ClearField("filter")
+        add_search(request.search, search)
+        if request.all:
+            if request.search not in (w.ListTasksRequest(), w.ListTasksRequest(one_off=True)):
+                raise ValueError("all cannot be combined with filters")
+            request.all, request.search.created_after = False, 0
+        try:
+            return await self._act(request, dry_run)
+        except DTaskError as error:
+            if any(it.field == "filter" for it in error.fields):
+                raise outdated("a bulk action with search filters or a rate") from None
+            raise
+
+    async def count(
+        self,
+        *,
+        status: Status | Iterable[Status] = (),
+        type: str = "",
+        queue: str = "",
+        **search: Unpack[Search],
+    ) -> int:
+        """The exact number of tasks that match. TimeoutError if the node cannot count all of them in time."""
+        request = w.ListTasksRequest(status=status_numbers(status), type=type, queue=queue, count=True)
+        add_search(request, search)
+        page = await self._call("ListTasks", request, w.ListTasksResponse, _COUNT_SECONDS)
+        if not page.counts:
+            raise outdated("counting tasks")
+        if page.partial:
+            raise refusal("HISTORY_UNAVAILABLE", "cannot count tasks: the history database is unavailable or behind")
+        if page.stopped:
+            raise TimeoutError("the node did not count all tasks in time; add a filter such as status")
+        return sum(it.count for it in page.counts)
 
     async def _act(self, request: w.ActOnTasksRequest, dry_run: bool) -> BulkResult:
         request.dry_run = True

@@ -16,12 +16,14 @@ from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar
 from google.protobuf.message import Message
 
 from dtask import graph, interception, schedules, submitting, values, waits
-from dtask.errors import FieldError, TaskCancelled, TaskFailed, refusal
+from dtask.errors import FieldError, TaskCancelled, TaskFailed, outdated, refusal
 from dtask.middleware import Middleware
 from dtask.model import Progress, Run, Status, Step, Task, status_numbers
 from dtask.operations import Operations
 from dtask.option_values import choice, flag, named
 from dtask.pushed import Push
+from dtask.search import Search
+from dtask.search import add as add_search
 from dtask.spec import Call, Options, R, ScheduleOptions
 from dtask.times import Duration, seconds
 from dtask.v1 import task_pb2 as w
@@ -235,6 +237,7 @@ class Words(Operations):
         failing: bool = False,
         owner: str = "",
         page_size: int = 200,
+        **search: Unpack[Search],
     ) -> AsyncIterator[Task]:
         """Tasks that match, the newest first, without payloads. Pages are fetched as they are needed.
 
@@ -255,7 +258,10 @@ class Words(Operations):
             page_size=page_size,
             view=t.VIEW_BRIEF,
         )
+        add_search(request, search)
         async for page in self._pages("ListTasks", request, w.ListTasksResponse):
+            if search and not page.searched:
+                raise outdated("a list with search filters")
             for task in page.tasks:
                 # Nodes of version 0.2.0 ignore `one_off`.
                 if not (request.one_off and (task.HasField("every") or task.HasField("cron_expr"))):

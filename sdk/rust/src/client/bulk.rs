@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use dtask_client::api::search;
 use dtask_core::client::ResendPolicy;
 use dtask_proto::v1;
 
@@ -54,6 +55,28 @@ impl Client {
     ///
     /// After an error, the action may have been applied to some tasks.
     pub async fn act_on(&self, filter: Filter, action: Action) -> Result<BulkResult, Error> {
+        self.act(filter, action, None).await
+    }
+
+    /// Like [`Client::act_on`], but changes at most `per_second` tasks per second.
+    ///
+    /// # Errors
+    /// As for [`Client::act_on`], and `FIELD_INVALID` if `per_second` is 0.
+    pub async fn act_on_at_rate(
+        &self,
+        filter: Filter,
+        action: Action,
+        per_second: u32,
+    ) -> Result<BulkResult, Error> {
+        self.act(filter, action, Some(per_second)).await
+    }
+
+    async fn act(
+        &self,
+        filter: Filter,
+        action: Action,
+        rate: Option<u32>,
+    ) -> Result<BulkResult, Error> {
         let act = match action {
             Action::Cancel => v1::Act::Cancel,
             Action::Retry => v1::Act::Retry,
@@ -71,8 +94,10 @@ impl Client {
             act: act.into(),
             filter: Some(v1::ListTasksRequest { page_size: None, ..filter.0 }),
             request_id: request_id(),
+            rate,
             ..Default::default()
         };
+        search::protect(&mut request).map_err(Error::refused)?;
         // The time of a dry run keeps later submits out of a long action.
         let preview = v1::ActOnTasksRequest { dry_run: true, ..request.clone() };
         let preview = self.act_on_page(&preview).await?;
@@ -115,7 +140,7 @@ impl Client {
     ) -> Result<v1::ActOnTasksResponse, Error> {
         let page = self.call_with_wait(PAGE_WAIT, ResendPolicy::SameId, async |mut to| {
             let request = v1::ActOnTasksRequest { retry: to.is_resend, ..request.clone() };
-            to.tasks.act_on_tasks(request).await
+            to.tasks.act_on_tasks(request.clone()).await.map_err(|it| search::explain(&request, it))
         });
         page.await
     }

@@ -1,15 +1,19 @@
 //! Lists tasks and runs, one page at a time.
 
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
+use dtask_client::api::search;
 use dtask_core::client::ResendPolicy;
 use dtask_proto::v1;
 use futures_util::{TryStreamExt as _, stream};
 
+use super::queue::too_old;
 use crate::time::timestamp;
 use crate::{Client, Error, Items, RunInfo, Status, TaskInfo};
 
 const PAGE_SIZE: u32 = 200;
+/// A node counts for 4 seconds, and then finishes its current page.
+const COUNT_WAIT: Duration = Duration::from_secs(10);
 
 /// Selects tasks for [`Client::list`] and [`Client::act_on`]. A task must match all conditions. An
 /// empty name is no condition in a list, and an error in an action.
@@ -101,6 +105,45 @@ impl Filter {
         )
     }
 
+    /// Selects tasks whose latest error contains `text`, ignoring case. This and the following
+    /// conditions fail with `FEATURE_LEVEL_TOO_LOW` if the node is of version 0.2.0 or older.
+    pub fn error(self, text: &str) -> Self {
+        Self(v1::ListTasksRequest { error: text.to_owned(), ..self.0 }, self.1 || text.is_empty())
+    }
+
+    /// Selects tasks whose latest attempt is in the group that `dtask errors` shows with this id.
+    pub fn error_group(self, id: &str) -> Self {
+        Self(v1::ListTasksRequest { error_group: id.to_owned(), ..self.0 }, self.1 || id.is_empty())
+    }
+
+    /// Selects tasks whose latest attempt ended with this exit code.
+    pub fn exit_code(self, code: i32) -> Self {
+        Self(v1::ListTasksRequest { exit_code: Some(code), ..self.0 }, self.1)
+    }
+
+    /// Selects tasks whose latest attempt was on the worker with this name.
+    pub fn worker(self, name: &str) -> Self {
+        Self(v1::ListTasksRequest { worker: name.to_owned(), ..self.0 }, self.1 || name.is_empty())
+    }
+
+    /// Selects tasks that finished at or after `time`.
+    pub fn finished_after(mut self, time: SystemTime) -> Self {
+        self.0.finished_after = Some(timestamp(time).as_micros());
+        self
+    }
+
+    /// Selects tasks that finished before `time`.
+    pub fn finished_before(mut self, time: SystemTime) -> Self {
+        self.0.finished_before = Some(timestamp(time).as_micros());
+        self
+    }
+
+    /// Adds a field that the JSON payload must have, such as `("order.id", 7)`.
+    pub fn payload_field(mut self, path: &str, value: impl std::fmt::Display) -> Self {
+        self.0.payload_field.push(format!("{path}={value}"));
+        self
+    }
+
     /// Sets how many tasks each request fetches, up to 1,000. The default is 200. This does not
     /// limit the length of the list.
     pub fn page_size(self, count: u32) -> Self {
@@ -126,6 +169,9 @@ impl Client {
                         to.tasks.list_tasks(request.clone()).await
                     })
                     .await?;
+                if search::was_ignored(&request, &page) {
+                    return Err(too_old("search filters"));
+                }
                 // Nodes of version 0.2.0 ignore `one_off`.
                 let is_wanted = |task: &v1::Task| {
                     !request.one_off || task.every.is_none() && task.cron_expr.is_none()
@@ -135,6 +181,29 @@ impl Client {
                 Ok(Page { items, next: page.next_page_token, partial: page.partial })
             }
         })
+    }
+
+    /// Counts the tasks that match `filter`.
+    ///
+    /// # Errors
+    /// `HISTORY_UNAVAILABLE` if the history database is unavailable or behind, or if counting takes
+    /// more than 4 seconds.
+    pub async fn count(&self, filter: Filter) -> Result<u64, Error> {
+        let request = v1::ListTasksRequest { count: true, ..filter.0 };
+        let page = self
+            .call_with_wait(COUNT_WAIT, ResendPolicy::Read, async |mut to| {
+                to.tasks.list_tasks(request.clone()).await
+            })
+            .await?;
+        if search::was_ignored(&request, &page) {
+            return Err(too_old("counts of tasks"));
+        }
+        if page.partial || page.stopped {
+            let message = "cannot count all tasks, because the history database is unavailable, \
+                           behind or too slow; try again, or add a status to the filter";
+            return Err(Error::new("HISTORY_UNAVAILABLE", message));
+        }
+        Ok(page.counts.iter().map(|it| it.count).sum())
     }
 
     /// Lists the runs of a task, newest first and including skipped runs.

@@ -193,7 +193,11 @@ async fn queue_is_counted_limited_and_purged() -> Result<(), Error> {
     assert_eq!(mail.finished_counts().await?.cancelled, 3);
     mail.resume().await?;
     let cancelled = Filter::new().queue("mail").status(Status::Cancelled);
-    assert_eq!(client.act_on(cancelled, Action::Delete).await?.done, 3);
+    assert_eq!(client.count(cancelled.clone()).await?, 3);
+    let on_worker = cancelled.clone().worker("none");
+    assert_eq!(client.count(on_worker.clone()).await?, 0);
+    assert_eq!(client.act_on(on_worker, Action::Delete).await?.done, 0);
+    assert_eq!(client.act_on_at_rate(cancelled, Action::Delete, 100).await?.done, 3);
     assert!(client.workers().await?[0].available);
     Ok(())
 }

@@ -1,24 +1,31 @@
-//! Groups recent failed attempts by error message, because many failures often share a cause.
+//! Groups failed attempts by error message, because many failures often share a cause.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use dtask_client::api::ApiError;
-use dtask_core::api::pattern;
 use dtask_core::spec::AttemptOutcome;
 use dtask_core::time::Timestamp;
 use dtask_history::read::ExecutionQuery;
 use dtask_proto::v1;
+use tokio::time::Instant;
 
-use crate::convert::failure_text;
+use crate::convert::error_group;
 use crate::service::Api;
-use crate::service::reads::search::{OpenedRange, SearchResult, search_attempts};
+use crate::service::page::{PAGE_MAX, PageSize};
+use crate::service::reads::search::{OpenedRange, in_range};
 
-/// The most failed attempts that one request examines.
-const ATTEMPTS_MAX: usize = 1_000;
+/// A request reads no further page of attempts after this time.
+const WORK_MAX: Duration = Duration::from_secs(4);
+/// The most groups of a response. Once it is large, the smaller groups name only one task.
+const GROUPS_MAX: usize = 1_000;
 /// The most tasks, types, queues or workers that a group names.
 const NAMED_MAX: usize = 20;
 const FAILED: [AttemptOutcome; 3] =
     [AttemptOutcome::Failed, AttemptOutcome::TimedOut, AttemptOutcome::Lost];
+
+/// The groups by their ids, each with the incarnations of its tasks.
+type Groups = BTreeMap<String, (v1::ErrorGroup, BTreeSet<u64>)>;
 
 impl Api {
     pub(in crate::service) async fn errors(
@@ -37,48 +44,67 @@ impl Api {
         let query = ExecutionQuery {
             outcomes: FAILED.map(Some).to_vec(),
             queue: given(&request.queue),
-            kind: given(&request.r#type),
             worker: given(&request.worker),
             newest_first: true,
-            limit: ATTEMPTS_MAX as u32 + 1,
+            limit: PAGE_MAX,
             ..ExecutionQuery::default()
         };
         let time = |micros: Option<i64>| micros.map(Timestamp::from_micros);
         let span = OpenedRange { from: time(request.from), to: time(request.to) };
-        let SearchResult { mut rows, stopped_at } =
-            self.rows_or_partial(search_attempts(history, &query, span).await, &mut partial);
-        let more = rows.len() > ATTEMPTS_MAX || stopped_at.is_some();
-        rows.truncate(ATTEMPTS_MAX);
-        let looked_at = rows.len() as u32;
-        let ids = rows.iter().map(|row| &*row.task_id).collect();
-        let labels = self.labels(history, ids, &mut partial).await;
-        let errors = groups(rows.into_iter().map(|row| labels.execution(row)));
-        Ok(v1::ListErrorsResponse { looked_at, more, errors, partial })
+        let mut rest =
+            self.rows_or_partial(in_range(history, &query, span).await.map(Some), &mut partial);
+        let (mut groups, mut looked_at, begun) = (Groups::new(), 0, Instant::now());
+        'pages: while let Some(query) = rest.take_if(|_| begun.elapsed() < WORK_MAX) {
+            let rows = self.rows_or_partial(history.executions(query.clone()).await, &mut partial);
+            let before = rows.get(PAGE_MAX as usize - 1).map(|last| last.view.token);
+            let ids = rows.iter().map(|row| &*row.task_id).collect();
+            let labels = self.labels(history, ids, &mut partial).await;
+            for row in rows {
+                let (incarnation, failure) = (row.incarnation, labels.execution(row));
+                if !request.r#type.is_empty() && failure.r#type != request.r#type {
+                    continue;
+                }
+                if !count(&mut groups, incarnation, failure) {
+                    rest = Some(query);
+                    break 'pages;
+                }
+                looked_at += 1;
+            }
+            rest = before.map(|_| ExecutionQuery { before, ..query });
+            self.take_turn().await;
+        }
+        let mut errors: Vec<_> = groups.into_values().map(|(group, _)| group).collect();
+        errors.sort_by_key(|group| std::cmp::Reverse((group.count, group.last_at)));
+        let mut size = PageSize::default();
+        for group in errors.iter_mut().filter_map(|group| size.add(group).then_some(group)) {
+            group.tasks.truncate(1);
+            for names in
+                [&mut group.task_ids, &mut group.types, &mut group.queues, &mut group.workers]
+            {
+                names.truncate(1);
+            }
+        }
+        Ok(v1::ListErrorsResponse { looked_at, more: rest.is_some(), errors, partial })
     }
 }
 
-/// Groups failed attempts, which arrive newest first. The largest group comes first.
-fn groups(failures: impl Iterator<Item = v1::Execution>) -> Vec<v1::ErrorGroup> {
-    let mut groups: BTreeMap<String, v1::ErrorGroup> = BTreeMap::new();
-    for failure in failures {
-        let message = failure_text(&failure);
-        let error = match message.lines().find(|line| !line.trim().is_empty()) {
-            Some(line) => line.trim(),
-            None if failure.status() == v1::ExecutionStatus::Lost => "the worker was lost",
-            None if failure.status() == v1::ExecutionStatus::TimedOut => "timed out",
-            None => "failed without an error message",
-        };
-        let group = groups.entry(pattern(error)).or_insert_with(|| v1::ErrorGroup {
-            error: error.to_owned(),
-            last_at: failure.opened_at,
-            latest_execution: failure.id,
-            ..v1::ErrorGroup::default()
-        });
-        add(group, failure);
+/// Counts a failed attempt. They must arrive newest first. Returns false if there is no room.
+fn count(groups: &mut Groups, incarnation: u64, failure: v1::Execution) -> bool {
+    let error = error_group::headline(&failure);
+    let id = error_group::id(&error);
+    if groups.len() >= GROUPS_MAX && !groups.contains_key(&id) {
+        return false;
     }
-    let mut groups: Vec<_> = groups.into_values().collect();
-    groups.sort_by_key(|group| std::cmp::Reverse((group.count, group.last_at)));
-    groups
+    let (group, tasks) = groups.entry(id).or_insert_with_key(|id| {
+        let (id, last_at, latest_execution) = (id.clone(), failure.opened_at, failure.id);
+        (
+            v1::ErrorGroup { id, error, last_at, latest_execution, ..Default::default() },
+            BTreeSet::new(),
+        )
+    });
+    group.task_count += u32::from(tasks.insert(incarnation));
+    add(group, failure);
+    true
 }
 
 /// Adds an attempt that is older than the others in the group.

@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 
 use dtask_client::api::{ApiError, when};
 use dtask_core::time::Timestamp;
-use dtask_history::read::{MINUTES_KEPT, StatsQuery, StatsRow};
+use dtask_history::read::{MINUTES_KEPT, StatsQuery, StatsRow, WaitCount};
 use dtask_proto::v1;
+use futures_util::future::try_join;
 
 use crate::service::Api;
 
@@ -16,6 +17,10 @@ const MINUTE: i64 = 60_000_000;
 const HOUR: i64 = 3_600_000_000;
 /// The most rows that one request reads, enough for a year of hourly rows with 5 statuses.
 const ROWS_MAX: usize = 50_000;
+/// The most bins of histograms that one request reads.
+const BINS_MAX: usize = 200_000;
+/// The most entries of histograms in one response, including the empty ones. Each has about 1 byte.
+const ENTRIES_MAX: usize = 500_000;
 
 /// The key of a response row: its start time, and its status and queue if it is grouped by them.
 type Bucket = (i64, Option<Box<str>>, Option<Box<str>>);
@@ -29,14 +34,22 @@ impl Api {
         let step = request.step.unwrap_or(HOUR / 1_000);
         let query = query(&request, step, when::now().as_micros())?;
         let (history, mut partial) = self.synced_history(request.stale).await?;
-        let mut hours = match history {
-            Some(history) => self.rows_or_partial(history.stats(query).await, &mut partial),
-            None if partial => Vec::new(),
+        let (mut hours, mut waits) = match history {
+            Some(history) => {
+                let bins = StatsQuery { limit: BINS_MAX as u32 + 1, ..query.clone() };
+                let read = try_join(history.stats(query), history.wait_counts(bins)).await;
+                self.rows_or_partial(read, &mut partial)
+            }
+            None if partial => Default::default(),
             None => return Err(ApiError::no_history()),
         };
+        // A part of a histogram would give wrong percentiles.
+        if waits.len() > BINS_MAX {
+            waits.clear();
+        }
         let more = hours.len() > ROWS_MAX;
         hours.truncate(ROWS_MAX);
-        let rows = rows(hours, step.saturating_mul(1_000));
+        let rows = rows(hours, waits, step.saturating_mul(1_000));
         Ok(v1::GetStatsResponse { step, rows, more, partial })
     }
 }
@@ -70,12 +83,18 @@ fn query(request: &v1::GetStatsRequest, step: i64, now: i64) -> Result<StatsQuer
 }
 
 /// Merges hours or minutes into buckets of `step` microseconds.
-fn rows(hours: Vec<StatsRow>, step: i64) -> Vec<v1::Stats> {
+fn rows(hours: Vec<StatsRow>, waits: Vec<WaitCount>, step: i64) -> Vec<v1::Stats> {
+    let start = |at: Timestamp| at.as_micros().saturating_sub(at.as_micros().rem_euclid(step));
+    let mut histograms: BTreeMap<Bucket, Vec<u64>> = BTreeMap::new();
+    for WaitCount { at, status, queue, bin, count } in waits {
+        let counts = histograms.entry((start(at), status, queue)).or_default();
+        counts.resize(counts.len().max(usize::from(bin) + 1), 0);
+        counts[usize::from(bin)] += count;
+    }
+    let is_small = histograms.values().map(Vec::len).sum::<usize>() <= ENTRIES_MAX;
     let mut spans: BTreeMap<Bucket, StatsRow> = BTreeMap::new();
     for hour in hours {
-        let at = hour.at.as_micros();
-        let key = (at.saturating_sub(at.rem_euclid(step)), hour.status, hour.queue);
-        let span = spans.entry(key).or_default();
+        let span = spans.entry((start(hour.at), hour.status, hour.queue)).or_default();
         span.count += hour.count;
         span.wait_ms += hour.wait_ms;
         span.first_attempts += hour.first_attempts;
@@ -85,7 +104,8 @@ fn rows(hours: Vec<StatsRow>, step: i64) -> Vec<v1::Stats> {
     }
     // The sums are far below 2^53, so this is exact to the millisecond.
     let seconds = |millis: u64| millis as f64 / 1_000.0;
-    let rows = spans.into_iter().map(|((at, status, queue), sums)| v1::Stats {
+    let spans = spans.into_iter().map(|(key, sums)| (histograms.remove(&key), key, sums));
+    let rows = spans.map(|(counts, (at, status, queue), sums)| v1::Stats {
         at,
         status: status.map(Into::into),
         queue: queue.map(Into::into),
@@ -96,8 +116,21 @@ fn rows(hours: Vec<StatsRow>, step: i64) -> Vec<v1::Stats> {
         first_attempts: sums.first_attempts,
         wait_mean_s: (sums.first_attempts > 0)
             .then(|| seconds(sums.first_wait_ms) / sums.first_attempts as f64),
+        wait_p50_s: counts.as_ref().and_then(|counts| percentile(counts, 50)),
+        wait_p99_s: counts.as_ref().and_then(|counts| percentile(counts, 99)),
+        wait_counts: counts.filter(|_| is_small).unwrap_or_default(),
     });
     rows.collect()
+}
+
+/// The middle of the bin that has this percentile of the waits, in seconds.
+fn percentile(counts: &[u64], percent: u64) -> Option<f64> {
+    let (rank, mut below) = ((counts.iter().sum::<u64>() * percent).div_ceil(100), 0);
+    let bin = counts.iter().position(|count| {
+        below += count;
+        below >= rank
+    })?;
+    Some(((bin as f64 - 0.5) / 4.0).exp2().round() / 1_000.0)
 }
 
 #[cfg(test)]
@@ -114,8 +147,31 @@ mod tests {
             ..StatsRow::default()
         };
         let minutes = vec![minute(0, 10, 1, 9_000), minute(4, 3, 3, 3_000), minute(5, 7, 0, 0)];
-        let means: Vec<_> = rows(minutes, 5 * MINUTE).iter().map(|row| row.wait_mean_s).collect();
+        let means: Vec<_> =
+            rows(minutes, Vec::new(), 5 * MINUTE).iter().map(|row| row.wait_mean_s).collect();
         assert_eq!(means, [Some(3.0), None]);
+    }
+
+    #[test]
+    fn percentiles_are_within_their_stated_error() {
+        for seed in 0..200_u64 {
+            let random = |n: u64| xxhash_rust::xxh3::xxh3_64(&(seed * 1_000 + n).to_le_bytes());
+            let mut waits: Vec<u64> =
+                (0..=seed).map(|n| random(n) >> (33 + random(n) % 31)).collect();
+            let mut counts = vec![0; 256];
+            for wait in &waits {
+                counts[usize::from(dtask_history::read::wait_bin(*wait))] += 1;
+            }
+            waits.sort_unstable();
+            for percent in [50, 99] {
+                let exact = waits[(waits.len() * percent).div_ceil(100) - 1] as f64;
+                let found = 1_000.0 * percentile(&counts, percent as u64).expect("it has waits");
+                assert!(
+                    (found - exact).abs() <= 0.091 * exact + 1.0,
+                    "{seed}: {found} for {exact}"
+                );
+            }
+        }
     }
 
     #[test]
@@ -143,7 +199,7 @@ mod tests {
             ..StatsRow::default()
         };
         let hours = vec![hour(22, "a", 1, 500), hour(23, "a", 2, 300), hour(24, "a", 3, 100)];
-        let rows = rows([hours, vec![hour(23, "b", 7, 0)]].concat(), 24 * HOUR);
+        let rows = rows([hours, vec![hour(23, "b", 7, 0)]].concat(), Vec::new(), 24 * HOUR);
         let reported: Vec<_> = rows
             .iter()
             .map(|row| (row.at / HOUR, row.queue.as_deref(), row.count, row.run_s, row.run_s_max))

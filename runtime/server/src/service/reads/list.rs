@@ -32,8 +32,11 @@ impl Api {
         &self,
         request: v1::ListTasksRequest,
     ) -> Result<v1::ListTasksResponse, ApiError> {
+        if request.count {
+            return Box::pin(self.count_tasks(request)).await;
+        }
         let stale = request.stale;
-        let mut page = self.page_of_tasks(request, None).await?;
+        let mut page = self.page_of_matches(request, None).await?;
         if !stale {
             self.add_reasons(&mut page.tasks).await;
         }
@@ -41,7 +44,7 @@ impl Api {
     }
 
     /// `level` says whether the database is up to date, if the caller has already checked.
-    pub(in crate::service) async fn page_of_tasks(
+    pub(super) async fn page_of_tasks(
         &self,
         mut request: v1::ListTasksRequest,
         level: Option<bool>,
@@ -171,7 +174,7 @@ impl Api {
             true => unstored.scan_timed_out.load(Ordering::Relaxed),
             false => unstored.behind || !unstored.rejected.is_empty(),
         };
-        Ok(v1::ListTasksResponse { tasks, next_page_token, partial })
+        Ok(v1::ListTasksResponse { tasks, next_page_token, partial, ..Default::default() })
     }
 
     /// The row, with its payload if `full`. `None` if the id now belongs to another task, or the

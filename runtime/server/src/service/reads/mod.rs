@@ -1,11 +1,14 @@
 //! API operations that read tasks, runs, executions and logs from memory, then history (P8.7).
 
 mod attach;
+mod count;
+mod criteria;
 pub(super) mod events;
 pub(super) mod executions;
 pub(super) mod labels;
 mod list;
 pub(super) mod logs;
+mod matches;
 pub(super) mod one;
 mod prefix;
 mod progress;

@@ -70,6 +70,6 @@ impl Api {
         }
         let next_page_token =
             next.map_or_else(String::new, |cursor| PagePosition::Scan(cursor).token(fingerprint));
-        Ok(v1::ListTasksResponse { tasks, next_page_token, partial })
+        Ok(v1::ListTasksResponse { tasks, next_page_token, partial, ..Default::default() })
     }
 }

@@ -29,16 +29,25 @@ pub(in crate::service) async fn search_attempts(
     query: &ExecutionQuery,
     span: OpenedRange,
 ) -> Result<SearchResult, HistoryUnavailable> {
+    let query = in_range(history, query, span).await?;
+    match query.kind {
+        Some(_) => by_type(history, query).await,
+        None => Ok(SearchResult { rows: history.executions(query).await?, stopped_at: None }),
+    }
+}
+
+/// Narrows a query to the attempts whose `opened_at` is in the range `span`.
+pub(in crate::service) async fn in_range(
+    history: &dyn HistoryRead,
+    query: &ExecutionQuery,
+    span: OpenedRange,
+) -> Result<ExecutionQuery, HistoryUnavailable> {
     let first = token_at(history, span.from).await?;
     let end = token_at(history, span.to).await?;
     let last_before = first.map(|first| Token(first.0.saturating_sub(1)));
     let after = query.after.max(last_before);
     let before = query.before.into_iter().chain(end).min();
-    let query = ExecutionQuery { after, before, ..query.clone() };
-    match query.kind {
-        Some(_) => by_type(history, query).await,
-        None => Ok(SearchResult { rows: history.executions(query).await?, stopped_at: None }),
-    }
+    Ok(ExecutionQuery { after, before, ..query.clone() })
 }
 
 /// Applies the type filter to a limited number of the rows that match the other filters.

@@ -46,12 +46,12 @@ impl Api {
             let Some(time) = after else { break };
             if is_full || tasks.len() >= most {
                 let next_page_token = PagePosition::NextRun(time).token(walk.fingerprint);
-                return Ok(v1::ListTasksResponse { tasks, next_page_token, partial: false });
+                return Ok(v1::ListTasksResponse { tasks, next_page_token, ..Default::default() });
             }
         }
         if tasks.len() >= most {
             let next_page_token = PagePosition::Scan(0).token(walk.fingerprint);
-            return Ok(v1::ListTasksResponse { tasks, next_page_token, partial: false });
+            return Ok(v1::ListTasksResponse { tasks, next_page_token, ..Default::default() });
         }
         let left = (most - tasks.len()) as u32;
         let rest =

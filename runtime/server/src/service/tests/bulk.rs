@@ -96,7 +96,7 @@ async fn task_that_finishes_just_before_its_cancel_is_left_alone() {
 
 #[tokio::test]
 async fn outage_ends_the_request_and_each_task_is_counted_once() {
-    let tasks = (0..100).map(|n| old(&format!("t{n:02}"), TaskStatus::Failed)).collect();
+    let tasks = (0..600).map(|n| old(&format!("t{n:02}"), TaskStatus::Failed)).collect();
     let mut lost = false;
     let outage = move |id: &str| {
         let first = id == "t07" && !std::mem::replace(&mut lost, true);
@@ -107,10 +107,10 @@ async fn outage_ends_the_request_and_each_task_is_counted_once() {
     let some = act(&calls, all(Act::Retry)).await;
     // The first attempt to retry it may have been applied.
     let why = some.faults[0].error.as_ref().map(|error| &*error.reason);
-    assert_eq!((some.done, some.refused, why), (63, 1, Some("OUTCOME_UNKNOWN")));
+    assert_eq!((some.done, some.refused, why), (499, 1, Some("OUTCOME_UNKNOWN")));
     let page_token = some.next_page_token;
     let rest = act(&calls, v1::ActOnTasksRequest { page_token, ..all(Act::Retry) }).await;
-    assert_eq!((rest.done, rest.refused, &*rest.next_page_token), (36, 0, ""));
+    assert_eq!((rest.done, rest.refused, &*rest.next_page_token), (100, 0, ""));
 }
 
 #[tokio::test]

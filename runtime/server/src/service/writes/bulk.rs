@@ -1,4 +1,4 @@
-//! Bulk actions. Each is a loop over the single-task operations, so it is not atomic, but it is
+//! Bulk actions. Each changes its tasks one by one, a page at a time, so it is not atomic, but it is
 //! safe to repeat. Tasks that changed after the client's `as_of` time are skipped, because the
 //! client decided on what it saw then.
 
@@ -9,11 +9,11 @@ use dtask_client::api::{ApiError, Reason};
 use dtask_core::spec::steps;
 use dtask_core::state::view::TaskView;
 use dtask_proto::v1::{self, Act, TaskStatus};
-use futures_util::future::join_all;
 use futures_util::{StreamExt as _, stream};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 use tonic::Code;
 
+use super::archived::{self, Batched};
 use super::seen::{ONE_OFF, SeenRevisions};
 use super::selection::{
     Selection, count_schedule, is_kept_hook, is_one_off, merge_schedules, missing_action, which,
@@ -24,19 +24,23 @@ use crate::service::idempotency::{ID_MAX, IdempotencyKey};
 use crate::service::reads::one::CATCH_UP_MAX;
 use crate::service::{Api, fresh_id, op};
 
-/// Tasks that are changed concurrently. They share one sync of the log, and leave most of the
-/// leader's inbox to other clients.
-const CONCURRENCY: u32 = 64;
+/// Single operations in flight. They share one sync of the log, and leave most of the leader's
+/// inbox to other clients.
+const CONCURRENCY: usize = 64;
+/// Tasks that are selected, and then changed, together.
+const PAGE: u32 = 500;
 const DRY_RUN_PAGE: u32 = 1_000;
-/// A dry run stops counting here.
-const COUNT_MAX: u32 = 10_000;
+/// With a rate, a page has the tasks of this fraction of a second.
+const PAGES_PER_SECOND: u32 = 10;
 /// The most ids, and the most errors, that a response lists.
 const NAMED_MAX: usize = 20;
 /// A request starts no new page after this time, which is below common client and proxy timeouts.
 const WORK_MAX: Duration = Duration::from_secs(20);
 /// How long a dry run that stopped early may then search for schedules.
 const SCHEDULE_SEARCH_MAX: Duration = Duration::from_secs(5);
-/// How long one task's action is retried while there is no leader. An election takes less.
+/// That search stops at this many schedules.
+const SCHEDULES_MAX: u32 = 10_000;
+/// How long the actions of a page are retried while there is no leader. An election takes less.
 const RETRY_MAX: Duration = Duration::from_secs(5);
 /// The suffix that a task adds to the request id: a dot and its incarnation in hexadecimal.
 const SUFFIX_CHARS_MAX: usize = 17;
@@ -62,7 +66,11 @@ impl Api {
         self.qualify(&mut Vec::from_iter(&mut request.ids));
         let IdempotencyKey(key) =
             IdempotencyKey::check(&request.request_id, REQUEST_ID_OF_BULK_MAX)?;
-        request.request_id = key.unwrap_or_else(fresh_id);
+        request.request_id = key.unwrap_or_else(|| {
+            let mut fresh = fresh_id();
+            self.qualify(&mut [&mut fresh]);
+            fresh
+        });
         let mut which = which(&mut request)?;
         let mut cursor = std::mem::take(&mut request.page_token);
         let mut seen = SeenRevisions::decode(&request.seen)?;
@@ -77,23 +85,29 @@ impl Api {
             response.partial = !level && !task_filter(filter)?.matches_only_unfinished();
         }
         let (begun, mut scanned) = (Instant::now(), 0);
+        let page = request.rate.map_or(PAGE, |rate| (rate / PAGES_PER_SECOND).clamp(1, PAGE));
         let (page, wanted) = match (request.dry_run, request.page_size) {
-            // Continue until enough are counted, because most tasks may need no change.
             (true, _) => (DRY_RUN_PAGE, u32::MAX),
-            (false, None | Some(0)) => (CONCURRENCY, u32::MAX),
-            (false, Some(wanted)) => (CONCURRENCY, wanted),
+            (false, None | Some(0)) => (page, u32::MAX),
+            (false, Some(wanted)) => (page, wanted),
         };
         loop {
-            let size = page.min(wanted - scanned);
+            let (size, page_begun, before) =
+                (page.min(wanted - scanned), Instant::now(), response.count);
             let some = (&which, &mut cursor, size);
             let some = self.act_on_page(&request, some, &mut seen, &mut response).await;
+            // The last page of a request waits too, so that the next request keeps to the rate.
+            if let Some(rate) = request.rate.filter(|_| !request.dry_run && !cursor.is_empty()) {
+                sleep_until(page_begun + Duration::from_secs(1) * (response.count - before) / rate)
+                    .await;
+            }
             let transient = some.is_err();
             // Report the work that is done. An error that persists recurs on the next page.
             if response.done == 0 {
                 some?;
             }
             scanned += size;
-            let enough = scanned >= wanted || request.dry_run && response.count >= COUNT_MAX;
+            let enough = scanned >= wanted || request.dry_run && seen.is_full();
             let over = cursor.is_empty();
             if over || transient || enough || begun.elapsed() > WORK_MAX {
                 if request.dry_run {
@@ -128,7 +142,7 @@ impl Api {
         loop {
             self.act_on_page(request, (&which, &mut cursor, DRY_RUN_PAGE), seen, &mut found)
                 .await?;
-            let enough = found.count >= COUNT_MAX || begun.elapsed() > SCHEDULE_SEARCH_MAX;
+            let enough = found.count >= SCHEDULES_MAX || begun.elapsed() > SCHEDULE_SEARCH_MAX;
             if cursor.is_empty() || enough {
                 return Ok(found);
             }
@@ -173,7 +187,7 @@ impl Api {
                 Some(_) | None => refuse(response, missing),
             }
         }
-        let mut actions = Vec::new();
+        let mut chosen = Vec::new();
         for task in found.tasks {
             if matches!(which, Selection::Matching { .. }) && is_no_op(request.act(), &task) {
                 continue;
@@ -199,11 +213,31 @@ impl Api {
                 response.first.push(task.id.clone());
             }
             if !request.dry_run {
-                actions.push(async move { (self.act_with_retries(request, &task).await, task) });
+                chosen.push(task);
             }
         }
-        let mut transient = None;
-        for (done, task) in join_all(actions).await {
+        let batched = Box::pin(self.act_on_finished(request, &chosen)).await;
+        let (mut actions, until) = (Vec::new(), Instant::now() + RETRY_MAX);
+        for (task, batched) in chosen.into_iter().zip(batched) {
+            if batched == Batched::Changed {
+                (response.count, response.left) = (response.count - 1, response.left + 1);
+                continue;
+            }
+            actions.push(async move {
+                let again = request.retry || batched == Batched::Unknown;
+                let is_done = batched == Batched::Done;
+                (
+                    if is_done {
+                        Ok(())
+                    } else {
+                        self.act_with_retries(request, &task, again, until).await
+                    },
+                    task,
+                )
+            });
+        }
+        let (mut actions, mut transient) = (stream::iter(actions).buffered(CONCURRENCY), None);
+        while let Some((done, task)) = actions.next().await {
             let Err(api_error) = done else {
                 response.done += 1;
                 count_schedule(&task, response);
@@ -234,7 +268,7 @@ impl Api {
         let next = ids.len().min(size.saturating_add(from) as usize);
         let some = ids.get(from as usize..next).ok_or_else(invalid_page_token)?;
         let reads: Vec<_> = some.iter().map(|id| self.read_task(id, false)).collect();
-        let mut reads = stream::iter(reads).buffered(CONCURRENCY as usize).zip(stream::iter(some));
+        let mut reads = stream::iter(reads).buffered(CONCURRENCY).zip(stream::iter(some));
         let mut found = SelectedPage::default();
         while let Some((view, id)) = reads.next().await {
             match view {
@@ -267,7 +301,7 @@ impl Api {
     ) -> Result<SelectedPage, ApiError> {
         let page_token = cursor.to_owned();
         let list = v1::ListTasksRequest { page_token, page_size: Some(size), ..filter.clone() };
-        let page = self.page_of_tasks(list, Some(level)).await?;
+        let page = self.page_of_matches(list, Some(level)).await?;
         let (tasks, next, partial) = (page.tasks, page.next_page_token, page.partial);
         Ok(SelectedPage { tasks, next, partial, missing: Vec::new() })
     }
@@ -278,8 +312,9 @@ impl Api {
         &self,
         request: &v1::ActOnTasksRequest,
         task: &v1::Task,
+        mut again: bool,
+        until: Instant,
     ) -> Result<(), ApiError> {
-        let (begun, mut again) = (Instant::now(), request.retry);
         loop {
             let error = match self.act_on_one(request, task, again).await {
                 Ok(()) => return Ok(()),
@@ -288,7 +323,7 @@ impl Api {
                 Err(error) => error,
             };
             match retry_delay(&error) {
-                Some(wait) if begun.elapsed() < RETRY_MAX => {
+                Some(wait) if Instant::now() < until => {
                     again |= is_unknown(&error);
                     sleep(wait).await;
                 }
@@ -306,8 +341,7 @@ impl Api {
         retry: bool,
     ) -> Result<(), ApiError> {
         let id = task.id.clone();
-        // A new task with the same id must not be mistaken for one that was already handled.
-        let request_id = format!("{}.{:x}", request.request_id, task.incarnation);
+        let request_id = archived::request_id(request, task);
         let done = match request.act() {
             Act::Unspecified => return Err(missing_action()),
             Act::Cancel => {

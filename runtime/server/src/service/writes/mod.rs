@@ -1,5 +1,6 @@
 //! API operations that create or change tasks.
 
+mod archived;
 mod backfill;
 pub(super) mod bulk;
 mod delayed;

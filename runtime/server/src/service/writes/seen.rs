@@ -16,6 +16,9 @@ const MORE: char = '+';
 /// filter and change schedules too, but they refuse a value with this prefix.
 pub(super) const ONE_OFF: char = 'o';
 
+/// A dry run stops counting at this many edited tasks. Each takes about 10 bytes.
+const EDITED_MAX: usize = 10_000;
+
 /// The revisions of edited tasks, by incarnation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct SeenRevisions {
@@ -51,6 +54,11 @@ impl SeenRevisions {
         if task.revision > 1 {
             self.edited.insert(task.incarnation, task.revision);
         }
+    }
+
+    /// Whether a dry run must stop, to keep the value small.
+    pub(super) fn is_full(&self) -> bool {
+        self.edited.len() >= EDITED_MAX
     }
 
     pub(in crate::service) fn contains(&self, task: &v1::Task) -> bool {

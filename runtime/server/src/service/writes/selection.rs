@@ -1,6 +1,7 @@
 //! Which tasks a bulk action selects, and how it accounts for the schedules among them.
 
 use dtask_client::api::ApiError;
+use dtask_client::api::search::is_search;
 use dtask_core::api::Request;
 use dtask_core::limits;
 use dtask_core::spec::steps;
@@ -86,6 +87,10 @@ pub(super) fn merge_schedules(
 
 /// Parses the request's selection. An empty one is refused, because it would match every task.
 pub(super) fn which(request: &mut v1::ActOnTasksRequest) -> Result<Selection, ApiError> {
+    check_search(request)?;
+    // The rest of the action need not distinguish the two.
+    let field = if request.search.is_some() { "search" } else { "filter" };
+    request.filter = request.search.take().or(request.filter.take());
     let mut filter = request.filter.clone().unwrap_or_default();
     check_one_off(&filter)?;
     filter.one_off = false;
@@ -95,22 +100,19 @@ pub(super) fn which(request: &mut v1::ActOnTasksRequest) -> Result<Selection, Ap
         page_size: None,
         page_token: String::new(),
         stale: false,
+        count: false,
         view: 0,
         ..filter.clone()
     };
     if bare != filter {
-        let hint = "omit order_by, page_size, page_token, stale and view";
-        return Err(ApiError::invalid(
-            "filter",
-            "a bulk action does not support list options",
-            hint,
-        ));
+        let hint = "omit order_by, page_size, page_token, stale, count and view";
+        return Err(ApiError::invalid(field, "a bulk action does not support list options", hint));
     }
     let given = [!ids.is_empty(), filter != v1::ListTasksRequest::default(), request.all];
     match given {
         [false, false, false] => {
             let hint = "add a filter such as a status or a queue, or set `all`";
-            return Err(ApiError::invalid("filter", "is empty and would match every task", hint));
+            return Err(ApiError::invalid(field, "is empty and would match every task", hint));
         }
         [true, false, false] if ids.len() > limits::BATCH_TASKS_MAX => {
             let detail = format!("too many ids ({})", ids.len());
@@ -121,7 +123,7 @@ pub(super) fn which(request: &mut v1::ActOnTasksRequest) -> Result<Selection, Ap
         [false, true, false] | [false, false, true] => {}
         [true, _, _] | [_, true, true] => {
             let detail = "`filter`, `ids` and `all` cannot be combined";
-            return Err(ApiError::invalid("filter", detail, "set exactly one of them"));
+            return Err(ApiError::invalid(field, detail, "set exactly one of them"));
         }
     }
     let schedules = filter.recurring || filter.failing;
@@ -143,6 +145,22 @@ pub(super) fn which(request: &mut v1::ActOnTasksRequest) -> Result<Selection, Ap
     filter.stale = true;
     filter.view = v1::View::Brief.into();
     Ok(Selection::Matching { filter: Box::new(filter), level: false })
+}
+
+/// Refuses a request that an older node would accept with another meaning.
+fn check_search(request: &v1::ActOnTasksRequest) -> Result<(), ApiError> {
+    let (field, detail, hint) = if request.search.is_some() && request.filter.is_some() {
+        ("search", "cannot be combined with `filter`", "put all filters in `search`")
+    } else if request.rate == Some(0) {
+        ("rate", "is 0", "use at least 1 task per second, or omit it")
+    } else if request.rate.is_some() && request.search.is_none() {
+        ("rate", "requires `search`", "select the tasks with filters, and not by id")
+    } else if request.filter.as_ref().is_some_and(is_search) {
+        ("search", "must hold the search filters", "move the filter there, without `ids` or `all`")
+    } else {
+        return Ok(());
+    };
+    Err(ApiError::invalid(field, detail, hint))
 }
 
 pub(super) fn missing_action() -> ApiError {

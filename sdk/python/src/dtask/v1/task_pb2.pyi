@@ -134,7 +134,7 @@ class GetStatusResponse(_message.Message):
     def __init__(self, id: _Optional[str] = ..., status: _Optional[_Union[_types_pb2.TaskStatus, str]] = ..., wait: _Optional[_Union[_types_pb2.Wait, _Mapping]] = ..., last_run: _Optional[_Union[_types_pb2.Run, _Mapping]] = ..., revision: _Optional[int] = ..., next_run_at: _Optional[int] = ..., finished_at: _Optional[int] = ..., paused: _Optional[_Union[_types_pb2.Pause, _Mapping]] = ...) -> None: ...
 
 class ListTasksRequest(_message.Message):
-    __slots__ = ("status", "type", "queue", "name", "created_after", "created_before", "order_by", "page_size", "page_token", "stale", "view", "recurring", "failing", "owner", "tag", "prefix", "one_off")
+    __slots__ = ("status", "type", "queue", "name", "created_after", "created_before", "order_by", "page_size", "page_token", "stale", "view", "recurring", "failing", "owner", "tag", "prefix", "one_off", "error", "error_group", "exit_code", "worker", "finished_after", "finished_before", "payload_field", "count")
     STATUS_FIELD_NUMBER: _ClassVar[int]
     TYPE_FIELD_NUMBER: _ClassVar[int]
     QUEUE_FIELD_NUMBER: _ClassVar[int]
@@ -152,6 +152,14 @@ class ListTasksRequest(_message.Message):
     TAG_FIELD_NUMBER: _ClassVar[int]
     PREFIX_FIELD_NUMBER: _ClassVar[int]
     ONE_OFF_FIELD_NUMBER: _ClassVar[int]
+    ERROR_FIELD_NUMBER: _ClassVar[int]
+    ERROR_GROUP_FIELD_NUMBER: _ClassVar[int]
+    EXIT_CODE_FIELD_NUMBER: _ClassVar[int]
+    WORKER_FIELD_NUMBER: _ClassVar[int]
+    FINISHED_AFTER_FIELD_NUMBER: _ClassVar[int]
+    FINISHED_BEFORE_FIELD_NUMBER: _ClassVar[int]
+    PAYLOAD_FIELD_FIELD_NUMBER: _ClassVar[int]
+    COUNT_FIELD_NUMBER: _ClassVar[int]
     status: _containers.RepeatedScalarFieldContainer[_types_pb2.TaskStatus]
     type: str
     queue: str
@@ -169,17 +177,41 @@ class ListTasksRequest(_message.Message):
     tag: _containers.RepeatedScalarFieldContainer[str]
     prefix: str
     one_off: bool
-    def __init__(self, status: _Optional[_Iterable[_Union[_types_pb2.TaskStatus, str]]] = ..., type: _Optional[str] = ..., queue: _Optional[str] = ..., name: _Optional[str] = ..., created_after: _Optional[int] = ..., created_before: _Optional[int] = ..., order_by: _Optional[str] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., stale: _Optional[bool] = ..., view: _Optional[_Union[_types_pb2.View, str]] = ..., recurring: _Optional[bool] = ..., failing: _Optional[bool] = ..., owner: _Optional[str] = ..., tag: _Optional[_Iterable[str]] = ..., prefix: _Optional[str] = ..., one_off: _Optional[bool] = ...) -> None: ...
+    error: str
+    error_group: str
+    exit_code: int
+    worker: str
+    finished_after: int
+    finished_before: int
+    payload_field: _containers.RepeatedScalarFieldContainer[str]
+    count: bool
+    def __init__(self, status: _Optional[_Iterable[_Union[_types_pb2.TaskStatus, str]]] = ..., type: _Optional[str] = ..., queue: _Optional[str] = ..., name: _Optional[str] = ..., created_after: _Optional[int] = ..., created_before: _Optional[int] = ..., order_by: _Optional[str] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., stale: _Optional[bool] = ..., view: _Optional[_Union[_types_pb2.View, str]] = ..., recurring: _Optional[bool] = ..., failing: _Optional[bool] = ..., owner: _Optional[str] = ..., tag: _Optional[_Iterable[str]] = ..., prefix: _Optional[str] = ..., one_off: _Optional[bool] = ..., error: _Optional[str] = ..., error_group: _Optional[str] = ..., exit_code: _Optional[int] = ..., worker: _Optional[str] = ..., finished_after: _Optional[int] = ..., finished_before: _Optional[int] = ..., payload_field: _Optional[_Iterable[str]] = ..., count: _Optional[bool] = ...) -> None: ...
+
+class StatusCount(_message.Message):
+    __slots__ = ("status", "count", "exact")
+    STATUS_FIELD_NUMBER: _ClassVar[int]
+    COUNT_FIELD_NUMBER: _ClassVar[int]
+    EXACT_FIELD_NUMBER: _ClassVar[int]
+    status: _types_pb2.TaskStatus
+    count: int
+    exact: bool
+    def __init__(self, status: _Optional[_Union[_types_pb2.TaskStatus, str]] = ..., count: _Optional[int] = ..., exact: _Optional[bool] = ...) -> None: ...
 
 class ListTasksResponse(_message.Message):
-    __slots__ = ("tasks", "next_page_token", "partial")
+    __slots__ = ("tasks", "next_page_token", "partial", "stopped", "searched", "counts")
     TASKS_FIELD_NUMBER: _ClassVar[int]
     NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
     PARTIAL_FIELD_NUMBER: _ClassVar[int]
+    STOPPED_FIELD_NUMBER: _ClassVar[int]
+    SEARCHED_FIELD_NUMBER: _ClassVar[int]
+    COUNTS_FIELD_NUMBER: _ClassVar[int]
     tasks: _containers.RepeatedCompositeFieldContainer[_types_pb2.Task]
     next_page_token: str
     partial: bool
-    def __init__(self, tasks: _Optional[_Iterable[_Union[_types_pb2.Task, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., partial: _Optional[bool] = ...) -> None: ...
+    stopped: bool
+    searched: bool
+    counts: _containers.RepeatedCompositeFieldContainer[StatusCount]
+    def __init__(self, tasks: _Optional[_Iterable[_Union[_types_pb2.Task, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., partial: _Optional[bool] = ..., stopped: _Optional[bool] = ..., searched: _Optional[bool] = ..., counts: _Optional[_Iterable[_Union[StatusCount, _Mapping]]] = ...) -> None: ...
 
 class UpdateTaskRequest(_message.Message):
     __slots__ = ("task", "reset", "replace", "revision", "incarnation")
@@ -289,7 +321,7 @@ class DeleteTaskRequest(_message.Message):
     def __init__(self, id: _Optional[str] = ..., cancel: _Optional[bool] = ...) -> None: ...
 
 class ActOnTasksRequest(_message.Message):
-    __slots__ = ("act", "filter", "ids", "all", "dry_run", "as_of", "page_size", "page_token", "request_id", "cancel", "note", "missed", "seen", "retry")
+    __slots__ = ("act", "filter", "ids", "all", "dry_run", "as_of", "page_size", "page_token", "request_id", "cancel", "note", "missed", "seen", "retry", "search", "rate")
     ACT_FIELD_NUMBER: _ClassVar[int]
     FILTER_FIELD_NUMBER: _ClassVar[int]
     IDS_FIELD_NUMBER: _ClassVar[int]
@@ -304,6 +336,8 @@ class ActOnTasksRequest(_message.Message):
     MISSED_FIELD_NUMBER: _ClassVar[int]
     SEEN_FIELD_NUMBER: _ClassVar[int]
     RETRY_FIELD_NUMBER: _ClassVar[int]
+    SEARCH_FIELD_NUMBER: _ClassVar[int]
+    RATE_FIELD_NUMBER: _ClassVar[int]
     act: Act
     filter: ListTasksRequest
     ids: _containers.RepeatedScalarFieldContainer[str]
@@ -318,7 +352,9 @@ class ActOnTasksRequest(_message.Message):
     missed: _types_pb2.Missed
     seen: str
     retry: bool
-    def __init__(self, act: _Optional[_Union[Act, str]] = ..., filter: _Optional[_Union[ListTasksRequest, _Mapping]] = ..., ids: _Optional[_Iterable[str]] = ..., all: _Optional[bool] = ..., dry_run: _Optional[bool] = ..., as_of: _Optional[int] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., request_id: _Optional[str] = ..., cancel: _Optional[bool] = ..., note: _Optional[str] = ..., missed: _Optional[_Union[_types_pb2.Missed, str]] = ..., seen: _Optional[str] = ..., retry: _Optional[bool] = ...) -> None: ...
+    search: ListTasksRequest
+    rate: int
+    def __init__(self, act: _Optional[_Union[Act, str]] = ..., filter: _Optional[_Union[ListTasksRequest, _Mapping]] = ..., ids: _Optional[_Iterable[str]] = ..., all: _Optional[bool] = ..., dry_run: _Optional[bool] = ..., as_of: _Optional[int] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., request_id: _Optional[str] = ..., cancel: _Optional[bool] = ..., note: _Optional[str] = ..., missed: _Optional[_Union[_types_pb2.Missed, str]] = ..., seen: _Optional[str] = ..., retry: _Optional[bool] = ..., search: _Optional[_Union[ListTasksRequest, _Mapping]] = ..., rate: _Optional[int] = ...) -> None: ...
 
 class ActOnTasksResponse(_message.Message):
     __slots__ = ("count", "capped", "first", "as_of", "done", "refused", "left", "faults", "next_page_token", "partial", "seen", "schedule_count", "schedules", "kept_schedules", "kept_steps")

@@ -1,0 +1,13 @@
+-- A histogram of the waits of first attempts, from which the percentiles follow. It has the same
+-- buckets of time as dtask_hours and dtask_minutes.
+CREATE TABLE dtask_wait_counts (
+    -- The length of the bucket: 60 or 1. The writer deletes the rows of single minutes after 48 hours.
+    minutes INTEGER NOT NULL,
+    at INTEGER NOT NULL,
+    status TEXT NOT NULL,
+    queue TEXT NOT NULL,
+    -- Bin N counts the waits of up to 2^(N/4) milliseconds that are in no lower bin.
+    bin INTEGER NOT NULL,
+    count INTEGER NOT NULL,
+    PRIMARY KEY (minutes, at, status, queue, bin)
+) STRICT, WITHOUT ROWID;

@@ -1,0 +1,78 @@
+//! Finds out which of the newer tables and columns exist. A database lacks them until an upgraded
+//! node has led the cluster.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use super::{HistoryReader, ReadBackend};
+use crate::read::HistoryUnavailable;
+use crate::spans::FilterStrategy;
+use crate::sql::Sql;
+use crate::stats::{MINUTES, WAIT_COUNTS};
+use crate::tables::WAITS;
+
+/// The parts of the schema that are known to exist.
+#[derive(Debug, Default)]
+pub(super) struct KnownSchema {
+    rejected: AtomicBool,
+    minutes: AtomicBool,
+    waits: AtomicBool,
+    details: AtomicBool,
+    wait_counts: AtomicBool,
+}
+
+type Checked = Result<bool, HistoryUnavailable>;
+
+impl<S: ReadBackend> HistoryReader<S> {
+    pub(super) async fn has_rejected(&self) -> Checked {
+        self.has_table("dtask_rejected", &self.shared.schema.rejected).await
+    }
+
+    pub(super) async fn has_minutes(&self) -> Checked {
+        self.has_table(MINUTES.name, &self.shared.schema.minutes).await
+    }
+
+    /// Whether the database has `dtask_waits`, and so the columns that the same migration adds.
+    pub(super) async fn has_waits(&self) -> Checked {
+        self.has_table(WAITS.name, &self.shared.schema.waits).await
+    }
+
+    pub(super) async fn has_wait_counts(&self) -> Checked {
+        self.has_table(WAIT_COUNTS, &self.shared.schema.wait_counts).await
+    }
+
+    /// Whether `execution_logs` has the column `details`.
+    pub(super) async fn has_details(&self) -> Checked {
+        self.has_row(|| details(S::FILTER_STRATEGY), &self.shared.schema.details).await
+    }
+
+    async fn has_table(&self, name: &'static str, known: &AtomicBool) -> Checked {
+        self.has_row(|| table(name, S::FILTER_STRATEGY), known).await
+    }
+
+    /// Whether a query returns a row. Once it has, `known` answers instead.
+    async fn has_row(&self, query: impl FnOnce() -> Sql, known: &AtomicBool) -> Checked {
+        if !known.load(Ordering::Relaxed) && self.first(query(), |_| Ok(())).await?.is_some() {
+            known.store(true, Ordering::Relaxed);
+        }
+        Ok(known.load(Ordering::Relaxed))
+    }
+}
+
+fn table(name: &'static str, strategy: FilterStrategy) -> Sql {
+    Sql::new(match strategy {
+        FilterStrategy::Indexes => format!("SELECT 1 WHERE to_regclass('{name}') IS NOT NULL"),
+        FilterStrategy::Spans => format!("SELECT 1 FROM sqlite_master WHERE name = '{name}'"),
+    })
+}
+
+fn details(strategy: FilterStrategy) -> Sql {
+    Sql::new(match strategy {
+        FilterStrategy::Indexes => {
+            "SELECT 1 FROM pg_attribute \
+             WHERE attrelid = to_regclass('execution_logs') AND attname = 'details'"
+        }
+        FilterStrategy::Spans => {
+            "SELECT 1 FROM pragma_table_info('execution_logs') WHERE name = 'details'"
+        }
+    })
+}
