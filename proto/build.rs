@@ -27,8 +27,8 @@ static TIMESTAMPS: LazyLock<Vec<&str>> = LazyLock::new(|| {
 
 /// Integer fields that are durations.
 static DURATIONS: LazyLock<Vec<&str>> = LazyLock::new(|| {
-    let others =
-        "retry_after silent dedup_window history_age drain_timeout step node_fault_after delay";
+    let others = "retry_after silent dedup_window history_age drain_timeout step node_fault_after delay \
+         overlap trouble_after retain_failed retain_audit";
     others.split(' ').chain(task_fields::of_kind(&["duration", "retention"])).collect()
 });
 
@@ -164,7 +164,7 @@ fn mapping(message: &DescriptorProto, field: &FieldDescriptorProto) -> Option<St
         Type::Bytes if message.name() == "LogChunk" => "text",
         Type::Bytes => "value",
         Type::Int64 if TIMESTAMPS.contains(&name) || name.ends_with("_at") => "moment",
-        Type::Int64 if name == "retain" => "retention",
+        Type::Int64 if name.starts_with("retain") => "retention",
         Type::Int64 if DURATIONS.contains(&name) => "duration",
         Type::Int64 => {
             panic!(

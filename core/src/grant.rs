@@ -56,13 +56,27 @@ impl Role {
     }
 }
 
-/// The authenticated sender of a request to a secured cluster.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// The actor of a command without a caller, and of an automatic pause. Level 2.
+pub const NO_ACTOR: &str = "-";
+
+/// The sender of a request to a secured cluster, or of a part of a bulk action.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Principal {
-    /// The name of the sender's access token.
+    /// The name of the sender's access token, or [`NO_ACTOR`] on an unauthenticated cluster.
     pub name: Box<str>,
     /// The SHA-256 hash of the access token, or `None` if the sender presented the cluster key.
     pub hash: Option<[u8; 32]>,
+    /// The bulk action that the request is a part of. It is dropped below feature level 3.
+    pub bulk: Option<BulkAction>,
+}
+
+/// A bulk action, which history records once for all the tasks that it changes (P12.8).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BulkAction {
+    /// The same for all requests of the action.
+    pub id: u64,
+    /// Describes the selection, in at most [`limits::BULK_FILTER_BYTES_MAX`] bytes.
+    pub filter: Box<str>,
 }
 
 /// Task types whose payload is a shell command or an HTTP request. Submitting one runs arbitrary
@@ -88,6 +102,16 @@ pub struct TokenGrant {
     pub namespaced: bool,
     pub created_at: Timestamp,
     pub expires_at: Option<Timestamp>,
+    /// The secrets that rotations have replaced, newest first. Level 3.
+    pub former: Vec<FormerSecret>,
+}
+
+/// An earlier secret of an access token, which has the token's name and permissions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FormerSecret {
+    pub hash: [u8; 32],
+    /// The secret is valid before this time, unless the token expires earlier.
+    pub until: Timestamp,
 }
 
 impl TokenGrant {
@@ -95,6 +119,7 @@ impl TokenGrant {
     pub fn is_within_limits(&self) -> bool {
         let words = self.kinds.iter().chain(&self.queues);
         self.kinds.len() + self.queues.len() <= limits::GRANT_SCOPE_MAX
+            && self.former.len() <= limits::FORMER_SECRETS_MAX
             && words.into_iter().all(|word| word.len() <= 4 * limits::NAME_CHARS_MAX)
     }
 
@@ -141,6 +166,23 @@ impl TokenGrant {
     pub fn is_valid(&self, now: Timestamp) -> bool {
         self.expires_at.is_none_or(|until| now < until)
     }
+
+    /// Whether the secret with this hash is valid at `now`.
+    pub fn accepts(&self, hash: [u8; 32], now: Timestamp) -> bool {
+        self.is_valid(now)
+            && (self.hash == hash || self.former.iter().any(|it| it.hash == hash && now < it.until))
+    }
+
+    /// The grant after a rotation at `now` to the secret `hash`. No earlier secret is valid from
+    /// `until` on, or for longer than before.
+    pub fn rotated(&self, hash: [u8; 32], now: Timestamp, until: Timestamp) -> Self {
+        let until = self.expires_at.map_or(until, |end| end.min(until));
+        let earlier =
+            self.former.iter().map(|it| FormerSecret { until: it.until.min(until), ..*it });
+        let replaced = FormerSecret { hash: self.hash, until };
+        let former = [replaced].into_iter().chain(earlier.filter(|it| now < it.until)).collect();
+        Self { hash, former, ..self.clone() }
+    }
 }
 
 #[cfg(test)]
@@ -157,6 +199,7 @@ mod tests {
             namespaced: false,
             created_at: Timestamp::default(),
             expires_at: None,
+            former: Vec::new(),
         };
         for role in [Role::Submit, Role::Operate, Role::Worker] {
             assert!(grant(role, &[]).can_start("resize") && !grant(role, &[]).can_start("exec"));

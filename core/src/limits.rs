@@ -230,6 +230,11 @@ pub const NOTE_BYTES_MAX: usize = 1_000;
 pub const QUEUES_PAUSED_MAX: usize = 10_000;
 /// Access tokens in a cluster. Every node keeps them all in memory.
 pub const GRANTS_MAX: usize = 10_000;
+/// Earlier secrets of one access token that are still valid. More than 1 lets a client repeat a
+/// rotation whose response was lost.
+pub const FORMER_SECRETS_MAX: usize = 4;
+/// The description of a bulk action's selection, which each of its audit entries carries.
+pub const BULK_FILTER_BYTES_MAX: usize = 500;
 /// Task types and queues in the scope of one access token.
 pub const GRANT_SCOPE_MAX: usize = 100;
 /// The largest queue position that is counted for a status query.
@@ -280,6 +285,8 @@ pub const UPSTREAM_BYTES_PER_NAMESPACE_MAX: usize = UPSTREAM_BYTES_TOTAL_MAX / 4
 /// Labels that a task requires, and likewise labels that it prefers.
 pub const TASK_LABELS_MAX: usize = 16;
 pub const URL_BYTES_MAX: usize = 2_000;
+/// Troubles that have been notified and have not ended. Further ones wait until one ends.
+pub const OPEN_TROUBLES_MAX: usize = 1_000;
 /// The period for which default notifications are limited.
 pub const NOTIFY_WINDOW: Duration = Duration::from_secs(600);
 /// Default notifications about one-off tasks in one window. One cause can fail thousands of them.

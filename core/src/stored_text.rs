@@ -117,6 +117,9 @@ pub fn display_audit<'a>(act: &str, stored: &'a str) -> Cow<'a, str> {
         ("resume", AUDIT_REVIVED) => "reactivated a cancelled schedule".into(),
         ("resume_cluster", AUDIT_SKIPPED_AHEAD) => "missed fire times are skipped".into(),
         ("trigger" | "retry", _) => stored.replace(OWN_PAYLOAD, "with a custom payload of ").into(),
+        ("erase", _) if stored.parse::<u64>().is_ok() => {
+            alloc::format!("up to incarnation {stored}").into()
+        }
         _ => display(stored),
     }
 }

@@ -81,6 +81,12 @@ impl Timestamp {
     pub const fn plus_micros(self, micros: i64) -> Self {
         Self(self.0.saturating_add(micros))
     }
+
+    /// The time that many milliseconds earlier, such as the start of a retention period.
+    #[must_use]
+    pub fn minus_ms(self, ms: u64) -> Self {
+        self.plus_micros(i64::try_from(ms).unwrap_or(i64::MAX).saturating_mul(-1_000))
+    }
 }
 
 impl Add<Duration> for Timestamp {

@@ -295,6 +295,8 @@ fn requests_match_their_golden_files() {
         expires_at: Some(1_780_000_000_000_000),
     };
     golden("CreateTokenRequest", &worker);
+    let rotate = RotateTokenRequest { name: "w7".into(), overlap: Some(60_000), expires_at: None };
+    golden("RotateTokenRequest", &rotate);
     golden("ListTokensRequest", &ListTokensRequest {});
     golden("RevokeTokenRequest", &RevokeTokenRequest { name: "w7".into() });
     golden("DrainWorkerRequest", &DrainWorkerRequest { name: "w1".into() });

@@ -149,6 +149,7 @@ export const MANY = /** @type {const} */ ({
   cancel: ['Cancel', 'cancelled'],
   retry: ['Retry', 'retried'],
   delete: ['Delete', 'deleted'],
+  erase: ['Erase', 'erased'],
 });
 
 export const INCOMPLETE =
@@ -162,7 +163,7 @@ export const firstIds = (ids) => [...ids.slice(0, 20), ...(ids.length > 20 ? ['â
  * @param {keyof typeof MANY} verb @param {import('./schema.js').ActOnTasksResponse} answer
  */
 function undo(verb, { schedules = [] }) {
-  const command = { pause: 'resume', cancel: 'resume', delete: 'undelete', retry: '' }[verb];
+  const command = { pause: 'resume', cancel: 'resume', delete: 'undelete', retry: '', erase: '' }[verb];
   if (!command || !schedules.length) return '';
   return `To undo this for schedules, run: dtask task ${command} ${schedules.join(' ')}`;
 }
@@ -189,6 +190,8 @@ export function many(verb, chosen, seen, command) {
   return {
     title: `${word} ${tasks}?`,
     explains: [
+      verb === 'erase' &&
+        'Deletes the finished tasks, and removes their payloads, results and logs from history. This cannot be undone.',
       'Tasks that are created or changed after this dialog opened are not affected.',
       (seen.kept_schedules || seen.kept_steps) && 'Neither are schedules and their steps.',
       seen.partial && INCOMPLETE,
@@ -197,7 +200,7 @@ export function many(verb, chosen, seen, command) {
       .filter(Boolean)
       .join(' '),
     button: `${word} ${tasks}`,
-    grave: verb === 'cancel' || verb === 'delete',
+    grave: ['cancel', 'delete', 'erase'].includes(verb),
     note: verb === 'pause',
     ids: seen.first,
     total: seen.count,
@@ -207,6 +210,7 @@ export function many(verb, chosen, seen, command) {
       const counts = [
         `${amount(answer.done, answer.schedule_count)} ${done}`,
         answer.refused && `${answer.refused} rejected`,
+        answer.erasing && `the data of ${count(answer.erasing, 'task')} will be removed later`,
         answer.left && `${answer.left} skipped as new or changed`,
       ];
       const notes = [counts.filter(Boolean).join(', '), undo(verb, answer), answer.partial && INCOMPLETE];

@@ -37,6 +37,7 @@ pub mod shim;
 #[cfg(not(madsim))]
 pub mod verdict;
 #[cfg(not(madsim))]
+pub mod webhook;
 pub mod workload;
 
 use std::collections::BTreeMap;

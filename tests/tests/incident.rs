@@ -3,6 +3,7 @@
 #![cfg(not(madsim))]
 
 use std::collections::BTreeSet;
+use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
@@ -12,6 +13,7 @@ use dtask_tests::http;
 use dtask_tests::postgres::Postgres;
 use serde_json::{Value, json};
 
+const PATIENCE: Duration = Duration::from_secs(180);
 const DECLINED: usize = 30;
 /// The payments with a payload that is too large to be read with the others.
 const LARGE: [usize; 3] = [1, 51, 99];
@@ -22,6 +24,7 @@ struct Incident {
     cluster: Cluster,
     /// The number of payments that hit the bug.
     broken: usize,
+    notifications: Receiver<Result<Value>>,
 }
 
 impl Incident {
@@ -32,6 +35,16 @@ impl Incident {
             cluster.set_history_url(server.url());
         }
         cluster.start_all()?;
+        cluster.until("the newest level", PATIENCE, |cluster| {
+            let views = cluster.views().unwrap_or_default();
+            Ok(views.iter().any(|view| view["level"] == dtask_tests::LEVEL).then_some(()))
+        })?;
+        let (url, notifications) = dtask_tests::webhook::start()?;
+        let (server, notify) = (cluster.servers(), format!("--notify=trouble={url}"));
+        let settings = ["cluster", "settings", &notify, "--trouble-after=1s", "--ui-url=http://ui"];
+        ensure!(dtask().args(["--server", &server]).args(settings).output()?.status.success());
+        let args = vec!["--queue=notify".to_owned(), format!("--allow-http={url}")];
+        cluster.start_worker_at("notifier", 1, ProcessOptions { args, ..Default::default() })?;
         let handler = format!(
             "--handler=pay=case $(cat) in *expired*) echo card declined >&2; exit 2;; \
              esac; test -e {}/fixed || {{ echo \"{ERROR} in line $$\" >&2; exit 1; }}",
@@ -53,7 +66,7 @@ impl Incident {
         let batch = json!({"tasks": Vec::from_iter((0..broken + DECLINED).map(payment))});
         let submitted = http::post(&cluster, cluster.leader()?, "/v1/tasks/batch", &batch)?;
         ensure!(submitted.status == 200, "{}", submitted.body);
-        let incident = Self { cluster, broken };
+        let incident = Self { cluster, broken, notifications };
         incident.until_counts(&[("failed", broken + DECLINED)])?;
         Ok(incident)
     }
@@ -72,8 +85,7 @@ impl Incident {
     }
 
     fn until_counts(&self, expected: &[(&str, usize)]) -> Result<()> {
-        let within = Duration::from_secs(180);
-        self.cluster.until(&format!("the counts {expected:?}"), within, |cluster| {
+        self.cluster.until(&format!("the counts {expected:?}"), PATIENCE, |cluster| {
             std::thread::sleep(Duration::from_millis(100));
             let page = http::get(cluster, 1, "/v1/tasks?queue=pay&count=true")?.body;
             let counts = exact_counts(&page).unwrap_or_default();
@@ -95,6 +107,24 @@ impl Incident {
                 return Ok(ids);
             }
         }
+    }
+
+    /// Waits for the next notification about the bug, which must have this event.
+    fn notified(&self, event: &str) -> Result<Value> {
+        loop {
+            let body = self.notifications.recv_timeout(PATIENCE)??;
+            if body["error"].as_str().is_some_and(|error| error.contains(ERROR)) {
+                ensure!(body["event"] == event && body["queue"] == "pay", "{body}");
+                return Ok(body);
+            }
+        }
+    }
+
+    /// The number of tasks and the filter of each entry of the audit log with this action.
+    fn audited(&self, target: &str, action: &str) -> Result<Value> {
+        let list = self.run(&["audit", target, "--action", action])?;
+        let entries = list["entries"].as_array().context("no entries")?;
+        Ok(entries.iter().map(|it| json!([it["bulk_count"], it["bulk_filter"]])).collect())
     }
 
     fn deploy_fix(&self) -> Result<()> {
@@ -140,6 +170,9 @@ fn repair_with_commands(incident: &Incident) -> Result<()> {
     ensure!(errors["more"] == false && largest["count"] == broken, "{errors}");
     ensure!(largest["task_count"] == broken && declined["task_count"] == DECLINED, "{errors}");
     let group = largest["id"].as_str().context("no id")?;
+    let alert = incident.notified("trouble_began")?;
+    ensure!(alert["error_group"] == group, "{alert}");
+    ensure!(alert["link"] == "http://ui/errors?queue=pay&type=pay", "{alert}");
 
     for (filters, expected) in [
         (&["--error-group", group][..], broken),
@@ -180,6 +213,11 @@ fn repair_with_commands(incident: &Incident) -> Result<()> {
     );
     ensure!(ids == BTreeSet::from(["pay-0001", "pay-0051", "pay-0099"]), "{rest}");
     incident.check_clean()?;
+    ensure!(incident.notified("trouble_ended")?["count"] == broken);
+    let filter = format!(r#"error_group="{group}""#);
+    let large = json!([broken - 3, format!(r#"{filter} payload_field=["note"]"#)]);
+    ensure!(incident.audited("", "retry")? == json!([[3, filter], large]));
+    ensure!(incident.audited("pay-0000", "retry")? == json!([large]));
 
     let deleted = incident.run(&["task", "delete", "--exit-code", "2", "--yes"])?;
     ensure!(deleted["done"] == DECLINED, "{deleted}");
@@ -194,6 +232,42 @@ fn repair_with_commands(incident: &Incident) -> Result<()> {
     incident.run(&["queue", "pause", "pay"])?;
     incident.run(&["task", "retry", "pay-0000"])?;
     ensure!(incident.ids(&["--exit-code", "2"])? == ["pay-0000"]);
+    erase(incident)
+}
+
+fn erase(incident: &Incident) -> Result<()> {
+    let attempts = |id: &str| -> Result<usize> {
+        let list =
+            http::get(&incident.cluster, 1, "/v1/executions?queue=pay&page_size=1000&order_by=id")?
+                .body;
+        Ok(list["executions"]
+            .as_array()
+            .context("no list")?
+            .iter()
+            .filter(|it| it["task_id"] == id)
+            .count())
+    };
+    let has_payload = |id: &str| {
+        let path = format!("/v1/tasks/{id}/deleted");
+        http::get(&incident.cluster, 1, &path).map(|reply| reply.body["payload"].is_object())
+    };
+    // The first was deleted earlier, the second has succeeded, and the third waits.
+    ensure!(has_payload("pay-0002")? && attempts("pay-0002")? == 1);
+    let node = if incident.cluster.len() > 1 { incident.cluster.follower()? } else { 1 };
+    let ids = json!({"ids": ["pay-0002", "pay-0003", "pay-0000", "nobody"]});
+    let seen = incident.run(&["task", "retry", "pay-0000", "pay-0003", "--dry-run"])?;
+    ensure!(seen["count"] == 1 && seen["faults"][0]["id"] == "pay-0000", "{seen}");
+    let erased = http::post(&incident.cluster, node, "/v1/tasks/erase", &ids)?.body;
+    ensure!(erased["done"] == 2 && erased["refused"] == 2 && erased["erasing"] == 0, "{erased}");
+    let erased = incident.run(&["task", "erase", "--payload-field", "order.id=4", "--yes"])?;
+    ensure!(erased["done"] == 1, "{erased}");
+    for id in ["pay-0002", "pay-0003", "pay-0004"] {
+        ensure!(!has_payload(id)? && attempts(id)? == 0, "{id} is not erased");
+    }
+    ensure!(has_payload("pay-0006")? && attempts("pay-0000")? > 0, "other tasks are erased");
+    ensure!(
+        incident.audited("pay-0004", "erase")? == json!([[1, r#"payload_field=["order.id"]"#]])
+    );
     Ok(())
 }
 
@@ -238,6 +312,8 @@ fn web_ui_repairs_it_through_a_follower() -> Result<()> {
     shows("dialog", "of 100 tasks done")?;
     shows("body", "100 tasks retried")?;
     incident.check_clean()?;
+    browser.open(&format!("{home}/audit"))?;
+    shows("table.audit tbody tr", "100 tasks: ")?;
     let complaints = browser.console_errors()?;
     ensure!(complaints.is_empty(), "{complaints:?}");
     Ok(())

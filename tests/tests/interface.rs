@@ -10,7 +10,7 @@ use dtask_tests::{files, required_roles, root, text};
 type Names = BTreeSet<String>;
 
 /// The rows of docs/reference/limits.md, in order.
-const LIMITS: [(&str, u64); 49] = [
+const LIMITS: [(&str, u64); 50] = [
     ("Payload", limits::PAYLOAD_BYTES_MAX as u64),
     ("`--payload` file or `dtask run --stdin` input", limits::PAYLOAD_BYTES_MAX as u64 >> 20),
     ("Result", limits::RESULT_BYTES_MAX as u64),
@@ -50,6 +50,7 @@ const LIMITS: [(&str, u64); 49] = [
     ("Burst of a rate limit", limits::BURST_MAX as u64),
     ("Keys that `key_rate` remembers", limits::RECORD_COST),
     ("Access tokens", limits::GRANTS_MAX as u64),
+    ("Troubles that are notified at once", limits::OPEN_TROUBLES_MAX as u64),
     ("Default notifications per 10 minutes", limits::NOTIFY_SCHEDULES_MAX as u64),
     ("Connected workers", limits::WORKERS_MAX as u64),
     ("Slots per worker", limits::WORKER_SLOTS_MAX as u64),

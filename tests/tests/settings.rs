@@ -1,8 +1,5 @@
 //! The settings of a real cluster: default notifications reach a webhook, and limits apply.
 
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
-use std::net::{TcpListener, TcpStream};
-use std::sync::mpsc;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
@@ -15,14 +12,7 @@ const WARNING: &str = "no connected worker handles type http in queue notify";
 
 #[test]
 fn defaults_report_a_failed_task_and_a_lost_leader() -> Result<()> {
-    let listener = TcpListener::bind("127.0.0.1:0")?;
-    let hook = format!("http://{}/ops", listener.local_addr()?);
-    let (sender, bodies) = mpsc::channel::<Result<Value>>();
-    std::thread::spawn(move || {
-        for stream in listener.incoming().flatten() {
-            let _ = sender.send(receive(stream));
-        }
-    });
+    let (hook, bodies) = dtask_tests::webhook::start()?;
     let mut cluster = Cluster::new(3)?;
     cluster.start_all()?;
     cluster.until("the newest level", PATIENCE, |cluster| {
@@ -138,23 +128,4 @@ fn limits_refuse_new_tasks_by_name_and_survive_a_restore() -> Result<()> {
     let limits = (&view["limits"]["live_tasks_max"], &view["limits"]["dedup_ids_max"]);
     ensure!(limits == (&json!(1), &json!(7)) && view["live_tasks"] == 2, "{view}");
     Ok(())
-}
-
-/// Answers one request and returns its JSON body.
-fn receive(stream: TcpStream) -> Result<Value> {
-    let mut reader = BufReader::new(stream);
-    let mut length = 0;
-    for line in reader.by_ref().lines() {
-        let line = line?.to_ascii_lowercase();
-        if line.is_empty() {
-            break;
-        }
-        if let Some(value) = line.strip_prefix("content-length:") {
-            length = value.trim().parse()?;
-        }
-    }
-    let mut body = vec![0; length];
-    reader.read_exact(&mut body)?;
-    reader.get_mut().write_all(b"HTTP/1.1 204 No Content\r\nconnection: close\r\n\r\n")?;
-    Ok(serde_json::from_slice(&body)?)
 }

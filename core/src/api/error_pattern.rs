@@ -34,6 +34,12 @@ pub fn pattern(error: &str) -> String {
     pattern.text.chars().take(CHARS_MAX).collect()
 }
 
+/// Identifies the group of errors with the same [`pattern`], in 12 hexadecimal digits. Among 10,000
+/// groups, the chance that two share an id is about 1 in 5 million.
+pub fn error_group(error: &str) -> u64 {
+    xxhash_rust::xxh3::xxh3_64(pattern(error).as_bytes()) >> 16
+}
+
 #[derive(Default)]
 struct Pattern {
     text: String,

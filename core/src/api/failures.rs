@@ -9,22 +9,24 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::AffectedTask;
+use super::causes::{CauseView, Causes};
+use super::{AffectedTask, error_group};
 use crate::id::{RecordRef, Serial};
 use crate::spec::steps;
 use crate::state::view::TaskStatus;
 use crate::state::{Applied, Changes, OneOffRun, State};
+use crate::stored_text;
 use crate::time::Timestamp;
 
 /// Results are counted in buckets of 10 minutes, so a failure counts for 50 to 60 minutes.
 const BUCKET: Duration = Duration::from_secs(600);
-const BUCKETS: usize = 6;
+pub(super) const BUCKETS: usize = 6;
 /// Fewer failed attempts than this are never reported.
-const ATTEMPTS_MIN: u64 = 3;
+pub(super) const ATTEMPTS_MIN: u64 = 3;
 /// Failures are reported when at least 1 in this many runs fails.
-const RATIO: u64 = 20;
+pub(super) const RATIO: u64 = 20;
 /// This many failures with no success after them are reported whatever the ratio is.
-const STREAK: u64 = 10;
+pub(super) const STREAK: u64 = 10;
 /// Pairs of queue and type that are counted: about 1.5 KiB each. Half are reserved for failing ones.
 const TYPES_MAX: usize = 2_000;
 /// Runs in retry that are remembered. Beyond this the oldest run is forgotten.
@@ -42,6 +44,8 @@ pub struct RecentFailures {
     pruned: i64,
     /// Unfinished runs with a failed attempt.
     retrying: BTreeMap<Serial, (RecordRef, FailureSample)>,
+    /// Since when failures have been counted by their cause, which only notifications need.
+    causes_since: Option<Timestamp>,
 }
 
 /// One-off tasks of one queue and type that fail often enough to report.
@@ -77,6 +81,7 @@ struct TypeResults {
     last_success_at: Option<Timestamp>,
     successes_in_a_row: u64,
     failures_in_a_row: u64,
+    causes: Causes,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -100,7 +105,15 @@ struct Tally<'a> {
 impl RecentFailures {
     /// Records the results of the entry that `state` has just applied.
     pub fn record(&mut self, state: &State, changes: &Changes) {
+        let notifies = state.settings().is_some_and(|row| row.values.notify.trouble.is_some());
+        self.causes_since = notifies.then(|| self.causes_since.unwrap_or(state.at()));
         for answer in &changes.answers {
+            if notifies
+                && let Applied::Closed { target, token, retried: true } = *answer
+                && state.has_failed(token)
+            {
+                self.count_cause(state, target, state.error_of(token).unwrap_or_default());
+            }
             if let Applied::Closed { target, token, retried: true } = *answer
                 && state.one_off_run(target).is_some_and(|run| run.retries > 0)
                 && let Some(failure) = FailureSample::new(state, target, state.error_of(token))
@@ -126,8 +139,38 @@ impl RecentFailures {
                     FailureSample::new(state, finished.record, Some(&view.reason))
             {
                 self.update(&run, TYPES_MAX, |results| results.fail(failure, run.retries));
+                if notifies {
+                    self.count_cause(state, finished.record, &view.reason);
+                }
             }
         }
+    }
+
+    fn count_cause(&mut self, state: &State, run: RecordRef, error: &str) {
+        let error = stored_text::display(error);
+        let failure = FailureSample::new(state, run, Some(&error));
+        let Some((run, failure)) = state.one_off_run(run).zip(failure) else { return };
+        self.update(&run, TYPES_MAX, |results| {
+            let succeeded = results.succeeded(failure.at);
+            results.causes.fail((error_group(&error), failure.error), failure.at, succeeded);
+        });
+    }
+
+    /// The groups of errors of every queue and type.
+    pub fn causes(&self, now: Timestamp) -> impl Iterator<Item = CauseView<'_>> {
+        self.results.iter().flat_map(move |(queue, types)| {
+            types.iter().flat_map(move |(kind, results)| {
+                results.causes.views((queue, kind), now, results.succeeded(now))
+            })
+        })
+    }
+
+    /// Whether this node has seen enough of a queue and type to know that a group of errors which it
+    /// does not list is over. After a restart, it may have missed the failures.
+    pub fn has_observed(&self, queue: &str, kind: &str, now: Timestamp) -> bool {
+        let results = self.results.get(queue).and_then(|types| types.get(kind));
+        results.is_some_and(|it| it.succeeded(now) >= STREAK)
+            || self.causes_since.is_some_and(|since| now.since(since) >= BUCKET * BUCKETS as u32)
     }
 
     /// Whether a limit is reached, so that there may be more failures than are counted.
@@ -178,7 +221,9 @@ impl RecentFailures {
             return;
         }
         self.results.retain(|_, types| {
-            types.retain(|_, results| results.window(now).next().is_some());
+            types.retain(|_, results| {
+                results.window(now).next().is_some() || results.causes.has_recent(now)
+            });
             !types.is_empty()
         });
         self.types = self.results.values().map(BTreeMap::len).sum();
@@ -205,6 +250,7 @@ impl TypeResults {
             }
         }
         self.counts(at).succeeded += 1;
+        self.causes.succeed();
         self.successes_in_a_row += 1;
         (self.failures_in_a_row, self.last_success_at) = (0, Some(at));
     }
@@ -242,6 +288,10 @@ impl TypeResults {
         recent.map(|(_, counts)| counts)
     }
 
+    fn succeeded(&self, now: Timestamp) -> u64 {
+        self.window(now).map(|counts| counts.succeeded).sum()
+    }
+
     fn tally(&self, now: Timestamp) -> Tally<'_> {
         let counts = self.window(now).fold(ResultCounts::default(), |sum, it| ResultCounts {
             succeeded: sum.succeeded + it.succeeded,
@@ -276,6 +326,6 @@ impl<'a> Tally<'a> {
     }
 }
 
-const fn bucket(at: Timestamp) -> i64 {
+pub(super) const fn bucket(at: Timestamp) -> i64 {
     at.as_micros().div_euclid(BUCKET.as_micros() as i64)
 }

@@ -1,5 +1,6 @@
 //! The client API of a node: requests, replies, rejections and the views that replies carry.
 
+mod causes;
 mod doctor;
 mod error_pattern;
 mod failures;
@@ -12,8 +13,9 @@ mod status;
 mod trouble;
 
 pub use crate::state::{DuePosition, QueueView};
+pub use causes::CauseView;
 pub use doctor::{ClusterHealth, Finding, NodeHealth, is_history_late};
-pub use error_pattern::pattern;
+pub use error_pattern::{error_group, pattern};
 pub use failures::{FailingType, RecentFailures};
 pub use mutation::{ArchivedTask, BackfillRange, ExpectedVersion, Mutation};
 pub use rejection::{Limit, Rejection};

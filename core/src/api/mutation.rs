@@ -55,6 +55,11 @@ pub enum Mutation {
         cancel: bool,
         past: Option<Box<ArchivedTask>>,
     },
+    /// Erases the data of the deleted task `serial` from history. Replies `Reply::Applied`.
+    Erase {
+        id: Box<str>,
+        serial: Serial,
+    },
     /// Replaces the spec of the task `task.id`. An identical spec changes nothing, and runs that have
     /// started keep the old one. A mismatch with `expected` replies `Rejection::Revision`.
     Update {
@@ -92,7 +97,7 @@ pub enum Mutation {
         queue: Box<str>,
         new: LimitsPatch,
     },
-    /// Creates the access token `name`, or revokes it if no grant is given. Replies
+    /// Creates or rotates the access token `name`, or revokes it if no grant is given. Replies
     /// `Reply::Applied` once this node authenticates accordingly.
     SetTokenGrant {
         name: Box<str>,
@@ -116,6 +121,7 @@ impl Mutation {
             | Self::SetTokenGrant { .. } => true,
             Self::Trigger { .. }
             | Self::Delete { .. }
+            | Self::Erase { .. }
             | Self::Claim { .. }
             | Self::Backfill { .. }
             | Self::Update { .. }
@@ -139,6 +145,7 @@ impl Mutation {
             Self::Cancel { id, .. }
             | Self::Trigger { id, .. }
             | Self::Delete { id, .. }
+            | Self::Erase { id, .. }
             | Self::Pause { id, .. }
             | Self::Resume { id, .. }
             | Self::Backfill { id, .. } => id,

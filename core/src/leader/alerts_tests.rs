@@ -1,6 +1,7 @@
 //! Tests that failures and skipped fire times are reported as troubles and as notifications.
 
 mod settings;
+mod troubles;
 
 use alloc::boxed::Box;
 use alloc::format;
@@ -135,7 +136,7 @@ fn failed_one_off_tasks_are_a_trouble_until_they_succeed_again() {
     assert_eq!((trouble.count, trouble.since, &*trouble.tasks[0].id), (300, at(0).wall, "t300"));
     assert_eq!(
         format!("{}; {}", trouble.summary, trouble.advice),
-        "300 of 300 one-off tasks of type exec in queue default failed in the last hour; latest error: \
+        "300 of 300 one-off runs of type exec in queue default failed in the last hour; latest error: \
          <!channel> a & b; see the latest failure with `dtask task get t300`, or all errors \
          with `dtask errors --queue default --type exec`"
     );

@@ -6,8 +6,9 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use crate::grant::Principal;
+use crate::grant::{NO_ACTOR, Principal};
 use crate::limits;
+use crate::member::LEVEL_3;
 use crate::spec::Profile;
 use crate::spec::upstream::archived_upstreams_bytes;
 use crate::state::command::entry::EntryBuilder;
@@ -63,7 +64,13 @@ impl Drafts {
 
     /// Sets the principal of the next commands (P12.4).
     pub fn set_principal(&mut self, by: Option<Arc<Principal>>) {
-        self.principal = by;
+        self.principal = match by {
+            Some(by) if self.level < LEVEL_3 && by.bulk.is_some() => {
+                let plain = Principal { bulk: None, ..Principal::clone(&by) };
+                (plain.hash.is_some() || *plain.name != *NO_ACTOR).then(|| Arc::new(plain))
+            }
+            by => by,
+        };
     }
 
     pub const fn principal(&self) -> Option<&Arc<Principal>> {
@@ -183,8 +190,10 @@ impl Drafts {
         let (builder, origins, _) =
             self.open.get_or_insert_with(|| (EntryBuilder::new(level, at), Vec::new(), at));
         if self.principal != self.entry_principal {
-            let by =
-                self.principal.as_deref().map(|by| PrincipalRef { name: &by.name, hash: by.hash });
+            let by = self.principal.as_deref().map(|Principal { name, hash, bulk }| {
+                let bulk = bulk.as_ref().map(|it| (it.id, &*it.filter));
+                PrincipalRef { name, hash: *hash, bulk }
+            });
             builder.push(&Command::OnBehalfOf(by));
             origins.push(Origin::Principal);
             self.entry_principal.clone_from(&self.principal);
@@ -229,19 +238,24 @@ fn command_size(command: &Command<'_>) -> usize {
         Command::SkipAhead => NUMBERS,
         Command::Settings(update) => NUMBERS + update.bytes(),
         Command::Fault { text, .. } => NUMBERS + text.len(),
+        Command::Trouble(notice) => NUMBERS + notice.bytes(),
+        Command::Erase { id, .. } => NUMBERS + id.len(),
         Command::Observe(entry) => NUMBERS + entry.bytes(),
         Command::SetQueuePause { queue, pause } => {
             NUMBERS + queue.len() + pause.map_or(0, str::len)
         }
         Command::SetGrant { name, grant } => {
             let words = grant.iter().flat_map(|grant| grant.kinds.iter().chain(&grant.queues));
-            2 * NUMBERS + name.len() + words.map(|word| word.len() + 4).sum::<usize>()
+            let secrets = 2 + grant.as_ref().map_or(0, |grant| grant.former.len());
+            secrets * NUMBERS + name.len() + words.map(|word| word.len() + 4).sum::<usize>()
         }
         Command::Begin { workers, .. } => {
             NUMBERS + workers.iter().map(|name| name.len() + 2).sum::<usize>()
         }
         Command::Save { data, .. } => NUMBERS + data.len(),
-        Command::OnBehalfOf(by) => NUMBERS + by.map_or(0, |by| by.name.len()),
+        Command::OnBehalfOf(by) => {
+            NUMBERS + by.map_or(0, |by| by.name.len() + by.bulk.map_or(0, |it| it.1.len()))
+        }
         Command::Open(_)
         | Command::Reschedule(_)
         | Command::TimeOut { .. }

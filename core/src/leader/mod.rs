@@ -25,6 +25,7 @@ mod roster;
 mod settle;
 #[cfg(test)]
 pub(crate) mod tests;
+mod trouble_notices;
 mod virtual_time;
 mod waits;
 pub mod workers;
@@ -43,6 +44,7 @@ use history::HistorySync;
 use pipeline::Pipeline;
 use requests::admission::Admission;
 use roster::Roster;
+use trouble_notices::TroubleMonitor;
 use waits::WaitObserver;
 use workers::Workers;
 
@@ -90,6 +92,7 @@ pub struct Leader {
     pipeline: Pipeline,
     failures: FailureLog,
     waits: WaitObserver,
+    notices: TroubleMonitor,
     pub(crate) workers: Workers,
     pub(crate) history: HistorySync,
     pub(crate) roster: Roster,
@@ -111,6 +114,7 @@ impl Leader {
             pipeline: Pipeline::default(),
             failures: FailureLog::default(),
             waits: WaitObserver::default(),
+            notices: TroubleMonitor::default(),
             history: HistorySync::default(),
             roster: Roster::default(),
             faults: FaultMonitor::default(),

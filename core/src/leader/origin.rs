@@ -56,14 +56,15 @@ pub enum Origin {
         ticket: Ticket,
         queue: Box<str>,
     },
-    TokenGrant {
+    /// A change of an access token, or the erasing of a task. Its reply has no content.
+    Acknowledged {
         ticket: Ticket,
         name: Box<str>,
     },
     Settings {
         ticket: Ticket,
     },
-    /// The start or end of a node or database fault.
+    /// The start or end of a fault or a trouble.
     Fault,
     /// A wait entry (P9.7).
     Observation,
@@ -123,7 +124,7 @@ impl Origin {
             | Self::Delete { .. }
             | Self::Claim { .. }
             | Self::QueueSettings { .. }
-            | Self::TokenGrant { .. }
+            | Self::Acknowledged { .. }
             | Self::Settings { .. }
             | Self::Fault
             | Self::Observation
@@ -150,7 +151,7 @@ impl Origin {
             | Self::Delete { .. }
             | Self::Claim { .. }
             | Self::QueueSettings { .. }
-            | Self::TokenGrant { .. }
+            | Self::Acknowledged { .. }
             | Self::Settings { .. }
             | Self::Fault
             | Self::Observation
@@ -181,7 +182,7 @@ impl Origin {
             Self::QueueSettings { .. } | Self::Update { .. } => true,
             Self::Delete { .. }
             | Self::Claim { .. }
-            | Self::TokenGrant { .. }
+            | Self::Acknowledged { .. }
             | Self::Settings { .. }
             | Self::Fault
             | Self::Observation
@@ -211,7 +212,7 @@ impl Origin {
             | Self::Claim { ticket }
             | Self::QueueSettings { ticket, .. }
             | Self::Settings { ticket }
-            | Self::TokenGrant { ticket, .. } => Some(*ticket),
+            | Self::Acknowledged { ticket, .. } => Some(*ticket),
             Self::Submit { .. }
             | Self::Report { .. }
             | Self::Open { .. }

@@ -66,6 +66,7 @@ impl Leader {
         self.drafts.set_principal(None);
         self.history.plan(at, state, &self.config, &mut self.drafts, out);
         self.faults.plan(at, &mut self.drafts);
+        self.notices.plan(at, &mut self.drafts);
         self.wake_due(at, state);
         // L21: the selected work may have needed no command, and only an apply resumes the backlog.
         if self.admission.has_backlog() && !self.pipeline.has_in_flight() {

@@ -129,7 +129,7 @@ impl Leader {
                     .unwrap_or_else(|| Reply::Queues(alloc::vec![state.queue(&queue)]));
                 out.push(Effect::Reply { ticket, reply });
             }
-            Origin::TokenGrant { ticket, name } => {
+            Origin::Acknowledged { ticket, name } => {
                 let (index, changes) = (state.applied_index(), state.changes());
                 let reply = rejection_if_refused(
                     answer,
@@ -264,7 +264,7 @@ impl Leader {
             | Origin::Claim { ticket }
             | Origin::QueueSettings { ticket, .. }
             | Origin::Settings { ticket }
-            | Origin::TokenGrant { ticket, .. } => {
+            | Origin::Acknowledged { ticket, .. } => {
                 out.push(Effect::reject(ticket, why.clone()));
             }
 

@@ -1,5 +1,5 @@
-//! Acts on the node's health at the start of each flush: reports faults, and takes a node whose
-//! state has diverged out of service (P5.3).
+//! Acts on the node's health at the start of each flush: reports faults and troubles, and takes a
+//! node whose state has diverged out of service (P5.3).
 
 use super::Node;
 use super::digests::DigestVerdict;
@@ -15,6 +15,9 @@ impl Node {
                 (self.consensus.members(), self.fitness.vitals().recent_addresses(now));
             self.announcer.publish_peers(&self.config, members, heard, &self.state, out);
             self.watch_faults(now);
+            if let Some(leader) = &mut self.leader {
+                leader.watch_troubles(self.fitness.corrected(now), &self.state, &self.failures);
+            }
         }
         self.check_digests(now, out);
         self.fitness.assess(now, &mut self.consensus, out);

@@ -16,6 +16,10 @@ use crate::limits;
 
 /// The key of [`NotifyTargets::node`] in the API's `notify` map.
 pub const NODE_EVENT: &str = "node";
+/// The key of [`NotifyTargets::trouble`] in that map.
+pub const TROUBLE_EVENT: &str = "trouble";
+/// Long enough for workers to reconnect to a new leader.
+const TROUBLE_AFTER_MS: u64 = 30_000;
 
 /// The URLs of the default notifications.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -24,6 +28,8 @@ pub struct NotifyTargets {
     pub tasks: Vec<(NotifyEvent, Box<str>)>,
     /// The URL that is notified when a node fault starts or ends.
     pub node: Option<Box<str>>,
+    /// The URL that is notified when a trouble of a queue starts or ends. Level 3.
+    pub trouble: Option<Box<str>>,
 }
 
 /// The settings of a cluster.
@@ -39,6 +45,12 @@ pub struct ClusterSettings {
     /// The retention of tasks that set none, or [`KEEP_FOREVER`].
     pub retain_ms: u64,
     pub quotas: Quotas,
+    /// How long a trouble, or its end, must last before it is notified. Level 3.
+    pub trouble_after_ms: u64,
+    /// The default retention keeps failures at least this long, or [`KEEP_FOREVER`]. Level 3.
+    pub retain_failed_ms: Option<u64>,
+    /// The retention of audit and wait entries, or [`KEEP_FOREVER`]. Level 3.
+    pub retain_audit_ms: u64,
 }
 
 /// An update of [`ClusterSettings`]. A field that is `None` keeps its value.
@@ -53,6 +65,10 @@ pub struct SettingsUpdate {
     /// Also applies `retain_ms` to history from before there was a default retention.
     pub retain_existing: bool,
     pub quotas: QuotasUpdate,
+    pub trouble_after_ms: Option<u64>,
+    /// `Some(None)` removes the setting.
+    pub retain_failed_ms: Option<Option<u64>>,
+    pub retain_audit_ms: Option<u64>,
 }
 
 /// An unvalidated [`SettingsUpdate`], as a client sent it.
@@ -71,6 +87,12 @@ pub struct SettingsDraft<'a> {
     /// Valid only together with `retain_ms`.
     pub retain_existing: bool,
     pub quotas: QuotasDraft<'a>,
+    /// At least 1 second.
+    pub trouble_after_ms: Option<i64>,
+    /// Valid like `retain_ms`.
+    pub retain_failed_ms: Option<i64>,
+    /// Valid like `retain_ms`.
+    pub retain_audit_ms: Option<i64>,
     /// Names of the settings to return to their defaults.
     pub reset: &'a [String],
 }
@@ -85,6 +107,9 @@ impl Default for ClusterSettings {
             ui_url: Box::default(),
             retain_ms: KEEP_FOREVER,
             quotas: Quotas::INITIAL,
+            trouble_after_ms: TROUBLE_AFTER_MS,
+            retain_failed_ms: None,
+            retain_audit_ms: KEEP_FOREVER,
         }
     }
 }
@@ -96,7 +121,8 @@ impl NotifyTargets {
 
     pub fn named(&self) -> impl Iterator<Item = (&'static str, &str)> {
         let tasks = self.tasks.iter().map(|(event, url)| (event.name(), &**url));
-        tasks.chain(self.node.as_deref().map(|url| (NODE_EVENT, url)))
+        let others = [(NODE_EVENT, &self.node), (TROUBLE_EVENT, &self.trouble)];
+        tasks.chain(others.into_iter().filter_map(|(event, url)| Some((event, url.as_deref()?))))
     }
 
     fn put(&self, out: &mut Vec<u8>) {
@@ -111,7 +137,7 @@ impl NotifyTargets {
         let tasks = from.list(NotifyEvent::ALL.len(), |from| {
             Ok((from.one_of("an event", &NotifyEvent::ALL)?, read_url(from)?))
         })?;
-        Ok(Self { tasks, node: from.option(read_url)? })
+        Ok(Self { tasks, node: from.option(read_url)?, trouble: None })
     }
 }
 
@@ -133,6 +159,29 @@ impl ClusterSettings {
         self.late_after_ms = update.late_after_ms.unwrap_or(self.late_after_ms);
         self.node_fault_after_ms = update.node_fault_after_ms.unwrap_or(self.node_fault_after_ms);
         self.retain_ms = update.retain_ms.unwrap_or(self.retain_ms);
+        self.trouble_after_ms = update.trouble_after_ms.unwrap_or(self.trouble_after_ms);
+        self.retain_failed_ms = update.retain_failed_ms.unwrap_or(self.retain_failed_ms);
+        self.retain_audit_ms = update.retain_audit_ms.unwrap_or(self.retain_audit_ms);
+    }
+
+    /// Appends the settings of level 3 to the end of a row, unless they have their initial values.
+    pub(crate) fn put_level_3(&self, out: &mut Vec<u8>) {
+        let url = self.notify.trouble.as_deref();
+        let values = (url, self.trouble_after_ms, self.retain_failed_ms, self.retain_audit_ms);
+        if values != (None, TROUBLE_AFTER_MS, None, KEEP_FOREVER) {
+            out.put_option(url, Vec::put_text);
+            out.put_u64(self.trouble_after_ms);
+            out.put_option(self.retain_failed_ms, Vec::put_u64);
+            out.put_u64(self.retain_audit_ms);
+        }
+    }
+
+    pub(crate) fn read_level_3(&mut self, from: &mut Cursor<'_>) -> Result<(), DecodeError> {
+        self.notify.trouble = from.option(read_url)?;
+        self.trouble_after_ms = from.u64()?;
+        self.retain_failed_ms = from.option(Cursor::u64)?;
+        self.retain_audit_ms = from.u64()?;
+        Ok(())
     }
 
     pub(crate) fn put(&self, out: &mut Vec<u8>) {
@@ -152,11 +201,22 @@ impl ClusterSettings {
             ui_url: read_url(from)?,
             retain_ms: from.u64()?,
             quotas: Quotas::read(from)?,
+            ..Self::default()
         })
     }
 }
 
 impl SettingsUpdate {
+    pub fn needs_level_3(&self) -> bool {
+        self.trouble_url().is_some()
+            || self.retain_failed_ms.is_some()
+            || self.trouble_after_ms.or(self.retain_audit_ms).is_some()
+    }
+
+    fn trouble_url(&self) -> Option<&str> {
+        self.notify.as_ref()?.trouble.as_deref()
+    }
+
     /// The total length of the update's URLs and namespaces.
     pub fn bytes(&self) -> usize {
         let urls = self.notify.iter().flat_map(NotifyTargets::named).map(|(_, url)| url.len());
@@ -171,16 +231,21 @@ impl SettingsUpdate {
             format!("notify={}", events.join(","))
         });
         let span = |name, ms: Option<u64>| Some(format!("{name}={}", format_duration_ms(ms?)));
+        let period = |name, ms: Option<u64>| match ms {
+            Some(KEEP_FOREVER) => Some(format!("{name}=forever")),
+            other => span(name, other),
+        };
         let parts = [
             notify,
             span("late_after", self.late_after_ms),
             span("node_fault_after", self.node_fault_after_ms),
             self.ui_url.as_ref().map(|url| format!("ui_url={url}")),
-            match self.retain_ms {
-                Some(KEEP_FOREVER) => Some("retain=forever".into()),
-                other => span("retain", other),
-            },
+            period("retain", self.retain_ms),
             self.retain_existing.then(|| "retain_existing".into()),
+            span("trouble_after", self.trouble_after_ms),
+            self.retain_failed_ms
+                .map(|ms| period("retain_failed", ms).unwrap_or_else(|| "retain_failed=".into())),
+            period("retain_audit", self.retain_audit_ms),
         ];
         parts.into_iter().flatten().chain(self.quotas.audit_parts()).collect::<Vec<_>>().join(" ")
     }
@@ -193,10 +258,16 @@ impl SettingsUpdate {
         out.put_option(self.retain_ms, Vec::put_u64);
         out.put_flag(self.retain_existing);
         self.quotas.put(out);
+        if self.needs_level_3() {
+            out.put_option(self.trouble_url(), Vec::put_text);
+            out.put_option(self.trouble_after_ms, Vec::put_u64);
+            out.put_option(self.retain_failed_ms, |out, ms| out.put_option(ms, Vec::put_u64));
+            out.put_option(self.retain_audit_ms, Vec::put_u64);
+        }
     }
 
     pub(crate) fn read(from: &mut Cursor<'_>) -> Result<Self, DecodeError> {
-        Ok(Self {
+        let mut update = Self {
             notify: from.option(NotifyTargets::read)?,
             late_after_ms: from.option(Cursor::u64)?,
             node_fault_after_ms: from.option(Cursor::u64)?,
@@ -204,7 +275,18 @@ impl SettingsUpdate {
             retain_ms: from.option(Cursor::u64)?,
             retain_existing: from.flag()?,
             quotas: QuotasUpdate::read(from)?,
-        })
+            ..Self::default()
+        };
+        let Some(url) = from.trailing(|from| from.option(read_url))? else { return Ok(update) };
+        match &mut update.notify {
+            Some(targets) => targets.trouble = url,
+            None if url.is_some() => return Err(DecodeError::Range("a URL")),
+            None => {}
+        }
+        update.trouble_after_ms = from.option(Cursor::u64)?;
+        update.retain_failed_ms = from.option(|from| from.option(Cursor::u64))?;
+        update.retain_audit_ms = from.option(Cursor::u64)?;
+        if update.needs_level_3() { Ok(update) } else { Err(DecodeError::Trailing) }
     }
 }
 
@@ -212,14 +294,21 @@ impl SettingsDraft<'_> {
     pub fn check(&self) -> Result<SettingsUpdate, FieldError> {
         let span =
             |field, ms: Option<i64>| ms.map(|_| check_duration(field, ms, 0, 1_000)).transpose();
+        let period = |field: &str, ms: Option<i64>| {
+            let checked = ms.map(check_retain).transpose();
+            checked.map_err(|error| FieldError { field: field.into(), ..error })
+        };
         let mut update = SettingsUpdate {
             notify: (!self.notify.is_empty()).then(|| self.targets()).transpose()?,
             late_after_ms: span("late_after", self.late_after_ms)?,
             node_fault_after_ms: span("node_fault_after", self.node_fault_after_ms)?,
             ui_url: (!self.ui_url.is_empty()).then(|| check_ui_url(self.ui_url)).transpose()?,
-            retain_ms: self.retain_ms.map(check_retain).transpose()?,
+            retain_ms: period("retain", self.retain_ms)?,
             retain_existing: self.retain_existing,
             quotas: self.quotas.check()?,
+            trouble_after_ms: span("trouble_after", self.trouble_after_ms)?,
+            retain_failed_ms: period("retain_failed", self.retain_failed_ms)?.map(Some),
+            retain_audit_ms: period("retain_audit", self.retain_audit_ms)?,
         };
         if update.retain_existing && update.retain_ms.is_none_or(|ms| ms == KEEP_FOREVER) {
             let hint = "set retain to a duration in the same request";
@@ -241,9 +330,10 @@ impl SettingsDraft<'_> {
             match NotifyEvent::ALL.into_iter().find(|event| event.name() == name) {
                 Some(event) => targets.tasks.push((event, url.into())),
                 None if name == NODE_EVENT => targets.node = Some(url.into()),
+                None if name == TROUBLE_EVENT => targets.trouble = Some(url.into()),
                 None => {
                     let detail = format!("unknown event {:?}", excerpt(name));
-                    let hint = "use failure, recovered, late, missed, overlap or node";
+                    let hint = "use failure, recovered, late, missed, overlap, trouble or node";
                     return Err(FieldError::invalid("notify", detail, hint));
                 }
             }
@@ -264,8 +354,12 @@ fn reset(update: &mut SettingsUpdate, name: &str) -> Result<(), FieldError> {
         }
         "ui_url" => update.ui_url.replace(default.ui_url).is_some(),
         "retain" => update.retain_ms.replace(default.retain_ms).is_some(),
+        "trouble_after" => update.trouble_after_ms.replace(default.trouble_after_ms).is_some(),
+        "retain_failed" => update.retain_failed_ms.replace(None).is_some(),
+        "retain_audit" => update.retain_audit_ms.replace(default.retain_audit_ms).is_some(),
         _ => update.quotas.reset(name)?.ok_or_else(|| {
-            let hint = "use notify, late_after, node_fault_after, ui_url, retain, live_tasks_max, \
+            let hint = "use notify, late_after, trouble_after, node_fault_after, ui_url, retain, \
+                        retain_failed, retain_audit, live_tasks_max, \
                         dedup_ids_max, strict_dedup, namespace_quota, namespace_quotas or \
                         namespace_quotas.NAME";
             FieldError::invalid("reset", format!("unknown setting {:?}", excerpt(name)), hint)

@@ -107,7 +107,7 @@ pub fn format_duration_ms(mut ms: u64) -> String {
 }
 
 /// Validates an optional duration, which must be between `min` and [`DURATION_MS_MAX`].
-pub(super) fn check_duration(
+pub fn check_duration(
     field: &str,
     ms: Option<i64>,
     default: u64,

@@ -24,12 +24,14 @@ mod tests;
 pub mod view;
 
 use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
 
 use self::rows::journal::JournalEntry;
 use crate::grant::TokenGrants;
 use crate::id::IndexKey;
 use crate::member::FeatureLevels;
 
+pub use crate::grant::NO_ACTOR;
 pub use apply::{
     Applied, ApplyError, Changes, Finished, HistoryPosition, ReconcileReport, Reconciler, Refusal,
     UncommittedTail,
@@ -52,11 +54,12 @@ pub use read::troubles::{BusySchedule, FailingSchedule, OneOffRun};
 pub use read::upcoming::{DuePosition, StoredFire};
 pub use restore::RestoreError;
 pub use rows::attempt_details::ProgressRef;
-pub use rows::audit_log::{AuditAction, AuditEntry, NO_ACTOR, ScheduleFields};
+pub use rows::audit_log::{AuditAction, AuditEntry, BulkPart, ScheduleFields};
 pub use rows::claims::Claim;
 pub use rows::dedup::{DedupPosition, FinishedTask};
 pub use rows::meta::DroppedRows;
 pub use rows::settings::{ClusterFault, FaultKind, NotifyWindow, Retention, SettingsRow};
+pub use rows::troubles::{QueueTrouble, TroubleKey, TroubleNotice, TroubleRow};
 pub use rows::waits::{
     LineDetail, LineReason, SlotHolder, WaitEntry, WaitEvent, key_line_name, line_name,
 };
@@ -128,6 +131,11 @@ impl State {
 
     pub fn settings(&self) -> Option<&SettingsRow> {
         self.cluster.settings.get(&()).map(Box::as_ref)
+    }
+
+    /// The troubles whose start has been notified, and whose end has not.
+    pub fn open_troubles(&self) -> &BTreeMap<TroubleKey, TroubleRow> {
+        &self.cluster.troubles
     }
 
     /// The audit entries after this change number that history has not stored yet.

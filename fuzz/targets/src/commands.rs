@@ -104,6 +104,7 @@ pub(crate) fn command<'a>(
                 namespaced: false,
                 created_at: Timestamp::default(),
                 expires_at: None,
+                former: Vec::new(),
             };
             let grant = if u.ratio(2, 3)? { Some(Box::new(grant)) } else { None };
             Command::SetGrant { name: word(u)?, grant }

@@ -192,6 +192,7 @@ fn pass() -> TokenGrant {
         namespaced: false,
         created_at: Timestamp::from_seconds(1_000),
         expires_at: Some(Timestamp::from_seconds(2_000)),
+        former: Vec::new(),
     }
 }
 

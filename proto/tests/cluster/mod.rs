@@ -117,7 +117,7 @@ fn workers_and_cluster_match_their_golden_files() {
         types: vec!["resize".into()],
         queues: vec![],
         created_at: 1_770_000_000_000_000,
-        expires_at: None,
+        ..AccessToken::default()
     };
     let made = CreateTokenResponse {
         token: Some(token.clone()),
@@ -127,7 +127,7 @@ fn workers_and_cluster_match_their_golden_files() {
     };
     golden("AccessToken", &token);
     golden("CreateTokenResponse", &made);
-    golden("ListTokensResponse", &ListTokensResponse { tokens: vec![token] });
+    golden("ListTokensResponse", &ListTokensResponse { tokens: vec![token], ..Default::default() });
     golden("Node", &node);
     golden("Limits", &limits);
     golden("Digest", &digest);

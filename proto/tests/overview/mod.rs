@@ -152,8 +152,7 @@ fn audit() {
         act: "pause".into(),
         target: "report".into(),
         detail: "until the relay is back".into(),
-        before: None,
-        after: None,
+        ..AuditEntry::default()
     };
     golden("AuditEntry", &entry);
     let schedule = ScheduleFields {

@@ -18,7 +18,15 @@ fn settings_have_their_json() {
         namespace_quota: 512 << 20,
         namespace_quotas: [("shop".to_owned(), 2 << 30)].into(),
         strict_dedup: vec!["shop".into()],
+        trouble_after: Some(30_000),
+        retain_failed: Some(dtask_proto::json::retention::FOREVER),
+        retain_audit: Some(86_400_000),
     };
+    let tasks = [("failed".to_owned(), 14_000)].into();
+    golden(
+        "RetentionPreview",
+        &RetentionPreview { tasks, runs: 2, audit_entries: 3, stopped: false },
+    );
     let update = UpdateSettingsRequest {
         notify: notify.into(),
         retain: Some(dtask_proto::json::retention::FOREVER),

@@ -28,7 +28,7 @@ pub(crate) mod code {
     pub(crate) const RUN_TIMED_OUT: u8 = 124;
     /// `dtask run`: DTask itself failed.
     pub(crate) const RUN_FAILED: u8 = 125;
-    /// `dtask run`: added to the number of the signal that ended the command.
+    /// Added to the number of the signal that ended `dtask run`'s command, or a bulk operation.
     pub(crate) const SIGNAL: u8 = 128;
 }
 

@@ -3,9 +3,10 @@
 //! An index of these tasks by their end would slow the writes of every cluster. A pass therefore
 //! reads the table in the order of its primary key, one window of tasks at a time.
 
+use dtask_core::state::Retention;
 use dtask_core::time::Timestamp;
 
-use super::sweep::{SLICE, SweepBackend, statements};
+use super::sweep::{Expired, SLICE, SweepBackend};
 use super::writer::DefaultSweep;
 
 pub(super) trait PagedSweep: SweepBackend {
@@ -23,25 +24,11 @@ pub(super) async fn slice<D: PagedSweep>(
     now: Timestamp,
     pass: &mut DefaultSweep,
 ) -> Result<bool, String> {
-    let after = D::literal(&pass.after);
-    let window = format!("SELECT id FROM tasks WHERE id > {after} ORDER BY id LIMIT {SLICE}");
-    let Some(last) = database.text(format!("SELECT max(id) FROM ({window}) w")).await? else {
+    let Some(last) = database.text(window_end::<D>(&pass.after, SLICE)).await? else {
         return Ok(false);
     };
-    let retain_ms = i64::try_from(pass.retention.retain_ms).unwrap_or(i64::MAX);
-    let before = D::time_literal(now.plus_micros(retain_ms.saturating_mul(-1_000)));
-    let since = D::time_literal(pass.retention.since);
-    let (retain, creator) = (D::RETAIN, D::CREATOR);
-    // A step keeps its workflow's old `retain`, so the workflow's current one counts too.
-    let tasks = format!(
-        "FROM tasks WHERE id > {after} AND id <= {} AND {retain} IS NULL \
-         AND (finished_at IS NULL OR finished_at >= {since}) \
-         AND (id NOT LIKE '%~%' OR \
-         (SELECT {retain} FROM tasks creator WHERE creator.id = {creator}) IS NULL)",
-        D::literal(&last)
-    );
     let mut deleted = 0;
-    for sql in statements(&tasks, &before, Some(&since)) {
+    for sql in expired::<D>(now, pass.retention, (&pass.after, &last)).statements() {
         deleted += database.delete(sql).await?;
         if deleted >= SLICE {
             return Ok(true);
@@ -49,4 +36,44 @@ pub(super) async fn slice<D: PagedSweep>(
     }
     pass.after = last;
     Ok(true)
+}
+
+/// The query for the last id of the next `size` tasks.
+pub(super) fn window_end<D: PagedSweep>(after: &str, size: i64) -> String {
+    let after = D::literal(after);
+    format!(
+        "SELECT max(id) AS id FROM (SELECT id FROM tasks WHERE id > {after} ORDER BY id LIMIT {size}) w"
+    )
+}
+
+/// The expired history of the tasks after one id, and up to another.
+pub(super) fn expired<D: PagedSweep>(
+    now: Timestamp,
+    retention: Retention,
+    (after, last): (&str, &str),
+) -> Expired {
+    let ago = |ms| now.minus_ms(ms);
+    let since = D::time_literal(retention.since);
+    let (retain, creator) = (D::RETAIN, D::CREATOR);
+    // A step keeps its workflow's old `retain`, so the workflow's current one counts too.
+    let mut tasks = format!(
+        "FROM tasks WHERE id > {} AND id <= {} AND {retain} IS NULL \
+         AND (finished_at IS NULL OR finished_at >= {since}) \
+         AND (id NOT LIKE '%~%' OR \
+         (SELECT {retain} FROM tasks creator WHERE creator.id = {creator}) IS NULL)",
+        D::literal(after),
+        D::literal(last)
+    );
+    let failed_before = (retention.failed_ms != Some(retention.retain_ms))
+        .then(|| D::time_literal(retention.failed_ms.map_or_else(Timestamp::default, ago)));
+    if let Some(before) = &failed_before {
+        // The retry of a failed workflow needs the results of the steps that succeeded.
+        tasks += &format!(
+            " AND (finished_at IS NULL OR finished_at < {before} OR status <> 'failed' \
+             AND (id NOT LIKE '%~%' OR NOT EXISTS (SELECT 1 FROM tasks creator \
+             WHERE creator.id = {creator} AND creator.last_run_status = 'failed')))"
+        );
+    }
+    let before = D::time_literal(ago(retention.retain_ms));
+    Expired { tasks, before, since: Some(since), failed_before }
 }

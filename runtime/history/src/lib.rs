@@ -10,6 +10,8 @@ mod access_path;
 #[cfg(not(madsim))]
 mod attempt_details;
 #[cfg(not(madsim))]
+mod audit;
+#[cfg(not(madsim))]
 mod changes;
 #[cfg(not(madsim))]
 mod claim;
@@ -17,6 +19,8 @@ mod claim;
 mod conditions;
 #[cfg(not(madsim))]
 mod default_sweep;
+#[cfg(not(madsim))]
+mod erase;
 #[cfg(not(madsim))]
 mod keywords;
 #[cfg(not(madsim))]
@@ -68,4 +72,4 @@ pub mod writer;
 pub use postgres::{PostgresReader, PostgresUrl, PostgresWriter};
 #[cfg(not(madsim))]
 pub use sqlite::{SqliteReader, SqliteWriter};
-pub use writer::{CursorPosition, DefaultSweep, HistoryWriter, WriteError};
+pub use writer::{Cleanup, CursorPosition, DefaultSweep, HistoryWriter, WriteError};

@@ -36,6 +36,7 @@ const POSTGRES_FILES: &[MigrationFile] = files!("postgres":
     "0015_waits"
     "0016_attempt_details"
     "0017_wait_counts"
+    "0018_bulk_and_erasures"
 );
 
 const SQLITE_FILES: &[MigrationFile] = files!("sqlite":
@@ -60,6 +61,7 @@ const SQLITE_FILES: &[MigrationFile] = files!("sqlite":
     "0019_waits"
     "0020_attempt_details"
     "0021_wait_counts"
+    "0022_bulk_and_erasures"
 );
 
 pub static POSTGRES: LazyLock<Migrator> = LazyLock::new(|| migrator(POSTGRES_FILES));

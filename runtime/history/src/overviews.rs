@@ -4,8 +4,8 @@ use super::keywords::{STATUSES, word};
 use super::queries::{of_queue, union};
 use super::sql::{Sql, SqlValue, signed};
 use super::stats::{HOURS, MINUTES, WAIT_COUNTS};
-use super::tables::{AUDIT, RUNS};
-use crate::read::{AuditQuery, BadRunQuery, RunPosition, StatsQuery};
+use super::tables::RUNS;
+use crate::read::{BadRunQuery, RunPosition, StatsQuery};
 
 /// The predicate of the partial index on unsuccessful runs. SQLite uses that index only if a query
 /// repeats this exact text.
@@ -56,28 +56,6 @@ pub(super) fn bad_runs(query: &BadRunQuery) -> Sql {
         }
         sql.push(format_args!(" ORDER BY {LATEST}"));
     })
-}
-
-/// A page of the audit log. `is_migrated` says whether it has the columns `before` and `after`.
-pub(super) fn audit_page(query: &AuditQuery, is_migrated: bool) -> Sql {
-    let mut sql = Sql::new(format!("SELECT {} FROM dtask_audit", AUDIT.readable(is_migrated)));
-    sql.push(" WHERE at >= ").bind(SqlValue::Time(query.from.unwrap_or_default()));
-    if let Some(to) = query.to {
-        sql.push(" AND at < ").bind(SqlValue::Time(to));
-    }
-    for (column, value) in
-        [("actor", &query.actor), ("target", &query.target), ("act", &query.action)]
-    {
-        if let Some(value) = value {
-            sql.push(format_args!(" AND {column} = ")).text(value.clone());
-        }
-    }
-    if let Some((at, change)) = query.after {
-        sql.push(" AND (at, change) < (").bind(SqlValue::Time(at));
-        sql.push(", ").bind(SqlValue::Number(signed(change))).push(")");
-    }
-    sql.push(format_args!(" ORDER BY at DESC, change DESC LIMIT {}", query.limit));
-    sql
 }
 
 /// Statistics by hour or by minute. Sums are cast, since PostgreSQL's are wider than their columns.

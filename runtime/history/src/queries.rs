@@ -43,7 +43,10 @@ pub(super) fn task(id: &str) -> Sql {
 
 /// The newest incarnation of a task, if it was deleted.
 pub(super) fn deleted_task(id: &str) -> Sql {
-    let mut sql = Sql::new(format!("SELECT {TASKS} FROM tasks WHERE deleted AND id = "));
+    let mut sql = Sql::new(format!(
+        "SELECT {TASKS} FROM tasks WHERE deleted AND {} AND id = ",
+        super::erase::has_data("tasks")
+    ));
     sql.text(id);
     sql
 }

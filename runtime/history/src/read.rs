@@ -10,7 +10,7 @@ use dtask_core::id::{ClusterId, RunNumber, Token};
 use dtask_core::spec::AttemptOutcome;
 use dtask_core::state::outbox::{self, AttemptRow, RunRow, WaitRow};
 use dtask_core::state::view::{TaskStatus, TaskView};
-use dtask_core::state::{AuditAction, ScheduleFields};
+use dtask_core::state::{AuditAction, Retention, ScheduleFields};
 use dtask_core::time::Timestamp;
 use futures_util::future::BoxFuture;
 
@@ -211,7 +211,12 @@ pub struct AuditRow {
     pub before: Option<Box<ScheduleFields>>,
     /// The schedule after an update.
     pub after: Option<Box<ScheduleFields>>,
+    /// The selection and the number of tasks of the bulk action that this is, or is a part of.
+    pub bulk: Option<(Box<str>, u64)>,
 }
+
+/// The last id of some tasks, and how many of them have expired in each status.
+pub type ExpiredTasks = (String, Vec<(String, u64)>);
 
 /// How long the rows of `dtask_waits` are kept.
 pub const WAITS_KEPT: Duration = Duration::from_secs(90 * 86_400);
@@ -318,7 +323,7 @@ pub trait HistoryRead: Send + Sync + 'static {
     fn claim(&self) -> QueryFuture<'_, Option<(ClusterId, u64)>>;
     /// The newest incarnation of a task, unless it was deleted.
     fn task<'a>(&'a self, id: &'a str) -> QueryFuture<'a, Option<TaskView>>;
-    /// The newest incarnation of a task, if it was deleted and the database still has its row.
+    /// The newest incarnation of a task, if it was deleted and the database still has its data.
     fn deleted_task<'a>(&'a self, _id: &'a str) -> QueryFuture<'a, Option<TaskView>> {
         Box::pin(async { Ok(None) })
     }
@@ -391,6 +396,24 @@ pub trait HistoryRead: Send + Sync + 'static {
     /// A page of the audit log. It is empty if the database keeps none.
     fn audit(&self, _query: AuditQuery) -> QueryFuture<'_, Vec<AuditRow>> {
         Box::pin(async { Ok(Vec::new()) })
+    }
+    /// Counts what a cleanup would delete of the next tasks after the id `after`. Returns the last
+    /// of their ids, and the tasks by status. The empty status stands for runs of unfinished tasks.
+    fn count_expired(
+        &self,
+        _now: Timestamp,
+        _retention: Retention,
+        _after: String,
+    ) -> QueryFuture<'_, Option<ExpiredTasks>> {
+        Box::pin(async { Ok(None) })
+    }
+    /// Counts the audit entries that a retention would delete, if it covers the times before this.
+    fn count_expired_audit(&self, _before: Timestamp) -> QueryFuture<'_, u64> {
+        Box::pin(async { Ok(0) })
+    }
+    /// How many tasks are still to be erased, and how many of those need not wait until they finish.
+    fn erasures(&self) -> QueryFuture<'_, (u64, u64)> {
+        Box::pin(async { Ok((0, 0)) })
     }
     /// The audit entries of `target` with one of the `actions`, oldest first. Each action has its own
     /// entry before the window and after it.

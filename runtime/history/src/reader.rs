@@ -1,6 +1,7 @@
 //! The history reader for both databases. Any node can use it, and it runs on its own threads.
 
 mod backend;
+mod expired;
 mod schema;
 
 use std::fmt;
@@ -10,9 +11,9 @@ use std::time::Duration;
 
 use dtask_core::api::{StoredId, TaskFilter};
 use dtask_core::id::{ClusterId, RunNumber, Token};
-use dtask_core::state::AuditAction;
 use dtask_core::state::outbox::{self, AttemptRow, RunRow, WaitRow};
 use dtask_core::state::view::{TaskStatus, TaskView};
+use dtask_core::state::{AuditAction, Retention};
 use dtask_core::time::Timestamp;
 use futures_util::future::{BoxFuture, OptionFuture};
 use tokio::runtime::Runtime;
@@ -22,13 +23,17 @@ pub(super) use backend::{QueryResult, QueryResults, ReadBackend, RowSet};
 
 use self::schema::KnownSchema;
 use super::rows::Columns;
+use super::spans::FilterStrategy;
 use super::sql::Sql;
 use super::tables::ATTEMPTS;
-use super::{claim, lookups, losses, overviews, queries, rows, stored_ids, timeline, waits};
+use super::{
+    audit, claim, erase, lookups, losses, overviews, postgres, queries, rows, stored_ids, timeline,
+    waits,
+};
 use crate::read::{
-    AuditQuery, AuditRow, BadRunQuery, ChangeEvents, ExecutionQuery, HistoryRead, HistoryTask,
-    HistoryUnavailable, QueryFuture, QueryGate, RejectedQuery, RejectedRow, ResentId, RunQuery,
-    SearchPosition, StatsQuery, StatsRow, TaskQuery, TaskSummary, TimeWindow, WaitCount,
+    AuditQuery, AuditRow, BadRunQuery, ChangeEvents, ExecutionQuery, ExpiredTasks, HistoryRead,
+    HistoryTask, HistoryUnavailable, QueryFuture, QueryGate, RejectedQuery, RejectedRow, ResentId,
+    RunQuery, SearchPosition, StatsQuery, StatsRow, TaskQuery, TaskSummary, TimeWindow, WaitCount,
 };
 
 const COVERS_POLL: Duration = Duration::from_millis(10);
@@ -109,7 +114,16 @@ impl<S: ReadBackend> HistoryReader<S> {
         statement: Sql,
         decode: impl Fn(&dyn Columns) -> sqlx::Result<T> + Send + 'static,
     ) -> QueryFuture<'static, Vec<T>> {
-        self.several(vec![statement], move |tables| {
+        self.all_of(vec![statement], decode)
+    }
+
+    /// The rows of several queries, one after the other.
+    fn all_of<T: Send + 'static>(
+        &self,
+        queries: Vec<Sql>,
+        decode: impl Fn(&dyn Columns) -> sqlx::Result<T> + Send + 'static,
+    ) -> QueryFuture<'static, Vec<T>> {
+        self.several(queries, move |tables| {
             tables.iter().flatten().map(|row| decode(&**row)).collect()
         })
     }
@@ -323,9 +337,46 @@ impl<S: ReadBackend> HistoryRead for HistoryReader<S> {
 
     fn audit(&self, query: AuditQuery) -> QueryFuture<'_, Vec<AuditRow>> {
         Box::pin(async move {
-            let page = overviews::audit_page(&query, self.has_waits().await?);
-            self.all(page, rows::audit_entry).await
+            let own = audit::page(&query, self.has_waits().await?);
+            let bulk = self.has_bulk().await?.then(|| audit::bulk_page(&query));
+            let mut rows =
+                self.all_of([own].into_iter().chain(bulk).collect(), rows::audit_entry).await?;
+            rows.sort_by_key(|row| std::cmp::Reverse((row.at, row.change)));
+            rows.truncate(query.limit as usize);
+            Ok(rows)
         })
+    }
+
+    fn count_expired(
+        &self,
+        now: Timestamp,
+        retention: Retention,
+        after: String,
+    ) -> QueryFuture<'_, Option<ExpiredTasks>> {
+        match S::FILTER_STRATEGY {
+            FilterStrategy::Indexes => {
+                Box::pin(self.expired_tasks::<postgres::Dialect>(now, retention, after))
+            }
+            FilterStrategy::Spans => {
+                Box::pin(self.expired_tasks::<rusqlite::Connection>(now, retention, after))
+            }
+        }
+    }
+
+    fn count_expired_audit(&self, before: Timestamp) -> QueryFuture<'_, u64> {
+        let query = match S::FILTER_STRATEGY {
+            FilterStrategy::Indexes => audit::count_expired::<postgres::Dialect>(before),
+            FilterStrategy::Spans => audit::count_expired::<rusqlite::Connection>(before),
+        };
+        let count = self.first(query, |row| rows::number(row, "count"));
+        Box::pin(async move { Ok(count.await?.unwrap_or(0)) })
+    }
+
+    fn erasures(&self) -> QueryFuture<'_, (u64, u64)> {
+        let counts =
+            |row: &dyn Columns| Ok((rows::number(row, "pending")?, rows::number(row, "due")?));
+        let counts = self.first(erase::count(), counts);
+        Box::pin(async move { Ok(counts.await?.unwrap_or_default()) })
     }
 
     fn audit_around(
@@ -341,7 +392,10 @@ impl<S: ReadBackend> HistoryRead for HistoryReader<S> {
             }
             let is_migrated = self.has_waits().await?;
             let query = timeline::audit(&target, &actions, window, is_migrated, S::FILTER_STRATEGY);
-            let rows = self.all(query, rows::typed_audit_entry).await?;
+            let in_bulk = (actions.contains(&AuditAction::Pause) && self.has_bulk().await?)
+                .then(|| timeline::bulk_audit(&target, &actions, window, S::FILTER_STRATEGY));
+            let queries = [query].into_iter().chain(in_bulk).collect();
+            let rows = self.all_of(queries, rows::typed_audit_entry).await?;
             Ok(timeline::in_order(rows, window, |row| (row.entry.at, row.number)))
         })
     }

@@ -342,7 +342,7 @@ impl SurvivingHistory {
     /// Reads the audit entries of commands, newest first, for as long as `is_new` holds.
     async fn recent_audit(&self, is_new: impl Fn(&AuditRow) -> bool) -> Result<Vec<AuditRow>> {
         let mut query = AuditQuery { limit: WINDOW as u32, ..AuditQuery::default() };
-        let is_command = |act: &AuditRow| *act.action != *RESTORE_ACT;
+        let is_command = |act: &AuditRow| *act.action != *RESTORE_ACT && act.bulk.is_none();
         let mut acts = Vec::new();
         loop {
             let page = self.read().audit(query.clone()).await?;

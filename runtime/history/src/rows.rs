@@ -281,15 +281,19 @@ pub(super) fn audit_entry(row: &dyn Columns) -> Result<AuditRow> {
         detail: text(row, "detail")?,
         before: if_selected(schedule_fields::read(row, "before"))?,
         after: if_selected(schedule_fields::read(row, "after"))?,
+        bulk: if_selected(row.text("selection"))?
+            .map(Box::from)
+            .zip(if_selected(row.number("count"))?.map(i64::unsigned_abs)),
     })
 }
 
 /// A row of `dtask_audit` as the core wrote it. It fails for an action of a newer release.
 pub(super) fn typed_audit_entry(row: &dyn Columns) -> Result<outbox::AuditRow> {
-    let AuditRow { at, change, actor, action, target, detail, before, after } = audit_entry(row)?;
+    let AuditRow { at, change, actor, action, target, detail, before, after, .. } =
+        audit_entry(row)?;
     let by = if *actor == *KEY_ACTOR { Box::default() } else { actor };
     let action = keyword(&action, "act", &AuditAction::ALL)?;
-    let entry = AuditEntry { at, by, action, target, detail, before, after };
+    let entry = AuditEntry { at, by, action, target, detail, before, after, bulk: None };
     Ok(outbox::AuditRow { number: change, entry })
 }
 

@@ -5,6 +5,7 @@
 use dtask_core::time::Timestamp;
 
 use crate::read::WAITS_KEPT;
+use crate::writer::Cleanup;
 
 /// Rows deleted per statement: the size of a batch, so that sweeping keeps up with writing.
 pub(super) const SLICE: i64 = 2_000;
@@ -16,13 +17,39 @@ const STATEMENT_COST: i64 = 10;
 pub(super) trait SweepBackend {
     /// The expression for a task's `retain`, exactly as in the index `tasks_to_forget`.
     const RETAIN: &'static str;
+    /// The literal of an empty blob.
+    const NO_BYTES: &'static str;
 
     fn time_literal(at: Timestamp) -> String;
 
     async fn number(&mut self, sql: String) -> Result<Option<i64>, String>;
 
-    /// Runs a statement, and returns the number of deleted rows.
+    /// Runs a statement, and returns the number of rows that it changed.
     async fn delete(&mut self, sql: String) -> Result<i64, String>;
+}
+
+/// Does one slice of a cleanup, and returns whether more may be due.
+pub(super) async fn clean(database: &mut impl SweepBackend, work: Cleanup) -> Result<bool, String> {
+    match work {
+        Cleanup::Erasures => super::erase::slice(database).await,
+        Cleanup::Audit { before } => super::audit::sweep(database, before).await,
+    }
+}
+
+/// Deletes a slice of the wait rows from before a time, and returns whether more are due.
+pub(super) async fn waits<D: SweepBackend>(
+    database: &mut D,
+    before: Timestamp,
+) -> Result<bool, String> {
+    // The oldest go first, so that no wait row outlives the later row that ends it.
+    let expired = D::time_literal(before);
+    // The last expired leader row stays, because it proves that later times were recorded.
+    let waits = format!(
+        "DELETE FROM dtask_waits WHERE at < {expired} AND (at, change) IN (SELECT at, change \
+         FROM dtask_waits WHERE at < {expired} AND (line <> '' OR at < (SELECT max(at) \
+         FROM dtask_waits WHERE line = '' AND at < {expired})) ORDER BY at, change LIMIT {SLICE})"
+    );
+    Ok(database.delete(waits).await? >= SLICE)
 }
 
 /// Deletes one slice, and returns whether more may be due. `done` is the longest `retain` finished
@@ -32,15 +59,7 @@ pub(super) async fn slice<D: SweepBackend>(
     now: Timestamp,
     done: &mut i64,
 ) -> Result<bool, String> {
-    // The oldest go first, so that no wait row outlives the later row that ends it.
-    let expired = D::time_literal(now.plus_micros(-(WAITS_KEPT.as_micros() as i64)));
-    // The last expired leader row stays, because it proves that later times were recorded.
-    let waits = format!(
-        "DELETE FROM dtask_waits WHERE at < {expired} AND (at, change) IN (SELECT at, change \
-         FROM dtask_waits WHERE at < {expired} AND (line <> '' OR at < (SELECT max(at) \
-         FROM dtask_waits WHERE line = '' AND at < {expired})) ORDER BY at, change LIMIT {SLICE})"
-    );
-    if database.delete(waits).await? >= SLICE {
+    if waits(database, now.plus_micros(-(WAITS_KEPT.as_micros() as i64))).await? {
         return Ok(true);
     }
     let retain = D::RETAIN;
@@ -51,7 +70,8 @@ pub(super) async fn slice<D: SweepBackend>(
         database.number(format!("SELECT min({retain}) {with} > {through}")).await?
     {
         let before = D::time_literal(now.plus_micros(span.saturating_mul(-1_000)));
-        for sql in statements(&format!("{with} = {span}"), &before, None) {
+        let tasks = format!("{with} = {span}");
+        for sql in (Expired { tasks, before, since: None, failed_before: None }).statements() {
             deleted += database.delete(sql).await?.max(STATEMENT_COST);
             if deleted >= SLICE {
                 *done = through;
@@ -63,64 +83,125 @@ pub(super) async fn slice<D: SweepBackend>(
     Ok(false)
 }
 
-/// The statements that delete expired history of the selected `tasks`. A task that finished before
-/// `before` is deleted entirely. Of the others, old runs are deleted except the latest, and the
-/// scan stops at the first recent row. Runs and attempts that finished before `since` are kept, and
-/// so is their task.
-pub(super) fn statements(tasks: &str, before: &str, since: Option<&str>) -> [String; 5] {
-    let recent = |row: &str| {
-        since.map_or(String::new(), |since| {
+/// The expired history of some tasks. A task that finished before `before` is deleted entirely. Of
+/// the others, old runs are deleted except the latest, and the scan stops at the first recent row.
+/// The times are SQL literals.
+pub(super) struct Expired {
+    /// A `FROM` and a `WHERE` clause that select rows of `tasks`.
+    pub(super) tasks: String,
+    pub(super) before: String,
+    /// Runs and attempts that finished before this time are kept, and so is their task.
+    pub(super) since: Option<String>,
+    /// The failed runs of unfinished tasks expire only if they finished before this time.
+    pub(super) failed_before: Option<String>,
+}
+
+/// An earlier incarnation of the id may have had another owner, who wanted its history kept.
+const ITS_EXECUTIONS: &str =
+    "CROSS JOIN execution_logs e WHERE e.task_id = t.id AND e.incarnation = t.incarnation";
+const ITS_RUNS: &str = "CROSS JOIN runs r WHERE r.task_id = t.id AND r.incarnation = t.incarnation";
+
+impl Expired {
+    /// The statements that delete a slice of it.
+    pub(super) fn statements(&self) -> [String; 5] {
+        let Self { tasks, before, .. } = self;
+        let childless = self.since.as_ref().map_or_else(String::new, |_| childless(""));
+        let ended = format!(
+            "(SELECT id, incarnation {tasks} AND finished_at < {before} \
+             ORDER BY finished_at, id LIMIT {SLICE}) t"
+        );
+        let executions = |from: String| {
+            format!(
+                "DELETE FROM execution_logs WHERE id IN (SELECT e.id FROM {from}{} LIMIT {SLICE})",
+                self.recent("e")
+            )
+        };
+        let runs = |from: String| {
+            format!(
+                "DELETE FROM runs WHERE (task_id, incarnation, run) IN \
+                 (SELECT r.task_id, r.incarnation, r.run FROM {from}{} LIMIT {SLICE})",
+                self.recent("r")
+            )
+        };
+        [
+            executions(format!("{ended} {ITS_EXECUTIONS}")),
+            runs(format!("{ended} {ITS_RUNS}")),
+            format!(
+                "DELETE FROM tasks WHERE id IN (SELECT id FROM {ended}) \
+                 AND finished_at < {before}{childless}"
+            ),
+            executions(self.old_executions()),
+            runs(self.old_runs()),
+        ]
+    }
+
+    /// The query that counts the finished tasks by their status, and the runs of the others under
+    /// the empty status.
+    pub(super) fn counts(&self) -> String {
+        let Self { tasks, before, since, .. } = self;
+        let earlier =
+            since.as_ref().map(|since| childless(&format!(" AND c.finished_at < {since}")));
+        format!(
+            "SELECT status, count(*) AS count {tasks} AND finished_at < {before}{} GROUP BY status \
+             UNION ALL SELECT '', count(*) FROM {}{}",
+            earlier.unwrap_or_default(),
+            self.old_runs(),
+            self.recent("r")
+        )
+    }
+
+    fn recent(&self, row: &str) -> String {
+        self.since.as_ref().map_or(String::new(), |since| {
             format!(" AND ({row}.finished_at IS NULL OR {row}.finished_at >= {since})")
         })
-    };
-    let childless = since.map_or("", |_| {
-        " AND NOT EXISTS (SELECT 1 FROM runs r WHERE r.task_id = tasks.id \
-         AND r.incarnation = tasks.incarnation) \
-         AND NOT EXISTS (SELECT 1 FROM execution_logs e WHERE e.task_id = tasks.id \
-         AND e.incarnation = tasks.incarnation)"
-    });
-    let ended = format!(
-        "(SELECT id, incarnation {tasks} AND finished_at < {before} \
-         ORDER BY finished_at, id LIMIT {SLICE}) t"
-    );
-    let unfinished = format!(
-        "(SELECT id, incarnation, runs_count {tasks} AND finished_at IS NULL AND runs_count > 1) t"
-    );
-    let executions = |from: String| {
+    }
+
+    fn unfinished(&self) -> String {
+        let tasks = &self.tasks;
         format!(
-            "DELETE FROM execution_logs WHERE id IN (SELECT e.id FROM {from}{} LIMIT {SLICE})",
-            recent("e")
+            "(SELECT id, incarnation, runs_count {tasks} AND finished_at IS NULL AND runs_count > 1) t"
         )
-    };
-    let runs = |from: String| {
+    }
+
+    fn old_executions(&self) -> String {
+        let spared = self.failed_before.as_ref().map(|before| {
+            format!(
+                " AND NOT EXISTS (SELECT 1 FROM runs r WHERE r.task_id = t.id \
+                 AND r.incarnation = t.incarnation AND r.run = e.run AND r.status = 'failed' \
+                 AND r.finished_at >= {before})"
+            )
+        });
+        let (unfinished, before, last) = (self.unfinished(), &self.before, i64::MAX);
         format!(
-            "DELETE FROM runs WHERE (task_id, incarnation, run) IN \
-             (SELECT r.task_id, r.incarnation, r.run FROM {from}{} LIMIT {SLICE})",
-            recent("r")
-        )
-    };
-    // An earlier incarnation of the id may have had another owner, who wanted its history kept.
-    let its_executions =
-        "CROSS JOIN execution_logs e WHERE e.task_id = t.id AND e.incarnation = t.incarnation";
-    let its_runs = "CROSS JOIN runs r WHERE r.task_id = t.id AND r.incarnation = t.incarnation";
-    let last = i64::MAX;
-    [
-        executions(format!("{ended} {its_executions}")),
-        runs(format!("{ended} {its_runs}")),
-        format!(
-            "DELETE FROM tasks WHERE id IN (SELECT id FROM {ended}) \
-             AND finished_at < {before}{childless}"
-        ),
-        executions(format!(
-            "{unfinished} {its_executions} AND e.finished_at < {before} AND e.run < t.runs_count \
+            "{unfinished} {ITS_EXECUTIONS} AND e.finished_at < {before} AND e.run < t.runs_count \
              AND e.id < coalesce((SELECT y.id FROM execution_logs y WHERE y.task_id = t.id \
-             AND y.opened_at >= {before} ORDER BY y.id LIMIT 1), {last})"
-        )),
-        runs(format!(
-            "{unfinished} {its_runs} AND r.finished_at < {before} \
+             AND y.opened_at >= {before} ORDER BY y.id LIMIT 1), {last}){}",
+            spared.unwrap_or_default()
+        )
+    }
+
+    fn old_runs(&self) -> String {
+        let spared = self.failed_before.as_ref();
+        let spared =
+            spared.map(|before| format!(" AND (r.status <> 'failed' OR r.finished_at < {before})"));
+        let (unfinished, before) = (self.unfinished(), &self.before);
+        format!(
+            "{unfinished} {ITS_RUNS} AND r.finished_at < {before} \
              AND r.run < coalesce((SELECT y.run FROM runs y WHERE y.task_id = t.id \
              AND y.incarnation = t.incarnation AND y.scheduled_for >= {before} ORDER BY y.run LIMIT 1), \
-             t.runs_count)"
-        )),
-    ]
+             t.runs_count){}",
+            spared.unwrap_or_default()
+        )
+    }
+}
+
+/// The condition that a task has no run and no attempt `c` for which `condition` holds.
+fn childless(condition: &str) -> String {
+    let none = |table| {
+        format!(
+            " AND NOT EXISTS (SELECT 1 FROM {table} c WHERE c.task_id = tasks.id \
+             AND c.incarnation = tasks.incarnation{condition})"
+        )
+    };
+    none("runs") + &none("execution_logs")
 }

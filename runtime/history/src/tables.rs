@@ -175,6 +175,21 @@ pub(super) static AUDIT: TableSchema = TableSchema {
     newer: "false",
 };
 
+pub(super) static BULK_TASKS: TableSchema = TableSchema {
+    name: "dtask_bulk_tasks",
+    key: "at, change",
+    columns: &[
+        column("at", Time),
+        column("change", Number),
+        column("actor", Text),
+        column("act", Text),
+        column("target", Text),
+        column("detail", Text),
+        column("bulk_id", Number),
+    ],
+    newer: "false",
+};
+
 pub(super) static WAITS: TableSchema = TableSchema {
     name: "dtask_waits",
     key: "at, change",
@@ -384,6 +399,12 @@ pub(super) fn attempt<'r>(row: &mut impl BindRow<'r>, attempt: &'r AttemptRow) {
         Some(details) => row.owned_text(details),
         None => row.nulls(1),
     };
+}
+
+pub(super) fn bulk_task<'r>(row: &mut impl BindRow<'r>, AuditRow { number, entry }: &'r AuditRow) {
+    row.time(entry.at).number(*number).text(actor(entry)).text(entry.action.name());
+    row.unique_text(&entry.target).text(&entry.detail);
+    row.number(entry.bulk.as_ref().map_or(0, |part| part.action.id));
 }
 
 pub(super) fn audit_entry<'r>(

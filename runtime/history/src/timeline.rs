@@ -7,7 +7,7 @@ use dtask_core::time::Timestamp;
 
 use super::spans::FilterStrategy;
 use super::sql::{Sql, SqlValue, signed};
-use super::tables::{AUDIT, WAITS};
+use super::tables::{AUDIT, BULK_TASKS, WAITS};
 use crate::read::{RUN_ATTEMPTS_SCAN, TimeWindow};
 
 /// The rows of a line in and next to a window, in any order.
@@ -33,6 +33,22 @@ pub(super) fn audit(
     let hint = if is_hinted { " INDEXED BY dtask_audit_by_act" } else { "" };
     around("act", &names, window, |sql| {
         sql.push(format_args!("SELECT {columns} FROM dtask_audit{hint} WHERE target = "));
+        sql.text(target).push(" AND ");
+    })
+}
+
+/// Like [`audit`], for the changes that bulk actions made to a one-off task.
+pub(super) fn bulk_audit(
+    target: &str,
+    actions: &[AuditAction],
+    window: TimeWindow,
+    strategy: FilterStrategy,
+) -> Sql {
+    let names: Vec<_> = actions.iter().map(|action| action.name()).collect();
+    let is_hinted = matches!(strategy, FilterStrategy::Spans);
+    let hint = if is_hinted { " INDEXED BY dtask_bulk_tasks_by_act" } else { "" };
+    around("act", &names, window, |sql| {
+        sql.push(format_args!("SELECT {BULK_TASKS} FROM dtask_bulk_tasks{hint} WHERE target = "));
         sql.text(target).push(" AND ");
     })
 }

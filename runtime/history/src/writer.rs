@@ -38,6 +38,15 @@ pub struct DefaultSweep {
     pub after: String,
 }
 
+/// Work that deletes data between batches.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cleanup {
+    /// Erases the data of the tasks that clients have asked to erase.
+    Erasures,
+    /// Deletes the audit and wait entries from before a time.
+    Audit { before: Timestamp },
+}
+
 #[derive(Debug, thiserror::Error)]
 pub enum WriteError {
     #[error(
@@ -96,6 +105,12 @@ pub trait HistoryWriter: Send + 'static {
         _now: Timestamp,
         _pass: &mut DefaultSweep,
     ) -> impl Future<Output = Result<bool, WriteError>> + Send {
+        async { Ok(false) }
+    }
+
+    /// Does one slice of `work`, and returns whether more may be due. Batches can still be stored
+    /// after an error.
+    fn clean(&mut self, _work: Cleanup) -> impl Future<Output = Result<bool, WriteError>> + Send {
         async { Ok(false) }
     }
 

@@ -54,9 +54,9 @@ macro_rules! operations {
                     Role(Submit), Small, qualify [id, request_id], forward Auto => backfill_task;
                 DeleteTask: delete_task(DeleteTaskRequest) -> Task,
                     Role(Submit), Small, qualify [id], forward Auto => delete_task;
-                // It can list 10,000 ids. Each task is authorized and forwarded separately.
+                // It can list 10,000 ids. Each task is authorized separately.
                 ActOnTasks: act_on_tasks(ActOnTasksRequest) -> ActOnTasksResponse,
-                    Role(Operate), Payload, qualify manual, forward Never => act_on_tasks;
+                    Role(Operate), Payload, qualify manual, forward Write => act_on_tasks;
                 WaitTask: wait_task(WaitTaskRequest) -> WaitTaskResponse,
                     Role(Read), Small, qualify [id], forward Read => wait_task;
                 ListRuns: list_runs(ListRunsRequest) -> ListRunsResponse,
@@ -118,7 +118,9 @@ macro_rules! operations {
                 CreateToken: create_token(CreateTokenRequest) -> CreateTokenResponse,
                     Unscoped(Admin), Small, qualify manual, forward Write => create_token;
                 ListTokens: list_tokens(ListTokensRequest) -> ListTokensResponse,
-                    Unscoped(Admin), Small, qualify [], forward Never => tokens;
+                    Unscoped(Admin), Small, qualify [], forward Read => tokens;
+                RotateToken: rotate_token(RotateTokenRequest) -> CreateTokenResponse,
+                    Unscoped(Admin), Small, qualify [], forward Auto => rotate_token;
                 RevokeToken: revoke_token(RevokeTokenRequest) -> AccessToken,
                     Unscoped(Admin), Small, qualify [], forward Auto => revoke_token;
             }
@@ -139,6 +141,8 @@ macro_rules! operations {
                     Unscoped(Read), Small, qualify [], forward Never => settings;
                 UpdateSettings: update_settings(UpdateSettingsRequest) -> Settings,
                     Unscoped(Admin), Small, qualify [], forward Write => update_settings;
+                PreviewRetention: preview_retention(UpdateSettingsRequest) -> RetentionPreview,
+                    Unscoped(Admin), Small, qualify [], forward Never => preview_retention;
             } streams {
                 Backup: Unscoped(Admin), Small;
             }

@@ -10,9 +10,9 @@ import { plain } from '../text.js';
 /** @typedef {import('../app.js').At} At */
 /** @typedef {import('../schema.js').AuditEntry} Entry */
 
-const TASK_ACTIONS = 'submit update pause resume cancel trigger retry backfill delete'.split(' ');
+const TASK_ACTIONS = 'submit update pause resume cancel trigger retry backfill delete erase'.split(' ');
 const QUEUE_ACTIONS = ['pause_queue', 'resume_queue', 'limit_queue'];
-const OTHER_ACTIONS = ['pause_cluster', 'resume_cluster', 'create_token', 'revoke_token'];
+const OTHER_ACTIONS = ['pause_cluster', 'resume_cluster', 'create_token', 'rotate_token', 'revoke_token'];
 const RANGES = [
   ['-24h', '24 h'],
   ['-7d', '7 d'],
@@ -30,9 +30,10 @@ const RESERVED_ACTORS = new Map([
 const actor = (entry) => RESERVED_ACTORS.get(entry.actor) ?? plain(entry.actor);
 
 /** @param {Entry} entry */
-function target({ act, target: name }) {
+function target({ act, target: name, bulk_count }) {
+  if (bulk_count && !name) return html`<span class="muted">bulk action</span>`;
   if (QUEUE_ACTIONS.includes(act)) return queueLink(name);
-  if (TASK_ACTIONS.includes(act) && act !== 'delete') return taskLink({ id: name });
+  if (TASK_ACTIONS.includes(act) && act !== 'delete' && act !== 'erase') return taskLink({ id: name });
   return html`<bdi>${plain(name)}</bdi>`;
 }
 

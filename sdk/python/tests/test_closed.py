@@ -1,5 +1,6 @@
 """A cluster with a key: encrypted, and open to whoever shows an access file."""
 
+import json
 import os
 import shutil
 import socket
@@ -32,6 +33,10 @@ def folder(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
         subprocess.run([BINARY, *line], check=True, cwd=folder, timeout=30)
 
     run("cluster", "key", "cluster.key")
+    # A second key, as during a rotation.
+    run("cluster", "key", "new.key")
+    with (folder / "cluster.key").open("a") as keys:
+        keys.write((folder / "new.key").read_text())
     key = ("--cluster-key", "cluster.key")
     line = [BINARY, "serve", "--id", "1", "--data", "data", "--grpc", address, "--http", http, "--peer", f"1={address}"]
     with (folder / "log").open("wb") as log:
@@ -39,6 +44,7 @@ def folder(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
     for role in ("submit", "read"):
         run("token", "create", role, "--role", role, *key, "--server", address, "--out", f"{role}.access")
     run("token", "create", "w", "--role", "worker", "--type", "mirror", *key, "--server", address, "--out", "w.access")
+    run("token", "create", "admin", "--role", "admin", *key, "--server", address, "--out", "admin.access")
     scope = ("--type", "mirror", "--namespace", "shop")
     run("token", "create", "shop", "--role", "submit", *scope, *key, "--server", address, "--out", "shop.access")
     yield folder
@@ -64,6 +70,15 @@ def test_access_file_opens_the_cluster(folder: Path, monkeypatch: pytest.MonkeyP
     finally:
         worker.terminate()
     assert worker.wait(20) == 0
+
+
+def test_client_names_the_keys_that_it_trusts(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv("DTASK_SERVER", raising=False)
+    with dtask.Client(access=folder / "read.access") as client:
+        client.count(queue="none", status="pending")
+    line = [BINARY, "token", "list", "-o", "json", "--access", str(folder / "admin.access")]
+    tokens = {token["name"]: token for token in json.loads(subprocess.check_output(line))["tokens"]}
+    assert tokens["read"]["trusted_all_at"] and not tokens["read"]["trusted_some_at"]
 
 
 def test_lesser_role_is_denied(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:

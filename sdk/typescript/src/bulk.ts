@@ -38,7 +38,7 @@ export interface Selection {
   payloadFields?: Record<string, string | number | bigint | boolean | null>;
 }
 
-export type BulkAction = 'cancel' | 'retry' | 'delete' | 'pause' | 'resume';
+export type BulkAction = 'cancel' | 'retry' | 'delete' | 'erase' | 'pause' | 'resume';
 
 export interface BulkOptions extends CallOptions {
   /** Only counts the tasks, for up to 20 seconds. */
@@ -89,6 +89,7 @@ const OWN_OPTIONS: Record<BulkAction, Partial<Known<BulkOptions>>> = {
   cancel: {},
   retry: {},
   delete: { cancel: true },
+  erase: {},
   pause: { note: true },
   resume: { missed: true },
 };

@@ -6,6 +6,7 @@ import type { Access } from './access.js';
 import { CODES, Call, CallError, type Listener } from './grpc.js';
 import { hostAndPort, outageEnds } from './outage.js';
 import { clearTimeout, setImmediate, setTimeout } from './timers.js';
+import { trustHeader } from './trust.js';
 import type { Method } from './wire/message.js';
 
 /** Every node's certificate has this name, whatever its address. */
@@ -108,7 +109,7 @@ export class Connection {
       ':authority': access?.authority ? NODE : address,
       'content-type': 'application/grpc',
       te: 'trailers',
-      ...(access && { authorization: `Bearer ${access.token}` }),
+      ...(access && { authorization: `Bearer ${access.token}`, ...trustHeader(access.authority) }),
       ...(namespace && { 'dtask-namespace': namespace }),
     };
   }

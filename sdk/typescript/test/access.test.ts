@@ -1,5 +1,6 @@
 // A closed cluster: certificates of its own authority, and tokens with roles.
 import assert from 'node:assert/strict';
+import { appendFileSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'node:test';
 import { Client, DTaskError, Worker, task } from 'dtask';
@@ -16,6 +17,9 @@ test('access files open a closed cluster, as far as their roles reach', { timeou
   ];
   const [grpc, http] = [await freeAddress(), await freeAddress()];
   dtask('cluster', 'key', key);
+  // A second key, as during a rotation.
+  dtask('cluster', 'key', `${key}.new`);
+  appendFileSync(key, readFileSync(`${key}.new`));
   const node = [
     '--id',
     '1',
@@ -38,6 +42,8 @@ test('access files open a closed cluster, as far as their roles reach', { timeou
     const worker = new Worker({ access: w7, tasks: [double] });
     const working = worker.run();
     assert.equal(await (await client.submit(double, 21)).result({ timeout: '20s' }), 42);
+    const { tokens } = JSON.parse(dtask('token', 'list', '-o', 'json', ...admin));
+    for (const token of tokens) assert.ok(token.trusted_all_at && !token.trusted_some_at, token.name);
 
     const stranger = new Client({ servers: grpc }).submit(double, 1);
     await assert.rejects(stranger, (error) => {

@@ -84,6 +84,8 @@ struct Leadership {
     was_backlog_full: bool,
     /// The smallest `node_fault_after` that was in effect.
     fault_delay_min: Duration,
+    /// The same for `trouble_after`.
+    trouble_delay_min: Option<Duration>,
     sampled_at: Instant,
     /// When each duty was first seen to be due, and the applied index at that time.
     due: BTreeMap<Duty, (Instant, u64)>,
@@ -141,6 +143,10 @@ impl Duties {
             let delay = turn.state.settings().map(|row| row.values.node_fault_after_ms);
             let delay = delay.map_or(Duration::MAX, Duration::from_millis);
             leadership.fault_delay_min = leadership.fault_delay_min.min(delay);
+            let delay =
+                turn.state.settings().map(|row| Duration::from_millis(row.values.trouble_after_ms));
+            leadership.trouble_delay_min =
+                leadership.trouble_delay_min.into_iter().chain(delay).min();
         }
         turn.effects.iter().try_for_each(|effect| leadership.on_effect(now, effect, turn))
     }
@@ -235,6 +241,7 @@ impl Leadership {
                 led >= RETIRE_AFTER && silence.is_none_or(has_left)
             }
             Command::HistoryDropped { .. } => self.was_backlog_full,
+            Command::Trouble(_) => Some(led) >= self.trouble_delay_min,
             Command::Fault { .. } => led >= self.fault_delay_min,
             _ => true,
         };

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use dtask_core::api::{BackfillRange, Mutation, Reply, Request};
-use dtask_core::grant::Principal;
+use dtask_core::grant::{NO_ACTOR, Principal};
 use dtask_core::id::Ticket;
 use dtask_core::member::LEVEL_2;
 use dtask_core::spec::RecurrenceRule;
@@ -168,11 +168,13 @@ impl Intents {
 }
 
 fn as_by(caller: &Principal) -> PrincipalRef<'_> {
-    PrincipalRef { name: &caller.name, hash: caller.hash }
+    PrincipalRef { name: &caller.name, hash: caller.hash, bulk: None }
 }
 
 fn hash(by: Option<PrincipalRef<'_>>, intent: &Intent<'_>) -> u64 {
     let mut hasher = DefaultHasher::new();
+    // An unauthenticated client has a principal only in a bulk action, which level 2 drops.
+    let by = by.filter(|by| by.name != NO_ACTOR);
     (by.map(|by| (by.name, by.hash)), intent).hash(&mut hasher);
     hasher.finish()
 }

@@ -111,7 +111,9 @@ impl RestoreBaseline {
             hold!("S45", same, "the restored cluster has {held:?} for {known:?}");
         }
         let entries = self.history.audit_entries_after(self.committed);
-        for revoke in entries.filter(|entry| entry.action == AuditAction::RevokeToken) {
+        for revoke in entries.filter(|entry| {
+            matches!(entry.action, AuditAction::RevokeToken | AuditAction::RotateToken)
+        }) {
             let grant = restored.grants().get(&revoke.target);
             let is_back = grant.is_some_and(|grant| grant.created_at < revoke.at);
             hold!("S22", !is_back, "the restored cluster accepts revoked token {}", revoke.target);

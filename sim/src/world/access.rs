@@ -4,12 +4,12 @@
 use std::sync::Arc;
 
 use dtask_core::api::{Mutation, Reply, Request};
-use dtask_core::grant::{Principal, Role, TokenGrant};
-use dtask_core::namespace;
+use dtask_core::grant::{BulkAction, NO_ACTOR, Principal, Role, TokenGrant};
 use dtask_core::rng::Rng;
 use dtask_core::spec::conditions::{NOTIFY_KIND, NOTIFY_QUEUE};
 use dtask_core::spec::steps;
 use dtask_core::time::Timestamp;
+use dtask_core::{limits, namespace};
 
 use super::World;
 use super::config::log_uniform;
@@ -22,8 +22,20 @@ const NAMES: [&str; 4] = ["ci", "ci2", "CI", "office"];
 
 impl World {
     /// Draws the principal for 1 in `one_in` requests: the cluster key, an access token that
-    /// exists, or a recent one that may have been revoked or never created.
+    /// exists, or a recent one that may have been revoked or never created. Some requests are parts
+    /// of bulk actions.
     pub(super) fn draw_principal(&mut self, one_in: u64) -> Option<Arc<Principal>> {
+        let (caller, rng) = (self.draw_caller(one_in), &mut self.editors.rng);
+        if !rng.chance(1, 4 * one_in) {
+            return caller;
+        }
+        let id = rng.below(3);
+        let anonymous = || Principal { name: NO_ACTOR.into(), ..Principal::default() };
+        let bulk = Some(BulkAction { id, filter: format!("queue={id}").into() });
+        Some(Arc::new(Principal { bulk, ..caller.map_or_else(anonymous, Arc::unwrap_or_clone) }))
+    }
+
+    fn draw_caller(&mut self, one_in: u64) -> Option<Arc<Principal>> {
         let (holders, rng) = (&self.editors.holders, &mut self.editors.rng);
         if holders.is_empty() || !rng.chance(1, one_in) {
             return None;
@@ -34,22 +46,28 @@ impl World {
         };
         let existing: Vec<_> = holders.iter().filter(exists).collect();
         Some(match rng.below(8) {
-            0 => Arc::new(Principal { name: Box::default(), hash: None }),
+            0 => Arc::new(Principal { name: Box::default(), hash: None, bulk: None }),
             2.. if !existing.is_empty() => Arc::clone(pick(rng, &existing)),
             _ => pick(rng, &holders[holders.len().saturating_sub(4)..]),
         })
     }
 
-    /// Draws the creation or the revocation of an access token.
+    /// Draws the creation, rotation or revocation of an access token.
     pub(super) fn draw_token_request(&mut self) -> Request {
         let (now, rng) = (self.workload_now(), &mut self.editors.rng);
         let name: Box<str> = pick(rng, &NAMES).into();
-        let exists = self.chain.state().grants().contains_key(&name);
-        if rng.chance(if exists { 7 } else { 1 }, 8) {
+        let old = self.chain.state().grants().get(&name);
+        if rng.chance(if old.is_some() { 4 } else { 1 }, 8) {
             return Request::Mutate(Mutation::SetTokenGrant { name, pass: None });
         }
-        let grant = draw_grant(rng, &self.config.names, now);
-        let holder = Arc::new(Principal { name: name.clone(), hash: Some(grant.hash) });
+        let mut grant = draw_grant(rng, &self.config.names, now);
+        if let Some(old) =
+            old.filter(|old| old.former.len() < limits::FORMER_SECRETS_MAX && rng.chance(3, 4))
+        {
+            let until = now.plus_micros(log_uniform(rng, 1, 10_000_000) as i64);
+            grant = old.rotated(grant.hash, now, until);
+        }
+        let holder = Arc::new(Principal { name: name.clone(), hash: Some(grant.hash), bulk: None });
         if let Some(until) = grant.expires_at {
             self.steer_at_expiry(&holder, until);
         }
@@ -139,5 +157,6 @@ fn draw_grant(rng: &mut Rng, names: &NameSet, now: Timestamp) -> TokenGrant {
         namespaced,
         created_at: Timestamp::default(),
         expires_at,
+        former: Vec::new(),
     }
 }

@@ -367,6 +367,7 @@ fn request_name(request: &Request) -> &'static str {
         Request::Mutate(Mutation::Claim { .. }) => "request claim",
         Request::Mutate(Mutation::Trigger { .. }) => "request trigger",
         Request::Mutate(Mutation::Delete { .. }) => "request delete",
+        Request::Mutate(Mutation::Erase { .. }) => "request erase",
         Request::Mutate(Mutation::Update { .. }) => "request update",
         Request::Mutate(Mutation::Pause { .. }) => "request pause",
         Request::Mutate(Mutation::Resume { .. }) => "request resume",

@@ -19,6 +19,7 @@ use super::config::{Config, FaultProfile, around, log_uniform};
 use super::event::SimEvent;
 use super::names::pick;
 use super::operations::Operation;
+use crate::check::ledger::LedgerRecord;
 
 /// How many pauses and limits are lifted at a time after the healing.
 const RESUMED_AT_ONCE: usize = 16;
@@ -46,10 +47,11 @@ pub enum ChangeKind {
     RetryWorkflow,
     /// A burst of tasks that debounce each other.
     Burst,
+    Erase,
 }
 
 /// Each [`ChangeKind`] in order, with the range of its mean interval (ms) in a dense seed.
-const CHANGES: [(ChangeKind, u64, u64); 9] = [
+const CHANGES: [(ChangeKind, u64, u64); 10] = [
     (ChangeKind::Edit, 100, 2_000),
     (ChangeKind::Pause, 300, 5_000),
     (ChangeKind::PauseQueue, 4_000, 30_000),
@@ -59,6 +61,7 @@ const CHANGES: [(ChangeKind, u64, u64); 9] = [
     (ChangeKind::Settings, 1_000, 10_000),
     (ChangeKind::RetryWorkflow, 500, 4_000),
     (ChangeKind::Burst, 4_000, 20_000),
+    (ChangeKind::Erase, 1_000, 10_000),
 ];
 
 /// The state of the clients that make changes.
@@ -142,6 +145,19 @@ impl World {
                 return self.change_newest(who, Operation::Sibling, is_debounced);
             }
             ChangeKind::PauseQueue => self.draw_queue_pause(if heads { "" } else { queue }),
+            ChangeKind::Erase => {
+                // Mostly a deleted task, and otherwise one that `apply` may have to refuse.
+                let recent = Vec::from_iter(self.chain.ledger().records().rev().take(200));
+                let fits = |(_, task): &&(u64, &LedgerRecord)| task.deleted || !heads;
+                let mut tasks = recent.iter().filter(fits).filter_map(|(_, task)| {
+                    self.chain
+                        .ledger()
+                        .find(&task.id)
+                        .map(|(serial, _)| (task.id.clone(), Serial(serial)))
+                });
+                let Some((id, serial)) = tasks.nth(rng.below(2) as usize) else { return };
+                Request::Mutate(Mutation::Erase { id, serial })
+            }
             ChangeKind::Limit => self.draw_queue_limit(queue),
             ChangeKind::AccessToken => self.draw_token_request(),
             ChangeKind::Settings if rng.chance(1, 3) => {
@@ -149,7 +165,7 @@ impl World {
                 self.undo_later(super::settings::lift_quotas());
                 request
             }
-            ChangeKind::Settings => super::settings::draw_request(rng),
+            ChangeKind::Settings => super::settings::draw_request(rng, self.chain.state().level()),
         };
         self.send_request(who, request, Purpose::Change, 0);
     }

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use dtask_core::api::{
     ArchivedTask, BackfillRange, ExpectedVersion, MembershipRequest, Mutation, Request, TaskFilter,
 };
-use dtask_core::grant::{Role, TokenGrant};
+use dtask_core::grant::{FormerSecret, Role, TokenGrant};
 use dtask_core::id::{Incarnation, NodeId, RunNumber, Serial, Token};
 use dtask_core::member::NodeInfo;
 use dtask_core::spec::steps::{self, StepTask, WorkflowStep};
@@ -114,6 +114,7 @@ cover! {
         Mutation::Trigger { id, kind: wish, ignore_overlap: beside, payload, upstreams: recalled, request, retry, past, stored_run }
             => [id, wish, beside, payload, recalled, request, retry, past, stored_run],
         Mutation::Delete { id, cancel, past } => [id, cancel, past],
+        Mutation::Erase { id, serial } => [id, serial],
         Mutation::Update { task, expected: seen } => [task, seen],
         Mutation::Pause { id, note } => [id, note],
         Mutation::Resume { id, missed, past } => [id, missed, past],
@@ -152,20 +153,24 @@ cover! {
     Rate { Rate { starts, period_ms } => [starts, period_ms], }
     TokenGrant {
         // `hash` is exempt because it is random, and `created_at` because the leader overwrites it.
-        TokenGrant { hash: _, role, kinds, queues, namespaced: inside, created_at: _, expires_at: until }
-            => [role, kinds, queues, inside, until],
+        TokenGrant { hash: _, role, kinds, queues, namespaced: inside, created_at: _, expires_at: until, former }
+            => [role, kinds, queues, inside, until, former],
     }
     Role { Role::Worker, Role::Read, Role::Submit, Role::Operate, Role::Admin, Role::Metrics, }
     SettingsUpdate {
         SettingsUpdate {
             notify, late_after_ms, node_fault_after_ms, ui_url, retain_ms, retain_existing, quotas,
-        } => [notify, late_after_ms, node_fault_after_ms, ui_url, retain_ms, retain_existing, quotas],
+            trouble_after_ms, retain_failed_ms, retain_audit_ms,
+        } => [
+            notify, late_after_ms, node_fault_after_ms, ui_url, retain_ms, retain_existing, quotas,
+            trouble_after_ms, retain_failed_ms, retain_audit_ms
+        ],
     }
     QuotasUpdate {
         QuotasUpdate { live_tasks_max, dedup_ids_max, namespace_quota, clears_namespaces, namespaces, strict_dedup }
             => [live_tasks_max, dedup_ids_max, namespace_quota, clears_namespaces, namespaces, strict_dedup],
     }
-    NotifyTargets { NotifyTargets { tasks, node } => [tasks, node], }
+    NotifyTargets { NotifyTargets { tasks, node, trouble } => [tasks, node, trouble], }
 
     NewTask {
         NewTask { id, name, payload, priority, schedule, profile, archived_upstreams: recalled, absent_as_of, trace }
@@ -244,6 +249,7 @@ cover! {
         Command::HistoryStored { .. }, Command::HistoryDropped { .. }, Command::SetAddresses { .. },
         Command::SetGrant { .. }, Command::Settings(_), Command::Fault { .. }, Command::OnBehalfOf(_),
         Command::RaiseLevel(_), Command::Begin { .. }, Command::Save { .. }, Command::Observe(_),
+        Command::Trouble(_), Command::Erase { .. },
     } - {
         Command::Reschedule(_) => "a reschedule, which needs nodes with different time zone tables",
     }
@@ -265,7 +271,7 @@ cover_leaves! {
     bool, u8, u16, u32, u64, i32, Timestamp, Token, Serial, RunNumber, NodeId, Incarnation, TraceContext,
     StrictDedup,
     Box<str>, std::sync::Arc<str> => |value| *value != Self::default();
-    TaskStatus, NodeInfo, RunInput => |_| true;
+    TaskStatus, NodeInfo, RunInput, FormerSecret => |_| true;
 }
 
 /// A payload may be the step table of a workflow.

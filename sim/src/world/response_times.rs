@@ -85,6 +85,7 @@ impl PendingReplies {
                 | Mutation::Backfill { .. }
                 | Mutation::SetQueuePause { .. }
                 | Mutation::SkipAhead
+                | Mutation::Erase { .. }
                 | Mutation::UpdateSettings(_),
             )
             | Request::Dismiss { .. }

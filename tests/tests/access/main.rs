@@ -6,6 +6,7 @@ mod denials;
 mod namespaces;
 mod queue_work;
 mod quotas;
+mod rotation;
 mod routes;
 mod socket;
 mod threats;

@@ -149,10 +149,15 @@ fn describe(command: &Command<'_>, state: &State) -> TraceEvent {
         Command::SetAddresses { node, levels, .. } => {
             event("announce_node").number("node", node.0).number("max_level", levels.max)
         }
+        Command::SetGrant { grant: Some(it), .. } if !it.former.is_empty() => {
+            event("rotate_access_token")
+        }
         Command::SetGrant { grant: Some(_), .. } => event("create_access_token"),
         Command::SetGrant { grant: None, .. } => event("revoke_access_token"),
         Command::Fault { active: true, .. } => event("fault_started"),
         Command::Fault { active: false, .. } => event("fault_ended"),
+        Command::Trouble(it) => event(if it.active { "trouble_began" } else { "trouble_ended" }),
+        Command::Erase { id, .. } => event("erase").of_id(id),
         Command::RaiseLevel(it) => event("raise_level").number("level", it.to),
         Command::Begin { target, .. } => event("begin_workflow").of_run(*target, state),
         Command::Save { token, data } => {

@@ -86,7 +86,8 @@ pub(super) async fn explain<S: Source>(
     }
     if let Some(since) = question.retained_since.filter(|since| at < *since) {
         let since = question.zoned(since);
-        let summary = format!("history keeps this task's runs only since {since} (see `retain`)");
+        let summary =
+            format!("history keeps this task's records only since {since} (see `retain`)");
         return Ok(Found::Nothing(Finding::Expired, summary));
     }
     if task.recurrence.is_none() {

@@ -13,7 +13,7 @@ fn update(draft: &SettingsDraft<'_>) -> Command<'static> {
 }
 
 impl LeaderFixture {
-    fn set_defaults(&mut self, events: &[&str]) {
+    pub(super) fn set_defaults(&mut self, events: &[&str]) {
         let notify = events.iter().map(|event| (*event, "secret:ops")).collect();
         let draft = SettingsDraft { notify, ui_url: "https://ui/", ..SettingsDraft::default() };
         assert_eq!(self.apply(&update(&draft)), Applied::Done);

@@ -76,6 +76,7 @@ pub fn mutation_size(mutation: &Mutation) -> usize {
         Mutation::UpdateSettings(update) => update.bytes(),
         Mutation::SetQueuePause { pause: None, .. }
         | Mutation::SkipAhead
+        | Mutation::Erase { .. }
         | Mutation::SetQueueLimits { .. }
         | Mutation::SetTokenGrant { .. }
         | Mutation::Cancel { .. }

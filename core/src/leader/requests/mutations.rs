@@ -65,7 +65,11 @@ impl Leader {
                     self.drafts.push(at, &Command::Limit { queue: &queue, new }, origin);
                 }
                 Mutation::UpdateSettings(update) => {
-                    match require_level("changing the cluster's settings", LEVEL_2, state) {
+                    let (feature, level) = match update.needs_level_3() {
+                        true => ("trouble notifications, retain_failed or retain_audit", LEVEL_3),
+                        false => ("changing the cluster's settings", LEVEL_2),
+                    };
+                    match require_level(feature, level, state) {
                         Ok(()) => self.drafts.push(
                             at,
                             &Command::Settings(update),
@@ -75,17 +79,23 @@ impl Leader {
                     }
                 }
                 Mutation::SetTokenGrant { name, pass: grant } => {
-                    if grant.as_ref().is_some_and(|grant| grant.role == Role::Metrics)
-                        && let Err(why) = require_level("the metrics role", LEVEL_2, state)
+                    if let Some(Err(why)) = grant.as_deref().map(|it| check_grant_level(it, state))
                     {
                         out.push(Effect::reject(ticket, why));
                         continue;
                     }
                     let grant =
                         grant.map(|grant| Box::new(TokenGrant { created_at: at, ..*grant }));
-                    let origin = Origin::TokenGrant { ticket, name: name.clone() };
+                    let origin = Origin::Acknowledged { ticket, name: name.clone() };
                     self.drafts.push(at, &Command::SetGrant { name: &name, grant }, origin);
                 }
+                Mutation::Erase { id, serial } => match require_level("erasing", LEVEL_3, state) {
+                    Ok(()) => {
+                        let origin = Origin::Acknowledged { ticket, name: id.clone() };
+                        self.drafts.push(at, &Command::Erase { id: &id, serial }, origin);
+                    }
+                    Err(why) => out.push(Effect::reject(ticket, why)),
+                },
                 Mutation::Update { .. } if !may_edit => self.admission.requeue(pending),
                 Mutation::Cancel { .. }
                 | Mutation::Trigger { .. }
@@ -280,6 +290,7 @@ impl Leader {
             Mutation::Claim { .. }
             | Mutation::SetQueuePause { .. }
             | Mutation::SkipAhead
+            | Mutation::Erase { .. }
             | Mutation::SetQueueLimits { .. }
             | Mutation::UpdateSettings(_)
             | Mutation::SetTokenGrant { .. }
@@ -360,6 +371,7 @@ impl Leader {
             | Mutation::Backfill { .. }
             | Mutation::SetQueuePause { .. }
             | Mutation::SkipAhead
+            | Mutation::Erase { .. }
             | Mutation::SetQueueLimits { .. }
             | Mutation::UpdateSettings(_)
             | Mutation::SetTokenGrant { .. } => {
@@ -382,6 +394,16 @@ impl Leader {
         };
         self.drafts.archived(at, &view.profile, command, origin);
     }
+}
+
+fn check_grant_level(grant: &TokenGrant, state: &State) -> Result<(), Rejection> {
+    if !grant.former.is_empty() {
+        require_level("rotating a token", LEVEL_3, state)?;
+    }
+    if grant.role == Role::Metrics {
+        require_level("the metrics role", LEVEL_2, state)?;
+    }
+    Ok(())
 }
 
 /// The CPU cost of a mutation: the cron expressions to evaluate and the step tables to authorize.
@@ -445,6 +467,7 @@ fn idempotency_key<'a>(id: &str, mutation: &'a Mutation) -> Option<RequestId<'a>
         | Mutation::Resume { .. }
         | Mutation::SetQueuePause { .. }
         | Mutation::SkipAhead
+        | Mutation::Erase { .. }
         | Mutation::SetQueueLimits { .. }
         | Mutation::UpdateSettings(_)
         | Mutation::SetTokenGrant { .. } => return None,

@@ -138,7 +138,7 @@ fn failing_type(failing: &FailingType<'_>) -> Trouble {
         (_, _) => format!("failed in the last hour, of which {retrying} will be retried"),
     };
     let summary = format!(
-        "{count} of {} one-off tasks of type {kind} in queue {queue} {what}{}{}",
+        "{count} of {} one-off runs of type {kind} in queue {queue} {what}{}{}",
         count + succeeded,
         if count > 1 && !error.is_empty() { "; latest error" } else { "" },
         because(error)

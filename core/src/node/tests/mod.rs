@@ -174,6 +174,7 @@ fn new_leader_refuses_writes_until_grants_are_current() {
         namespaced: false,
         created_at,
         expires_at: None,
+        former: Vec::new(),
     };
     let mut entry = EntryBuilder::new(1, created_at);
     entry.push(&Command::SetGrant { name: "ci", grant: Some(Box::new(pass)) });

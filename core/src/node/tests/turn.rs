@@ -113,7 +113,7 @@ fn costly_authorization_is_limited_per_entry_not_per_turn() {
     let mut follower = task("follower", None);
     let after = (0..64).map(|n| alloc::format!("{n}").into()).collect();
     follower.profile.conditions = Some(Conditions { after, ..Conditions::default() }.into());
-    let actor = Some(Principal { name: "ci".into(), hash: Some([1; 32]) }.into());
+    let actor = Some(Principal { name: "ci".into(), hash: Some([1; 32]), bulk: None }.into());
     let by = Requester { actor, ..Requester::default() };
     let request = Request::Submit(alloc::vec![follower; 6]);
     sole.step(Input::Request { ticket: Ticket(1), request, by });

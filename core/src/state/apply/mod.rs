@@ -93,7 +93,7 @@ impl State {
                         Applied::Done
                     }
                     (Ok(command), None) if self.is_audited_without_caller(&command) => {
-                        self.apply_audited(NO_ACTOR, &command, &mut table, newest, changes)
+                        self.apply_audited((NO_ACTOR, None), &command, &mut table, newest, changes)
                     }
                     (Ok(command), None) => {
                         self.apply_command(&command, &mut table, newest, changes)
@@ -165,6 +165,8 @@ impl State {
             Command::Fault { fault, active, text } => {
                 self.set_fault(*fault, *active, text, changes)
             }
+            Command::Trouble(notice) => self.set_trouble(notice, changes),
+            Command::Erase { id, serial } => self.check_erasable(id, *serial),
             Command::Observe(entry) => Ok(self.observe(entry)),
             Command::Begin { target, workers } => self.begin_workflow(*target, workers, changes),
             Command::Save { token, data } => self.save(*token, data),

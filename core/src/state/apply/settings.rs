@@ -4,7 +4,6 @@ use crate::spec::conditions::KEEP_FOREVER;
 use crate::spec::{Conditions, NotifyEvent, QuotasUpdate, SettingsUpdate};
 use crate::state::rows::settings::SettingsRow;
 use crate::state::{Applied, Refusal, State};
-use crate::time::Timestamp;
 
 impl State {
     pub(super) fn update_settings(&mut self, update: &SettingsUpdate) -> Applied {
@@ -18,24 +17,24 @@ impl State {
             row.values.notify.url(NotifyEvent::Late).map(|_| row.values.late_after_ms)
         };
         self.cluster.edit_settings(|row| {
-            let (late_before, had_retention) = (late(row), row.retention().is_some());
-            row.values.update(update, quotas);
+            let late_before = late(row);
+            row.update(update, quotas, at);
             if let Some(former) = former {
                 row.former = former;
             }
             if late(row) != late_before {
                 row.late_from_serial = next_serial;
             }
-            if update.retain_existing {
-                row.retain_since = Timestamp::default();
-            } else if !had_retention {
-                row.retain_since = at;
-            }
             // A URL that is set later must be notified of the faults that are still active.
             if row.values.notify.node.is_none() {
                 row.faults.clear();
             }
         });
+        if update.notify.as_ref().is_some_and(|targets| targets.trouble.is_none()) {
+            while let Some(key) = self.open_troubles().keys().next().cloned() {
+                self.cluster.troubles.remove(&key);
+            }
+        }
         Applied::Done
     }
 

@@ -1,8 +1,8 @@
-//! Stops tasks and runs: cancel, run timeout and delete (P7.6).
+//! Stops tasks and runs: cancel, run timeout, delete and erase (P7.6).
 
 use alloc::vec::Vec;
 
-use crate::id::{InstanceId, RecordRef, Slot, Token};
+use crate::id::{InstanceId, RecordRef, Serial, Slot, Token};
 use crate::invariant::Assume;
 use crate::spec::StopReason;
 use crate::state::apply::Changes;
@@ -68,6 +68,18 @@ impl State {
         } else {
             self.stop(slot, target, StopReason::Cancelled, changes)
         })
+    }
+
+    /// An erase changes only history, through its audit entry. Upholds S117: the task has finished,
+    /// so history gets all its rows before that entry.
+    pub(super) fn check_erasable(&self, id: &str, serial: Serial) -> Result<Applied, Refusal> {
+        Self::check_names(id, "")?;
+        let task = self.slot_of(id.as_bytes()).and_then(|slot| self.records.require(slot));
+        match task.filter(|task| task.serial <= serial.0) {
+            _ if serial.0 >= self.meta.next_serial => Err(Refusal::Stale),
+            Some(task) if !task.is_done() || !task.has(flag::DELETED) => Err(Refusal::Running),
+            Some(_) | None => Ok(Applied::Done),
+        }
     }
 
     fn has_running(&self, slot: Slot, phase: Phase) -> bool {

@@ -9,7 +9,7 @@ use crate::id::{InstanceId, RecordRef};
 use crate::spec::codec::put_recurrence;
 use crate::spec::upstream::put_archived_upstreams;
 use crate::state::rows::codec::{put_backfill, put_lease, put_run};
-use crate::state::rows::grants::put_grant;
+use crate::state::rows::grants::{put_bulk, put_grant};
 use crate::state::rows::tags::{archived, command, priority, rerun, start};
 use crate::state::{
     ArchivedTaskRef, Close, Command, Create, Fire, ProgressRef, RequestId, Rerun, RerunKind,
@@ -143,6 +143,15 @@ pub fn put_command(out: &mut Vec<u8>, command: &Command<'_>) {
             out.put_flag(*active);
             out.put_text(text);
         }
+        Command::Trouble(notice) => {
+            out.put_u8(command::TROUBLE);
+            notice.put(out);
+        }
+        Command::Erase { id, serial } => {
+            out.put_u8(command::ERASE);
+            out.put_text(id);
+            out.put_u64(serial.0);
+        }
         Command::Observe(entry) => {
             out.put_u8(command::OBSERVE);
             entry.put(out);
@@ -162,6 +171,9 @@ pub fn put_command(out: &mut Vec<u8>, command: &Command<'_>) {
             out.put_option(*by, |out, by| {
                 out.put_text(by.name);
                 out.put_option(by.hash, |out, hash| out.raw(&hash));
+                if let Some(bulk) = by.bulk {
+                    put_bulk(out, bulk);
+                }
             });
         }
         Command::RaiseLevel(raise) => {

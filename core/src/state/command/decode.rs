@@ -13,9 +13,10 @@ use crate::spec::codec::{read_outcome, read_recurrence};
 use crate::spec::upstream::read_archived_upstreams;
 use crate::state::ProgressRef;
 use crate::state::rows::codec::{read_backfill, read_lease, read_run, read_status};
-use crate::state::rows::grants::read_grant;
+use crate::state::rows::grants::{read_bulk, read_grant, read_hash};
 use crate::state::rows::settings::ClusterFault;
 use crate::state::rows::tags::{archived, command, priority, rerun, start};
+use crate::state::rows::troubles::TroubleNotice;
 use crate::state::rows::waits::WaitEntry;
 use crate::state::view::ScheduleProgress;
 use crate::state::{
@@ -95,6 +96,8 @@ pub fn read_command(bytes: &[u8]) -> Result<Command<'_>, DecodeError> {
             active: from.flag()?,
             text: from.text()?,
         },
+        command::TROUBLE => Command::Trouble(Box::new(TroubleNotice::read(&mut from)?)),
+        command::ERASE => Command::Erase { id: from.text()?, serial: Serial(from.u64()?) },
         command::OBSERVE => Command::Observe(Box::new(WaitEntry::read(&mut from)?)),
         command::RESCHEDULE => Command::Reschedule(super::Reschedule {
             target: read_record(&mut from)?,
@@ -116,13 +119,8 @@ pub fn read_command(bytes: &[u8]) -> Result<Command<'_>, DecodeError> {
 }
 
 fn read_principal<'a>(from: &mut Cursor<'a>) -> Result<PrincipalRef<'a>, DecodeError> {
-    let name = from.text()?;
-    let hash = from.option(|from| {
-        let mut hash = [0; 32];
-        hash.copy_from_slice(from.take(32)?);
-        Ok(hash)
-    })?;
-    Ok(PrincipalRef { name, hash })
+    let (name, hash) = (from.text()?, from.option(read_hash)?);
+    Ok(PrincipalRef { name, hash, bulk: from.trailing(read_bulk)? })
 }
 
 fn read_create<'a>(from: &mut Cursor<'a>) -> Result<Create<'a>, DecodeError> {

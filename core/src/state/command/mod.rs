@@ -23,6 +23,7 @@ use crate::spec::ArchivedUpstreams;
 use crate::spec::{AttemptOutcome, Recurrence, SettingsUpdate};
 use crate::state::ProgressRef;
 use crate::state::rows::settings::ClusterFault;
+use crate::state::rows::troubles::TroubleNotice;
 use crate::state::rows::waits::WaitEntry;
 use crate::state::view::{BackfillView, RunView, ScheduleProgress, TaskStatus, TaskView};
 use crate::time::Timestamp;
@@ -152,7 +153,7 @@ pub enum Command<'a> {
         /// The feature levels that the node's binary supports (P15.2).
         levels: FeatureLevels,
     },
-    /// Creates or revokes the access token with this name (P12.1). The command is idempotent.
+    /// Creates, rotates or revokes the access token with this name (P12.1). The command is idempotent.
     SetGrant {
         name: &'a str,
         /// The token's hash and permissions, or `None` to revoke it.
@@ -166,6 +167,13 @@ pub enum Command<'a> {
         /// False if the fault has ended.
         active: bool,
         text: &'a str,
+    },
+    /// Like [`Self::Fault`], for a trouble of a queue. Level 3.
+    Trouble(Box<TroubleNotice>),
+    /// Makes history erase the data of a deleted task, and of earlier ones with its id. Level 3.
+    Erase {
+        id: &'a str,
+        serial: Serial,
     },
     /// Records in history why a line waits, or that a leader has begun planning (P9.7). Level 2.
     Observe(Box<WaitEntry>),
@@ -192,6 +200,8 @@ pub struct PrincipalRef<'a> {
     pub name: &'a str,
     /// The SHA-256 of the access token, or `None` if the client used the cluster key.
     pub hash: Option<[u8; 32]>,
+    /// The id and filter of the bulk action that the commands belong to. Level 3.
+    pub bulk: Option<(u64, &'a str)>,
 }
 
 /// Raises the feature level. It is refused unless every member has announced support for it.

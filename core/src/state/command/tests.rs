@@ -275,12 +275,19 @@ fn command(m: &CommandParts, profile: u16) -> Command<'_> {
                 namespaced: m.flag,
                 created_at: time,
                 expires_at: later,
+                former: Vec::from_iter(
+                    later.map(|until| crate::grant::FormerSecret { hash: [7; 32], until }),
+                ),
             };
             Command::SetGrant { name: &m.other, grant: m.flag.then(|| Box::new(pass)) }
         }
         22 => {
             let hash = m.flag.then_some([m.which; 32]);
-            Command::OnBehalfOf(m.later.map(|_| PrincipalRef { name: &m.text, hash }))
+            Command::OnBehalfOf(m.later.map(|_| PrincipalRef {
+                name: &m.text,
+                hash,
+                bulk: m.flag.then_some((m.numbers[0], "queue=a")),
+            }))
         }
         _ => Command::SetAddresses {
             node: NodeId(m.numbers[3]),

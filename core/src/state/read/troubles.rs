@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 
 use super::tasks::outcome_text;
 use crate::id::{RecordRef, Token};
+use crate::spec::AttemptOutcome;
 use crate::state::State;
 use crate::state::index::queues::ClassId;
 use crate::state::rows::record::{Phase, flag};
@@ -70,6 +71,13 @@ impl State {
     pub fn error_of(&self, token: Token) -> Option<&str> {
         let ending = self.attempts.get(token.0)?.result.as_deref()?;
         Some(if ending.error().is_empty() { outcome_text(ending.outcome) } else { ending.error() })
+    }
+
+    /// Whether an attempt has failed, timed out or been lost.
+    pub fn has_failed(&self, token: Token) -> bool {
+        use AttemptOutcome::{Failed, Lost, TimedOut};
+        let ending = self.attempts.get(token.0).and_then(|attempt| attempt.result.as_deref());
+        ending.is_some_and(|ending| matches!(ending.outcome, Failed | TimedOut | Lost))
     }
 
     /// How many schedules have a missed fire time as their latest run.

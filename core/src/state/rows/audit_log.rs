@@ -3,22 +3,26 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
+use super::grants::{put_bulk, read_bulk};
 use crate::cursor::{Cursor, DecodeError, Put};
+use crate::grant::BulkAction;
 use crate::spec::codec::{put_recurrence, read_recurrence};
 use crate::spec::{Recurrence, WorkerRequirements};
 use crate::time::Timestamp;
 
-/// The actor of a command without a caller, and of an automatic pause. Level 2.
-pub const NO_ACTOR: &str = "-";
+/// A flag in the action's byte: a [`BulkPart`] follows.
+const IN_BULK: u8 = 0x80;
 /// The memory of a [`ScheduleFields`] beyond its encoding.
 const FIELDS_BYTES: usize = 256;
+/// The memory of a [`BulkPart`] without its filter.
+const BULK_BYTES: usize = 32;
 
 /// The record of one change that a client made, or of an automatic pause.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AuditEntry {
     /// When the command was applied.
     pub at: Timestamp,
-    /// The name of the client's access token, empty if it used the cluster key, or [`NO_ACTOR`].
+    /// The name of the client's access token, empty if it used the cluster key, or `NO_ACTOR`.
     pub by: Box<str>,
     pub action: AuditAction,
     /// The affected task, queue or access token.
@@ -29,6 +33,16 @@ pub struct AuditEntry {
     pub before: Option<Box<ScheduleFields>>,
     /// The same schedule after an update.
     pub after: Option<Box<ScheduleFields>>,
+    /// Level 3.
+    pub bulk: Option<Box<BulkPart>>,
+}
+
+/// Marks a change as a part of a bulk action.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BulkPart {
+    pub action: BulkAction,
+    /// The target is a schedule, whose changes history also lists on their own.
+    pub is_schedule: bool,
 }
 
 /// The fields of a schedule that decide when and where it runs. They exclude the payload, tags and
@@ -70,10 +84,14 @@ pub enum AuditAction {
     RevokeToken,
     /// The cluster's settings were updated. Level 2.
     UpdateSettings,
+    /// Level 3.
+    RotateToken,
+    /// History erases the data of the target's incarnations up to the one in the detail. Level 3.
+    Erase,
 }
 
 impl AuditAction {
-    pub const ALL: [(&str, Self); 17] = [
+    pub const ALL: [(&str, Self); 19] = [
         ("submit", Self::Submit),
         ("update", Self::Update),
         ("pause", Self::Pause),
@@ -91,6 +109,8 @@ impl AuditAction {
         ("create_token", Self::CreateToken),
         ("revoke_token", Self::RevokeToken),
         ("update_settings", Self::UpdateSettings),
+        ("rotate_token", Self::RotateToken),
+        ("erase", Self::Erase),
     ];
 
     pub fn name(self) -> &'static str {
@@ -102,7 +122,7 @@ impl AuditEntry {
     /// An entry without the fields of a schedule.
     pub fn new(at: Timestamp, by: &str, action: AuditAction, target: &str, detail: &str) -> Self {
         let (by, target, detail) = (by.into(), target.into(), detail.into());
-        Self { at, by, action, target, detail, before: None, after: None }
+        Self { at, by, action, target, detail, before: None, after: None, bulk: None }
     }
 
     /// The size of the entry's text and schedules.
@@ -112,13 +132,18 @@ impl AuditEntry {
             fields.put(&mut encoded);
             FIELDS_BYTES + encoded.len()
         });
-        self.by.len() + self.target.len() + self.detail.len() + schedules.sum::<usize>()
+        let bulk = self.bulk.as_ref().map_or(0, |it| BULK_BYTES + it.action.filter.len());
+        self.by.len() + self.target.len() + self.detail.len() + schedules.sum::<usize>() + bulk
     }
 
     pub(crate) fn put(&self, out: &mut Vec<u8>) {
         out.put_time(self.at);
         out.put_text(&self.by);
-        out.put_u8(self.action as u8);
+        out.put_u8(self.action as u8 | if self.bulk.is_some() { IN_BULK } else { 0 });
+        if let Some(bulk) = &self.bulk {
+            put_bulk(out, (bulk.action.id, &bulk.action.filter));
+            out.put_flag(bulk.is_schedule);
+        }
         out.put_text(&self.target);
         out.put_text(&self.detail);
         for fields in self.before.iter().chain(&self.after) {
@@ -130,12 +155,20 @@ impl AuditEntry {
         let (at, by, tag) = (from.time()?, from.text()?, from.u8()?);
         let action = AuditAction::ALL
             .into_iter()
-            .find_map(|(_, action)| (action as u8 == tag).then_some(action));
+            .find_map(|(_, action)| (action as u8 == tag & !IN_BULK).then_some(action));
         let action = action.ok_or(DecodeError::Tag("an act", tag))?;
+        let bulk = (tag & IN_BULK != 0).then(|| BulkPart::read(from)).transpose()?.map(Box::new);
         let entry = Self::new(at, by, action, from.text()?, from.text()?);
         let before = from.trailing(ScheduleFields::read)?.map(Box::new);
         let after = from.trailing(ScheduleFields::read)?.map(Box::new);
-        Ok(Self { before, after, ..entry })
+        Ok(Self { before, after, bulk, ..entry })
+    }
+}
+
+impl BulkPart {
+    fn read(from: &mut Cursor<'_>) -> Result<Self, DecodeError> {
+        let (id, filter) = read_bulk(from)?;
+        Ok(Self { action: BulkAction { id, filter: filter.into() }, is_schedule: from.flag()? })
     }
 }
 

@@ -1,10 +1,11 @@
-//! The encoding of an access token grant, in its row and in commands.
+//! The encodings of an access token grant and of a bulk action, in rows and in commands.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use crate::cursor::{Cursor, DecodeError, Put};
-use crate::grant::{Role, TokenGrant};
+use crate::grant::{FormerSecret, Role, TokenGrant};
+use crate::limits;
 
 /// A flag in the role byte: the token is confined to a namespace.
 const INSIDE: u8 = 0x80;
@@ -25,12 +26,23 @@ pub(crate) fn put_grant(out: &mut Vec<u8>, grant: &TokenGrant) {
     }
     out.put_time(grant.created_at);
     out.put_option(grant.expires_at, Vec::put_time);
+    if !grant.former.is_empty() {
+        out.put_list(&grant.former, |out, secret| {
+            out.raw(&secret.hash);
+            out.put_time(secret.until);
+        });
+    }
 }
 
-pub(crate) fn read_grant(from: &mut Cursor<'_>) -> Result<TokenGrant, DecodeError> {
+pub(crate) fn read_hash(from: &mut Cursor<'_>) -> Result<[u8; 32], DecodeError> {
     let mut hash = [0; 32];
     hash.copy_from_slice(from.take(32)?);
-    let byte = from.u8()?;
+    Ok(hash)
+}
+
+/// Reads a grant, which must be the last field.
+pub(crate) fn read_grant(from: &mut Cursor<'_>) -> Result<TokenGrant, DecodeError> {
+    let (hash, byte) = (read_hash(from)?, from.u8()?);
     let role = Role::ALL.into_iter().find(|known| *known as u8 == byte & !INSIDE);
     Ok(TokenGrant {
         hash,
@@ -40,7 +52,27 @@ pub(crate) fn read_grant(from: &mut Cursor<'_>) -> Result<TokenGrant, DecodeErro
         namespaced: byte & INSIDE != 0,
         created_at: from.time()?,
         expires_at: from.option(Cursor::time)?,
+        former: from.trailing(read_former)?.unwrap_or_default(),
     })
+}
+
+fn read_former(from: &mut Cursor<'_>) -> Result<Vec<FormerSecret>, DecodeError> {
+    let former = from.list(limits::FORMER_SECRETS_MAX, |from| {
+        Ok(FormerSecret { hash: read_hash(from)?, until: from.time()? })
+    })?;
+    if former.is_empty() { Err(DecodeError::Trailing) } else { Ok(former) }
+}
+
+pub(crate) fn put_bulk(out: &mut Vec<u8>, (id, filter): (u64, &str)) {
+    out.put_u64(id);
+    out.put_text(filter);
+}
+
+/// Reads the id and the filter of a bulk action.
+pub(crate) fn read_bulk<'a>(from: &mut Cursor<'a>) -> Result<(u64, &'a str), DecodeError> {
+    let (id, filter) = (from.u64()?, from.text()?);
+    let fits = filter.len() <= limits::BULK_FILTER_BYTES_MAX;
+    if fits { Ok((id, filter)) } else { Err(DecodeError::Range("a bulk action")) }
 }
 
 fn read_words(from: &mut Cursor<'_>) -> Result<Vec<Box<str>>, DecodeError> {

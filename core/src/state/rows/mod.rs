@@ -20,4 +20,5 @@ pub(super) mod schedules;
 pub(super) mod settings;
 pub(super) mod tags;
 pub(super) mod token_map;
+pub(super) mod troubles;
 pub(super) mod waits;

@@ -9,7 +9,7 @@ use crate::cursor::{Cursor, DecodeError, Put};
 use crate::id::NodeId;
 use crate::limits;
 use crate::spec::conditions::KEEP_FOREVER;
-use crate::spec::{ClusterSettings, NotifyEvent, quotas};
+use crate::spec::{ClusterSettings, NotifyEvent, Quotas, SettingsUpdate, quotas};
 use crate::time::Timestamp;
 
 /// Every kind of fault on every node, and as many again for nodes that were just removed.
@@ -80,6 +80,8 @@ pub struct Retention {
     pub retain_ms: u64,
     /// History that finished before this time is kept.
     pub since: Timestamp,
+    /// How long failures are kept, at least `retain_ms`. `None` is forever.
+    pub failed_ms: Option<u64>,
 }
 
 /// A fault of a node or of the history database.
@@ -176,7 +178,25 @@ impl NotifyWindow {
 impl SettingsRow {
     pub fn retention(&self) -> Option<Retention> {
         let retain_ms = self.values.retain_ms;
-        (retain_ms != KEEP_FOREVER).then_some(Retention { retain_ms, since: self.retain_since })
+        let failed_ms = self.values.retain_failed_ms.unwrap_or(retain_ms);
+        let failed_ms = (failed_ms != KEEP_FOREVER).then_some(failed_ms.max(retain_ms));
+        let retention = Retention { retain_ms, since: self.retain_since, failed_ms };
+        (retain_ms != KEEP_FOREVER).then_some(retention)
+    }
+
+    /// How long audit and wait entries are kept, if that is limited.
+    pub fn audit_retention_ms(&self) -> Option<u64> {
+        Some(self.values.retain_audit_ms).filter(|ms| *ms != KEEP_FOREVER)
+    }
+
+    /// Applies the values of an update at time `at`. `quotas` is the result of its limits.
+    pub fn update(&mut self, update: &SettingsUpdate, quotas: Quotas, at: Timestamp) {
+        if update.retain_existing {
+            self.retain_since = Timestamp::default();
+        } else if self.retention().is_none() {
+            self.retain_since = at;
+        }
+        self.values.update(update, quotas);
     }
 
     /// When suppressed notifications are to be reported, if there are any.
@@ -193,10 +213,11 @@ impl SettingsRow {
         out.put_u64(self.suppressed);
         out.put_list(&self.faults, |out, fault| fault.put(out));
         self.former.put(out);
+        self.values.put_level_3(out);
     }
 
     pub(crate) fn read(from: &mut Cursor<'_>) -> Result<Self, DecodeError> {
-        Ok(Self {
+        let mut row = Self {
             values: ClusterSettings::read(from)?,
             retain_since: from.time()?,
             late_from_serial: from.u64()?,
@@ -204,7 +225,9 @@ impl SettingsRow {
             suppressed: from.u64()?,
             faults: from.list(FAULTS_MAX, ClusterFault::read)?,
             former: FormerLimits::read(from)?,
-        })
+        };
+        from.trailing(|from| row.values.read_level_3(from))?;
+        Ok(row)
     }
 }
 

@@ -38,6 +38,8 @@ pub(crate) mod command {
     pub(crate) const SETTINGS: u8 = 41;
     pub(crate) const FAULT: u8 = 42;
     pub(crate) const OBSERVE: u8 = 43;
+    pub(crate) const TROUBLE: u8 = 44;
+    pub(crate) const ERASE: u8 = 45;
 }
 
 /// The operation of a command on an archived task.
@@ -121,6 +123,7 @@ pub(crate) mod kind {
     pub(crate) const CLAIM: u8 = 20;
     pub(crate) const KEY_RATE: u8 = 21;
     pub(crate) const KEY_RATE_REVIEW: u8 = 22;
+    pub(crate) const TROUBLE: u8 = 23;
 }
 
 /// The phase in the row of a record.

@@ -29,6 +29,7 @@ use crate::state::rows::record::{PackedBody, Phase, flag};
 use crate::state::rows::run_conditions::RunConditions;
 use crate::state::rows::settings::SettingsRow;
 use crate::state::rows::tags::kind;
+use crate::state::rows::troubles::TroubleRow;
 use crate::state::tables::{IdIndex, IdLoader};
 use crate::{limits, member};
 
@@ -193,6 +194,10 @@ impl SnapshotLoader {
             kind::SETTINGS => {
                 let loaded = SettingsRow::read(&mut from)?;
                 self.state()?.cluster.settings.insert((), Box::new(loaded));
+            }
+            kind::TROUBLE => {
+                let (key, row) = TroubleRow::read(&mut from)?;
+                self.state()?.cluster.troubles.insert(key, row);
             }
             kind::AUDIT | kind::WAIT => {
                 let (number, entry) = JournalEntry::read(kind, &mut from)?;

@@ -18,6 +18,7 @@ use crate::state::rows::key_rates::KeyRateId;
 use crate::state::rows::limits::{QueueLimits, put_limits};
 use crate::state::rows::settings::SettingsRow;
 use crate::state::rows::tags::kind;
+use crate::state::rows::troubles::{TroubleKey, TroubleRow};
 use crate::state::view::PauseView;
 use crate::time::Timestamp;
 
@@ -105,6 +106,8 @@ pub(crate) struct ClusterTables {
     pub(crate) grants: Table<Box<str>, TokenGrant>,
     /// The cluster's settings, once they have been changed.
     pub(crate) settings: Table<(), Box<SettingsRow>>,
+    /// The troubles whose start has been notified, and whose end has not. Level 3.
+    pub(crate) troubles: Table<TroubleKey, TroubleRow>,
 }
 
 impl ClusterTables {
@@ -118,6 +121,7 @@ impl ClusterTables {
             review: Table::new(key, |_| kind::KEY_RATE_REVIEW, |out, (), id| out.put_u128(*id)),
             grants: Table::new(key, |_| kind::GRANT, |out, id, it| put_named_grant(out, id, it)),
             settings: Table::new(key, |_| kind::SETTINGS, |out, (), it| it.put(out)),
+            troubles: Table::new(key, |_| kind::TROUBLE, |out, id, it| it.put(out, id)),
         }
     }
 
@@ -136,10 +140,19 @@ impl ClusterTables {
 
 impl State {
     /// The tables that start a snapshot, in the order of the stream.
-    pub(crate) fn small_tables(&self) -> [&dyn AnyTable; 9] {
-        let ClusterTables { members, pauses, resumed, skips, limits, review, grants, settings } =
-            &self.cluster;
+    pub(crate) fn small_tables(&self) -> [&dyn AnyTable; 10] {
+        let ClusterTables {
+            members,
+            pauses,
+            resumed,
+            skips,
+            limits,
+            review,
+            grants,
+            settings,
+            troubles,
+        } = &self.cluster;
         let instances = self.attempts.instances();
-        [instances, members, pauses, resumed, skips, limits, review, grants, settings]
+        [instances, members, pauses, resumed, skips, limits, review, grants, settings, troubles]
     }
 }

@@ -21,12 +21,13 @@ fn grant(rig: &mut StateFixture, name: &str, role: Role, queues: &[&str]) {
         namespaced: queues.iter().any(|queue| queue.ends_with('*')),
         created_at: rig.at,
         expires_at: Some(rig.at.plus_micros(60_000_000)),
+        former: Vec::new(),
     };
     assert_eq!(rig.one(Command::SetGrant { name, grant: Some(Box::new(pass)) }), Applied::Done);
 }
 
 const fn on_behalf_of(name: &str) -> Command<'_> {
-    Command::OnBehalfOf(Some(PrincipalRef { name, hash: Some([name.len() as u8; 32]) }))
+    Command::OnBehalfOf(Some(PrincipalRef { name, hash: Some([name.len() as u8; 32]), bulk: None }))
 }
 
 fn mail() -> Profile {
@@ -105,7 +106,8 @@ fn grant_is_checked_when_the_command_is_applied() {
     assert_eq!(rig.run(&[gone, on_behalf_of("ci"), cancel()])[2], FORBIDDEN);
     // A different token with the same name is refused.
     grant(&mut rig, "ci", Role::Submit, &[]);
-    let other = Command::OnBehalfOf(Some(PrincipalRef { name: "ci", hash: Some([9; 32]) }));
+    let other =
+        Command::OnBehalfOf(Some(PrincipalRef { name: "ci", hash: Some([9; 32]), bulk: None }));
     assert_eq!(rig.run(&[other, cancel()])[1], FORBIDDEN);
     rig.advance(60);
     assert_eq!(rig.run(&[on_behalf_of("ci"), cancel()])[1], FORBIDDEN);
@@ -120,7 +122,7 @@ fn audit_entries_wait_for_history_and_survive_a_snapshot() {
     grant(&mut rig, "mailer", Role::Submit, &["mail"]);
     let task = letter(&mut rig);
     let pause = Command::Pause { target: task, note: "the relay is down" };
-    let holder = Command::OnBehalfOf(Some(PrincipalRef { name: "", hash: None }));
+    let holder = Command::OnBehalfOf(Some(PrincipalRef { name: "", hash: None, bulk: None }));
     rig.run(&[
         on_behalf_of("mailer"),
         pause,

@@ -18,6 +18,7 @@ fn grant(name: &str, token: u8) -> Command<'_> {
         namespaced: false,
         created_at: Timestamp::from_seconds(1_000),
         expires_at: None,
+        former: Vec::new(),
     };
     Command::SetGrant { name, grant: Some(Box::new(pass)) }
 }

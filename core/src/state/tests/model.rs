@@ -180,6 +180,8 @@ impl ReferenceModel {
             Command::Reschedule(_)
             | Command::Settings(_)
             | Command::Fault { .. }
+            | Command::Trouble(_)
+            | Command::Erase { .. }
             | Command::Observe(_) => {
                 unreachable!("the property test does not generate it")
             }

@@ -91,9 +91,11 @@ fn grant_must_cover_every_step() {
         namespaced: false,
         created_at: rig.at,
         expires_at: None,
+        former: Vec::new(),
     };
     rig.one(Command::SetGrant { name: "ci", grant: Some(Box::new(pass)) });
-    let (by, mut step) = (Some(PrincipalRef { name: "ci", hash: Some([1; 32]) }), [step("a", &[])]);
+    let (by, mut step) =
+        (Some(PrincipalRef { name: "ci", hash: Some([1; 32]), bulk: None }), [step("a", &[])]);
     assert_eq!(submit(&mut rig, by, &step), Applied::Refused(Refusal::Forbidden));
     step[0].work.profile.kind = "resize".into();
     created(submit(&mut rig, by, &step));

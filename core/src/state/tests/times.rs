@@ -12,7 +12,8 @@ use crate::state::view::TaskView;
 use crate::state::{Applied, Close, Command, Create, LimitsPatch, Patch, PrincipalRef};
 use crate::time::Timestamp;
 
-const WITH_KEY: Command<'_> = Command::OnBehalfOf(Some(PrincipalRef { name: "", hash: None }));
+const WITH_KEY: Command<'_> =
+    Command::OnBehalfOf(Some(PrincipalRef { name: "", hash: None, bulk: None }));
 
 fn raise_level(rig: &mut StateFixture) {
     rig.one(announce(1, FeatureLevels::SUPPORTED));

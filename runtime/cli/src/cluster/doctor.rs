@@ -50,6 +50,40 @@ pub(super) fn problems(cluster: &v1::Cluster) -> Vec<ClusterProblem> {
     found
 }
 
+/// The clients that the next step of a key rotation would lock out, and a note about the tokens
+/// whose clients have not said which keys they trust.
+pub(super) fn key_rotation(
+    list: &v1::ListTokensResponse,
+    now: i64,
+) -> (Option<ClusterProblem>, Option<String>) {
+    /// A node records an open connection each second.
+    const OPEN_MICROS: i64 = 3_000_000;
+    let valid = list
+        .tokens
+        .iter()
+        .filter(|it| list.cluster_keys > 1 && it.expires_at.is_none_or(|end| now < end));
+    let names = |is_listed: &dyn Fn(&v1::AccessToken) -> bool| {
+        let names = Vec::from_iter(valid.clone().filter(|it| is_listed(it)).map(|it| &*it.name));
+        (!names.is_empty()).then(|| names.join(", "))
+    };
+    let outdated = names(&|it| it.trusted_some_at > it.trusted_all_at.min(Some(now - OPEN_MICROS)));
+    let problem = outdated.map(|names| ClusterProblem {
+        message: format!(
+            "clients of these access tokens do not trust every cluster key, so a change of the \
+             signing key can lock them out: {names}"
+        ),
+        remedy: "run `dtask token refresh` on their access files, and restart them".to_owned(),
+        is_critical: false,
+    });
+    let note = names(&|it| it.trusted_some_at.or(it.trusted_all_at).is_none()).map(|names| {
+        format!(
+            "note: the nodes have several keys, and it is unknown which of them the clients of \
+             these access tokens trust: {names}"
+        )
+    });
+    (problem, note)
+}
+
 fn describe(ailment: Finding<'_>, cluster: &v1::Cluster) -> ClusterProblem {
     let say = |is_critical: bool, message: String, remedy: &str| ClusterProblem {
         message,

@@ -368,7 +368,18 @@ async fn diagnose(client: &Client, out: &Printer) -> Result<(), Failure> {
     let own = cluster.troubles.drain(..).map(|trouble| (cluster.node_id, trouble));
     let all = own.chain(troubles).map(|(id, trouble)| format!("node {id} reports: {trouble}"));
     cluster.troubles = all.collect();
-    let findings = doctor::problems(&cluster);
+    let mut findings = doctor::problems(&cluster);
+    // Only an administrator can list the tokens, and only while there is a leader.
+    let may_list = cluster.closed
+        && cluster.leader.is_some()
+        && cluster.caller_role.as_ref().is_none_or(|it| it == "admin");
+    if may_list && let Ok(Ok(list)) = timeout(2 * STATUS_TIMEOUT, token::list(client)).await {
+        let (problem, unknown) = doctor::key_rotation(&list, crate::now().as_micros());
+        cluster.troubles.extend(problem.iter().map(|it| it.message.clone()));
+        findings.extend(problem);
+        let unasked = token::unasked(&list).filter(|_| list.cluster_keys > 1);
+        unknown.iter().chain(&unasked).for_each(|note| out::note(note));
+    }
     out.show(&cluster, |_| match findings.is_empty() {
         true => "no problems found".to_owned(),
         false => {

@@ -1,8 +1,13 @@
 //! `dtask cluster settings`.
 
+use std::time::Duration;
+
 use clap::Args;
+use dtask_client::api::level::node_too_old;
 use dtask_core::client::ResendPolicy;
+use dtask_core::member::LEVEL_3;
 use dtask_core::spec::quotas::format_size;
+use dtask_core::spec::settings::TROUBLE_EVENT;
 use dtask_core::spec::text::format_duration_ms;
 use dtask_core::time::Timestamp;
 use dtask_proto::v1;
@@ -15,21 +20,27 @@ use crate::task::conditions::{notify, retain};
 use crate::task::delivery::Delivery;
 use crate::task::parse::duration_ms;
 
-/// The events of a URL that lists none.
+/// The events of a URL that lists none. From feature level 3, it also gets `trouble`.
 const ALL_EVENTS: &str = "failure,recovered,late,missed,overlap,node";
+/// How long a node may take for a preview.
+const PREVIEW_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// The options of `dtask cluster settings`.
 #[derive(Args, Debug)]
 pub(crate) struct SettingsArgs {
     /// Default webhook for these comma-separated events: failure, recovered, late, missed, overlap,
-    /// node (repeatable). A URL without events receives all of them. The URL can be secret:NAME.
-    /// Replaces all previous URLs
+    /// trouble, node (repeatable). A URL without events receives all of them. The URL can be
+    /// secret:NAME. Replaces all previous URLs
     #[arg(long, value_name = "EVENTS=URL")]
     notify: Vec<String>,
     /// Send the default `late` event if a schedule's run has not started this long after it was due
     /// (initially 10m)
     #[arg(long, value_name = "DURATION")]
     late_after: Option<String>,
+    /// Report that the tasks of a queue fail or wait, and the end of that, after it has lasted this
+    /// long (initially 30s)
+    #[arg(long, value_name = "DURATION")]
+    trouble_after: Option<String>,
     /// Report a node fault, and its end, after it has lasted this long (initially 1m)
     #[arg(long, value_name = "DURATION")]
     node_fault_after: Option<String>,
@@ -43,6 +54,16 @@ pub(crate) struct SettingsArgs {
     /// With --retain: also delete expired history from before there was a default
     #[arg(long, requires = "retain")]
     retain_existing: bool,
+    /// Let the default retention keep failed tasks and runs at least this long, or `forever`
+    #[arg(long, value_name = "DURATION")]
+    retain_failed: Option<String>,
+    /// Retention of the audit log and the wait records: at least 1h, or `forever`. It also applies
+    /// to existing entries
+    #[arg(long, value_name = "DURATION")]
+    retain_audit: Option<String>,
+    /// Count the history that these settings would delete now, and change nothing
+    #[arg(long)]
+    dry_run: bool,
     /// Reject new tasks while this many are unfinished (initially 10000000)
     #[arg(long, value_name = "N")]
     live_tasks_max: Option<u64>,
@@ -66,7 +87,26 @@ pub(crate) struct SettingsArgs {
 impl SettingsArgs {
     /// Applies the options, if there are any, and prints the settings.
     pub(crate) async fn run(&self, client: &Client, out: &Printer) -> Result<(), Failure> {
-        let request = self.request()?;
+        let mut request = self.request(ALL_EVENTS)?;
+        if self.dry_run {
+            return preview(client, out, &request).await;
+        }
+        let with_trouble = self.request(&format!("{ALL_EVENTS},{TROUBLE_EVENT}"))?;
+        // An older node would ignore these settings, and apply the others.
+        let is_new =
+            request.trouble_after.or(request.retain_failed).or(request.retain_audit).is_some();
+        if is_new || with_trouble != request {
+            match super::leader_status(client).await?.level {
+                LEVEL_3.. => request = with_trouble,
+                _ if is_new => {
+                    return Err(node_too_old(
+                        "--trouble-after, --retain-failed and --retain-audit",
+                    )
+                    .into());
+                }
+                _ => {}
+            }
+        }
         let settings = if request == v1::UpdateSettingsRequest::default() {
             let read = client.call(ResendPolicy::Read, async |mut to| {
                 to.cluster.get_settings(v1::GetSettingsRequest {}).await
@@ -83,7 +123,7 @@ impl SettingsArgs {
         Ok(())
     }
 
-    fn request(&self) -> Result<v1::UpdateSettingsRequest, Failure> {
+    fn request(&self, events: &str) -> Result<v1::UpdateSettingsRequest, Failure> {
         if self.notify.iter().any(|text| text == "none") {
             return Err(Failure::usage("--notify: `none` applies only to tasks")
                 .hint("remove the default notifications with --reset notify"));
@@ -97,12 +137,15 @@ impl SettingsArgs {
             ));
         }
         let mut request = v1::UpdateSettingsRequest {
-            notify: notify(&self.notify, ALL_EVENTS)?,
+            notify: notify(&self.notify, events)?,
             late_after: duration_ms("late_after", self.late_after.as_ref())?,
             node_fault_after: duration_ms("node_fault_after", self.node_fault_after.as_ref())?,
             ui_url: self.ui_url.clone().unwrap_or_default(),
             retain: retain(self.retain.as_ref())?,
             retain_existing: self.retain_existing,
+            trouble_after: duration_ms("trouble_after", self.trouble_after.as_ref())?,
+            retain_failed: period("retain_failed", self.retain_failed.as_ref())?,
+            retain_audit: period("retain_audit", self.retain_audit.as_ref())?,
             reset: self.reset.iter().map(|name| setting_name(name)).collect(),
             live_tasks_max: self.live_tasks_max,
             dedup_ids_max: self.dedup_ids_max,
@@ -136,6 +179,39 @@ impl SettingsArgs {
     }
 }
 
+fn period(field: &'static str, text: Option<&String>) -> Result<Option<i64>, Failure> {
+    match text {
+        Some(word) if word == "forever" => retain(text),
+        _ => Ok(duration_ms(field, text)?),
+    }
+}
+
+async fn preview(
+    client: &Client,
+    out: &Printer,
+    request: &v1::UpdateSettingsRequest,
+) -> Result<(), Failure> {
+    let counted = client.call_with_wait(PREVIEW_TIMEOUT, ResendPolicy::Read, async |mut to| {
+        to.cluster.preview_retention(request.clone()).await
+    });
+    out.show(&counted.await?, |it| {
+        let tasks = it.tasks.iter().map(|(status, count)| (format!("{status} task"), *count));
+        let others = [("old run".into(), it.runs), ("audit record".into(), it.audit_entries)];
+        let lines = tasks.chain(others).filter(|(_, count)| *count > 0);
+        let lines: String =
+            lines.map(|(noun, count)| format!("\n  {}", out::counted(count, &noun))).collect();
+        let stopped = if it.stopped {
+            "\ncounting stopped at its time limit, so there may be more"
+        } else {
+            ""
+        };
+        match lines.is_empty() {
+            true => format!("these settings would delete nothing now{stopped}"),
+            false => format!("these settings would delete now:{lines}{stopped}"),
+        }
+    })
+}
+
 /// Accepts a setting's name with hyphens, as in its option. A namespace after a dot keeps its own.
 fn setting_name(name: &str) -> String {
     let (setting, namespace) = name.split_at(name.find('.').unwrap_or(name.len()));
@@ -159,6 +235,12 @@ fn table(settings: &v1::Settings) -> String {
             format!("{}, for history that finished since {since}", duration(ms))
         }
     };
+    let retain_failed = match settings.retain_failed {
+        None => "as retain".to_owned(),
+        Some(..0) => "forever".to_owned(),
+        Some(ms) if settings.retain.is_some_and(|all| all <= ms) => duration(ms),
+        Some(ms) => format!("{}, but retain is longer", duration(ms)),
+    };
     let mut rows: Vec<_> = settings
         .notify
         .iter()
@@ -176,8 +258,11 @@ fn table(settings: &v1::Settings) -> String {
     let others = [
         ("late_after", duration(settings.late_after)),
         ("node_fault_after", duration(settings.node_fault_after)),
+        ("trouble_after", settings.trouble_after.map_or_else(|| "unavailable".into(), duration)),
         ("ui_url", ui_url.to_owned()),
         ("retain", retain),
+        ("retain_failed", retain_failed),
+        ("retain_audit", settings.retain_audit.map_or_else(|| "forever".into(), duration)),
         ("notifications_suppressed", settings.notifications_suppressed.to_string()),
         ("live_tasks_max", settings.live_tasks_max.to_string()),
         ("dedup_ids_max", settings.dedup_ids_max.to_string()),

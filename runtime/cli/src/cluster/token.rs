@@ -7,6 +7,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use clap::{Subcommand, ValueEnum};
 use dtask_client::Services;
@@ -23,6 +24,7 @@ use crate::client::Client;
 use crate::failure::{Failure, code};
 use crate::show::out::{self, Printer};
 use crate::show::times;
+use crate::task::parse::duration_ms;
 
 /// `dtask token …`
 #[derive(Debug, Subcommand)]
@@ -56,6 +58,27 @@ pub(crate) enum TokenCommand {
         #[arg(long, value_name = "FILE")]
         out: Option<PathBuf>,
     },
+    /// Give an access token a new secret, and print or save its access file
+    ///
+    /// The token keeps its name and permissions. The earlier secret stays valid for the overlap, in
+    /// which you distribute the new file. `dtask token list` shows whether it is still in use.
+    #[command(
+        after_help = "Examples:\n  dtask token rotate ci --overlap 1d --out ci.new.access\n  \
+        dtask token rotate leaked --overlap 0s --out new.access"
+    )]
+    Rotate {
+        /// Token name, as listed by `dtask token list`
+        name: String,
+        /// How long the earlier secret stays valid
+        #[arg(long, value_name = "DURATION", default_value = "1h")]
+        overlap: String,
+        /// Lifetime of the token from now, such as 90d [default: the same lifetime as before]
+        #[arg(long, value_name = "DURATION")]
+        expires: Option<String>,
+        /// Write the access file to this new file, readable only by you [default: standard output]
+        #[arg(long, value_name = "FILE")]
+        out: Option<PathBuf>,
+    },
     /// Update the node addresses and CA certificates in an access file, keeping its token
     ///
     /// Use this command when you rotate the cluster key or move nodes. It requires --cluster-key
@@ -67,7 +90,7 @@ pub(crate) enum TokenCommand {
         /// Access file to update
         file: PathBuf,
     },
-    /// List access tokens with their roles, restrictions and expiry, but not their secrets
+    /// List access tokens with their roles, restrictions, expiry and last use, but not their secrets
     #[command(after_help = "Examples:\n  dtask token list")]
     List,
     /// Revoke an access token immediately and close its connections
@@ -100,56 +123,46 @@ impl TokenCommand {
     pub(crate) async fn run(self, client: &Client, out: &Printer) -> Result<(), Failure> {
         match self {
             Self::Create { name, role, types, queue, expires, out: file } => {
-                let expires = expires.map(|expires| parse_duration_ms("expires", &expires));
-                let expires = expires.transpose()?;
-                let span = expires.map(|ms| i64::try_from(ms).unwrap_or(i64::MAX / 1_000) * 1_000);
                 let request = v1::CreateTokenRequest {
                     name,
                     role: v1::AccessRole::from(role).into(),
                     types,
                     queues: queue,
-                    expires_at: span.map(|span| now().plus_micros(span).as_micros()),
+                    expires_at: expiry(expires)?,
                 };
-                // Create the file first, so that no token is created whose secret cannot be saved.
-                let file = file.map(|path| Ok::<_, Failure>((create_private_file(&path)?, path)));
-                let file = file.transpose()?;
-                let created = client
-                    .call(ResendPolicy::Once, async |mut to| {
-                        to.access.create_token(request.clone()).await
-                    })
-                    .await;
-                match (created, file) {
-                    (Ok(created), Some((mut file, path))) => {
-                        let text = access_file(created)?;
-                        let written =
-                            file.write_all(text.as_bytes()).and_then(|()| file.sync_all());
-                        let created = format!(
-                            "the token was created but not saved; run `dtask token revoke {}` and \
-                             create it again",
-                            shell_operand(&request.name)
-                        );
-                        written.map_err(|error| cannot_write(&path, &error).hint(created))?;
-                        let path = path.display();
-                        out::note(&format!("created the access file {path}; keep it secret"));
-                        Ok(())
+                let create = client.call(ResendPolicy::Once, async |mut to| {
+                    to.access.create_token(request.clone()).await
+                });
+                let remedy = format!(
+                    "run `dtask token revoke {}` and create it again",
+                    shell_operand(&request.name)
+                );
+                save_secret(file, create, &remedy).await.map(drop)
+            }
+            Self::Rotate { name, overlap, expires, out: file } => {
+                let overlap = duration_ms("overlap", Some(&overlap))?;
+                let request =
+                    v1::RotateTokenRequest { name, overlap, expires_at: expiry(expires)? };
+                let rotate = client.call(ResendPolicy::Once, async |mut to| {
+                    to.access.rotate_token(request.clone()).await
+                });
+                let token = save_secret(file, rotate, "rotate it again").await?;
+                out::note(&match token.overlap_ends_at {
+                    Some(end) => {
+                        format!("the earlier secret expires {}", times::relative(now(), end))
                     }
-                    (Ok(created), None) => out::raw(access_file(created)?.as_bytes()),
-                    (Err(failure), file) => {
-                        if let Some((_, path)) = file {
-                            let _ = std::fs::remove_file(path);
-                        }
-                        Err(failure)
-                    }
-                }
+                    None => "the earlier secret is no longer valid".to_owned(),
+                });
+                Ok(())
             }
             Self::Refresh { file } => refresh(&file, client).await,
             Self::List => {
-                let listed = client
-                    .call(ResendPolicy::Read, async |mut to| {
-                        to.access.list_tokens(v1::ListTokensRequest {}).await
-                    })
-                    .await?;
-                out.show(&listed, |listed| table(&listed.tokens))
+                let listed = list(client).await?;
+                out.show(&listed, table)?;
+                if let Some(note) = unasked(&listed).filter(|_| out.is_table()) {
+                    out::note(&note);
+                }
+                Ok(())
             }
             Self::Revoke { name } => {
                 let request = v1::RevokeTokenRequest { name };
@@ -167,6 +180,47 @@ impl TokenCommand {
             }
         }
     }
+}
+
+pub(super) async fn list(client: &Client) -> Result<v1::ListTokensResponse, Failure> {
+    let list = async |mut to: Services| to.access.list_tokens(v1::ListTokensRequest {}).await;
+    client.call_with_wait(Duration::from_secs(2), ResendPolicy::Read, list).await
+}
+
+/// The note about the nodes whose uses of the tokens are missing, if there are any.
+pub(super) fn unasked(list: &v1::ListTokensResponse) -> Option<String> {
+    let nodes = Vec::from_iter(list.unasked_nodes.iter().map(|id| format!("node {id}")));
+    (!nodes.is_empty()).then(|| {
+        format!(
+            "note: the uses of tokens at {} are unknown, so a token may have been used later",
+            nodes.join(", ")
+        )
+    })
+}
+
+fn expiry(lifetime: Option<String>) -> Result<Option<i64>, Failure> {
+    let ms = lifetime.map(|text| parse_duration_ms("expires", &text)).transpose()?;
+    Ok(ms.map(|ms| (now() + Duration::from_millis(ms)).as_micros()))
+}
+
+/// Sends a request that returns a secret, and prints or saves its access file.
+async fn save_secret(
+    path: Option<PathBuf>,
+    request: impl Future<Output = Result<v1::CreateTokenResponse, Failure>>,
+    remedy: &str,
+) -> Result<v1::AccessToken, Failure> {
+    // Create the file first, so that no secret is created that cannot be saved.
+    let file = path.as_deref().map(create_private_file).transpose()?;
+    let created = request.await.inspect_err(|_| drop(path.as_ref().map(std::fs::remove_file)))?;
+    let (token, text) = (created.token.clone().unwrap_or_default(), access_file(created)?);
+    let Some((mut file, path)) = file.zip(path) else {
+        return out::raw(text.as_bytes()).map(|()| token);
+    };
+    let written = file.write_all(text.as_bytes()).and_then(|()| file.sync_all());
+    let hint = format!("the token was created but not saved; {remedy}");
+    written.map_err(|error| cannot_write(&path, &error).hint(hint))?;
+    out::note(&format!("created the access file {}; keep it secret", path.display()));
+    Ok(token)
 }
 
 /// The extended attribute that holds a file's POSIX access control list.
@@ -261,8 +315,22 @@ fn access_file(created: v1::CreateTokenResponse) -> Result<String, Failure> {
     Ok(text)
 }
 
-fn table(tokens: &[v1::AccessToken]) -> String {
-    let rows = tokens.iter().map(|token| {
+fn last_use(token: &v1::AccessToken, is_recorded: bool) -> String {
+    let unused = if is_recorded { "not seen" } else { "unknown" };
+    let ago =
+        |at: Option<i64>| at.map_or_else(|| unused.to_owned(), |at| times::relative(now(), at));
+    match token.overlap_ends_at.map(|end| times::relative(now(), end)) {
+        Some(end) => format!(
+            "{}; earlier secret {}, expires {end}",
+            ago(token.used_at),
+            ago(token.overlap_used_at)
+        ),
+        None => ago(token.used_at),
+    }
+}
+
+fn table(list: &v1::ListTokensResponse) -> String {
+    let rows = list.tokens.iter().map(|token| {
         let all =
             |words: &[String]| if words.is_empty() { "all".to_owned() } else { words.join(",") };
         let is_limited = !matches!(
@@ -280,7 +348,8 @@ fn table(tokens: &[v1::AccessToken]) -> String {
             all(&token.queues),
             times::relative(now(), token.created_at),
             token.expires_at.map_or_else(|| "never".to_owned(), |at| times::relative(now(), at)),
+            last_use(token, list.cluster_keys > 0),
         ]
     });
-    out::table(["NAME", "ROLE", "TYPES", "QUEUES", "CREATED", "EXPIRES"], rows)
+    out::table(["NAME", "ROLE", "TYPES", "QUEUES", "CREATED", "EXPIRES", "LAST USED"], rows)
 }

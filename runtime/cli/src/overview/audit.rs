@@ -16,7 +16,8 @@ use crate::task::runs;
     after_help = "Examples:\n  dtask audit nightly-report\n  dtask audit --actor ci --from -12h\n\n\
         An update lists the old and new value of each changed field. Submissions of one-off tasks \
         are not recorded, and without authentication neither are their updates, cancels, retries \
-        and deletes. The actor is `-` if the cluster has no authentication or acted by itself."
+        and deletes. A bulk action is one record, and is also shown for each task that it changed. \
+        The actor is `-` if the cluster has no authentication or acted by itself."
 )]
 pub(crate) struct AuditArgs {
     /// Show only actions on this task id, queue name or access token name

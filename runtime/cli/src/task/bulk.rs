@@ -15,6 +15,7 @@ use super::filter::FilterArgs;
 use crate::client::Client;
 use crate::failure::{Failure, code};
 use crate::show::out::{self, Printer, counted};
+use crate::signals::Signals;
 
 /// The number of tasks per request. Progress is reported after each request.
 const PAGE_SIZE: u32 = 1_000;
@@ -39,7 +40,7 @@ pub(crate) struct BulkArgs {
     all: bool,
     /// Change at most this many tasks per second
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
-    #[arg(conflicts_with = "ids", help_heading = "Bulk operations")]
+    #[arg(conflicts_with = "ids", allow_negative_numbers = true, help_heading = "Bulk operations")]
     rate: Option<u32>,
     #[command(flatten)]
     confirm: ConfirmArgs,
@@ -113,14 +114,16 @@ pub(crate) async fn run(
     let (act, by_id) = (request.act(), !request.ids.is_empty());
     // Tasks that are named by id need no confirmation, except on a terminal to end a schedule.
     let has_terminal = io::stdin().is_terminal() && io::stderr().is_terminal();
-    let asks = !yes && (!by_id || has_terminal && matches!(act, Act::Cancel | Act::Delete));
+    let asks =
+        !yes && (!by_id || has_terminal && matches!(act, Act::Cancel | Act::Delete | Act::Erase));
     let (mut total, mut counted_tasks) = (None, 0);
     if dry_run || !by_id || asks || is_one_off(&request) {
         let mut seen = preview(client, &request).await?;
-        let is_empty = seen.count == 0 && !seen.capped;
+        let is_empty = seen.count + seen.refused == 0 && !seen.capped;
         if dry_run || is_empty && !by_id {
             out.check_complete(seen.partial, is_empty)?;
-            return out.show(&seen, |seen| report::preview(act, seen, "would be"));
+            let tense = if dry_run { "would be" } else { "were" };
+            return out.show(&seen, |seen| report::preview(act, seen, tense));
         }
         if !by_id || seen.schedule_count != Some(0) {
             out.check_complete(seen.partial, false)?;
@@ -191,7 +194,7 @@ fn confirm_selection(
     let (verb, schedules) = (report::words(act).0, seen.schedule_count());
     let of_schedules = format!("{verb} the {}?", counted(schedules, "schedule"));
     match schedules {
-        0 if by_id && seen.schedule_count.is_some() => {}
+        0 if by_id && seen.schedule_count.is_some() && act != Act::Erase => {}
         0 => confirm(&format!("{verb} them?"))?,
         _ if schedules >= seen.count && !seen.capped => confirm(&of_schedules)?,
         _ => {
@@ -209,8 +212,17 @@ async fn run_pages(
     total: Option<String>,
 ) -> Result<v1::ActOnTasksResponse, Failure> {
     let mut sum = v1::ActOnTasksResponse::default();
+    let mut stop = Signals::new()
+        .map_err(|error| Failure::usage(format!("cannot handle signals: {error}")))?;
     loop {
-        let page = send(client, &request).await.map_err(|failure| {
+        let page = tokio::select! {
+            biased;
+            signal = stop.next() => {
+                return Err(stopped(request.act(), &sum, signal));
+            }
+            page = send(client, &request) => page,
+        };
+        let page = page.map_err(|failure| {
             if sum.schedule_count() > 0 {
                 out::note(&report::result(request.act(), &sum));
             }
@@ -226,6 +238,12 @@ async fn run_pages(
         let of = total.as_ref().map(|total| format!(" of {total}")).unwrap_or_default();
         out::note(&format!("{}{of} tasks processed", sum.count));
     }
+}
+
+/// The failure for a signal that stops the operation.
+fn stopped(act: Act, sum: &v1::ActOnTasksResponse, signal: u8) -> Failure {
+    let message = format!("interrupted; at least {}", report::result(act, sum));
+    Failure::new(code::SIGNAL + signal, message).hint("run the command again to continue")
 }
 
 /// Adds the number of tasks already changed to a failure that interrupts the operation.
@@ -256,6 +274,9 @@ fn add(sum: &mut v1::ActOnTasksResponse, page: v1::ActOnTasksResponse) {
     sum.left += page.left;
     sum.partial |= page.partial;
     sum.as_of = page.as_of;
+    if page.done > 0 {
+        sum.erasing = page.erasing;
+    }
     sum.first.extend(page.first);
     sum.first.truncate(MAX_KEPT);
     sum.schedule_count =

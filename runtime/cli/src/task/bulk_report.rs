@@ -18,6 +18,7 @@ pub(super) const fn words(act: Act) -> (&'static str, &'static str) {
         Act::Cancel => ("cancel", "cancelled"),
         Act::Retry => ("retry", "retried"),
         Act::Delete => ("delete", "deleted"),
+        Act::Erase => ("erase", "erased"),
         Act::Pause => ("pause", "paused"),
         Act::Resume => ("resume", "resumed"),
     }
@@ -55,6 +56,13 @@ pub(super) fn preview(act: Act, seen: &v1::ActOnTasksResponse, tense: &str) -> S
         let spare = (others > 0 || seen.capped).then(|| "--one-off leaves schedules alone".into());
         lines.extend(undo.into_iter().chain(spare).map(|line| format!("  {line}")));
     }
+    if seen.refused > 0 {
+        lines.push(format!(
+            "{} {tense} refused:\n  {}",
+            counted(seen.refused, "task"),
+            faults(seen)
+        ));
+    }
     if seen.schedule_count.is_none() && seen.count > 0 {
         lines.push("this may include schedules: the node is too old to report them".to_owned());
     }
@@ -82,6 +90,13 @@ pub(super) fn result(act: Act, done: &v1::ActOnTasksResponse) -> String {
         lines.extend(undo(act, &done.schedules).map(|line| format!("  {line}")));
     }
     lines.extend(kept(done));
+    lines.extend((done.erasing > 0).then(|| {
+        format!(
+            "the data of {} is not gone yet; the leader removes it once they have finished, and \
+             the table dtask_erasures lists them until then",
+            counted(done.erasing, "task")
+        )
+    }));
     lines.join("\n")
 }
 
@@ -91,7 +106,7 @@ pub(super) fn undo(act: Act, ids: &[String]) -> Option<String> {
         Act::Cancel | Act::Pause => "resume",
         Act::Resume => "pause",
         Act::Delete => "undelete",
-        Act::Retry | Act::Unspecified => return None,
+        Act::Retry | Act::Erase | Act::Unspecified => return None,
     };
     (!ids.is_empty()).then(|| format!("to undo this, run `dtask task {verb} {}`", ids.join(" ")))
 }
@@ -114,15 +129,20 @@ fn listed<'a>(ids: impl IntoIterator<Item = &'a String>, total: u32) -> String {
     ids.join(", ")
 }
 
-pub(super) fn check_refusals(done: &v1::ActOnTasksResponse) -> Result<(), Failure> {
-    if done.refused == 0 {
-        return Ok(());
-    }
+/// The first refusals, on indented lines.
+fn faults(done: &v1::ActOnTasksResponse) -> String {
     let lines = done.faults.iter().take(MAX_SHOWN).map(|refused| {
         let why = refused.error.as_ref().map(|error| error.detail.as_str()).unwrap_or_default();
         format!("{}: {why}", refused.id)
     });
-    let lines = lines.collect::<Vec<_>>().join("\n  ");
+    lines.collect::<Vec<_>>().join("\n  ")
+}
+
+pub(super) fn check_refusals(done: &v1::ActOnTasksResponse) -> Result<(), Failure> {
+    if done.refused == 0 {
+        return Ok(());
+    }
+    let lines = faults(done);
     Err(Failure::new(
         code::REFUSED,
         format!("the cluster refused {} of the tasks:\n  {lines}", done.refused),

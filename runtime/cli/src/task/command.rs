@@ -207,6 +207,17 @@ pub(crate) enum TaskCommand {
         #[arg(long)]
         cancel: bool,
     },
+    /// Delete finished tasks and remove their payloads, results, errors and logs from history
+    ///
+    /// This includes their steps, hooks and notifications, and cannot be undone. Filters do not
+    /// find deleted tasks, so erase those by id. Copies remain in backups and in the nodes' logs
+    /// until these expire.
+    #[command(after_help = "Examples:\n  dtask task erase invoice-42\n  \
+        dtask task erase --queue mail --payload-field to=ann@example.com --dry-run")]
+    Erase {
+        #[command(flatten)]
+        many: BulkArgs,
+    },
     /// Bring back deleted schedules from the history database
     ///
     /// Each schedule is submitted again with its last settings. It is active even if it was paused

@@ -6,7 +6,7 @@ use std::time::Duration;
 use dtask_core::client::ResendPolicy;
 use dtask_core::namespace;
 use dtask_core::spec::conditions::{NO_DEFAULT_NOTIFY, NOTIFY_KIND, NOTIFY_QUEUE};
-use dtask_core::spec::settings::NODE_EVENT;
+use dtask_core::spec::settings::{NODE_EVENT, TROUBLE_EVENT};
 use dtask_proto::v1;
 
 use crate::client::Client;
@@ -78,5 +78,7 @@ async fn has_default_notifications(client: &Client) -> bool {
     let read = client.call(ResendPolicy::Read, async |mut to| {
         to.cluster.get_settings(v1::GetSettingsRequest {}).await
     });
-    read.await.is_ok_and(|settings| settings.notify.keys().any(|event| event != NODE_EVENT))
+    read.await.is_ok_and(|settings| {
+        settings.notify.keys().any(|event| event != NODE_EVENT && event != TROUBLE_EVENT)
+    })
 }

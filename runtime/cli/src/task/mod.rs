@@ -196,6 +196,10 @@ impl TaskCommand {
                 }
             }
             Self::Delete { many, cancel } => stopping::delete(client, out, many, *cancel).await,
+            Self::Erase { many } => {
+                many.single_id(None)?;
+                many.run_bulk(client, out, bulk_request(Act::Erase)).await
+            }
             Self::Undelete { ids } => undelete::run(client, out, ids).await,
         }
     }

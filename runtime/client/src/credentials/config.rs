@@ -14,6 +14,11 @@ use super::tls::ClientTls;
 
 /// The request header that selects a namespace.
 pub const NAMESPACE: &str = "dtask-namespace";
+/// The request header that lists the serial numbers of the CAs that a client trusts, so that
+/// `dtask cluster doctor` can find the clients that a rotation of the cluster key would lock out.
+pub const TRUSTS: &str = "dtask-trusts";
+/// A client with more CAs sends no such header, which would be too large.
+const TRUSTS_MAX: usize = 16;
 
 /// The credentials and the namespace for connections to a cluster. It is cheap to clone.
 ///
@@ -48,6 +53,11 @@ impl ClientConfig {
         })?;
         bearer.set_sensitive(true);
         self.headers.add("authorization", bearer);
+        let serials = super::trust::serial_numbers(&access.authority);
+        if let Some(value) = serials.join(",").parse().ok().filter(|_| serials.len() <= TRUSTS_MAX)
+        {
+            self.headers.add(TRUSTS, value);
+        }
         self.tls = Some(Arc::new(ClientTls::new(&access.authority, None)?));
         Ok(self)
     }

@@ -7,8 +7,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use der::Decode as _;
 use der::asn1::{AnyRef, ObjectIdentifier};
+use der::{Decode as _, SliceReader, Tag, Tagged as _};
 use tokio_rustls::rustls::RootCertStore;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
@@ -33,6 +33,24 @@ pub fn parse_cas(ca_certificates: &str) -> Result<RootCertStore, String> {
     } else {
         Ok(store)
     }
+}
+
+/// The serial numbers of these CAs, in lowercase hexadecimal without leading zeros. They identify a
+/// cluster key, whose certificate is signed again, and so differs, each time it is derived.
+pub fn serial_numbers(ca_certificates: &str) -> Vec<String> {
+    let serial = |certificate: CertificateDer<'_>| {
+        let mut fields = SliceReader::new(AnyRef::from_der(&certificate).ok()?.value()).ok()?;
+        let mut signed = SliceReader::new(AnyRef::decode(&mut fields).ok()?.value()).ok()?;
+        // An optional version precedes it.
+        let mut first = std::iter::from_fn(|| AnyRef::decode(&mut signed).ok());
+        let number = first.find(|field| field.tag() == Tag::Integer)?;
+        let digits: String = number.value().iter().map(|byte| format!("{byte:02x}")).collect();
+        Some(digits.trim_start_matches('0').to_owned())
+    };
+    CertificateDer::pem_slice_iter(ca_certificates.as_bytes())
+        .flatten()
+        .filter_map(serial)
+        .collect()
 }
 
 /// Whether all of these CAs are derived from cluster keys, judging by their names.

@@ -39,3 +39,6 @@ pub use reader::{ExplainQuery, PostgresBackend, PostgresReader};
 pub use url::redact;
 pub use url::{PostgresUrl, UrlError};
 pub use writer::PostgresWriter;
+
+/// The type whose sweep traits give the SQL dialect.
+pub(crate) type Dialect = connection::PgSession;

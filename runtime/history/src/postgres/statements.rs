@@ -18,7 +18,9 @@ use crate::changes::KEPT;
 use crate::read::ChangeEvents;
 use crate::rejected::IS_REJECTED_ROW;
 use crate::sql::signed;
-use crate::tables::{self, ATTEMPTS, AUDIT, BindRow, ColumnType, RUNS, TASKS, TableSchema, WAITS};
+use crate::tables::{
+    self, ATTEMPTS, AUDIT, BULK_TASKS, BindRow, ColumnType, RUNS, TASKS, TableSchema, WAITS,
+};
 
 /// The most rows in one statement.
 const ROWS_MAX: usize = 1_000;
@@ -30,6 +32,7 @@ static UPSERT_TASKS: LazyLock<String> = LazyLock::new(|| statement(&TASKS));
 static UPSERT_RUNS: LazyLock<String> = LazyLock::new(|| statement(&RUNS));
 static UPSERT_ATTEMPTS: LazyLock<String> = LazyLock::new(|| statement(&ATTEMPTS));
 static INSERT_AUDIT: LazyLock<String> = LazyLock::new(|| statement(&AUDIT));
+static INSERT_BULK_TASKS: LazyLock<String> = LazyLock::new(|| statement(&BULK_TASKS));
 static INSERT_WAITS: LazyLock<String> = LazyLock::new(|| statement(&WAITS));
 
 fn statement(table: &TableSchema) -> String {
@@ -120,13 +123,14 @@ impl<'b> WritePlan<'b> {
     /// Writes the batch's tasks, runs, attempts, audit entries and wait rows.
     pub(super) async fn write(&self, db: &mut PgSession) -> Result<()> {
         let runs = Vec::from_iter(&self.batch.runs);
-        let audit_entries = Vec::from_iter(&self.batch.audit_entries);
+        let (audit_entries, in_bulk) = crate::audit::by_table(&self.batch.audit_entries);
         copy::insert(db, &TASKS, &self.copied_tasks, whole_task).await?;
         upsert(db, &TASKS, &UPSERT_TASKS, &self.upserted_tasks, whole_task).await?;
         upsert(db, &RUNS, &UPSERT_RUNS, &runs, tables::run).await?;
         copy::insert(db, &ATTEMPTS, &self.copied_attempts, tables::attempt).await?;
         upsert(db, &ATTEMPTS, &UPSERT_ATTEMPTS, &self.upserted_attempts, tables::attempt).await?;
         upsert(db, &AUDIT, &INSERT_AUDIT, &audit_entries, tables::audit_entry).await?;
+        upsert(db, &BULK_TASKS, &INSERT_BULK_TASKS, &in_bulk, tables::bulk_task).await?;
         let waits = Vec::from_iter(&self.batch.waits);
         upsert(db, &WAITS, &INSERT_WAITS, &waits, crate::waits::bind).await
     }

@@ -10,10 +10,10 @@ use super::columns::{arguments, sqlstate};
 use super::connection::{PgSession, with_timeout};
 use super::statements::{self, WritePlan};
 use super::stats;
-use crate::changes;
 use crate::claim::cluster_text;
 use crate::rejected::{self, BisectTransaction, RejectedRow};
 use crate::sql::{Sql, signed};
+use crate::{audit, changes, erase};
 
 /// The SQLSTATE classes of data exceptions, constraint violations and exceeded program limits.
 const DATA_ERRORS: [&str; 3] = ["22", "23", "54"];
@@ -88,7 +88,16 @@ async fn move_cursor(db: &mut PgSession, batch: &HistoryBatch) -> Result<bool> {
 
 async fn write_rows(db: &mut PgSession, plan: &WritePlan<'_>) -> Result<()> {
     plan.write(db).await?;
+    let entries = &plan.batch.audit_entries;
+    for sql in audit::count_bulk_actions(entries).into_iter().chain(erase::requests(entries)) {
+        execute(db, sql).await?;
+    }
     stats::add_batch(db, plan.batch).await
+}
+
+async fn execute(db: &mut PgSession, statement: Sql) -> Result<()> {
+    let query = sqlx::query_with(AssertSqlSafe(statement.text), arguments(statement.values)?);
+    db.execute_once(query).await.map(drop)
 }
 
 async fn write_events(db: &mut PgSession, batch: &HistoryBatch) -> Result<()> {
@@ -125,7 +134,6 @@ impl BisectTransaction for Bisection<'_> {
     }
 
     async fn run(&mut self, statement: Sql) -> Result<()> {
-        let query = sqlx::query_with(AssertSqlSafe(statement.text), arguments(statement.values)?);
-        with_timeout(self.max, self.connection.execute_once(query)).await.map(drop)
+        with_timeout(self.max, execute(self.connection, statement)).await
     }
 }

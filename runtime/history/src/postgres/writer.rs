@@ -17,13 +17,13 @@ use super::settings::CONNECT_TIMEOUT;
 use super::statements::WritePlan;
 use super::url::PostgresUrl;
 use super::{encoding, migrate, transaction};
-use crate::DefaultSweep;
 use crate::claim::{check_cluster, cluster_text, fresh_epoch};
 use crate::default_sweep::{self, PagedSweep};
 use crate::rejected::{self, RejectedRow};
 use crate::sql::signed;
 use crate::sweep::{self, SweepBackend};
 use crate::writer::{CursorPosition, HistoryWriter, WriteError};
+use crate::{Cleanup, DefaultSweep};
 
 /// Server-side timeout for one statement and for one lock wait.
 const STATEMENT_MAX: Duration = Duration::from_secs(20);
@@ -206,6 +206,7 @@ impl PostgresWriter {
 
 impl SweepBackend for PgSession {
     const RETAIN: &'static str = "(more::jsonb #>> '{conditions,retain}')::bigint";
+    const NO_BYTES: &'static str = "''::bytea";
 
     fn time_literal(at: Timestamp) -> String {
         format!("'{at}'::timestamptz")
@@ -313,6 +314,15 @@ impl HistoryWriter for PostgresWriter {
         let timeout = self.transaction_max();
         let slice = async { Ok(default_sweep::slice(&mut connection, now, pass).await) };
         let swept = with_timeout(timeout, slice).await.map_err(|error| self.unavailable(&error))?;
+        self.connection = Some(connection);
+        swept.map_err(WriteError::Unavailable)
+    }
+
+    async fn clean(&mut self, work: Cleanup) -> Result<bool, WriteError> {
+        let Some(mut connection) = self.connection.take() else { return Ok(false) };
+        let slice = async { Ok(sweep::clean(&mut connection, work).await) };
+        let swept = with_timeout(self.transaction_max(), slice).await;
+        let swept = swept.map_err(|error| self.unavailable(&error))?;
         self.connection = Some(connection);
         swept.map_err(WriteError::Unavailable)
     }

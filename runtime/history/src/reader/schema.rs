@@ -8,7 +8,7 @@ use crate::read::HistoryUnavailable;
 use crate::spans::FilterStrategy;
 use crate::sql::Sql;
 use crate::stats::{MINUTES, WAIT_COUNTS};
-use crate::tables::WAITS;
+use crate::tables::{BULK_TASKS, WAITS};
 
 /// The parts of the schema that are known to exist.
 #[derive(Debug, Default)]
@@ -18,6 +18,7 @@ pub(super) struct KnownSchema {
     waits: AtomicBool,
     details: AtomicBool,
     wait_counts: AtomicBool,
+    bulk: AtomicBool,
 }
 
 type Checked = Result<bool, HistoryUnavailable>;
@@ -38,6 +39,11 @@ impl<S: ReadBackend> HistoryReader<S> {
 
     pub(super) async fn has_wait_counts(&self) -> Checked {
         self.has_table(WAIT_COUNTS, &self.shared.schema.wait_counts).await
+    }
+
+    /// Whether the database has the tables of bulk actions and erasures.
+    pub(super) async fn has_bulk(&self) -> Checked {
+        self.has_table(BULK_TASKS.name, &self.shared.schema.bulk).await
     }
 
     /// Whether `execution_logs` has the column `details`.

@@ -12,7 +12,7 @@ use crate::read::ChangeEvents;
 use crate::rejected::IS_REJECTED_ROW;
 use crate::sql::signed;
 use crate::tables::{
-    self, ATTEMPTS, AUDIT, BindRow as _, ColumnSchema, RUNS, TASKS, TableSchema, WAITS,
+    self, ATTEMPTS, AUDIT, BULK_TASKS, BindRow as _, ColumnSchema, RUNS, TASKS, TableSchema, WAITS,
 };
 
 static UPSERT_TASK: LazyLock<String> = LazyLock::new(|| statement(&TASKS, |_| true));
@@ -20,6 +20,7 @@ static UPSERT_PLAIN_TASK: LazyLock<String> = LazyLock::new(|| statement(&TASKS, 
 static UPSERT_RUN: LazyLock<String> = LazyLock::new(|| statement(&RUNS, |_| true));
 static UPSERT_ATTEMPT: LazyLock<String> = LazyLock::new(|| statement(&ATTEMPTS, |_| true));
 static INSERT_AUDIT: LazyLock<String> = LazyLock::new(|| statement(&AUDIT, |_| true));
+static INSERT_BULK_TASK: LazyLock<String> = LazyLock::new(|| statement(&BULK_TASKS, |_| true));
 static INSERT_WAIT: LazyLock<String> = LazyLock::new(|| statement(&WAITS, |_| true));
 
 /// Builds an upsert that binds only the `given` columns. The others are NULL in `excluded`.
@@ -76,7 +77,9 @@ pub(super) fn audit_entries(db: &Connection, rows: &[AuditRow]) -> rusqlite::Res
     if rows.is_empty() {
         return Ok(());
     }
-    upsert(db, &INSERT_AUDIT, rows, tables::audit_entry)
+    let (own, in_bulk) = crate::audit::by_table(rows);
+    upsert(db, &INSERT_AUDIT, own, tables::audit_entry)?;
+    upsert(db, &INSERT_BULK_TASK, in_bulk, tables::bulk_task)
 }
 
 /// Inserts wait rows, ignoring duplicates.
@@ -91,10 +94,10 @@ pub(super) fn attempts(db: &Connection, rows: &[AttemptRow]) -> rusqlite::Result
     upsert(db, &UPSERT_ATTEMPT, rows, tables::attempt)
 }
 
-fn upsert<'r, 'db, R>(
+fn upsert<'r, 'db, R: 'r>(
     db: &'db Connection,
     sql: &str,
-    rows: &'r [R],
+    rows: impl IntoIterator<Item = &'r R>,
     bind: fn(&mut RowBinder<'db>, &'r R),
 ) -> rusqlite::Result<()> {
     let mut row = RowBinder::new(db, sql)?;

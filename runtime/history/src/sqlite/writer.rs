@@ -14,8 +14,6 @@ use sqlx::{ConnectOptions as _, Connection as _};
 
 use super::file::{OpenFiles, prepare};
 use super::{connect, migration_options, spans, statements, stats};
-use crate::DefaultSweep;
-use crate::changes;
 use crate::claim::{check_cluster, cluster_text, fresh_epoch};
 use crate::default_sweep::{self, PagedSweep};
 use crate::migrations;
@@ -23,6 +21,7 @@ use crate::rejected::{self, BisectTransaction, RejectedRow};
 use crate::sql::{Sql, SqlValue, signed};
 use crate::sweep::{self, SweepBackend};
 use crate::writer::{CursorPosition, HistoryWriter, WriteError};
+use crate::{Cleanup, DefaultSweep, audit, changes, erase};
 
 /// Writes history into one SQLite file.
 ///
@@ -164,6 +163,12 @@ fn write_rows(connection: &Connection, batch: &HistoryBatch) -> rusqlite::Result
     statements::runs(connection, &batch.runs)?;
     statements::attempts(connection, &batch.attempts)?;
     statements::audit_entries(connection, &batch.audit_entries)?;
+    for sql in audit::count_bulk_actions(&batch.audit_entries)
+        .into_iter()
+        .chain(erase::requests(&batch.audit_entries))
+    {
+        execute(connection, sql)?;
+    }
     statements::waits(connection, &batch.waits)?;
     stats::add_batch(connection, batch)?;
     spans::index_batch(connection, batch)
@@ -191,17 +196,22 @@ impl BisectTransaction for Connection {
     }
 
     async fn run(&mut self, statement: Sql) -> rusqlite::Result<()> {
-        let parameters = statement.values.into_iter().map(|value| match value {
-            SqlValue::Text(text) => Parameter::Text(text.into()),
-            SqlValue::Number(number) => Parameter::Integer(number),
-            SqlValue::Time(at) => Parameter::Integer(at.as_micros()),
-        });
-        self.execute(&statement.text, params_from_iter(parameters)).map(drop)
+        execute(self, statement)
     }
+}
+
+fn execute(connection: &Connection, statement: Sql) -> rusqlite::Result<()> {
+    let parameters = statement.values.into_iter().map(|value| match value {
+        SqlValue::Text(text) => Parameter::Text(text.into()),
+        SqlValue::Number(number) => Parameter::Integer(number),
+        SqlValue::Time(at) => Parameter::Integer(at.as_micros()),
+    });
+    connection.execute(&statement.text, params_from_iter(parameters)).map(drop)
 }
 
 impl SweepBackend for Connection {
     const RETAIN: &'static str = "json_extract(more, '$.conditions.retain')";
+    const NO_BYTES: &'static str = "x''";
 
     fn time_literal(at: Timestamp) -> String {
         at.as_micros().to_string()
@@ -311,6 +321,11 @@ impl HistoryWriter for SqliteWriter {
     ) -> Result<bool, WriteError> {
         let Some(open) = &mut self.open else { return Ok(false) };
         default_sweep::slice(&mut open.connection, now, pass).await.map_err(WriteError::Unavailable)
+    }
+
+    async fn clean(&mut self, work: Cleanup) -> Result<bool, WriteError> {
+        let Some(open) = &mut self.open else { return Ok(false) };
+        sweep::clean(&mut open.connection, work).await.map_err(WriteError::Unavailable)
     }
 
     fn rejected_at(&self) -> Option<Timestamp> {

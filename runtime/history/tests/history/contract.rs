@@ -3,10 +3,12 @@
 //! backend.
 
 mod attempt_details;
+mod audit;
 mod changes;
 mod claims;
 mod concurrency;
 mod counts;
+mod erasures;
 mod overviews;
 mod pages;
 mod rejected;
@@ -32,10 +34,12 @@ use crate::rows::{at, attempt, one_shot, recurring};
 pub(crate) use crate::id_reuse::reused_id_does_not_inherit_history;
 
 pub(crate) use attempt_details::*;
+pub(crate) use audit::*;
 pub(crate) use changes::*;
 pub(crate) use claims::*;
 pub(crate) use concurrency::*;
 pub(crate) use counts::*;
+pub(crate) use erasures::*;
 pub(crate) use overviews::*;
 pub(crate) use pages::*;
 pub(crate) use rejected::*;

@@ -73,6 +73,10 @@ macro_rules! contract_tests {
             status_counts_cover_the_current_tasks_of_one_queue
             sweep_deletes_only_expired_rows
             default_retention_spares_own_retentions_and_earlier_history
+            failures_are_kept_longer_and_the_preview_is_exact
+            bulk_action_is_one_record_that_each_task_shows
+            audit_retention_spares_tokens_and_pauses_that_last
+            erasing_removes_every_copy_and_nothing_else
             wait_rows_round_trip_and_are_stored_once
             window_has_its_rows_and_one_on_each_side
             audit_entries_keep_the_schedule_before_and_after

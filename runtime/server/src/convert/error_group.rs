@@ -1,13 +1,11 @@
 //! Assigns a failed attempt to the group of attempts with the same cause.
 
-use dtask_core::api::pattern;
+use dtask_core::api::error_group;
 use dtask_proto::v1::{self, ExecutionStatus};
-use xxhash_rust::xxh3::xxh3_64;
 
 use super::failure_text;
 
-/// The hexadecimal digits of a group's id. Among 10,000 groups, the chance that two share an id is
-/// about 1 in 5 million.
+/// The hexadecimal digits of a group's id.
 const ID_DIGITS: usize = 12;
 
 /// The line that describes a failed attempt. It is never empty.
@@ -23,8 +21,7 @@ pub(crate) fn headline(failure: &v1::Execution) -> String {
 
 /// The id of the group of a headline.
 pub(crate) fn id(headline: &str) -> String {
-    let hash = xxh3_64(pattern(headline).as_bytes()) >> (64 - 4 * ID_DIGITS);
-    format!("{hash:0ID_DIGITS$x}")
+    format!("{:0ID_DIGITS$x}", error_group(headline))
 }
 
 pub(crate) fn is_id(text: &str) -> bool {

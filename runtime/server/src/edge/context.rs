@@ -3,8 +3,8 @@
 
 use std::sync::{Arc, LazyLock};
 
-use dtask_core::fair_queue;
-use dtask_core::grant::{Principal, Role, TokenGrant};
+use dtask_core::grant::{BulkAction, NO_ACTOR, Principal, Role, TokenGrant};
+use dtask_core::{fair_queue, limits};
 use hyper::HeaderMap;
 use tonic::metadata::{MetadataMap, MetadataValue};
 
@@ -17,11 +17,13 @@ pub const FORWARDED: &str = "dtask-forwarded";
 pub(super) const CALLER_HEADER: &str = "dtask-caller";
 /// The gRPC metadata key under which a forwarding node numbers the original caller's connection.
 const CONNECTION_HEADER: &str = "dtask-connection";
+/// The gRPC metadata key under which a forwarding node names the request's bulk action.
+const BULK_HEADER: &str = "dtask-bulk";
 /// Stands for the cluster key in [`CALLER_HEADER`] and in logs.
 const KEY: &str = "key";
 
 static KEY_PRINCIPAL: LazyLock<Arc<Principal>> =
-    LazyLock::new(|| Arc::new(Principal { name: Box::default(), hash: None }));
+    LazyLock::new(|| Arc::new(Principal { name: Box::default(), hash: None, bulk: None }));
 
 /// Everything that is known about a request apart from its message.
 ///
@@ -41,6 +43,8 @@ pub struct RequestContext {
     pub(crate) account: Option<Arc<Account>>,
     /// The connection's part of that account. `None` unless the caller is a non-admin token.
     pub(crate) quota: Option<Arc<ConnectionQuota>>,
+    /// The caller with the bulk action that the request is a part of, if there is one.
+    pub(super) bulk_actor: Option<Arc<Principal>>,
 }
 
 /// The authenticated sender of a request.
@@ -71,7 +75,15 @@ pub(super) enum Credential {
 impl RequestContext {
     pub(crate) const fn new(caller: Caller) -> Self {
         let principal = fair_queue::Principal::Connection(0);
-        Self { caller, namespace: None, forwarded: false, principal, account: None, quota: None }
+        Self {
+            caller,
+            namespace: None,
+            forwarded: false,
+            principal,
+            account: None,
+            quota: None,
+            bulk_actor: None,
+        }
     }
 
     /// The context of a request whose credentials are not checked. On a secured cluster it can read
@@ -87,10 +99,34 @@ impl RequestContext {
 
     /// The caller as the Raft log records it.
     pub(crate) fn actor(&self) -> Option<Arc<Principal>> {
-        match &self.caller {
+        self.bulk_actor.clone().or_else(|| match &self.caller {
             Caller::Anonymous => None,
             Caller::ClusterKey => Some(KEY_PRINCIPAL.clone()),
             Caller::Token(holder) => Some(holder.principal.clone()),
+        })
+    }
+
+    pub(crate) fn bulk(&self) -> Option<&BulkAction> {
+        self.bulk_actor.as_ref()?.bulk.as_ref()
+    }
+
+    /// Makes the request a part of a bulk action.
+    pub(crate) fn set_bulk(&mut self, bulk: BulkAction) {
+        let anonymous = || Principal { name: NO_ACTOR.into(), ..Principal::default() };
+        let actor = self.actor().map_or_else(anonymous, Arc::unwrap_or_clone);
+        self.bulk_actor = Some(Arc::new(Principal { bulk: Some(bulk), ..actor }));
+    }
+
+    /// Adopts the bulk action that a forwarding node has named. Call it only for a trusted sender.
+    pub(super) fn read_bulk(&mut self, headers: &HeaderMap) {
+        let read = || {
+            let (id, filter) = headers.get(BULK_HEADER)?.to_str().ok()?.split_once('.')?;
+            let filter = String::from_utf8(hex::decode(filter).ok()?).ok()?;
+            let fits = filter.len() <= limits::BULK_FILTER_BYTES_MAX;
+            Some(BulkAction { id: id.parse().ok().filter(|_| fits)?, filter: filter.into() })
+        };
+        if let Some(bulk) = read() {
+            self.set_bulk(bulk);
         }
     }
 
@@ -107,6 +143,10 @@ impl RequestContext {
         metadata.insert(FORWARDED, MetadataValue::from_static("1"));
         if let Some(value) = self.caller.header_value().and_then(|value| value.parse().ok()) {
             metadata.insert(CALLER_HEADER, value);
+        }
+        let bulk = self.bulk().map(|it| format!("{}.{}", it.id, hex::encode(&*it.filter)));
+        if let Some(value) = bulk.and_then(|value| value.parse().ok()) {
+            metadata.insert(BULK_HEADER, value);
         }
         if let fair_queue::Principal::Connection(number) = self.principal {
             metadata.insert(CONNECTION_HEADER, (number >> u32::BITS).into());
@@ -196,9 +236,17 @@ mod tests {
         let principal = |queue: &str, namespaced| {
             let (hash, kinds, created_at, expires_at) = Default::default();
             let (role, queues) = (Role::Submit, vec![queue.into()]);
-            let grant =
-                TokenGrant { hash, role, kinds, queues, namespaced, created_at, expires_at };
-            let principal = Arc::new(Principal { name: "ci".into(), hash: Some(hash) });
+            let grant = TokenGrant {
+                hash,
+                role,
+                kinds,
+                queues,
+                namespaced,
+                created_at,
+                expires_at,
+                former: Vec::new(),
+            };
+            let principal = Arc::new(Principal { name: "ci".into(), hash: Some(hash), bulk: None });
             let header = dtask_client::credentials::config::NAMESPACE.parse().expect("valid");
             let headers = HeaderMap::from_iter([(header, "bank".parse().expect("valid"))]);
             Caller::Token(Arc::new(TokenIdentity { principal, grant })).principal(1, &headers)

@@ -235,6 +235,7 @@ mod tests {
             namespaced: true,
             created_at,
             expires_at,
+            former: Vec::new(),
         };
         let (name, slots, kinds, labels, tokens, draining, lease) = Default::default();
         let (instance, queues) = (InstanceId(7), words(named));

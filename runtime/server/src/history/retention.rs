@@ -1,10 +1,10 @@
-//! Decides when the history thread applies the cluster's default retention.
+//! Decides when the history thread applies the retentions in the cluster's settings.
 
 use std::time::Duration;
 
 use dtask_core::api::{Reply, Request};
-use dtask_core::state::Retention;
-use dtask_history::writer::{DefaultSweep, HistoryWriter, WriteError};
+use dtask_core::state::{Retention, SettingsRow};
+use dtask_history::writer::{Cleanup, DefaultSweep, HistoryWriter, WriteError};
 use tokio::time::{Instant, timeout};
 
 use crate::host::inbox::NodeHandle;
@@ -53,10 +53,29 @@ impl RetentionPasses {
     }
 }
 
+/// Deletes a slice of the expired audit and wait entries. Returns whether another slice is due.
+pub(super) async fn sweep_audit(
+    writer: &mut impl HistoryWriter,
+    node: &NodeHandle,
+) -> Result<bool, WriteError> {
+    let retention = async |stale| settings(node, stale).await?.audit_retention_ms();
+    let Some(ms) = retention(true).await else { return Ok(false) };
+    // A deposed leader must not delete by a setting that has been changed since.
+    if retention(false).await != Some(ms) {
+        return Ok(false);
+    }
+    let before = dtask_client::api::when::now().minus_ms(ms);
+    writer.clean(Cleanup::Audit { before }).await
+}
+
 /// The default retention, or `None` if there is none or the node cannot tell.
 async fn retention(node: &NodeHandle, stale: bool) -> Option<Retention> {
+    settings(node, stale).await?.retention()
+}
+
+async fn settings(node: &NodeHandle, stale: bool) -> Option<Box<SettingsRow>> {
     match timeout(SETTINGS_TIMEOUT, node.request(Request::Settings { stale })).await {
-        Ok(Ok(Reply::Settings(row))) => row.retention(),
+        Ok(Ok(Reply::Settings(row))) => Some(row),
         _ => None,
     }
 }

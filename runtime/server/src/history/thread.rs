@@ -9,12 +9,13 @@ use std::time::Duration;
 
 use dtask_core::id::ClusterId;
 use dtask_core::node::Input;
+use dtask_core::state::AuditAction;
 use dtask_core::state::outbox::HistoryBatch;
-use dtask_history::writer::{CursorPosition, HistoryWriter, WriteError};
+use dtask_history::writer::{Cleanup, CursorPosition, HistoryWriter, WriteError};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use super::retention::RetentionPasses;
+use super::retention::{RetentionPasses, sweep_audit};
 use crate::host::inbox::NodeHandle;
 use crate::ports::{HistorySink, TroubleCallback};
 
@@ -184,12 +185,15 @@ impl<W: HistoryWriter> HistoryThread<W> {
                 }
             }
             let mut sweep_at = Instant::now() + SWEEP_EVERY;
+            let mut is_erasing = false;
             loop {
                 self.report_rejected();
+                is_erasing = is_erasing && has_more(self.writer.clean(Cleanup::Erasures).await);
                 if sweep_at <= Instant::now() && !self.sweep().await {
                     sweep_at = Instant::now() + SWEEP_EVERY;
                 }
-                let idle = if sweep_at <= Instant::now() { SLICE_PAUSE } else { PING_INTERVAL };
+                let is_busy = is_erasing || sweep_at <= Instant::now();
+                let idle = if is_busy { SLICE_PAUSE } else { PING_INTERVAL };
                 let command = tokio::select! {
                     biased;
                     command = self.commands.recv() => command,
@@ -209,6 +213,10 @@ impl<W: HistoryWriter> HistoryThread<W> {
                         Ok(through) => {
                             pause = Duration::ZERO;
                             self.last_error = None;
+                            is_erasing |= batch
+                                .audit_entries
+                                .iter()
+                                .any(|row| row.entry.action == AuditAction::Erase);
                             let epoch = batch.epoch;
                             self.send(Input::HistoryStored { epoch, through }).await;
                         }
@@ -239,16 +247,9 @@ impl<W: HistoryWriter> HistoryThread<W> {
 
     /// Runs one slice of a retention sweep, and returns whether more is due.
     async fn sweep(&mut self) -> bool {
-        let has_more = |swept: Result<bool, WriteError>| {
-            swept.unwrap_or_else(|error| {
-                tracing::warn!(
-                    %error,
-                    "cannot delete expired rows from the history database; will retry"
-                );
-                false
-            })
-        };
-        has_more(self.writer.sweep(dtask_client::api::when::now()).await)
+        has_more(self.writer.clean(Cleanup::Erasures).await)
+            || has_more(self.writer.sweep(dtask_client::api::when::now()).await)
+            || has_more(sweep_audit(&mut self.writer, &self.node).await)
             || has_more(self.passes.step(&mut self.writer, &self.node).await)
     }
 
@@ -290,6 +291,14 @@ impl<W: HistoryWriter> HistoryThread<W> {
         // If the node is gone, this thread ends when its handle is dropped.
         let _ = self.node.send(input).await;
     }
+}
+
+/// Whether a slice has left more to delete. After an error, the next sweep tries again.
+fn has_more(swept: Result<bool, WriteError>) -> bool {
+    swept.unwrap_or_else(|error| {
+        tracing::warn!(%error, "cannot delete expired rows from the history database; will retry");
+        false
+    })
 }
 
 #[cfg(all(test, not(madsim)))]

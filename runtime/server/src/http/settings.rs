@@ -1,7 +1,7 @@
 //! The routes of the cluster-wide settings.
 
 use axum::body::Body;
-use dtask_client::api::json;
+use dtask_client::api::{ApiError, json};
 use dtask_proto::v1;
 use serde_json::Value;
 
@@ -11,14 +11,22 @@ use super::response::HttpResult;
 use super::tasks::SMALL;
 use crate::service::{Api, op};
 
-/// A setting or a namespace's quota that is `null` returns to its default.
 pub(super) async fn update(api: Api, body: Body) -> HttpResult {
+    respond::<op::UpdateSettings>(&api, read_update(body).await?).await
+}
+
+pub(super) async fn preview(api: Api, body: Body) -> HttpResult {
+    respond::<op::PreviewRetention>(&api, read_update(body).await?).await
+}
+
+/// A setting or a namespace's quota that is `null` returns to its default.
+async fn read_update(body: Body) -> Result<v1::UpdateSettingsRequest, ApiError> {
     let body = input::text(body, SMALL).await?;
     let (rest, resets) = split_resets(&body).unzip();
     let (mut request, nulls): (v1::UpdateSettingsRequest, _) =
         json::read_with_nulls(rest.as_ref().map_or(&body, |rest| rest.as_bytes()))?;
     request.reset.extend(nulls.into_iter().chain(resets.unwrap_or_default()));
-    respond::<op::UpdateSettings>(&api, request).await
+    Ok(request)
 }
 
 /// Finds the resets that the message cannot express: null entries of `namespace_quotas`, and an empty

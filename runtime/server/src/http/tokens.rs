@@ -34,6 +34,12 @@ pub(super) async fn create(api: Api, headers: HeaderMap, body: Body) -> HttpResu
     json_response_with(&api, StatusCode::CREATED, &created?)
 }
 
+pub(super) async fn rotate(api: Api, Path(name): Path<String>, body: Body) -> HttpResult {
+    let mut request: v1::RotateTokenRequest = input::message(body, SMALL).await?;
+    input::set_from_path("name", &mut request.name, name)?;
+    respond::<op::RotateToken>(&api, request).await
+}
+
 pub(super) async fn revoke(api: Api, Path(name): Path<String>) -> HttpResult {
     let request = v1::RevokeTokenRequest { name };
     respond::<op::RevokeToken>(&api, request).await

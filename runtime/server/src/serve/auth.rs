@@ -44,7 +44,11 @@ pub(super) fn authenticator(config: &ServeConfig) -> Result<Arc<Authenticator>, 
         })?;
     create_marker(&mark)
         .map_err(|error| ServeError::Data(format!("{}: {error}", mark.display())))?;
-    Ok(Authenticator::secured(tls, client))
+    let authenticator = Authenticator::secured(tls, client);
+    authenticator
+        .keep_usage(&config.data)
+        .map_err(|error| ServeError::Data(format!("cannot start a thread: {error}")))?;
+    Ok(authenticator)
 }
 
 /// Binds the admin socket. A failure is only logged, because some file systems have no sockets and

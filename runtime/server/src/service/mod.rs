@@ -26,6 +26,7 @@ use std::sync::{Arc, OnceLock};
 use dtask_client::api::{ApiError, Reason};
 use dtask_core::api::{Mutation, Rejection, Reply, Request};
 use dtask_core::grant::Principal;
+use dtask_core::member::LEVEL_3;
 use dtask_history::read::HistoryRead;
 use futures_util::FutureExt as _;
 use tokio::sync::Semaphore;
@@ -35,7 +36,7 @@ use replies::FromReply;
 
 use crate::convert::rejected;
 use crate::edge::account::Account;
-use crate::edge::context::RequestContext;
+use crate::edge::context::{Caller, RequestContext};
 use crate::edge::gate::Gate;
 use crate::edge::turns::{self, Party, TURN_BYTES};
 use crate::host::inbox::{NodeHandle, NodeStopped};
@@ -193,14 +194,24 @@ impl Api {
 
     /// The caller as the Raft log records it. Fails for an anonymous write on a secured cluster.
     fn checked_principal(&self, request: &Request) -> Result<Option<Arc<Principal>>, ApiError> {
-        let by = self.context.actor();
-        if by.is_none() && request.is_write() && self.status.authenticator().tls().is_some() {
+        if self.context.caller == Caller::Anonymous
+            && request.is_write()
+            && self.status.authenticator().tls().is_some()
+        {
             return Err(ApiError::internal(
                 "internal error: a write request on a secured cluster has no authenticated \
                  identity",
             ));
         }
-        Ok(by)
+        Ok(self.context.actor())
+    }
+
+    /// Fails unless every node knows `feature`, which needs feature level 3.
+    async fn require_level_3(&self, feature: &'static str) -> Result<(), ApiError> {
+        self.read_barrier().await?;
+        let level = self.cluster().await?.level;
+        let too_low = Rejection::NeedsLevel { feature, needed: LEVEL_3, level };
+        if level < LEVEL_3 { Err(rejected(too_low)) } else { Ok(()) }
     }
 
     /// Sends a request under one of the token's permits, because a request of 100 bytes can make

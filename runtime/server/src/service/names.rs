@@ -98,7 +98,7 @@ localize! {
 
     // These have no names, or describe the whole cluster.
     AccessToken [] CreateTokenResponse [] ListTokensResponse []
-    Cluster [] Settings [] JoinResponse []
+    Cluster [] Settings [] RetentionPreview [] JoinResponse []
     ExplainCronResponse [] ListFiresResponse [] CountFiresResponse []
     LatestRunsResponse [] ListBadRunsResponse [] ListErrorsResponse []
     ListTroublesResponse [] ListAuditResponse [] GetStatsResponse []

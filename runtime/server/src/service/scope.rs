@@ -48,7 +48,10 @@ impl Api {
             Mutation::SetQueuePause { queue, .. } | Mutation::SetQueueLimits { queue, .. } => {
                 return context.check_queue(queue);
             }
-            Mutation::SkipAhead | Mutation::SetTokenGrant { .. } | Mutation::UpdateSettings(_) => {
+            Mutation::SkipAhead
+            | Mutation::Erase { .. }
+            | Mutation::SetTokenGrant { .. }
+            | Mutation::UpdateSettings(_) => {
                 return Ok(());
             }
         };

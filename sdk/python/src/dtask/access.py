@@ -12,6 +12,8 @@ from typing import Any
 
 import grpc
 
+from .trust import serial_numbers
+
 if sys.version_info >= (3, 11):
     import tomllib
 else:
@@ -73,6 +75,7 @@ class Access:
         """What goes with each call."""
         said = {
             "authorization": self.token and f"Bearer {self.token}",
+            "dtask-trusts": self.authority and serial_numbers(self.authority),
             "dtask-namespace": os.environ.get("DTASK_NAMESPACE"),
         }
         return tuple((name, value) for name, value in said.items() if value)

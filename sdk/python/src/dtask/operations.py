@@ -118,7 +118,7 @@ class Operations:
 
     async def bulk(
         self,
-        action: Literal["cancel", "retry", "delete", "pause", "resume"],
+        action: Literal["cancel", "retry", "delete", "erase", "pause", "resume"],
         *,
         status: Status | Iterable[Status] | None = None,
         type: str | None = None,
@@ -137,6 +137,7 @@ class Operations:
 
         Filters also match schedules unless `recurring` is False. Without `status`, `retry` selects failed tasks,
         `delete` selects any task, and the other actions select unfinished tasks. Later submits are not affected.
+        `erase` also removes the payloads, results and logs of finished tasks from the history database.
         `rate` is the most tasks to change per second.
         """
         request = w.ActOnTasksRequest(act=named("action", choice("ACT", w), action), all=named("all", flag, all))

@@ -29,6 +29,8 @@ pub enum Action {
     Pause,
     /// Resumes unfinished tasks, and skips the fire times that they missed.
     Resume,
+    /// Deletes finished tasks, and removes their payloads, results, errors and logs from history.
+    Erase,
 }
 
 /// The result of [`Client::act_on`].
@@ -81,6 +83,7 @@ impl Client {
             Action::Cancel => v1::Act::Cancel,
             Action::Retry => v1::Act::Retry,
             Action::Delete => v1::Act::Delete,
+            Action::Erase => v1::Act::Erase,
             Action::Pause => v1::Act::Pause,
             Action::Resume => v1::Act::Resume,
         };

@@ -24,6 +24,7 @@ pub(super) enum Intent<'a> {
     Cancel { id: &'a str, run: Option<u32>, key: IdempotencyKey<'a> },
     Rerun { id: &'a str, options: String, key: IdempotencyKey<'a> },
     Delete { id: &'a str, cancel: bool },
+    Erase { id: &'a str, serial: u64 },
     Pause { id: &'a str, note: &'a str },
     Resume { id: &'a str, skips_missed: bool },
     Backfill { id: &'a str, parallel: Option<u32>, key: IdempotencyKey<'a> },
@@ -99,6 +100,7 @@ pub(super) fn intents_of_request(request: &Request, level: u32) -> Vec<(usize, I
         Request::Mutate(Mutation::Delete { id, cancel, past: _ }) => {
             Intent::Delete { id, cancel: *cancel }
         }
+        Request::Mutate(Mutation::Erase { id, serial }) => Intent::Erase { id, serial: serial.0 },
         Request::Mutate(Mutation::Pause { id, note }) => Intent::Pause { id, note },
         Request::Mutate(Mutation::Resume { id, missed, past: _ }) => {
             Intent::Resume { id, skips_missed: *missed == MissedFires::Skip }
@@ -264,6 +266,7 @@ pub(super) fn intents_of_command<'a>(
             vec![Intent::Backfill { id: id_of(target.serial.0), parallel, key: key(*request) }]
         }
         Command::Claim { request, content } => vec![Intent::Claim { request, content: *content }],
+        Command::Erase { id, serial } => vec![Intent::Erase { id, serial: serial.0 }],
         Command::SkipAhead => vec![Intent::SkipAhead],
         Command::Limit { queue, new } => vec![Intent::Limit { queue, limits: limits_text(new) }],
         Command::SetGrant { name, grant: pass } => vec![grant(name, pass.as_deref())],
@@ -279,6 +282,7 @@ pub(super) fn intents_of_command<'a>(
         | Command::HistoryDropped { .. }
         | Command::SetAddresses { .. }
         | Command::Fault { .. }
+        | Command::Trouble(_)
         | Command::Observe(_)
         | Command::OnBehalfOf(_)
         | Command::RaiseLevel(_)

@@ -181,6 +181,7 @@ impl Ledger {
         let Some(run) = self.records.get(&serial).filter(|it| self.is_one_off(it)) else { return };
         let failed = failed && run.flow.workflow.is_none();
         let key = (run.profile.queue.clone(), run.profile.kind.clone());
+        self.defaults.count_failure(&run.profile, failed);
         let results = self.alerts.results.entry(key).or_default();
         results.first_at.get_or_insert(self.at);
         let [a, b, c] = if results.latest.0 == self.index { results.latest.1 } else { [false; 3] };

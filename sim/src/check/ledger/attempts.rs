@@ -157,6 +157,8 @@ impl Ledger {
         if close.outcome == AttemptOutcome::Interrupted || is_loss {
             record.counted -= 1;
         }
+        let is_failure = retried && close.outcome != AttemptOutcome::Interrupted;
+        self.defaults.count_failure(&record.profile, is_failure);
         self.alerts.on_close(serial, retried.then_some((entry.at, record.counted)));
         if retried {
             record.not_before = entry.at.plus_micros(least);

@@ -1,13 +1,13 @@
 //! Checks which callers' commands take effect (S22) and the audit entries that they leave (S31),
 //! against the ledger's own table of access tokens.
 
-use dtask_core::grant::{Role, TokenGrants};
+use dtask_core::grant::{BulkAction, Role, TokenGrants};
 use dtask_core::id::RecordRef;
 use dtask_core::member::LEVEL_2;
 use dtask_core::spec::{Profile, Recurrence, steps};
 use dtask_core::state::{
-    Applied, AuditAction, AuditEntry, Command, PrincipalRef, Refusal, RequestId, RerunKind,
-    ScheduleFields, Start,
+    Applied, AuditAction, AuditEntry, BulkPart, Command, PrincipalRef, Refusal, RequestId,
+    RerunKind, ScheduleFields, Start,
 };
 use dtask_core::stored_text::{AUDIT_REVIVED, AUDIT_SKIPPED_AHEAD};
 use xxhash_rust::xxh3::xxh3_64;
@@ -65,9 +65,12 @@ impl Ledger {
     ) -> Result<bool, Violation> {
         let is_forbidden = answer == Applied::Refused(Refusal::Forbidden);
         let permission = match entry.by {
-            Some(PrincipalRef { name, hash: Some(hash) }) => {
+            Some(PrincipalRef { name, hash: Some(hash), .. }) => {
                 let grant = self.callers.passes.get(name).filter(|grant| {
-                    grant.hash == hash && grant.expires_at.is_none_or(|end| entry.at < end)
+                    let overlaps =
+                        grant.former.iter().any(|it| it.hash == hash && entry.at < it.until);
+                    (grant.hash == hash || overlaps)
+                        && grant.expires_at.is_none_or(|end| entry.at < end)
                 });
                 grant.map_or(Permission::Denied, |it| {
                     self.permission(GrantModel(it), entry, command)
@@ -90,6 +93,7 @@ impl Ledger {
         );
         if !matches!(answer, Applied::Refused(_) | Applied::Repeated { .. }) {
             let by = match entry.by {
+                Some(by) if by.name == "-" => Some("-"),
                 Some(by) => Some(by.hash.map_or("", |_| by.name)),
                 None => self.is_audited_without_caller(command).then_some("-"),
             };
@@ -104,7 +108,9 @@ impl Ledger {
                     "{name} has the metrics role at level 1"
                 );
                 // A repeat keeps the first grant.
-                self.callers.passes.entry((*name).into()).or_insert(*pass.clone());
+                if self.callers.passes.get(*name).is_none_or(|held| held.hash != pass.hash) {
+                    self.callers.passes.insert((*name).into(), *pass.clone());
+                }
             } else {
                 self.callers.passes.remove(*name);
             }
@@ -176,7 +182,9 @@ impl Ledger {
             Command::SetQueuePause { queue, .. } | Command::Limit { queue, .. } => {
                 (Role::Operate, Permission::of(scope.may_operate(queue)))
             }
-            Command::SkipAhead => (Role::Operate, Permission::of(scope.may_operate(""))),
+            Command::SkipAhead | Command::Erase { .. } => {
+                (Role::Operate, Permission::of(scope.may_operate("")))
+            }
             Command::SetGrant { .. } | Command::Settings(_) => (Role::Admin, Permission::Granted),
             // The leader must not propose its own commands in a caller's name.
             _ => return Permission::Denied,
@@ -228,6 +236,22 @@ impl Ledger {
                 archived.serial
             }
             _ => return true,
+        };
+        self.record(self.task_of(serial.0)).is_some_and(|task| task.recurrence().is_some())
+    }
+
+    /// Whether a command of a bulk action changes an existing schedule.
+    fn changes_schedule(&self, command: &Command<'_>) -> bool {
+        let serial = match command {
+            Command::Cancel { target, .. }
+            | Command::Delete { target, .. }
+            | Command::Pause { target, .. }
+            | Command::Resume { target, .. }
+            | Command::Trigger { target, .. } => target.serial,
+            Command::Rerun { archived, .. }
+            | Command::DeleteArchived { archived, .. }
+            | Command::Revive { archived, .. } => archived.serial,
+            _ => return false,
         };
         self.record(self.task_of(serial.0)).is_some_and(|task| task.recurrence().is_some())
     }
@@ -341,6 +365,12 @@ impl Ledger {
                     (self.level >= LEVEL_2).then(|| self.audit_detail_of_limits(queue, new));
                 ((AuditAction::LimitQueue, detail.unwrap_or_default()), (*queue).into())
             }
+            Command::Erase { id, serial } => {
+                ((AuditAction::Erase, serial.0.to_string()), (*id).into())
+            }
+            Command::SetGrant { name, grant: Some(grant) } if !grant.former.is_empty() => {
+                (plain(AuditAction::RotateToken), (*name).into())
+            }
             Command::SetGrant { name, grant: Some(grant) } => {
                 ((AuditAction::CreateToken, grant.role.name().into()), (*name).into())
             }
@@ -351,7 +381,16 @@ impl Ledger {
             _ => return None,
         };
         let (before, after) = (before.map(Box::new), after.map(Box::new));
-        Some(AuditEntry { before, after, ..AuditEntry::new(self.at, by, action, &target, &detail) })
+        let bulk = entry.by.and_then(|by| by.bulk).map(|(id, filter)| {
+            let action = BulkAction { id, filter: filter.into() };
+            Box::new(BulkPart { action, is_schedule: self.changes_schedule(command) })
+        });
+        Some(AuditEntry {
+            before,
+            after,
+            bulk,
+            ..AuditEntry::new(self.at, by, action, &target, &detail)
+        })
     }
 
     /// S31: a log entry adds one audit entry for each audited action, and no others.

@@ -24,6 +24,8 @@ pub(super) struct Notification {
     payload_prefix: String,
     /// The path of its link below the web UI's URL.
     link_path: String,
+    /// The fields that name its task's type and queue, from level 3.
+    labels: String,
 }
 
 impl Notification {
@@ -54,6 +56,7 @@ impl Notification {
                 r#"{{"url":"{url}","method":"POST","body":{{"event":"{event}",{fields},"#
             ),
             link_path: link_path.into(),
+            labels: String::new(),
         }
     }
 
@@ -88,6 +91,9 @@ impl Ledger {
         let mut notification = Notification::for_cluster(url, event.name(), &fields, &link_path);
         let retain_ms = own.conditions().retain_ms;
         notification.profile.conditions = Conditions { retain_ms, ..Conditions::default() }.boxed();
+        if self.level_3_since.is_some_and(|since| since < self.at) {
+            notification.labels = format!(r#","type":"{}","queue":"{}","#, own.kind, own.queue);
+        }
         if is_default {
             notification.name = format!("{id}~{}", event.name());
         } else {
@@ -116,6 +122,7 @@ impl Ledger {
         let ui_url = &self.defaults.settings.ui_url;
         let link = format!(r#""link":"{ui_url}{}""#, expected.link_path);
         let payload = String::from_utf8_lossy(payload);
+        hold!("S40", payload.contains(&expected.labels), "{payload} lacks {}", expected.labels);
         let has_log = payload.contains(r#""log":""#) && !payload.contains(r#""log":"""#);
         let ends_with_log = payload.ends_with(r#"\n```"}}"#);
         hold!("S40", has_log == ends_with_log, "the text and the log of {payload} differ");

@@ -270,6 +270,16 @@ impl Ledger {
                 self.record_fault(*fault, *active);
                 Ok(LedgerEvent::Nothing)
             }
+            Command::Trouble(notice) => self.record_trouble(notice).map(|()| LedgerEvent::Nothing),
+            Command::Erase { serial, .. } => {
+                let is_live = self.record(serial.0).is_some_and(|task| task.done.is_none());
+                hold!(
+                    "S117",
+                    answer != Applied::Done || !is_live,
+                    "{command:?} erases an unfinished task"
+                );
+                Ok(LedgerEvent::Nothing)
+            }
             Command::Observe(wait) => {
                 self.s81_wait_entry_is_news(wait, answer).map(|()| LedgerEvent::Nothing)
             }
@@ -357,7 +367,7 @@ impl Ledger {
         self.attempts.iter().map(|(&token, attempt)| (token, attempt))
     }
 
-    pub fn records(&self) -> impl Iterator<Item = (u64, &LedgerRecord)> {
+    pub fn records(&self) -> impl DoubleEndedIterator<Item = (u64, &LedgerRecord)> {
         self.records.iter().map(|(&serial, record)| (serial, record))
     }
 

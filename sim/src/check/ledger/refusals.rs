@@ -79,8 +79,16 @@ impl Ledger {
                 return Some(reasons);
             }
             Command::SetGrant { name, grant } => {
-                let held = self.callers.passes.get(*name).zip(grant.as_deref());
-                reasons.must(Refusal::IdConflict, held.is_some_and(|(a, b)| a.hash != b.hash));
+                let held = self.callers.passes.get(*name).map(|it| it.hash);
+                let conflicts = grant.as_ref().is_some_and(|new| {
+                    held != Some(new.hash) && held != new.former.first().map(|it| it.hash)
+                });
+                reasons.must(Refusal::IdConflict, conflicts);
+                return Some(reasons);
+            }
+            Command::Erase { id, serial } => {
+                let task = self.record(serial.0).filter(|task| *task.id == **id)?;
+                reasons.may(Refusal::Running, task.done.is_none() || !task.deleted);
                 return Some(reasons);
             }
             Command::SetQueuePause { .. }

@@ -7,8 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use dtask_core::spec::conditions::KEEP_FOREVER;
-use dtask_core::spec::{ClusterSettings, Conditions, NotifyEvent, SettingsUpdate};
-use dtask_core::state::{Applied, ClusterFault, SettingsRow, State};
+use dtask_core::spec::{ClusterSettings, Conditions, NotifyEvent, Profile, SettingsUpdate};
+use dtask_core::state::{
+    Applied, ClusterFault, QueueTrouble, SettingsRow, State, TroubleKey, TroubleNotice, TroubleRow,
+};
 use dtask_core::time::Timestamp;
 
 use super::derived::Notification;
@@ -32,6 +34,9 @@ pub(super) struct SettingsModel {
     /// The newest serial when the `late` setting last changed.
     late_after_serial: u64,
     faults: BTreeSet<ClusterFault>,
+    troubles: BTreeMap<TroubleKey, TroubleRow>,
+    /// The failed attempts and runs so far, by queue and type.
+    failures: BTreeMap<(Box<str>, Box<str>), u64>,
     /// Events that get a default notification unless the limit suppresses it.
     events: Vec<DueNotification>,
     /// Fault notifications and summaries that are due.
@@ -70,6 +75,9 @@ impl SettingsModel {
             retain_ms,
             retain_existing,
             quotas,
+            trouble_after_ms,
+            retain_failed_ms,
+            retain_audit_ms,
         } = update.clone();
         let old = self.settings.clone();
         if quotas.dedup_ids_max.is_some_and(|max| Some(max) != old.quotas.dedup_ids_max) {
@@ -87,7 +95,16 @@ impl SettingsModel {
             ui_url: ui_url.unwrap_or(old.ui_url),
             retain_ms: retain_ms.unwrap_or(old.retain_ms),
             quotas: quotas::updated(old.quotas, quotas),
+            trouble_after_ms: trouble_after_ms.unwrap_or(old.trouble_after_ms),
+            retain_failed_ms: retain_failed_ms.unwrap_or(old.retain_failed_ms),
+            retain_audit_ms: retain_audit_ms.unwrap_or(old.retain_audit_ms),
         };
+    }
+
+    pub(super) fn count_failure(&mut self, profile: &Profile, is_failure: bool) {
+        if is_failure {
+            *self.failures.entry((profile.queue.clone(), profile.kind.clone())).or_default() += 1;
+        }
     }
 
     /// When the summary of suppressed notifications is due, if there are any.
@@ -118,6 +135,39 @@ impl Ledger {
         if self.defaults.settings.notify.node.is_none() {
             self.defaults.faults.clear();
         }
+        if self.defaults.settings.notify.trouble.is_none() {
+            self.defaults.troubles.clear();
+        }
+        Ok(())
+    }
+
+    /// S116: the notifications of a trouble alternate between its start and its end, and report only
+    /// failures that happened.
+    pub(super) fn record_trouble(&mut self, notice: &TroubleNotice) -> Verdict {
+        let TroubleNotice { key, facts, active, text, path } = notice;
+        let SettingsModel { settings, troubles, failures, reports, .. } = &mut self.defaults;
+        let failed = failures.get(&(key.queue.clone(), key.kind.clone())).copied().unwrap_or(0);
+        let least = if key.trouble == QueueTrouble::Failing { 3 } else { 1 };
+        let is_true = facts.count >= least
+            && (key.trouble != QueueTrouble::Failing || facts.count <= failed || self.is_restored)
+            && text.contains(&*key.queue)
+            && *key.queue != *"notify";
+        hold!("S116", is_true, "{notice:?} is proposed after {failed} failures");
+        let Some(url) =
+            settings.notify.trouble.as_ref().filter(|_| troubles.contains_key(key) != *active)
+        else {
+            return Ok(());
+        };
+        if troubles.remove(key).is_none() {
+            troubles.insert(key.clone(), facts.clone());
+        }
+        let event = if *active { "trouble_began" } else { "trouble_ended" };
+        let TroubleKey { trouble, queue, kind, .. } = key;
+        let (trouble, count, since) = (trouble.name(), facts.count, facts.since);
+        let fields = format!(
+            r#""trouble":"{trouble}","queue":"{queue}","type":"{kind}","count":{count},"since":"{since}""#
+        );
+        reports.push(Notification::for_cluster(url, event, &fields, path));
         Ok(())
     }
 
@@ -244,6 +294,8 @@ impl Ledger {
             }
             *suppressed += 1;
         }
+        let (found, expected) = (state.open_troubles(), &self.defaults.troubles);
+        hold!("S116", found == expected, "the open troubles are {found:?}, not {expected:?}");
         self.s48_settings_match(state.settings().unwrap_or(&SettingsRow::default()))
     }
 

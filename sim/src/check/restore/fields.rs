@@ -302,7 +302,9 @@ impl Comparison<'_> {
         let mut settings_changed = false;
         for entry in self.history.audit_entries_after(backup.changes()) {
             match entry.action {
-                AuditAction::RevokeToken => drop(tokens.remove(&entry.target)),
+                AuditAction::RevokeToken | AuditAction::RotateToken => {
+                    drop(tokens.remove(&entry.target))
+                }
                 AuditAction::PauseQueue => drop(pauses.insert(&entry.target, &entry.detail)),
                 AuditAction::ResumeQueue => drop(pauses.remove(&*entry.target)),
                 verb => settings_changed |= verb == AuditAction::UpdateSettings,

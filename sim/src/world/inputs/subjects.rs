@@ -171,6 +171,9 @@ impl Input<'_> {
             ui_url: self.text("ui_url"),
             retain_ms: self.number("retain"),
             retain_existing: self.get("retain_existing").is_some(),
+            trouble_after_ms: self.number("trouble_after"),
+            retain_failed_ms: self.number("retain_failed"),
+            retain_audit_ms: self.number("retain_audit"),
             reset: self.list("reset"),
             quotas: QuotasDraft {
                 live_tasks_max: self.number("live_tasks_max"),

@@ -100,7 +100,16 @@ pub(in crate::world) fn s82_examples_hold(log: &CommittedLog, real: &HistoryDb) 
             _ => assert!(action.is_some(), "`{statement}` is not a statement"),
         }
         let (by, target, detail, after) = ("ops".into(), task.id.clone(), "".into(), edited(&task));
-        let row = action.map(|action| AuditEntry { at, by, action, target, detail, before, after });
+        let row = action.map(|action| AuditEntry {
+            at,
+            by,
+            action,
+            target,
+            detail,
+            before,
+            after,
+            bulk: None,
+        });
         batch.audit_entries.extend(row.map(|entry| AuditRow { number, entry }));
         batch.waits.extend(event.map(|event| WaitRow { number, entry: WaitEntry { at, event } }));
         let batch = if has("lost") { HistoryBatch::default() } else { batch };

@@ -120,6 +120,7 @@ fn trace_contains_no_free_text() {
     let grant = TokenGrant {
         hash: *b"MARKERMARKERMARKERMARKERMARKERMA",
         role: Role::Worker,
+        former: Vec::new(),
         kinds: vec![TEXT.into()],
         queues: Vec::new(),
         namespaced: false,
@@ -161,7 +162,7 @@ fn trace_contains_no_free_text() {
         Command::SetGrant { name: TEXT, grant: Some(Box::new(grant)) },
         Command::Settings(Box::new(settings)),
         Command::Fault { fault, active: true, text: TEXT },
-        Command::OnBehalfOf(Some(PrincipalRef { name: TEXT, hash: None })),
+        Command::OnBehalfOf(Some(PrincipalRef { name: TEXT, hash: None, bulk: Some((7, TEXT)) })),
     ]);
     node.snapshot(LogMetadata::Compacted);
 

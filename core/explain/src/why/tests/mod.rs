@@ -155,7 +155,8 @@ impl History {
 
     fn act(&mut self, second: i64, action: AuditAction, target: &str, detail: &str) {
         let (at, by, target, detail) = (at(second), "ops".into(), target.into(), detail.into());
-        let entry = AuditEntry { at, by, action, target, detail, before: None, after: None };
+        let entry =
+            AuditEntry { at, by, action, target, detail, before: None, after: None, bulk: None };
         let number = self.change();
         self.audit.push(AuditRow { number, entry });
     }

@@ -23,11 +23,15 @@ const CLASSES_MAX: usize = 10_000;
 const LATE_AFTER: Duration = Duration::from_secs(10);
 
 impl Leader {
-    /// One trouble for each class whose runs are late, and one for unknown time zones.
-    pub(super) fn waiting(&self, now: Now, state: &State) -> Vec<Trouble> {
+    /// The queue, type and trouble of each class whose runs are late.
+    pub(in crate::leader) fn late_classes<'a>(
+        &self,
+        now: Now,
+        state: &'a State,
+    ) -> Vec<(&'a str, &'a str, Trouble)> {
         let late = |since: Timestamp| now.wall.since(since) > LATE_AFTER;
         let (passed, survey) = (state.blocked_by_key(), Survey::new(self, now, state));
-        let mut troubles: Vec<Trouble> = state
+        state
             .nonempty_classes()
             .filter(|class| state.pause_of("").or(state.pause_of(class.queue)).is_none())
             .take(CLASSES_MAX)
@@ -35,9 +39,15 @@ impl Leader {
             .filter_map(|class| {
                 let since = state.oldest_ready(class.class).filter(|since| late(*since))?;
                 let len = class.len - passed.get(&class.class).copied().unwrap_or(0);
-                Some(self.waiting_class(&survey, &ReadyClass { len, ..class }, since, state))
+                let class = ReadyClass { len, ..class };
+                Some((class.queue, class.kind, self.waiting_class(&survey, &class, since, state)))
             })
-            .collect();
+            .collect()
+    }
+
+    /// One trouble for each class whose runs are late, and one for unknown time zones.
+    pub(super) fn waiting(&self, now: Now, state: &State) -> Vec<Trouble> {
+        let mut troubles = Vec::from_iter(self.late_classes(now, state).into_iter().map(|it| it.2));
         let left = self.blocked_schedules();
         if left > 0 {
             let text = TroubleText::new(

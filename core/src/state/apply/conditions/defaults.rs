@@ -1,4 +1,5 @@
-//! The cluster's default notifications: their scope, limit and node faults (P17.10). Upholds S48.
+//! The cluster's default notifications: their scope and limit, node faults and troubles (P17.10).
+//! Upholds S48.
 
 use alloc::format;
 use core::time::Duration;
@@ -6,10 +7,11 @@ use core::time::Duration;
 use super::message;
 use super::notify::work;
 use crate::id::{RecordRef, Slot};
+use crate::limits;
 use crate::spec::{NotifyEvent, TaskMetadata};
 use crate::state::apply::Changes;
 use crate::state::rows::settings::{ClusterFault, FAULTS_MAX, NotifyWindow, SettingsRow};
-use crate::state::{Applied, Refusal, State};
+use crate::state::{Applied, Refusal, State, TroubleNotice};
 
 impl State {
     /// The settings, if the default notifications apply to this task or run. They never apply to
@@ -103,6 +105,31 @@ impl State {
             row.faults.retain(|known| *known != fault);
             row.faults.extend(active.then_some(fault));
         });
+        Ok(Applied::Done)
+    }
+
+    /// Like [`Self::set_fault`], for a trouble of a queue (P17.16). Upholds S116.
+    pub(in crate::state::apply) fn set_trouble(
+        &mut self,
+        notice: &TroubleNotice,
+        changes: &mut Changes,
+    ) -> Result<Applied, Refusal> {
+        let (settings, open) =
+            (&self.settings().ok_or(Refusal::Stale)?.values, self.open_troubles());
+        let url = settings.notify.trouble.as_deref().ok_or(Refusal::Stale)?;
+        if open.contains_key(&notice.key) == notice.active {
+            return Ok(Applied::Done);
+        }
+        let event = if notice.active { "trouble_began" } else { "trouble_ended" };
+        let payload = message::trouble(url, &settings.ui_url, event, notice);
+        let is_full = notice.active && open.len() >= limits::OPEN_TROUBLES_MAX;
+        if is_full || !self.post_for_cluster(event, payload, changes) {
+            return Err(Refusal::Full);
+        }
+        match notice.active {
+            true => self.cluster.troubles.insert(notice.key.clone(), notice.facts.clone()),
+            false => drop(self.cluster.troubles.remove(&notice.key)),
+        }
         Ok(Applied::Done)
     }
 

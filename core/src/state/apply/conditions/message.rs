@@ -14,8 +14,12 @@ use crate::limits;
 use crate::spec::text::JsonString;
 use crate::spec::{NotifyEvent, chat};
 use crate::state::rows::settings::ClusterFault;
+use crate::state::rows::troubles::{TroubleNotice, TroubleRow};
 use crate::state::view::RunView;
 use crate::time::Timestamp;
+
+/// The characters of a name, type or queue in a text, which must fit in a chat message.
+const LABEL_CHARS_MAX: usize = 40;
 
 pub(super) struct Notice {
     pub(super) event: NotifyEvent,
@@ -31,17 +35,18 @@ pub(super) struct MessageContext<'a> {
     pub(super) ui_url: &'a str,
     /// The output of the run's latest attempt.
     pub(super) output: &'a [u8],
-    /// From feature level 3, the id, the reason and the log are never read as Markdown.
-    pub(super) escapes_markdown: bool,
+    /// The task's name, type and queue. They are set from feature level 3, where the id, the reason
+    /// and the log are also never read as Markdown.
+    pub(super) labels: Option<[&'a str; 3]>,
 }
 
 /// A notification about a run. `context` is `None` at feature level 1.
 pub(super) fn run(notice: &Notice, task: &str, context: Option<MessageContext<'_>>) -> String {
     let Notice { event, url, run: RunView { run, scheduled_for, reason, .. }, .. } = notice;
-    let escapes_markdown = context.as_ref().is_some_and(|it| it.escapes_markdown);
+    let escapes_markdown = context.as_ref().is_some_and(|it| it.labels.is_some());
     let [name, cause] = [task, &**reason]
         .map(|text| if escapes_markdown { chat::inline(text) } else { text.into() });
-    let text = match event {
+    let mut text = match event {
         NotifyEvent::Failure => format!("{name}: run {run} failed: {cause}"),
         NotifyEvent::Recovered => format!("{name}: run {run} succeeded, after a failure"),
         NotifyEvent::Late => {
@@ -58,18 +63,26 @@ pub(super) fn run(notice: &Notice, task: &str, context: Option<MessageContext<'_
              skipped; `dtask task cancel {task} --run {run}` ends it"
         ),
     };
-    let fields = format!(
+    let mut fields = format!(
         r#""task":{},"run":{run},"scheduled_for":"{scheduled_for}","reason":{}"#,
         JsonString(task),
         JsonString(reason)
     );
-    let Some(MessageContext { ui_url, output, .. }) = context else {
+    let Some(MessageContext { ui_url, output, labels }) = context else {
         return request(url, event.name(), &fields, &text);
     };
     // The slash of a namespace is the only character of an id that a path segment cannot hold.
     let link = link(ui_url, &format!("/tasks/{}/runs/{run}", task.replace('/', "%2F")));
     let log = last_lines(output);
-    let fields = format!(r#"{fields},"log":{}"#, JsonString(&log));
+    fields += &format!(r#","log":{}"#, JsonString(&log));
+    for (field, value) in ["name", "type", "queue"].into_iter().zip(labels.into_iter().flatten()) {
+        fields += &format!(r#","{field}":{}"#, JsonString(value));
+        if field != "name" || value != task {
+            let shown: String = value.chars().take(LABEL_CHARS_MAX).collect();
+            let cut = if shown.len() < value.len() { "..." } else { "" };
+            text += &format!("\n{field}: {}{cut}", chat::inline(&shown));
+        }
+    }
     let block = match escapes_markdown {
         _ if log.is_empty() => None,
         true => Some(chat::block(&log)),
@@ -107,6 +120,16 @@ pub(super) fn fault(
     let node = if fault.node.0 == 0 { "null".into() } else { format!("{}", fault.node.0) };
     let fields = format!(r#""fault":"{}","node":{node}"#, fault.kind.name());
     linked_request(url, event, &fields, text, link(ui_url, "/cluster"), None)
+}
+
+/// A notification about the start or end of a trouble.
+pub(super) fn trouble(url: &str, ui_url: &str, event: &str, notice: &TroubleNotice) -> String {
+    let TroubleNotice { key, facts: TroubleRow { since, count, error }, text, path, .. } = notice;
+    let [queue, kind, error] = [&key.queue, &key.kind, error].map(|text| JsonString(text));
+    let group = if key.group == 0 { "null".into() } else { format!(r#""{:012x}""#, key.group) };
+    let fields = format!(r#""trouble":"{}","queue":{queue},"type":{kind},"#, key.trouble.name())
+        + &format!(r#""count":{count},"since":"{since}","error":{error},"error_group":{group}"#);
+    linked_request(url, event, &fields, text, link(ui_url, path), None)
 }
 
 fn link(ui_url: &str, path: &str) -> Option<String> {

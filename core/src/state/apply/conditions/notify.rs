@@ -92,7 +92,11 @@ impl State {
         let context = (self.meta.level >= LEVEL_2).then(|| message::MessageContext {
             ui_url: self.settings().map_or("", |row| &row.values.ui_url),
             output: notice.run.token.map_or(&[], |token| self.tail_of(token)),
-            escapes_markdown: self.meta.level >= LEVEL_3,
+            labels: (self.meta.level >= LEVEL_3).then(|| {
+                let record = self.task_of(source).and_then(|task| self.record(task));
+                let name = record.map(|it| it.body.name()).filter(|name| !name.is_empty());
+                [name.unwrap_or(task), &own.kind, &own.queue]
+            }),
         });
         let payload = message::run(notice, task, context);
         let (event, serial) = (notice.event.name(), notice.serial);

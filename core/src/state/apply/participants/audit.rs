@@ -4,6 +4,7 @@ use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::String;
 
+use crate::grant::BulkAction;
 use crate::id::RecordRef;
 use crate::member::LEVEL_2;
 use crate::spec::steps;
@@ -11,7 +12,8 @@ use crate::state::apply::{Changes, EntryProfiles};
 use crate::state::rows::journal::JournalEntry;
 use crate::state::rows::record::flag;
 use crate::state::{
-    Applied, AuditAction, AuditEntry, Command, Rerun, RerunKind, ScheduleFields, Start, State,
+    Applied, AuditAction, AuditEntry, BulkPart, Command, Rerun, RerunKind, ScheduleFields, Start,
+    State,
 };
 use crate::stored_text;
 
@@ -19,7 +21,7 @@ impl State {
     /// Applies a command, and audits it as an action of `by` unless it is refused or a repeat.
     pub(in crate::state::apply) fn apply_audited(
         &mut self,
-        by: &str,
+        (by, bulk): (&str, Option<(u64, &str)>),
         command: &Command<'_>,
         table: &mut EntryProfiles<'_>,
         newest: u64,
@@ -28,6 +30,10 @@ impl State {
         let Some(mut entry) = self.audit_entry_for(by, command) else {
             return self.apply_command(command, table, newest, changes);
         };
+        entry.bulk = bulk.map(|(id, filter)| {
+            let action = BulkAction { id, filter: filter.into() };
+            Box::new(BulkPart { action, is_schedule: self.changes_schedule(command) })
+        });
         let (values, schedule) =
             (self.values_edited_by(command), self.schedule_changed_by(command));
         let answer = self.apply_command(command, table, newest, changes);
@@ -49,6 +55,25 @@ impl State {
         }
         self.append_to_journal(JournalEntry::Audit(entry));
         answer
+    }
+
+    /// Whether a command of a bulk action changes a schedule.
+    fn changes_schedule(&self, command: &Command<'_>) -> bool {
+        if let Command::Rerun { archived, .. }
+        | Command::DeleteArchived { archived, .. }
+        | Command::Revive { archived, .. } = command
+        {
+            return archived.recurrence.is_some();
+        }
+        let (Command::Cancel { target, .. }
+        | Command::Delete { target, .. }
+        | Command::Pause { target, .. }
+        | Command::Resume { target, .. }
+        | Command::Trigger { target, .. }) = command
+        else {
+            return false;
+        };
+        self.task_of(*target).is_some_and(|task| self.recurrence(task).is_some())
     }
 
     /// Whether a command is audited although it has no caller. Clients cancel, retry and delete
@@ -75,11 +100,13 @@ impl State {
             | Command::Backfill(_)
             | Command::SetQueuePause { .. }
             | Command::SkipAhead
+            | Command::Erase { .. }
             | Command::Limit { .. }
             | Command::SetGrant { .. }
             | Command::Settings(_) => true,
             Command::Claim { .. }
             | Command::Fault { .. }
+            | Command::Trouble(_)
             | Command::Observe(_)
             | Command::Open(_)
             | Command::Begin { .. }
@@ -189,14 +216,21 @@ impl State {
             ),
             Command::Limit { queue, .. } => (AuditAction::LimitQueue, (*queue).into(), nothing()),
             Command::SetGrant { name, grant } => match grant {
+                Some(grant) if !grant.former.is_empty() => {
+                    (AuditAction::RotateToken, (*name).into(), nothing())
+                }
                 Some(grant) => (AuditAction::CreateToken, (*name).into(), grant.role.name().into()),
                 None => (AuditAction::RevokeToken, (*name).into(), nothing()),
             },
+            Command::Erase { id, serial } => {
+                (AuditAction::Erase, (*id).into(), format!("{}", serial.0))
+            }
             Command::Settings(update) => {
                 (AuditAction::UpdateSettings, Box::default(), update.audit_detail())
             }
             Command::Claim { .. }
             | Command::Fault { .. }
+            | Command::Trouble(_)
             | Command::Observe(_)
             | Command::Open(_)
             | Command::Begin { .. }

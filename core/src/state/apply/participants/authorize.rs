@@ -1,6 +1,6 @@
 //! Authorizes a client's command when it is applied (P12.4). This applies only to secured clusters.
 
-use crate::grant::{Role, TokenGrant};
+use crate::grant::{NO_ACTOR, Role, TokenGrant};
 use crate::id::RecordRef;
 use crate::spec::access::MissingAccess;
 use crate::spec::{Profile, steps};
@@ -34,8 +34,9 @@ impl State {
         if let Err(refusal) = self.authorize(principal, command, table) {
             return Applied::Refused(refusal);
         }
-        let by = if principal.hash.is_some() { principal.name } else { "" };
-        self.apply_audited(by, command, table, newest, changes)
+        let is_anonymous = principal.bulk.is_some() && principal.name == NO_ACTOR;
+        let by = if principal.hash.is_some() || is_anonymous { principal.name } else { "" };
+        self.apply_audited((by, principal.bulk), command, table, newest, changes)
     }
 
     fn authorize(
@@ -46,8 +47,8 @@ impl State {
     ) -> Result<(), Refusal> {
         let Some(hash) = principal.hash else { return Ok(()) };
         let (required, scope) = self.required_access(command, table)?;
-        let grant = self.cluster.grants.get(principal.name).filter(|grant| grant.hash == hash);
-        let grant = grant.filter(|grant| grant.is_valid(self.meta.at)).ok_or(Refusal::Forbidden)?;
+        let grant = self.cluster.grants.get(principal.name);
+        let grant = grant.filter(|it| it.accepts(hash, self.meta.at)).ok_or(Refusal::Forbidden)?;
         // Upholds P12.10: a client must not occupy an id in another team's namespace.
         if !reserved_ids(command).into_iter().flatten().all(|id| grant.covers_id(id)) {
             return Err(Refusal::Forbidden);
@@ -131,11 +132,12 @@ impl State {
             Command::SetQueuePause { queue, .. } | Command::Limit { queue, .. } => {
                 (Role::Operate, CommandScope::Queue(queue))
             }
-            Command::SkipAhead => (Role::Operate, CommandScope::Queue("")),
+            Command::SkipAhead | Command::Erase { .. } => (Role::Operate, CommandScope::Queue("")),
             // Administrative and internal commands require the highest role.
             Command::SetGrant { .. }
             | Command::Settings(_)
             | Command::Fault { .. }
+            | Command::Trouble(_)
             | Command::Observe(_)
             | Command::Open(_)
             | Command::Begin { .. }
@@ -171,10 +173,12 @@ fn reserved_ids<'a>(command: &Command<'a>) -> [Option<&'a str>; 2] {
         | Command::Resume { .. }
         | Command::SetQueuePause { .. }
         | Command::SkipAhead
+        | Command::Erase { .. }
         | Command::Limit { .. }
         | Command::SetGrant { .. }
         | Command::Settings(_)
         | Command::Fault { .. }
+        | Command::Trouble(_)
         | Command::Observe(_)
         | Command::Open(_)
         | Command::Begin { .. }

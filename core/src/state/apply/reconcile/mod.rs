@@ -280,6 +280,16 @@ impl Reconciler {
             AuditAction::RevokeToken => {
                 self.state.set_grant(target, None, &mut Changes::default()).is_ok()
             }
+            // The new secret is unknown, and the old one may have leaked.
+            AuditAction::RotateToken => {
+                if self.state.set_grant(target, None, &mut Changes::default()).is_ok() {
+                    self.warn(format!(
+                        "access token {target} was rotated after the backup and is now revoked; \
+                         create it again"
+                    ));
+                }
+                true
+            }
             AuditAction::PauseQueue => self.state.set_queue_pause(target, Some(detail)).is_ok(),
             AuditAction::ResumeQueue => self.state.set_queue_pause(target, None).is_ok(),
             AuditAction::UpdateSettings => {
@@ -300,6 +310,7 @@ impl Reconciler {
             | AuditAction::Trigger
             | AuditAction::Retry
             | AuditAction::Delete
+            | AuditAction::Erase
             | AuditAction::PauseCluster => true,
             // The operator must repeat the choice to skip missed fire times.
             AuditAction::ResumeCluster => {
@@ -346,6 +357,14 @@ impl Reconciler {
             state.cluster.edit_settings(|row| row.values.retain_ms = KEEP_FOREVER);
             let doubt = "the settings changed after the backup, so its default retention is turned \
                          off; set it again with `dtask cluster settings --retain DURATION`";
+            self.report.warnings.push(doubt.into());
+        }
+        if self.settings_changed
+            && state.settings().is_some_and(|row| row.audit_retention_ms().is_some())
+        {
+            state.cluster.edit_settings(|row| row.values.retain_audit_ms = KEEP_FOREVER);
+            let doubt = "the settings changed after the backup, so its retention of the audit log is \
+                         turned off; set it again with `dtask cluster settings --retain-audit DURATION`";
             self.report.warnings.push(doubt.into());
         }
         state.records.rehash_touched();

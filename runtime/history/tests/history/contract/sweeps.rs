@@ -98,10 +98,63 @@ pub(crate) async fn default_retention_spares_own_retentions_and_earlier_history<
                   (SELECT count(*) FROM execution_logs)";
     // Tasks 4,000 to 4,500 have not expired, and tasks 1 to 999 finished before second 100.
     for (since, left) in [(100, [999 + 5 + 501, 2, 999 + 3 + 501]), (0, [4 + 501, 0, 3 + 501])] {
-        let retention = Retention { retain_ms: 3_600_000, since: at(since) };
+        let retention =
+            Retention { retain_ms: 3_600_000, since: at(since), failed_ms: Some(3_600_000) };
         let mut pass = DefaultSweep { retention, after: "it's \\".into() };
         while db.writer.sweep_default(at(4_000), &mut pass).await.expect("swept") {}
         while db.writer.sweep(at(4_000)).await.expect("swept") {}
+        assert_eq!(db.backend.numbers(counts).await, left);
+    }
+}
+
+pub(crate) async fn failures_are_kept_longer_and_the_preview_is_exact<B: Backend>() {
+    let mut db = Database::<B>::fresh().await;
+    // Task N finishes at second N / 10, and those with an odd number fail.
+    let mut batch = db.task_batch(1, 100);
+    for (task, attempt) in batch.tasks.iter_mut().zip(&mut batch.attempts) {
+        attempt.view.finished_at = task.view.finished_at;
+        if task.number % 2 == 1 {
+            task.view.status = TaskStatus::Failed;
+            task.view.last_run.as_mut().expect("it has run").status = TaskStatus::Failed;
+        }
+    }
+    // Task 2 is a step that succeeded, of the failed task 99.
+    batch.tasks[1].view.id = "task-000099~1~a".into();
+    batch.attempts[1].task_id = "task-000099~1~a".into();
+    batch.tasks[1].view.finished_at = Some(at(8));
+    // Task 4 is unfinished, with a failed run, which has the attempt, and a successful one.
+    (batch.tasks[3].view.finished_at, batch.tasks[3].view.runs_count) = (None, 3);
+    for (run, status) in [(1, TaskStatus::Failed), (2, TaskStatus::Succeeded)] {
+        let last = batch.tasks[3].view.last_run.clone().expect("it has run");
+        batch.runs.push(RunRow {
+            payload: OwnPayload::Unrecorded,
+            number: 4,
+            task_id: "task-000004".into(),
+            incarnation: 4,
+            queue: "mail".into(),
+            kind: Box::default(),
+            view: RunView { run: RunNumber(run), status, finished_at: Some(at(7)), ..last },
+        });
+    }
+    db.writer.store(&batch).await.expect("stored");
+    let counts = "SELECT (SELECT count(*) FROM tasks), (SELECT count(*) FROM runs), \
+                  (SELECT count(*) FROM execution_logs)";
+    // Failures are kept forever, then from second 5 on, and then like the others.
+    for (failed_ms, expired, left) in [
+        (None, [("", 1), ("succeeded", 48)].as_slice(), [52, 1, 52]),
+        (Some(7_195_000), &[("", 0), ("failed", 25)], [27, 1, 27]),
+        (Some(3_600_000), &[("", 1), ("failed", 25), ("succeeded", 1)], [1, 0, 0]),
+    ] {
+        let retention = Retention { retain_ms: 3_600_000, since: at(0), failed_ms };
+        let counted = db.reader().count_expired(at(7_200), retention, String::new()).await;
+        let (_, mut found) = counted.expect("counted").expect("there are tasks");
+        found.sort();
+        assert_eq!(
+            Vec::from_iter(found.iter().map(|(status, count)| (&**status, *count))),
+            expired
+        );
+        let mut pass = DefaultSweep { retention, after: String::new() };
+        while db.writer.sweep_default(at(7_200), &mut pass).await.expect("swept") {}
         assert_eq!(db.backend.numbers(counts).await, left);
     }
 }

@@ -23,11 +23,8 @@ fn line_row(number: u64, second: i64, line: &str, reason: Option<LineReason>) ->
     WaitRow { number, entry: WaitEntry { at: at(second), event } }
 }
 
-fn audit_row(number: u64, second: i64, action: AuditAction, target: &str) -> AuditRow {
-    let (by, target, detail) = (NO_ACTOR.into(), target.into(), "it's <b>".into());
-    let entry =
-        AuditEntry { at: at(second), by, action, target, detail, before: None, after: None };
-    AuditRow { number, entry }
+pub(crate) fn audit_row(number: u64, second: i64, action: AuditAction, target: &str) -> AuditRow {
+    AuditRow { number, entry: AuditEntry::new(at(second), NO_ACTOR, action, target, "it's <b>") }
 }
 
 /// An attempt of the task that `one_shot(1)` returns.

@@ -5,6 +5,7 @@
 //! because the follower may not have applied a revocation yet.
 
 mod admit;
+mod usage;
 
 use std::collections::HashMap;
 use std::sync::{Arc, PoisonError, RwLock};
@@ -27,6 +28,7 @@ pub struct Authenticator {
     known: RwLock<KnownTokens>,
     /// Signals that access tokens were created or revoked.
     changed: watch::Sender<()>,
+    usage: usage::Usage,
 }
 
 /// The access tokens in the replicated state, as far as this node has applied it.
@@ -45,12 +47,14 @@ impl Authenticator {
             client: ClientConfig::default(),
             known: RwLock::default(),
             changed: watch::Sender::new(()),
+            usage: usage::Usage::default(),
         })
     }
 
     pub fn secured(tls: ServerTls, client: ClientConfig) -> Arc<Self> {
         let (known, changed) = (RwLock::default(), watch::Sender::new(()));
-        Arc::new(Self { tls: Some(tls), client, known, changed })
+        let usage = usage::Usage::new(tls.authorities());
+        Arc::new(Self { tls: Some(tls), client, known, changed, usage })
     }
 
     pub const fn client(&self) -> &ClientConfig {
@@ -62,15 +66,20 @@ impl Authenticator {
     }
 
     pub(crate) fn set_grants(&self, grants: TokenGrants) {
-        let holder = |name: &str, grant: &TokenGrant| {
-            let principal = Arc::new(Principal { name: name.into(), hash: Some(grant.hash) });
-            (grant.hash, Arc::new(TokenIdentity { principal, grant: grant.clone() }))
-        };
-        let known = KnownTokens {
-            by_hash: grants.iter().map(|(name, grant)| holder(name, grant)).collect(),
-            by_name: grants,
-            loaded: true,
-        };
+        let mut by_hash = HashMap::new();
+        for (name, grant) in &grants {
+            // An earlier secret is like a token that expires at the end of its overlap.
+            let former = grant.former.iter().map(|it| {
+                (it.hash, Some(grant.expires_at.map_or(it.until, |end| end.min(it.until))))
+            });
+            for (hash, expires_at) in former.chain([(grant.hash, grant.expires_at)]) {
+                let principal =
+                    Arc::new(Principal { name: name.clone(), hash: Some(hash), bulk: None });
+                let grant = TokenGrant { expires_at, ..grant.clone() };
+                by_hash.insert(hash, Arc::new(TokenIdentity { principal, grant }));
+            }
+        }
+        let known = KnownTokens { by_hash, by_name: grants, loaded: true };
         *self.known.write().unwrap_or_else(PoisonError::into_inner) = known;
         self.changed.send_replace(());
     }

@@ -6,4 +6,4 @@ mod denial;
 mod namespace;
 mod scope;
 
-pub(super) use scope::out_of_scope;
+pub(crate) use scope::out_of_scope;

@@ -106,7 +106,7 @@ impl RequestContext {
     }
 }
 
-pub(in crate::edge) fn out_of_scope(
+pub(crate) fn out_of_scope(
     TokenIdentity { principal, grant }: &TokenIdentity,
     why: &str,
 ) -> ApiError {

@@ -95,8 +95,9 @@ pub struct Connection {
     waker: AtomicWaker,
     /// The client presented a node certificate, or connected through the admin socket.
     is_node: AtomicBool,
-    /// The access tokens that have been used on this connection.
-    callers: Mutex<Vec<Caller>>,
+    /// The access tokens that have been used on this connection, each with whether its client
+    /// trusts all cluster keys.
+    callers: Mutex<Vec<(Caller, Option<bool>)>>,
     quotas: quotas::ByToken<ConnectionQuota>,
     /// The account of callers without a quota, opened on first use.
     account: OnceLock<Arc<Account>>,
@@ -158,8 +159,11 @@ impl ConnectionLimiter {
             tokio::time::sleep(CLOSE_DELAY).await;
             for connection in self.registry().connections.values() {
                 let callers = connection.callers.lock().unwrap_or_else(PoisonError::into_inner);
-                if callers.iter().any(|caller| !self.authenticator.is_still_valid(caller)) {
-                    connection.evict();
+                for (caller, trusts_all) in &*callers {
+                    match self.authenticator.is_still_valid(caller) {
+                        true => self.authenticator.record_use(caller, *trusts_all),
+                        false => connection.evict(),
+                    }
                 }
             }
             self.close_unused_accounts();
@@ -324,6 +328,9 @@ impl Connection {
         })?;
         context.principal = context.caller.principal(self.id, headers);
         self.attach_account(&mut context);
+        if forwarded || context.caller == Caller::Anonymous {
+            context.read_bulk(headers);
+        }
         let caller = &context.caller;
         let is_privileged = matches!(permission, Permission::Unscoped(Role::Operate | Role::Admin));
         if let Some(actor) = caller.name().filter(|_| is_privileged && !forwarded) {
@@ -331,8 +338,10 @@ impl Connection {
         }
         if matches!(caller, Caller::Token(_)) && !forwarded {
             let mut callers = self.callers.lock().unwrap_or_else(PoisonError::into_inner);
-            if !callers.contains(caller) {
-                callers.push(caller.clone());
+            if callers.iter().all(|(known, _)| known != caller) {
+                let trusts_all = self.limiter.authenticator.trusts_all_keys(headers);
+                self.limiter.authenticator.record_use(caller, trusts_all);
+                callers.push((caller.clone(), trusts_all));
             }
         }
         Ok(context)

@@ -19,6 +19,7 @@ fn holder(name: &str, role: Role) -> Caller {
         namespaced: false,
         created_at,
         expires_at,
+        former: Vec::new(),
     };
     door.set_grants([(name.into(), grant)].into());
     Caller::Token(door.holder(&[1; 32]).expect("the token was just added"))

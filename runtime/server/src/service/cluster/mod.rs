@@ -6,5 +6,6 @@ mod finished;
 mod members;
 mod queues;
 mod settings;
+mod token_use;
 mod tokens;
 mod workers;

@@ -1,10 +1,13 @@
-//! Creates, lists and revokes access tokens. Only hashes and permissions are replicated (P12.1).
+//! Creates, rotates and revokes access tokens. Only hashes and permissions are replicated (P12.1).
+
+use std::time::Duration;
 
 use dtask_client::api::{ApiError, Reason, when};
 use dtask_core::api::{Mutation, Request};
 use dtask_core::grant::{Role, TokenGrant};
 use dtask_core::spec::draft::check_name;
 use dtask_core::spec::qualify::check_namespace;
+use dtask_core::spec::text::check_duration;
 use dtask_core::time::Timestamp;
 use dtask_core::{limits, namespace};
 use dtask_proto::v1;
@@ -14,6 +17,9 @@ use crate::convert::spec::invalid_fields;
 use crate::edge::listener;
 use crate::service::replies::Applied;
 use crate::service::{Api, NotServed, op};
+
+/// The default overlap of a rotation, which is enough for a deploy.
+const OVERLAP_MS: u64 = 3_600_000;
 
 impl Api {
     /// Creates an access token. This response is the only place where its secret appears.
@@ -33,17 +39,64 @@ impl Api {
         &self,
         request: &v1::CreateTokenRequest,
     ) -> Result<v1::CreateTokenResponse, NotServed> {
+        let grant = |hash| Ok(TokenGrant { hash, ..requested_grant(request)? });
+        let exists = || {
+            let hint = "revoke the existing token first, give it a new secret with `dtask token rotate`, \
+                        or choose another name";
+            ApiError::invalid("name", "an access token with this name already exists", hint)
+        };
+        self.issue_secret(&request.name, grant, exists).await
+    }
+
+    /// Gives a token a new secret, and ends its earlier ones after the overlap.
+    pub(in crate::service) async fn rotate_token(
+        &self,
+        request: &v1::RotateTokenRequest,
+    ) -> Result<v1::CreateTokenResponse, NotServed> {
+        let overlap = check_duration("overlap", request.overlap, OVERLAP_MS, 0);
+        let overlap = Duration::from_millis(overlap.map_err(|wrong| invalid_fields(&[wrong]))?);
+        let (old, now) = (self.grant(&request.name).await?, when::now());
+        let renewed = old.expires_at.map(|end| now + end.since(old.created_at));
+        let expires_at = check_expiry(request.expires_at)?.or(renewed);
+        self.require_level_3("rotating a token").await?;
+        let grant = |hash| {
+            let grant =
+                TokenGrant { created_at: now, expires_at, ..old.rotated(hash, now, now + overlap) };
+            let detail = "the token has too many earlier secrets that are still valid";
+            let hint = "wait until an overlap ends, or end them all with an overlap of 0s";
+            grant
+                .is_within_limits()
+                .then_some(grant)
+                .ok_or_else(|| ApiError::invalid("name", detail, hint))
+        };
+        let changed = || {
+            ApiError::invalid(
+                "name",
+                "the token was revoked or rotated meanwhile",
+                "list the tokens",
+            )
+        };
+        self.issue_secret(&request.name, grant, changed).await
+    }
+
+    /// Stores the `grant` for the hash of a new secret. `conflict` is the error if the name is taken.
+    async fn issue_secret(
+        &self,
+        name: &str,
+        grant: impl FnOnce([u8; 32]) -> Result<TokenGrant, ApiError>,
+        conflict: impl FnOnce() -> ApiError,
+    ) -> Result<v1::CreateTokenResponse, NotServed> {
         let Some(tls) = self.status.authenticator().tls() else { return Err(not_secured().into()) };
         let secret = listener::generate_token().ok_or_else(|| {
             ApiError::internal("cannot generate a token: the random number generator failed")
         })?;
-        let grant = TokenGrant { hash: listener::sha256(&secret), ..requested_grant(request)? };
-        let name = &request.name;
-        let mutation = Request::Mutate(Mutation::SetTokenGrant {
-            name: (**name).into(),
-            pass: Some(Box::new(grant.clone())),
-        });
-        self.ask::<Applied>(mutation).await.map_err(name_conflict)?;
+        let grant = grant(listener::sha256(&secret))?;
+        let mutation =
+            Mutation::SetTokenGrant { name: name.into(), pass: Some(Box::new(grant.clone())) };
+        self.ask::<Applied>(Request::Mutate(mutation)).await.map_err(|no| match no {
+            NotServed::Refused(error) if error.is(Reason::IdConflict) => conflict().into(),
+            other => other,
+        })?;
         let nodes = self.cluster().await?.nodes.into_iter().map(|node| node.grpc);
         Ok(v1::CreateTokenResponse {
             token: Some(view(name, &grant)),
@@ -53,15 +106,15 @@ impl Api {
         })
     }
 
-    /// Lists all access tokens, sorted by name.
-    pub(in crate::service) async fn tokens(
-        &self,
-        _: v1::ListTokensRequest,
-    ) -> Result<v1::ListTokensResponse, ApiError> {
+    async fn grant(&self, name: &str) -> Result<TokenGrant, ApiError> {
         self.read_barrier().await?;
-        let grants = self.status.authenticator().grants();
-        let tokens = grants.iter().map(|(name, grant)| view(name, grant)).collect();
-        Ok(v1::ListTokensResponse { tokens })
+        self.status.authenticator().grants().remove(name).ok_or_else(|| {
+            ApiError::new(
+                Code::NotFound,
+                Reason::NotFound,
+                format!("access token {name:?} not found"),
+            )
+        })
     }
 
     pub(in crate::service) async fn revoke_token(
@@ -69,15 +122,10 @@ impl Api {
         request: &v1::RevokeTokenRequest,
     ) -> Result<v1::AccessToken, NotServed> {
         let name = request.name.as_str();
-        self.read_barrier().await?;
-        let grants = self.status.authenticator().grants();
-        let Some(grant) = grants.get(name) else {
-            let detail = format!("access token {name:?} not found");
-            return Err(ApiError::new(Code::NotFound, Reason::NotFound, detail).into());
-        };
+        let grant = self.grant(name).await?;
         let mutation = Mutation::SetTokenGrant { name: name.into(), pass: None };
         self.ask::<Applied>(Request::Mutate(mutation)).await?;
-        Ok(view(name, grant))
+        Ok(view(name, &grant))
     }
 }
 
@@ -127,11 +175,7 @@ fn requested_grant(request: &v1::CreateTokenRequest) -> Result<TokenGrant, ApiEr
             hint,
         ));
     }
-    let expires_at = request.expires_at.map(Timestamp::from_micros);
-    if expires_at.is_some_and(|expires_at| expires_at <= when::now()) {
-        let hint = "use a future time, or omit it for a token that never expires";
-        return Err(ApiError::invalid("expires_at", "is in the past", hint));
-    }
+    let expires_at = check_expiry(request.expires_at)?;
     let words = |words: &[String]| words.iter().map(|word| word.as_str().into()).collect();
     Ok(TokenGrant {
         hash: [0; 32],
@@ -141,6 +185,7 @@ fn requested_grant(request: &v1::CreateTokenRequest) -> Result<TokenGrant, ApiEr
         namespaced: request.queues.iter().any(|queue| queue.contains('/')),
         created_at: when::now(),
         expires_at,
+        former: Vec::new(),
     })
 }
 
@@ -191,7 +236,7 @@ fn role(asked: v1::AccessRole) -> Result<Role, ApiError> {
     })
 }
 
-fn view(name: &str, grant: &TokenGrant) -> v1::AccessToken {
+pub(super) fn view(name: &str, grant: &TokenGrant) -> v1::AccessToken {
     let role = match grant.role {
         Role::Read => v1::AccessRole::Read,
         Role::Submit => v1::AccessRole::Submit,
@@ -208,18 +253,24 @@ fn view(name: &str, grant: &TokenGrant) -> v1::AccessToken {
         queues: words(&grant.queues),
         created_at: grant.created_at.as_micros(),
         expires_at: grant.expires_at.map(Timestamp::as_micros),
+        overlap_ends_at: grant
+            .former
+            .iter()
+            .map(|it| it.until)
+            .max()
+            .filter(|end| *end > when::now())
+            .map(Timestamp::as_micros),
+        ..v1::AccessToken::default()
     }
 }
 
-/// Rewords an id conflict, whose message assumes that the id is a task's.
-fn name_conflict(no: NotServed) -> NotServed {
-    match no {
-        NotServed::Refused(ApiError(error)) if error.reason == Reason::IdConflict.word() => {
-            let hint = "revoke the existing token first, or choose another name";
-            ApiError::invalid("name", "an access token with this name already exists", hint).into()
-        }
-        other => other,
+fn check_expiry(at: Option<i64>) -> Result<Option<Timestamp>, ApiError> {
+    let expires_at = at.map(Timestamp::from_micros);
+    if expires_at.is_some_and(|expires_at| expires_at <= when::now()) {
+        let hint = "use a future time, or omit it for a token that never expires";
+        return Err(ApiError::invalid("expires_at", "is in the past", hint));
     }
+    Ok(expires_at)
 }
 
 fn not_secured() -> ApiError {

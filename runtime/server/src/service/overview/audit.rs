@@ -62,12 +62,24 @@ impl Api {
 }
 
 fn view(row: AuditRow) -> v1::AuditEntry {
-    let AuditRow { at, change: _, actor, action, target, detail, before, after } = row;
+    let AuditRow { at, change: _, actor, action, target, detail, before, after, bulk } = row;
     let detail = match before.as_deref() {
         Some(deleted) if *action == *AuditAction::Delete.name() => describe_deleted(deleted),
         Some(_) | None => dtask_core::stored_text::display_audit(&action, &detail).into_owned(),
     };
+    let (bulk_filter, bulk_count) =
+        bulk.map(|(filter, count)| (String::from(filter), count)).unzip();
+    let bulk_filter = bulk_filter.unwrap_or_default();
+    let detail = match bulk_count
+        .map(|count| format!("{count} task{}", if count == 1 { "" } else { "s" }))
+    {
+        Some(tasks) if target.is_empty() => format!("{tasks}: {bulk_filter}"),
+        Some(tasks) => format!("in a bulk action on {tasks}: {bulk_filter}"),
+        None => detail,
+    };
     v1::AuditEntry {
+        bulk_count,
+        bulk_filter,
         at: at.as_micros(),
         actor: actor.into(),
         detail,

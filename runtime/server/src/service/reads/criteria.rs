@@ -62,6 +62,11 @@ impl Criteria {
             let detail = format!("{:?} is not the id of an error group", criteria.error_group);
             return Err(ApiError::invalid("error_group", detail, hint));
         }
+        if criteria.finished_after.zip(criteria.finished_before).is_some_and(|(from, to)| from > to)
+        {
+            let (detail, hint) = ("is later than `finished_before`", "swap the two times");
+            return Err(ApiError::invalid("finished_after", detail, hint));
+        }
         // The status index leaves out succeeded tasks, so this search does not depend on their number.
         let has_own_order = request.recurring || request.failing || !request.prefix.is_empty();
         if criteria.needs_failure() && request.status.is_empty() && !has_own_order {

@@ -88,21 +88,20 @@ impl Api {
         Ok(live)
     }
 
-    /// The time before which the task's runs may have been deleted, if there is one.
+    /// The time before which the task's runs or audit entries may have been deleted, if any.
     async fn retained_since(
         &self,
         task: &TaskView,
         now: Timestamp,
     ) -> Result<Option<Timestamp>, ApiError> {
-        let before =
-            |ms| now.plus_micros(i64::try_from(ms).unwrap_or(i64::MAX).saturating_mul(-1_000));
-        if let Some(retain_ms) = task.profile.conditions().retain_ms {
-            return Ok((retain_ms != KEEP_FOREVER).then(|| before(retain_ms)));
-        }
         let row: SettingsRow = self.ask_local(Request::Settings { stale: true }).await?;
-        Ok(row.retention().and_then(|default| {
-            Some(before(default.retain_ms)).filter(|limit| *limit > default.since)
-        }))
+        let runs = match task.profile.conditions().retain_ms {
+            Some(retain_ms) => (retain_ms != KEEP_FOREVER).then(|| now.minus_ms(retain_ms)),
+            None => row.retention().and_then(|default| {
+                Some(now.minus_ms(default.retain_ms)).filter(|limit| *limit > default.since)
+            }),
+        };
+        Ok(runs.max(row.audit_retention_ms().map(|ms| now.minus_ms(ms))))
     }
 }
 

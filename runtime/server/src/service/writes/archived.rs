@@ -3,7 +3,7 @@
 //! Each task goes through the same steps as in [`Api::mutate`] (P8.5), but the tasks take each step
 //! together. A task that needs anything more is left to the single operation.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dtask_client::api::Reason;
 use dtask_core::api::{ArchivedTask, Mutation, Request};
@@ -40,6 +40,16 @@ impl Api {
         request: &v1::ActOnTasksRequest,
         tasks: &[v1::Task],
     ) -> Vec<Batched> {
+        if request.act() == Act::Erase {
+            // The erasing of a workflow includes its steps.
+            let ids = BTreeSet::from_iter(tasks.iter().map(|task| &*task.id));
+            let is_covered =
+                |task: &v1::Task| steps::parse_id(&task.id).is_some_and(|it| ids.contains(it.0));
+            return tasks
+                .iter()
+                .map(|it| if is_covered(it) { Batched::Done } else { Batched::Skipped })
+                .collect();
+        }
         let send = async |task: &v1::Task, past| {
             let Some(mutation) = mutation(request, task, past) else { return Batched::Skipped };
             match self.ask(Request::Mutate(mutation)).await {
@@ -112,7 +122,7 @@ fn mutation(
             past,
             stored_run: None,
         }),
-        Act::Unspecified | Act::Retry | Act::Cancel | Act::Pause | Act::Resume => None,
+        Act::Unspecified | Act::Erase | Act::Retry | Act::Cancel | Act::Pause | Act::Resume => None,
     }
 }
 

@@ -16,13 +16,13 @@ use tonic::Code;
 use super::archived::{self, Batched};
 use super::seen::{ONE_OFF, SeenRevisions};
 use super::selection::{
-    Selection, count_schedule, is_kept_hook, is_one_off, merge_schedules, missing_action, which,
+    Selection, count_schedule, is_kept_hook, is_one_off, merge_schedules, missing_action,
 };
 use crate::convert::spec::task_filter;
 use crate::convert::views::{self, is_schedule};
-use crate::service::idempotency::{ID_MAX, IdempotencyKey};
+use crate::service::idempotency::ID_MAX;
 use crate::service::reads::one::CATCH_UP_MAX;
-use crate::service::{Api, fresh_id, op};
+use crate::service::{Api, op};
 
 /// Single operations in flight. They share one sync of the log, and leave most of the leader's
 /// inbox to other clients.
@@ -57,21 +57,12 @@ struct SelectedPage {
 }
 
 impl Api {
-    /// Applies an action to the tasks that a filter or list of ids selects. A dry run counts them.
-    pub(in crate::service) async fn act_on_tasks(
+    /// Applies the action to the selected tasks, until the request has used its time or pages.
+    pub(super) async fn act_on_selection(
         &self,
         mut request: v1::ActOnTasksRequest,
+        mut which: Selection,
     ) -> Result<v1::ActOnTasksResponse, ApiError> {
-        self.qualify(&mut [&mut request.request_id]);
-        self.qualify(&mut Vec::from_iter(&mut request.ids));
-        let IdempotencyKey(key) =
-            IdempotencyKey::check(&request.request_id, REQUEST_ID_OF_BULK_MAX)?;
-        request.request_id = key.unwrap_or_else(|| {
-            let mut fresh = fresh_id();
-            self.qualify(&mut [&mut fresh]);
-            fresh
-        });
-        let mut which = which(&mut request)?;
         let mut cursor = std::mem::take(&mut request.page_token);
         let mut seen = SeenRevisions::decode(&request.seen)?;
         let (now, level) = self.sync_point().await?;
@@ -151,7 +142,7 @@ impl Api {
 
     /// The cluster's time once this node has applied everything committed so far, and whether the
     /// history database has caught up to that point.
-    async fn sync_point(&self) -> Result<(i64, bool), ApiError> {
+    pub(super) async fn sync_point(&self) -> Result<(i64, bool), ApiError> {
         let changes = self.read_barrier().await?;
         let at = self.cluster().await?.at;
         let level = match self.verified_history().await {
@@ -172,7 +163,7 @@ impl Api {
         response: &mut v1::ActOnTasksResponse,
     ) -> Result<(), ApiError> {
         let found = match which {
-            Selection::Ids(ids) => self.page_by_ids(ids, cursor, size).await?,
+            Selection::Ids(ids) => self.page_by_ids(request.act(), ids, cursor, size).await?,
             Selection::Matching { filter, level } => {
                 self.page_by_filter(filter, *level, cursor, size).await?
             }
@@ -206,6 +197,10 @@ impl Api {
             }
             if request.dry_run {
                 seen.add(&task);
+                if let Some(error) = needs_finishing(request.act(), &task) {
+                    refuse(response, v1::RefusedTask { id: task.id, error: Some(error.0) });
+                    continue;
+                }
                 count_schedule(&task, response);
             }
             response.count += 1;
@@ -259,6 +254,7 @@ impl Api {
 
     async fn page_by_ids(
         &self,
+        act: Act,
         ids: &[String],
         cursor: &str,
         size: u32,
@@ -285,6 +281,9 @@ impl Api {
                 }
                 Err(api_error) => return Err(api_error),
             }
+        }
+        if act == Act::Erase {
+            found.tasks.extend(self.take_deleted(&mut found.missing).await?);
         }
         if next < ids.len() {
             found.next = next.to_string();
@@ -356,6 +355,7 @@ impl Api {
                 let cancel = request.cancel;
                 self.call::<op::DeleteTask>(v1::DeleteTaskRequest { id, cancel }).await
             }
+            Act::Erase => return Box::pin(self.erase_task(task)).await,
             Act::Pause => {
                 let note = request.note.clone();
                 self.call::<op::PauseTask>(v1::PauseTaskRequest { id, note }).await
@@ -393,7 +393,7 @@ fn invalid_page_token() -> ApiError {
 fn changed_after((act, is_known): (Act, bool), task: &v1::Task, as_of: i64) -> bool {
     let by_itself = match act {
         Act::Cancel | Act::Pause | Act::Resume => is_known,
-        Act::Unspecified | Act::Retry | Act::Delete => false,
+        Act::Unspecified | Act::Retry | Act::Delete | Act::Erase => false,
     };
     task.created_at > as_of || !is_schedule(task) && !by_itself && task.updated_at > as_of
 }
@@ -407,8 +407,18 @@ fn is_no_op(act: Act, task: &v1::Task) -> bool {
         }
         // A workflow step is retried with its workflow.
         Act::Retry => steps::parse_id(&task.id).is_some(),
-        Act::Unspecified | Act::Cancel | Act::Delete => false,
+        Act::Unspecified | Act::Cancel | Act::Delete | Act::Erase => false,
     }
+}
+
+/// The refusal that a dry run foresees for a task that has not finished.
+fn needs_finishing(act: Act, task: &v1::Task) -> Option<ApiError> {
+    let needs = act == Act::Erase || act == Act::Retry && !is_schedule(task);
+    // A deleted task has no status.
+    let is_unfinished = task.finished_at.is_none() && task.status() != TaskStatus::Unspecified;
+    let refusal =
+        || ApiError::new(Code::FailedPrecondition, Reason::Running, "it has not finished");
+    (needs && is_unfinished).then(refusal)
 }
 
 /// Whether the error means that a task to be deleted is already gone.

@@ -3,8 +3,10 @@
 mod archived;
 mod backfill;
 pub(super) mod bulk;
+mod bulk_start;
 mod delayed;
 pub(super) mod edit;
+mod erase;
 mod late_cancel;
 pub(super) mod order;
 mod resend;

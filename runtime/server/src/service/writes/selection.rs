@@ -136,7 +136,7 @@ pub(super) fn which(request: &mut v1::ActOnTasksRequest) -> Result<Selection, Ap
                 vec![TaskStatus::Pending.into(), TaskStatus::Running.into()]
             }
             Act::Retry if !schedules => vec![TaskStatus::Failed.into()],
-            Act::Retry | Act::Delete => Vec::new(),
+            Act::Retry | Act::Delete | Act::Erase => Vec::new(),
         };
     }
     // Schedules cannot be sorted by creation time.
@@ -167,6 +167,6 @@ pub(super) fn missing_action() -> ApiError {
     ApiError::invalid(
         "act",
         "the action is missing or unknown",
-        "use cancel, retry, delete, pause or resume",
+        "use cancel, retry, delete, erase, pause or resume",
     )
 }

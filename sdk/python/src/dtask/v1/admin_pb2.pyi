@@ -26,20 +26,40 @@ ACCESS_ROLE_WORKER: AccessRole
 ACCESS_ROLE_METRICS: AccessRole
 
 class AccessToken(_message.Message):
-    __slots__ = ("name", "role", "types", "queues", "created_at", "expires_at")
+    __slots__ = ("name", "role", "types", "queues", "created_at", "expires_at", "used_at", "overlap_ends_at", "overlap_used_at", "trusted_all_at", "trusted_some_at")
     NAME_FIELD_NUMBER: _ClassVar[int]
     ROLE_FIELD_NUMBER: _ClassVar[int]
     TYPES_FIELD_NUMBER: _ClassVar[int]
     QUEUES_FIELD_NUMBER: _ClassVar[int]
     CREATED_AT_FIELD_NUMBER: _ClassVar[int]
     EXPIRES_AT_FIELD_NUMBER: _ClassVar[int]
+    USED_AT_FIELD_NUMBER: _ClassVar[int]
+    OVERLAP_ENDS_AT_FIELD_NUMBER: _ClassVar[int]
+    OVERLAP_USED_AT_FIELD_NUMBER: _ClassVar[int]
+    TRUSTED_ALL_AT_FIELD_NUMBER: _ClassVar[int]
+    TRUSTED_SOME_AT_FIELD_NUMBER: _ClassVar[int]
     name: str
     role: AccessRole
     types: _containers.RepeatedScalarFieldContainer[str]
     queues: _containers.RepeatedScalarFieldContainer[str]
     created_at: int
     expires_at: int
-    def __init__(self, name: _Optional[str] = ..., role: _Optional[_Union[AccessRole, str]] = ..., types: _Optional[_Iterable[str]] = ..., queues: _Optional[_Iterable[str]] = ..., created_at: _Optional[int] = ..., expires_at: _Optional[int] = ...) -> None: ...
+    used_at: int
+    overlap_ends_at: int
+    overlap_used_at: int
+    trusted_all_at: int
+    trusted_some_at: int
+    def __init__(self, name: _Optional[str] = ..., role: _Optional[_Union[AccessRole, str]] = ..., types: _Optional[_Iterable[str]] = ..., queues: _Optional[_Iterable[str]] = ..., created_at: _Optional[int] = ..., expires_at: _Optional[int] = ..., used_at: _Optional[int] = ..., overlap_ends_at: _Optional[int] = ..., overlap_used_at: _Optional[int] = ..., trusted_all_at: _Optional[int] = ..., trusted_some_at: _Optional[int] = ...) -> None: ...
+
+class RotateTokenRequest(_message.Message):
+    __slots__ = ("name", "overlap", "expires_at")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    OVERLAP_FIELD_NUMBER: _ClassVar[int]
+    EXPIRES_AT_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    overlap: int
+    expires_at: int
+    def __init__(self, name: _Optional[str] = ..., overlap: _Optional[int] = ..., expires_at: _Optional[int] = ...) -> None: ...
 
 class CreateTokenRequest(_message.Message):
     __slots__ = ("name", "role", "types", "queues", "expires_at")
@@ -72,10 +92,14 @@ class ListTokensRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class ListTokensResponse(_message.Message):
-    __slots__ = ("tokens",)
+    __slots__ = ("tokens", "unasked_nodes", "cluster_keys")
     TOKENS_FIELD_NUMBER: _ClassVar[int]
+    UNASKED_NODES_FIELD_NUMBER: _ClassVar[int]
+    CLUSTER_KEYS_FIELD_NUMBER: _ClassVar[int]
     tokens: _containers.RepeatedCompositeFieldContainer[AccessToken]
-    def __init__(self, tokens: _Optional[_Iterable[_Union[AccessToken, _Mapping]]] = ...) -> None: ...
+    unasked_nodes: _containers.RepeatedScalarFieldContainer[int]
+    cluster_keys: int
+    def __init__(self, tokens: _Optional[_Iterable[_Union[AccessToken, _Mapping]]] = ..., unasked_nodes: _Optional[_Iterable[int]] = ..., cluster_keys: _Optional[int] = ...) -> None: ...
 
 class RevokeTokenRequest(_message.Message):
     __slots__ = ("name",)

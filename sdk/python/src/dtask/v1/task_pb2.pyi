@@ -16,12 +16,14 @@ class Act(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     ACT_DELETE: _ClassVar[Act]
     ACT_PAUSE: _ClassVar[Act]
     ACT_RESUME: _ClassVar[Act]
+    ACT_ERASE: _ClassVar[Act]
 ACT_UNSPECIFIED: Act
 ACT_CANCEL: Act
 ACT_RETRY: Act
 ACT_DELETE: Act
 ACT_PAUSE: Act
 ACT_RESUME: Act
+ACT_ERASE: Act
 
 class SubmitTaskRequest(_message.Message):
     __slots__ = ("task", "request_id", "retry", "delay")
@@ -357,7 +359,7 @@ class ActOnTasksRequest(_message.Message):
     def __init__(self, act: _Optional[_Union[Act, str]] = ..., filter: _Optional[_Union[ListTasksRequest, _Mapping]] = ..., ids: _Optional[_Iterable[str]] = ..., all: _Optional[bool] = ..., dry_run: _Optional[bool] = ..., as_of: _Optional[int] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., request_id: _Optional[str] = ..., cancel: _Optional[bool] = ..., note: _Optional[str] = ..., missed: _Optional[_Union[_types_pb2.Missed, str]] = ..., seen: _Optional[str] = ..., retry: _Optional[bool] = ..., search: _Optional[_Union[ListTasksRequest, _Mapping]] = ..., rate: _Optional[int] = ...) -> None: ...
 
 class ActOnTasksResponse(_message.Message):
-    __slots__ = ("count", "capped", "first", "as_of", "done", "refused", "left", "faults", "next_page_token", "partial", "seen", "schedule_count", "schedules", "kept_schedules", "kept_steps")
+    __slots__ = ("count", "capped", "first", "as_of", "done", "refused", "left", "faults", "next_page_token", "partial", "seen", "schedule_count", "schedules", "kept_schedules", "kept_steps", "erasing")
     COUNT_FIELD_NUMBER: _ClassVar[int]
     CAPPED_FIELD_NUMBER: _ClassVar[int]
     FIRST_FIELD_NUMBER: _ClassVar[int]
@@ -373,6 +375,7 @@ class ActOnTasksResponse(_message.Message):
     SCHEDULES_FIELD_NUMBER: _ClassVar[int]
     KEPT_SCHEDULES_FIELD_NUMBER: _ClassVar[int]
     KEPT_STEPS_FIELD_NUMBER: _ClassVar[int]
+    ERASING_FIELD_NUMBER: _ClassVar[int]
     count: int
     capped: bool
     first: _containers.RepeatedScalarFieldContainer[str]
@@ -388,7 +391,8 @@ class ActOnTasksResponse(_message.Message):
     schedules: _containers.RepeatedScalarFieldContainer[str]
     kept_schedules: int
     kept_steps: int
-    def __init__(self, count: _Optional[int] = ..., capped: _Optional[bool] = ..., first: _Optional[_Iterable[str]] = ..., as_of: _Optional[int] = ..., done: _Optional[int] = ..., refused: _Optional[int] = ..., left: _Optional[int] = ..., faults: _Optional[_Iterable[_Union[RefusedTask, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., partial: _Optional[bool] = ..., seen: _Optional[str] = ..., schedule_count: _Optional[int] = ..., schedules: _Optional[_Iterable[str]] = ..., kept_schedules: _Optional[int] = ..., kept_steps: _Optional[int] = ...) -> None: ...
+    erasing: int
+    def __init__(self, count: _Optional[int] = ..., capped: _Optional[bool] = ..., first: _Optional[_Iterable[str]] = ..., as_of: _Optional[int] = ..., done: _Optional[int] = ..., refused: _Optional[int] = ..., left: _Optional[int] = ..., faults: _Optional[_Iterable[_Union[RefusedTask, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., partial: _Optional[bool] = ..., seen: _Optional[str] = ..., schedule_count: _Optional[int] = ..., schedules: _Optional[_Iterable[str]] = ..., kept_schedules: _Optional[int] = ..., kept_steps: _Optional[int] = ..., erasing: _Optional[int] = ...) -> None: ...
 
 class RefusedTask(_message.Message):
     __slots__ = ("id", "error")

@@ -1,0 +1,126 @@
+//! Tests of the notifications about the start and end of a queue's troubles.
+
+use core::ops::Range;
+
+use super::*;
+use crate::api::RecentFailures;
+
+const BUG: &str = "no tax rate for order 17";
+
+impl LeaderFixture {
+    fn watching() -> Self {
+        let mut rig = Self::at_level(LEVEL_3);
+        rig.set_defaults(&["trouble"]);
+        rig
+    }
+
+    /// Runs one-off tasks, which fail with `error` unless it is empty.
+    fn run_tasks(&mut self, count: usize, error: &str) {
+        for _ in 0..count {
+            let id = format!("t{}", self.state.attempts_opened() + 1);
+            self.apply(&Command::Create(create(&id, None)));
+            let token = self.open(self.state.find(&id).expect("it was just created"), 1);
+            let outcome = if error.is_empty() { Succeeded } else { Failed };
+            let Command::Close(close) = report(token, outcome) else { unreachable!() };
+            self.apply(&Command::Close(Close { error, retryable: false, ..close }));
+        }
+    }
+
+    /// Lets the leader watch, and returns the bodies of the notifications that it sends.
+    fn watch(&mut self, seconds: Range<u64>) -> Vec<String> {
+        let before = self.notifications();
+        for second in seconds.step_by(5) {
+            self.now = at(second);
+            self.leader.watch_troubles(self.now, &self.state, &self.failures);
+            self.turn();
+        }
+        self.turn_at(self.now.mono.as_micros() / 1_000_000 - at(0).mono.as_micros() / 1_000_000);
+        self.notifications().into_iter().filter(|it| !before.contains(it)).collect()
+    }
+}
+
+#[track_caller]
+fn assert_only(sent: &[String], parts: &[&str]) {
+    assert!(sent.len() == 1 && parts.iter().all(|part| sent[0].contains(part)), "{sent:#?}");
+}
+
+#[test]
+fn new_error_notifies_once_beside_an_old_one_and_across_leaders() {
+    let mut rig = LeaderFixture::watching();
+    rig.run_tasks(150, "card declined");
+    assert_eq!(rig.watch(5..35), [""; 0]);
+    assert_only(&rig.watch(35..100), &["trouble_began", r#""count":150,"#, "card declined"]);
+    rig.run_tasks(400, BUG);
+    let link = r#""link":"https://ui/errors?queue=default&type=exec""#;
+    let group = format!(r#""error":"{BUG}","error_group":"{:012x}""#, crate::api::error_group(BUG));
+    let facts = r#""trouble":"failing","queue":"default","type":"exec","count":400,"#;
+    assert_only(&rig.watch(100..200), &[facts, &group, link]);
+    rig.elect();
+    rig.run_tasks(100, BUG);
+    assert_eq!(rig.watch(200..300), [""; 0]);
+    for _ in 0..2 {
+        rig.run_tasks(9, "");
+        rig.run_tasks(1, "card declined");
+    }
+    assert_only(&rig.watch(300..400), &["trouble_ended", r#""count":500,"#, BUG]);
+}
+
+#[test]
+fn routine_error_stays_quiet_during_an_outage() {
+    let mut rig = LeaderFixture::watching();
+    for _ in 0..6 {
+        rig.run_tasks(100, "");
+        rig.run_tasks(1, "card declined");
+    }
+    assert_eq!(rig.watch(5..100), [""; 0]);
+    rig.run_tasks(12, BUG);
+    rig.run_tasks(1, "card declined");
+    assert_only(&rig.watch(100..200), &["trouble_began", BUG]);
+}
+
+#[test]
+fn errors_that_form_no_group_notify_together() {
+    let mut rig = LeaderFixture::watching();
+    for letter in 'a'..='z' {
+        rig.run_tasks(1, &format!("unknown user {letter}"));
+    }
+    assert_only(&rig.watch(5..100), &["various errors", r#""error_group":null"#]);
+}
+
+#[test]
+fn restarted_leader_does_not_mistake_its_ignorance_for_the_end() {
+    let mut rig = LeaderFixture::watching();
+    rig.run_tasks(20, BUG);
+    assert_only(&rig.watch(5..100), &["trouble_began"]);
+    rig.failures = RecentFailures::default();
+    rig.elect();
+    assert_eq!(rig.watch(100..1_000), [""; 0]);
+    rig.run_tasks(10, "");
+    assert_only(&rig.watch(1_000..1_100), &["trouble_ended", r#""count":20,"#]);
+}
+
+#[test]
+fn pause_does_not_end_the_lack_of_a_worker() {
+    let mut rig = LeaderFixture::watching();
+    rig.apply(&Command::Create(create("a", None)));
+    assert_only(&rig.watch(5..100), &[r#""trouble":"no_worker""#, "https://ui/queues/default"]);
+    rig.apply(&Command::SetQueuePause { queue: "default", pause: Some("") });
+    assert_eq!(rig.watch(100..200), [""; 0]);
+    rig.apply(&Command::SetQueuePause { queue: "default", pause: None });
+    rig.apply(&Command::Cancel { target: rig.state.find("a").expect("it waits"), key: None });
+    assert_only(&rig.watch(200..300), &["trouble_ended"]);
+}
+
+#[test]
+fn notification_of_a_run_names_its_task_from_level_3() {
+    let mut rig = LeaderFixture::at_level(LEVEL_3);
+    rig.set_defaults(&["failure"]);
+    rig.apply(&Command::Create(Create { name: "@all invoice", ..create("t", None) }));
+    let token = rig.open(rig.state.find("t").expect("it was just created"), 1);
+    rig.close(token, Failed);
+    let text = "\\nname: `@\u{200b}all invoice`\\ntype: exec\\nqueue: default\\n";
+    assert_only(
+        &rig.notifications(),
+        &[r#""name":"@all invoice","type":"exec","queue":"default""#, text],
+    );
+}

@@ -1,0 +1,138 @@
+//! The SQL of the audit log, shared by both databases.
+//!
+//! A bulk action has one row in `dtask_bulk_actions`. Its one-off tasks are in `dtask_bulk_tasks`,
+//! so that they do not bury the other entries. All other entries are in `dtask_audit`.
+
+use std::collections::BTreeMap;
+
+use dtask_core::state::outbox::AuditRow;
+use dtask_core::time::Timestamp;
+
+use super::keywords::actor;
+use super::sql::{Sql, SqlValue, signed};
+use super::sweep::{self, SLICE, SweepBackend};
+use super::tables::{AUDIT, BULK_TASKS};
+use crate::read::AuditQuery;
+
+/// The expired entries of `dtask_audit` that stay. A restore needs those of access tokens and of
+/// earlier restores, and `dtask why` needs a pause until the entry that ends it has expired.
+fn kept(before: &str) -> String {
+    format!(
+        "(act IN ('create_token', 'rotate_token', 'revoke_token', 'restore') \
+         OR act IN ('pause', 'pause_queue', 'pause_cluster') AND NOT EXISTS (\
+         SELECT 1 FROM dtask_audit later WHERE later.target = dtask_audit.target \
+         AND later.act = replace(dtask_audit.act, 'pause', 'resume') \
+         AND (later.at, later.change) > (dtask_audit.at, dtask_audit.change) AND later.at < {before}))"
+    )
+}
+
+/// Divides entries into the rows of `dtask_audit` and those of `dtask_bulk_tasks`.
+pub(super) fn by_table(rows: &[AuditRow]) -> (Vec<&AuditRow>, Vec<&AuditRow>) {
+    rows.iter().partition(|row| row.entry.bulk.as_ref().is_none_or(|part| part.is_schedule))
+}
+
+/// The statements that add entries to the records of their bulk actions. The cursor ensures that
+/// each entry is counted once.
+pub(super) fn count_bulk_actions(rows: &[AuditRow]) -> Vec<Sql> {
+    let mut actions = BTreeMap::new();
+    for row in rows {
+        if let Some(part) = &row.entry.bulk {
+            let key = (part.action.id, row.entry.action.name());
+            actions.entry(key).or_insert((row, &part.action.filter, 0)).2 += 1;
+        }
+    }
+    let statements = actions.into_iter().map(|((id, act), (first, filter, count))| {
+        let mut sql = Sql::new(format!(
+            "INSERT INTO dtask_bulk_actions (id, act, change, count, at, actor, selection) \
+             VALUES ({}, '{act}', {}, {count}, ",
+            signed(id),
+            signed(first.number)
+        ));
+        // The first change may also be in `dtask_audit`, and a page token needs unique positions.
+        sql.bind(SqlValue::Time(first.entry.at.plus_micros(-1)));
+        sql.push(", ").text(actor(&first.entry)).push(", ").text(filter.clone());
+        sql.push(") ON CONFLICT (id, act) DO UPDATE SET count = dtask_bulk_actions.count + excluded.count");
+        sql
+    });
+    statements.collect()
+}
+
+/// A page of `dtask_audit`. `is_migrated` says whether it has the columns `before` and `after`.
+pub(super) fn page(query: &AuditQuery, is_migrated: bool) -> Sql {
+    page_of(&format!("{} FROM dtask_audit", AUDIT.readable(is_migrated)), query)
+}
+
+/// A page of the bulk actions or, for a target, of its parts in them.
+pub(super) fn bulk_page(query: &AuditQuery) -> Sql {
+    let entries = match query.target {
+        None => {
+            "at, change, actor, act, '' AS target, '' AS detail, selection, count \
+                 FROM dtask_bulk_actions"
+        }
+        Some(_) => {
+            "t.at, t.change, t.actor, t.act, t.target, t.detail, b.selection, b.count \
+                    FROM dtask_bulk_tasks t \
+                    LEFT JOIN dtask_bulk_actions b ON b.id = t.bulk_id AND b.act = t.act"
+        }
+    };
+    page_of(&format!("* FROM (SELECT {entries}) AS entries"), query)
+}
+
+fn page_of(selection: &str, query: &AuditQuery) -> Sql {
+    let mut sql = Sql::new(format!("SELECT {selection}"));
+    sql.push(" WHERE at >= ").bind(SqlValue::Time(query.from.unwrap_or_default()));
+    if let Some(to) = query.to {
+        sql.push(" AND at < ").bind(SqlValue::Time(to));
+    }
+    for (column, value) in
+        [("actor", &query.actor), ("target", &query.target), ("act", &query.action)]
+    {
+        if let Some(value) = value {
+            sql.push(format_args!(" AND {column} = ")).text(value.clone());
+        }
+    }
+    if let Some((at, change)) = query.after {
+        sql.push(" AND (at, change) < (").bind(SqlValue::Time(at));
+        sql.push(", ").bind(SqlValue::Number(signed(change))).push(")");
+    }
+    sql.push(format_args!(" ORDER BY at DESC, change DESC LIMIT {}", query.limit));
+    sql
+}
+
+/// Each table's name, and the condition on its rows that have expired at the time `before`.
+fn expired(before: &str) -> [(&'static str, String); 3] {
+    let old = format!("at < {before}");
+    [
+        (AUDIT.name, format!("{old} AND NOT {}", kept(before))),
+        ("dtask_bulk_actions", old.clone()),
+        (BULK_TASKS.name, old),
+    ]
+}
+
+/// Counts the expired entries that the audit log lists.
+pub(super) fn count_expired<D: SweepBackend>(before: Timestamp) -> Sql {
+    let [own, bulk, _] = expired(&D::time_literal(before))
+        .map(|(table, old)| format!("(SELECT count(*) FROM {table} WHERE {old})"));
+    Sql::new(format!("SELECT {own} + {bulk} AS count"))
+}
+
+/// Deletes a slice of the audit and wait entries from before a time. Returns whether more are due.
+pub(super) async fn sweep<D: SweepBackend>(
+    database: &mut D,
+    before: Timestamp,
+) -> Result<bool, String> {
+    if sweep::waits(database, before).await? {
+        return Ok(true);
+    }
+    for (table, old) in expired(&D::time_literal(before)) {
+        // The oldest go first, so that no pause outlives the entry that ends it.
+        let sql = format!(
+            "DELETE FROM {table} WHERE (at, change) IN \
+             (SELECT at, change FROM {table} WHERE {old} ORDER BY at, change LIMIT {SLICE})"
+        );
+        if database.delete(sql).await? >= SLICE {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}

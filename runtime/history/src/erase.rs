@@ -1,0 +1,119 @@
+//! Erases the data of deleted tasks (P17.17).
+//!
+//! The transaction that stores the audit entry also adds a row to `dtask_erasures`. The work follows
+//! in slices, because a schedule can have millions of attempts. The task's row stays, without its
+//! payload, so that a restore still knows that the task is gone.
+
+use dtask_core::state::AuditAction;
+use dtask_core::state::outbox::AuditRow;
+
+use super::sql::{Sql, SqlValue, signed};
+use super::sweep::{SLICE, SweepBackend};
+
+/// Replaces `last_run_reason`, which can hold an error, and marks the row as erased.
+const MARK: &str = "'[erased]'";
+/// The tasks of one slice.
+const TASKS_MAX: usize = 500;
+/// The rows of one statement, which stay far below both databases' limits on parameters.
+const INSERTED_AT_ONCE: usize = 100;
+
+/// True for a row of `tasks`, under this name, that has not been erased.
+pub(super) fn has_data(task: &str) -> String {
+    format!("(NOT {task}.deleted OR coalesce({task}.last_run_reason, '') <> {MARK})")
+}
+
+/// The statements that record the erasures among these entries.
+pub(super) fn requests(rows: &[AuditRow]) -> Vec<Sql> {
+    let erasures = rows.iter().filter(|row| row.entry.action == AuditAction::Erase);
+    let erasures =
+        Vec::from_iter(erasures.filter_map(|row| Some((row, row.entry.detail.parse().ok()?))));
+    let statements = erasures.chunks(INSERTED_AT_ONCE).map(|chunk| {
+        let mut sql =
+            Sql::new("INSERT INTO dtask_erasures (incarnation, change, task_id, at) VALUES ");
+        for (index, &(AuditRow { number, entry }, incarnation)) in chunk.iter().enumerate() {
+            let comma = if index == 0 { "" } else { ", " };
+            sql.push(format_args!("{comma}({}, {}, ", signed(incarnation), signed(*number)));
+            sql.text(entry.target.clone()).push(", ").bind(SqlValue::Time(entry.at)).push(")");
+        }
+        sql.push(" ON CONFLICT DO NOTHING");
+        sql
+    });
+    statements.collect()
+}
+
+/// The erasures that need not wait. A hook can still be unfinished, and a row that is ahead of the
+/// cursor `through` is written again.
+fn due(through: &str) -> String {
+    format!(
+        "FROM dtask_erasures p WHERE p.change <= {through} AND NOT EXISTS (SELECT 1 FROM tasks t \
+         WHERE t.id = p.task_id AND t.incarnation = p.incarnation \
+         AND (t.finished_at IS NULL OR t.change > {through}))"
+    )
+}
+
+/// Counts all erasures that are not done, and those of them that need not wait.
+pub(super) fn count() -> Sql {
+    let due = due("(SELECT through FROM dtask_cursor)");
+    Sql::new(format!(
+        "SELECT count(*) AS pending, (SELECT count(*) {due}) AS due FROM dtask_erasures"
+    ))
+}
+
+/// Does one slice of the erasures, and returns whether more may be due.
+pub(super) async fn slice<D: SweepBackend>(database: &mut D) -> Result<bool, String> {
+    let through =
+        "SELECT (SELECT through FROM dtask_cursor WHERE EXISTS (SELECT 1 FROM dtask_erasures))";
+    let Some(through) = database.number(through.into()).await? else { return Ok(false) };
+    let page = format!(
+        "(SELECT p.* {} ORDER BY p.task_id LIMIT {TASKS_MAX}) p",
+        due(&through.to_string())
+    );
+    let has_data = has_data("t");
+    // Steps, hooks and notifications have copies. Their ids start with the task's id and `~`, except
+    // for default notifications, whose names do.
+    let created = [
+        ("id", "p.task_id <> 'cluster'"),
+        ("name", "t.name <> t.id AND NOT t.deleted AND t.id LIKE 'cluster~%'"),
+    ];
+    let created = created.map(|(column, condition)| {
+        format!(
+            "INSERT INTO dtask_erasures (task_id, incarnation, at, change) \
+             SELECT t.id, t.incarnation, p.at, p.change FROM {page} CROSS JOIN tasks t \
+             WHERE t.{column} > p.task_id || '~' AND t.{column} < p.task_id || '~~' AND {condition} \
+             AND t.created_at <= p.at AND {has_data} AND NOT EXISTS (SELECT 1 FROM dtask_erasures o \
+             WHERE o.task_id = t.id AND o.incarnation = t.incarnation) \
+             LIMIT {SLICE} ON CONFLICT DO NOTHING"
+        )
+    });
+    let own = "r.task_id = p.task_id AND r.incarnation <= p.incarnation";
+    let rows = [
+        ("execution_logs", "id", "r.id"),
+        ("runs", "(task_id, incarnation, run)", "r.task_id, r.incarnation, r.run"),
+    ];
+    let rows = rows.map(|(table, key, columns)| {
+        format!(
+            "DELETE FROM {table} WHERE {key} IN \
+             (SELECT {columns} FROM {page} CROSS JOIN {table} r WHERE {own} LIMIT {SLICE})"
+        )
+    });
+    for sql in created.into_iter().chain(rows) {
+        if database.delete(sql).await? >= SLICE {
+            return Ok(true);
+        }
+    }
+    let task = format!("t.id = p.task_id AND t.incarnation <= p.incarnation AND {has_data}");
+    let blank = format!(
+        "UPDATE tasks SET deleted = true, payload = {}, last_run_reason = {MARK} \
+         WHERE id IN (SELECT t.id FROM {page} CROSS JOIN tasks t WHERE {task})",
+        D::NO_BYTES
+    );
+    database.delete(blank).await?;
+    // A deposed leader may work on another page at the same time, so check that nothing is left.
+    let done = format!(
+        "DELETE FROM dtask_erasures WHERE (task_id, incarnation) IN (SELECT task_id, incarnation \
+         FROM {page} WHERE NOT EXISTS (SELECT 1 FROM tasks t WHERE {task}) \
+         AND NOT EXISTS (SELECT 1 FROM execution_logs r WHERE {own}) \
+         AND NOT EXISTS (SELECT 1 FROM runs r WHERE {own}))"
+    );
+    Ok(database.delete(done).await? > 0)
+}

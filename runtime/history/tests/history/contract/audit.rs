@@ -1,0 +1,69 @@
+//! Contract cases for bulk actions in the audit log, and for its retention.
+
+use dtask_core::grant::BulkAction;
+use dtask_core::state::AuditAction::{self, Cancel, Pause, PauseQueue, Resume, ResumeQueue};
+use dtask_core::state::BulkPart;
+use dtask_core::state::outbox::AuditRow;
+use dtask_history::Cleanup;
+use dtask_history::read::AuditQuery;
+
+use super::*;
+
+const FILTER: &str = "queue=\"it's\"";
+
+fn in_bulk(number: u64, action: AuditAction, target: &str) -> AuditRow {
+    let mut row = audit_row(number, number as i64, action, target);
+    let action = BulkAction { id: 7, filter: FILTER.into() };
+    row.entry.bulk = Some(Box::new(BulkPart { action, is_schedule: target == "nightly" }));
+    row
+}
+
+/// The action, target and number of tasks of each entry, read one page at a time.
+async fn listed(reader: &impl HistoryRead, target: Option<&str>) -> Vec<String> {
+    let mut query = AuditQuery { target: target.map(Box::from), limit: 1, ..Default::default() };
+    let mut all = Vec::new();
+    while let Some(row) = reader.audit(query.clone()).await.expect("read").pop() {
+        assert!(row.bulk.as_ref().is_none_or(|(filter, _)| **filter == *FILTER), "{row:?}");
+        query.after = Some((row.at, row.change));
+        all.push(format!("{} {} {}", row.action, row.target, row.bulk.map_or(0, |it| it.1)));
+    }
+    all
+}
+
+pub(crate) async fn bulk_action_is_one_record_that_each_task_shows<B: Backend>() {
+    let mut db = Database::<B>::fresh().await;
+    let first = vec![in_bulk(1, Pause, "nightly"), in_bulk(2, Pause, "a")];
+    let first = HistoryBatch { audit_entries: first, ..db.batch(0, 2) };
+    let second = vec![in_bulk(3, Pause, "b"), audit_row(4, 4, Resume, "a")];
+    let second = HistoryBatch { audit_entries: second, ..db.batch(2, 4) };
+    for batch in [&first, &first, &second] {
+        db.writer.store(batch).await.expect("stored");
+    }
+    let reader = db.reader();
+    assert_eq!(listed(&reader, None).await, ["resume a 0", "pause nightly 0", "pause  3"]);
+    assert_eq!(listed(&reader, Some("a")).await, ["resume a 0", "pause a 3"]);
+    let pauses = reader.audit_around("a", &[Pause, Resume], window(3, 3, 9)).await.expect("read");
+    assert_eq!(Vec::from_iter(pauses.iter().map(|row| row.number)), [2, 4]);
+}
+
+pub(crate) async fn audit_retention_spares_tokens_and_pauses_that_last<B: Backend>() {
+    let mut db = Database::<B>::fresh().await;
+    let entries = [
+        (PauseQueue, "over"),
+        (ResumeQueue, "over"),
+        (PauseQueue, "long"),
+        (AuditAction::RevokeToken, "ci"),
+        (Cancel, "a"),
+    ];
+    let rows =
+        (1..).zip(entries).map(|(n, (action, target))| audit_row(n, n as i64, action, target));
+    let rest = [in_bulk(6, Cancel, "b"), audit_row(7, 20, ResumeQueue, "long")];
+    let batch = HistoryBatch { audit_entries: rows.chain(rest).collect(), ..db.batch(0, 7) };
+    db.writer.store(&batch).await.expect("stored");
+    let reader = db.reader();
+    assert_eq!(reader.count_expired_audit(at(10)).await, Ok(4));
+    assert!(!db.writer.clean(Cleanup::Audit { before: at(10) }).await.expect("swept"));
+    let left = ["resume_queue long 0", "revoke_token ci 0", "pause_queue long 0"];
+    assert_eq!(listed(&reader, None).await, left);
+    assert_eq!(listed(&reader, Some("b")).await, [""; 0]);
+}

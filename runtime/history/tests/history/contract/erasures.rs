@@ -1,0 +1,58 @@
+//! The contract case for erasing a task's data.
+
+use dtask_core::state::AuditAction;
+use dtask_history::Cleanup;
+
+use super::*;
+
+pub(crate) async fn erasing_removes_every_copy_and_nothing_else<B: Backend>() {
+    let mut db = Database::<B>::fresh().await;
+    let mut batch = db.task_batch(1, 8);
+    let names = [
+        ("ann", "ann"),
+        ("ann~1~step", "ann~step"),
+        ("cluster~failure.1", "ann~failure"),
+        ("ann~on_finish.1", "ann~on_finish"),
+        // These are other tasks.
+        ("anna", "ann~x"),
+        ("anna~1~step", "anna~step"),
+        ("cluster~failure.5", "anna~failure"),
+        ("ann~9~step", "ann~step"),
+    ];
+    for ((task, attempt), (id, name)) in batch.tasks.iter_mut().zip(&mut batch.attempts).zip(names)
+    {
+        (task.view.id, task.view.name, attempt.task_id) = (id.into(), name.into(), id.into());
+        task.view.payload = "secret".into();
+    }
+    batch.tasks[0].deleted = true;
+    // The hook is still running, and the last step belongs to a later task with the same id.
+    let hook = TaskRow { number: 5_001, ..batch.tasks[3].clone() };
+    batch.tasks[3].view.finished_at = None;
+    batch.tasks[7].view.created_at = at(60);
+    // More attempts than one slice deletes.
+    let more =
+        (9..2_500).map(|n| AttemptRow { task_id: "ann".into(), incarnation: 1, ..attempt(n) });
+    batch.attempts.extend(more);
+    let mut request = audit_row(5_000, 30, AuditAction::Erase, "ann");
+    request.entry.detail = "1".into();
+    (batch.audit_entries, batch.through) = (vec![request], 5_000);
+    db.writer.store(&batch).await.expect("stored");
+    let reader = db.reader();
+    assert!(reader.deleted_task("ann").await.expect("read").is_some());
+
+    let counts = "SELECT (SELECT count(*) FROM tasks WHERE length(payload) > 0), \
+                  (SELECT count(*) FROM tasks WHERE deleted), (SELECT count(*) FROM execution_logs)";
+    while db.writer.clean(Cleanup::Erasures).await.expect("erased") {}
+    assert_eq!(db.backend.numbers(counts).await, [5, 3, 5]);
+    assert_eq!(reader.erasures().await, Ok((1, 0)));
+    assert_eq!(reader.deleted_task("ann").await, Ok(None));
+
+    let finished = HistoryBatch { tasks: vec![hook], ..db.batch(5_000, 5_001) };
+    db.writer.store(&finished).await.expect("stored");
+    while db.writer.clean(Cleanup::Erasures).await.expect("erased") {}
+    assert_eq!(db.backend.numbers(counts).await, [4, 4, 4]);
+    assert_eq!(reader.erasures().await, Ok((0, 0)));
+    for (id, _) in &names[4..] {
+        assert_eq!(reader.task(id).await.expect("read").expect("it is kept").payload, "secret");
+    }
+}

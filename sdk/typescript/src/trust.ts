@@ -1,0 +1,18 @@
+// Tells the nodes which CAs a client trusts, so that `dtask cluster doctor` can check a key rotation.
+import { X509Certificate } from 'node:crypto';
+
+/** A longer list would make the header too large. */
+const CERTIFICATES_MAX = 16;
+
+/** The header with the serial numbers of PEM certificates, in lowercase hexadecimal without leading zeros. */
+export function trustHeader(certificates: string): { 'dtask-trusts'?: string } {
+  const blocks = certificates.match(/-----BEGIN CERTIFICATE-----[^-]*-----END CERTIFICATE-----/g) ?? [];
+  if (!blocks.length || blocks.length > CERTIFICATES_MAX) return {};
+  try {
+    const serials = blocks.map((pem) => new X509Certificate(pem).serialNumber.toLowerCase().replace(/^0+/, ''));
+    return { 'dtask-trusts': serials.join(',') };
+  } catch {
+    // The connection reports an invalid certificate.
+    return {};
+  }
+}
