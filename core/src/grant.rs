@@ -167,6 +167,12 @@ impl TokenGrant {
         self.expires_at.is_none_or(|until| now < until)
     }
 
+    /// Tells the current secret from earlier ones in the audit log, without revealing it.
+    pub fn fingerprint(&self) -> Box<str> {
+        let [first, second, third, fourth, ..] = self.hash;
+        alloc::format!("secret {:08x}", u32::from_be_bytes([first, second, third, fourth])).into()
+    }
+
     /// Whether the secret with this hash is valid at `now`.
     pub fn accepts(&self, hash: [u8; 32], now: Timestamp) -> bool {
         self.is_valid(now)

@@ -36,5 +36,7 @@ CREATE TABLE dtask_erasures (
     -- The time and number of the change that requested it.
     at timestamptz NOT NULL,
     change bigint NOT NULL,
+    -- False for a step, hook or notification that is erased with its task.
+    awaits_delete boolean NOT NULL DEFAULT true,
     PRIMARY KEY (task_id, incarnation)
 );

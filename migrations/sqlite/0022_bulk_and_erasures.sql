@@ -36,5 +36,7 @@ CREATE TABLE dtask_erasures (
     -- The time and number of the change that requested it.
     at INTEGER NOT NULL,
     change INTEGER NOT NULL,
+    -- 0 for a step, hook or notification that is erased with its task.
+    awaits_delete INTEGER NOT NULL DEFAULT 1,
     PRIMARY KEY (task_id, incarnation)
 ) STRICT, WITHOUT ROWID;

@@ -169,7 +169,7 @@ impl RecentFailures {
     /// does not list is over. After a restart, it may have missed the failures.
     pub fn has_observed(&self, queue: &str, kind: &str, now: Timestamp) -> bool {
         let results = self.results.get(queue).and_then(|types| types.get(kind));
-        results.is_some_and(|it| it.succeeded(now) >= STREAK)
+        results.is_some_and(|it| it.succeeded(now) >= RATIO * STREAK)
             || self.causes_since.is_some_and(|since| now.since(since) >= BUCKET * BUCKETS as u32)
     }
 

@@ -55,7 +55,7 @@ pub enum Mutation {
         cancel: bool,
         past: Option<Box<ArchivedTask>>,
     },
-    /// Erases the data of the deleted task `serial` from history. Replies `Reply::Applied`.
+    /// Has history erase the task `serial` once it is deleted. Replies `Reply::Applied`.
     Erase {
         id: Box<str>,
         serial: Serial,

@@ -334,7 +334,11 @@ fn notification_text_is_escaped_from_level_2_and_the_reason_is_not() {
     let levels = [
         (LEVEL_1, "", r"<!channel> a & b\nsecond line"),
         (LEVEL_2, r#""log":"","link":null,"#, r"&lt;!channel&gt; a &amp; b\nsecond line"),
-        (LEVEL_3, r#""log":"","link":null,"#, "`&lt;!channel&gt; a &amp; b second line`"),
+        (
+            LEVEL_3,
+            r#""log":"","name":"t1","type":"exec","queue":"default","link":null,"#,
+            r"`&lt;!channel&gt; a &amp; b second line`\ntype: exec\nqueue: default",
+        ),
     ];
     for (level, added, text) in levels {
         let mut rig = LeaderFixture::at_level(level);

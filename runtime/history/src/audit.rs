@@ -14,14 +14,16 @@ use super::sweep::{self, SLICE, SweepBackend};
 use super::tables::{AUDIT, BULK_TASKS};
 use crate::read::AuditQuery;
 
-/// The expired entries of `dtask_audit` that stay. A restore needs those of access tokens and of
-/// earlier restores, and `dtask why` needs a pause until the entry that ends it has expired.
+/// The expired entries of `dtask_audit` that stay. A restore needs those that are not about a task,
+/// and `dtask why` needs a schedule's pause until the entry that ends it has expired.
 fn kept(before: &str) -> String {
     format!(
-        "(act IN ('create_token', 'rotate_token', 'revoke_token', 'restore') \
-         OR act IN ('pause', 'pause_queue', 'pause_cluster') AND NOT EXISTS (\
-         SELECT 1 FROM dtask_audit later WHERE later.target = dtask_audit.target \
-         AND later.act = replace(dtask_audit.act, 'pause', 'resume') \
+        "(act NOT IN ('submit', 'update', 'pause', 'resume', 'cancel', 'trigger', 'retry', \
+         'backfill', 'delete', 'erase') \
+         OR act = 'pause' AND EXISTS (SELECT 1 FROM tasks t WHERE t.id = dtask_audit.target \
+         AND NOT t.deleted AND (t.cron_expr IS NOT NULL OR t.every IS NOT NULL)) \
+         AND NOT EXISTS (SELECT 1 FROM dtask_audit later WHERE later.target = dtask_audit.target \
+         AND later.act = 'resume' \
          AND (later.at, later.change) > (dtask_audit.at, dtask_audit.change) AND later.at < {before}))"
     )
 }

@@ -70,6 +70,9 @@ pub(super) fn expired<D: PagedSweep>(
         // The retry of a failed workflow needs the results of the steps that succeeded.
         tasks += &format!(
             " AND (finished_at IS NULL OR finished_at < {before} OR status <> 'failed' \
+             AND NOT EXISTS (SELECT 1 FROM runs f WHERE f.task_id = tasks.id \
+             AND f.incarnation = tasks.incarnation AND f.status = 'failed' \
+             AND f.finished_at >= {before}) \
              AND (id NOT LIKE '%~%' OR NOT EXISTS (SELECT 1 FROM tasks creator \
              WHERE creator.id = {creator} AND creator.last_run_status = 'failed')))"
         );

@@ -4,6 +4,8 @@
 //! in slices, because a schedule can have millions of attempts. The task's row stays, without its
 //! payload, so that a restore still knows that the task is gone.
 
+use std::collections::BTreeMap;
+
 use dtask_core::state::AuditAction;
 use dtask_core::state::outbox::AuditRow;
 
@@ -25,29 +27,31 @@ pub(super) fn has_data(task: &str) -> String {
 /// The statements that record the erasures among these entries.
 pub(super) fn requests(rows: &[AuditRow]) -> Vec<Sql> {
     let erasures = rows.iter().filter(|row| row.entry.action == AuditAction::Erase);
+    // The latest request for a task counts, and a statement must not name a row twice.
     let erasures =
-        Vec::from_iter(erasures.filter_map(|row| Some((row, row.entry.detail.parse().ok()?))));
+        BTreeMap::from_iter(erasures.filter_map(|row| Some((row.entry.detail.parse().ok()?, row))));
+    let erasures = Vec::from_iter(erasures);
     let statements = erasures.chunks(INSERTED_AT_ONCE).map(|chunk| {
         let mut sql =
             Sql::new("INSERT INTO dtask_erasures (incarnation, change, task_id, at) VALUES ");
-        for (index, &(AuditRow { number, entry }, incarnation)) in chunk.iter().enumerate() {
+        for (index, &(incarnation, AuditRow { number, entry })) in chunk.iter().enumerate() {
             let comma = if index == 0 { "" } else { ", " };
             sql.push(format_args!("{comma}({}, {}, ", signed(incarnation), signed(*number)));
             sql.text(entry.target.clone()).push(", ").bind(SqlValue::Time(entry.at)).push(")");
         }
-        sql.push(" ON CONFLICT DO NOTHING");
+        sql.push(" ON CONFLICT (task_id, incarnation) DO UPDATE SET at = excluded.at, change = excluded.change");
         sql
     });
     statements.collect()
 }
 
-/// The erasures that need not wait. A hook can still be unfinished, and a row that is ahead of the
-/// cursor `through` is written again.
+/// The erasures that need not wait. A task is deleted after its request, a hook can still be
+/// unfinished, and a row that is ahead of the cursor `through` is written again.
 fn due(through: &str) -> String {
     format!(
         "FROM dtask_erasures p WHERE p.change <= {through} AND NOT EXISTS (SELECT 1 FROM tasks t \
          WHERE t.id = p.task_id AND t.incarnation = p.incarnation \
-         AND (t.finished_at IS NULL OR t.change > {through}))"
+         AND (t.finished_at IS NULL OR t.change > {through} OR p.awaits_delete AND NOT t.deleted))"
     )
 }
 
@@ -77,8 +81,8 @@ pub(super) async fn slice<D: SweepBackend>(database: &mut D) -> Result<bool, Str
     ];
     let created = created.map(|(column, condition)| {
         format!(
-            "INSERT INTO dtask_erasures (task_id, incarnation, at, change) \
-             SELECT t.id, t.incarnation, p.at, p.change FROM {page} CROSS JOIN tasks t \
+            "INSERT INTO dtask_erasures (task_id, incarnation, at, change, awaits_delete) \
+             SELECT t.id, t.incarnation, p.at, p.change, false FROM {page} CROSS JOIN tasks t \
              WHERE t.{column} > p.task_id || '~' AND t.{column} < p.task_id || '~~' AND {condition} \
              AND t.created_at <= p.at AND {has_data} AND NOT EXISTS (SELECT 1 FROM dtask_erasures o \
              WHERE o.task_id = t.id AND o.incarnation = t.incarnation) \

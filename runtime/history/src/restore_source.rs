@@ -324,11 +324,12 @@ impl SurvivingHistory {
         // token again is harmless, unless its name has been reused since.
         let mut named = BTreeSet::new();
         for act in old {
-            let verb = verb(act)
-                .filter(|it| matches!(it, AuditAction::CreateToken | AuditAction::RevokeToken));
-            if verb.is_some() && named.insert(&act.target) && verb == Some(AuditAction::RevokeToken)
+            use AuditAction::{CreateToken, RevokeToken, RotateToken};
+            if let Some(verb @ (CreateToken | RevokeToken | RotateToken)) = verb(act)
+                && named.insert(&act.target)
+                && verb != CreateToken
             {
-                recall.add_audit_entry(act.at, AuditAction::RevokeToken, &act.target, &act.detail);
+                recall.add_audit_entry(act.at, verb, &act.target, &act.detail);
             }
         }
         for act in news.into_iter().rev() {

@@ -16,6 +16,7 @@ impl LeaderFixture {
 
     /// Runs one-off tasks, which fail with `error` unless it is empty.
     fn run_tasks(&mut self, count: usize, error: &str) {
+        self.apply(&Command::RegisterInstance { instance: WORKER, name: "w1", lease_ms: 0 });
         for _ in 0..count {
             let id = format!("t{}", self.state.attempts_opened() + 1);
             self.apply(&Command::Create(create(&id, None)));
@@ -94,8 +95,10 @@ fn restarted_leader_does_not_mistake_its_ignorance_for_the_end() {
     assert_only(&rig.watch(5..100), &["trouble_began"]);
     rig.failures = RecentFailures::default();
     rig.elect();
+    rig.run_tasks(20, "");
+    rig.run_tasks(2, BUG);
     assert_eq!(rig.watch(100..1_000), [""; 0]);
-    rig.run_tasks(10, "");
+    rig.run_tasks(180, "");
     assert_only(&rig.watch(1_000..1_100), &["trouble_ended", r#""count":20,"#]);
 }
 

@@ -70,14 +70,13 @@ impl State {
         })
     }
 
-    /// An erase changes only history, through its audit entry. Upholds S117: the task has finished,
-    /// so history gets all its rows before that entry.
+    /// An erase changes only history, through its audit entry. Upholds S117.
     pub(super) fn check_erasable(&self, id: &str, serial: Serial) -> Result<Applied, Refusal> {
         Self::check_names(id, "")?;
         let task = self.slot_of(id.as_bytes()).and_then(|slot| self.records.require(slot));
         match task.filter(|task| task.serial <= serial.0) {
             _ if serial.0 >= self.meta.next_serial => Err(Refusal::Stale),
-            Some(task) if !task.is_done() || !task.has(flag::DELETED) => Err(Refusal::Running),
+            Some(task) if !task.is_done() => Err(Refusal::Running),
             Some(_) | None => Ok(Applied::Done),
         }
     }

@@ -170,7 +170,7 @@ pub enum Command<'a> {
     },
     /// Like [`Self::Fault`], for a trouble of a queue. Level 3.
     Trouble(Box<TroubleNotice>),
-    /// Makes history erase the data of a deleted task, and of earlier ones with its id. Level 3.
+    /// Makes history erase a task once it is deleted, and earlier ones with its id. Level 3.
     Erase {
         id: &'a str,
         serial: Serial,

@@ -9,10 +9,10 @@ use bytes::Bytes;
 use super::{AttemptRow, AuditRow, ChangeRef, HistoryBatch, HistoryGap, RunRow, TaskRow, WaitRow};
 use crate::id::{RecordRef, RunNumber, Slot, Token};
 use crate::limits;
-use crate::state::State;
 use crate::state::rows::journal::JournalEntry;
 use crate::state::rows::record::{Record, flag};
 use crate::state::view::{AttemptView, TaskView};
+use crate::state::{AuditAction, State};
 
 impl State {
     /// The rows for the changes after number `after`: at most `max`, or fewer if they are large.
@@ -49,6 +49,7 @@ impl State {
             batch.through = number;
         }
         self.add_tasks_ahead(&mut batch);
+        self.add_copies_ahead(&mut batch);
         Some(batch)
     }
 
@@ -143,6 +144,30 @@ impl State {
             if let Some(view) = self.stored_view(task) {
                 let deleted = record.has(flag::DELETED);
                 batch.tasks.push(TaskRow { number: record.change, deleted, view });
+            }
+        }
+    }
+
+    /// Adds the hooks and notifications of the tasks that the batch erases, if their latest change is
+    /// beyond the batch. History may not have seen them yet, and would miss their copies (P17.17).
+    fn add_copies_ahead(&self, batch: &mut HistoryBatch) {
+        let entries = batch.audit_entries.iter().map(|row| &row.entry);
+        let erased = entries.filter(|entry| entry.action == AuditAction::Erase);
+        let erased = BTreeSet::from_iter(erased.map(|entry| &*entry.target));
+        if erased.is_empty() {
+            return;
+        }
+        let is_copy = |name: &str| name.split_once('~').is_some_and(|it| erased.contains(it.0));
+        let present = BTreeSet::from_iter(batch.tasks.iter().map(|row| row.view.serial));
+        for number in batch.through + 1..=self.changes() {
+            if let Some(ChangeRef::Record { slot, serial }) = self.outbox.get(number)
+                && let Some(record) = self.records.get(slot).filter(|it| it.change == number)
+                && !record.has(flag::RUN)
+                && (is_copy(record.body.id()) || is_copy(record.body.name()))
+                && !present.contains(&serial)
+                && let Some(view) = self.stored_view(record.reference(slot))
+            {
+                batch.tasks.push(TaskRow { number, deleted: record.has(flag::DELETED), view });
             }
         }
     }

@@ -57,8 +57,8 @@ pub(crate) struct SettingsArgs {
     /// Let the default retention keep failed tasks and runs at least this long, or `forever`
     #[arg(long, value_name = "DURATION")]
     retain_failed: Option<String>,
-    /// Retention of the audit log and the wait records: at least 1h, or `forever`. It also applies
-    /// to existing entries
+    /// Retention of the audit log's records about tasks, including existing ones: at least 1h, or
+    /// `forever`. Below 90d, it also applies to the wait records
     #[arg(long, value_name = "DURATION")]
     retain_audit: Option<String>,
     /// Count the history that these settings would delete now, and change nothing

@@ -213,10 +213,13 @@ impl<W: HistoryWriter> HistoryThread<W> {
                         Ok(through) => {
                             pause = Duration::ZERO;
                             self.last_error = None;
-                            is_erasing |= batch
-                                .audit_entries
-                                .iter()
-                                .any(|row| row.entry.action == AuditAction::Erase);
+                            is_erasing |= batch.audit_entries.iter().any(|row| {
+                                row.entry.bulk.is_some()
+                                    && matches!(
+                                        row.entry.action,
+                                        AuditAction::Erase | AuditAction::Delete
+                                    )
+                            });
                             let epoch = batch.epoch;
                             self.send(Input::HistoryStored { epoch, through }).await;
                         }

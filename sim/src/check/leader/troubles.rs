@@ -200,7 +200,7 @@ impl<'a> Facts<'a> {
 }
 
 fn is_of_one_offs(trouble: &Trouble) -> bool {
-    trouble.kind == TroubleKind::Failing && trouble.summary.contains("one-off tasks")
+    trouble.kind == TroubleKind::Failing && trouble.summary.contains("one-off runs")
 }
 
 fn describes(trouble: &Trouble, cause: &Cause, affected: &[Affected<'_>]) -> bool {

@@ -369,7 +369,7 @@ impl Ledger {
                 ((AuditAction::Erase, serial.0.to_string()), (*id).into())
             }
             Command::SetGrant { name, grant: Some(grant) } if !grant.former.is_empty() => {
-                (plain(AuditAction::RotateToken), (*name).into())
+                ((AuditAction::RotateToken, grant.fingerprint().into()), (*name).into())
             }
             Command::SetGrant { name, grant: Some(grant) } => {
                 ((AuditAction::CreateToken, grant.role.name().into()), (*name).into())

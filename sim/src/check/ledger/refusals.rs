@@ -88,7 +88,7 @@ impl Ledger {
             }
             Command::Erase { id, serial } => {
                 let task = self.record(serial.0).filter(|task| *task.id == **id)?;
-                reasons.may(Refusal::Running, task.done.is_none() || !task.deleted);
+                reasons.may(Refusal::Running, task.done.is_none());
                 return Some(reasons);
             }
             Command::SetQueuePause { .. }

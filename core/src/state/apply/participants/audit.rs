@@ -217,7 +217,7 @@ impl State {
             Command::Limit { queue, .. } => (AuditAction::LimitQueue, (*queue).into(), nothing()),
             Command::SetGrant { name, grant } => match grant {
                 Some(grant) if !grant.former.is_empty() => {
-                    (AuditAction::RotateToken, (*name).into(), nothing())
+                    (AuditAction::RotateToken, (*name).into(), grant.fingerprint().into())
                 }
                 Some(grant) => (AuditAction::CreateToken, (*name).into(), grant.role.name().into()),
                 None => (AuditAction::RevokeToken, (*name).into(), nothing()),

@@ -282,7 +282,9 @@ impl Reconciler {
             }
             // The new secret is unknown, and the old one may have leaked.
             AuditAction::RotateToken => {
-                if self.state.set_grant(target, None, &mut Changes::default()).is_ok() {
+                if self.state.grants().get(target).is_some_and(|it| *it.fingerprint() != *detail)
+                    && self.state.set_grant(target, None, &mut Changes::default()).is_ok()
+                {
                     self.warn(format!(
                         "access token {target} was rotated after the backup and is now revoked; \
                          create it again"

@@ -1,7 +1,7 @@
 //! Contract cases for bulk actions in the audit log, and for its retention.
 
 use dtask_core::grant::BulkAction;
-use dtask_core::state::AuditAction::{self, Cancel, Pause, PauseQueue, Resume, ResumeQueue};
+use dtask_core::state::AuditAction::{self, Cancel, Pause, Resume};
 use dtask_core::state::BulkPart;
 use dtask_core::state::outbox::AuditRow;
 use dtask_history::Cleanup;
@@ -49,21 +49,22 @@ pub(crate) async fn bulk_action_is_one_record_that_each_task_shows<B: Backend>()
 pub(crate) async fn audit_retention_spares_tokens_and_pauses_that_last<B: Backend>() {
     let mut db = Database::<B>::fresh().await;
     let entries = [
-        (PauseQueue, "over"),
-        (ResumeQueue, "over"),
-        (PauseQueue, "long"),
-        (AuditAction::RevokeToken, "ci"),
-        (Cancel, "a"),
+        (Pause, "task-000001"),
+        (Resume, "task-000001"),
+        (Pause, "task-000002"),
+        (AuditAction::UpdateSettings, ""),
+        (Pause, "task-000003"),
     ];
     let rows =
         (1..).zip(entries).map(|(n, (action, target))| audit_row(n, n as i64, action, target));
-    let rest = [in_bulk(6, Cancel, "b"), audit_row(7, 20, ResumeQueue, "long")];
-    let batch = HistoryBatch { audit_entries: rows.chain(rest).collect(), ..db.batch(0, 7) };
+    let rest = [in_bulk(6, Cancel, "b"), audit_row(7, 20, Resume, "task-000002")];
+    let batch = HistoryBatch { audit_entries: rows.chain(rest).collect(), ..db.task_batch(1, 7) };
     db.writer.store(&batch).await.expect("stored");
+    db.backend.execute("UPDATE tasks SET every = 1000 WHERE id < 'task-000003'").await;
     let reader = db.reader();
     assert_eq!(reader.count_expired_audit(at(10)).await, Ok(4));
     assert!(!db.writer.clean(Cleanup::Audit { before: at(10) }).await.expect("swept"));
-    let left = ["resume_queue long 0", "revoke_token ci 0", "pause_queue long 0"];
+    let left = ["resume task-000002 0", "update_settings  0", "pause task-000002 0"];
     assert_eq!(listed(&reader, None).await, left);
     assert_eq!(listed(&reader, Some("b")).await, [""; 0]);
 }

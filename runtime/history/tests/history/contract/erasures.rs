@@ -24,9 +24,9 @@ pub(crate) async fn erasing_removes_every_copy_and_nothing_else<B: Backend>() {
         (task.view.id, task.view.name, attempt.task_id) = (id.into(), name.into(), id.into());
         task.view.payload = "secret".into();
     }
-    batch.tasks[0].deleted = true;
+    let deleted = TaskRow { number: 5_001, deleted: true, ..batch.tasks[0].clone() };
     // The hook is still running, and the last step belongs to a later task with the same id.
-    let hook = TaskRow { number: 5_001, ..batch.tasks[3].clone() };
+    let hook = TaskRow { number: 5_002, ..batch.tasks[3].clone() };
     batch.tasks[3].view.finished_at = None;
     batch.tasks[7].view.created_at = at(60);
     // More attempts than one slice deletes.
@@ -38,6 +38,10 @@ pub(crate) async fn erasing_removes_every_copy_and_nothing_else<B: Backend>() {
     (batch.audit_entries, batch.through) = (vec![request], 5_000);
     db.writer.store(&batch).await.expect("stored");
     let reader = db.reader();
+    // The request waits until the task is deleted.
+    assert!(!db.writer.clean(Cleanup::Erasures).await.expect("nothing is due"));
+    let deleted = HistoryBatch { tasks: vec![deleted], ..db.batch(5_000, 5_001) };
+    db.writer.store(&deleted).await.expect("stored");
     assert!(reader.deleted_task("ann").await.expect("read").is_some());
 
     let counts = "SELECT (SELECT count(*) FROM tasks WHERE length(payload) > 0), \
@@ -47,7 +51,7 @@ pub(crate) async fn erasing_removes_every_copy_and_nothing_else<B: Backend>() {
     assert_eq!(reader.erasures().await, Ok((1, 0)));
     assert_eq!(reader.deleted_task("ann").await, Ok(None));
 
-    let finished = HistoryBatch { tasks: vec![hook], ..db.batch(5_000, 5_001) };
+    let finished = HistoryBatch { tasks: vec![hook], ..db.batch(5_001, 5_002) };
     db.writer.store(&finished).await.expect("stored");
     while db.writer.clean(Cleanup::Erasures).await.expect("erased") {}
     assert_eq!(db.backend.numbers(counts).await, [4, 4, 4]);

@@ -136,14 +136,21 @@ pub(crate) async fn failures_are_kept_longer_and_the_preview_is_exact<B: Backend
             view: RunView { run: RunNumber(run), status, finished_at: Some(at(7)), ..last },
         });
     }
+    // Task 6 has succeeded after a failed run.
+    batch.tasks[5].view.finished_at = Some(at(8));
+    batch.runs.push(RunRow {
+        task_id: "task-000006".into(),
+        incarnation: 6,
+        ..batch.runs[0].clone()
+    });
     db.writer.store(&batch).await.expect("stored");
     let counts = "SELECT (SELECT count(*) FROM tasks), (SELECT count(*) FROM runs), \
                   (SELECT count(*) FROM execution_logs)";
     // Failures are kept forever, then from second 5 on, and then like the others.
     for (failed_ms, expired, left) in [
-        (None, [("", 1), ("succeeded", 48)].as_slice(), [52, 1, 52]),
-        (Some(7_195_000), &[("", 0), ("failed", 25)], [27, 1, 27]),
-        (Some(3_600_000), &[("", 1), ("failed", 25), ("succeeded", 1)], [1, 0, 0]),
+        (None, [("", 1), ("succeeded", 47)].as_slice(), [53, 2, 53]),
+        (Some(7_195_000), &[("", 0), ("failed", 25)], [28, 2, 28]),
+        (Some(3_600_000), &[("", 1), ("failed", 25), ("succeeded", 2)], [1, 0, 0]),
     ] {
         let retention = Retention { retain_ms: 3_600_000, since: at(0), failed_ms };
         let counted = db.reader().count_expired(at(7_200), retention, String::new()).await;

@@ -75,7 +75,8 @@ impl Authenticator {
             for (hash, expires_at) in former.chain([(grant.hash, grant.expires_at)]) {
                 let principal =
                     Arc::new(Principal { name: name.clone(), hash: Some(hash), bulk: None });
-                let grant = TokenGrant { expires_at, ..grant.clone() };
+                // A worker's instance id is derived from the hash, and must survive a rotation.
+                let grant = TokenGrant { hash, expires_at, ..grant.clone() };
                 by_hash.insert(hash, Arc::new(TokenIdentity { principal, grant }));
             }
         }

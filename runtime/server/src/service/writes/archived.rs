@@ -12,6 +12,7 @@ use dtask_core::state::RerunKind;
 use dtask_proto::v1::{self, Act};
 use futures_util::future::join_all;
 
+use super::bulk::needs_finishing;
 use crate::convert::views::is_schedule;
 use crate::service::replies::Mutated;
 use crate::service::{Api, NotServed};
@@ -42,7 +43,8 @@ impl Api {
     ) -> Vec<Batched> {
         if request.act() == Act::Erase {
             // The erasing of a workflow includes its steps.
-            let ids = BTreeSet::from_iter(tasks.iter().map(|task| &*task.id));
+            let erasable = tasks.iter().filter(|task| needs_finishing(Act::Erase, task).is_none());
+            let ids = BTreeSet::from_iter(erasable.map(|task| &*task.id));
             let is_covered =
                 |task: &v1::Task| steps::parse_id(&task.id).is_some_and(|it| ids.contains(it.0));
             return tasks

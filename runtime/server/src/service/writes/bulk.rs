@@ -412,7 +412,7 @@ fn is_no_op(act: Act, task: &v1::Task) -> bool {
 }
 
 /// The refusal that a dry run foresees for a task that has not finished.
-fn needs_finishing(act: Act, task: &v1::Task) -> Option<ApiError> {
+pub(super) fn needs_finishing(act: Act, task: &v1::Task) -> Option<ApiError> {
     let needs = act == Act::Erase || act == Act::Retry && !is_schedule(task);
     // A deleted task has no status.
     let is_unfinished = task.finished_at.is_none() && task.status() != TaskStatus::Unspecified;

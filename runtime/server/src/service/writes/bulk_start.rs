@@ -38,8 +38,13 @@ impl Api {
         }
         if let Some(leader) = self.leader_for_bulk().await? {
             match self.forward::<op::ActOnTasks>(&leader, sent).await {
-                // This node can follow a change of leader, task by task.
-                Err(error) if error.is(Reason::OutcomeUnknown) => request.retry = true,
+                // This node can follow a change of leader, task by task, if the selection is fixed.
+                Err(error)
+                    if error.is(Reason::OutcomeUnknown)
+                        && (request.as_of.is_some() || !request.ids.is_empty()) =>
+                {
+                    request.retry = true
+                }
                 Err(error) if error.is(Reason::NoLeader) => {}
                 done => return done,
             }
@@ -74,7 +79,11 @@ impl Api {
             Selection::Ids(_) => parts.push("by id".into()),
             Selection::Matching { .. } => parts.extend(request.all.then(|| "all".into())),
         }
-        parts.extend(request.filter.clone().map(describe).unwrap_or_default());
+        let mut filter = request.filter.clone().unwrap_or_default();
+        if request.act() == Act::Erase && !filter.error.is_empty() {
+            filter.error = "[erased]".into();
+        }
+        parts.extend(describe(filter));
         let filter = parts.join(" ");
         let identity = format!("{:?} {} {filter}", self.context.caller.name(), request.request_id);
         let filter = filter[..filter.floor_char_boundary(limits::BULK_FILTER_BYTES_MAX)].into();

@@ -1,4 +1,5 @@
-//! Erases a task's data: deletes the task, and commits a request that history carries out (P17.17).
+//! Erases a task's data: commits a request, and deletes the task. History then carries the request
+//! out (P17.17). In this order, a filter finds a task again whose erasing was interrupted.
 
 use std::time::Duration;
 
@@ -50,49 +51,66 @@ impl Api {
     }
 
     pub(super) async fn erase_task(&self, task: &v1::Task) -> Result<(), ApiError> {
-        let (id, mut serial) = (&task.id, Serial(task.incarnation));
+        let (id, is_deleted) = (&task.id, task.status() == TaskStatus::Unspecified);
         let unfinished = || {
             let detail = "the task has not finished; cancel it, and erase it when it has stopped";
             ApiError::new(Code::FailedPrecondition, Reason::Running, detail)
         };
         if let Some((workflow, _)) = steps::parse_id(id)
-            && self.read_task(workflow, false).await.is_ok()
+            && self.has_data(workflow).await?
         {
-            let hint = format!("erase the workflow {workflow} instead");
-            return Err(ApiError::invalid(
-                "id",
+            let (detail, hint) = (
                 "the step's workflow has a copy of its data",
-                hint,
-            ));
+                format!("erase the workflow {workflow} instead"),
+            );
+            return Err(ApiError::invalid("id", detail, hint));
         }
-        if task.status() != TaskStatus::Unspecified {
-            task.finished_at.ok_or_else(unfinished)?;
-            match self
-                .call::<op::DeleteTask>(v1::DeleteTaskRequest { id: id.clone(), cancel: false })
-                .await
-            {
-                Ok(deleted) => serial = Serial(deleted.incarnation),
-                Err(error) if error.is(Reason::NotFound) => {}
-                Err(error) => return Err(error),
-            }
+        if !is_deleted && task.finished_at.is_none() {
+            return Err(unfinished());
         }
-        match self
-            .ask::<Applied>(Request::Mutate(Mutation::Erase { id: id.as_str().into(), serial }))
-            .await
-        {
-            Ok(_) => Ok(()),
-            Err(NotServed::Refused(error)) if error.is(Reason::Running) => Err(unfinished()),
-            Err(NotServed::Refused(error)) => Err(error),
+        let erase = Mutation::Erase { id: id.as_str().into(), serial: Serial(task.incarnation) };
+        match self.ask::<Applied>(Request::Mutate(erase)).await {
+            Ok(_) => {}
+            Err(NotServed::Refused(error)) if error.is(Reason::Running) => return Err(unfinished()),
+            Err(NotServed::Refused(error)) => return Err(error),
             Err(NotServed::Forward(leader)) => {
+                // `as_of` spares a later task with this id.
+                let (ids, as_of) = (vec![id.clone()], Some(task.updated_at));
                 let one = v1::ActOnTasksRequest {
                     act: Act::Erase.into(),
-                    ids: vec![id.clone()],
+                    ids,
+                    as_of,
                     ..Default::default()
                 };
-                let refused = self.forward::<op::ActOnTasks>(&leader, one).await?.faults.pop();
-                refused.and_then(|it| it.error).map_or(Ok(()), |error| Err(ApiError(error)))
+                let mut reply = self.forward::<op::ActOnTasks>(&leader, one).await?;
+                let refusal = reply.faults.pop().and_then(|it| it.error);
+                return if reply.done > 0 {
+                    Ok(())
+                } else {
+                    Err(refusal.map_or_else(unfinished, ApiError))
+                };
             }
         }
+        let deleted = match self.read_task(id, false).await {
+            Ok(now) if now.serial != task.incarnation => Ok(()),
+            Ok(now) if !now.status.is_terminal() => Err(unfinished()),
+            Ok(_) => {
+                let delete = v1::DeleteTaskRequest { id: id.clone(), cancel: false };
+                self.call::<op::DeleteTask>(delete).await.map(drop)
+            }
+            Err(error) => Err(error),
+        };
+        deleted.or_else(|error| if error.is(Reason::NotFound) { Ok(()) } else { Err(error) })
+    }
+
+    /// Whether a task exists, or has been deleted without being erased.
+    async fn has_data(&self, id: &str) -> Result<bool, ApiError> {
+        match self.read_task(id, false).await {
+            Err(error) if error.is(Reason::NotFound) => {}
+            found => return found.map(|_| true),
+        }
+        let history = self.history().await?.ok_or_else(ApiError::no_history)?;
+        Ok(history.deleted_task(id).await.map_err(|error| self.history_failed(&error))?.is_some())
     }
 
     /// Waits until history has erased all that it can, and notes in the response what is left.
