@@ -9,7 +9,9 @@ export function trustHeader(certificates: string): { 'dtask-trusts'?: string } {
   const blocks = certificates.match(/-----BEGIN CERTIFICATE-----[^-]*-----END CERTIFICATE-----/g) ?? [];
   if (!blocks.length || blocks.length > CERTIFICATES_MAX) return {};
   try {
-    const serials = blocks.map((pem) => new X509Certificate(pem).serialNumber.toLowerCase().replace(/^0+/, ''));
+    const serials = blocks.map((pem) =>
+      new X509Certificate(pem).serialNumber.toLowerCase().replace(/^0+/, ''),
+    );
     return { 'dtask-trusts': serials.join(',') };
   } catch {
     // The connection reports an invalid certificate.
