@@ -265,6 +265,8 @@ fn erase(incident: &Incident) -> Result<()> {
         ensure!(!has_payload(id)? && attempts(id)? == 0, "{id} is not erased");
     }
     ensure!(has_payload("pay-0006")? && attempts("pay-0000")? > 0, "other tasks are erased");
+    let by_id = json!([[2, "ids=pay-0002,pay-0003,pay-0000,nobody"]]);
+    ensure!(incident.audited("pay-0003", "erase")? == by_id);
     ensure!(
         incident.audited("pay-0004", "erase")? == json!([[1, r#"payload_field=["order.id"]"#]])
     );

@@ -5,7 +5,7 @@ import { X509Certificate } from 'node:crypto';
 const CERTIFICATES_MAX = 16;
 
 /** The header with the serial numbers of PEM certificates, in lowercase hexadecimal without leading zeros. */
-export function trustHeader(certificates: string): { 'dtask-trusts'?: string } {
+export function trustHeader(certificates = ''): { 'dtask-trusts'?: string } {
   const blocks = certificates.match(/-----BEGIN CERTIFICATE-----[^-]*-----END CERTIFICATE-----/g) ?? [];
   if (!blocks.length || blocks.length > CERTIFICATES_MAX) return {};
   try {

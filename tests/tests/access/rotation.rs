@@ -82,5 +82,10 @@ fn rotations_overlap_and_show_who_lags() -> Result<()> {
     secured.run_ok(&third, &["queue", "resume", "old"])?;
     secured.cluster.until("the doctor is satisfied", PATIENCE, |_| {
         Ok((!doctor(&secured)?[0].contains("lock them out")).then_some(()))
-    })
+    })?;
+    // Another client may still have a copy of the old file.
+    ensure!(doctor(&secured)?[1].contains("are refreshed: ci\n"));
+    let unchecked = secured.run_cli(&idle, &["cluster", "doctor"])?.stderr;
+    ensure!(String::from_utf8(unchecked)?.contains("was not checked"));
+    Ok(())
 }

@@ -50,12 +50,12 @@ pub(super) fn problems(cluster: &v1::Cluster) -> Vec<ClusterProblem> {
     found
 }
 
-/// The clients that the next step of a key rotation would lock out, and a note about the tokens
-/// whose clients have not said which keys they trust.
+/// The clients that the next step of a key rotation would lock out, and notes about the tokens
+/// for which that is uncertain.
 pub(super) fn key_rotation(
     list: &v1::ListTokensResponse,
     now: i64,
-) -> (Option<ClusterProblem>, Option<String>) {
+) -> (Option<ClusterProblem>, Vec<String>) {
     /// A node records an open connection each second.
     const OPEN_MICROS: i64 = 3_000_000;
     let valid = list
@@ -66,8 +66,9 @@ pub(super) fn key_rotation(
         let names = Vec::from_iter(valid.clone().filter(|it| is_listed(it)).map(|it| &*it.name));
         (!names.is_empty()).then(|| names.join(", "))
     };
-    let outdated = names(&|it| it.trusted_some_at > it.trusted_all_at.min(Some(now - OPEN_MICROS)));
-    let problem = outdated.map(|names| ClusterProblem {
+    let is_outdated =
+        |it: &v1::AccessToken| it.trusted_some_at > it.trusted_all_at.min(Some(now - OPEN_MICROS));
+    let problem = names(&is_outdated).map(|names| ClusterProblem {
         message: format!(
             "clients of these access tokens do not trust every cluster key, so a change of the \
              signing key can lock them out: {names}"
@@ -75,13 +76,19 @@ pub(super) fn key_rotation(
         remedy: "run `dtask token refresh` on their access files, and restart them".to_owned(),
         is_critical: false,
     });
-    let note = names(&|it| it.trusted_some_at.or(it.trusted_all_at).is_none()).map(|names| {
+    let unknown = names(&|it| it.trusted_some_at.or(it.trusted_all_at).is_none()).map(|names| {
         format!(
             "note: the nodes have several keys, and it is unknown which of them the clients of \
              these access tokens trust: {names}"
         )
     });
-    (problem, note)
+    let mixed = names(&|it| it.trusted_some_at.is_some() && !is_outdated(it)).map(|names| {
+        format!(
+            "note: the latest clients of these access tokens trust every cluster key, but an \
+             earlier one did not, so check that all copies of their files are refreshed: {names}"
+        )
+    });
+    (problem, unknown.into_iter().chain(mixed).collect())
 }
 
 fn describe(ailment: Finding<'_>, cluster: &v1::Cluster) -> ClusterProblem {

@@ -374,11 +374,13 @@ async fn diagnose(client: &Client, out: &Printer) -> Result<(), Failure> {
         && cluster.leader.is_some()
         && cluster.caller_role.as_ref().is_none_or(|it| it == "admin");
     if may_list && let Ok(Ok(list)) = timeout(2 * STATUS_TIMEOUT, token::list(client)).await {
-        let (problem, unknown) = doctor::key_rotation(&list, crate::now().as_micros());
+        let (problem, notes) = doctor::key_rotation(&list, crate::now().as_micros());
         cluster.troubles.extend(problem.iter().map(|it| it.message.clone()));
         findings.extend(problem);
         let unasked = token::unasked(&list).filter(|_| list.cluster_keys > 1);
-        unknown.iter().chain(&unasked).for_each(|note| out::note(note));
+        notes.iter().chain(&unasked).for_each(|note| out::note(note));
+    } else if cluster.closed && out.is_table() {
+        out::note("note: a key rotation was not checked, which needs a leader and an admin token");
     }
     out.show(&cluster, |_| match findings.is_empty() {
         true => "no problems found".to_owned(),

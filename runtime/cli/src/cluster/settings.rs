@@ -205,6 +205,9 @@ async fn preview(
         } else {
             ""
         };
+        if request.retain.is_some_and(|ms| ms > 0) && !request.retain_existing {
+            out::note("note: history from before there was a default needs --retain-existing");
+        }
         match lines.is_empty() {
             true => format!("these settings would delete nothing now{stopped}"),
             false => format!("these settings would delete now:{lines}{stopped}"),

@@ -61,7 +61,8 @@ pub(crate) enum TokenCommand {
     /// Give an access token a new secret, and print or save its access file
     ///
     /// The token keeps its name and permissions. The earlier secret stays valid for the overlap, in
-    /// which you distribute the new file. `dtask token list` shows whether it is still in use.
+    /// which you distribute the new file and restart its workers. `dtask token list` shows whether
+    /// it is still in use.
     #[command(
         after_help = "Examples:\n  dtask token rotate ci --overlap 1d --out ci.new.access\n  \
         dtask token rotate leaked --overlap 0s --out new.access"
@@ -149,7 +150,10 @@ impl TokenCommand {
                 let token = save_secret(file, rotate, "rotate it again").await?;
                 out::note(&match token.overlap_ends_at {
                     Some(end) => {
-                        format!("the earlier secret expires {}", times::relative(now(), end))
+                        format!(
+                            "the earlier secret expires {}; restart its workers with the new file before then",
+                            times::relative(now(), end)
+                        )
                     }
                     None => "the earlier secret is no longer valid".to_owned(),
                 });

@@ -19,6 +19,9 @@ use crate::signals::Signals;
 
 /// The number of tasks per request. Progress is reported after each request.
 const PAGE_SIZE: u32 = 1_000;
+/// The same for a large selection without schedules, whose ids a reply need not hold. Each request
+/// waits for the history database, so fewer are faster.
+const LARGE_PAGE_SIZE: u32 = 5_000;
 /// With `--rate`, a request has the tasks of this many seconds.
 const PACED_REQUEST_SECONDS: u32 = 2;
 /// The time limit for a request: the node works for 20 seconds, then finishes its current page.
@@ -116,7 +119,7 @@ pub(crate) async fn run(
     let has_terminal = io::stdin().is_terminal() && io::stderr().is_terminal();
     let asks =
         !yes && (!by_id || has_terminal && matches!(act, Act::Cancel | Act::Delete | Act::Erase));
-    let (mut total, mut counted_tasks) = (None, 0);
+    let (mut total, mut counted_tasks, mut page_size) = (None, 0, PAGE_SIZE);
     if dry_run || !by_id || asks || is_one_off(&request) {
         let mut seen = preview(client, &request).await?;
         let is_empty = seen.count + seen.refused == 0 && !seen.capped;
@@ -139,9 +142,12 @@ pub(crate) async fn run(
         }
         total = Some(report::amount(&seen, seen.count));
         counted_tasks = if by_id { 0 } else { seen.count };
+        if seen.schedule_count == Some(0) && seen.count > 2 * LARGE_PAGE_SIZE {
+            page_size = LARGE_PAGE_SIZE;
+        }
     }
     let paced = request.rate.map(|rate| rate.saturating_mul(PACED_REQUEST_SECONDS));
-    request.page_size = Some(paced.unwrap_or(PAGE_SIZE).min(PAGE_SIZE));
+    request.page_size = Some(paced.unwrap_or(page_size).min(page_size));
     let done = run_pages(client, request, total).await?;
     out.show(&done, |done| report::result(act, done))?;
     let gone = counted_tasks.saturating_sub(done.count + done.left);
@@ -243,7 +249,8 @@ async fn run_pages(
 /// The failure for a signal that stops the operation.
 fn stopped(act: Act, sum: &v1::ActOnTasksResponse, signal: u8) -> Failure {
     let message = format!("interrupted; at least {}", report::result(act, sum));
-    Failure::new(code::SIGNAL + signal, message).hint("run the command again to continue")
+    Failure::new(code::SIGNAL + signal, message)
+        .hint("run the command again to continue; `dtask audit` has the exact number")
 }
 
 /// Adds the number of tasks already changed to a failure that interrupts the operation.

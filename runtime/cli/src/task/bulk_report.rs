@@ -92,8 +92,8 @@ pub(super) fn result(act: Act, done: &v1::ActOnTasksResponse) -> String {
     lines.extend(kept(done));
     lines.extend((done.erasing > 0).then(|| {
         format!(
-            "the data of {} is not gone yet; the leader removes it once they have finished, and \
-             the table dtask_erasures lists them until then",
+            "data of {} is still to be removed, from this or an earlier erase, such as that of an \
+             unfinished hook; the leader does so later, and the table dtask_erasures lists it",
             counted(done.erasing, "task")
         )
     }));

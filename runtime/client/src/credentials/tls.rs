@@ -83,7 +83,7 @@ fn explain(error: &io::Error) -> io::Error {
             .to_owned(),
         Some(Error::InvalidCertificate(_)) => {
             "the node's certificate is not trusted: the node may belong to another cluster, or the \
-             cluster key may have been rotated"
+             cluster key may have been rotated, after which access files need `dtask token refresh`"
                 .to_owned()
         }
         Some(Error::InvalidMessage(_)) => {

@@ -53,7 +53,7 @@ impl Authenticator {
 
     pub fn secured(tls: ServerTls, client: ClientConfig) -> Arc<Self> {
         let (known, changed) = (RwLock::default(), watch::Sender::new(()));
-        let usage = usage::Usage::new(tls.authorities());
+        let usage = usage::Usage::new(tls.serial_numbers());
         Arc::new(Self { tls: Some(tls), client, known, changed, usage })
     }
 

@@ -8,9 +8,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use dtask_client::api::when;
-use dtask_client::credentials::config::TRUSTS;
-use dtask_client::credentials::trust::serial_numbers;
-use hyper::HeaderMap;
 
 use super::Authenticator;
 use crate::edge::context::Caller;
@@ -39,8 +36,8 @@ pub(crate) struct SecretUse {
 }
 
 impl Usage {
-    pub(super) fn new(ca_certificates: &str) -> Self {
-        Self { keys: serial_numbers(ca_certificates), by_hash: Mutex::default() }
+    pub(super) fn new(keys: Vec<String>) -> Self {
+        Self { keys, by_hash: Mutex::default() }
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<[u8; 32], SecretUse>> {
@@ -54,7 +51,9 @@ impl Authenticator {
     }
 
     /// `None` if the client does not say which keys it trusts, or this node has only one.
-    pub(crate) fn trusts_all_keys(&self, headers: &HeaderMap) -> Option<bool> {
+    #[cfg(not(madsim))]
+    pub(crate) fn trusts_all_keys(&self, headers: &hyper::HeaderMap) -> Option<bool> {
+        use dtask_client::credentials::config::TRUSTS;
         let trusted = headers.get(TRUSTS).filter(|_| self.cluster_keys() > 1)?.to_str().ok()?;
         Some(self.usage.keys.iter().all(|key| trusted.split(',').any(|it| it == key)))
     }

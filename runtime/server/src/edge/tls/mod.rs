@@ -97,6 +97,11 @@ impl ServerTls {
         &self.authorities
     }
 
+    /// The serial numbers of the trusted CAs.
+    pub(crate) fn serial_numbers(&self) -> Vec<String> {
+        dtask_client::credentials::trust::serial_numbers(&self.authorities)
+    }
+
     /// Waits for this thread's handshake permit. A thread computes one handshake at a time and runs
     /// its other tasks in between (P11.5). Do not wait for the network while holding the permit.
     pub(crate) async fn handshake_permit() -> Permit<()> {

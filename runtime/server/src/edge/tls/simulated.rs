@@ -8,4 +8,8 @@ impl ServerTls {
     pub(crate) const fn authorities(&self) -> &str {
         match *self {}
     }
+
+    pub(crate) const fn serial_numbers(&self) -> Vec<String> {
+        match *self {}
+    }
 }

@@ -62,12 +62,13 @@ impl Api {
         let grant = |hash| {
             let grant =
                 TokenGrant { created_at: now, expires_at, ..old.rotated(hash, now, now + overlap) };
-            let detail = "the token has too many earlier secrets that are still valid";
+            let most = dtask_core::limits::FORMER_SECRETS_MAX;
+            let detail = format!("at most {most} earlier secrets can be valid at once");
             let hint = "wait until an overlap ends, or end them all with an overlap of 0s";
             grant
                 .is_within_limits()
                 .then_some(grant)
-                .ok_or_else(|| ApiError::invalid("name", detail, hint))
+                .ok_or_else(|| ApiError::invalid("overlap", detail, hint))
         };
         let changed = || {
             ApiError::invalid(

@@ -42,14 +42,10 @@ impl Api {
         tasks: &[v1::Task],
     ) -> Vec<Batched> {
         if request.act() == Act::Erase {
-            // The erasing of a workflow includes its steps.
-            let erasable = tasks.iter().filter(|task| needs_finishing(Act::Erase, task).is_none());
-            let ids = BTreeSet::from_iter(erasable.map(|task| &*task.id));
-            let is_covered =
-                |task: &v1::Task| steps::parse_id(&task.id).is_some_and(|it| ids.contains(it.0));
+            let is_covered = erased_with_workflow(tasks);
             return tasks
                 .iter()
-                .map(|it| if is_covered(it) { Batched::Done } else { Batched::Skipped })
+                .map(|it| if is_covered(&it.id) { Batched::Done } else { Batched::Skipped })
                 .collect();
         }
         let send = async |task: &v1::Task, past| {
@@ -98,6 +94,13 @@ impl Api {
         });
         join_all(second).await
     }
+}
+
+/// Tells whether an id is that of a step whose workflow is among `tasks`, and is erased with it.
+pub(super) fn erased_with_workflow(tasks: &[v1::Task]) -> impl Fn(&str) -> bool + use<> {
+    let erasable = tasks.iter().filter(|task| needs_finishing(Act::Erase, task).is_none());
+    let ids = BTreeSet::from_iter(erasable.map(|task| task.id.clone()));
+    move |id| steps::parse_id(id).is_some_and(|(workflow, _)| ids.contains(workflow))
 }
 
 /// The mutation for a task, unless it needs more than its own row.

@@ -179,6 +179,8 @@ impl Api {
             }
         }
         let mut chosen = Vec::new();
+        let is_covered = (request.dry_run && request.act() == Act::Erase)
+            .then(|| archived::erased_with_workflow(&found.tasks));
         for task in found.tasks {
             if matches!(which, Selection::Matching { .. }) && is_no_op(request.act(), &task) {
                 continue;
@@ -197,7 +199,11 @@ impl Api {
             }
             if request.dry_run {
                 seen.add(&task);
-                if let Some(error) = needs_finishing(request.act(), &task) {
+                let mut refusal = needs_finishing(request.act(), &task);
+                if refusal.is_none() && is_covered.as_ref().is_some_and(|it| !it(&task.id)) {
+                    refusal = Box::pin(self.refuse_step(&task.id)).await?;
+                }
+                if let Some(error) = refusal {
                     refuse(response, v1::RefusedTask { id: task.id, error: Some(error.0) });
                     continue;
                 }

@@ -13,6 +13,9 @@ use super::selection::{Selection, which};
 use crate::service::idempotency::IdempotencyKey;
 use crate::service::{Api, fresh_id, op};
 
+/// The most ids that the audit record of a bulk action lists.
+const IDS_NAMED_MAX: usize = 5;
+
 impl Api {
     /// Applies an action to the tasks that a filter or list of ids selects. A dry run counts them.
     pub(in crate::service) async fn act_on_tasks(
@@ -76,7 +79,10 @@ impl Api {
         let mut parts =
             Vec::from_iter(self.context.namespace.iter().map(|it| format!("namespace={it}")));
         match which {
-            Selection::Ids(_) => parts.push("by id".into()),
+            Selection::Ids(ids) => {
+                let more = if ids.len() > IDS_NAMED_MAX { ",…" } else { "" };
+                parts.push(format!("ids={}{more}", ids[..ids.len().min(IDS_NAMED_MAX)].join(",")));
+            }
             Selection::Matching { .. } => parts.extend(request.all.then(|| "all".into())),
         }
         let mut filter = request.filter.clone().unwrap_or_default();

@@ -56,14 +56,8 @@ impl Api {
             let detail = "the task has not finished; cancel it, and erase it when it has stopped";
             ApiError::new(Code::FailedPrecondition, Reason::Running, detail)
         };
-        if let Some((workflow, _)) = steps::parse_id(id)
-            && self.has_data(workflow).await?
-        {
-            let (detail, hint) = (
-                "the step's workflow has a copy of its data",
-                format!("erase the workflow {workflow} instead"),
-            );
-            return Err(ApiError::invalid("id", detail, hint));
+        if let Some(refusal) = self.refuse_step(id).await? {
+            return Err(refusal);
         }
         if !is_deleted && task.finished_at.is_none() {
             return Err(unfinished());
@@ -101,6 +95,14 @@ impl Api {
             Err(error) => Err(error),
         };
         deleted.or_else(|error| if error.is(Reason::NotFound) { Ok(()) } else { Err(error) })
+    }
+
+    /// The refusal to erase a workflow step without its workflow.
+    pub(super) async fn refuse_step(&self, id: &str) -> Result<Option<ApiError>, ApiError> {
+        let Some((workflow, _)) = steps::parse_id(id) else { return Ok(None) };
+        let detail = format!("its workflow has a copy of its data, so erase {workflow} instead");
+        let refusal = ApiError::invalid("id", detail, "erasing a workflow also erases its steps");
+        Ok(self.has_data(workflow).await?.then_some(refusal))
     }
 
     /// Whether a task exists, or has been deleted without being erased.

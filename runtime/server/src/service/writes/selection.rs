@@ -122,8 +122,8 @@ pub(super) fn which(request: &mut v1::ActOnTasksRequest) -> Result<Selection, Ap
         [true, false, false] => return Ok(Selection::Ids(ids)),
         [false, true, false] | [false, false, true] => {}
         [true, _, _] | [_, true, true] => {
-            let detail = "`filter`, `ids` and `all` cannot be combined";
-            return Err(ApiError::invalid(field, detail, "set exactly one of them"));
+            let detail = "filters, task ids and `all` cannot be combined";
+            return Err(ApiError::invalid(field, detail, "select the tasks in one of these ways"));
         }
     }
     let schedules = filter.recurring || filter.failing;
