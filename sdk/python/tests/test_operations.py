@@ -87,6 +87,42 @@ def test_bulk_action_selects_by_filter_or_by_id(dtask_client: dtask.Client) -> N
     assert dtask_client.bulk("delete", ids=[]) == dtask.BulkResult(0)
 
 
+@pytest.mark.parametrize("dry_run", [True, False])
+def test_bulk_action_with_only_refusals_reports_them(dtask_client: dtask.Client, dry_run: bool) -> None:
+    id = dtask_client.submit(CALL, queue=f"refusing-{dry_run}").id
+    result = dtask_client.bulk("erase", queue=f"refusing-{dry_run}", dry_run=dry_run)
+    assert (result.done, result.refused, [*result.errors]) == (0, 1, [id])
+
+
+def test_bulk_erase_reports_remaining_data_after_a_page_of_refusals(dtask_client: dtask.Client) -> None:
+    first, second = (dtask_client.submit(CALL, on_finish="unhandled-hook").id for _ in range(2))
+    dtask_client.bulk("cancel", ids=[first, second])
+    assert dtask_client.bulk("erase", ids=[first]).erasing == 1
+    seen: list[tuple[int, ...]] = []
+    ids = [second, *(f"unknown-{number}" for number in range(2_000))]
+    assert dtask_client.bulk("erase", ids=ids, on_progress=lambda *it: seen.append(it)).erasing == 2
+    assert seen == [(0, 2_001), (2_000, 2_001), (2_001, 2_001)]
+
+
+def test_async_bulk_progress_is_awaited_or_refused(dtask_scheduler: Scheduler, dtask_client: dtask.Client) -> None:
+    async def stop(processed: int, total: int) -> None:
+        await asyncio.sleep(0)
+        if processed:
+            raise InterruptedError(f"{processed} of {total}")
+
+    async def main() -> None:
+        async with dtask.AsyncClient(dtask_scheduler.address) as client:
+            await client.bulk("cancel", queue="stopped", rate=1, on_progress=stop)
+
+    for _ in range(3):
+        dtask_client.submit(CALL, queue="stopped")
+    with pytest.raises(TypeError, match="use AsyncClient"):
+        dtask_client.bulk("cancel", queue="stopped", on_progress=stop)
+    with pytest.raises(InterruptedError, match="2 of 3"):
+        asyncio.run(main())
+    assert dtask_client.bulk("cancel", queue="stopped").done == 1
+
+
 def test_search_filters_narrow_lists_counts_and_bulk_actions(dtask_client: dtask.Client) -> None:
     ids = [dtask_client.submit(dtask.call("sought", order={"id": 2**70 + n, "paid": n > 0})).id for n in range(3)]
     assert dtask_client.count(type="sought") == 3

@@ -45,6 +45,11 @@ export interface BulkOptions extends CallOptions {
   dryRun?: boolean;
   /** Changes at most this many tasks per second. */
   rate?: number;
+  /**
+   * Called and awaited before the first change and after each request, except in a dry run. An exception from
+   * it stops the action.
+   */
+  onProgress?: (processed: number, total: number) => unknown;
   /** For `delete`: also stops and deletes running tasks. */
   cancel?: boolean;
   /** For `pause`: explains the pause. */
@@ -63,6 +68,8 @@ export interface BulkResult {
   errors: { id: string; error: DTaskError }[];
   /** More tasks may match, because the history database is unavailable or a dry run stopped counting. */
   partial: boolean;
+  /** After tasks were erased, the number of tasks in the whole cluster whose data is still to be removed. */
+  erasing: number;
 }
 
 export const SELECTION: Known<Selection> = {
@@ -96,6 +103,9 @@ const OWN_OPTIONS: Record<BulkAction, Partial<Known<BulkOptions>>> = {
 /** A node works on one request for this many milliseconds, and then finishes its current page. */
 const PAGE_TIME = 20_000;
 const ERRORS_MAX = 20;
+/** With `onProgress`, a request has at most this many tasks, or those of this many seconds at its rate. */
+const PROGRESS_TASKS = 2_000;
+const PROGRESS_SECONDS = 2;
 /** A node counts for 4 seconds, and then finishes its current page. */
 const COUNT_TIME = 8_000;
 
@@ -166,8 +176,9 @@ export async function act(
     );
   }
   checkSelection(selection);
-  checkOptions(`bulk ${action}`, options, { dryRun: true, rate: true, ...OWN_OPTIONS[action], ...CALL });
-  const { dryRun, rate, cancel, note, missed, signal } = options;
+  const known = { dryRun: true, rate: true, onProgress: true, ...OWN_OPTIONS[action], ...CALL } as const;
+  checkOptions(`bulk ${action}`, options, known);
+  const { dryRun, rate, onProgress, cancel, note, missed, signal } = options;
   if (rate !== undefined && !(Number.isInteger(rate) && rate > 0 && rate < 2 ** 32))
     throw new TypeError(`bulk: rate must be a whole number of tasks per second, at least 1, got ${rate}`);
   const filter = filterOf('bulk', selection);
@@ -182,6 +193,7 @@ export async function act(
     cancel,
     note,
     missed,
+    ...(onProgress && { pageSize: Math.min((rate ?? Infinity) * PROGRESS_SECONDS, PROGRESS_TASKS) }),
     requestId: randomUUID(),
   };
   const send = (more: { dryRun?: boolean; seen?: string; asOf?: number; pageToken?: string }) =>
@@ -189,22 +201,31 @@ export async function act(
       const isOld = search && error instanceof DTaskError && error.fields.some((it) => it.field === 'filter');
       throw isOld ? needsUpgrade('apply search filters or a rate') : error;
     });
-  const result: BulkResult = { matched: 0, done: 0, refused: 0, errors: [], partial: false };
+  const result: BulkResult = { matched: 0, done: 0, refused: 0, errors: [], partial: false, erasing: 0 };
   const preview = await send({ dryRun: true });
   // An older node would include schedules. It refuses the `seen` value, which covers a failover too.
   if (filter.oneOff && preview.scheduleCount === undefined) throw needsUpgrade('select only one-off tasks');
-  if (dryRun) return { ...result, matched: preview.count, partial: preview.partial || preview.capped };
+  const add = (page: typeof preview): BulkResult => {
+    result.matched += page.count;
+    result.done += page.done;
+    result.refused += page.refused;
+    result.partial ||= page.partial || page.capped;
+    // A node sets `erasing` only if the request has erased a task.
+    if (page.done > 0) result.erasing = page.erasing;
+    const faults = page.faults.slice(0, ERRORS_MAX - result.errors.length);
+    result.errors.push(...faults.map(({ id, error }) => ({ id, error: errorOf(error!) })));
+    return result;
+  };
+  if (dryRun) return add(preview);
+  const report = (): unknown => onProgress?.(result.done + result.refused, preview.count + preview.refused);
+  await report();
   // `asOf` keeps a long action from including tasks that are submitted while it runs.
   const { seen, asOf } = preview;
   let pageToken = '';
   do {
     const page = await send({ seen, asOf, pageToken });
-    result.matched += page.count;
-    result.done += page.done;
-    result.refused += page.refused;
-    result.partial ||= page.partial;
-    const faults = page.faults.slice(0, ERRORS_MAX - result.errors.length);
-    result.errors.push(...faults.map(({ id, error }) => ({ id, error: errorOf(error!) })));
+    add(page);
+    await report();
     pageToken = page.nextPageToken;
   } while (pageToken);
   return result;

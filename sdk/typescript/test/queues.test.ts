@@ -31,7 +31,8 @@ test('a purge leaves running tasks, schedules and other queues, and counts follo
   assert.deepEqual(await queue.counts({ finished: false }), { waiting: 1, ready: 1, running: 1 });
   await client.schedule('digest', { cron: '@yearly' }, echo, 4, options);
   assert.equal((await queue.purge({ dryRun: true })).matched, 2);
-  assert.deepEqual(await queue.purge(), { matched: 2, done: 2, refused: 0, errors: [], partial: false });
+  const purged = await queue.purge();
+  assert.deepEqual(purged, { matched: 2, done: 2, refused: 0, errors: [], partial: false, erasing: 0 });
   const { ready, running: active, cancelled, failed } = await queue.counts();
   assert.deepEqual([ready, active, cancelled, failed], [0, 1, 2, 0]);
   for (const id of ['digest', other.id]) assert.equal((await client.get(id)).status, 'waiting');
@@ -90,6 +91,35 @@ test('a bulk action changes the selected tasks, and refuses a filter without a v
   }
   await assert.rejects(client.bulk('delete', { queue: 'a', failing: false }), /failing cannot be false/);
   await assert.rejects(client.bulk('cancel', { queue: 'a' }, { note: 'b' }), /unknown option note/);
+});
+
+test('a bulk action with only refusals reports them, also in a dry run', async () => {
+  const { id } = await client.submit('refusing', 1);
+  for (const dryRun of [false, true]) {
+    const { done, refused, errors } = await client.bulk('erase', { type: 'refusing' }, { dryRun });
+    assert.deepEqual([done, refused, errors.map((it) => it.id)], [0, 1, [id]]);
+  }
+});
+
+test('a bulk erase reports remaining data after a page of refusals', async () => {
+  const submit = () => client.submit('erased', 1, { onFinish: 'unhandled' });
+  await submit();
+  await client.cancel((await submit()).id);
+  await submit();
+  const seen: string[] = [];
+  const onProgress = (processed: number, total: number) => seen.push(`${processed}/${total}`);
+  const { done, erasing } = await client.bulk('erase', { type: 'erased' }, { rate: 1, onProgress });
+  assert.deepEqual([done, erasing, seen], [1, 1, ['0/3', '2/3', '3/3']]);
+});
+
+test('a rejection of the progress callback stops a bulk action', async () => {
+  for (const input of [1, 2, 3]) await client.submit('stopped', input);
+  const onProgress = async (processed: number): Promise<void> => {
+    await sleep(1);
+    if (processed > 0) throw new Error('enough');
+  };
+  await assert.rejects(client.bulk('cancel', { type: 'stopped' }, { rate: 1, onProgress }), /enough/);
+  assert.equal((await client.bulk('cancel', { type: 'stopped' })).done, 1);
 });
 
 test('an update changes and resets options, and keeps the others', async () => {

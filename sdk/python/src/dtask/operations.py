@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import inspect
 import uuid
-from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Mapping, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Literal, TypeVar
@@ -33,6 +34,8 @@ if TYPE_CHECKING:
 M = TypeVar("M", bound=Message)
 # A node works on one page of a bulk action for up to this long.
 _BULK_SECONDS = 20.0
+# With a progress callback, a request has at most this many tasks, or those of this many seconds at its rate.
+_PROGRESS_TASKS, _PROGRESS_SECONDS = 2_000, 2
 # A node counts for 4 seconds, and then finishes its current page.
 _COUNT_SECONDS = 8.0
 
@@ -48,6 +51,16 @@ class BulkResult:
     """The first refusals, by task id."""
     partial: bool = False
     """True if more tasks may match: a dry run stopped counting, or the history database is unavailable or behind."""
+    erasing: int = 0
+    """After tasks were erased, the number of tasks in the whole cluster whose data is still to be removed."""
+
+
+def _bulk_result(pages: Sequence[w.ActOnTasksResponse]) -> BulkResult:
+    errors = {it.id: refusal(it.error.reason, it.error.detail) for page in pages for it in page.faults}
+    selected, done, refused = (sum(getattr(page, name) for page in pages) for name in ("count", "done", "refused"))
+    # A node sets `erasing` only if the request has erased a task.
+    erasing = next((page.erasing for page in reversed(pages) if page.done), 0)
+    return BulkResult(selected, done, refused, errors, any(page.partial or page.capped for page in pages), erasing)
 
 
 @dataclass(frozen=True)
@@ -131,6 +144,7 @@ class Operations:
         all: bool = False,
         dry_run: bool = False,
         rate: int | None = None,
+        on_progress: Callable[[int, int], object] | None = None,
         **search: Unpack[Search],
     ) -> BulkResult:
         """Applies an action to the tasks that match all given filters, or to `ids`, or to `all` tasks.
@@ -139,6 +153,9 @@ class Operations:
         `delete` selects any task, and the other actions select unfinished tasks. Later submits are not affected.
         `erase` also removes the payloads, results and logs of finished tasks from the history database.
         `rate` is the most tasks to change per second.
+
+        `on_progress(processed, total)` is called before the first change and after each request, except in a dry run.
+        An exception from it stops the action. With an `AsyncClient`, it may be async.
         """
         request = w.ActOnTasksRequest(act=named("action", choice("ACT", w), action), all=named("all", flag, all))
         # An empty value would select more tasks, so it is an error.
@@ -156,16 +173,15 @@ class Operations:
         if recurring is not None:
             setattr(request.filter, "recurring" if named("recurring", flag, recurring) else "one_off", True)
         if search or rate is not None:
-            return await self._act_on_search(request, search, rate, dry_run, has_ids=ids is not None)
+            self._set_search(request, search, rate, has_ids=ids is not None)
         if ids is not None:
             request.ids.extend(named("ids", texts, ids))
             if not request.ids:
                 return BulkResult(0)
-        return await self._act(request, dry_run)
+        return await self._act(request, dry_run, on_progress)
 
-    async def _act_on_search(
-        self, request: w.ActOnTasksRequest, search: Search, rate: int | None, dry_run: bool, *, has_ids: bool
-    ) -> BulkResult:
+    @staticmethod
+    def _set_search(request: w.ActOnTasksRequest, search: Search, rate: int | None, *, has_ids: bool) -> None:
         if has_ids:
             raise ValueError("ids cannot be combined with rate or with search filters such as error")
         if rate is not None:
@@ -180,12 +196,6 @@ class Operations:
             if request.search not in (w.ListTasksRequest(), w.ListTasksRequest(one_off=True)):
                 raise ValueError("all cannot be combined with filters")
             request.all, request.search.created_after = False, 0
-        try:
-            return await self._act(request, dry_run)
-        except DTaskError as error:
-            if any(it.field == "filter" for it in error.fields):
-                raise outdated("a bulk action with search filters or a rate") from None
-            raise
 
     async def count(
         self,
@@ -207,23 +217,42 @@ class Operations:
             raise TimeoutError("the node did not count all tasks in time; add a filter such as status")
         return sum(it.count for it in page.counts)
 
-    async def _act(self, request: w.ActOnTasksRequest, dry_run: bool) -> BulkResult:
+    async def _act(
+        self, request: w.ActOnTasksRequest, dry_run: bool, on_progress: Callable[[int, int], object] | None
+    ) -> BulkResult:
         request.dry_run = True
-        preview = await self._call("ActOnTasks", request, w.ActOnTasksResponse, _BULK_SECONDS)
+        preview = await self._act_on_page(request)
         if request.filter.one_off and not preview.HasField("schedule_count"):
             raise outdated("a bulk action that leaves out schedules")
         if dry_run:
-            return BulkResult(preview.count, partial=preview.partial or preview.capped)
+            return _bulk_result([preview])
         request.dry_run, request.retry, request.request_id, request.seen = False, False, str(uuid.uuid4()), preview.seen
         if not request.ids:
             request.as_of = preview.as_of
+        if on_progress is not None:
+            request.page_size = min(request.rate * _PROGRESS_SECONDS or _PROGRESS_TASKS, _PROGRESS_TASKS)
         pages: list[w.ActOnTasksResponse] = []
-        while not pages or request.page_token:
-            pages.append(await self._call("ActOnTasks", request, w.ActOnTasksResponse, _BULK_SECONDS))
+        processed, total = 0, preview.count + preview.refused
+        while True:
+            if on_progress is not None and inspect.isawaitable(reported := on_progress(processed, total)):
+                if self._blocking:
+                    if inspect.iscoroutine(reported):
+                        reported.close()
+                    raise TypeError("Client cannot await on_progress; pass a regular function, or use AsyncClient")
+                await reported
+            if pages and not request.page_token:
+                return _bulk_result(pages)
+            pages.append(await self._act_on_page(request))
             request.page_token, request.retry = pages[-1].next_page_token, False
-        errors = {it.id: refusal(it.error.reason, it.error.detail) for page in pages for it in page.faults}
-        selected, done, refused = (sum(getattr(page, name) for page in pages) for name in ("count", "done", "refused"))
-        return BulkResult(selected, done, refused, errors, any(page.partial for page in pages))
+            processed += pages[-1].done + pages[-1].refused
+
+    async def _act_on_page(self, request: w.ActOnTasksRequest) -> w.ActOnTasksResponse:
+        try:
+            return await self._call("ActOnTasks", request, w.ActOnTasksResponse, _BULK_SECONDS)
+        except DTaskError as error:
+            if request.HasField("search") and any(it.field == "filter" for it in error.fields):
+                raise outdated("a bulk action with search filters or a rate") from None
+            raise
 
     async def workers(self) -> Sequence[WorkerInfo]:
         """The cluster's workers, sorted by name."""

@@ -13,6 +13,10 @@ use crate::{Client, Error, Filter};
 /// A node works on one request for 20 seconds, and then finishes its current page.
 const PAGE_WAIT: Duration = Duration::from_secs(40);
 const ERRORS_MAX: usize = 20;
+/// With a progress callback, a request has at most this many tasks.
+const PROGRESS_TASKS: u32 = 2_000;
+/// With a progress callback and a rate, a request has at most the tasks of this many seconds.
+const PROGRESS_SECONDS: u32 = 2;
 
 /// An action for [`Client::act_on`]. Each variant names the tasks that it selects if the filter has
 /// no status.
@@ -43,6 +47,9 @@ pub struct BulkResult {
     pub refused: u64,
     /// The ids and errors of the first 20 tasks that refused the action.
     pub errors: Vec<(String, Error)>,
+    /// After tasks were erased, the number of tasks in the whole cluster whose data is still to be
+    /// removed, such as hooks that have not finished.
+    pub erasing: u64,
 }
 
 impl Client {
@@ -57,7 +64,7 @@ impl Client {
     ///
     /// After an error, the action may have been applied to some tasks.
     pub async fn act_on(&self, filter: Filter, action: Action) -> Result<BulkResult, Error> {
-        self.act(filter, action, None).await
+        self.act(filter, action, None, None, |_, _| Ok(())).await
     }
 
     /// Like [`Client::act_on`], but changes at most `per_second` tasks per second.
@@ -70,7 +77,24 @@ impl Client {
         action: Action,
         per_second: u32,
     ) -> Result<BulkResult, Error> {
-        self.act(filter, action, Some(per_second)).await
+        self.act(filter, action, Some(per_second), None, |_, _| Ok(())).await
+    }
+
+    /// Like [`Client::act_on`] with an optional rate, but calls `on_progress(processed, total)`
+    /// before the first change and after each request. `total` is counted once, at the start.
+    ///
+    /// # Errors
+    /// As for [`Client::act_on_at_rate`]. An error from `on_progress`, such as [`Error::rejected`],
+    /// stops the action and is returned unchanged.
+    pub async fn act_on_with_progress(
+        &self,
+        filter: Filter,
+        action: Action,
+        per_second: Option<u32>,
+        on_progress: impl FnMut(u64, u64) -> Result<(), Error>,
+    ) -> Result<BulkResult, Error> {
+        let paced = per_second.unwrap_or(u32::MAX).saturating_mul(PROGRESS_SECONDS);
+        self.act(filter, action, per_second, Some(paced.min(PROGRESS_TASKS)), on_progress).await
     }
 
     async fn act(
@@ -78,6 +102,8 @@ impl Client {
         filter: Filter,
         action: Action,
         rate: Option<u32>,
+        page_size: Option<u32>,
+        mut on_progress: impl FnMut(u64, u64) -> Result<(), Error>,
     ) -> Result<BulkResult, Error> {
         let act = match action {
             Action::Cancel => v1::Act::Cancel,
@@ -98,6 +124,7 @@ impl Client {
             filter: Some(v1::ListTasksRequest { page_size: None, ..filter.0 }),
             request_id: request_id(),
             rate,
+            page_size,
             ..Default::default()
         };
         search::protect(&mut request).map_err(Error::refused)?;
@@ -115,6 +142,8 @@ impl Client {
             0 => error,
             _ => error.within(format_args!("stopped after changing {done} tasks")),
         };
+        let total = u64::from(preview.count) + u64::from(preview.refused);
+        on_progress(0, total)?;
         loop {
             let page = self.act_on_page(&request).await.map_err(|it| stopped(sum.done, it))?;
             sum.done += u64::from(page.done);
@@ -124,6 +153,11 @@ impl Client {
             sum.errors
                 .extend(page.faults.into_iter().map(error).take(ERRORS_MAX - sum.errors.len()));
             is_partial |= page.partial;
+            // A node sets `erasing` only if the request has erased a task.
+            if page.done > 0 {
+                sum.erasing = page.erasing;
+            }
+            on_progress(sum.done + sum.refused, total)?;
             request.page_token = page.next_page_token;
             if request.page_token.is_empty() {
                 break;

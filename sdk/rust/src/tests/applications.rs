@@ -203,6 +203,36 @@ async fn queue_is_counted_limited_and_purged() -> Result<(), Error> {
 }
 
 #[tokio::test]
+async fn erase_reports_refusals_and_remaining_data() -> Result<(), Error> {
+    let kit = Scheduler::start(NEW_YEAR, Worker::new().handle(HALVE, halve)).await?;
+    let (client, filter) = (kit.client(), || Filter::new().task_type("echo"));
+    client.submit(ECHO.with(String::new()).on_finish(RECORD)).await?;
+    let early = client.act_on(filter(), Action::Erase).await?;
+    assert_eq!((early.done, early.refused, early.errors.len()), (0, 1, 1));
+    client.act_on(filter(), Action::Cancel).await?;
+    let erased = client.act_on(filter(), Action::Erase).await?;
+    assert_eq!((erased.done, erased.erasing), (1, 1));
+    Ok(())
+}
+
+#[tokio::test]
+async fn bulk_progress_is_reported_until_the_callback_fails() -> Result<(), Error> {
+    let (kit, _ran) = start(NEW_YEAR).await?;
+    let (client, call) = (kit.client(), || HALVE.with(2).queue("mail").delay(HOUR));
+    client.submit_many([call(), call(), call()]).await?;
+    let (mail, mut seen) = (Filter::new().queue("mail"), Vec::new());
+    let report = |processed: u64, total: u64| {
+        seen.push((processed, total));
+        if processed == 0 { Ok(()) } else { Err(Error::rejected("enough")) }
+    };
+    let stopped = client.act_on_with_progress(mail.clone(), Action::Cancel, Some(1), report).await;
+    assert!(stopped.expect_err("the callback failed").to_string().contains("enough"));
+    assert_eq!(seen, [(0, 3), (2, 3)]);
+    assert_eq!(client.act_on(mail, Action::Cancel).await?.done, 1);
+    Ok(())
+}
+
+#[tokio::test]
 async fn update_changes_only_the_given_options() -> Result<(), Error> {
     let (kit, _ran) = start(NEW_YEAR).await?;
     let (client, call) = (kit.client(), HALVE.with(2).key("k").priority(1).timeout(HOUR));
