@@ -42,9 +42,12 @@ const KINDS = {
   paused: ['paused', 'pause has lasted over a day', 'pauses have lasted over a day'],
 };
 
-/** Problems of the cluster can cause all others. Then come those that affect the most tasks. @param {Trouble[]} rows */
+/** A failure counts as 100 waiting runs, because a backlog is often its symptom. @param {Trouble} trouble */
+const severity = ({ kind, count }) => (kind === 'failing' ? 100 : 1) * count;
+
+/** Problems of the cluster can cause all others. Then come the most severe ones. @param {Trouble[]} rows */
 const worstFirst = (rows) =>
-  rows.toSorted((a, b) => Number(a.kind in KINDS) - Number(b.kind in KINDS) || b.count - a.count);
+  rows.toSorted((a, b) => Number(a.kind in KINDS) - Number(b.kind in KINDS) || severity(b) - severity(a));
 
 /** @param {Trouble} trouble */
 const alone = (trouble) => trouble.count === 1 && trouble.task_ids.length === 1;
@@ -295,9 +298,7 @@ function errors(at) {
               </td>
               <td class="number">${affected(row, at)}</td>
               <td>${queueLink(row.queues[0])}${andMore(row.queues.length - 1)}</td>
-              <td class="away right">
-                first ${away(row.first_at, at.now)}, last ${away(row.last_at, at.now)}
-              </td>
+              <td class="away right">first ${when(row.first_at, at)}, last ${away(row.last_at, at.now)}</td>
             </tr>`,
         )}
       </tbody>
