@@ -15,6 +15,7 @@ import { count, part } from './text.js';
  * @property {number} [total]  the number of tasks of a bulk action
  * @property {boolean} [atOnce]  it can be taken back by a click, so nobody is asked
  * @property {boolean} [grave]
+ * @property {boolean} [focusBack]  focuses "Go back", so that a repeated Enter does not confirm
  * @property {string} [then]  where to go afterwards
  */
 

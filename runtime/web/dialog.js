@@ -13,7 +13,7 @@ import { count, number, plain } from './text.js';
 const PAGE_SIZE = 1000;
 
 /** Names a request: whoever sends it twice has it done once. */
-const fresh = () =>
+export const fresh = () =>
   Array.from(crypto.getRandomValues(new Uint8Array(12)), (b) => b.toString(16).padStart(2, '0')).join('');
 
 /**
@@ -45,6 +45,8 @@ async function done(act, wish, key, progress = () => true) {
         message: `Stopped after ${count(answer.done, 'task')}; more may have been changed. The last request failed: ${problem.message}`,
       });
     });
+    // Only a request that erased something reports the cluster's pending erasures.
+    if (!rest.done) rest.erasing = answer.erasing;
     for (const sum of ['done', 'refused', 'left', 'schedule_count']) rest[sum] += answer[sum];
     rest.schedules = [...(answer.schedules ?? []), ...(rest.schedules ?? [])];
     rest.partial ||= answer.partial;
@@ -165,7 +167,9 @@ function ask(act, cluster, first) {
           <button type="submit" class=${act.grave ? 'grave' : 'main'} aria-disabled=${busy}>
             ${plain(act.button)}
           </button>
-          <button type="button" @click=${() => dialog.close()}>${act.grave ? 'Go back' : 'Cancel'}</button>
+          <button type="button" ?autofocus=${act.focusBack} @click=${() => dialog.close()}>
+            ${act.grave ? 'Go back' : 'Cancel'}
+          </button>
         </div>
         ${as(wish(), command(), cluster)}
       </form>`,

@@ -7,8 +7,8 @@ const EVERY = 5000;
 const QUIET = 30_000;
 const LEFT_AFTER = 10 * 60_000;
 const SHARE = 20;
-/** Calls that can read many rows. Each keeps to the share by itself, so that the rest of its page stays live. */
-const EXPENSIVE = ['errors', 'counts'];
+/** Calls that can be slow. Each keeps to the share by itself, so that the rest of its page stays live. */
+const EXPENSIVE = ['errors', 'counts', 'settings', 'tokens'];
 /** A slow answer beside the page's own does not keep that one back for longer. */
 const TOGETHER = 300;
 

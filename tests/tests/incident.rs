@@ -316,6 +316,24 @@ fn web_ui_repairs_it_through_a_follower() -> Result<()> {
     incident.check_clean()?;
     browser.open(&format!("{home}/audit"))?;
     shows("table.audit tbody tr", "100 tasks: ")?;
+
+    browser.open(&format!("{home}/cluster"))?;
+    shows(".retention", "forever")?;
+    browser.click(".retention button", "Edit retention")?;
+    browser.press("7d\u{e004}90d")?;
+    browser.click("dialog label", "Also delete")?;
+    browser.click("dialog button", "Preview")?;
+    shows("dialog + dialog", "would delete nothing now")?;
+    browser.click("dialog button", "Go back")?;
+    ensure!(incident.run(&["cluster", "settings"])?["retain"].is_null(), "a preview was applied");
+    browser.until("the form", "return document.activeElement.id === 'retain'")?;
+    browser.run("document.activeElement.select()")?;
+    browser.press("2d")?;
+    browser.click("dialog button", "Preview")?;
+    shows("dialog + dialog", "Finished tasks: 2d")?;
+    browser.click("dialog button", "Change retention")?;
+    shows(".retention", "2d, for all history")?;
+    shows(".retention", "90d")?;
     let complaints = browser.console_errors()?;
     ensure!(complaints.is_empty(), "{complaints:?}");
     Ok(())

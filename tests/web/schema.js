@@ -38,7 +38,7 @@ function message(name, body) {
   const rows = fields.map(([, rule = '', kind, field]) => {
     const map = kind.startsWith('map');
     const type = map
-      ? `Record<string, ${kind.includes('Runs') ? 'Run[]' : 'string'}>`
+      ? `Record<string, ${kind.includes('Runs') ? 'Run[]' : kind.endsWith('uint64>') ? 'number' : 'string'}>`
       : (KINDS[kind] ?? (/^[us]?int|^double|^float/.test(kind) ? 'number' : kind));
     // A message that is absent is null, too.
     const absent = rule === 'optional ' || (/^[A-Z]/.test(type) && !rule && !map);

@@ -2,7 +2,8 @@
 import { html, nothing } from '../vendor/lit-html/lit-html.js';
 import { restOfCluster } from '../acts.js';
 import { home, leave } from '../login.js';
-import { head, when } from '../parts.js';
+import { columns, head, when } from '../parts.js';
+import { retention, SETTINGS } from '../retention.js';
 import { shape } from '../shape.js';
 import { count, line, number, plain } from '../text.js';
 import { duration, span } from '../time.js';
@@ -73,10 +74,46 @@ function figures(cluster, at) {
   </dl>`;
 }
 
+/** @param {import('../schema.js').ListTokensResponse} list @param {At} at */
+function tokens(list, at) {
+  const unasked = (list.unasked_nodes ?? []).map((id) => `node ${id}`).join(', ');
+  const used = (/** @type {string | null | undefined} */ time) => (time ? when(time, at) : 'not seen');
+  return html`<section class="tokens">
+    <h2 id="tokens">Access tokens</h2>
+    ${unasked ? html`<p class="notice">Uses at ${unasked} are unknown, so a token may have been used later.</p>` : nothing}
+    <table class="list" aria-labelledby="tokens">
+      ${columns(['Name', 'Role', 'Expires', 'Last use', 'Overlap'])}
+      <tbody>
+        ${list.tokens.map(
+          (token) =>
+            html`<tr>
+              <td class="subject"><bdi>${plain(token.name)}</bdi></td>
+              <td>${token.role}</td>
+              <td class="number" data-name="expires">
+                ${token.expires_at ? when(token.expires_at, at) : 'never'}
+              </td>
+              <td class="number" data-name="last use">${used(token.used_at)}</td>
+              <td class="grow">
+                ${token.overlap_ends_at ? html`Earlier secret valid until ${when(token.overlap_ends_at, at)}; last use: ${used(token.overlap_used_at)}` : nothing}
+              </td>
+            </tr>`,
+        )}
+      </tbody>
+    </table>
+  </section>`;
+}
+
+/** Without authentication, the caller has no role and may do everything. @param {import('../schema.js').Cluster} cluster */
+const isAdmin = (cluster) => (cluster.caller_role ?? 'admin') === 'admin';
+
 /** @type {import('../app.js').Page} */
 export default {
   title: () => 'Cluster',
-  calls: () => ({}),
+  calls: ({ got: { cluster } }) => ({
+    // Reading the settings needs a leader, and this page must work without one.
+    settings: cluster?.leader && SETTINGS,
+    tokens: cluster?.closed && isAdmin(cluster) && '/v1/tokens',
+  }),
   every: () => 2000,
   view(at) {
     const cluster = at.got.cluster;
@@ -108,7 +145,8 @@ export default {
           ${cluster.nodes.map((/** @type {any} */ node) => row(node, cluster, at))}
         </tbody>
       </table>
-      ${figures(cluster, at)}
+      ${figures(cluster, at)} ${at.got.settings ? retention(at.got.settings, at, isAdmin(cluster)) : nothing}
+      ${at.got.tokens && isAdmin(cluster) ? tokens(at.got.tokens, at) : nothing}
       <details>
         <summary>Limits</summary>
         <dl class="facts">

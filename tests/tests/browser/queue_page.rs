@@ -1,4 +1,4 @@
-//! The queue pages of the web UI in a real browser, on a secured node with one worker.
+//! The queue and cluster pages of the web UI in a real browser, on a secured node with one worker.
 
 use std::process::Command;
 use std::time::Duration;
@@ -28,7 +28,7 @@ impl Fixture {
         ensure!(created.status.success(), "cannot create a cluster key: {created:?}");
         this.cluster.options(1).args = vec!["--cluster-key".into(), key];
         this.cluster.start_all()?;
-        for role in ["read", "operate", "worker --type exec --type effect"] {
+        for role in ["read", "operate", "admin", "worker --type exec --type effect"] {
             let name = role.split(' ').next().context("a role")?;
             this.dtask(&format!("token create {name} --role {role} --out {}", this.path(name)))?;
         }
@@ -116,7 +116,26 @@ fn queue_pages_show_statistics_and_edit_limits() -> Result<()> {
     let complaints = fixture.browser.console_errors()?;
     ensure!(complaints.is_empty(), "the browser reported errors: {complaints:#?}");
     dialog_changes_only_the_edited_limits(&fixture).context("the dialog")?;
-    read_token_cannot_edit(&fixture).context("the read token")
+    read_token_cannot_edit(&fixture).context("the read token")?;
+    only_admin_sees_tokens_and_edits_retention(&fixture).context("the cluster page")
+}
+
+fn only_admin_sees_tokens_and_edits_retention(fixture: &Fixture) -> Result<()> {
+    let browser = &fixture.browser;
+    browser.console_errors()?;
+    fixture.open("/cluster")?;
+    fixture.shows(".retention", "Finished tasks forever")?;
+    let offered = browser.run("return !!document.querySelector('.tokens, .retention button')")?;
+    ensure!(offered == false, "a read token sees an administrator's controls");
+    fixture.dtask(&format!("token rotate operate --overlap 1d --out {}", fixture.path("new")))?;
+    fixture.log_in("admin")?;
+    fixture.open("/cluster")?;
+    fixture.shows(".retention button", "Edit retention")?;
+    fixture.shows(".tokens tr", "operate operate never not seen Earlier secret valid until")?;
+    fixture.shows(".tokens [data-name='last use']", "IST")?;
+    let complaints = browser.console_errors()?;
+    ensure!(complaints.is_empty(), "the browser reported errors: {complaints:#?}");
+    Ok(())
 }
 
 fn list_shows_matching_workers_and_limits(fixture: &Fixture) -> Result<()> {

@@ -95,6 +95,7 @@ files! {
         "pages/tasks.js"
         "pages/workers.js"
         "queue.js"
+        "retention.js"
         "scales.js"
         "series.js"
         "spec.js"
