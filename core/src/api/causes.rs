@@ -1,59 +1,94 @@
 //! The failed attempts of one queue and type, by their error group. Each group is judged alone, so
 //! that a routine error neither hides a new one nor is reported because of it.
+//!
+//! A group's *episode* is the latest stretch of results in which it exceeds 1 in [`RATIO`]. It is
+//! found with a cumulative sum (CUSUM), which failures raise and successes lower. Unlike a share of
+//! the last hour, that sum does not depend on how many tasks succeeded before a bad deploy.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
+use core::time::Duration;
 
-use super::failures::{ATTEMPTS_MIN, BUCKETS, RATIO, STREAK, bucket};
+use super::failures::{ATTEMPTS_MIN, RATIO, STREAK, WINDOW};
 use crate::time::Timestamp;
 
-/// The groups that are counted separately, at about 400 bytes each. The least recent of them is
-/// merged into the group [`VARIED`] to make room for a new one.
+/// The groups that are counted separately, at about 300 bytes each.
 const CAUSES_MAX: usize = 16;
-/// The group of errors that are too varied to be counted separately.
+/// The group that counts all errors that are not frequent on their own.
 const VARIED: u64 = 0;
+/// What a failure adds to the sum, from which each success takes 1.
+const WEIGHT: u64 = RATIO - 1;
+/// A sum of 30 failures is a surge. An error with a share of 3% practically never reaches it.
+const SURGE: u64 = 30 * WEIGHT;
+/// An episode with this many failed runs is reported however short it is, because they need repair.
+const BURST: u64 = 100;
 
 #[derive(Debug, Default)]
 pub(super) struct Causes {
     /// The least recent first.
-    groups: Vec<Cause>,
+    episodes: Vec<Episode>,
     /// The successes of the type so far.
     successes: u64,
     /// The group of the latest results, and how many of them in a row it has.
     streak: (u64, u64),
 }
 
-#[derive(Debug, Default)]
-struct Cause {
-    group: u64,
-    error: Box<str>,
-    /// Each bucket's number and failures, at the index `number % BUCKETS`.
-    buckets: [(i64, u64); BUCKETS],
-    /// The first failure and the number of failures, since the group last recovered.
-    since: Timestamp,
-    count: u64,
-    /// [`Causes::successes`] at the latest failure.
-    successes: u64,
-    /// The bucket in which a failure last found the group frequent enough to report.
-    frequent_in: Option<i64>,
+/// A failed attempt or run, with the figures that it is judged by.
+pub(super) struct Failure<'a> {
+    pub(super) group: u64,
+    pub(super) error: &'a str,
+    pub(super) at: Timestamp,
+    /// No retry follows.
+    pub(super) is_final: bool,
+    /// The type's successes in the last hour.
+    pub(super) succeeded: u64,
+    /// The setting `trouble_after`.
+    pub(super) delay: Duration,
 }
 
-/// One group of failures.
+#[derive(Debug, Default)]
+struct Episode {
+    group: u64,
+    error: Box<str>,
+    first: Position,
+    last: Position,
+    count: u64,
+    failed_runs: u64,
+    /// The cumulative sum at the last failure.
+    sum: u64,
+    /// A second sum, which ends a frequent episode. It starts full, and falls only below half the
+    /// share, so that an error near the threshold does not begin and end repeatedly.
+    reserve: u64,
+    is_frequent: bool,
+    has_surged: bool,
+    /// A burst is not over before this time.
+    held_until: Timestamp,
+}
+
+/// The time of a failure, and [`Causes::successes`] at that time.
+#[derive(Clone, Copy, Debug, Default)]
+struct Position {
+    at: Timestamp,
+    successes: u64,
+}
+
+/// The latest episode of one group of failures.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CauseView<'a> {
     /// The queue, with its namespace.
     pub queue: &'a str,
     pub kind: &'a str,
-    /// The error group, or 0 for errors that are too varied to form groups.
+    /// The error group, or 0 for errors that are frequent only together.
     pub group: u64,
     /// The first line of the latest error.
     pub error: &'a str,
     pub since: Timestamp,
     /// The failed attempts since then.
     pub count: u64,
-    /// True if the group has been frequent within the last hour, and false if it has recovered
-    /// since. `None` if it has not been frequent.
+    /// True if the group is frequent, and false if that is over. `None` if it has not been frequent.
     pub is_trouble: Option<bool>,
+    /// The failures are too many to be chance, whatever happened before them.
+    pub has_surged: bool,
 }
 
 impl Causes {
@@ -61,74 +96,91 @@ impl Causes {
         (self.successes, self.streak) = (self.successes + 1, (VARIED, 0));
     }
 
-    /// Counts a failure. `succeeded` is the number of the type's successes in the last hour.
-    pub(super) fn fail(&mut self, (group, error): (u64, Box<str>), at: Timestamp, succeeded: u64) {
+    pub(super) fn fail(&mut self, failure: &Failure<'_>) {
+        let (group, now) = (failure.group, self.position(failure.at));
         self.streak = (group, if self.streak.0 == group { self.streak.1 + 1 } else { 1 });
-        if self.groups.len() >= CAUSES_MAX && self.groups.iter().all(|it| it.group != group) {
-            let is_spare = |it: &Cause| it.group != VARIED && !it.is_frequent(at);
-            let spare = self.groups.iter().position(is_spare);
-            // If all are frequent, the new error is the one that is not counted separately.
-            let Some(old) = spare.map(|place| self.groups.remove(place)) else {
-                return self.count((VARIED, error), at, succeeded);
-            };
-            if old.failures(at) > 0 {
-                self.count((VARIED, old.error), at, succeeded);
-            }
+        let mut own = self.take(group, failure);
+        let was_frequent = own.is_frequent;
+        own.add(failure, now);
+        own.is_frequent |= self.streak.1.min(own.count) >= STREAK;
+        if !own.is_frequent {
+            let mut varied = self.take(VARIED, failure);
+            varied.add(failure, now);
+            self.episodes.push(varied);
+        } else if !was_frequent {
+            // Varied errors that were mostly this one are no second trouble.
+            self.episodes.retain(|it| it.group != VARIED || it.count > 2 * own.count);
         }
-        self.count((group, error), at, succeeded);
+        self.episodes.push(own);
+        if self.episodes.iter().filter(|it| it.group != VARIED).count() > CAUSES_MAX {
+            let ranked = self.episodes.iter().enumerate().filter(|(_, it)| it.group != VARIED);
+            let least = ranked.min_by_key(|(_, it)| {
+                (!it.is_over(now, failure.delay)).then_some((it.is_frequent, it.count))
+            });
+            self.episodes.remove(least.map_or(0, |(index, _)| index));
+        }
     }
 
-    fn count(&mut self, (group, error): (u64, Box<str>), at: Timestamp, succeeded: u64) {
-        let known = self.groups.iter().position(|it| it.group == group);
-        let known = known.map(|place| self.groups.remove(place));
-        let known =
-            known.filter(|it| it.failures(at) > 0 && !self.has_recovered(it, at, succeeded));
-        let mut cause = known.unwrap_or(Cause { group, since: at, ..Cause::default() });
-        let held = &mut cause.buckets[bucket(at).rem_euclid(BUCKETS as i64) as usize];
-        *held = (bucket(at), if held.0 == bucket(at) { held.1 + 1 } else { 1 });
-        (cause.error, cause.count, cause.successes) = (error, cause.count + 1, self.successes);
-        let failures = cause.failures(at);
-        let has_streak = self.streak.0 == group && self.streak.1 >= STREAK;
-        if failures >= ATTEMPTS_MIN && (failures * RATIO >= failures + succeeded || has_streak) {
-            cause.frequent_in = Some(bucket(at));
-        }
-        self.groups.push(cause);
+    /// Removes a group's episode, or starts a new one if that is over.
+    fn take(&mut self, group: u64, failure: &Failure<'_>) -> Episode {
+        let now = self.position(failure.at);
+        let known = self.episodes.extract_if(.., |it| it.group == group).next();
+        let known = known.filter(|it| !it.is_over(now, failure.delay));
+        known.unwrap_or(Episode { group, first: now, last: now, ..Episode::default() })
     }
 
-    /// Whether the successes since a frequent group's latest failure would, at its earlier rate, have
-    /// included all its failures again, or [`STREAK`] of them.
-    fn has_recovered(&self, cause: &Cause, now: Timestamp, succeeded: u64) -> bool {
-        let (failures, later) = (cause.failures(now), self.successes - cause.successes);
-        let earlier = failures + succeeded.saturating_sub(later);
-        cause.is_frequent(now) && later * failures >= failures.min(STREAK) * earlier
+    const fn position(&self, at: Timestamp) -> Position {
+        Position { at, successes: self.successes }
     }
 
     pub(super) fn has_recent(&self, now: Timestamp) -> bool {
-        self.groups.iter().any(|it| it.failures(now) > 0)
+        self.episodes.iter().any(|it| now.since(it.last.at) < WINDOW || now < it.held_until)
     }
 
     pub(super) fn views<'a>(
         &'a self,
         (queue, kind): (&'a str, &'a str),
         now: Timestamp,
-        succeeded: u64,
+        delay: Duration,
     ) -> impl Iterator<Item = CauseView<'a>> {
-        self.groups.iter().map(move |it| {
-            let is_trouble = it.is_frequent(now).then(|| !self.has_recovered(it, now, succeeded));
-            let Cause { group, since, count, ref error, .. } = *it;
-            CauseView { queue, kind, group, error, since, count, is_trouble }
+        self.episodes.iter().map(move |it| {
+            // The leader times the whole delay. This part makes it notice a failure between two
+            // of its observations.
+            let is_trouble = it.is_frequent.then(|| !it.is_over(self.position(now), delay / 3));
+            let Episode { group, first, count, has_surged, ref error, .. } = *it;
+            CauseView { queue, kind, group, error, since: first.at, count, is_trouble, has_surged }
         })
     }
 }
 
-impl Cause {
-    /// The failures in the last hour.
-    fn failures(&self, now: Timestamp) -> u64 {
-        let recent = self.buckets.iter().filter(|(it, _)| bucket(now) - it < BUCKETS as i64);
-        recent.map(|(_, count)| count).sum()
+impl Episode {
+    fn add(&mut self, failure: &Failure<'_>, now: Position) {
+        let later = now.successes - self.last.successes;
+        self.sum = self.sum.saturating_sub(later) + WEIGHT;
+        self.reserve = match self.is_frequent {
+            true => SURGE.min(self.reserve.saturating_sub(later) + 2 * WEIGHT),
+            false => SURGE,
+        };
+        (self.error, self.last, self.count) = (failure.error.into(), now, self.count + 1);
+        self.has_surged |= self.sum >= SURGE;
+        self.is_frequent |= self.has_surged
+            || self.count >= ATTEMPTS_MIN && self.count * WEIGHT >= failure.succeeded;
+        self.failed_runs += u64::from(failure.is_final);
+        if self.has_surged && self.failed_runs >= BURST && self.held_until == Timestamp::default() {
+            // This leaves time for a new leader to start the delay again.
+            self.held_until = now.at + 3 * failure.delay;
+        }
     }
 
-    fn is_frequent(&self, now: Timestamp) -> bool {
-        self.frequent_in.is_some_and(|it| bucket(now) - it < BUCKETS as i64)
+    /// Whether the error has become rare, or has stopped for at least `quiet`. It has stopped if the
+    /// later successes would, at its rate, have included all its failures again, or [`STREAK`].
+    fn is_over(&self, now: Position, quiet: Duration) -> bool {
+        let (later, age) = (now.successes - self.last.successes, now.at.since(self.last.at));
+        let results = self.count + self.last.successes - self.first.successes;
+        let has_stopped = self.is_frequent
+            && age >= quiet
+            && later.saturating_mul(self.count) >= self.count.min(STREAK) * results;
+        let is_rare = later > if self.is_frequent { self.reserve } else { self.sum };
+        now.at >= self.held_until && (is_rare || has_stopped || age >= WINDOW)
     }
 }

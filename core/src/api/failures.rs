@@ -9,18 +9,18 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::causes::{CauseView, Causes};
+use super::causes::{CauseView, Causes, Failure};
 use super::{AffectedTask, error_group};
 use crate::id::{RecordRef, Serial};
-use crate::spec::steps;
+use crate::spec::{ReasonCode, steps};
 use crate::state::view::TaskStatus;
 use crate::state::{Applied, Changes, OneOffRun, State};
-use crate::stored_text;
 use crate::time::Timestamp;
 
 /// Results are counted in buckets of 10 minutes, so a failure counts for 50 to 60 minutes.
 const BUCKET: Duration = Duration::from_secs(600);
-pub(super) const BUCKETS: usize = 6;
+const BUCKETS: usize = 6;
+pub(super) const WINDOW: Duration = BUCKET.saturating_mul(BUCKETS as u32);
 /// Fewer failed attempts than this are never reported.
 pub(super) const ATTEMPTS_MIN: u64 = 3;
 /// Failures are reported when at least 1 in this many runs fails.
@@ -110,9 +110,9 @@ impl RecentFailures {
         for answer in &changes.answers {
             if notifies
                 && let Applied::Closed { target, token, retried: true } = *answer
-                && state.has_failed(token)
+                && let Some(error) = state.failure_of(token)
             {
-                self.count_cause(state, target, state.error_of(token).unwrap_or_default());
+                self.count_cause(state, target, &error, false);
             }
             if let Applied::Closed { target, token, retried: true } = *answer
                 && state.one_off_run(target).is_some_and(|run| run.retries > 0)
@@ -140,28 +140,38 @@ impl RecentFailures {
             {
                 self.update(&run, TYPES_MAX, |results| results.fail(failure, run.retries));
                 if notifies {
-                    self.count_cause(state, finished.record, &view.reason);
+                    // A reason such as `deadline` takes precedence over the attempt's error.
+                    let attempt = view.token.filter(|_| ReasonCode::parse(&view.reason).is_none());
+                    let error = attempt.and_then(|token| state.failure_of(token));
+                    let error = error.as_deref().unwrap_or(&view.reason);
+                    self.count_cause(state, finished.record, error, true);
                 }
             }
         }
     }
 
-    fn count_cause(&mut self, state: &State, run: RecordRef, error: &str) {
-        let error = stored_text::display(error);
-        let failure = FailureSample::new(state, run, Some(&error));
+    fn count_cause(&mut self, state: &State, run: RecordRef, error: &str, is_final: bool) {
+        let delay = state.settings().map_or(0, |row| row.values.trouble_after_ms);
+        let failure = FailureSample::new(state, run, Some(error));
         let Some((run, failure)) = state.one_off_run(run).zip(failure) else { return };
         self.update(&run, TYPES_MAX, |results| {
-            let succeeded = results.succeeded(failure.at);
-            results.causes.fail((error_group(&error), failure.error), failure.at, succeeded);
+            results.causes.fail(&Failure {
+                group: error_group(error),
+                error: &failure.error,
+                at: failure.at,
+                is_final,
+                succeeded: results.succeeded(failure.at),
+                delay: Duration::from_millis(delay),
+            });
         });
     }
 
-    /// The groups of errors of every queue and type.
-    pub fn causes(&self, now: Timestamp) -> impl Iterator<Item = CauseView<'_>> {
+    /// The groups of errors of every queue and type. `delay` is the setting `trouble_after`.
+    pub fn causes(&self, now: Timestamp, delay: Duration) -> impl Iterator<Item = CauseView<'_>> {
         self.results.iter().flat_map(move |(queue, types)| {
-            types.iter().flat_map(move |(kind, results)| {
-                results.causes.views((queue, kind), now, results.succeeded(now))
-            })
+            types
+                .iter()
+                .flat_map(move |(kind, results)| results.causes.views((queue, kind), now, delay))
         })
     }
 
@@ -170,7 +180,7 @@ impl RecentFailures {
     pub fn has_observed(&self, queue: &str, kind: &str, now: Timestamp) -> bool {
         let results = self.results.get(queue).and_then(|types| types.get(kind));
         results.is_some_and(|it| it.succeeded(now) >= RATIO * STREAK)
-            || self.causes_since.is_some_and(|since| now.since(since) >= BUCKET * BUCKETS as u32)
+            || self.causes_since.is_some_and(|since| now.since(since) >= WINDOW)
     }
 
     /// Whether a limit is reached, so that there may be more failures than are counted.
@@ -326,6 +336,6 @@ impl<'a> Tally<'a> {
     }
 }
 
-pub(super) const fn bucket(at: Timestamp) -> i64 {
+const fn bucket(at: Timestamp) -> i64 {
     at.as_micros().div_euclid(BUCKET.as_micros() as i64)
 }

@@ -158,7 +158,7 @@ impl Mutation {
     }
 
     /// The task as the host read it from the history database, if the mutation carries it.
-    pub(crate) fn archived(&self) -> Option<&ArchivedTask> {
+    pub fn archived(&self) -> Option<&ArchivedTask> {
         let (Self::Trigger { past, .. } | Self::Delete { past, .. } | Self::Resume { past, .. }) =
             self
         else {

@@ -60,7 +60,7 @@ impl Leader {
             return;
         }
         let at = now.wall.max(state.at());
-        let mut observed = failures(at, state, recent);
+        let mut observed = failures(at, delay, state, recent);
         self.observe_waits(
             now,
             Duration::from_millis(settings.late_after_ms),
@@ -117,18 +117,21 @@ impl Leader {
     }
 }
 
-/// The groups of errors. One begins only while `dtask troubles` lists its queue and type.
+/// The groups of errors. A few failures begin a trouble only while `dtask troubles` lists their type,
+/// which it stops doing when their runs have succeeded after a retry.
 fn failures(
     at: Timestamp,
+    delay: Duration,
     state: &State,
     recent: &RecentFailures,
 ) -> BTreeMap<TroubleKey, Observed> {
     let listed =
         BTreeSet::from_iter(recent.failing(at, state).iter().map(|it| (it.queue, it.kind)));
-    let observed = recent.causes(at).filter_map(|cause| {
+    let observed = recent.causes(at, delay).filter_map(|cause| {
         let (queue, kind) = (cause.queue.into(), cause.kind.into());
         let key = TroubleKey { trouble: QueueTrouble::Failing, queue, kind, group: cause.group };
         let active = match cause.is_trouble {
+            Some(true) if cause.has_surged => Some(true),
             Some(true) => listed.contains(&(cause.queue, cause.kind)).then_some(true),
             Some(false) | None if !state.open_troubles().contains_key(&key) => return None,
             Some(false) => Some(false),

@@ -38,3 +38,20 @@ pub enum StopReason {
     /// A newer run replaces this one, which is killed without a grace period.
     Terminated = 3,
 }
+
+impl AttemptOutcome {
+    /// The line that describes a failed attempt, and decides its error group. It is never empty. A
+    /// negative `exit_code` is a signal.
+    pub fn headline(self, error: &str, exit_code: Option<i32>) -> alloc::string::String {
+        match (error.lines().map(str::trim).find(|line| !line.is_empty()), exit_code) {
+            (Some(line), _) => line.into(),
+            (None, Some(code @ 1..)) => alloc::format!("exit code {code}"),
+            (None, Some(code @ ..=-1)) => {
+                alloc::format!("killed by signal {}", code.saturating_abs())
+            }
+            (None, _) if self == Self::Lost => "the worker was lost".into(),
+            (None, _) if self == Self::TimedOut => "timed out".into(),
+            (None, _) => "failed without an error message".into(),
+        }
+    }
+}

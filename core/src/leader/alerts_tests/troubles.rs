@@ -29,8 +29,28 @@ impl LeaderFixture {
 
     /// Lets the leader watch, and returns the bodies of the notifications that it sends.
     fn watch(&mut self, seconds: Range<u64>) -> Vec<String> {
+        self.watch_beside(seconds, |_, _| {})
+    }
+
+    /// Also runs 10 tasks a second, whose errors `error` chooses by their number.
+    fn watch_load(&mut self, seconds: Range<u64>, error: impl Fn(u64) -> String) -> Vec<String> {
+        self.watch_beside(seconds, |rig, second| {
+            (10 * second..10 * (second + 5)).for_each(|number| rig.run_tasks(1, &error(number)));
+            // Each turn checks every task in memory.
+            while rig.state.stored() < rig.state.changes() {
+                let through = rig.state.changes().min(rig.state.stored() + 500);
+                assert_eq!(
+                    rig.apply(&Command::HistoryDropped { through }),
+                    crate::state::Applied::Done
+                );
+            }
+        })
+    }
+
+    fn watch_beside(&mut self, seconds: Range<u64>, load: impl Fn(&mut Self, u64)) -> Vec<String> {
         let before = self.notifications();
         for second in seconds.step_by(5) {
+            load(self, second);
             self.now = at(second);
             self.leader.watch_troubles(self.now, &self.state, &self.failures);
             self.turn();
@@ -38,6 +58,11 @@ impl LeaderFixture {
         self.turn_at(self.now.mono.as_micros() / 1_000_000 - at(0).mono.as_micros() / 1_000_000);
         self.notifications().into_iter().filter(|it| !before.contains(it)).collect()
     }
+}
+
+/// Fails `percent` of the tasks at random.
+fn failing(percent: u64) -> impl Fn(u64) -> String {
+    move |number| if crate::rng::mix(number) % 100 < percent { BUG } else { "" }.into()
 }
 
 #[track_caller]
@@ -77,6 +102,49 @@ fn routine_error_stays_quiet_during_an_outage() {
     rig.run_tasks(12, BUG);
     rig.run_tasks(1, "card declined");
     assert_only(&rig.watch(100..200), &["trouble_began", BUG]);
+}
+
+#[test]
+fn partial_outage_of_a_busy_queue_is_one_trouble_until_the_error_is_rare_again() {
+    let mut rig = LeaderFixture::watching();
+    rig.run_tasks(3_000, "");
+    assert_eq!(rig.watch_load(5..100, failing(2)), [""; 0]);
+    assert_only(&rig.watch_load(100..160, failing(30)), &["trouble_began", BUG]);
+    // The broken worker restarts, and then gets fewer tasks.
+    assert_eq!(rig.watch_load(160..180, failing(0)), [""; 0]);
+    assert_eq!(rig.watch_load(180..400, failing(5)), [""; 0]);
+    assert_only(&rig.watch_load(400..600, failing(1)), &["trouble_ended", BUG]);
+}
+
+#[test]
+fn rare_errors_that_are_frequent_together_notify_once() {
+    let mut rig = LeaderFixture::watching();
+    rig.run_tasks(1_000, "");
+    let error = |number| match (number % 33) as u8 {
+        kind @ 0..10 => format!("missing field {}", char::from(b'k' + kind)),
+        _ => String::new(),
+    };
+    assert_only(&rig.watch_load(5..200, error), &["trouble_began", "various errors"]);
+}
+
+#[test]
+fn burst_that_is_over_at_once_notifies_only_if_it_is_large() {
+    let mut rig = LeaderFixture::watching();
+    rig.run_tasks(99, "connection reset");
+    rig.run_tasks(100, BUG);
+    rig.run_tasks(2_000, "");
+    assert_eq!(rig.watch(5..25), [""; 0]);
+    rig.elect();
+    assert_only(&rig.watch(25..80), &["trouble_began", r#""count":100,"#, BUG]);
+    assert_only(&rig.watch(80..300), &["trouble_ended", BUG]);
+}
+
+#[test]
+fn failure_without_a_message_has_the_group_that_a_search_finds() {
+    let mut rig = LeaderFixture::watching();
+    rig.run_tasks(3, " ");
+    let group = crate::api::error_group("failed without an error message");
+    assert_only(&rig.watch(5..100), &[&format!(r#""error_group":"{group:012x}""#)]);
 }
 
 #[test]

@@ -73,11 +73,13 @@ impl State {
         Some(if ending.error().is_empty() { outcome_text(ending.outcome) } else { ending.error() })
     }
 
-    /// Whether an attempt has failed, timed out or been lost.
-    pub fn has_failed(&self, token: Token) -> bool {
+    /// The headline of an attempt that has failed, timed out or been lost.
+    pub fn failure_of(&self, token: Token) -> Option<alloc::string::String> {
         use AttemptOutcome::{Failed, Lost, TimedOut};
-        let ending = self.attempts.get(token.0).and_then(|attempt| attempt.result.as_deref());
-        ending.is_some_and(|ending| matches!(ending.outcome, Failed | TimedOut | Lost))
+        let ending = self.attempts.get(token.0)?.result.as_deref()?;
+        let error = crate::stored_text::display(ending.error());
+        matches!(ending.outcome, Failed | TimedOut | Lost)
+            .then(|| ending.outcome.headline(&error, ending.exit_code))
     }
 
     /// How many schedules have a missed fire time as their latest run.

@@ -28,7 +28,7 @@ pub struct TroubleKey {
     /// The queue, with its namespace.
     pub queue: Box<str>,
     pub kind: Box<str>,
-    /// The error group of failures. It is 0 for errors that are too varied to form groups, and for
+    /// The error group of failures. It is 0 for errors that are frequent only together, and for
     /// the other troubles.
     pub group: u64,
 }

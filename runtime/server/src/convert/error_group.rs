@@ -1,22 +1,20 @@
 //! Assigns a failed attempt to the group of attempts with the same cause.
 
 use dtask_core::api::error_group;
+use dtask_core::spec::AttemptOutcome;
 use dtask_proto::v1::{self, ExecutionStatus};
-
-use super::failure_text;
 
 /// The hexadecimal digits of a group's id.
 const ID_DIGITS: usize = 12;
 
 /// The line that describes a failed attempt. It is never empty.
 pub(crate) fn headline(failure: &v1::Execution) -> String {
-    match failure_text(failure).lines().find(|line| !line.trim().is_empty()) {
-        Some(line) => line.trim(),
-        None if failure.status() == ExecutionStatus::Lost => "the worker was lost",
-        None if failure.status() == ExecutionStatus::TimedOut => "timed out",
-        None => "failed without an error message",
-    }
-    .to_owned()
+    let outcome = match failure.status() {
+        ExecutionStatus::Lost => AttemptOutcome::Lost,
+        ExecutionStatus::TimedOut => AttemptOutcome::TimedOut,
+        _ => AttemptOutcome::Failed,
+    };
+    outcome.headline(&failure.error, failure.exit_code.or(failure.signal.map(i32::saturating_neg)))
 }
 
 /// The id of the group of a headline.

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use dtask_client::api::{ApiError, search};
-use dtask_core::spec::steps;
+use dtask_core::spec::{ReasonCode, steps};
 use dtask_proto::v1::{self, ExecutionStatus, TaskStatus};
 use serde_json::value::RawValue;
 
@@ -115,12 +115,15 @@ impl Criteria {
         let has_text = |text: &str| text.to_lowercase().contains(&self.error);
         // A run can also fail without an attempt, for example at its deadline.
         let reason = task.last_run.as_ref().map_or("", |run| &run.reason);
-        let is_in_group = |it| {
-            error_group::id(&error_group::headline(it)).eq_ignore_ascii_case(&self.error_group)
-        };
+        let is_in_group =
+            |line: &str| error_group::id(line).eq_ignore_ascii_case(&self.error_group);
         (self.worker.is_empty() || attempt.is_some_and(|it| it.worker_id == self.worker))
             && (self.exit_code.is_none() || attempt.and_then(|it| it.exit_code) == self.exit_code)
-            && (self.error_group.is_empty() || failure.is_some_and(is_in_group))
+            && (self.error_group.is_empty()
+                || failure.is_some_and(|it| is_in_group(&error_group::headline(it)))
+                || task.status() == TaskStatus::Failed
+                    && ReasonCode::parse(reason).is_some()
+                    && is_in_group(reason))
             && (has_text(reason) || failure.is_some_and(|it| has_text(&failure_text(it))))
     }
 
@@ -216,6 +219,17 @@ mod tests {
                 criteria.expect("valid").expect("a search").matches_task(&workflow),
                 is_match
             );
+        }
+    }
+
+    #[test]
+    fn group_of_a_notification_selects_runs_that_failed_without_an_attempt() {
+        let criteria = Criteria { error_group: error_group::id("deadline"), ..Default::default() };
+        for (reason, is_match) in [("deadline", true), ("queue_timeout", false)] {
+            let last_run = Some(v1::Run { reason: reason.into(), ..Default::default() });
+            let status = TaskStatus::Failed.into();
+            let task = v1::Task { status, last_run, ..Default::default() };
+            assert_eq!(criteria.matches_attempt(&task, None), is_match);
         }
     }
 
