@@ -85,6 +85,13 @@ fn rotations_overlap_and_show_who_lags() -> Result<()> {
     })?;
     // Another client may still have a copy of the old file.
     ensure!(doctor(&secured)?[1].contains("are refreshed: ci\n"));
+    // A client that does not say what it trusts is not hidden by one that does.
+    let file = std::fs::read_to_string(path("third"))?;
+    let secret = file.lines().find_map(|line| line.strip_prefix("token = ")).unwrap_or_default();
+    let header = format!("Authorization: Bearer {}", secret.trim_matches('"'));
+    let url = format!("https://127.0.0.1:{}/v1/queues", secured.cluster.http_port(1));
+    ensure!(Command::new("curl").args(["-fk", "-H", &header, &url]).output()?.status.success());
+    ensure!(doctor(&secured)?[1].contains("trust: ci, idle\n"));
     let unchecked = secured.run_cli(&idle, &["cluster", "doctor"])?.stderr;
     ensure!(String::from_utf8(unchecked)?.contains("was not checked"));
     Ok(())

@@ -76,7 +76,10 @@ pub(super) fn key_rotation(
         remedy: "run `dtask token refresh` on their access files, and restart them".to_owned(),
         is_critical: false,
     });
-    let unknown = names(&|it| it.trusted_some_at.or(it.trusted_all_at).is_none()).map(|names| {
+    let is_unknown = |it: &v1::AccessToken| {
+        it.trust_unknown_at.is_some() || it.trusted_some_at.or(it.trusted_all_at).is_none()
+    };
+    let unknown = names(&is_unknown).map(|names| {
         format!(
             "note: the nodes have several keys, and it is unknown which of them the clients of \
              these access tokens trust: {names}"

@@ -29,9 +29,10 @@ pub(super) struct Usage {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct SecretUse {
     pub(crate) at: Option<i64>,
-    /// By a client that trusts all of this node's keys, and by one that does not.
+    /// By a client that trusts all of this node's keys, one that does not, and one that does not say.
     pub(crate) trusted_all_at: Option<i64>,
     pub(crate) trusted_some_at: Option<i64>,
+    pub(crate) trust_unknown_at: Option<i64>,
     saved: i64,
 }
 
@@ -67,7 +68,7 @@ impl Authenticator {
         match trusts_all {
             Some(true) => used.trusted_all_at = now,
             Some(false) => used.trusted_some_at = now,
-            None => {}
+            None => used.trust_unknown_at = now.filter(|_| self.cluster_keys() > 1),
         }
     }
 

@@ -47,14 +47,13 @@ impl Api {
         let tokens = grants.iter().map(|(name, grant)| {
             let current = authenticator.use_of(&grant.hash);
             let former = || grant.former.iter().map(|it| authenticator.use_of(&it.hash));
+            let all = || former().chain([current]);
             v1::AccessToken {
                 used_at: current.at,
                 overlap_used_at: former().filter_map(|it| it.at).max(),
-                trusted_all_at: former().chain([current]).filter_map(|it| it.trusted_all_at).max(),
-                trusted_some_at: former()
-                    .chain([current])
-                    .filter_map(|it| it.trusted_some_at)
-                    .max(),
+                trusted_all_at: all().filter_map(|it| it.trusted_all_at).max(),
+                trusted_some_at: all().filter_map(|it| it.trusted_some_at).max(),
+                trust_unknown_at: all().filter_map(|it| it.trust_unknown_at).max(),
                 ..view(name, grant)
             }
         });
@@ -75,5 +74,6 @@ fn merge(list: &mut v1::ListTokensResponse, other: &v1::ListTokensResponse) {
         token.overlap_used_at = token.overlap_used_at.max(other.overlap_used_at);
         token.trusted_all_at = token.trusted_all_at.max(other.trusted_all_at);
         token.trusted_some_at = token.trusted_some_at.max(other.trusted_some_at);
+        token.trust_unknown_at = token.trust_unknown_at.max(other.trust_unknown_at);
     }
 }

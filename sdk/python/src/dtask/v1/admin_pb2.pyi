@@ -26,7 +26,7 @@ ACCESS_ROLE_WORKER: AccessRole
 ACCESS_ROLE_METRICS: AccessRole
 
 class AccessToken(_message.Message):
-    __slots__ = ("name", "role", "types", "queues", "created_at", "expires_at", "used_at", "overlap_ends_at", "overlap_used_at", "trusted_all_at", "trusted_some_at")
+    __slots__ = ("name", "role", "types", "queues", "created_at", "expires_at", "used_at", "overlap_ends_at", "overlap_used_at", "trusted_all_at", "trusted_some_at", "trust_unknown_at")
     NAME_FIELD_NUMBER: _ClassVar[int]
     ROLE_FIELD_NUMBER: _ClassVar[int]
     TYPES_FIELD_NUMBER: _ClassVar[int]
@@ -38,6 +38,7 @@ class AccessToken(_message.Message):
     OVERLAP_USED_AT_FIELD_NUMBER: _ClassVar[int]
     TRUSTED_ALL_AT_FIELD_NUMBER: _ClassVar[int]
     TRUSTED_SOME_AT_FIELD_NUMBER: _ClassVar[int]
+    TRUST_UNKNOWN_AT_FIELD_NUMBER: _ClassVar[int]
     name: str
     role: AccessRole
     types: _containers.RepeatedScalarFieldContainer[str]
@@ -49,7 +50,8 @@ class AccessToken(_message.Message):
     overlap_used_at: int
     trusted_all_at: int
     trusted_some_at: int
-    def __init__(self, name: _Optional[str] = ..., role: _Optional[_Union[AccessRole, str]] = ..., types: _Optional[_Iterable[str]] = ..., queues: _Optional[_Iterable[str]] = ..., created_at: _Optional[int] = ..., expires_at: _Optional[int] = ..., used_at: _Optional[int] = ..., overlap_ends_at: _Optional[int] = ..., overlap_used_at: _Optional[int] = ..., trusted_all_at: _Optional[int] = ..., trusted_some_at: _Optional[int] = ...) -> None: ...
+    trust_unknown_at: int
+    def __init__(self, name: _Optional[str] = ..., role: _Optional[_Union[AccessRole, str]] = ..., types: _Optional[_Iterable[str]] = ..., queues: _Optional[_Iterable[str]] = ..., created_at: _Optional[int] = ..., expires_at: _Optional[int] = ..., used_at: _Optional[int] = ..., overlap_ends_at: _Optional[int] = ..., overlap_used_at: _Optional[int] = ..., trusted_all_at: _Optional[int] = ..., trusted_some_at: _Optional[int] = ..., trust_unknown_at: _Optional[int] = ...) -> None: ...
 
 class RotateTokenRequest(_message.Message):
     __slots__ = ("name", "overlap", "expires_at")
