@@ -14,6 +14,10 @@ use super::sweep::{self, SLICE, SweepBackend};
 use super::tables::{AUDIT, BULK_TASKS};
 use crate::read::AuditQuery;
 
+/// The bulk actions that the audit log lists. The deletions of an erase are part of that action.
+const LISTED: &str = "(act <> 'delete' OR NOT EXISTS (SELECT 1 FROM dtask_bulk_actions e \
+                      WHERE e.id = dtask_bulk_actions.id AND e.act = 'erase'))";
+
 /// The expired entries of `dtask_audit` that stay. A restore needs those that are not about a task,
 /// and `dtask why` needs a schedule's pause until the entry that ends it has expired.
 fn kept(before: &str) -> String {
@@ -67,10 +71,10 @@ pub(super) fn page(query: &AuditQuery, is_migrated: bool) -> Sql {
 /// A page of the bulk actions or, for a target, of its parts in them.
 pub(super) fn bulk_page(query: &AuditQuery) -> Sql {
     let entries = match query.target {
-        None => {
+        None => &format!(
             "at, change, actor, act, '' AS target, '' AS detail, selection, count \
-                 FROM dtask_bulk_actions"
-        }
+             FROM dtask_bulk_actions WHERE {LISTED}"
+        ),
         Some(_) => {
             "t.at, t.change, t.actor, t.act, t.target, t.detail, b.selection, b.count \
                     FROM dtask_bulk_tasks t \
@@ -114,8 +118,8 @@ fn expired(before: &str) -> [(&'static str, String); 3] {
 /// Counts the expired entries that the audit log lists.
 pub(super) fn count_expired<D: SweepBackend>(before: Timestamp) -> Sql {
     let [own, bulk, _] = expired(&D::time_literal(before))
-        .map(|(table, old)| format!("(SELECT count(*) FROM {table} WHERE {old})"));
-    Sql::new(format!("SELECT {own} + {bulk} AS count"))
+        .map(|(table, old)| format!("SELECT count(*) FROM {table} WHERE {old}"));
+    Sql::new(format!("SELECT ({own}) + ({bulk} AND {LISTED}) AS count"))
 }
 
 /// Deletes a slice of the audit and wait entries from before a time. Returns whether more are due.

@@ -12,6 +12,8 @@ use super::writer::DefaultSweep;
 pub(super) trait PagedSweep: SweepBackend {
     /// The part of `tasks.id` before its first `~`: the task that created a step or notification.
     const CREATOR: &'static str;
+    /// The number after that `~`: the execution id of a step's workflow run.
+    const WORKFLOW_ATTEMPT: &'static str;
 
     fn literal(text: &str) -> String;
 
@@ -54,7 +56,7 @@ pub(super) fn expired<D: PagedSweep>(
 ) -> Expired {
     let ago = |ms| now.minus_ms(ms);
     let since = D::time_literal(retention.since);
-    let (retain, creator) = (D::RETAIN, D::CREATOR);
+    let (retain, creator, attempt) = (D::RETAIN, D::CREATOR, D::WORKFLOW_ATTEMPT);
     // A step keeps its workflow's old `retain`, so the workflow's current one counts too.
     let mut tasks = format!(
         "FROM tasks WHERE id > {} AND id <= {} AND {retain} IS NULL \
@@ -67,14 +69,17 @@ pub(super) fn expired<D: PagedSweep>(
     let failed_before = (retention.failed_ms != Some(retention.retain_ms))
         .then(|| D::time_literal(retention.failed_ms.map_or_else(Timestamp::default, ago)));
     if let Some(before) = &failed_before {
-        // The retry of a failed workflow needs the results of the steps that succeeded.
+        // The retry of a failed workflow run needs the results of the steps that succeeded.
         tasks += &format!(
             " AND (finished_at IS NULL OR finished_at < {before} OR status <> 'failed' \
              AND NOT EXISTS (SELECT 1 FROM runs f WHERE f.task_id = tasks.id \
              AND f.incarnation = tasks.incarnation AND f.status = 'failed' \
              AND f.finished_at >= {before}) \
              AND (id NOT LIKE '%~%' OR NOT EXISTS (SELECT 1 FROM tasks creator \
-             WHERE creator.id = {creator} AND creator.last_run_status = 'failed')))"
+             WHERE creator.id = {creator} AND creator.last_run_status = 'failed') \
+             AND NOT EXISTS (SELECT 1 FROM execution_logs w CROSS JOIN runs f WHERE w.id = {attempt} \
+             AND (f.task_id, f.incarnation, f.run) = (w.task_id, w.incarnation, w.run) \
+             AND f.status = 'failed' AND f.finished_at >= {before})))"
         );
     }
     let before = D::time_literal(ago(retention.retain_ms));

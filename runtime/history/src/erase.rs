@@ -68,6 +68,11 @@ pub(super) async fn slice<D: SweepBackend>(database: &mut D) -> Result<bool, Str
     let through =
         "SELECT (SELECT through FROM dtask_cursor WHERE EXISTS (SELECT 1 FROM dtask_erasures))";
     let Some(through) = database.number(through.into()).await? else { return Ok(false) };
+    // A task that has run again was not deleted, and an ordinary delete must not erase it later.
+    let lapsed = "DELETE FROM dtask_erasures AS p WHERE awaits_delete AND EXISTS (SELECT 1 FROM tasks t \
+                  WHERE t.id = p.task_id AND t.incarnation = p.incarnation AND NOT t.deleted \
+                  AND t.change > p.change AND (t.finished_at IS NULL OR t.finished_at > p.at))";
+    database.delete(lapsed.into()).await?;
     let page = format!(
         "(SELECT p.* {} ORDER BY p.task_id LIMIT {TASKS_MAX}) p",
         due(&through.to_string())

@@ -209,9 +209,9 @@ pub(crate) enum TaskCommand {
     },
     /// Delete finished tasks and remove their payloads, results, errors and logs from history
     ///
-    /// This includes their steps, hooks and notifications, and cannot be undone. Filters do not
-    /// find deleted tasks, so erase those by id. Copies remain in backups and in the nodes' logs
-    /// until these expire.
+    /// This includes their steps, hooks and notifications, and earlier tasks with the same ids. It
+    /// cannot be undone. Filters do not find deleted tasks, so erase those by id. Copies remain in
+    /// backups and in the nodes' logs until these expire.
     #[command(after_help = "Examples:\n  dtask task erase invoice-42\n  \
         dtask task erase --queue mail --payload-field to=ann@example.com --dry-run")]
     Erase {

@@ -223,6 +223,8 @@ impl SweepBackend for PgSession {
 
 impl PagedSweep for PgSession {
     const CREATOR: &'static str = "split_part(tasks.id, '~', 1)";
+    const WORKFLOW_ATTEMPT: &'static str =
+        "substring(tasks.id FROM '^[^~]*~([0-9]{1,18})~')::bigint";
 
     fn literal(text: &str) -> String {
         format!("E'{}'", text.replace('\\', "\\\\").replace('\'', "''"))

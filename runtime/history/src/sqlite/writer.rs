@@ -228,6 +228,8 @@ impl SweepBackend for Connection {
 
 impl PagedSweep for Connection {
     const CREATOR: &'static str = "substr(tasks.id, 1, instr(tasks.id, '~') - 1)";
+    const WORKFLOW_ATTEMPT: &'static str =
+        "CAST(substr(tasks.id, instr(tasks.id, '~') + 1) AS integer)";
 
     fn literal(text: &str) -> String {
         format!("'{}'", text.replace('\'', "''"))

@@ -44,6 +44,14 @@ pub(crate) async fn bulk_action_is_one_record_that_each_task_shows<B: Backend>()
     assert_eq!(listed(&reader, Some("a")).await, ["resume a 0", "pause a 3"]);
     let pauses = reader.audit_around("a", &[Pause, Resume], window(3, 3, 9)).await.expect("read");
     assert_eq!(Vec::from_iter(pauses.iter().map(|row| row.number)), [2, 4]);
+
+    // An erase also deletes, but is still one action.
+    let erase = vec![in_bulk(5, AuditAction::Erase, "c"), in_bulk(6, AuditAction::Delete, "c")];
+    db.writer
+        .store(&HistoryBatch { audit_entries: erase, ..db.batch(4, 6) })
+        .await
+        .expect("stored");
+    assert_eq!(listed(&reader, None).await[..2], ["erase  1", "resume a 0"]);
 }
 
 pub(crate) async fn audit_retention_spares_tokens_and_pauses_that_last<B: Backend>() {

@@ -59,4 +59,16 @@ pub(crate) async fn erasing_removes_every_copy_and_nothing_else<B: Backend>() {
     for (id, _) in &names[4..] {
         assert_eq!(reader.task(id).await.expect("read").expect("it is kept").payload, "secret");
     }
+
+    // An erase that never got to its deletion lapses when the task runs again.
+    let mut request = audit_row(5_003, 70, AuditAction::Erase, "anna");
+    request.entry.detail = "5".into();
+    let mut rerun = TaskRow { number: 5_004, ..batch.tasks[4].clone() };
+    rerun.view.finished_at = Some(at(80));
+    let (tasks, audit_entries) = (vec![rerun], vec![request]);
+    let last = HistoryBatch { tasks, audit_entries, ..db.batch(5_002, 5_004) };
+    db.writer.store(&last).await.expect("stored");
+    while db.writer.clean(Cleanup::Erasures).await.expect("dropped") {}
+    assert_eq!(reader.erasures().await, Ok((0, 0)));
+    assert_eq!(db.backend.numbers(counts).await, [4, 4, 4]);
 }

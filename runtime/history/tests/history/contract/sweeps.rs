@@ -136,6 +136,10 @@ pub(crate) async fn failures_are_kept_longer_and_the_preview_is_exact<B: Backend
             view: RunView { run: RunNumber(run), status, finished_at: Some(at(7)), ..last },
         });
     }
+    // Task 8 is a step that succeeded in that failed run, which is not the latest.
+    let step = format!("task-000004~{}~a", batch.attempts[3].view.token.0);
+    (batch.tasks[7].view.id, batch.attempts[7].task_id) = (step.clone().into(), step.into());
+    batch.tasks[7].view.finished_at = Some(at(6));
     // Task 6 has succeeded after a failed run.
     batch.tasks[5].view.finished_at = Some(at(8));
     batch.runs.push(RunRow {
@@ -148,9 +152,9 @@ pub(crate) async fn failures_are_kept_longer_and_the_preview_is_exact<B: Backend
                   (SELECT count(*) FROM execution_logs)";
     // Failures are kept forever, then from second 5 on, and then like the others.
     for (failed_ms, expired, left) in [
-        (None, [("", 1), ("succeeded", 47)].as_slice(), [53, 2, 53]),
-        (Some(7_195_000), &[("", 0), ("failed", 25)], [28, 2, 28]),
-        (Some(3_600_000), &[("", 1), ("failed", 25), ("succeeded", 2)], [1, 0, 0]),
+        (None, [("", 1), ("succeeded", 46)].as_slice(), [54, 2, 54]),
+        (Some(7_195_000), &[("", 0), ("failed", 25)], [29, 2, 29]),
+        (Some(3_600_000), &[("", 1), ("failed", 25), ("succeeded", 3)], [1, 0, 0]),
     ] {
         let retention = Retention { retain_ms: 3_600_000, since: at(0), failed_ms };
         let counted = db.reader().count_expired(at(7_200), retention, String::new()).await;
