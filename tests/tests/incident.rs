@@ -270,6 +270,18 @@ fn erase(incident: &Incident) -> Result<()> {
     ensure!(
         incident.audited("pay-0004", "erase")? == json!([[1, r#"payload_field=["order.id"]"#]])
     );
+    ensure!(incident.audited("", "delete")? == json!([[DECLINED, "exit_code=2"]]));
+
+    // At this rate, the steps are on later pages than their workflow.
+    incident.run(&["queue", "resume", "pay"])?;
+    let steps = ["a", "b"].map(|name| json!({"name": name, "type": "pay", "queue": "pay"}));
+    let flow = json!({"id": "flow", "queue": "pay", "steps": steps});
+    http::post(&incident.cluster, 1, "/v1/tasks", &flow)?;
+    incident.run(&["task", "wait", "flow"])?;
+    let since = incident.run(&["task", "get", "flow"])?["created_at"].clone();
+    let since = format!("--created-after={}", since.as_str().context("no time")?);
+    let erased = incident.run(&["task", "erase", "--queue=pay", &since, "--rate=19", "--yes"])?;
+    ensure!(erased["done"] == 3 && erased["refused"] == 0, "{erased}");
     Ok(())
 }
 

@@ -284,11 +284,11 @@ impl<S: ReadBackend> HistoryRead for HistoryReader<S> {
     }
 
     fn small_tasks(&self, ids: Vec<Box<str>>, through: u64) -> QueryFuture<'_, Vec<TaskView>> {
-        self.all(lookups::small_tasks(&ids, through), rows::task)
+        self.all(lookups::small_tasks(&ids, through, S::FILTER_STRATEGY), rows::task)
     }
 
     fn latest_attempts(&self, task_ids: Vec<Box<str>>) -> QueryFuture<'_, Vec<AttemptRow>> {
-        self.all(lookups::latest_attempts(&task_ids), rows::attempt_brief)
+        self.all(lookups::latest_attempts(&task_ids, S::FILTER_STRATEGY), rows::attempt_brief)
     }
 
     fn tasks(&self, query: TaskQuery) -> QueryFuture<'_, Vec<TaskView>> {

@@ -59,11 +59,13 @@ fn fetch(connection: &Connection, query: &Sql) -> rusqlite::Result<RowSet> {
     }
     let count = statement.column_count();
     let names = statement.column_names().into_iter().map(Box::from).zip(0..);
-    let names: Arc<HashMap<Box<str>, usize>> = Arc::new(names.collect());
+    let names: Arc<ColumnIndexes> = Arc::new(names.collect());
     let (mut rows, mut table) = (statement.raw_query(), RowSet::new());
     while let Some(row) = rows.next()? {
-        let cells = (0..count).map(|index| row.get_ref(index).map(Cell::from));
-        let cells = cells.collect::<rusqlite::Result<_>>()?;
+        let mut cells = Vec::with_capacity(count);
+        for index in 0..count {
+            cells.push(row.get_ref(index)?.into());
+        }
         table.push(Box::new(Row { names: names.clone(), cells }));
     }
     Ok(table)
@@ -89,8 +91,11 @@ impl From<ValueRef<'_>> for Cell {
     }
 }
 
+/// Decoding a task looks up about 50 names, which makes the default hash too slow.
+type ColumnIndexes = HashMap<Box<str>, usize, foldhash::fast::FixedState>;
+
 struct Row {
-    names: Arc<HashMap<Box<str>, usize>>,
+    names: Arc<ColumnIndexes>,
     cells: Vec<Cell>,
 }
 

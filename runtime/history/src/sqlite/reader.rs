@@ -228,6 +228,17 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn lookups_by_id_use_indexes() {
+        use crate::lookups::{latest_attempts, small_tasks};
+        let (mut db, strategy) = (empty().await, FilterStrategy::Spans);
+        for query in [latest_attempts(&[], strategy), small_tasks(&[], 0, strategy)] {
+            let plan = plan(&mut db, query).await;
+            let slow = ["SCAN tasks", "SCAN execution_logs", "TEMP B-TREE"];
+            assert!(!slow.iter().any(|step| plan.contains(step)), "{plan}");
+        }
+    }
+
+    #[tokio::test]
     async fn run_lists_need_no_sort() {
         let mut db = empty().await;
         let occasion = RunPosition {

@@ -262,8 +262,13 @@ impl Api {
         has_memory_for(&request)?;
         let (by, reads) = (self.checked_principal(&request)?, !request.is_write());
         // The replies to these are small.
-        let is_light =
-            matches!(request, Request::Mutate(Mutation::Claim { .. }) | Request::Cluster);
+        let is_light = match &request {
+            Request::Mutate(Mutation::Claim { .. }) | Request::Cluster => true,
+            Request::Mutate(mutation) => mutation.archived().is_some_and(|it| {
+                it.view.payload.len() <= dtask_history::read::SMALL_PAYLOAD_BYTES
+            }),
+            _ => false,
+        };
         let copy = match &request {
             Request::Mutate(mutation) => self.context.token().map(|_| Box::new(mutation.clone())),
             _ => None,

@@ -1,9 +1,10 @@
 //! Retries or deletes many finished tasks with one read of the history database.
 //!
-//! Each task goes through the same steps as in [`Api::mutate`] (P8.5), but the tasks take each step
-//! together. A task that needs anything more is left to the single operation.
+//! [`Api::mutate`] reads a task's row after the leader has asked for it (P8.5). Here the rows are sent
+//! at once, and the leader ignores those of tasks in memory. A task that needs anything more is left
+//! to the single operation.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use dtask_client::api::Reason;
 use dtask_core::api::{ArchivedTask, Mutation, Request};
@@ -12,7 +13,6 @@ use dtask_core::state::RerunKind;
 use dtask_proto::v1::{self, Act};
 use futures_util::future::join_all;
 
-use super::bulk::needs_finishing;
 use crate::convert::views::is_schedule;
 use crate::service::replies::Mutated;
 use crate::service::{Api, NotServed};
@@ -23,11 +23,6 @@ pub(super) enum Batched {
     Done,
     /// The task has changed since it was selected, and was left alone.
     Changed,
-    /// The task is not in memory. This is the state between the two steps.
-    NotLive {
-        stored: u64,
-        ended: u64,
-    },
     /// The action was not applied.
     Skipped,
     /// The action may have been applied.
@@ -41,66 +36,49 @@ impl Api {
         request: &v1::ActOnTasksRequest,
         tasks: &[v1::Task],
     ) -> Vec<Batched> {
-        if request.act() == Act::Erase {
-            let is_covered = erased_with_workflow(tasks);
-            return tasks
-                .iter()
-                .map(|it| if is_covered(&it.id) { Batched::Done } else { Batched::Skipped })
-                .collect();
-        }
-        let send = async |task: &v1::Task, past| {
+        let plain = tasks.iter().filter(|task| mutation(request, task, None).is_some());
+        let ids = plain.map(|task| task.id.as_str().into()).collect();
+        let mut rows = self.archived_rows(ids).await.unwrap_or_default();
+        let send = async |task: &v1::Task, past: Option<Box<ArchivedTask>>| {
+            let selected = Some((task.incarnation, task.runs_count));
+            let stored = past.as_ref().map(|it| (it.view.serial, it.view.runs_count));
+            if stored > selected {
+                return Batched::Changed;
+            }
+            let past = past.filter(|it| stored == selected && it.view.status.is_terminal());
             let Some(mutation) = mutation(request, task, past) else { return Batched::Skipped };
             match self.ask(Request::Mutate(mutation)).await {
                 Ok(Mutated::Task(_) | Mutated::Repeated { .. }) => Batched::Done,
-                Ok(Mutated::NotLive { stored, ended }) => Batched::NotLive { stored, ended },
                 Err(NotServed::Refused(error)) if error.is(Reason::OutcomeUnknown) => {
                     Batched::Unknown
                 }
-                Err(_) => Batched::Skipped,
+                Ok(Mutated::NotLive { .. }) | Err(_) => Batched::Skipped,
             }
         };
-        let first = join_all(tasks.iter().map(|task| send(task, None))).await;
-        let (mut ids, mut through) = (Vec::new(), 0);
-        for (task, result) in tasks.iter().zip(&first) {
-            if let Batched::NotLive { stored, .. } = result {
-                ids.push(task.id.as_str().into());
-                through = through.max(*stored);
-            }
-        }
-        let rows = match self.verified_history().await {
-            Ok(Some(history)) if !ids.is_empty() => history.small_tasks(ids, through).await,
-            Ok(_) | Err(_) => return first,
-        };
-        let mut rows: BTreeMap<_, _> =
-            rows.into_iter().flatten().map(|it| (it.id.clone(), it)).collect();
-        let second = tasks.iter().zip(first).map(|(task, result)| {
-            let row = rows.remove(&*task.id).filter(|row| row.status.is_terminal());
-            let send = &send;
-            async move {
-                match (result, row) {
-                    (Batched::NotLive { .. }, Some(view))
-                        if (view.serial, view.runs_count)
-                            != (task.incarnation, task.runs_count) =>
-                    {
-                        Batched::Changed
-                    }
-                    (Batched::NotLive { ended, .. }, Some(view)) => {
-                        let past = ArchivedTask { view, as_of: ended, before_gap: false };
-                        send(task, Some(Box::new(past))).await
-                    }
-                    (result, _) => result,
-                }
-            }
-        });
-        join_all(second).await
+        join_all(tasks.iter().map(|task| send(task, rows.remove(&*task.id)))).await
     }
-}
 
-/// Tells whether an id is that of a step whose workflow is among `tasks`, and is erased with it.
-pub(super) fn erased_with_workflow(tasks: &[v1::Task]) -> impl Fn(&str) -> bool + use<> {
-    let erasable = tasks.iter().filter(|task| needs_finishing(Act::Erase, task).is_none());
-    let ids = BTreeSet::from_iter(erasable.map(|task| task.id.clone()));
-    move |id| steps::parse_id(id).is_some_and(|(workflow, _)| ids.contains(workflow))
+    /// The stored rows of those tasks that have small payloads, by id.
+    async fn archived_rows(
+        &self,
+        ids: Vec<Box<str>>,
+    ) -> Option<BTreeMap<Box<str>, Box<ArchivedTask>>> {
+        if ids.is_empty() {
+            return None;
+        }
+        let history = self.verified_history().await.ok()??;
+        // No task has the empty id, so the reply says how many tasks have left memory. `apply` refuses
+        // the row of one that leaves later.
+        let position = self.ask_local(Request::Task { id: "".into(), stale: true }).await;
+        let Ok(Mutated::NotLive { stored, ended }) = position else { return None };
+        let rows = history.small_tasks(ids, stored).await.ok()?;
+        // The next request waits for history, which can store the previous page beside this one.
+        self.want_history(self.local_view().await.ok()?.changes).await;
+        let rows = rows.into_iter().map(|view| {
+            (view.id.clone(), Box::new(ArchivedTask { view, as_of: ended, before_gap: false }))
+        });
+        Some(rows.collect())
+    }
 }
 
 /// The mutation for a task, unless it needs more than its own row.

@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use tonic::Code;
 
 use super::archived::{self, Batched};
+use super::erase::ErasedWorkflows;
 use super::seen::{ONE_OFF, SeenRevisions};
 use super::selection::{
     Selection, count_schedule, is_kept_hook, is_one_off, merge_schedules, missing_action,
@@ -75,7 +76,7 @@ impl Api {
             filter.created_before = filter.created_before.or(Some(later)).min(Some(later));
             response.partial = !level && !task_filter(filter)?.matches_only_unfinished();
         }
-        let (begun, mut scanned) = (Instant::now(), 0);
+        let (begun, mut scanned, mut erased) = (Instant::now(), 0, ErasedWorkflows::default());
         let page = request.rate.map_or(PAGE, |rate| (rate / PAGES_PER_SECOND).clamp(1, PAGE));
         let (page, wanted) = match (request.dry_run, request.page_size) {
             (true, _) => (DRY_RUN_PAGE, u32::MAX),
@@ -86,7 +87,8 @@ impl Api {
             let (size, page_begun, before) =
                 (page.min(wanted - scanned), Instant::now(), response.count);
             let some = (&which, &mut cursor, size);
-            let some = self.act_on_page(&request, some, &mut seen, &mut response).await;
+            let some =
+                self.act_on_page(&request, some, &mut seen, &mut erased, &mut response).await;
             // The last page of a request waits too, so that the next request keeps to the rate.
             if let Some(rate) = request.rate.filter(|_| !request.dry_run && !cursor.is_empty()) {
                 sleep_until(page_begun + Duration::from_secs(1) * (response.count - before) / rate)
@@ -131,8 +133,8 @@ impl Api {
         (filter.recurring, filter.order_by) = (true, String::new());
         let (begun, mut cursor) = (Instant::now(), String::new());
         loop {
-            self.act_on_page(request, (&which, &mut cursor, DRY_RUN_PAGE), seen, &mut found)
-                .await?;
+            let page = (&which, &mut cursor, DRY_RUN_PAGE);
+            self.act_on_page(request, page, seen, &mut Default::default(), &mut found).await?;
             let enough = found.count >= SCHEDULES_MAX || begun.elapsed() > SCHEDULE_SEARCH_MAX;
             if cursor.is_empty() || enough {
                 return Ok(found);
@@ -160,6 +162,7 @@ impl Api {
         request: &v1::ActOnTasksRequest,
         (which, cursor, size): (&Selection, &mut String, u32),
         seen: &mut SeenRevisions,
+        erased: &mut ErasedWorkflows,
         response: &mut v1::ActOnTasksResponse,
     ) -> Result<(), ApiError> {
         let found = match which {
@@ -179,8 +182,9 @@ impl Api {
             }
         }
         let mut chosen = Vec::new();
-        let is_covered = (request.dry_run && request.act() == Act::Erase)
-            .then(|| archived::erased_with_workflow(&found.tasks));
+        if request.dry_run {
+            erased.add(request.act(), &found.tasks);
+        }
         for task in found.tasks {
             if matches!(which, Selection::Matching { .. }) && is_no_op(request.act(), &task) {
                 continue;
@@ -200,7 +204,7 @@ impl Api {
             if request.dry_run {
                 seen.add(&task);
                 let mut refusal = needs_finishing(request.act(), &task);
-                if refusal.is_none() && is_covered.as_ref().is_some_and(|it| !it(&task.id)) {
+                if refusal.is_none() && request.act() == Act::Erase && !erased.has_step(&task.id) {
                     refusal = Box::pin(self.refuse_step(&task.id)).await?;
                 }
                 if let Some(error) = refusal {
@@ -217,6 +221,8 @@ impl Api {
                 chosen.push(task);
             }
         }
+        erased.add(request.act(), &chosen);
+        let steps = Vec::from_iter(chosen.extract_if(.., |task| erased.has_step(&task.id)));
         let batched = Box::pin(self.act_on_finished(request, &chosen)).await;
         let (mut actions, until) = (Vec::new(), Instant::now() + RETRY_MAX);
         for (task, batched) in chosen.into_iter().zip(batched) {
@@ -244,6 +250,7 @@ impl Api {
                 count_schedule(&task, response);
                 continue;
             };
+            erased.remove(&task.id);
             // The task finished between the read and the action.
             if task.finished_at.is_none() && api_error.is(Reason::Terminal) {
                 response.left += 1;
@@ -255,6 +262,10 @@ impl Api {
             }
             refuse(response, v1::RefusedTask { id: task.id, error: Some(api_error.0) });
         }
+        let done = steps.iter().filter(|step| erased.has_step(&step.id)).count() as u32;
+        response.done += done;
+        // The refusal of their workflow gives the reason.
+        response.refused += steps.len() as u32 - done;
         transient.map_or(Ok(()), Err)
     }
 

@@ -1,6 +1,7 @@
 //! Erases a task's data: commits a request, and deletes the task. History then carries the request
 //! out (P17.17). In this order, a filter finds a task again whose erasing was interrupted.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use dtask_client::api::{ApiError, Reason};
@@ -11,6 +12,7 @@ use dtask_proto::v1::{self, Act, TaskStatus};
 use tokio::time::{Instant, sleep};
 use tonic::Code;
 
+use super::bulk::needs_finishing;
 use crate::edge::authz::out_of_scope;
 use crate::service::replies::Applied;
 use crate::service::{Api, NotServed, op};
@@ -18,6 +20,29 @@ use crate::service::{Api, NotServed, op};
 /// How long a request waits until the data is gone, and how often it looks.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 const POLL: Duration = Duration::from_millis(50);
+
+/// The tasks that a request erases, on any of its pages. Their steps are erased with them.
+#[derive(Default)]
+pub(super) struct ErasedWorkflows(BTreeSet<String>);
+
+impl ErasedWorkflows {
+    pub(super) fn add(&mut self, act: Act, tasks: &[v1::Task]) {
+        // A deleted task has no type.
+        let may_have_steps =
+            |it: &&v1::Task| it.broadcast || ["", steps::KIND].contains(&&*it.r#type);
+        let erased =
+            tasks.iter().filter(|it| act == Act::Erase && needs_finishing(act, it).is_none());
+        self.0.extend(erased.filter(may_have_steps).map(|task| task.id.clone()));
+    }
+
+    pub(super) fn remove(&mut self, id: &str) {
+        self.0.remove(id);
+    }
+
+    pub(super) fn has_step(&self, id: &str) -> bool {
+        steps::parse_id(id).is_some_and(|(workflow, _)| self.0.contains(workflow))
+    }
+}
 
 impl Api {
     /// Fails before any task is deleted if its data could not be erased afterwards.
@@ -88,6 +113,11 @@ impl Api {
         let deleted = match self.read_task(id, false).await {
             Ok(now) if now.serial != task.incarnation => Ok(()),
             Ok(now) if !now.status.is_terminal() => Err(unfinished()),
+            // History drops the request of a task that has run again.
+            Ok(now) if now.finished_at.map(|at| at.as_micros()) != task.finished_at => {
+                let detail = "the task has run again since it was selected; erase it again";
+                Err(ApiError::new(Code::FailedPrecondition, Reason::Running, detail))
+            }
             Ok(_) => {
                 let delete = v1::DeleteTaskRequest { id: id.clone(), cancel: false };
                 self.call::<op::DeleteTask>(delete).await.map(drop)
