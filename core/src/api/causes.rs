@@ -22,6 +22,8 @@ const WEIGHT: u64 = RATIO - 1;
 const SURGE: u64 = 30 * WEIGHT;
 /// An episode with this many failed runs is reported however short it is, because they need repair.
 const BURST: u64 = 100;
+/// Surges that follow each other within this time are one trouble.
+const RELAPSE: Duration = Duration::from_secs(600);
 
 #[derive(Debug, Default)]
 pub(super) struct Causes {
@@ -61,6 +63,12 @@ struct Episode {
     reserve: u64,
     is_frequent: bool,
     has_surged: bool,
+    /// When the group was last surging, in this episode or an earlier one.
+    surged_at: Option<Timestamp>,
+    /// The failed runs of earlier surges, if this episode follows them within [`RELAPSE`].
+    earlier_runs: Option<u64>,
+    /// For [`VARIED`], the failures of groups that have since become frequent on their own.
+    explained: u64,
     /// A burst is not over before this time.
     held_until: Timestamp,
 }
@@ -108,8 +116,10 @@ impl Causes {
             varied.add(failure, now);
             self.episodes.push(varied);
         } else if !was_frequent {
-            // Varied errors that were mostly this one are no second trouble.
-            self.episodes.retain(|it| it.group != VARIED || it.count > 2 * own.count);
+            // Varied errors are no further trouble if most of them now have their own.
+            let mut varied = self.take(VARIED, failure);
+            varied.explained += own.count;
+            self.episodes.extend((varied.count > 2 * varied.explained).then_some(varied));
         }
         self.episodes.push(own);
         if self.episodes.iter().filter(|it| it.group != VARIED).count() > CAUSES_MAX {
@@ -124,9 +134,16 @@ impl Causes {
     /// Removes a group's episode, or starts a new one if that is over.
     fn take(&mut self, group: u64, failure: &Failure<'_>) -> Episode {
         let now = self.position(failure.at);
-        let known = self.episodes.extract_if(.., |it| it.group == group).next();
-        let known = known.filter(|it| !it.is_over(now, failure.delay));
-        known.unwrap_or(Episode { group, first: now, last: now, ..Episode::default() })
+        let new = Episode { group, first: now, last: now, ..Episode::default() };
+        match self.episodes.extract_if(.., |it| it.group == group).next() {
+            Some(known) if !known.is_over(now, failure.delay) => known,
+            Some(old) if old.surged_at.is_some_and(|at| now.at.since(at) < RELAPSE) => Episode {
+                surged_at: old.surged_at,
+                earlier_runs: Some(old.runs_of_surges()),
+                ..new
+            },
+            Some(_) | None => new,
+        }
     }
 
     const fn position(&self, at: Timestamp) -> Position {
@@ -166,10 +183,22 @@ impl Episode {
         self.is_frequent |= self.has_surged
             || self.count >= ATTEMPTS_MIN && self.count * WEIGHT >= failure.succeeded;
         self.failed_runs += u64::from(failure.is_final);
-        if self.has_surged && self.failed_runs >= BURST && self.held_until == Timestamp::default() {
-            // This leaves time for a new leader to start the delay again.
-            self.held_until = now.at + 3 * failure.delay;
+        if !self.has_surged || self.reserve < SURGE {
+            return;
         }
+        self.surged_at = Some(now.at);
+        // This leaves time for a new leader to start the delay again.
+        let hold = 3 * failure.delay;
+        match self.earlier_runs {
+            _ if self.runs_of_surges() < BURST => {}
+            Some(_) => self.held_until = now.at + hold.max(RELAPSE),
+            None if self.held_until == Timestamp::default() => self.held_until = now.at + hold,
+            None => {}
+        }
+    }
+
+    fn runs_of_surges(&self) -> u64 {
+        self.earlier_runs.unwrap_or(0) + if self.has_surged { self.failed_runs } else { 0 }
     }
 
     /// Whether the error has become rare, or has stopped for at least `quiet`. It has stopped if the

@@ -140,6 +140,27 @@ fn burst_that_is_over_at_once_notifies_only_if_it_is_large() {
 }
 
 #[test]
+fn repeated_short_outages_are_one_trouble() {
+    let (mut rig, mut sent) = (LeaderFixture::watching(), Vec::new());
+    for second in (5..905).step_by(180) {
+        rig.run_tasks(50, BUG);
+        rig.run_tasks(50, "");
+        sent.extend(rig.watch(second..second + 180));
+    }
+    assert_only(&sent, &["trouble_began", BUG]);
+    assert_only(&rig.watch(905..1_400), &["trouble_ended", BUG]);
+}
+
+#[test]
+fn errors_that_surge_together_are_not_also_reported_as_various() {
+    let mut rig = LeaderFixture::watching();
+    rig.run_tasks(600, "");
+    ["no tax", "no price", "no stock"].repeat(40).iter().for_each(|error| rig.run_tasks(1, error));
+    let sent = rig.watch(5..100);
+    assert!(sent.len() == 3 && !sent.concat().contains("various"), "{sent:#?}");
+}
+
+#[test]
 fn failure_without_a_message_has_the_group_that_a_search_finds() {
     let mut rig = LeaderFixture::watching();
     rig.run_tasks(3, " ");
