@@ -69,6 +69,10 @@ function edit(settings, at) {
     /** @type {Change} */
     const body = Object.fromEntries(fields.map(({ name }) => [name, String(form.get(name)).trim() || null]));
     if (form.has('retain_existing')) body.retain_existing = true;
+    // A value that was not edited could undo another administrator's change.
+    for (const { name } of fields.slice(body.retain_existing ? 1 : 0))
+      if (body[name] === (inDays(settings[name]) ?? null)) delete body[name];
+    if (!Object.keys(body).length) return dialog.close();
     draw(true);
     try {
       // An older node refuses this route, whereas it could ignore a flag and apply the change.
