@@ -59,7 +59,7 @@ class Cluster:
         self.node = http.client.HTTPSConnection("127.0.0.1", self.port + 4, context=tls)
 
     def worker(self, *options: str) -> contextlib.AbstractContextManager[None]:
-        return self.process("work", "--access=worker", "--noop=pay", "--slots=4000", *options)
+        return self.process("work", "--access=worker", "--noop=pay", *options)
 
     def request(self, path: str, body: object = None) -> Any:
         headers = {"Authorization": f"Bearer {self.token}", "Content-Type": "application/json"}
@@ -86,10 +86,10 @@ class Cluster:
 def measure_pair(cluster: Cluster, number: int, tasks: int) -> tuple[float, float]:
     """The seconds for the retry, and for the new tasks."""
     broken, new = f"broken-{number}", f"new-{number}"
-    with cluster.worker("--noop-duration=1h"):
+    with cluster.worker("--slots=10000", "--noop-duration=1h"):
         cluster.submit(broken, tasks)
         cluster.wait(broken, "failed", tasks)
-    with cluster.worker():
+    with cluster.worker("--slots=4000"):
         time.sleep(1)
         begun = time.monotonic()
         cluster.submit(new, tasks)

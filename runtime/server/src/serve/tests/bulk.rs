@@ -75,6 +75,30 @@ async fn ids_are_acted_on_one_by_one_and_a_repeat_retries_nothing_twice() {
 }
 
 #[tokio::test]
+async fn concurrent_retries_of_one_selection_run_each_task_once() {
+    let cluster = TestCluster::start(3, None);
+    let leader = cluster.leader().await;
+    let mut client = cluster.tasks(leader).await;
+    for n in 0..50 {
+        submit(&mut client, task(&format!("t{n}"), "noop")).await;
+    }
+    assert_eq!(post(&cluster, leader, "cancel", &json!({"all": true})).await.body["done"], 50);
+    let _worker = cluster.worker();
+    let filter = json!({"status": ["cancelled"]});
+    let seen = post(&cluster, leader, "retry", &json!({"filter": filter, "dry_run": true})).await;
+    let retry = json!({"filter": filter, "as_of": seen.body["as_of"]});
+    let operators = (0..6).map(|n| post(&cluster, n % 3, "retry", &retry));
+    for reply in futures_util::future::join_all(operators).await {
+        assert_eq!(reply.body["refused"], 0, "{}", reply.text);
+    }
+    for n in 0..50 {
+        let task = call(&cluster, leader, &format!("GET /v1/tasks/t{n}"), "", "").await.body;
+        assert_eq!(task["runs_count"], 2, "{task}");
+    }
+    cluster.stop_all().await;
+}
+
+#[tokio::test]
 async fn schedules_are_paused_once_and_finished_tasks_are_deleted() {
     let cluster = TestCluster::start(1, None);
     let _worker = cluster.worker();

@@ -112,5 +112,11 @@ fn mutation(
 /// The idempotency key for one task. A new task with the same id must not be mistaken for one that
 /// was already handled.
 pub(super) fn request_id(request: &v1::ActOnTasksRequest, task: &v1::Task) -> String {
+    // Concurrent bulk retries share the key of a run, because one could otherwise repeat a task that
+    // the other has just made succeed. `as_of` keeps a resend from selecting the new run.
+    if request.act() == Act::Retry && request.as_of.is_some() && !is_schedule(task) {
+        let namespace = &request.request_id[..request.request_id.find('/').map_or(0, |at| at + 1)];
+        return format!("{namespace}dtask-retry.{:x}.{}", task.incarnation, task.runs_count);
+    }
     format!("{}.{:x}", request.request_id, task.incarnation)
 }

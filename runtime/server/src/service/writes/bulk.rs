@@ -237,7 +237,8 @@ impl Api {
                     if is_done {
                         Ok(())
                     } else {
-                        self.act_with_retries(request, &task, again, until).await
+                        // This future is large, and most tasks do not need it.
+                        Box::pin(self.act_with_retries(request, &task, again, until)).await
                     },
                     task,
                 )

@@ -110,17 +110,21 @@ impl Api {
                 };
             }
         }
+        // History drops the request of a task that has run again.
+        let rerun = || {
+            let detail = "the task has run again since it was selected; erase it again by its id";
+            ApiError::new(Code::FailedPrecondition, Reason::Running, detail)
+        };
         let deleted = match self.read_task(id, false).await {
             Ok(now) if now.serial != task.incarnation => Ok(()),
             Ok(now) if !now.status.is_terminal() => Err(unfinished()),
-            // History drops the request of a task that has run again.
-            Ok(now) if now.finished_at.map(|at| at.as_micros()) != task.finished_at => {
-                let detail = "the task has run again since it was selected; erase it again";
-                Err(ApiError::new(Code::FailedPrecondition, Reason::Running, detail))
-            }
+            Ok(now) if now.runs_count != task.runs_count => Err(rerun()),
             Ok(_) => {
                 let delete = v1::DeleteTaskRequest { id: id.clone(), cancel: false };
-                self.call::<op::DeleteTask>(delete).await.map(drop)
+                let was = self.call::<op::DeleteTask>(delete).await;
+                was.and_then(|it| {
+                    (it.runs_count == task.runs_count).then_some(()).ok_or_else(rerun)
+                })
             }
             Err(error) => Err(error),
         };
