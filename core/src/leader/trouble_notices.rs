@@ -31,11 +31,20 @@ const INTERVAL_MAX: Duration = Duration::from_secs(5);
 pub(super) struct TroubleMonitor {
     /// Since when each observation has differed from the replicated state without interruption.
     differing: BTreeMap<(TroubleKey, bool), Instant>,
-    /// The highest count that this leader has seen of each open trouble.
-    peaks: BTreeMap<TroubleKey, u64>,
+    /// The count that this leader has seen of each open trouble.
+    peaks: BTreeMap<TroubleKey, Peak>,
     observed_at: Instant,
     /// The notices to propose in the next plan.
     due: Vec<TroubleNotice>,
+}
+
+/// The highest count of a trouble. An error can have several episodes before its trouble ends.
+#[derive(Debug)]
+struct Peak {
+    count: u64,
+    /// The start of the latest episode, and the failures before it.
+    since: Timestamp,
+    earlier: u64,
 }
 
 /// What the leader sees of one trouble.
@@ -161,9 +170,14 @@ impl TroubleMonitor {
         let mut room = limits::OPEN_TROUBLES_MAX.saturating_sub(open.len());
         for (key, Observed { mut facts, active, summary }) in observed {
             if let Some(notified) = open.get(&key) {
-                let peak = self.peaks.entry(key.clone()).or_insert(notified.count);
-                *peak = facts.count.max(*peak);
-                facts = TroubleRow { count: *peak, ..notified.clone() };
+                let first = Peak { count: notified.count, since: facts.since, earlier: 0 };
+                let peak = self.peaks.entry(key.clone()).or_insert(first);
+                if key.trouble == QueueTrouble::Failing && facts.since > peak.since {
+                    (peak.since, peak.earlier) = (facts.since, peak.count);
+                }
+                let earlier = if facts.since == peak.since { peak.earlier } else { 0 };
+                peak.count = peak.count.max(earlier + facts.count);
+                facts = TroubleRow { count: peak.count, ..notified.clone() };
             }
             let Some(active) = active.filter(|it| *it != open.contains_key(&key)) else { continue };
             let change = (key, active);

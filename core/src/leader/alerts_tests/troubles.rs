@@ -152,6 +152,17 @@ fn repeated_short_outages_are_one_trouble() {
 }
 
 #[test]
+fn end_counts_an_error_that_returned_before_it_was_notified() {
+    let mut rig = LeaderFixture::watching();
+    rig.run_tasks(20, BUG);
+    assert_only(&rig.watch(5..100), &["trouble_began"]);
+    rig.run_tasks(20, "");
+    rig.run_tasks(15, BUG);
+    rig.run_tasks(20, "");
+    assert_only(&rig.watch(100..200), &["trouble_ended", r#""count":35,"#]);
+}
+
+#[test]
 fn errors_that_surge_together_are_not_also_reported_as_various() {
     let mut rig = LeaderFixture::watching();
     rig.run_tasks(600, "");
