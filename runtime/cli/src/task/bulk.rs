@@ -125,6 +125,10 @@ pub(crate) async fn run(
         let is_empty = seen.count + seen.refused == 0 && !seen.capped;
         if dry_run || is_empty && !by_id {
             out.check_complete(seen.partial, is_empty)?;
+            let by_error = |it: &v1::ListTasksRequest| !it.error.is_empty() && it.r#type.is_empty();
+            if is_empty && request.search.as_ref().is_some_and(by_error) {
+                out::note("note: an error selects workflows only together with --type steps");
+            }
             let tense = if dry_run { "would be" } else { "were" };
             return out.show(&seen, |seen| report::preview(act, seen, tense));
         }
@@ -152,9 +156,12 @@ pub(crate) async fn run(
     out.show(&done, |done| report::result(act, done))?;
     let gone = counted_tasks.saturating_sub(done.count + done.left);
     if gone > 0 {
+        let cause = match act {
+            Act::Retry => "been retried by someone else",
+            _ => "started meanwhile; to prevent that, pause the queue first",
+        };
         out::note(&format!(
-            "warning: {} of the preview no longer matched, and may have started meanwhile; to \
-             prevent that, pause the queue first",
+            "warning: {} of the preview no longer matched, and may have {cause}",
             counted(gone, "task")
         ));
     }

@@ -14,7 +14,7 @@ use dtask_proto::v1::{self, Act};
 use futures_util::future::join_all;
 
 use crate::convert::views::is_schedule;
-use crate::service::replies::Mutated;
+use crate::service::replies::{Mutated, TaskPage};
 use crate::service::{Api, NotServed};
 
 /// What a batch did with one task.
@@ -37,12 +37,20 @@ impl Api {
         tasks: &[v1::Task],
     ) -> Vec<Batched> {
         let plain = tasks.iter().filter(|task| mutation(request, task, None).is_some());
-        let ids = plain.map(|task| task.id.as_str().into()).collect();
-        let mut rows = self.archived_rows(ids).await.unwrap_or_default();
+        let ids = Vec::from_iter(plain.map(|task| task.id.as_str().into()));
+        let mut rows = self.archived_rows(ids.clone()).await.unwrap_or_default();
+        // A search can take seconds, in which a task can have run again.
+        let (limit, ids, filter) = (ids.len() as u32, Some(ids), Box::default());
+        let live = self.ask_local(Request::Tasks { ids, filter, cursor: 0, limit, stale: true });
+        let Ok(TaskPage { tasks: live, .. }) = live.await else {
+            return vec![Batched::Skipped; tasks.len()];
+        };
+        let live =
+            BTreeMap::from_iter(live.into_iter().map(|it| (it.id, (it.serial, it.runs_count))));
         let send = async |task: &v1::Task, past: Option<Box<ArchivedTask>>| {
             let selected = Some((task.incarnation, task.runs_count));
             let stored = past.as_ref().map(|it| (it.view.serial, it.view.runs_count));
-            if stored > selected {
+            if stored.max(live.get(&*task.id).copied()) > selected {
                 return Batched::Changed;
             }
             let past = past.filter(|it| stored == selected && it.view.status.is_terminal());
@@ -56,6 +64,17 @@ impl Api {
             }
         };
         join_all(tasks.iter().map(|task| send(task, rows.remove(&*task.id)))).await
+    }
+
+    /// Whether a finished task has run again, or has been replaced, since it was selected.
+    pub(super) async fn has_changed(&self, act: Act, task: &v1::Task) -> bool {
+        let selected = (task.incarnation, task.runs_count);
+        matches!(act, Act::Retry | Act::Delete)
+            && task.finished_at.is_some()
+            && self
+                .read_task(&task.id, false)
+                .await
+                .is_ok_and(|it| (it.serial, it.runs_count) > selected)
     }
 
     /// The stored rows of those tasks that have small payloads, by id.

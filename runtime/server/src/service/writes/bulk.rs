@@ -226,26 +226,28 @@ impl Api {
         let batched = Box::pin(self.act_on_finished(request, &chosen)).await;
         let (mut actions, until) = (Vec::new(), Instant::now() + RETRY_MAX);
         for (task, batched) in chosen.into_iter().zip(batched) {
-            if batched == Batched::Changed {
-                (response.count, response.left) = (response.count - 1, response.left + 1);
-                continue;
-            }
             actions.push(async move {
                 let again = request.retry || batched == Batched::Unknown;
-                let is_done = batched == Batched::Done;
-                (
-                    if is_done {
-                        Ok(())
-                    } else {
-                        // This future is large, and most tasks do not need it.
-                        Box::pin(self.act_with_retries(request, &task, again, until)).await
-                    },
-                    task,
-                )
+                // These futures are large, and most tasks do not need them.
+                let done = match batched {
+                    Batched::Done => Some(Ok(())),
+                    Batched::Changed => None,
+                    Batched::Skipped if Box::pin(self.has_changed(request.act(), &task)).await => {
+                        None
+                    }
+                    Batched::Skipped | Batched::Unknown => {
+                        Some(Box::pin(self.act_with_retries(request, &task, again, until)).await)
+                    }
+                };
+                (done, task)
             });
         }
         let (mut actions, mut transient) = (stream::iter(actions).buffered(CONCURRENCY), None);
         while let Some((done, task)) = actions.next().await {
+            let Some(done) = done else {
+                (response.count, response.left) = (response.count - 1, response.left + 1);
+                continue;
+            };
             let Err(api_error) = done else {
                 response.done += 1;
                 count_schedule(&task, response);
