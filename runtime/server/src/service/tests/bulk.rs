@@ -25,7 +25,7 @@ async fn node(
         let found = tasks[from..to].iter().filter(|task| filter.matches(&task.summary())).cloned();
         (found.collect(), (to < tasks.len()).then_some(to as u64))
     };
-    let named = |id: &str| tasks.iter().find(|task| *task.id == *id).cloned();
+    let named = |id: &str| tasks.iter().rfind(|task| *task.id == *id).cloned();
     while let Some(arrival) = inbox.arrivals.recv().await {
         let HostMessage::Request { request, reply_to: ReplySender::Once(answer), .. } = arrival
         else {
@@ -153,4 +153,17 @@ async fn task_does_not_match_its_outdated_row() {
     let calls = api(vec![moved], Some(Arc::new(RacingHistory::default())), |_| None);
     let of = |queue: &str| v1::ListTasksRequest { queue: queue.to_owned(), ..Default::default() };
     assert_eq!(calls.tasks(of("default")).await.expect("a page").tasks, []);
+}
+
+#[tokio::test]
+async fn task_that_succeeded_after_its_selection_is_not_retried() {
+    // A task with one run is retried in a batch, and one with more is retried singly.
+    for runs_count in [1, 2] {
+        let finished_at = Some(Timestamp::from_micros(1));
+        let listed = TaskView { runs_count, finished_at, ..old("a", TaskStatus::Failed) };
+        let status = TaskStatus::Succeeded;
+        let later = TaskView { runs_count: runs_count + 1, status, ..listed.clone() };
+        let done = act(&api(vec![listed, later], None, |_| None), all(Act::Retry)).await;
+        assert_eq!((done.done, done.left), (0, 1), "{done:?}");
+    }
 }
