@@ -105,6 +105,7 @@ fn over_cli(secured: &SecuredCluster, team: &str) -> Result<()> {
         // of a run with steps name tasks with the team's own namespace.
         let output = output
             .replace(&format!(r#""task":"{team}/bad""#), "")
+            .replace(&format!(r#""name":"{team}/bad","type":"exec","queue":"{team}/default""#), "")
             .replace(&format!(r#""text":"{team}/bad:"#), "")
             .replace(&format!(r#""task_id":"{team}/nightly~"#), "");
         ensure!(output.contains(word) && has_only_local_names(team, &output), "{line}: {output}");
