@@ -281,7 +281,9 @@ fn erase(incident: &Incident) -> Result<()> {
     let since = incident.run(&["task", "get", "flow"])?["created_at"].clone();
     let since = format!("--created-after={}", since.as_str().context("no time")?);
     let erased = incident.run(&["task", "erase", "--queue=pay", &since, "--rate=19", "--yes"])?;
-    ensure!(erased["done"] == 3 && erased["refused"] == 0, "{erased}");
+    // A step that history has erased before its page is read is not counted.
+    ensure!(erased["refused"] == 0, "{erased}");
+    ensure!(incident.counts(&["--queue=pay", &since])?.is_empty(), "a step remains");
     Ok(())
 }
 
