@@ -158,6 +158,7 @@ pub(crate) async fn run(
     if gone > 0 {
         let cause = match act {
             Act::Retry => "been retried by someone else",
+            Act::Erase => "been erased with a workflow or another task that created them",
             _ => "started meanwhile; to prevent that, pause the queue first",
         };
         out::note(&format!(
