@@ -22,9 +22,9 @@ pub(crate) const WORKSPACE: &[&str] =
 const DETERMINISTIC: &[&str] =
     &["dtask-core", "dtask-explain", "dtask-proto", "dtask-sim", "dtask-fuzz"];
 
-/// The test targets of `dtask-sim` that simulate whole clusters, which takes minutes without
-/// optimization. They run only in the long form. The stage `world` runs seeds in a release build.
-const LONG_SIMULATIONS: &[&str] = &["determinism", "forecast", "seeds", "why"];
+/// The test targets that simulate whole clusters, which takes minutes without optimization.
+/// They run only in the long form. The stage `world` runs seeds in a release build.
+const LONG_SIMULATIONS: &[&str] = &["determinism", "forecast", "seeds", "simulation", "why"];
 
 /// Optimizes the simulated crates in the long form. In a short run, compiling them that way takes
 /// longer than it saves.
@@ -242,9 +242,10 @@ fn targets() -> Result<Vec<Target>> {
         for target in list(&package["targets"]) {
             let is_real = list(&target["required-features"]).iter().any(|it| it == "real");
             let is_deterministic = DETERMINISTIC.iter().any(|name| package["name"] == *name);
-            let is_left_out = package["name"] == "dtask-sim"
-                && LONG_SIMULATIONS.iter().any(|name| target["name"] == *name)
-                && !is_long();
+            let is_left_out =
+                ["dtask-sim", "dtask-bin"].iter().any(|name| package["name"] == *name)
+                    && LONG_SIMULATIONS.iter().any(|name| target["name"] == *name)
+                    && !is_long();
             let group = if is_real {
                 Group::Real
             } else if is_deterministic && target["kind"][0] == "test" {
