@@ -115,6 +115,8 @@ impl RestoreBaseline {
             matches!(entry.action, AuditAction::RevokeToken | AuditAction::RotateToken)
         }) {
             let grant = restored.grants().get(&revoke.target);
+            // A resent rotation is audited again, and a backup can have the secret that it issued.
+            let grant = grant.filter(|grant| *grant.fingerprint() != *revoke.detail);
             let is_back = grant.is_some_and(|grant| grant.created_at < revoke.at);
             hold!("S22", !is_back, "the restored cluster accepts revoked token {}", revoke.target);
         }

@@ -302,6 +302,11 @@ impl Comparison<'_> {
         let mut settings_changed = false;
         for entry in self.history.audit_entries_after(backup.changes()) {
             match entry.action {
+                // The backup has this rotation, which was resent.
+                AuditAction::RotateToken
+                    if tokens
+                        .get(&entry.target)
+                        .is_some_and(|it| *it.fingerprint() == *entry.detail) => {}
                 AuditAction::RevokeToken | AuditAction::RotateToken => {
                     drop(tokens.remove(&entry.target))
                 }
