@@ -79,7 +79,6 @@ impl TourServer {
             .current_dir(folder)
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
-            .stderr(Stdio::null())
             .spawn()?;
         let (sender, said) = std::sync::mpsc::channel();
         let out = BufReader::new(child.stdout.take().context("a pipe")?);
@@ -96,6 +95,7 @@ impl TourServer {
     fn until(&self, word: &str, within: Duration) -> Result<()> {
         let deadline = Instant::now() + within;
         while let Ok(line) = self.said.recv_timeout(deadline - Instant::now().min(deadline)) {
+            ensure!(!line.contains("is in use"), "the commands need the default ports: {line}");
             if line.contains(word) {
                 return Ok(());
             }
@@ -142,7 +142,7 @@ fn documented_commands_run_as_printed() -> Result<()> {
         }
         let folder = tempfile::tempdir()?;
         write_files(&blocks, folder.path())?;
-        let dev = TourServer::start(folder.path())?;
+        let mut dev = TourServer::start(folder.path())?;
         dev.until("Press Ctrl-C", Duration::from_secs(20))?;
         for line in &commands {
             let output = shell(folder.path(), line)?;
@@ -152,6 +152,9 @@ fn documented_commands_run_as_printed() -> Result<()> {
         total += commands.len();
         if name == QUICKSTART {
             restart_keeps_tasks(dev, folder.path())?;
+        } else {
+            // After a kill, a command that was just starting can hold the ports for a moment.
+            dev.interrupt()?;
         }
     }
     ensure!(total > 80, "only {total} commands were found");
