@@ -207,7 +207,7 @@ impl State {
         }
         self.attempts.remove(record.last_token, &mut self.walk);
         if record.has(flag::ID_RELEASED) {
-            self.ids.remove_released();
+            self.ids.remove_released(id_hash(self.key, record.body.id_bytes()), slot);
         } else if !record.has(flag::RUN) {
             self.retire_id(slot);
         }
@@ -224,7 +224,9 @@ impl State {
         self.edit(slot).touch();
         self.retire_id(slot);
         self.ids.flush();
-        self.ids.add_released();
+        if let Some(record) = self.records.require(slot) {
+            self.ids.add_released(id_hash(self.key, record.body.id_bytes()), slot);
+        }
         self.edit(slot).record(|record| record.flags |= flag::ID_RELEASED);
     }
 

@@ -6,6 +6,7 @@ use crate::id::{InstanceId, RecordRef, Serial, Slot, Token};
 use crate::invariant::Assume;
 use crate::spec::StopReason;
 use crate::state::apply::Changes;
+use crate::state::index::table::id_hash;
 use crate::state::outbox::ChangeRef;
 use crate::state::rows::record::{Phase, flag};
 use crate::state::view::TaskStatus;
@@ -73,12 +74,16 @@ impl State {
     /// An erase changes only history, through its audit entry. Upholds S117.
     pub(super) fn check_erasable(&self, id: &str, serial: Serial) -> Result<Applied, Refusal> {
         Self::check_names(id, "")?;
-        let task = self.slot_of(id.as_bytes()).and_then(|slot| self.records.require(slot));
-        match task.filter(|task| task.serial <= serial.0) {
-            _ if serial.0 >= self.meta.next_serial => Err(Refusal::Stale),
-            Some(task) if !task.is_done() => Err(Refusal::Running),
-            Some(_) | None => Ok(Applied::Done),
+        if serial.0 >= self.meta.next_serial {
+            return Err(Refusal::Stale);
         }
+        // A deleted task that has released its id can still be stopping, and will write its result.
+        let released = self.ids.released(id_hash(self.key, id.as_bytes()));
+        let slots = self.slot_of(id.as_bytes()).into_iter().chain(released);
+        let is_unfinished = slots
+            .filter_map(|slot| self.records.require(slot))
+            .any(|task| task.serial <= serial.0 && !task.is_done() && task.body.id() == id);
+        if is_unfinished { Err(Refusal::Running) } else { Ok(Applied::Done) }
     }
 
     fn has_running(&self, slot: Slot, phase: Phase) -> bool {

@@ -326,7 +326,7 @@ impl SnapshotLoader {
             .load(record, schedule, extras)
             .ok_or(SnapshotError::Inconsistent("two records use the same slot"))?;
         if nameless {
-            state.ids.add_released();
+            state.ids.add_released(hash, slot);
         } else if !is_run {
             self.ids.add_task(hash, slot);
         }

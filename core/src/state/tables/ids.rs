@@ -3,6 +3,7 @@
 //! Both share one hash index, because most tasks move from one to the other and the cost of a
 //! lookup is mostly its cache misses.
 
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use super::RunningSnapshot;
@@ -31,8 +32,8 @@ pub(crate) struct IdIndex {
     index: HashIndex,
     /// How many index entries are tasks in memory. Derived.
     live: usize,
-    /// How many deleted tasks in memory have released their ids. Derived.
-    released: usize,
+    /// The id hash and slot of each deleted task in memory that has released its id. Derived.
+    released: BTreeSet<(u64, Slot)>,
     /// Pending index updates as (hash, slot, place). Empty between commands.
     pending: Vec<(u64, u32, u32)>,
 }
@@ -70,7 +71,7 @@ impl IdIndex {
             finished: DedupTable::starting_at(first),
             index: HashIndex::default(),
             live: 0,
-            released: 0,
+            released: BTreeSet::new(),
             pending: Vec::new(),
         }
     }
@@ -80,16 +81,21 @@ impl IdIndex {
         self.live
     }
 
-    pub(crate) const fn tasks_len(&self) -> usize {
-        self.live + self.released
+    pub(crate) fn tasks_len(&self) -> usize {
+        self.live + self.released.len()
     }
 
-    pub(crate) const fn add_released(&mut self) {
-        self.released += 1;
+    /// The deleted tasks in memory that have released the id with this hash.
+    pub(crate) fn released(&self, hash: u64) -> impl Iterator<Item = Slot> {
+        self.released.range((hash, Slot(0))..=(hash, Slot::NONE)).map(|(_, slot)| *slot)
     }
 
-    pub(crate) const fn remove_released(&mut self) {
-        self.released -= 1;
+    pub(crate) fn add_released(&mut self, hash: u64, slot: Slot) {
+        self.released.insert((hash, slot));
+    }
+
+    pub(crate) fn remove_released(&mut self, hash: u64, slot: Slot) {
+        self.released.remove(&(hash, slot));
     }
 
     /// The first slot with this id hash that `same` accepts.

@@ -87,8 +87,10 @@ impl Ledger {
                 return Some(reasons);
             }
             Command::Erase { id, serial } => {
-                let task = self.record(serial.0).filter(|task| *task.id == **id)?;
-                reasons.may(Refusal::Running, task.done.is_none());
+                self.record(serial.0).filter(|task| *task.id == **id)?;
+                // An erase includes the earlier tasks with the id.
+                let mut erased = (0..=serial.0).filter_map(|serial| self.record(serial));
+                reasons.may(Refusal::Running, erased.any(|it| *it.id == **id && it.done.is_none()));
                 return Some(reasons);
             }
             Command::SetQueuePause { .. }
