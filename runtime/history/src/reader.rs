@@ -335,6 +335,10 @@ impl<S: ReadBackend> HistoryRead for HistoryReader<S> {
         self.all(lookups::labels(&task_ids), rows::label)
     }
 
+    fn latest_incarnation(&self, task_id: Box<str>) -> QueryFuture<'_, Option<u64>> {
+        self.first(lookups::latest_incarnation(task_id), |row| rows::number(row, "incarnation"))
+    }
+
     fn audit(&self, query: AuditQuery) -> QueryFuture<'_, Vec<AuditRow>> {
         Box::pin(async move {
             let own = audit::page(&query, self.has_waits().await?);

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use dtask_client::api::Reason;
+use dtask_client::api::{ApiError, Reason};
 use dtask_core::api::{ArchivedTask, Mutation, Request};
 use dtask_core::spec::steps;
 use dtask_core::state::RerunKind;
@@ -67,14 +67,16 @@ impl Api {
     }
 
     /// Whether a finished task has run again, or has been replaced, since it was selected.
-    pub(super) async fn has_changed(&self, act: Act, task: &v1::Task) -> bool {
-        let selected = (task.incarnation, task.runs_count);
-        matches!(act, Act::Retry | Act::Delete)
-            && task.finished_at.is_some()
-            && self
-                .read_task(&task.id, false)
-                .await
-                .is_ok_and(|it| (it.serial, it.runs_count) > selected)
+    pub(super) async fn has_changed(&self, act: Act, task: &v1::Task) -> Result<bool, ApiError> {
+        if !matches!(act, Act::Retry | Act::Delete | Act::Erase) || task.finished_at.is_none() {
+            return Ok(false);
+        }
+        match self.read_task(&task.id, false).await {
+            Ok(now) => Ok((now.serial, now.runs_count) > (task.incarnation, task.runs_count)),
+            // The action reports that the task is gone.
+            Err(error) if error.is(Reason::NotFound) => Ok(false),
+            Err(error) => Err(error),
+        }
     }
 
     /// The stored rows of those tasks that have small payloads, by id.
@@ -134,8 +136,27 @@ pub(super) fn request_id(request: &v1::ActOnTasksRequest, task: &v1::Task) -> St
     // Concurrent bulk retries share the key of a run, because one could otherwise repeat a task that
     // the other has just made succeed. `as_of` keeps a resend from selecting the new run.
     if request.act() == Act::Retry && request.as_of.is_some() && !is_schedule(task) {
-        let namespace = &request.request_id[..request.request_id.find('/').map_or(0, |at| at + 1)];
+        // A caller in a namespace can use only its keys, and other callers use the task's.
+        let names = [&request.request_id, &task.id].into_iter();
+        let namespace = names.filter_map(|it| Some(&it[..=it.find('/')?])).next().unwrap_or("");
         return format!("{namespace}dtask-retry.{:x}.{}", task.incarnation, task.runs_count);
     }
     format!("{}.{:x}", request.request_id, task.incarnation)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn operators_inside_and_outside_a_namespace_share_the_key_of_a_retry() {
+        let task = v1::Task { id: "shop/pay-7".into(), runs_count: 1, ..Default::default() };
+        let keys = ["shop/mine", "theirs"].map(|key| {
+            let (act, as_of) = (Act::Retry.into(), Some(1));
+            let request =
+                v1::ActOnTasksRequest { act, as_of, request_id: key.into(), ..Default::default() };
+            request_id(&request, &task)
+        });
+        assert_eq!(keys, ["shop/dtask-retry.0.1"; 2]);
+    }
 }

@@ -227,16 +227,12 @@ impl Api {
         let (mut actions, until) = (Vec::new(), Instant::now() + RETRY_MAX);
         for (task, batched) in chosen.into_iter().zip(batched) {
             actions.push(async move {
-                let again = request.retry || batched == Batched::Unknown;
-                // These futures are large, and most tasks do not need them.
+                // This future is large, and most tasks do not need it.
                 let done = match batched {
-                    Batched::Done => Some(Ok(())),
-                    Batched::Changed => None,
-                    Batched::Skipped if Box::pin(self.has_changed(request.act(), &task)).await => {
-                        None
-                    }
+                    Batched::Done => Ok(true),
+                    Batched::Changed => Ok(false),
                     Batched::Skipped | Batched::Unknown => {
-                        Some(Box::pin(self.act_with_retries(request, &task, again, until)).await)
+                        Box::pin(self.act_with_retries(request, &task, batched, until)).await
                     }
                 };
                 (done, task)
@@ -244,14 +240,18 @@ impl Api {
         }
         let (mut actions, mut transient) = (stream::iter(actions).buffered(CONCURRENCY), None);
         while let Some((done, task)) = actions.next().await {
-            let Some(done) = done else {
-                (response.count, response.left) = (response.count - 1, response.left + 1);
-                continue;
-            };
-            let Err(api_error) = done else {
-                response.done += 1;
-                count_schedule(&task, response);
-                continue;
+            let api_error = match done {
+                Ok(true) => {
+                    response.done += 1;
+                    count_schedule(&task, response);
+                    continue;
+                }
+                Ok(false) => {
+                    erased.remove(&task.id);
+                    (response.count, response.left) = (response.count - 1, response.left + 1);
+                    continue;
+                }
+                Err(api_error) => api_error,
             };
             erased.remove(&task.id);
             // The task finished between the read and the action.
@@ -326,24 +326,33 @@ impl Api {
     }
 
     /// Applies the action to one task, and retries transient errors, which the request id makes
-    /// safe.
+    /// safe. Returns false if the task was left alone, because it has changed since its selection.
     async fn act_with_retries(
         &self,
         request: &v1::ActOnTasksRequest,
         task: &v1::Task,
-        mut again: bool,
+        batched: Batched,
         until: Instant,
-    ) -> Result<(), ApiError> {
+    ) -> Result<bool, ApiError> {
+        // After a try with an unknown outcome, a change may be this action's own.
+        let mut was_tried = batched == Batched::Unknown;
         loop {
-            let error = match self.act_on_one(request, task, again).await {
-                Ok(()) => return Ok(()),
+            let again = request.retry || was_tried;
+            let act = async {
+                if !was_tried && self.has_changed(request.act(), task).await? {
+                    return Ok(false);
+                }
+                self.act_on_one(request, task, again).await.map(|()| true)
+            };
+            let error = match act.await {
+                Ok(done) => return Ok(done),
                 // An earlier try deleted it, and the reply was lost.
-                Err(error) if again && is_gone(request, &error.0) => return Ok(()),
+                Err(error) if again && is_gone(request, &error.0) => return Ok(true),
                 Err(error) => error,
             };
             match retry_delay(&error) {
                 Some(wait) if Instant::now() < until => {
-                    again |= is_unknown(&error);
+                    was_tried |= is_unknown(&error);
                     sleep(wait).await;
                 }
                 // An earlier try may have been applied, and no leader can confirm it.

@@ -1,7 +1,7 @@
 //! Erases a task's data: commits a request, and deletes the task. History then carries the request
 //! out (P17.17). In this order, a filter finds a task again whose erasing was interrupted.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use dtask_client::api::{ApiError, Reason};
@@ -66,13 +66,19 @@ impl Api {
         };
         let ids = missing.iter().filter(is_unknown).map(|it| it.id.as_str().into()).collect();
         let rows = history.labels(ids).await.map_err(|error| self.history_failed(&error))?;
-        missing.retain(|it| rows.iter().all(|row| *row.id != it.id));
-        let task = |row: dtask_history::read::TaskSummary| v1::Task {
-            id: row.id.into(),
-            incarnation: row.incarnation,
-            ..v1::Task::default()
-        };
-        Ok(rows.into_iter().map(task).collect())
+        let mut found =
+            BTreeMap::from_iter(rows.into_iter().map(|it| (it.id.into(), it.incarnation)));
+        // Retention deletes a task's row without the history of earlier tasks with its id.
+        for it in missing.iter().filter(is_unknown) {
+            if !found.contains_key(&it.id) {
+                let latest = history.latest_incarnation(it.id.as_str().into()).await;
+                let latest = latest.map_err(|error| self.history_failed(&error))?;
+                found.extend(latest.map(|incarnation| (it.id.clone(), incarnation)));
+            }
+        }
+        missing.retain(|it| !found.contains_key(&it.id));
+        let task = |(id, incarnation)| v1::Task { id, incarnation, ..v1::Task::default() };
+        Ok(found.into_iter().map(task).collect())
     }
 
     pub(super) async fn erase_task(&self, task: &v1::Task) -> Result<(), ApiError> {
