@@ -212,8 +212,14 @@ fn notice((key, active): (TroubleKey, bool), facts: TroubleRow, summary: &str) -
             let (queue, kind) =
                 (shell_option("--queue", &key.queue), shell_option("--type", &key.kind));
             let command = inline(&format!("dtask errors {queue} {kind}"));
+            let select = match key.group {
+                0 => String::new(),
+                group => {
+                    format!("\nTo list or retry only these tasks, pass --error-group {group:012x}")
+                }
+            };
             format!(
-                "Tasks of {what} are failing. Since {since}, {count} attempts had {error}\nRun: {command}"
+                "Tasks of {what} are failing. Since {since}, {count} attempts had {error}\nRun: {command}{select}"
             )
         }
         (QueueTrouble::Failing, false) => format!(

@@ -80,7 +80,8 @@ fn new_error_notifies_once_beside_an_old_one_and_across_leaders() {
     let link = r#""link":"https://ui/errors?queue=default&type=exec""#;
     let group = format!(r#""error":"{BUG}","error_group":"{:012x}""#, crate::api::error_group(BUG));
     let facts = r#""trouble":"failing","queue":"default","type":"exec","count":400,"#;
-    assert_only(&rig.watch(100..200), &[facts, &group, link]);
+    let select = format!("pass --error-group {:012x}", crate::api::error_group(BUG));
+    assert_only(&rig.watch(100..200), &[facts, &group, link, &select]);
     rig.elect();
     rig.run_tasks(100, BUG);
     assert_eq!(rig.watch(200..300), [""; 0]);

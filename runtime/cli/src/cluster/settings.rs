@@ -208,6 +208,9 @@ async fn preview(
         if request.retain.is_some_and(|ms| ms > 0) && !request.retain_existing {
             out::note("note: history from before there was a default needs --retain-existing");
         }
+        if request.retain_audit.is_some_and(|ms| ms > 0) {
+            out::note("note: older wait records, which `dtask why` reads, are also deleted");
+        }
         match lines.is_empty() {
             true => format!("these settings would delete nothing now{stopped}"),
             false => format!("these settings would delete now:{lines}{stopped}"),

@@ -154,6 +154,12 @@ pub(crate) async fn run(
     request.page_size = Some(paced.unwrap_or(page_size).min(page_size));
     let done = run_pages(client, request, total).await?;
     out.show(&done, |done| report::result(act, done))?;
+    if act == Act::Erase && done.done > 0 {
+        crate::out::note(
+            "note: copies remain in the nodes' logs and in backups, and trouble notifications can \
+             still quote an error",
+        );
+    }
     let gone = counted_tasks.saturating_sub(done.count + done.left);
     if gone > 0 {
         let cause = match act {
