@@ -342,12 +342,12 @@ impl State {
             demand!(unstored, "attempt {found}: closed and stored, but in memory");
         }
         demand!(bytes == self.attempts.bytes(), "P9.5: the attempts hold {bytes} bytes");
-        for number in self.journal.entries().keys() {
+        for number in self.appended.entries().keys() {
             let unstored = (self.stored() + 1..=self.changes()).contains(number);
-            demand!(unstored, "journal entry {number}: stored, but in memory");
+            demand!(unstored, "appended row {number}: stored, but in memory");
         }
-        let bytes: u64 = self.journal.entries().values().map(|entry| entry.bytes()).sum();
-        demand!(bytes == self.journal.bytes(), "P9.5: the journal holds {bytes} bytes");
+        let bytes: u64 = self.appended.entries().values().map(|entry| entry.bytes()).sum();
+        demand!(bytes == self.appended.bytes(), "P9.5: the appended rows hold {bytes} bytes");
         let instances = self.attempts.instances();
         for (id, known) in instances.iter() {
             let (open, all) = held.get(id).copied().unwrap_or_default();
@@ -376,7 +376,7 @@ impl State {
         {
             table.visit(&mut |kind, put| digest.row(Sign::Add, kind, put));
         }
-        for (&number, entry) in self.journal.entries() {
+        for (&number, entry) in self.appended.entries() {
             digest.row(Sign::Add, entry.kind(), |out| entry.put(out, number));
         }
         let table = self.ids.table();

@@ -142,7 +142,7 @@ impl State {
 
     /// The sum of the digests of all tables.
     pub(crate) fn rows_digest(&self) -> u128 {
-        let large = [self.records.sum(), self.attempts.sum(), self.ids.sum(), self.journal.sum()];
+        let large = [self.records.sum(), self.attempts.sum(), self.ids.sum(), self.appended.sum()];
         let small = self.small_tables().map(|table| table.sum());
         let expiring = [self.claims.table().sum(), self.key_rates.table().sum()];
         large.into_iter().chain(small).chain(expiring).fold(0, u128::wrapping_add)

@@ -26,7 +26,7 @@ pub mod view;
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 
-use self::rows::journal::JournalEntry;
+use self::rows::appended::AppendedRow;
 use crate::grant::TokenGrants;
 use crate::id::IndexKey;
 use crate::member::FeatureLevels;
@@ -78,7 +78,7 @@ pub struct State {
     ids: tables::IdIndex,
     claims: tables::Claims,
     key_rates: tables::KeyRates,
-    journal: tables::Journal,
+    appended: tables::AppendedRows,
     cluster: tables::ClusterTables,
     /// The ready queues and the indexes of queues and keys. Derived.
     classes: index::ready::Classes,
@@ -102,7 +102,7 @@ impl State {
             ids: tables::IdIndex::starting_at(key, 0),
             claims: tables::Claims::new(key),
             key_rates: tables::KeyRates::new(key),
-            journal: tables::Journal::new(key),
+            appended: tables::AppendedRows::new(key),
             cluster: tables::ClusterTables::new(key),
             classes: index::ready::Classes::default(),
             outbox: outbox::HistoryOutbox::after(0),
@@ -140,9 +140,9 @@ impl State {
 
     /// The audit entries after this change number that history has not stored yet.
     pub fn audit_entries_after(&self, number: u64) -> impl Iterator<Item = (u64, &AuditEntry)> {
-        self.journal.entries().range(number + 1..).filter_map(|(number, entry)| match entry {
-            JournalEntry::Audit(entry) => Some((*number, entry)),
-            JournalEntry::Wait(_) => None,
+        self.appended.entries().range(number + 1..).filter_map(|(number, entry)| match entry {
+            AppendedRow::Audit(entry) => Some((*number, entry)),
+            AppendedRow::Wait(_) => None,
         })
     }
 

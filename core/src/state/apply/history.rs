@@ -1,4 +1,4 @@
-//! Frees finished records, attempts and journal entries once history has stored them (P9.1).
+//! Frees finished records, attempts and appended rows once history has stored them (P9.1).
 
 use crate::invariant::Assume;
 use crate::limits;
@@ -70,7 +70,7 @@ impl State {
             match change {
                 ChangeRef::Record { slot, serial } => self.free_if_stored(slot, serial, number),
                 ChangeRef::Attempt { token } => self.attempt_stored(token, number),
-                ChangeRef::Journal => self.journal.remove(number, &mut self.walk),
+                ChangeRef::Appended => self.appended.remove(number, &mut self.walk),
                 ChangeRef::Superseded => {}
             }
         }

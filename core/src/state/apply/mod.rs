@@ -13,7 +13,7 @@ mod dedup;
 mod edit;
 mod flow_control;
 mod history;
-mod journal;
+mod appended;
 mod legacy;
 mod lifecycle;
 mod outcome;

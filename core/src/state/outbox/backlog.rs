@@ -1,9 +1,9 @@
 //! Measures the memory that is held only until history stores it (P9.5): finished records, closed
-//! attempts, journal entries and the outbox itself. All nodes compute the same values.
+//! attempts, appended rows and the outbox itself. All nodes compute the same values.
 
 use crate::state::State;
 
-/// The overhead of a finished record, a closed attempt or a journal entry beyond its variable parts.
+/// The overhead of a finished record, a closed attempt or an appended row beyond its variable parts.
 const ROW_BYTES: u64 = 192;
 const REFERENCE_BYTES: u64 = 24;
 
@@ -17,8 +17,8 @@ impl State {
         let references = self.outbox.newest() - self.outbox.stored();
         let records = self.records.totals();
         let rows =
-            records.finished + (self.attempts.closed_len() + self.journal.entries().len()) as u64;
-        let bytes = records.finished_bytes + self.attempts.bytes() + self.journal.bytes();
+            records.finished + (self.attempts.closed_len() + self.appended.entries().len()) as u64;
+        let bytes = records.finished_bytes + self.attempts.bytes() + self.appended.bytes();
         bytes + rows * ROW_BYTES + references * REFERENCE_BYTES
     }
 }

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use super::{AttemptRow, AuditRow, ChangeRef, HistoryBatch, HistoryGap, RunRow, TaskRow, WaitRow};
 use crate::id::{RecordRef, RunNumber, Slot, Token};
 use crate::limits;
-use crate::state::rows::journal::JournalEntry;
+use crate::state::rows::appended::AppendedRow;
 use crate::state::rows::record::{Record, flag};
 use crate::state::view::{AttemptView, TaskView};
 use crate::state::{AuditAction, State};
@@ -70,7 +70,7 @@ impl State {
                         self.add_record_row(number, slot, serial, &mut batch);
                     }
                 }
-                Some(ChangeRef::Journal | ChangeRef::Superseded) | None => {}
+                Some(ChangeRef::Appended | ChangeRef::Superseded) | None => {}
             }
         }
         batch
@@ -177,7 +177,7 @@ impl State {
         let slot = match self.outbox.get(number)? {
             ChangeRef::Record { slot, .. } => slot,
             ChangeRef::Attempt { token } => self.attempts.get(token)?.slot,
-            ChangeRef::Journal | ChangeRef::Superseded => return None,
+            ChangeRef::Appended | ChangeRef::Superseded => return None,
         };
         self.task_of(self.records.get(slot)?.reference(slot))
     }
@@ -190,13 +190,13 @@ impl State {
                 self.add_record_row(number, slot, serial, batch)
             }
             Some(ChangeRef::Attempt { token }) => self.add_attempt_row(number, token, batch),
-            Some(ChangeRef::Journal) => {
-                let entry = self.journal.entries().get(&number)?;
+            Some(ChangeRef::Appended) => {
+                let entry = self.appended.entries().get(&number)?;
                 match entry.clone() {
-                    JournalEntry::Audit(entry) => {
+                    AppendedRow::Audit(entry) => {
                         batch.audit_entries.push(AuditRow { number, entry })
                     }
-                    JournalEntry::Wait(entry) => batch.waits.push(WaitRow { number, entry }),
+                    AppendedRow::Wait(entry) => batch.waits.push(WaitRow { number, entry }),
                 }
                 Some(entry.bytes() as usize)
             }

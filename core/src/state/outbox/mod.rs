@@ -24,7 +24,7 @@ pub(super) enum ChangeRef {
         token: u64,
     },
     /// An audit or wait entry.
-    Journal,
+    Appended,
     /// The row has changed again or left memory.
     Superseded,
 }

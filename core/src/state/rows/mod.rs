@@ -10,7 +10,7 @@ pub(super) mod dedup;
 pub(super) mod extras;
 pub(crate) mod grants;
 pub(super) mod instances;
-pub(super) mod journal;
+pub(super) mod appended;
 pub(super) mod key_rates;
 pub(super) mod limits;
 pub(super) mod meta;

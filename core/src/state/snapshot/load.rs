@@ -21,7 +21,7 @@ use crate::state::rows::codec::read_lease;
 use crate::state::rows::dedup::{EvictionMark, PartitionId};
 use crate::state::rows::grants::read_grant;
 use crate::state::rows::instances::Instance;
-use crate::state::rows::journal::JournalEntry;
+use crate::state::rows::appended::AppendedRow;
 use crate::state::rows::key_rates::KeyRate;
 use crate::state::rows::limits::read_limits;
 use crate::state::rows::meta::Meta;
@@ -200,9 +200,9 @@ impl SnapshotLoader {
                 self.state()?.cluster.troubles.insert(key, row);
             }
             kind::AUDIT | kind::WAIT => {
-                let (number, entry) = JournalEntry::read(kind, &mut from)?;
-                load_journal_entry(self.state()?, number, entry)?;
-                self.change(number, ChangeRef::Journal)?;
+                let (number, entry) = AppendedRow::read(kind, &mut from)?;
+                load_appended_row(self.state()?, number, entry)?;
+                self.change(number, ChangeRef::Appended)?;
             }
             kind::DEDUP => {
                 let state = self.state.as_mut().ok_or(NO_HEADER)?;
@@ -397,15 +397,15 @@ fn load_instance(state: &mut State, from: &mut Cursor<'_>) -> Result<(), Snapsho
     Ok(())
 }
 
-fn load_journal_entry(
+fn load_appended_row(
     state: &mut State,
     number: u64,
-    entry: JournalEntry,
+    entry: AppendedRow,
 ) -> Result<(), SnapshotError> {
-    if number <= state.outbox.stored() || state.journal.entries().contains_key(&number) {
+    if number <= state.outbox.stored() || state.appended.entries().contains_key(&number) {
         return Err(SnapshotError::Inconsistent("an audit or wait entry is out of range"));
     }
-    state.journal.insert(number, entry);
+    state.appended.insert(number, entry);
     Ok(())
 }
 

@@ -1,5 +1,5 @@
 //! The incremental snapshot encoder: a cursor over records, attempts, claims, key rates, and dedup
-//! and journal entries.
+//! and appended rows.
 //!
 //! A row ahead of the cursor is encoded just before its first change (its *before-image*), and rows
 //! created after the start are omitted. The stream therefore shows the state at the starting index.
@@ -20,7 +20,7 @@ use crate::state::rows::attempts::Attempt;
 use crate::state::rows::claims::{Claim, ClaimId};
 use crate::state::rows::codec;
 use crate::state::rows::dedup::PartitionId;
-use crate::state::rows::journal::JournalEntry;
+use crate::state::rows::appended::AppendedRow;
 use crate::state::rows::key_rates::{KeyRate, KeyRateId};
 use crate::state::rows::record::Record;
 use crate::state::rows::tags::kind;
@@ -52,9 +52,9 @@ pub(crate) struct SnapshotWalk {
     key_rates: MapCursor<KeyRateId>,
     /// The positions of the dedup entries that remain to be encoded. No range is empty.
     dedup: BTreeMap<PartitionId, Range<u64>>,
-    /// The change number from which journal entries remain to be encoded.
-    journal: u64,
-    journal_end: u64,
+    /// The change number from which appended rows remain to be encoded.
+    appended: u64,
+    appended_end: u64,
     /// Maps the state's profile numbers to the stream's. The state may safely reuse a number: an
     /// old record holds its profile until it is encoded, and new records are omitted.
     profiles: BTreeMap<u32, u32>,
@@ -106,8 +106,8 @@ impl SnapshotWalk {
             claims: MapCursor::new(state.claims.rows()),
             key_rates: MapCursor::new(state.key_rates.rows()),
             dedup: table.partitions().map(|it| (it, table.positions(it))).collect(),
-            journal: 0,
-            journal_end: state.outbox.newest() + 1,
+            appended: 0,
+            appended_end: state.outbox.newest() + 1,
             profiles: BTreeMap::new(),
             next_profile: 0,
         }
@@ -130,8 +130,8 @@ impl SnapshotWalk {
                 }
             } else if let Some((&partition, _)) = self.dedup.first_key_value() {
                 self.visit_dedup_entry(state.ids.table(), partition);
-            } else if self.journal < self.journal_end {
-                self.visit_journal_entry(state);
+            } else if self.appended < self.appended_end {
+                self.visit_appended_row(state);
             } else {
                 self.item(kind::END, |_| {});
                 return true;
@@ -191,17 +191,17 @@ impl SnapshotWalk {
         }
     }
 
-    fn visit_journal_entry(&mut self, state: &State) {
-        match state.journal.entries().range(self.journal..self.journal_end).next() {
-            Some((&number, entry)) => self.keep_journal_entry(number, entry),
-            None => self.journal = self.journal_end,
+    fn visit_appended_row(&mut self, state: &State) {
+        match state.appended.entries().range(self.appended..self.appended_end).next() {
+            Some((&number, entry)) => self.keep_appended_row(number, entry),
+            None => self.appended = self.appended_end,
         }
     }
 
-    /// Encodes a journal entry before its removal. Removal is in order, so the cursor follows.
-    pub(super) fn keep_journal_entry(&mut self, number: u64, entry: &JournalEntry) {
-        if (self.journal..self.journal_end).contains(&number) {
-            self.journal = number + 1;
+    /// Encodes an appended row before its removal. Removal is in order, so the cursor follows.
+    pub(super) fn keep_appended_row(&mut self, number: u64, entry: &AppendedRow) {
+        if (self.appended..self.appended_end).contains(&number) {
+            self.appended = number + 1;
             self.hashed_item(entry.kind(), |out| entry.put(out, number));
         }
     }

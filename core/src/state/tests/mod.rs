@@ -12,7 +12,7 @@ mod history;
 mod hooks;
 mod ids;
 mod invariants;
-mod journal;
+mod appended;
 mod key_limits;
 mod keys;
 mod legacy;

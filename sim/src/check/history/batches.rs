@@ -15,8 +15,8 @@ const ALL: usize = 1 << 20;
 fn numbers(batch: &HistoryBatch) -> BTreeSet<u64> {
     let HistoryBatch { tasks, runs, attempts, audit_entries, waits, .. } = batch;
     let rows = tasks.iter().map(|it| it.number).chain(runs.iter().map(|it| it.number));
-    let journal = audit_entries.iter().map(|it| it.number).chain(waits.iter().map(|it| it.number));
-    rows.chain(attempts.iter().map(|it| it.number)).chain(journal).collect()
+    let appended = audit_entries.iter().map(|it| it.number).chain(waits.iter().map(|it| it.number));
+    rows.chain(attempts.iter().map(|it| it.number)).chain(appended).collect()
 }
 
 /// Compares batches of at most `max` rows with a single batch.

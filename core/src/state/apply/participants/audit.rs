@@ -9,7 +9,7 @@ use crate::id::RecordRef;
 use crate::member::LEVEL_2;
 use crate::spec::steps;
 use crate::state::apply::{Changes, EntryProfiles};
-use crate::state::rows::journal::JournalEntry;
+use crate::state::rows::appended::AppendedRow;
 use crate::state::rows::record::flag;
 use crate::state::{
     Applied, AuditAction, AuditEntry, BulkPart, Command, Rerun, RerunKind, ScheduleFields, Start,
@@ -53,7 +53,7 @@ impl State {
         } else if schedule != current {
             (entry.before, entry.after) = (schedule, current);
         }
-        self.append_to_journal(JournalEntry::Audit(entry));
+        self.append_row(AppendedRow::Audit(entry));
         answer
     }
 

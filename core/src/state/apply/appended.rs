@@ -1,15 +1,15 @@
-//! Adds audit and wait entries to the journal.
+//! Adds audit and wait entries.
 
 use crate::id::Slot;
 use crate::member::LEVEL_2;
 use crate::state::outbox::ChangeRef;
-use crate::state::rows::journal::JournalEntry;
+use crate::state::rows::appended::AppendedRow;
 use crate::state::{Applied, AuditAction, AuditEntry, NO_ACTOR, State, WaitEntry, WaitEvent};
 
 impl State {
-    pub(super) fn append_to_journal(&mut self, entry: JournalEntry) {
-        let number = self.outbox.push(ChangeRef::Journal);
-        self.journal.insert(number, entry);
+    pub(super) fn append_row(&mut self, entry: AppendedRow) {
+        let number = self.outbox.push(ChangeRef::Appended);
+        self.appended.insert(number, entry);
     }
 
     /// Records an observation of the leader (P9.7). A leader's entry gets the time of its log entry,
@@ -19,7 +19,7 @@ impl State {
             WaitEvent::Line { .. } => entry.at.min(self.meta.at),
             WaitEvent::Leader { .. } => self.meta.at,
         };
-        self.append_to_journal(JournalEntry::Wait(WaitEntry { at, event: entry.event.clone() }));
+        self.append_row(AppendedRow::Wait(WaitEntry { at, event: entry.event.clone() }));
         Applied::Done
     }
 
@@ -30,6 +30,6 @@ impl State {
         };
         let entry =
             AuditEntry::new(self.meta.at, NO_ACTOR, AuditAction::Pause, task.body.id(), note);
-        self.append_to_journal(JournalEntry::Audit(entry));
+        self.append_row(AppendedRow::Audit(entry));
     }
 }

@@ -1,4 +1,4 @@
-//! The journal: entries that only describe events for history, and that no decision reads. Each
+//! Appended rows, which only describe events for history, and that no decision reads. Each
 //! has a change number, never changes, and stays in the state until history has stored it.
 
 use alloc::vec::Vec;
@@ -9,13 +9,13 @@ use super::waits::WaitEntry;
 use crate::cursor::{Cursor, DecodeError, Put};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum JournalEntry {
+pub(crate) enum AppendedRow {
     Audit(AuditEntry),
     /// Level 2.
     Wait(WaitEntry),
 }
 
-impl JournalEntry {
+impl AppendedRow {
     /// The kind of the entry's row in the digest and in snapshots.
     pub(crate) const fn kind(&self) -> u8 {
         match self {

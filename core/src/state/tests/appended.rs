@@ -60,7 +60,7 @@ fn wait_entries_survive_a_snapshot_until_history_has_them() {
     assert_eq!((rig.state.digest(), rig.state.outbox_bytes()), (digest, bytes));
     assert_eq!(Vec::from_iter(batch(&rig).waits.into_iter().map(|row| row.entry)), entries);
     rig.store_all();
-    assert_eq!((rig.state.journal.entries().len(), rig.state.outbox_bytes()), (0, 0));
+    assert_eq!((rig.state.appended.entries().len(), rig.state.outbox_bytes()), (0, 0));
 }
 
 #[test]

@@ -6,22 +6,22 @@ use super::RunningSnapshot;
 use super::small::{AnyTable, Table};
 use crate::id::IndexKey;
 use crate::invariant::Assume;
-use crate::state::rows::journal::JournalEntry;
+use crate::state::rows::appended::AppendedRow;
 
 #[derive(Debug)]
-pub(crate) struct Journal {
-    entries: Table<u64, JournalEntry>,
+pub(crate) struct AppendedRows {
+    entries: Table<u64, AppendedRow>,
     /// The size of the entries' variable parts.
     bytes: u64,
 }
 
-impl Journal {
+impl AppendedRows {
     pub(crate) fn new(key: IndexKey) -> Self {
-        let entries = Table::new(key, JournalEntry::kind, |out, number, it| it.put(out, *number));
+        let entries = Table::new(key, AppendedRow::kind, |out, number, it| it.put(out, *number));
         Self { entries, bytes: 0 }
     }
 
-    pub(crate) fn entries(&self) -> &BTreeMap<u64, JournalEntry> {
+    pub(crate) fn entries(&self) -> &BTreeMap<u64, AppendedRow> {
         &self.entries
     }
 
@@ -33,7 +33,7 @@ impl Journal {
         self.entries.sum()
     }
 
-    pub(crate) fn insert(&mut self, number: u64, entry: JournalEntry) {
+    pub(crate) fn insert(&mut self, number: u64, entry: AppendedRow) {
         self.bytes += entry.bytes();
         self.entries.insert(number, entry);
     }
@@ -41,9 +41,9 @@ impl Journal {
     /// Removes the oldest entry, which has this number.
     pub(crate) fn remove(&mut self, number: u64, walk: &mut RunningSnapshot) {
         let removed = self.entries.remove(&number);
-        let Some(entry) = removed.assume("the outbox refers to a journal entry") else { return };
+        let Some(entry) = removed.assume("the outbox refers to an appended row") else { return };
         if let Some(walk) = walk {
-            walk.keep_journal_entry(number, &entry);
+            walk.keep_appended_row(number, &entry);
         }
         self.bytes -= entry.bytes();
     }
