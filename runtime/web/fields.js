@@ -35,6 +35,7 @@ export const FIELDS = {
   prefer: { kind: 'map', applies: 'all', cli: '--prefer' },
   slots: { kind: 'count', applies: 'all', cli: '--slots', hint: '1' },
   broadcast: { kind: 'flag', applies: 'all', cli: '--broadcast', choices: ['false', 'true'] },
+  durable: { kind: 'flag', applies: 'all', cli: '--durable', choices: ['false', 'true'] },
   after_task: { kind: 'texts', applies: 'once', cli: '--after-task' },
   on_upstream_failure: { kind: 'choice', applies: 'once', cli: '--on-upstream-failure', choices: ['skip', 'run', 'fail', 'only'] },
   on_finish: { kind: 'text', applies: 'all', cli: '--on-finish' },

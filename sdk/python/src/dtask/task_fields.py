@@ -246,6 +246,7 @@ FIELDS = {
     'prefer': Field('prefer', 'map', 'all', '', 'inherits', None, '{"zone": "b"}'),
     'slots': Field('slots', 'count', 'all', '', 'inherits', 1, ''),
     'broadcast': Field('broadcast', 'flag', 'all', '', '', None, ''),
+    'durable': Field('', 'flag', 'all', '', '', None, ''),
     'after_task': Field('after_task', 'texts', 'once', '', '', None, '["import-42"]'),
     'on_upstream_failure': Field('on_upstream_failure', 'choice', 'once', '', 'own', 'skip', ''),
     'on_finish': Field('on_finish', 'text', 'all', '', '', None, ''),
@@ -270,4 +271,4 @@ FIELDS = {
     'traceparent': Field('traceparent', 'text', 'once', 'context', '', None, ''),
     'tracestate': Field('tracestate', 'text', 'once', 'context', '', None, ''),
 }
-LEVEL_3_FIELDS = frozenset(['unique', 'unique_for', 'lost_retries', 'on_finish', 'on_failure', 'hook_queue', 'hook_retries'])
+LEVEL_3_FIELDS = frozenset(['unique', 'unique_for', 'lost_retries', 'durable', 'on_finish', 'on_failure', 'hook_queue', 'hook_retries'])

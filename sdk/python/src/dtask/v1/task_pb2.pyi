@@ -17,6 +17,13 @@ class Act(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     ACT_PAUSE: _ClassVar[Act]
     ACT_RESUME: _ClassVar[Act]
     ACT_ERASE: _ClassVar[Act]
+
+class EventOutcome(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    EVENT_OUTCOME_UNSPECIFIED: _ClassVar[EventOutcome]
+    EVENT_OUTCOME_DELIVERED: _ClassVar[EventOutcome]
+    EVENT_OUTCOME_BUFFERED: _ClassVar[EventOutcome]
+    EVENT_OUTCOME_REPEATED: _ClassVar[EventOutcome]
 ACT_UNSPECIFIED: Act
 ACT_CANCEL: Act
 ACT_RETRY: Act
@@ -24,6 +31,10 @@ ACT_DELETE: Act
 ACT_PAUSE: Act
 ACT_RESUME: Act
 ACT_ERASE: Act
+EVENT_OUTCOME_UNSPECIFIED: EventOutcome
+EVENT_OUTCOME_DELIVERED: EventOutcome
+EVENT_OUTCOME_BUFFERED: EventOutcome
+EVENT_OUTCOME_REPEATED: EventOutcome
 
 class SubmitTaskRequest(_message.Message):
     __slots__ = ("task", "request_id", "retry", "delay")
@@ -305,6 +316,74 @@ class RetryTaskRequest(_message.Message):
     all_steps: bool
     retry: bool
     def __init__(self, id: _Optional[str] = ..., run: _Optional[int] = ..., request_id: _Optional[str] = ..., payload: _Optional[bytes] = ..., all_steps: _Optional[bool] = ..., retry: _Optional[bool] = ...) -> None: ...
+
+class SendEventRequest(_message.Message):
+    __slots__ = ("id", "name", "value", "run", "if_waiting", "request_id", "retry")
+    ID_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    VALUE_FIELD_NUMBER: _ClassVar[int]
+    RUN_FIELD_NUMBER: _ClassVar[int]
+    IF_WAITING_FIELD_NUMBER: _ClassVar[int]
+    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    RETRY_FIELD_NUMBER: _ClassVar[int]
+    id: str
+    name: str
+    value: bytes
+    run: int
+    if_waiting: bool
+    request_id: str
+    retry: bool
+    def __init__(self, id: _Optional[str] = ..., name: _Optional[str] = ..., value: _Optional[bytes] = ..., run: _Optional[int] = ..., if_waiting: _Optional[bool] = ..., request_id: _Optional[str] = ..., retry: _Optional[bool] = ...) -> None: ...
+
+class SendEventResponse(_message.Message):
+    __slots__ = ("outcome",)
+    OUTCOME_FIELD_NUMBER: _ClassVar[int]
+    outcome: EventOutcome
+    def __init__(self, outcome: _Optional[_Union[EventOutcome, str]] = ...) -> None: ...
+
+class ListJournalRequest(_message.Message):
+    __slots__ = ("task_id", "run", "page_size", "page_token")
+    TASK_ID_FIELD_NUMBER: _ClassVar[int]
+    RUN_FIELD_NUMBER: _ClassVar[int]
+    PAGE_SIZE_FIELD_NUMBER: _ClassVar[int]
+    PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    task_id: str
+    run: int
+    page_size: int
+    page_token: str
+    def __init__(self, task_id: _Optional[str] = ..., run: _Optional[int] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ...) -> None: ...
+
+class ListJournalResponse(_message.Message):
+    __slots__ = ("changes", "next_page_token", "partial", "run")
+    CHANGES_FIELD_NUMBER: _ClassVar[int]
+    NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    PARTIAL_FIELD_NUMBER: _ClassVar[int]
+    RUN_FIELD_NUMBER: _ClassVar[int]
+    changes: _containers.RepeatedCompositeFieldContainer[JournalChange]
+    next_page_token: str
+    partial: bool
+    run: int
+    def __init__(self, changes: _Optional[_Iterable[_Union[JournalChange, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., partial: _Optional[bool] = ..., run: _Optional[int] = ...) -> None: ...
+
+class JournalChange(_message.Message):
+    __slots__ = ("at", "name", "kind", "action", "value", "error", "due_at", "execution_id")
+    AT_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    KIND_FIELD_NUMBER: _ClassVar[int]
+    ACTION_FIELD_NUMBER: _ClassVar[int]
+    VALUE_FIELD_NUMBER: _ClassVar[int]
+    ERROR_FIELD_NUMBER: _ClassVar[int]
+    DUE_AT_FIELD_NUMBER: _ClassVar[int]
+    EXECUTION_ID_FIELD_NUMBER: _ClassVar[int]
+    at: int
+    name: str
+    kind: str
+    action: str
+    value: bytes
+    error: str
+    due_at: int
+    execution_id: int
+    def __init__(self, at: _Optional[int] = ..., name: _Optional[str] = ..., kind: _Optional[str] = ..., action: _Optional[str] = ..., value: _Optional[bytes] = ..., error: _Optional[str] = ..., due_at: _Optional[int] = ..., execution_id: _Optional[int] = ...) -> None: ...
 
 class GetGraphRequest(_message.Message):
     __slots__ = ("id", "run")

@@ -23,6 +23,23 @@ class StopReason(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     STOP_REASON_CANCELLED: _ClassVar[StopReason]
     STOP_REASON_TIMED_OUT: _ClassVar[StopReason]
     STOP_REASON_TERMINATED: _ClassVar[StopReason]
+
+class EntryKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    ENTRY_KIND_UNSPECIFIED: _ClassVar[EntryKind]
+    ENTRY_KIND_STEP: _ClassVar[EntryKind]
+    ENTRY_KIND_TIMER: _ClassVar[EntryKind]
+    ENTRY_KIND_EVENT: _ClassVar[EntryKind]
+    ENTRY_KIND_LOOP: _ClassVar[EntryKind]
+    ENTRY_KIND_CHANGE: _ClassVar[EntryKind]
+
+class EntryState(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    ENTRY_STATE_UNSPECIFIED: _ClassVar[EntryState]
+    ENTRY_STATE_PENDING: _ClassVar[EntryState]
+    ENTRY_STATE_SUCCEEDED: _ClassVar[EntryState]
+    ENTRY_STATE_FAILED: _ClassVar[EntryState]
+    ENTRY_STATE_TIMED_OUT: _ClassVar[EntryState]
 ATTEMPT_OUTCOME_UNSPECIFIED: AttemptOutcome
 ATTEMPT_OUTCOME_SUCCEEDED: AttemptOutcome
 ATTEMPT_OUTCOME_FAILED: AttemptOutcome
@@ -34,9 +51,20 @@ STOP_REASON_UNSPECIFIED: StopReason
 STOP_REASON_CANCELLED: StopReason
 STOP_REASON_TIMED_OUT: StopReason
 STOP_REASON_TERMINATED: StopReason
+ENTRY_KIND_UNSPECIFIED: EntryKind
+ENTRY_KIND_STEP: EntryKind
+ENTRY_KIND_TIMER: EntryKind
+ENTRY_KIND_EVENT: EntryKind
+ENTRY_KIND_LOOP: EntryKind
+ENTRY_KIND_CHANGE: EntryKind
+ENTRY_STATE_UNSPECIFIED: EntryState
+ENTRY_STATE_PENDING: EntryState
+ENTRY_STATE_SUCCEEDED: EntryState
+ENTRY_STATE_FAILED: EntryState
+ENTRY_STATE_TIMED_OUT: EntryState
 
 class WorkerToLeader(_message.Message):
-    __slots__ = ("session", "hello", "heartbeat", "started", "reports", "output", "draining", "save", "progress")
+    __slots__ = ("session", "hello", "heartbeat", "started", "reports", "output", "draining", "save", "progress", "writes")
     SESSION_FIELD_NUMBER: _ClassVar[int]
     HELLO_FIELD_NUMBER: _ClassVar[int]
     HEARTBEAT_FIELD_NUMBER: _ClassVar[int]
@@ -46,6 +74,7 @@ class WorkerToLeader(_message.Message):
     DRAINING_FIELD_NUMBER: _ClassVar[int]
     SAVE_FIELD_NUMBER: _ClassVar[int]
     PROGRESS_FIELD_NUMBER: _ClassVar[int]
+    WRITES_FIELD_NUMBER: _ClassVar[int]
     session: int
     hello: WorkerHello
     heartbeat: WorkerHeartbeat
@@ -55,10 +84,11 @@ class WorkerToLeader(_message.Message):
     draining: WorkerDraining
     save: WorkerSave
     progress: WorkerProgress
-    def __init__(self, session: _Optional[int] = ..., hello: _Optional[_Union[WorkerHello, _Mapping]] = ..., heartbeat: _Optional[_Union[WorkerHeartbeat, _Mapping]] = ..., started: _Optional[_Union[WorkerStarted, _Mapping]] = ..., reports: _Optional[_Union[WorkerReports, _Mapping]] = ..., output: _Optional[_Union[WorkerOutput, _Mapping]] = ..., draining: _Optional[_Union[WorkerDraining, _Mapping]] = ..., save: _Optional[_Union[WorkerSave, _Mapping]] = ..., progress: _Optional[_Union[WorkerProgress, _Mapping]] = ...) -> None: ...
+    writes: WorkerWrites
+    def __init__(self, session: _Optional[int] = ..., hello: _Optional[_Union[WorkerHello, _Mapping]] = ..., heartbeat: _Optional[_Union[WorkerHeartbeat, _Mapping]] = ..., started: _Optional[_Union[WorkerStarted, _Mapping]] = ..., reports: _Optional[_Union[WorkerReports, _Mapping]] = ..., output: _Optional[_Union[WorkerOutput, _Mapping]] = ..., draining: _Optional[_Union[WorkerDraining, _Mapping]] = ..., save: _Optional[_Union[WorkerSave, _Mapping]] = ..., progress: _Optional[_Union[WorkerProgress, _Mapping]] = ..., writes: _Optional[_Union[WorkerWrites, _Mapping]] = ...) -> None: ...
 
 class WorkerHello(_message.Message):
-    __slots__ = ("name", "instance", "slots", "kinds", "queues", "labels", "tokens", "draining", "lease_ms")
+    __slots__ = ("name", "instance", "slots", "kinds", "queues", "labels", "tokens", "draining", "lease_ms", "durable")
     NAME_FIELD_NUMBER: _ClassVar[int]
     INSTANCE_FIELD_NUMBER: _ClassVar[int]
     SLOTS_FIELD_NUMBER: _ClassVar[int]
@@ -68,6 +98,7 @@ class WorkerHello(_message.Message):
     TOKENS_FIELD_NUMBER: _ClassVar[int]
     DRAINING_FIELD_NUMBER: _ClassVar[int]
     LEASE_MS_FIELD_NUMBER: _ClassVar[int]
+    DURABLE_FIELD_NUMBER: _ClassVar[int]
     name: str
     instance: int
     slots: int
@@ -77,7 +108,8 @@ class WorkerHello(_message.Message):
     tokens: _containers.RepeatedScalarFieldContainer[int]
     draining: bool
     lease_ms: int
-    def __init__(self, name: _Optional[str] = ..., instance: _Optional[int] = ..., slots: _Optional[int] = ..., kinds: _Optional[_Iterable[str]] = ..., queues: _Optional[_Iterable[str]] = ..., labels: _Optional[_Iterable[str]] = ..., tokens: _Optional[_Iterable[int]] = ..., draining: _Optional[bool] = ..., lease_ms: _Optional[int] = ...) -> None: ...
+    durable: bool
+    def __init__(self, name: _Optional[str] = ..., instance: _Optional[int] = ..., slots: _Optional[int] = ..., kinds: _Optional[_Iterable[str]] = ..., queues: _Optional[_Iterable[str]] = ..., labels: _Optional[_Iterable[str]] = ..., tokens: _Optional[_Iterable[int]] = ..., draining: _Optional[bool] = ..., lease_ms: _Optional[int] = ..., durable: _Optional[bool] = ...) -> None: ...
 
 class WorkerHeartbeat(_message.Message):
     __slots__ = ("seq", "tokens")
@@ -108,7 +140,7 @@ class WorkerReports(_message.Message):
     def __init__(self, reports: _Optional[_Iterable[_Union[AttemptReport, _Mapping]]] = ...) -> None: ...
 
 class AttemptReport(_message.Message):
-    __slots__ = ("token", "outcome", "started_at_us", "finished_at_us", "exit_code", "not_retryable", "output", "error", "tail", "again_after_ms", "saved", "retry_after_ms", "not_started", "retry_exactly", "progress")
+    __slots__ = ("token", "outcome", "started_at_us", "finished_at_us", "exit_code", "not_retryable", "output", "error", "tail", "again_after_ms", "saved", "retry_after_ms", "not_started", "retry_exactly", "progress", "awaits", "diverged")
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     OUTCOME_FIELD_NUMBER: _ClassVar[int]
     STARTED_AT_US_FIELD_NUMBER: _ClassVar[int]
@@ -124,6 +156,8 @@ class AttemptReport(_message.Message):
     NOT_STARTED_FIELD_NUMBER: _ClassVar[int]
     RETRY_EXACTLY_FIELD_NUMBER: _ClassVar[int]
     PROGRESS_FIELD_NUMBER: _ClassVar[int]
+    AWAITS_FIELD_NUMBER: _ClassVar[int]
+    DIVERGED_FIELD_NUMBER: _ClassVar[int]
     token: int
     outcome: AttemptOutcome
     started_at_us: int
@@ -139,7 +173,41 @@ class AttemptReport(_message.Message):
     not_started: bool
     retry_exactly: bool
     progress: AttemptProgress
-    def __init__(self, token: _Optional[int] = ..., outcome: _Optional[_Union[AttemptOutcome, str]] = ..., started_at_us: _Optional[int] = ..., finished_at_us: _Optional[int] = ..., exit_code: _Optional[int] = ..., not_retryable: _Optional[bool] = ..., output: _Optional[bytes] = ..., error: _Optional[str] = ..., tail: _Optional[bytes] = ..., again_after_ms: _Optional[int] = ..., saved: _Optional[bytes] = ..., retry_after_ms: _Optional[int] = ..., not_started: _Optional[bool] = ..., retry_exactly: _Optional[bool] = ..., progress: _Optional[_Union[AttemptProgress, _Mapping]] = ...) -> None: ...
+    awaits: _containers.RepeatedScalarFieldContainer[str]
+    diverged: bool
+    def __init__(self, token: _Optional[int] = ..., outcome: _Optional[_Union[AttemptOutcome, str]] = ..., started_at_us: _Optional[int] = ..., finished_at_us: _Optional[int] = ..., exit_code: _Optional[int] = ..., not_retryable: _Optional[bool] = ..., output: _Optional[bytes] = ..., error: _Optional[str] = ..., tail: _Optional[bytes] = ..., again_after_ms: _Optional[int] = ..., saved: _Optional[bytes] = ..., retry_after_ms: _Optional[int] = ..., not_started: _Optional[bool] = ..., retry_exactly: _Optional[bool] = ..., progress: _Optional[_Union[AttemptProgress, _Mapping]] = ..., awaits: _Optional[_Iterable[str]] = ..., diverged: _Optional[bool] = ...) -> None: ...
+
+class WorkerWrites(_message.Message):
+    __slots__ = ("writes",)
+    WRITES_FIELD_NUMBER: _ClassVar[int]
+    writes: _containers.RepeatedCompositeFieldContainer[JournalWrite]
+    def __init__(self, writes: _Optional[_Iterable[_Union[JournalWrite, _Mapping]]] = ...) -> None: ...
+
+class JournalWrite(_message.Message):
+    __slots__ = ("token", "sequence", "forget", "entries")
+    TOKEN_FIELD_NUMBER: _ClassVar[int]
+    SEQUENCE_FIELD_NUMBER: _ClassVar[int]
+    FORGET_FIELD_NUMBER: _ClassVar[int]
+    ENTRIES_FIELD_NUMBER: _ClassVar[int]
+    token: int
+    sequence: int
+    forget: str
+    entries: _containers.RepeatedCompositeFieldContainer[JournalEntry]
+    def __init__(self, token: _Optional[int] = ..., sequence: _Optional[int] = ..., forget: _Optional[str] = ..., entries: _Optional[_Iterable[_Union[JournalEntry, _Mapping]]] = ...) -> None: ...
+
+class JournalEntry(_message.Message):
+    __slots__ = ("name", "kind", "state", "value", "after_ms")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    KIND_FIELD_NUMBER: _ClassVar[int]
+    STATE_FIELD_NUMBER: _ClassVar[int]
+    VALUE_FIELD_NUMBER: _ClassVar[int]
+    AFTER_MS_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    kind: EntryKind
+    state: EntryState
+    value: bytes
+    after_ms: int
+    def __init__(self, name: _Optional[str] = ..., kind: _Optional[_Union[EntryKind, str]] = ..., state: _Optional[_Union[EntryState, str]] = ..., value: _Optional[bytes] = ..., after_ms: _Optional[int] = ...) -> None: ...
 
 class WorkerSave(_message.Message):
     __slots__ = ("token", "data")
@@ -190,7 +258,7 @@ class WorkerDraining(_message.Message):
     def __init__(self) -> None: ...
 
 class LeaderToWorker(_message.Message):
-    __slots__ = ("welcome", "not_leader", "refused", "open", "renewed", "stop", "acknowledged", "follow", "unfollow", "taken")
+    __slots__ = ("welcome", "not_leader", "refused", "open", "renewed", "stop", "acknowledged", "follow", "unfollow", "taken", "written")
     WELCOME_FIELD_NUMBER: _ClassVar[int]
     NOT_LEADER_FIELD_NUMBER: _ClassVar[int]
     REFUSED_FIELD_NUMBER: _ClassVar[int]
@@ -201,6 +269,7 @@ class LeaderToWorker(_message.Message):
     FOLLOW_FIELD_NUMBER: _ClassVar[int]
     UNFOLLOW_FIELD_NUMBER: _ClassVar[int]
     TAKEN_FIELD_NUMBER: _ClassVar[int]
+    WRITTEN_FIELD_NUMBER: _ClassVar[int]
     welcome: SessionWelcome
     not_leader: SessionNotLeader
     refused: SessionRefused
@@ -211,7 +280,8 @@ class LeaderToWorker(_message.Message):
     follow: SessionFollow
     unfollow: SessionUnfollow
     taken: SessionTaken
-    def __init__(self, welcome: _Optional[_Union[SessionWelcome, _Mapping]] = ..., not_leader: _Optional[_Union[SessionNotLeader, _Mapping]] = ..., refused: _Optional[_Union[SessionRefused, _Mapping]] = ..., open: _Optional[_Union[SessionOpen, _Mapping]] = ..., renewed: _Optional[_Union[SessionRenewed, _Mapping]] = ..., stop: _Optional[_Union[SessionStop, _Mapping]] = ..., acknowledged: _Optional[_Union[SessionAcknowledged, _Mapping]] = ..., follow: _Optional[_Union[SessionFollow, _Mapping]] = ..., unfollow: _Optional[_Union[SessionUnfollow, _Mapping]] = ..., taken: _Optional[_Union[SessionTaken, _Mapping]] = ...) -> None: ...
+    written: SessionWritten
+    def __init__(self, welcome: _Optional[_Union[SessionWelcome, _Mapping]] = ..., not_leader: _Optional[_Union[SessionNotLeader, _Mapping]] = ..., refused: _Optional[_Union[SessionRefused, _Mapping]] = ..., open: _Optional[_Union[SessionOpen, _Mapping]] = ..., renewed: _Optional[_Union[SessionRenewed, _Mapping]] = ..., stop: _Optional[_Union[SessionStop, _Mapping]] = ..., acknowledged: _Optional[_Union[SessionAcknowledged, _Mapping]] = ..., follow: _Optional[_Union[SessionFollow, _Mapping]] = ..., unfollow: _Optional[_Union[SessionUnfollow, _Mapping]] = ..., taken: _Optional[_Union[SessionTaken, _Mapping]] = ..., written: _Optional[_Union[SessionWritten, _Mapping]] = ...) -> None: ...
 
 class SessionWelcome(_message.Message):
     __slots__ = ("session", "lease_ttl_ms", "heartbeat_ms", "extends")
@@ -246,7 +316,7 @@ class SessionOpen(_message.Message):
     def __init__(self, assignments: _Optional[_Iterable[_Union[AttemptAssignment, _Mapping]]] = ...) -> None: ...
 
 class AttemptAssignment(_message.Message):
-    __slots__ = ("token", "task_id", "task_name", "run", "attempt", "kind", "payload", "scheduled_for_us", "run_timeout_ms", "step", "upstreams", "saved", "timezone", "tags", "traceparent", "tracestate", "queue")
+    __slots__ = ("token", "task_id", "task_name", "run", "attempt", "kind", "payload", "scheduled_for_us", "run_timeout_ms", "step", "upstreams", "saved", "timezone", "tags", "traceparent", "tracestate", "queue", "journal")
     class TagsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -271,6 +341,7 @@ class AttemptAssignment(_message.Message):
     TRACEPARENT_FIELD_NUMBER: _ClassVar[int]
     TRACESTATE_FIELD_NUMBER: _ClassVar[int]
     QUEUE_FIELD_NUMBER: _ClassVar[int]
+    JOURNAL_FIELD_NUMBER: _ClassVar[int]
     token: int
     task_id: str
     task_name: str
@@ -288,7 +359,34 @@ class AttemptAssignment(_message.Message):
     traceparent: str
     tracestate: str
     queue: str
-    def __init__(self, token: _Optional[int] = ..., task_id: _Optional[str] = ..., task_name: _Optional[str] = ..., run: _Optional[int] = ..., attempt: _Optional[int] = ..., kind: _Optional[str] = ..., payload: _Optional[bytes] = ..., scheduled_for_us: _Optional[int] = ..., run_timeout_ms: _Optional[int] = ..., step: _Optional[str] = ..., upstreams: _Optional[bytes] = ..., saved: _Optional[bytes] = ..., timezone: _Optional[str] = ..., tags: _Optional[_Mapping[str, str]] = ..., traceparent: _Optional[str] = ..., tracestate: _Optional[str] = ..., queue: _Optional[str] = ...) -> None: ...
+    journal: RunJournal
+    def __init__(self, token: _Optional[int] = ..., task_id: _Optional[str] = ..., task_name: _Optional[str] = ..., run: _Optional[int] = ..., attempt: _Optional[int] = ..., kind: _Optional[str] = ..., payload: _Optional[bytes] = ..., scheduled_for_us: _Optional[int] = ..., run_timeout_ms: _Optional[int] = ..., step: _Optional[str] = ..., upstreams: _Optional[bytes] = ..., saved: _Optional[bytes] = ..., timezone: _Optional[str] = ..., tags: _Optional[_Mapping[str, str]] = ..., traceparent: _Optional[str] = ..., tracestate: _Optional[str] = ..., queue: _Optional[str] = ..., journal: _Optional[_Union[RunJournal, _Mapping]] = ...) -> None: ...
+
+class RunJournal(_message.Message):
+    __slots__ = ("entries",)
+    ENTRIES_FIELD_NUMBER: _ClassVar[int]
+    entries: _containers.RepeatedCompositeFieldContainer[JournalEntry]
+    def __init__(self, entries: _Optional[_Iterable[_Union[JournalEntry, _Mapping]]] = ...) -> None: ...
+
+class SessionWritten(_message.Message):
+    __slots__ = ("writes",)
+    WRITES_FIELD_NUMBER: _ClassVar[int]
+    writes: _containers.RepeatedCompositeFieldContainer[JournalWritten]
+    def __init__(self, writes: _Optional[_Iterable[_Union[JournalWritten, _Mapping]]] = ...) -> None: ...
+
+class JournalWritten(_message.Message):
+    __slots__ = ("token", "sequence", "waits", "error", "not_retryable")
+    TOKEN_FIELD_NUMBER: _ClassVar[int]
+    SEQUENCE_FIELD_NUMBER: _ClassVar[int]
+    WAITS_FIELD_NUMBER: _ClassVar[int]
+    ERROR_FIELD_NUMBER: _ClassVar[int]
+    NOT_RETRYABLE_FIELD_NUMBER: _ClassVar[int]
+    token: int
+    sequence: int
+    waits: _containers.RepeatedCompositeFieldContainer[JournalEntry]
+    error: str
+    not_retryable: bool
+    def __init__(self, token: _Optional[int] = ..., sequence: _Optional[int] = ..., waits: _Optional[_Iterable[_Union[JournalEntry, _Mapping]]] = ..., error: _Optional[str] = ..., not_retryable: _Optional[bool] = ...) -> None: ...
 
 class SessionRenewed(_message.Message):
     __slots__ = ("seq", "extends", "dismissed")
