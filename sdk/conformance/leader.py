@@ -102,6 +102,8 @@ class Session:
         # What the worker said.
         self.frames: list[tuple[float, Any]] = []
         self.reports: dict[int, list[Any]] = {}
+        # The journal writes of each token, without immediate repeats. A check answers them itself.
+        self.writes: dict[int, list[Any]] = {}
         # When the newest answered Hello or Heartbeat arrived: the worker sent it a moment before.
         self.answered_at = 0.0
         self.ended = asyncio.Event()
@@ -140,6 +142,11 @@ class Session:
                     self.reports.setdefault(report.token, []).append(report)
                 if self.acknowledges:
                     await self.acknowledge(*(report.token for report in frame.reports.reports))
+            elif kind == "writes":
+                for write in frame.writes.writes:
+                    earlier = self.writes.setdefault(write.token, [])
+                    if earlier[-1:] != [write]:
+                        earlier.append(write)
             self._heard.set()
 
     async def say(self, **frame: Any) -> None:
@@ -179,6 +186,11 @@ class Session:
     async def stop(self, token: int, reason: int) -> None:
         await self.say(stop=p.SessionStop(token=token, reason=reason))
 
+    async def answer(self, token: int, sequence: int, **fields: Any) -> None:
+        """Answers a journal write. `fields` are the other fields of JournalWritten."""
+        written = p.JournalWritten(token=token, sequence=sequence, **fields)
+        await self.say(written=p.SessionWritten(writes=[written]))
+
     def end(self) -> None:
         """Breaks the stream."""
         self.ended.set()
@@ -206,6 +218,14 @@ class Session:
         """The first report of an attempt in this session."""
         reports = await self.until(f"a report of attempt {token}", lambda: self.reports.get(token), within)
         return reports[0]
+
+    async def write(self, token: int, sequence: int, within: float = 10) -> Any:
+        """Waits for the journal write of an attempt that has this sequence number."""
+
+        def found() -> list[Any]:
+            return [write for write in self.writes.get(token, []) if write.sequence == sequence]
+
+        return (await self.until(f"write {sequence} of attempt {token}", found, within))[0]
 
     async def next_heartbeat(self, within: float = 5) -> Any:
         before = len(self.heard("heartbeat"))

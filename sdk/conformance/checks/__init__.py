@@ -1,3 +1,3 @@
 """All checks, in the order in which they are listed."""
 
-from . import frames, results, leases, stops, leaving, notes, outcomes, progress, containment  # noqa: F401, I001
+from . import frames, results, leases, stops, leaving, notes, outcomes, progress, containment, durable  # noqa: F401, I001

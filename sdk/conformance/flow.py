@@ -1,0 +1,194 @@
+"""Runs programs of the durable task type `flow`, and compares each attempt with what a case expects."""
+
+import asyncio
+import json
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any
+
+from . import protocol as p
+from .case import Case, must, must_end
+from .leader import Failed, Session
+from .subject import SLOTS
+
+# Every assignment has this run number and due time, which appear in idempotency keys.
+RUN = 3
+DUE_US = 1_700_000_000_123_456
+# The message of a step that fails. A worker may add text around it.
+DECLINED = "declined"
+
+Operation = Mapping[str, Any]
+
+
+@dataclass(frozen=True)
+class Entry:
+    """A journal entry with a parsed value. `kind` and `state` are the enum names in lowercase."""
+
+    kind: str
+    name: str
+    value: Any = None
+    state: str = "succeeded"
+    after_ms: int | None = None
+    forget: str = ""
+    """For an expected write, the scope that the write removes."""
+
+    def message(self) -> Any:
+        """The entry as a leader sends it."""
+        value = ""
+        if self.state == "failed":
+            value = self.value
+        elif self.state == "succeeded" and self.kind not in ("timer", "change"):
+            value = json.dumps(self.value)
+        kind, state = getattr(p, f"ENTRY_KIND_{self.kind.upper()}"), getattr(p, f"ENTRY_STATE_{self.state.upper()}")
+        return p.JournalEntry(name=self.name, kind=kind, state=state, value=value.encode())
+
+    def is_written_by(self, write: Any) -> bool:
+        if write.forget != self.forget or len(write.entries) != 1:
+            return False
+        found, expected = write.entries[0], self.message()
+        after_ms = found.after_ms if found.HasField("after_ms") else None
+        if (found.name, found.kind, found.state, after_ms) != (self.name, expected.kind, expected.state, self.after_ms):
+            return False
+        if self.state == "failed":
+            return expected.value in found.value
+        if self.state == "pending":
+            return not found.value
+        return self.kind == "change" or is_json(found.value, self.value)
+
+
+@dataclass(frozen=True)
+class Ending:
+    """The expected report of an attempt."""
+
+    outcome: str
+    output: Any = None
+    error: str = ""
+    """Text that the report's error contains."""
+    not_retryable: bool = False
+    awaits: tuple[str, ...] = ()
+    diverged: bool = False
+
+    def verify(self, report: Any) -> None:
+        must(not report.not_started, "the attempt was not started, although a slot should be free")
+        must_end(report, self.outcome)
+        error = f"the error is {report.error!r}"
+        must(tuple(report.awaits) == self.awaits, f"awaits is {list(report.awaits)}; expected {list(self.awaits)}")
+        must(report.diverged == self.diverged, f"diverged is {report.diverged}; {error}")
+        must(not self.diverged or report.error.startswith("DIVERGED: "), f"{error}; expected `DIVERGED: ` first")
+        must(self.error in report.error, f"{error}; expected it to contain {self.error!r}")
+        if self.outcome == "failed":
+            must(report.error, "the report has no error")
+            must(report.not_retryable == self.not_retryable, f"not_retryable is {report.not_retryable}; {error}")
+        if self.outcome == "succeeded":
+            must(is_json(report.output, self.output), f"the result is {report.output[:300]!r}; expected {self.output}")
+
+
+@dataclass(frozen=True)
+class Replay:
+    """One attempt: its program and journal, the leader's answers, and what the worker must do."""
+
+    name: str
+    program: Sequence[Operation]
+    ends: Ending
+    journal: Sequence[Entry] | None = ()
+    runs: Sequence[str] = ()
+    """The steps whose bodies must run, in order."""
+    may_run: str | None = None
+    """A step whose body is cut short, so that it may or may not append its name."""
+    writes: Sequence[Entry] = ()
+    """The entry of each expected write, in order."""
+    settled: Sequence[Entry] = ()
+    """The waits that are already settled in the answer to their write."""
+    refusal: Mapping[str, Any] = field(default_factory=dict)
+    """If not empty, the fields with which the leader refuses every write."""
+
+
+class Attempt:
+    """The attempt that runs one case."""
+
+    def __init__(self, it: Case, session: Session, case: Replay) -> None:
+        self.session, self.case, self._trace = session, case, it.trace()
+        self.assignment = session.assignment("flow", {"file": str(self._trace.path), "program": case.program})
+        self.assignment.run, self.assignment.scheduled_for_us = RUN, DUE_US
+        if case.journal is not None:
+            # A journal has no order, so the worker must not rely on the order of the calls.
+            entries = [entry.message() for entry in reversed(case.journal)]
+            self.assignment.journal.CopyFrom(p.RunJournal(entries=entries))
+        self.token: int = self.assignment.token
+
+    @property
+    def writes(self) -> list[Any]:
+        return self.session.writes.get(self.token, [])
+
+    async def open(self) -> None:
+        await self.session.say(open=p.SessionOpen(assignments=[self.assignment]))
+
+    async def serve(self) -> None:
+        """Answers each write until the attempt is reported."""
+        settled = {entry.name: entry.message() for entry in self.case.settled}
+        answered = 0
+
+        def has_news() -> bool:
+            return len(self.writes) > answered or self.token in self.session.reports
+
+        while self.token not in self.session.reports:
+            await self.session.until("a write or a report", has_news, within=20)
+            for write in self.writes[answered:]:
+                waits = [
+                    settled.get(entry.name, p.JournalEntry(name=entry.name, kind=entry.kind, state=entry.state))
+                    for entry in write.entries
+                    if entry.state == p.ENTRY_STATE_PENDING
+                ]
+                await self.session.answer(self.token, write.sequence, **(self.case.refusal or {"waits": waits}))
+                answered += 1
+
+    def must_have_run(self, steps: Sequence[str], when: str) -> None:
+        ran = [name for name in self._trace.text.splitlines() if name != self.case.may_run]
+        must(ran == list(steps), f"{when}, the steps {ran} have run; expected {list(steps)}")
+
+    def verify(self) -> None:
+        """Compares the reported attempt with its case."""
+        self.case.ends.verify(self.session.reports[self.token][0])
+        self.must_have_run(self.case.runs, "at the end")
+        for sequence, (write, entry) in enumerate(zip(self.writes, self.case.writes, strict=False), 1):
+            must(write.sequence == sequence, f"write {sequence} has the sequence number {write.sequence}")
+            if not entry.is_written_by(write):
+                raise Failed(f"write {sequence} is {shorten(write)}; expected {shorten(entry)}")
+        names = [entry.name for write in self.writes for entry in write.entries]
+        expected = [entry.name for entry in self.case.writes]
+        must(len(self.writes) == len(expected), f"the worker wrote {names}; expected {expected}")
+
+
+async def replay_all(it: Case, session: Session, cases: Sequence[Replay]) -> None:
+    """Runs the cases in all of the worker's slots, and fails with the name of each case that differs."""
+    slots = asyncio.Semaphore(SLOTS)
+    attempts = [Attempt(it, session, case) for case in cases]
+
+    async def run(attempt: Attempt) -> None:
+        async with slots:
+            await attempt.open()
+            await attempt.serve()
+
+    errors = await asyncio.gather(*map(run, attempts), return_exceptions=True)
+    # Verifying only now also finds a step or a write that came after its attempt's report.
+    failures = []
+    for attempt, error in zip(attempts, errors, strict=True):
+        try:
+            if error is not None:
+                raise error
+            attempt.verify()
+        except Failed as failure:
+            failures.append(f'\n    case "{attempt.case.name}": {failure}')
+    must(not failures, f"{len(failures)} of {len(cases)} cases failed:{''.join(failures)}")
+
+
+def is_json(data: bytes, value: Any) -> bool:
+    """Whether `data` is JSON for `value`. Unlike `==`, this distinguishes true from 1."""
+    try:
+        return json.dumps(json.loads(data), sort_keys=True) == json.dumps(value, sort_keys=True)
+    except ValueError:
+        return False
+
+
+def shorten(value: object) -> str:
+    return " ".join(str(value)[:400].split())
