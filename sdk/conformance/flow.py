@@ -76,6 +76,8 @@ class Ending:
         must(report.diverged == self.diverged, f"diverged is {report.diverged}; {error}")
         must(not self.diverged or report.error.startswith("DIVERGED: "), f"{error}; expected `DIVERGED: ` first")
         must(self.error in report.error, f"{error}; expected it to contain {self.error!r}")
+        if self.outcome == "interrupted":
+            must(report.HasField("started_at_us"), "the handler ran, but the INTERRUPTED report has no start time")
         if self.outcome == "failed":
             must(report.error, "the report has no error")
             must(report.not_retryable == self.not_retryable, f"not_retryable is {report.not_retryable}; {error}")

@@ -11,6 +11,7 @@ from ..flow import DECLINED, DUE_US, RUN, Attempt, Ending, Entry, Operation, Rep
 from ..subject import SLOTS
 
 RESULT_BYTES_MAX = 4 << 20
+LONGEST_NAME = "\u00e9" * 50
 ELEVEN_YEARS_MS = 11 * 365 * 86_400_000
 # How long a check waits to see that a worker does nothing.
 QUIET_SECONDS = 0.4
@@ -30,6 +31,11 @@ def event(name: str, **options: Any) -> Operation:
 
 def loop(name: str, times: int, *body: Operation) -> Operation:
     return {"loop": name, "times": times, "body": body}
+
+
+def nested(depth: int, inner: Operation) -> Operation:
+    """`inner` inside `depth` loops with the longest name."""
+    return loop(LONGEST_NAME, 1, nested(depth - 1, inner)) if depth else inner
 
 
 def swallow(*body: Operation) -> Operation:
@@ -272,7 +278,6 @@ CODE_CHANGES = [
 
 # A JSON string has 2 quotes.
 LARGEST = "x" * (RESULT_BYTES_MAX - 2)
-LONGEST_NAME = "\u00e9" * 50
 
 ERRORS = [
     Replay("an assignment without a journal", [step("a")], fails_permanently(), journal=None),
@@ -288,6 +293,7 @@ ERRORS = [
         for call in (sleep("a/b"), event("a/b"), loop("a/b", 1), {"changed": "a/b"})
     ],
     Replay("a name of 100 bytes", [step(LONGEST_NAME)], returns(1), journal=[result(LONGEST_NAME)]),
+    Replay("a full name of more than 512 bytes", [nested(5, sleep("nap"))], fails_permanently()),
     Replay("a sleep of 11 years", despite(sleep("nap", ELEVEN_YEARS_MS)), fails_permanently()),
     Replay(
         "a result of 4 MiB",
