@@ -155,7 +155,7 @@ pub(crate) async fn run(
     let done = run_pages(client, request, total).await?;
     out.show(&done, |done| report::result(act, done))?;
     if act == Act::Erase && done.done > 0 {
-        crate::out::note(
+        out::note(
             "note: copies remain in the nodes' logs and in backups, and trouble notifications can \
              still quote an error",
         );
