@@ -171,6 +171,7 @@ fn workers() -> Sessions {
             tokens: Vec::new(),
             draining: false,
             lease: LEASE_TTL,
+            durable: false,
         };
         assert!(sessions.hello(NOW, SessionId(worker), hello, &mut Outbox::new()));
         sessions.session_mut(SessionId(worker)).expect("it is there").active = true;

@@ -142,6 +142,7 @@ fn success(token: Token) -> AttemptReport {
         retry_exactly: false,
         progress: None,
         not_started: false,
+        suspension: None,
     }
 }
 
@@ -174,6 +175,7 @@ impl Cluster {
                 tokens: Vec::new(),
                 draining: false,
                 lease: LEASE_TTL,
+                durable: false,
             };
             self.step(Input::Worker {
                 session: SessionId(worker),

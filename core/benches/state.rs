@@ -172,6 +172,7 @@ fn close(slot: Slot, token: Token) -> Close<'static> {
         again_after_ms: None,
         retry_exactly: false,
         progress: None,
+        suspension: None,
     }
 }
 

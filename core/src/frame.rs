@@ -8,6 +8,7 @@ use core::time::Duration;
 use bytes::Bytes;
 
 use crate::id::{InstanceId, NodeId, RunNumber, SessionId, Token};
+use crate::journal::{JournalEntry, JournalWrite, JournalWritten, Suspension};
 use crate::limits;
 use crate::spec::TraceContext;
 use crate::spec::task::defaults;
@@ -51,6 +52,8 @@ pub enum WorkerFrame {
     },
     /// Handler progress. It is replicated only when its attempt ends.
     Progress(Vec<(Token, Progress)>),
+    /// Changes to the journals of durable runs. The worker keeps each until it is answered.
+    Writes(Vec<JournalWrite>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -111,6 +114,8 @@ pub struct Hello {
     pub draining: bool,
     /// The requested lease duration, which is constant for an instance.
     pub lease: Duration,
+    /// True if the worker can run durable tasks.
+    pub durable: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -142,6 +147,8 @@ pub struct AttemptReport {
     pub progress: Option<Box<Progress>>,
     /// The worker knows that it never invoked the handler.
     pub not_started: bool,
+    /// Only with `Interrupted`: why the attempt of a durable run ended.
+    pub suspension: Option<Suspension>,
 }
 
 impl AttemptReport {
@@ -175,7 +182,10 @@ impl AttemptReport {
             // An interruption uses up no attempt, so its results could fill history although no
             // client ever receives them.
             self.output = Bytes::new();
+        } else {
+            self.suspension = None;
         }
+        let requested = requested.filter(|_| self.suspension.is_none());
         self.again_after_ms = requested.map(|ms| ms.min(limits::DURATION_MS_MAX));
         let requested = self.retry_after_ms.filter(|_| self.outcome == AttemptOutcome::Failed);
         self.retry_after_ms = requested.map(|ms| ms.min(limits::DURATION_MS_MAX));
@@ -243,6 +253,8 @@ pub enum LeaderFrame {
     },
     /// The attached reader has consumed all output before `offset`.
     Taken { token: Token, offset: u64 },
+    /// Answers journal writes.
+    Written(Vec<JournalWritten>),
 }
 
 impl LeaderFrame {
@@ -258,6 +270,7 @@ impl LeaderFrame {
                     size_of_val(&**extends)
                 }
                 Self::Acknowledged(ranges) => size_of_val(&**ranges),
+                Self::Written(answers) => answers.iter().map(JournalWritten::size_bytes).sum(),
                 Self::NotLeader { .. }
                 | Self::Refused { .. }
                 | Self::Dismiss
@@ -300,6 +313,8 @@ pub struct Assignment {
     pub tags: Vec<(Box<str>, Box<str>)>,
     /// The trace context of the submit. A step has that of its workflow.
     pub trace: TraceContext,
+    /// The run's journal. `None` unless the task is durable.
+    pub journal: Option<Vec<JournalEntry>>,
 }
 
 impl Assignment {
@@ -310,6 +325,7 @@ impl Assignment {
             + self.upstreams.len()
             + self.saved.len()
             + tags
+            + self.journal.iter().flatten().map(JournalEntry::size_bytes).sum::<usize>()
             + self.trace.as_stored().len()
     }
 

@@ -282,6 +282,28 @@ pub const UPSTREAM_BYTES_PER_RUN_MAX: usize = 1 << 20;
 pub const UPSTREAM_BYTES_TOTAL_MAX: usize = 256 << 20;
 /// All results that are being passed downstream in one namespace.
 pub const UPSTREAM_BYTES_PER_NAMESPACE_MAX: usize = UPSTREAM_BYTES_TOTAL_MAX / 4;
+/// The name of a durable function's call, or of an event.
+pub const CALL_NAME_BYTES_MAX: usize = 100;
+/// The full name of a journal entry, which includes the names of its loops.
+pub const ENTRY_NAME_BYTES_MAX: usize = 512;
+/// The result of a durable function's step, which can list 100,000 items.
+pub const STEP_RESULT_BYTES_MAX: usize = 4 << 20;
+/// The entries of a journal. With the payload and the upstream results, they fit in one message.
+pub const JOURNAL_BYTES_MAX: usize = 12 << 20;
+/// Entries of a journal: one for each of 100,000 items, and some more.
+pub const JOURNAL_ENTRIES_MAX: usize = 120_000;
+/// Pending timers and waits for events in a journal. Each change of the journal hashes them all.
+pub const WAITS_MAX: usize = 100;
+/// The value of an event. Larger data belongs in external storage.
+pub const EVENT_BYTES_MAX: usize = 256 << 10;
+/// Events that a run keeps until it waits for them. One command searches them all.
+pub const BUFFERED_EVENTS_MAX: usize = 1_000;
+/// The size of those events. It is a separate limit, so that senders cannot fill the journal.
+pub const BUFFERED_EVENT_BYTES_MAX: usize = 4 << 20;
+/// The memory of all journals at which new durable tasks are refused. Accepted ones may double it.
+pub const JOURNALS_BYTES_MAX: u64 = 4 << 30;
+/// Suspensions outside a loop above which a run is reported, because each replays its journal.
+pub const SUSPENSIONS_WARNING: u32 = 1_000;
 /// Labels that a task requires, and likewise labels that it prefers.
 pub const TASK_LABELS_MAX: usize = 16;
 pub const URL_BYTES_MAX: usize = 2_000;

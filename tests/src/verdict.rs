@@ -314,6 +314,7 @@ fn assignment(task: &str, run: u32, token: Token) -> Assignment {
         queue: "".into(),
         tags: Vec::new(),
         trace: dtask_core::spec::TraceContext::default(),
+        journal: None,
     }
 }
 

@@ -23,6 +23,7 @@ const CORE: Layers = Layers {
         "fair_queue",
         "id",
         "invariant",
+        "journal",
         "time",
         "limits",
         "rng",

@@ -17,7 +17,7 @@ pub use causes::CauseView;
 pub use doctor::{ClusterHealth, Finding, NodeHealth, is_history_late};
 pub use error_pattern::{error_group, pattern};
 pub use failures::{FailingType, RecentFailures};
-pub use mutation::{ArchivedTask, BackfillRange, ExpectedVersion, Mutation};
+pub use mutation::{ArchivedTask, BackfillRange, Event, EventOutcome, ExpectedVersion, Mutation};
 pub use rejection::{Limit, Rejection};
 pub use reply::{Accepted, Joined, Reply};
 pub use request::{MembershipRequest, Request, Requester, TaskFilter};

@@ -55,6 +55,8 @@ pub enum Mutation {
         cancel: bool,
         past: Option<Box<ArchivedTask>>,
     },
+    /// Replies `Reply::Event`, or `Reply::NotLive` if the task has left memory.
+    SendEvent(Box<Event>),
     /// Has history erase the task `serial` once it is deleted. Replies `Reply::Applied`.
     Erase {
         id: Box<str>,
@@ -125,6 +127,7 @@ impl Mutation {
             | Self::Claim { .. }
             | Self::Backfill { .. }
             | Self::Update { .. }
+            | Self::SendEvent(_)
             | Self::Resume { .. } => false,
         }
     }
@@ -150,6 +153,7 @@ impl Mutation {
             | Self::Resume { id, .. }
             | Self::Backfill { id, .. } => id,
             Self::Update { task, .. } => &task.id,
+            Self::SendEvent(event) => &event.id,
             Self::SetQueuePause { queue, .. } | Self::SetQueueLimits { queue, .. } => queue,
             Self::Claim { request, .. } => request,
             Self::SetTokenGrant { name, .. } => name,
@@ -166,6 +170,31 @@ impl Mutation {
         };
         past.as_deref()
     }
+}
+
+/// An event for a run of a durable task. `request` and `retry` are as in [`Mutation`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Event {
+    pub id: Box<str>,
+    /// `None` is the task's only unfinished run.
+    pub run: Option<RunNumber>,
+    pub name: Box<str>,
+    pub value: Bytes,
+    /// Refuse the event instead of keeping it, unless the run is waiting for it.
+    pub if_waiting: bool,
+    pub request: Option<Box<str>>,
+    pub retry: bool,
+}
+
+/// What happened to an accepted [`Event`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum EventOutcome {
+    /// It has settled a wait.
+    Delivered,
+    /// It is kept until the run waits for it.
+    Buffered,
+    /// An earlier request with the same idempotency key has sent it.
+    Repeated,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -32,6 +32,8 @@ pub enum Rejection {
     },
     /// The fire time or payload of the run to retry is no longer known. HTTP 409.
     RunInputUnknown { detail: Box<str> },
+    /// No run can receive the event now. HTTP 409.
+    NotWaiting { detail: Box<str> },
     /// The task is running, and the request did not ask to cancel it. HTTP 409.
     Running,
     /// The request needs the leader but reached another node, whose host forwards it.

@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use crate::api::QueueView;
-use crate::api::{ClusterView, Rejection, Trouble, WorkerView};
+use crate::api::{ClusterView, EventOutcome, Rejection, Trouble, WorkerView};
 use crate::id::{ClusterId, Incarnation, NodeId, Serial, Token};
 use crate::state::view::{AttemptView, ProgressView, RunView, TaskStatus, TaskView};
 use crate::state::{DuePosition, SettingsRow, State};
@@ -72,6 +72,7 @@ pub enum Reply {
         /// The key was already recorded, so each submit under it is a resend (P8.2).
         repeated: bool,
     },
+    Event(EventOutcome),
     /// Queues, sorted by name.
     Queues(Vec<QueueView>),
     /// Workers, sorted by name.

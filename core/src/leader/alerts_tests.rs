@@ -38,6 +38,7 @@ fn report(token: Token, outcome: AttemptOutcome) -> Command<'static> {
         again_after_ms: None,
         retry_exactly: false,
         progress: None,
+        suspension: None,
     })
 }
 

@@ -7,6 +7,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use crate::grant::{NO_ACTOR, Principal};
+use crate::journal::Suspension;
 use crate::limits;
 use crate::member::LEVEL_3;
 use crate::spec::Profile;
@@ -221,7 +222,12 @@ fn command_size(command: &Command<'_>) -> usize {
         Command::Close(close) => {
             let details =
                 close.progress.map_or(0, |it| it.bytes()) + 3 * usize::from(close.has_details());
-            NUMBERS + close.output.len() + close.error.len() + close.tail.len() + details
+            let awaits = match close.suspension {
+                Some(Suspension::Awaits(names)) => 16 + names.len(),
+                Some(Suspension::Diverged) => 16,
+                None => 0,
+            };
+            NUMBERS + close.output.len() + close.error.len() + close.tail.len() + details + awaits
         }
         Command::RegisterInstance { name, .. } => NUMBERS + name.len(),
         Command::SetAddresses { grpc, http, .. } => NUMBERS + grpc.len() + http.len(),
@@ -253,6 +259,11 @@ fn command_size(command: &Command<'_>) -> usize {
             NUMBERS + workers.iter().map(|name| name.len() + 2).sum::<usize>()
         }
         Command::Save { data, .. } => NUMBERS + data.len(),
+        Command::Write(write) => NUMBERS + write.changes.size_bytes() + write.changes.entries.len(),
+        Command::SendEvent(event) => {
+            let key = event.key.map_or(0, |key| key.request.len());
+            NUMBERS + event.name.len() + event.value.len() + key
+        }
         Command::OnBehalfOf(by) => {
             NUMBERS + by.map_or(0, |by| by.name.len() + by.bulk.map_or(0, |it| it.1.len()))
         }

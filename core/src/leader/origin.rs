@@ -2,6 +2,7 @@
 
 use alloc::boxed::Box;
 
+use super::workers::ProposedWrite;
 use crate::id::{InstanceId, Serial, SessionId, Ticket, Token};
 use crate::state::view::{TaskStatus, TaskView};
 use crate::time::Timestamp;
@@ -81,6 +82,13 @@ pub enum Origin {
     Begin,
     /// A checkpoint that an attempt has saved.
     Save,
+    /// A change of an attempt's journal.
+    Write(Box<ProposedWrite>),
+    /// An event for a durable run.
+    Event {
+        ticket: Ticket,
+        id: Box<str>,
+    },
     /// A fire time, or the correction of one. Planning.
     Fire {
         open: Option<InstanceId>,
@@ -133,6 +141,8 @@ impl Origin {
             | Self::Retire { .. }
             | Self::Superseded
             | Self::Save
+            | Self::Write(_)
+            | Self::Event { .. }
             | Self::HistoryStored
             | Self::HistoryDropped
             | Self::Addresses
@@ -163,6 +173,8 @@ impl Origin {
             | Self::Retire { .. }
             | Self::Superseded
             | Self::Save
+            | Self::Write(_)
+            | Self::Event { .. }
             | Self::HistoryStored
             | Self::HistoryDropped
             | Self::Addresses
@@ -179,7 +191,7 @@ impl Origin {
             | Self::Fire { unreserved, .. }
             | Self::TaskMutation { unreserved, .. } => *unreserved,
             // Runs that were held back may become ready.
-            Self::QueueSettings { .. } | Self::Update { .. } => true,
+            Self::QueueSettings { .. } | Self::Update { .. } | Self::Event { .. } => true,
             Self::Delete { .. }
             | Self::Claim { .. }
             | Self::Acknowledged { .. }
@@ -195,6 +207,7 @@ impl Origin {
             | Self::Retire { .. }
             | Self::Superseded
             | Self::Save
+            | Self::Write(_)
             | Self::HistoryStored
             | Self::HistoryDropped
             | Self::Addresses
@@ -210,6 +223,7 @@ impl Origin {
             | Self::Update { ticket, .. }
             | Self::Delete { ticket, .. }
             | Self::Claim { ticket }
+            | Self::Event { ticket, .. }
             | Self::QueueSettings { ticket, .. }
             | Self::Settings { ticket }
             | Self::Acknowledged { ticket, .. } => Some(*ticket),
@@ -221,6 +235,7 @@ impl Origin {
             | Self::TimeOut
             | Self::Begin
             | Self::Save
+            | Self::Write(_)
             | Self::Register { .. }
             | Self::Retire { .. }
             | Self::Superseded

@@ -6,6 +6,7 @@ use alloc::boxed::Box;
 use super::Leader;
 use super::origin::Origin;
 use super::pipeline::InFlight;
+use super::requests::events::event_reply;
 use super::requests::replies::{accepted, refused, rejection_if_refused};
 use crate::api::{Rejection, Reply};
 use crate::effect::{Effect, LogEvent};
@@ -153,6 +154,10 @@ impl Leader {
                 }
                 self.workers.sessions_mut().send_ack(session, token);
             }
+            Origin::Write(write) => self.workers.on_written(&write, answer, state),
+            Origin::Event { ticket, id } => {
+                out.push(Effect::Reply { ticket, reply: event_reply(&id, answer, state) });
+            }
             Origin::Register { instance } => {
                 self.workers.on_registered(now, instance, answer, state, out);
             }
@@ -241,6 +246,13 @@ impl Leader {
             | Refusal::UniqueKeysFull
             | Refusal::KeyRatesFull
             | Refusal::IsStep
+            | Refusal::NotDurable
+            | Refusal::NoUnfinishedRun
+            | Refusal::SeveralRuns
+            | Refusal::NotWaiting
+            | Refusal::EventsFull
+            | Refusal::JournalFull
+            | Refusal::JournalsFull
             | Refusal::Malformed => false,
         };
         // The client, not the leader, retries a refused update.
@@ -262,6 +274,7 @@ impl Leader {
             | Origin::Update { ticket, .. }
             | Origin::Delete { ticket, .. }
             | Origin::Claim { ticket }
+            | Origin::Event { ticket, .. }
             | Origin::QueueSettings { ticket, .. }
             | Origin::Settings { ticket }
             | Origin::Acknowledged { ticket, .. } => {
@@ -269,6 +282,7 @@ impl Leader {
             }
 
             Origin::Report { session, token } => self.workers.on_report_lost(session, token, out),
+            Origin::Write(write) => self.workers.force_reconnect(write.session, out),
             Origin::LeaseExpired { token } => self.workers.on_close_lost(token),
             Origin::Register { instance } => self.workers.register(instance),
             Origin::RaiseLevel => self.roster.on_raise_settled(),

@@ -35,6 +35,9 @@ pub const LEVEL_3_MARK: (&str, &str) = ("needs_dtask_0.3.0", "");
 const NO_DEFAULT_NOTIFY_BIT: u8 = 1;
 const LEVEL_3_FIELDS_BIT: u8 = 2;
 
+/// The values of `broadcast` and `durable` for each value of the byte that stores them.
+const MODES: [(bool, bool); 4] = [(false, false), (true, false), (false, true), (true, true)];
+
 /// The optional part of a [`Profile`](super::Profile), which most tasks lack.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Conditions {
@@ -78,6 +81,8 @@ pub struct WorkerRequirements {
     pub extra_slots: u32,
     /// Run one step on every matching worker.
     pub broadcast: bool,
+    /// The task is a durable function, so its worker must keep a journal. Level 3.
+    pub durable: bool,
 }
 
 /// An event that can trigger a notification. The position of a variant is stored.
@@ -131,6 +136,7 @@ pub static NONE: Conditions = Conditions {
         prefer: Vec::new(),
         extra_slots: 0,
         broadcast: false,
+        durable: false,
     },
     after: Vec::new(),
     on_failure: OnFailure::Skip,
@@ -154,18 +160,16 @@ impl WorkerRequirements {
         out.put_list(&self.require, |out, label| out.put_text(label));
         out.put_list(&self.prefer, |out, label| out.put_text(label));
         out.put_u32(self.extra_slots);
-        out.put_flag(self.broadcast);
+        out.put_u8(u8::from(self.broadcast) | u8::from(self.durable) << 1);
     }
 
     pub(crate) fn read(from: &mut Cursor<'_>) -> Result<Self, DecodeError> {
         let label = |from: &mut Cursor<'_>| from.text().map(Box::from);
-        Ok(Self {
-            // A broadcast step has one more label, which selects its worker.
-            require: from.list(limits::TASK_LABELS_MAX + 1, label)?,
-            prefer: from.list(limits::TASK_LABELS_MAX, label)?,
-            extra_slots: from.u32()?,
-            broadcast: from.flag()?,
-        })
+        // A broadcast step has one more label, which selects its worker.
+        let require = from.list(limits::TASK_LABELS_MAX + 1, label)?;
+        let (prefer, extra_slots) = (from.list(limits::TASK_LABELS_MAX, label)?, from.u32()?);
+        let (broadcast, durable) = from.one_of("a mode", &MODES)?;
+        Ok(Self { require, prefer, extra_slots, broadcast, durable })
     }
 }
 
@@ -193,7 +197,8 @@ impl Conditions {
         ];
         let other = features.into_iter().find_map(|(used, name)| used.then_some((name, LEVEL_2)));
         let event = self.notify.iter().find_map(|(event, _)| event.required_level());
-        self.level_3_feature().map(|name| (name, LEVEL_3)).or(event).or(other)
+        let durable = self.needs.durable.then_some("a durable task");
+        self.level_3_feature().or(durable).map(|name| (name, LEVEL_3)).or(event).or(other)
     }
 
     fn level_3_feature(&self) -> Option<&'static str> {

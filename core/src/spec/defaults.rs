@@ -3,6 +3,8 @@
 pub const MAX_RETRIES: u16 = 3;
 /// With the default backoff, these retries outlast an outage of at least 7 minutes.
 pub const HOOK_RETRIES: u32 = 10;
+/// The retries of a durable task, which count from its latest journal entry.
+pub const DURABLE_RETRIES: u16 = 10;
 pub const BACKOFF_BASE_MS: u64 = 1_000;
 pub const BACKOFF_MAX_MS: u64 = 10 * 60 * 1_000;
 pub const RUN_TIMEOUT_MS: u64 = 24 * 60 * 60 * 1_000;

@@ -122,6 +122,7 @@ impl TaskDraft<'_> {
         let debounce = Debounce::check(overlap, self.postpone_max_ms, self.key, &mut errors.0);
         let about = self.about(&mut errors);
         let conditions = self.conditions(&mut errors);
+        errors.collect(self.conditions.check_durable(self.kind, debounce.is_some()));
         // A schedule's runs would all join the trace of the deploy that created it.
         let trace = errors
             .collect(TraceContext::parse(self.traceparent, self.tracestate))
@@ -218,7 +219,7 @@ impl TaskDraft<'_> {
     }
 
     fn retry(&self, errors: &mut FieldErrors) -> Option<RetryPolicy> {
-        let retries = if self.conditions.at_most_once { 0 } else { defaults::MAX_RETRIES };
+        let retries = self.conditions.default_retries();
         let max_retries = errors.collect(within(
             "max_retries",
             u64::from(self.max_retries.unwrap_or(u32::from(retries))),

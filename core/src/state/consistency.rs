@@ -61,6 +61,9 @@ impl State {
             demand!(moves || !waits, "S10: slot {slot} waits for nothing: {course:?}");
             let live = awaited.all(|task| self.record(task).is_some_and(|task| !task.is_done()));
             demand!(live, "S10: slot {slot} waits for a finished task: {course:?}");
+            let due = course.journal().and_then(|journal| journal.first_due());
+            let is_watched = due.is_none_or(|due| course.head.alarm.is_some_and(|at| at <= due));
+            demand!(is_watched, "L22: slot {slot} has no alarm for its wait until {due:?}");
         }
         Ok(())
     }

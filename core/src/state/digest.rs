@@ -13,6 +13,7 @@ use crate::state::State;
 use crate::state::rows::attempts::Attempt;
 use crate::state::rows::codec;
 use crate::state::rows::dedup::{DedupEntry, EvictionMark, PartitionId};
+use crate::state::rows::journal::Journal;
 use crate::state::rows::record::Record;
 use crate::state::rows::run_conditions::{ConditionsHead, Dependency, RunConditions};
 use crate::state::rows::tags::kind;
@@ -93,12 +94,23 @@ impl Digest {
         self.row(sign, kind::EVICTIONS, |out| mark.put(out, partition));
     }
 
-    /// The head of a run's conditions and all its dependencies.
+    /// The head of a run's conditions, all its dependencies and its journal.
     pub(crate) fn run_conditions(&mut self, sign: Sign, slot: Slot, conditions: &RunConditions) {
         self.head(sign, slot, &conditions.head);
         for (index, part) in conditions.dependencies().iter().enumerate() {
             self.dependency(sign, slot, index, part);
         }
+        if let Some(journal) = conditions.journal() {
+            self.journal(sign, slot, journal, true);
+        }
+    }
+
+    /// With `recount`, the journal's entries are hashed again, which detects a corrupt one.
+    pub(crate) fn journal(&mut self, sign: Sign, slot: Slot, journal: &Journal, recount: bool) {
+        self.row(sign, kind::JOURNAL, |out| {
+            out.put_u32(slot.0);
+            journal.put_row(out, recount);
+        });
     }
 
     pub(crate) fn head(&mut self, sign: Sign, slot: Slot, head: &ConditionsHead) {

@@ -39,12 +39,13 @@ pub use apply::{
 pub use command::{
     ArchivedTaskRef, Backfill, Close, Command, Create, Fire, LimitsPatch, MissedFires, Open,
     OriginalRun, Patch, PrincipalRef, RaiseLevel, RequestId, Rerun, RerunKind, Reschedule,
-    ResumePoint, SkippedFires, Start, Update,
+    ResumePoint, SendEvent, SkippedFires, Start, Update,
 };
 pub use index::keys::{KeyId, KeyWaiters};
 pub use index::queues::{ClassId, QueueId};
 pub use index::ready::{ReadyClass, ReadyRun};
 pub use read::due::{DueBackfill, DueSchedule};
+pub use read::journals::TroubledJournal;
 pub use read::lookup::OpenAttempt;
 pub use read::queues::{QueueView, TypeView, WorkView};
 pub use read::ready::{ReadyCursor, ReadyQueue};
@@ -57,6 +58,7 @@ pub use rows::attempt_details::ProgressRef;
 pub use rows::audit_log::{AuditAction, AuditEntry, BulkPart, ScheduleFields};
 pub use rows::claims::Claim;
 pub use rows::dedup::{DedupPosition, FinishedTask};
+pub use rows::journal_changes::{JournalAction, JournalChange};
 pub use rows::meta::DroppedRows;
 pub use rows::settings::{ClusterFault, FaultKind, NotifyWindow, Retention, SettingsRow};
 pub use rows::troubles::{QueueTrouble, TroubleKey, TroubleNotice, TroubleRow};
@@ -142,7 +144,7 @@ impl State {
     pub fn audit_entries_after(&self, number: u64) -> impl Iterator<Item = (u64, &AuditEntry)> {
         self.appended.entries().range(number + 1..).filter_map(|(number, entry)| match entry {
             AppendedRow::Audit(entry) => Some((*number, entry)),
-            AppendedRow::Wait(_) => None,
+            AppendedRow::Wait(_) | AppendedRow::Journal(_) => None,
         })
     }
 

@@ -249,6 +249,12 @@ pub enum WaitCode {
     NoLeader,
     /// The schedule is due, but the leader's binary does not know its time zone.
     UnknownCalendar,
+    /// A durable run waits for a timer.
+    Sleep,
+    /// A durable run waits for an event.
+    Event,
+    /// The code of a durable run does not match its journal.
+    Diverged,
 }
 
 impl WaitCode {
@@ -270,6 +276,9 @@ impl WaitCode {
             Self::KeyLimit => "key_limit",
             Self::NoLeader => "no_leader",
             Self::UnknownCalendar => "unknown_calendar",
+            Self::Sleep => "sleep",
+            Self::Event => "event",
+            Self::Diverged => "diverged",
         }
     }
 
@@ -283,6 +292,8 @@ impl WaitCode {
             | Self::PausedCluster
             | Self::QueueLimit
             | Self::RateLimit
+            | Self::Sleep
+            | Self::Event
             | Self::KeyLimit => true,
             Self::NotDue
             | Self::Backoff
@@ -290,6 +301,7 @@ impl WaitCode {
             | Self::NoWorkerForLabels
             | Self::NoFreeSlot
             | Self::NoLeader
+            | Self::Diverged
             | Self::UnknownCalendar => false,
         }
     }

@@ -12,6 +12,7 @@ use super::live::LiveOutput;
 use super::updates::HandlerUpdates;
 use crate::frame::{Assignment, AttemptReport};
 use crate::id::Token;
+use crate::journal::Suspension;
 use crate::limits;
 use crate::spec::text::format_duration_ms;
 use crate::spec::{AttemptOutcome, StopReason};
@@ -231,7 +232,7 @@ impl RunningAttempt {
             token,
             outcome: if exit.succeeded {
                 AttemptOutcome::Succeeded
-            } else if exit.again_after.is_some() {
+            } else if exit.again_after.is_some() || exit.suspension.is_some() {
                 AttemptOutcome::Interrupted
             } else {
                 AttemptOutcome::Failed
@@ -249,11 +250,16 @@ impl RunningAttempt {
             retry_exactly: exit.retry_exactly,
             progress: self.updates.as_ref().and_then(|updates| updates.last_progress()),
             not_started: false,
+            suspension: exit.suspension,
         };
         // P7.6: a handler that finishes after a stop request has that request's outcome.
         if let Some(stop) = self.stop.as_ref().filter(|_| !exit.conclusive) {
             report.outcome = stop.outcome;
             report.retryable = stop.outcome != AttemptOutcome::Cancelled;
+            // A replay that is cut short has unread entries, although its code may match.
+            if report.suspension.take_if(|it| *it == Suspension::Diverged).is_some() {
+                report.error = Box::default();
+            }
             report.error = self.reason(stop.outcome, &report.error);
         }
         if report.outcome != AttemptOutcome::Succeeded {
@@ -327,6 +333,7 @@ impl FinishedAttempt {
             retry_exactly: false,
             progress: None,
             not_started: true,
+            suspension: None,
         };
         Self { report, first_heartbeat, sent: false, written: 0 }
     }

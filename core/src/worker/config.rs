@@ -29,6 +29,8 @@ pub struct WorkerConfig {
     /// Set by the watchdog after this instance's process and handlers have died. The worker runs
     /// nothing, and reports the instance's attempts as lost so that their leases need not expire.
     pub failure_report: bool,
+    /// Whether the handlers can run durable tasks.
+    pub durable: bool,
 }
 
 /// The connect timeout is short because a dead machine never responds and there are others to try.

@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 use crate::frame::{Assignment, LeaderFrame, Pipe, Progress, WorkerFrame};
 use crate::id::{RunNumber, SessionId, Token};
+use crate::journal::{JournalChanges, Suspension, WriteResult};
 use crate::spec::AttemptOutcome;
 use crate::time::Instant;
 
@@ -61,6 +62,12 @@ pub enum Input {
         token: Token,
         data: Bytes,
     },
+    /// A durable handler changes its journal, and waits for `Effect::Written`. That never comes if
+    /// the attempt is stopped while the leader is unreachable.
+    Write {
+        token: Token,
+        changes: JournalChanges,
+    },
     /// The handler and everything that it started have exited. Sent once per `StartHandler`.
     Finished {
         token: Token,
@@ -95,6 +102,8 @@ pub struct HandlerExit {
     /// The handler knows that its work took effect, for example from an HTTP 200. This result is
     /// reported even if the worker was stopping the handler, because a retry would repeat the work.
     pub conclusive: bool,
+    /// The attempt of a durable run ends without having failed. Ignored on success.
+    pub suspension: Option<Suspension>,
 }
 
 impl HandlerExit {
@@ -113,6 +122,7 @@ impl HandlerExit {
             retry_after: None,
             retry_exactly: false,
             conclusive: false,
+            suspension: None,
         }
     }
 }
@@ -154,6 +164,11 @@ pub enum Effect {
     AllowOutput {
         token: Token,
         cost_limit: u64,
+    },
+    /// The handler's write has been committed or refused.
+    Written {
+        token: Token,
+        result: WriteResult,
     },
     Log(WorkerEvent),
     /// The worker has shut down, and the process may exit. This is the last effect.

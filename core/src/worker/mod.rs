@@ -5,6 +5,7 @@
 //! connects the two. The host runs the handlers.
 
 pub mod config;
+pub mod flow;
 pub mod io;
 
 mod attached;
@@ -140,6 +141,7 @@ impl Worker {
             tokens: self.attempts.tokens(),
             draining: self.drain.is_some(),
             lease: self.config.lease,
+            durable: self.config.durable,
         };
         let frame = WorkerFrame::Hello(hello);
         out.push(Effect::Send { connection, session: None, frame });
@@ -201,6 +203,7 @@ impl Worker {
             LeaderFrame::Taken { token, offset } => {
                 self.attempts.on_output_acked(token, offset, out)
             }
+            LeaderFrame::Written(answers) => self.attempts.written(answers, out),
         }
     }
 
@@ -398,6 +401,9 @@ impl Machine for Worker {
             }
             Input::Saved { token, data } => {
                 self.attempts.record_update(token, |updates| updates.save(data))
+            }
+            Input::Write { token, changes } => {
+                self.attempts.record_update(token, |updates| updates.write(token, changes));
             }
             Input::Finished { token, exit } => self.attempts.finished(now, token, exit, out),
             Input::Drain { within } => self.begin_drain(now.mono, within),

@@ -1,14 +1,16 @@
-//! Buffers a running handler's latest progress and checkpoint until they are sent to the leader.
+//! Buffers a running handler's latest progress, checkpoint and journal write for the leader.
 
 use alloc::boxed::Box;
 
 use bytes::Bytes;
 
 use crate::frame::Progress;
+use crate::id::Token;
+use crate::journal::{JournalChanges, JournalWrite};
 use crate::limits;
 use crate::time::Instant;
 
-/// The latest progress and checkpoint of one handler.
+/// The latest progress, checkpoint and journal write of one handler.
 #[derive(Debug, Default)]
 pub(super) struct HandlerUpdates {
     progress: Option<Progress>,
@@ -19,6 +21,12 @@ pub(super) struct HandlerUpdates {
     save_unsent: bool,
     /// The earliest time for sending the next checkpoint.
     save_at: Instant,
+    /// The write that the leader has not answered.
+    write: Option<JournalWrite>,
+    /// `write` has not been sent in this session.
+    write_unsent: bool,
+    /// The number of answered writes.
+    written: u64,
 }
 
 impl HandlerUpdates {
@@ -32,10 +40,31 @@ impl HandlerUpdates {
         self.save_unsent = true;
     }
 
-    /// Marks both values for resending, because a new session's leader may have neither.
+    /// Starts a write. It is ignored while another is in flight.
+    pub(super) fn write(&mut self, token: Token, changes: JournalChanges) {
+        if self.write.is_none() {
+            self.write = Some(JournalWrite { token, sequence: self.written + 1, changes });
+            self.write_unsent = true;
+        }
+    }
+
+    /// The write in flight, if it has not been sent.
+    pub(super) fn take_write(&mut self) -> Option<JournalWrite> {
+        core::mem::take(&mut self.write_unsent).then(|| self.write.clone())?
+    }
+
+    /// Ends the write in flight if it has this sequence number, and returns whether it had.
+    pub(super) fn end_write(&mut self, sequence: u64) -> bool {
+        let is_answered = self.write.take_if(|write| write.sequence == sequence).is_some();
+        self.written += u64::from(is_answered);
+        is_answered
+    }
+
+    /// Marks all values for resending, because a new session's leader may have none.
     pub(super) const fn mark_unsent(&mut self) {
         self.progress_unsent = self.progress.is_some();
         self.save_unsent = self.saved.is_some();
+        self.write_unsent = self.write.is_some();
     }
 
     /// The progress, if it has not been sent.

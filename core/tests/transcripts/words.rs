@@ -73,6 +73,7 @@ impl<'a> CommandLine<'a> {
             tokens: Vec::new(),
             draining: false,
             lease: limits::LEASE_TTL_MIN,
+            durable: false,
         }
     }
 
@@ -102,6 +103,7 @@ impl<'a> CommandLine<'a> {
             progress: None,
             not_started: self.pair("started") == Some("no"),
             saved: None,
+            suspension: None,
         }
     }
 

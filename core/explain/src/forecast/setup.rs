@@ -97,7 +97,18 @@ fn hellos(workers: &[ModelWorker], state: &State) -> Vec<Hello> {
     let mut hello = |worker: ModelWorker, instance, draining| {
         let ModelWorker { name, slots, kinds, queues, labels } = worker;
         let (tokens, lease) = (held.remove(&instance).unwrap_or_default(), limits::LEASE_TTL);
-        Hello { name, instance, slots, kinds, queues, labels, tokens, draining, lease }
+        Hello {
+            name,
+            instance,
+            slots,
+            kinds,
+            queues,
+            labels,
+            tokens,
+            draining,
+            lease,
+            durable: false,
+        }
     };
     let mut known: Vec<_> = state.instances().filter(|it| it.0 != InstanceId::SCHEDULER).collect();
     known.sort_by_key(|(_, _, open)| Reverse(*open));

@@ -97,6 +97,7 @@ impl Stubs {
             retry_exactly: false,
             progress: None,
             not_started: false,
+            suspension: None,
         };
         Some((handler, report))
     }

@@ -165,6 +165,14 @@ fn describe(command: &Command<'_>, state: &State) -> TraceEvent {
             let event = event("checkpoint").number("token", token.0).size("bytes", data);
             run.into_iter().fold(event, |event, run| event.of_run(run, state))
         }
+        Command::Write(write) => {
+            let run = state.open_attempt(write.token).map(|attempt| attempt.target);
+            let event = event("journal_write").number("token", write.token.0);
+            run.into_iter().fold(event, |event, run| event.of_run(run, state))
+        }
+        Command::SendEvent(it) => {
+            event("send_event").size("bytes", it.value).of_run(it.target, state)
+        }
         Command::Claim { .. } => event("claim_request"),
         Command::Settings(_) => event("settings"),
         Command::OnBehalfOf(_) => event("caller"),
@@ -260,7 +268,7 @@ impl TraceEvent {
             }
             Applied::Fired { run: None, .. } => self.constant("result", "skipped"),
             Applied::Stopping { .. } => self.constant("result", "stopping"),
-            Applied::Opened { .. } | Applied::Done => self,
+            Applied::Opened { .. } | Applied::EventSent { .. } | Applied::Done => self,
             Applied::Refused(refusal) => self.with("refused", Some(TraceValue::Refusal(refusal))),
         }
     }

@@ -97,6 +97,9 @@ pub(super) const fn cause(code: WaitCode) -> &'static str {
         WaitCode::RateLimit => "its queue's rate limit",
         WaitCode::KeyLimit => "the limits of its concurrency key",
         WaitCode::NoLeader => "a leader",
+        WaitCode::Sleep => "a sleep to end",
+        WaitCode::Event => "an event",
+        WaitCode::Diverged => "code that matches its journal",
         WaitCode::UnknownCalendar => "a leader that knows its time zone",
     }
 }

@@ -95,6 +95,7 @@ fn default_reports_an_existing_task_outside_its_namespace_with_link_and_log() {
         again_after_ms: None,
         retry_exactly: false,
         progress: None,
+        suspension: None,
     }));
     let [payload] = &rig.notifications()[..] else { panic!("{:?}", rig.notifications()) };
     let link = "https://ui/tasks/shop%2Fa/runs/1";

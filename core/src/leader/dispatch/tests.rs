@@ -66,6 +66,7 @@ impl DispatchFixture {
             tokens: Vec::new(),
             draining: false,
             lease: Duration::from_secs(15),
+            durable: false,
         };
         let session = SessionId(number);
         assert!(self.sessions.hello(NOW, session, hello, &mut Outbox::new()));
@@ -149,6 +150,7 @@ impl DispatchFixture {
             again_after_ms: None,
             retry_exactly: false,
             progress: None,
+            suspension: None,
         };
         self.apply(&[Command::Close(close)], "");
     }

@@ -74,6 +74,7 @@ fn finish_attempt(state: &mut State) {
         again_after_ms: None,
         retry_exactly: false,
         progress: None,
+        suspension: None,
     };
     apply(state, Command::Close(close));
 }

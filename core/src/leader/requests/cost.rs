@@ -73,6 +73,7 @@ pub fn mutation_size(mutation: &Mutation) -> usize {
                 + payload.as_ref().map_or(0, Bytes::len)
                 + stored_run.as_ref().map_or(0, |run| run.bytes())
         }
+        Mutation::SendEvent(event) => event.name.len() + event.value.len(),
         Mutation::UpdateSettings(update) => update.bytes(),
         Mutation::SetQueuePause { pause: None, .. }
         | Mutation::SkipAhead

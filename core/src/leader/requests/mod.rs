@@ -6,6 +6,7 @@ pub mod cost;
 mod edit;
 mod mutations;
 
+pub(super) mod events;
 pub mod intake;
 pub(super) mod replies;
 mod retry;

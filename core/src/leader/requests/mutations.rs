@@ -8,6 +8,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::admission::PendingMutation;
 use super::cost::{authorization_cost, recurrence_of};
+use super::events;
 use super::replies::require_level;
 use super::retry::{inputs_to_keep, original};
 use crate::api::{ArchivedTask, Mutation, Rejection, Reply};
@@ -103,6 +104,7 @@ impl Leader {
                 | Mutation::Update { .. }
                 | Mutation::Pause { .. }
                 | Mutation::Resume { .. }
+                | Mutation::SendEvent(_)
                 | Mutation::Backfill { .. } => {
                     unknown.extend(self.plan_task_mutation(at, pending, state, out));
                 }
@@ -161,10 +163,15 @@ impl Leader {
         out: &mut Outbox<Effect>,
     ) {
         let PendingMutation { ticket, mut mutation, .. } = pending;
+        if let Mutation::SendEvent(event) = &mutation {
+            return self.plan_event((at, ticket), event, target, state, out);
+        }
         let has_hooks =
             state.profile_of(target).is_some_and(|it| it.conditions().hooks.kinds().count() > 0);
         let weight = if has_hooks { crate::limits::HOOKED_RUN_RECORDS } else { 1 };
-        self.drafts.reserve_records(weight * state.unfinished_runs(target));
+        self.drafts.reserve_records(
+            weight * state.unfinished_runs(target) + state.journal_records(target),
+        );
         if let Mutation::Update { task, expected } = mutation {
             return self.plan_update(at, (ticket, task, expected), target, state, out);
         }
@@ -294,6 +301,7 @@ impl Leader {
             | Mutation::SetQueueLimits { .. }
             | Mutation::UpdateSettings(_)
             | Mutation::SetTokenGrant { .. }
+            | Mutation::SendEvent(_)
             | Mutation::Update { .. } => {}
         }
     }
@@ -374,6 +382,7 @@ impl Leader {
             | Mutation::Erase { .. }
             | Mutation::SetQueueLimits { .. }
             | Mutation::UpdateSettings(_)
+            | Mutation::SendEvent(_)
             | Mutation::SetTokenGrant { .. } => {
                 let reply = Reply::missing(id, state);
                 return out.push(Effect::Reply { ticket, reply });
@@ -459,6 +468,7 @@ fn idempotency_key<'a>(id: &str, mutation: &'a Mutation) -> Option<RequestId<'a>
             });
             (request, *is_resend)
         }
+        Mutation::SendEvent(event) => return events::idempotency_key(event),
         // These mutations have no key, because repeating them is harmless.
         Mutation::Delete { .. }
         | Mutation::Claim { .. }

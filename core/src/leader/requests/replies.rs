@@ -59,6 +59,7 @@ pub(in crate::leader) fn accepted(
         }
         Applied::Refused(Refusal::UniqueKeysFull) => Err(unique_keys_full(state)),
         Applied::Refused(Refusal::KeyRatesFull) => Err(key_rates_full(state)),
+        Applied::Refused(Refusal::JournalsFull) => Err(journals_full()),
         Applied::Refused(Refusal::IdConflict) => Err(Rejection::IdConflict { id: id.into() }),
         Applied::Refused(Refusal::Forgotten) => Err(Rejection::Forgotten),
         Applied::Refused(Refusal::Evicted) => Err(Rejection::Evicted(state.dedup_position())),
@@ -73,6 +74,7 @@ pub(in crate::leader) fn accepted(
         | Applied::Closed { .. }
         | Applied::Fired { .. }
         | Applied::Stopping { .. }
+        | Applied::EventSent { .. }
         | Applied::Done => Err(Rejection::Invalid {
             field: "task".into(),
             detail: "internal error: the state machine rejected the command as malformed; please \
@@ -147,6 +149,38 @@ pub(in crate::leader) fn refused(
                  the id before `~`)"
                     .into(),
         },
+        Refusal::NotDurable => Rejection::Invalid {
+            field: "id".into(),
+            detail: "the task is not durable, so it cannot receive events".into(),
+        },
+        Refusal::SeveralRuns => Rejection::Invalid {
+            field: "run".into(),
+            detail: "the task has several unfinished runs; give the number of one".into(),
+        },
+        Refusal::NoUnfinishedRun => Rejection::NotWaiting {
+            detail: "the run has finished or does not exist yet; see `dtask task runs`".into(),
+        },
+        Refusal::NotWaiting => Rejection::NotWaiting {
+            detail: "the run is not waiting for this event; its wait may have timed out".into(),
+        },
+        Refusal::EventsFull => Rejection::full(
+            format!(
+                "the run keeps {} events or {} MiB of them, which is the limit; send the event \
+                 again after the run has taken some",
+                limits::BUFFERED_EVENTS_MAX,
+                limits::BUFFERED_EVENT_BYTES_MAX >> 20
+            ),
+            10_000,
+        ),
+        Refusal::JournalFull => Rejection::Invalid {
+            field: "value".into(),
+            detail: format!(
+                "would take the run's journal above {} MiB; send a smaller value",
+                limits::JOURNAL_BYTES_MAX >> 20
+            )
+            .into(),
+        },
+        Refusal::JournalsFull => journals_full(),
         Refusal::AlreadyStarted => Rejection::Begun,
         Refusal::Forbidden => Rejection::Forbidden,
         Refusal::RevisionMismatch => Rejection::Revision { is: 0 },
@@ -191,6 +225,15 @@ pub(in crate::leader) const fn require_level(
 ) -> Result<(), Rejection> {
     let level = state.level();
     if level < needed { Err(Rejection::NeedsLevel { feature, needed, level }) } else { Ok(()) }
+}
+
+fn journals_full() -> Rejection {
+    let what = format!(
+        "the journals of durable runs take {} GiB, which is the limit; wait for those runs to \
+         finish, or cancel some",
+        limits::JOURNALS_BYTES_MAX >> 30
+    );
+    Rejection::full(what, 10_000)
 }
 
 fn key_rates_full(state: &State) -> Rejection {

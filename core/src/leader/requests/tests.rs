@@ -51,6 +51,7 @@ impl MutationFixture {
             tokens: Vec::new(),
             draining: false,
             lease: limits::LEASE_TTL,
+            durable: false,
         };
         let frame = WorkerFrame::Hello(hello);
         self.leader.workers.on_frame(at(0), session, frame, &self.state, &mut self.out);

@@ -61,6 +61,7 @@ fn connect(rig: &mut LeaderFixture, slots: u32) {
         tokens: Vec::new(),
         draining: false,
         lease: limits::LEASE_TTL,
+        durable: false,
     };
     let frame = WorkerFrame::Hello(hello);
     rig.leader.on_confirmed_frame(rig.now, SessionId(2), frame, &rig.state, &mut Outbox::new());
@@ -93,6 +94,7 @@ fn finish(rig: &mut LeaderFixture, token: Option<Token>) {
         again_after_ms: None,
         retry_exactly: false,
         progress: None,
+        suspension: None,
     }));
 }
 

@@ -116,6 +116,7 @@ impl Workers {
                         again_after_ms: None,
                         retry_exactly: false,
                         progress: self.leases.final_progress(token, state),
+                        suspension: None,
                     };
                     drafts.push(at, &Command::Close(close), Origin::LeaseExpired { token });
                     let attempt = state.open_attempt(token);
@@ -144,6 +145,15 @@ impl Workers {
         out: &mut Outbox<Effect>,
     ) {
         self.leases.reopen(token);
+        self.force_reconnect(session, out);
+    }
+
+    /// Closes a session, so that its worker sends everything again that was not answered.
+    pub(in crate::leader) fn force_reconnect(
+        &mut self,
+        session: SessionId,
+        out: &mut Outbox<Effect>,
+    ) {
         if self.sessions.session(session).is_some() {
             self.sessions.disconnect(session);
             out.push(Effect::CloseSession { session });

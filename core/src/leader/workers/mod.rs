@@ -12,6 +12,7 @@ mod readers;
 mod registry;
 mod reports;
 pub mod sessions;
+mod writes;
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -35,6 +36,8 @@ use leases::{Lease, Leases};
 use registry::InstanceRegistry;
 use reports::Reports;
 use sessions::Sessions;
+pub use writes::ProposedWrite;
+use writes::Writes;
 
 /// The leader's side of the worker protocol. It keeps sessions, leases and unsent attempts
 /// consistent with each other and with the open attempts in the replicated state.
@@ -47,6 +50,7 @@ pub(crate) struct Workers {
     leases: Leases,
     deliveries: PendingDeliveries,
     reports: Reports,
+    writes: Writes,
     output: OutputRelay,
 }
 
@@ -60,6 +64,7 @@ impl Workers {
             leases: Leases::new(now),
             deliveries: PendingDeliveries::default(),
             reports: Reports::default(),
+            writes: Writes::default(),
             output: OutputRelay::default(),
         }
     }
@@ -90,8 +95,9 @@ impl Workers {
         self.leases.on_step(now);
     }
 
-    /// Drafts the commands that never wait: reports, registrations and retirements.
+    /// Drafts the commands that never wait: journal writes, reports, registrations and retirements.
     pub(super) fn plan(&mut self, now: Instant, at: Timestamp, state: &State, drafts: &mut Drafts) {
+        self.writes.plan(at, state, drafts);
         self.reports.plan(at, state, &self.leases, drafts);
         self.registry.plan(now, at, state, &self.sessions, drafts);
     }
@@ -103,6 +109,7 @@ impl Workers {
 
     pub(super) fn end_turn(&mut self, now: Instant, state: &State, out: &mut Outbox<Effect>) {
         self.send_unsent(now, state);
+        self.writes.flush(&mut self.sessions);
         self.sessions.flush(out);
     }
 
@@ -181,6 +188,10 @@ impl Workers {
             }
             WorkerFrame::Reports(reports) => {
                 self.on_reports(now, id, reports, out);
+                None
+            }
+            WorkerFrame::Writes(writes) => {
+                self.on_writes(id, writes, state);
                 None
             }
             WorkerFrame::Output { token, offset, data, end: _, attached } => {

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use super::leases::Leases;
 use crate::frame::AttemptReport;
 use crate::id::{SessionId, Token};
+use crate::journal::Suspension;
 use crate::leader::draft::Drafts;
 use crate::leader::origin::Origin;
 use crate::member::{LEVEL_2, LEVEL_3};
@@ -48,6 +49,7 @@ impl Reports {
             let token = report.token;
             let Some(lease) = leases.lease(token) else { continue };
             let retry_after_ms = report.retry_after_ms.filter(|_| state.level() >= LEVEL_2);
+            let suspension = report.suspension.as_ref().filter(|_| state.level() >= LEVEL_3);
             let close = Close {
                 slot: lease.target.slot,
                 token,
@@ -62,8 +64,11 @@ impl Reports {
                 again_after_ms: report.again_after_ms.or(retry_after_ms),
                 retry_exactly: report.retry_exactly && state.level() >= LEVEL_3,
                 progress: leases.final_progress(token, state),
+                suspension: suspension.map(Suspension::as_ref),
             };
-            drafts.reserve_records(state.dependents_len(lease.target));
+            drafts.reserve_records(
+                state.dependents_len(lease.target) + state.journal_records(lease.target),
+            );
             drafts.push(at, &Command::Close(close), Origin::Report { session, token });
         }
     }

@@ -423,9 +423,12 @@ impl WorkerSession {
             && !self.dismissed
     }
 
-    /// Whether the worker has a run's required labels, and enough slots in total.
+    /// Whether the worker has a run's required labels, and enough slots in total. Upholds S121: a
+    /// worker that keeps no journal would repeat the steps of a durable run.
     pub fn meets(&self, needs: &WorkerRequirements) -> bool {
-        needs.slots() <= self.hello.slots && needs.require.iter().all(|label| self.has_label(label))
+        needs.slots() <= self.hello.slots
+            && (self.hello.durable || !needs.durable || Bug::OldWorkerGetsDurableRun.is_on())
+            && needs.require.iter().all(|label| self.has_label(label))
     }
 
     pub fn has_label(&self, label: &str) -> bool {

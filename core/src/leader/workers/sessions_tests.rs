@@ -13,6 +13,7 @@ fn hello(instance: u64) -> Hello {
         tokens: Vec::new(),
         draining: false,
         lease: limits::LEASE_TTL,
+        durable: false,
     }
 }
 

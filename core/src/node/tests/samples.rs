@@ -40,7 +40,18 @@ fn start(sole: &mut TestNode) -> Vec<(Token, AttemptEvent)> {
     let (queues, labels, tokens, draining) = Default::default();
     let (name, instance, kinds) = ("w".into(), InstanceId(1), alloc::vec!["a".into()]);
     let lease = crate::limits::LEASE_TTL;
-    let hello = Hello { name, instance, slots: 1, kinds, queues, labels, tokens, draining, lease };
+    let hello = Hello {
+        name,
+        instance,
+        slots: 1,
+        kinds,
+        queues,
+        labels,
+        tokens,
+        draining,
+        lease,
+        durable: false,
+    };
     tell(sole, WorkerFrame::Hello(hello));
     events(sole.turns(10))
 }
@@ -63,6 +74,7 @@ fn fail(sole: &mut TestNode, token: Token) {
         retry_exactly: false,
         progress: None,
         not_started: false,
+        suspension: None,
     };
     tell(sole, WorkerFrame::Reports(alloc::vec![report]));
 }

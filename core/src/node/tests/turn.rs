@@ -133,7 +133,18 @@ fn large_attempts_are_delivered_over_consecutive_turns() {
     let (queues, labels, tokens, draining) = Default::default();
     let (name, instance, kinds) = ("w".into(), InstanceId(1), alloc::vec!["a".into()]);
     let lease = crate::limits::LEASE_TTL;
-    let hello = Hello { name, instance, slots: 7, kinds, queues, labels, tokens, draining, lease };
+    let hello = Hello {
+        name,
+        instance,
+        slots: 7,
+        kinds,
+        queues,
+        labels,
+        tokens,
+        draining,
+        lease,
+        durable: false,
+    };
     sole.step(Input::Worker { session: SessionId(1), frame: WorkerFrame::Hello(hello) });
     let mut sent = Vec::new();
     for _ in 0..10 {

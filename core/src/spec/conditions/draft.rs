@@ -13,9 +13,9 @@ use crate::spec::error::{FieldError, excerpt};
 use crate::spec::hooks::HooksDraft;
 use crate::spec::names::{check_name, is_key};
 use crate::spec::qualify::check_qualified_id;
-use crate::spec::secret;
 use crate::spec::text::check_duration;
 use crate::spec::upstream::OnFailure;
+use crate::spec::{defaults, secret, steps};
 
 /// Unvalidated [`Conditions`], as a client sent them.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -32,6 +32,8 @@ pub struct ConditionsDraft<'a> {
     pub slots: Option<u32>,
     /// Not allowed for a workflow.
     pub broadcast: bool,
+    /// Also changes the default of `max_retries` to 10.
+    pub durable: bool,
     pub after: &'a [String],
     /// Valid only with `after`.
     pub on_failure: Option<OnFailure>,
@@ -96,6 +98,38 @@ impl ConditionsDraft<'_> {
         checked.boxed()
     }
 
+    pub(in crate::spec) const fn default_retries(&self) -> u16 {
+        match (self.at_most_once, self.durable) {
+            (true, _) => 0,
+            (false, true) => defaults::DURABLE_RETRIES,
+            (false, false) => defaults::MAX_RETRIES,
+        }
+    }
+
+    /// Refuses the features that a durable task of this type cannot have.
+    pub(in crate::spec) fn check_durable(
+        &self,
+        kind: &str,
+        is_debounced: bool,
+    ) -> Result<(), FieldError> {
+        let (other, hint) = match kind {
+            _ if !self.durable => return Ok(()),
+            steps::KIND => ("steps", "remove the steps, and call them from the function"),
+            "http" => ("the type http", "send the request from a step of a function or a script"),
+            _ if self.at_most_once => (
+                "at-most-once delivery, because a step runs again if its worker is lost",
+                "submit that work as a task of its own from a step",
+            ),
+            _ if self.broadcast => ("broadcast", "remove one of the two"),
+            _ if is_debounced => (
+                "the overlap of one-off tasks, which would skip a run between two of its steps",
+                "use `unique` to avoid duplicates",
+            ),
+            _ => return Ok(()),
+        };
+        Err(FieldError::invalid("durable", format!("cannot be combined with {other}"), hint))
+    }
+
     fn unique(&self, errors: &mut Vec<FieldError>) -> Option<Box<str>> {
         let (bytes, max) = (self.unique.len(), limits::UNIQUE_KEY_BYTES_MAX);
         let mut wrong =
@@ -131,6 +165,7 @@ impl ConditionsDraft<'_> {
             prefer: labels("prefer", &self.prefer, errors),
             extra_slots: slots.saturating_sub(1),
             broadcast: self.broadcast,
+            durable: self.durable,
         }
     }
 

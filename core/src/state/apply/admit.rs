@@ -93,17 +93,19 @@ impl State {
 impl Records {
     /// Returns what keeps a due run out of its ready queue, if anything does.
     pub(in crate::state) fn hold_of(&self, slot: Slot, record: &Record) -> Option<Hold> {
-        let upstream =
-            self.conditions(slot).is_some_and(|it| it.head.waits).then_some(Hold::Upstream);
+        let own = self.conditions(slot).and_then(|it| {
+            let wait = it.journal().and_then(|journal| journal.hold(&journal.head.awaits));
+            it.head.waits.then_some(Hold::Upstream).or(wait.map(|_| Hold::Journal))
+        });
         if !record.has(flag::RUN) {
             let paused = record.has(flag::EXTRAS) && self.is_paused(slot);
-            return paused.then_some(Hold::Pause).or(upstream);
+            return paused.then_some(Hold::Pause).or(own);
         }
         let head = record.body.run_head();
         if self.is_held_by_pause(&head) {
             return Some(Hold::Pause);
         }
-        upstream.or_else(|| self.blocking_predecessor(slot, record, &head).map(Hold::Previous))
+        own.or_else(|| self.blocking_predecessor(slot, record, &head).map(Hold::Previous))
     }
 
     /// Whether the task's pause applies to this run. It does not apply to manual runs, because

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use super::conditions::alarms::deadline;
 use crate::id::{InstanceId, RecordRef, Slot, Token};
 use crate::invariant::Assume;
+use crate::journal::Suspension;
 use crate::limits;
 use crate::member::LEVEL_2;
 use crate::rng::mix;
@@ -145,6 +146,8 @@ impl State {
                 false
             }
             AfterAttempt::Retry { wait, counts } => {
+                let ending = (bounded.outcome, bounded.error);
+                self.record_suspension((slot, close.token), ending, bounded.suspension());
                 if self.lost_retries_left(slot, bounded.outcome).is_some() {
                     self.edit(slot).conditions_head(|head| head.lost = head.lost.saturating_add(1));
                 } else {
@@ -155,7 +158,7 @@ impl State {
                     self.edit(slot).make_wait(until, true);
                 } else {
                     self.admit(slot, None, changes);
-                    if !counts && close.started_at.is_some() {
+                    if !counts && close.started_at.is_some() && close.suspension.is_none() {
                         self.move_to_front(slot);
                     }
                 }
@@ -290,17 +293,29 @@ impl State {
             }
             AttemptOutcome::Interrupted if stopped => AfterAttempt::Finish(TaskStatus::Cancelled),
             AttemptOutcome::Interrupted => {
-                let beyond = record
-                    .attempts
-                    .saturating_sub(record.failures)
-                    .saturating_sub(self.lost_attempts(slot))
-                    .checked_sub(REQUEUES_WITHOUT_BACKOFF + 1);
+                let beyond =
+                    self.requeues(slot, record, close).checked_sub(REQUEUES_WITHOUT_BACKOFF + 1);
                 let wait_ms = match close.reported.again_after_ms {
                     Some(asked) => asked.clamp(AGAIN_MS_MIN, limits::DURATION_MS_MAX),
                     None => beyond.map_or(0, |beyond| (1_000 << beyond.min(6)).min(60_000)),
                 };
                 AfterAttempt::Retry { wait: wait_ms as i64 * 1_000, counts: false }
             }
+        }
+    }
+
+    /// How many requeues decide the backoff after an interrupted attempt, including this one.
+    fn requeues(&self, slot: Slot, record: &Record, close: &BoundedClose<'_>) -> u16 {
+        if !self.records.is_durable(slot) {
+            let retries = record.failures.saturating_add(self.lost_attempts(slot));
+            return record.attempts.saturating_sub(retries);
+        }
+        // P19.5: a durable run has an attempt for each wait, so only those without progress count.
+        let earlier = self.records.journal(slot).map_or(0, |journal| journal.head.interruptions);
+        match close.suspension() {
+            Some(Suspension::Diverged) => earlier.saturating_add(REQUEUES_WITHOUT_BACKOFF + 1),
+            suspension if self.records.suspension_hold(slot, suspension).is_some() => 0,
+            Some(Suspension::Awaits(_)) | None => earlier.saturating_add(1),
         }
     }
 
@@ -357,6 +372,14 @@ struct BoundedClose<'a> {
     error: &'a str,
     output: &'a [u8],
     tail: &'a [u8],
+}
+
+impl<'a> BoundedClose<'a> {
+    fn suspension(&self) -> Option<Suspension<&'a str>> {
+        let applies =
+            self.outcome == AttemptOutcome::Interrupted && self.reported.again_after_ms.is_none();
+        self.reported.suspension.filter(|_| applies)
+    }
 }
 
 /// Truncates a worker's report, which is never refused for its size. An oversized result fails the

@@ -131,6 +131,11 @@ impl State {
 
     /// Upholds P12.10: a full namespace accepts no new work, and other namespaces are unaffected.
     pub(super) fn check_quota(&self, profile: u32) -> Result<(), Refusal> {
+        if self.records.all_conditions().journals_cost() >= limits::JOURNALS_BYTES_MAX
+            && self.records.profile(profile).is_some_and(|it| it.profile.conditions().needs.durable)
+        {
+            return Err(Refusal::JournalsFull);
+        }
         if self.is_at_quota(profile) { Err(Refusal::NamespaceFull) } else { Ok(()) }
     }
 

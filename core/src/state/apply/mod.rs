@@ -5,6 +5,7 @@
 //! case that no command can cause is reported through [`crate::invariant`].
 
 mod admit;
+mod appended;
 mod attempt;
 mod changes;
 mod conditions;
@@ -13,7 +14,6 @@ mod dedup;
 mod edit;
 mod flow_control;
 mod history;
-mod appended;
 mod legacy;
 mod lifecycle;
 mod outcome;
@@ -170,6 +170,8 @@ impl State {
             Command::Observe(entry) => Ok(self.observe(entry)),
             Command::Begin { target, workers } => self.begin_workflow(*target, workers, changes),
             Command::Save { token, data } => self.save(*token, data),
+            Command::Write(write) => self.write_journal(write, changes),
+            Command::SendEvent(event) => self.send_event(event, changes),
             Command::OnBehalfOf(_) => Ok(Applied::Done),
             Command::RaiseLevel(raise) => self.raise_level(raise),
         };

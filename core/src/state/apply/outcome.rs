@@ -35,6 +35,8 @@ pub enum Applied {
     },
     /// A stop was recorded, and the worker must be told to stop this attempt.
     Stopping { target: RecordRef, token: Token },
+    /// An event was accepted. It has settled a wait if `delivered`, and is buffered otherwise.
+    EventSent { delivered: bool },
     /// The command succeeded and has no further result.
     Done,
     /// The command changed nothing.
@@ -95,6 +97,20 @@ pub enum Refusal {
     KeyRatesFull,
     /// The task is a workflow step, which is edited and rerun only with its workflow.
     IsStep,
+    /// The task has no journal.
+    NotDurable,
+    /// An event names no unfinished run.
+    NoUnfinishedRun,
+    /// An event names no run, and its task has several unfinished ones.
+    SeveralRuns,
+    /// The run is not waiting for an event that must not be buffered.
+    NotWaiting,
+    /// The run has buffered the maximum of events.
+    EventsFull,
+    /// The run's journal would exceed its limits.
+    JournalFull,
+    /// The journals of all runs have reached their memory limit.
+    JournalsFull,
     /// The client's access token is revoked or expired, or its role or scope is insufficient.
     Forbidden,
     NamespaceFull,

@@ -3,6 +3,7 @@
 use alloc::vec::Vec;
 
 pub use super::decode::read_command;
+use super::journal::{put_suspension, put_write};
 use super::limits::put_limits;
 use crate::cursor::Put;
 use crate::id::{InstanceId, RecordRef};
@@ -165,6 +166,19 @@ pub fn put_command(out: &mut Vec<u8>, command: &Command<'_>) {
             out.put_u8(command::SAVE);
             out.put_u64(token.0);
             out.put_bytes(data);
+        }
+        Command::Write(write) => {
+            out.put_u8(command::WRITE);
+            put_write(out, write);
+        }
+        Command::SendEvent(event) => {
+            out.put_u8(command::SEND_EVENT);
+            put_record(out, event.target);
+            out.put_option(event.run, |out, run| out.put_u32(run.0));
+            out.put_text(event.name);
+            out.put_bytes(event.value);
+            out.put_flag(event.if_waiting);
+            out.put_option(event.key, put_request_id);
         }
         Command::OnBehalfOf(by) => {
             out.put_u8(command::ON_BEHALF_OF);
@@ -337,6 +351,9 @@ fn put_close(out: &mut Vec<u8>, close: &Close<'_>) {
         out.put_option(close.again_after_ms, Vec::put_u64);
         out.put_flag(close.retry_exactly);
         out.put_option(close.progress, ProgressRef::put);
+        if let Some(suspension) = close.suspension {
+            put_suspension(out, suspension);
+        }
     } else if let Some(after) = close.again_after_ms {
         out.put_u64(after);
     }

@@ -2,6 +2,7 @@
 
 use alloc::boxed::Box;
 
+use super::journal::{SendEvent, read_suspension, read_write};
 use super::limits::read_limits;
 use crate::cursor::{Cursor, DecodeError};
 use crate::id::{InstanceId, NodeId, RecordRef, RunNumber, Serial, Slot, Token};
@@ -89,6 +90,15 @@ pub fn read_command(bytes: &[u8]) -> Result<Command<'_>, DecodeError> {
             workers: from.list(limits::STEPS_MAX, Cursor::text)?,
         },
         command::SAVE => Command::Save { token: Token(from.u64()?), data: from.bytes()? },
+        command::WRITE => Command::Write(Box::new(read_write(&mut from)?)),
+        command::SEND_EVENT => Command::SendEvent(SendEvent {
+            target: read_record(&mut from)?,
+            run: from.option(Cursor::u32)?.map(RunNumber),
+            name: from.text()?,
+            value: from.bytes()?,
+            if_waiting: from.flag()?,
+            key: from.option(read_request_id)?,
+        }),
         command::SKIP_AHEAD => Command::SkipAhead,
         command::SETTINGS => Command::Settings(Box::new(SettingsUpdate::read(&mut from)?)),
         command::FAULT => Command::Fault {
@@ -285,6 +295,7 @@ fn read_close<'a>(from: &mut Cursor<'a>) -> Result<Close<'a>, DecodeError> {
         again_after_ms: None,
         retry_exactly: false,
         progress: None,
+        suspension: None,
     };
     if matches!(from.remaining(), 0 | 8) {
         return Ok(Close { again_after_ms: from.trailing(Cursor::u64)?, ..close });
@@ -292,6 +303,7 @@ fn read_close<'a>(from: &mut Cursor<'a>) -> Result<Close<'a>, DecodeError> {
     close.again_after_ms = from.option(Cursor::u64)?;
     close.retry_exactly = from.flag()?;
     close.progress = from.option(ProgressRef::read)?;
+    close.suspension = from.trailing(read_suspension)?;
     if close.has_details() { Ok(close) } else { Err(DecodeError::Trailing) }
 }
 

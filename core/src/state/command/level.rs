@@ -13,8 +13,10 @@ impl Command<'_> {
         {
             return LEVEL_3;
         }
-        if matches!(self, Self::Trouble(_) | Self::Erase { .. })
-            || matches!(self, Self::OnBehalfOf(Some(by)) if by.bulk.is_some())
+        if matches!(
+            self,
+            Self::Trouble(_) | Self::Erase { .. } | Self::Write(_) | Self::SendEvent(_)
+        ) || matches!(self, Self::OnBehalfOf(Some(by)) if by.bulk.is_some())
             || matches!(self, Self::SetGrant { grant: Some(it), .. } if !it.former.is_empty())
             || matches!(self, Self::Settings(update) if update.needs_level_3())
         {

@@ -6,6 +6,7 @@
 pub mod codec;
 mod decode;
 pub mod entry;
+mod journal;
 mod level;
 pub mod limits;
 mod rerun;
@@ -18,6 +19,7 @@ use alloc::vec::Vec;
 
 use crate::grant::TokenGrant;
 use crate::id::{InstanceId, NodeId, RecordRef, Serial, Slot, Token};
+use crate::journal::{JournalWrite, Suspension};
 use crate::member::FeatureLevels;
 use crate::spec::ArchivedUpstreams;
 use crate::spec::{AttemptOutcome, Recurrence, SettingsUpdate};
@@ -28,6 +30,7 @@ use crate::state::rows::waits::WaitEntry;
 use crate::state::view::{BackfillView, RunView, ScheduleProgress, TaskStatus, TaskView};
 use crate::time::Timestamp;
 
+pub use journal::SendEvent;
 pub use limits::{LimitsPatch, Patch};
 pub use rerun::{OriginalRun, Rerun, RerunKind};
 pub use reschedule::Reschedule;
@@ -192,6 +195,10 @@ pub enum Command<'a> {
         token: Token,
         data: &'a [u8],
     },
+    /// Changes the journal of an open attempt's run (P19.1). Level 3.
+    Write(Box<JournalWrite>),
+    /// Level 3.
+    SendEvent(SendEvent<'a>),
 }
 
 /// Identifies the authenticated client on whose behalf commands are applied (P12.4).
@@ -403,12 +410,14 @@ pub struct Close<'a> {
     pub retry_exactly: bool,
     /// The attempt's last progress. Level 3.
     pub progress: Option<ProgressRef<'a>>,
+    /// With `Interrupted`: why the attempt of a durable run ended. Level 3.
+    pub suspension: Option<Suspension<&'a str>>,
 }
 
 impl Close<'_> {
     /// Whether a field of level 3 is set.
     pub const fn has_details(&self) -> bool {
-        self.retry_exactly || self.progress.is_some()
+        self.retry_exactly || self.progress.is_some() || self.suspension.is_some()
     }
 }
 

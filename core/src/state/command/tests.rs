@@ -198,6 +198,7 @@ fn command(m: &CommandParts, profile: u16) -> Command<'_> {
             again_after_ms: m.exit.map(|_| m.numbers[0]),
             retry_exactly: false,
             progress: None,
+            suspension: None,
         }),
         3 => Command::Fire(Fire {
             target,

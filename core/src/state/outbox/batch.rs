@@ -6,7 +6,9 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::{AttemptRow, AuditRow, ChangeRef, HistoryBatch, HistoryGap, RunRow, TaskRow, WaitRow};
+use super::{
+    AttemptRow, AuditRow, ChangeRef, HistoryBatch, HistoryGap, JournalRow, RunRow, TaskRow, WaitRow,
+};
 use crate::id::{RecordRef, RunNumber, Slot, Token};
 use crate::limits;
 use crate::state::rows::appended::AppendedRow;
@@ -197,6 +199,9 @@ impl State {
                         batch.audit_entries.push(AuditRow { number, entry })
                     }
                     AppendedRow::Wait(entry) => batch.waits.push(WaitRow { number, entry }),
+                    AppendedRow::Journal(change) => {
+                        batch.journal.push(JournalRow { number, change: *change });
+                    }
                 }
                 Some(entry.bytes() as usize)
             }

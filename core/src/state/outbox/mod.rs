@@ -8,7 +8,9 @@ mod backlog;
 mod batch;
 mod rows;
 
-pub use rows::{AttemptRow, AuditRow, HistoryBatch, HistoryGap, RunRow, TaskRow, WaitRow};
+pub use rows::{
+    AttemptRow, AuditRow, HistoryBatch, HistoryGap, JournalRow, RunRow, TaskRow, WaitRow,
+};
 
 use crate::id::Slot;
 use crate::state::index::fifo::Fifo;
@@ -23,7 +25,7 @@ pub(super) enum ChangeRef {
     Attempt {
         token: u64,
     },
-    /// An audit or wait entry.
+    /// An audit or wait entry, or a change to a journal.
     Appended,
     /// The row has changed again or left memory.
     Superseded,

@@ -7,6 +7,7 @@ use alloc::vec::Vec;
 use crate::id::{ClusterId, RunNumber};
 use crate::state::OwnPayload;
 use crate::state::rows::audit_log::AuditEntry;
+use crate::state::rows::journal_changes::JournalChange;
 use crate::state::rows::meta::DroppedRows;
 use crate::state::rows::waits::WaitEntry;
 use crate::state::view::{AttemptView, RunCause, RunView, TaskView};
@@ -34,6 +35,8 @@ pub struct HistoryBatch {
     pub audit_entries: Vec<AuditRow>,
     /// Inserted unless they already exist.
     pub waits: Vec<WaitRow>,
+    /// Inserted unless they already exist.
+    pub journal: Vec<JournalRow>,
 }
 
 impl HistoryBatch {
@@ -97,6 +100,13 @@ pub struct AuditRow {
 pub struct WaitRow {
     pub number: u64,
     pub entry: WaitEntry,
+}
+
+/// A row of `dtask_journal`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct JournalRow {
+    pub number: u64,
+    pub change: JournalChange,
 }
 
 /// A row of `execution_logs`.

@@ -62,6 +62,7 @@ impl State {
             queue: if queue == defaults::QUEUE { "" } else { queue }.into(),
             tags: tagged.about.tags.clone(),
             trace: TraceContext::from_stored(traced.body.trace()),
+            journal: self.journal_of(run),
         })
     }
 

@@ -2,6 +2,7 @@
 
 mod assignment;
 pub(super) mod due;
+pub(super) mod journals;
 mod keys;
 pub(super) mod lookup;
 pub(super) mod queues;

@@ -210,19 +210,13 @@ impl State {
     ) -> Option<WaitView> {
         match record.phase {
             Phase::Waiting { until, backoff: false, .. } => Some(not_due(record.updated_at, until)),
-            Phase::Waiting { until, backoff: true, .. } => Some(WaitView {
-                code: WaitCode::Backoff,
-                message: format!(
-                    "waiting to retry after attempt {}; due at {until}",
-                    record.attempts
-                ),
-                since: record.updated_at,
-                until: Some(until),
-                position: None,
-            }),
+            Phase::Waiting { until, backoff: true, .. } => {
+                Some(self.wait_for_retry(slot, record, until))
+            }
             Phase::Held => match self.records.hold_of(slot, record)? {
                 Hold::Pause => pause.map(|pause| paused(WaitCode::PausedTask, "the task", pause)),
                 Hold::Upstream => self.wait_for_upstream(slot, record.updated_at),
+                Hold::Journal => self.wait_for_entry(slot, record.updated_at),
                 Hold::Previous(before) => self.waits_for(record, before),
             },
             Phase::BehindKey => self.wait_for_key(slot, record.updated_at),

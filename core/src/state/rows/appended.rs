@@ -1,9 +1,11 @@
 //! Appended rows, which only describe events for history, and that no decision reads. Each
 //! has a change number, never changes, and stays in the state until history has stored it.
 
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use super::audit_log::AuditEntry;
+use super::journal_changes::JournalChange;
 use super::tags::kind;
 use super::waits::WaitEntry;
 use crate::cursor::{Cursor, DecodeError, Put};
@@ -13,6 +15,8 @@ pub(crate) enum AppendedRow {
     Audit(AuditEntry),
     /// Level 2.
     Wait(WaitEntry),
+    /// Level 3.
+    Journal(Box<JournalChange>),
 }
 
 impl AppendedRow {
@@ -21,6 +25,7 @@ impl AppendedRow {
         match self {
             Self::Audit(_) => kind::AUDIT,
             Self::Wait(_) => kind::WAIT,
+            Self::Journal(_) => kind::JOURNAL_CHANGE,
         }
     }
 
@@ -29,6 +34,7 @@ impl AppendedRow {
         match self {
             Self::Audit(entry) => entry.bytes() as u64,
             Self::Wait(entry) => entry.bytes() as u64,
+            Self::Journal(change) => change.bytes() as u64,
         }
     }
 
@@ -37,6 +43,7 @@ impl AppendedRow {
         match self {
             Self::Audit(entry) => entry.put(out),
             Self::Wait(entry) => entry.put(out),
+            Self::Journal(change) => change.put(out),
         }
     }
 
@@ -45,6 +52,7 @@ impl AppendedRow {
         let number = from.u64()?;
         let entry = match kind {
             kind::WAIT => Self::Wait(WaitEntry::read(from)?),
+            kind::JOURNAL_CHANGE => Self::Journal(Box::new(JournalChange::read(from)?)),
             _ => Self::Audit(AuditEntry::read(from)?),
         };
         Ok((number, entry))

@@ -88,10 +88,12 @@ pub enum AuditAction {
     RotateToken,
     /// History erases the data of the target's incarnations up to the one in the detail. Level 3.
     Erase,
+    /// An event was sent to a durable run. The detail is its name. Level 3.
+    SendEvent,
 }
 
 impl AuditAction {
-    pub const ALL: [(&str, Self); 19] = [
+    pub const ALL: [(&str, Self); 20] = [
         ("submit", Self::Submit),
         ("update", Self::Update),
         ("pause", Self::Pause),
@@ -111,6 +113,7 @@ impl AuditAction {
         ("update_settings", Self::UpdateSettings),
         ("rotate_token", Self::RotateToken),
         ("erase", Self::Erase),
+        ("send_event", Self::SendEvent),
     ];
 
     pub fn name(self) -> &'static str {

@@ -1,5 +1,6 @@
 //! The replicated rows and their encodings, which the digest hashes and snapshots store.
 
+pub(super) mod appended;
 pub(super) mod attempt_details;
 pub(super) mod attempts;
 pub(super) mod audit_log;
@@ -10,7 +11,8 @@ pub(super) mod dedup;
 pub(super) mod extras;
 pub(crate) mod grants;
 pub(super) mod instances;
-pub(super) mod appended;
+pub(super) mod journal;
+pub(super) mod journal_changes;
 pub(super) mod key_rates;
 pub(super) mod limits;
 pub(super) mod meta;

@@ -92,6 +92,8 @@ pub(crate) enum Hold {
     Pause,
     /// An upstream task has not finished.
     Upstream,
+    /// A durable run waits for a timer or an event.
+    Journal,
     /// The overlap policy makes it wait for the run in this slot.
     Previous(Slot),
 }

@@ -1,5 +1,5 @@
-//! The runtime state of a run's conditions: its dependencies, alarm and checkpoint. A plain run has
-//! none. It changes without touching the record, so it causes no history writes.
+//! The runtime state of a run's conditions: its dependencies, alarm, checkpoint and journal. A plain
+//! run has none. It changes without touching the record, so it causes no history writes.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -7,13 +7,14 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
+use super::journal::Journal;
 use crate::cursor::{Cursor, DecodeError, Put};
 use crate::id::{RecordRef, Serial, Slot};
 use crate::limits;
 use crate::spec::{ReasonCode, UpstreamOutcome, UpstreamResult};
 use crate::time::Timestamp;
 
-/// The dependencies, alarm and checkpoint of one run.
+/// The dependencies, alarm, checkpoint and journal of one run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct RunConditions {
     pub(crate) head: ConditionsHead,
@@ -22,6 +23,8 @@ pub(crate) struct RunConditions {
     dependencies: Vec<Dependency>,
     /// The total size of the dependencies' results. Derived.
     result_bytes: usize,
+    /// Only a durable run has one, from its first write, event or retry. Level 3.
+    journal: Option<Box<Journal>>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -77,12 +80,19 @@ pub(crate) struct Dependency {
 #[derive(Debug, Default)]
 pub(crate) struct RunConditionsTable {
     by_slot: BTreeMap<Slot, Box<RunConditions>>,
+    /// One bit for each slot of `by_slot`, so that a plain run does not search a million sleeping
+    /// ones. Derived.
+    present: Vec<u64>,
     /// Ordered by time, serial and slot. Derived.
     alarms: BTreeSet<(Timestamp, Serial, Slot)>,
     /// For each awaited task's serial, the slot and dependency index of each waiting run. Derived.
     awaited: BTreeMap<Serial, BTreeSet<(Slot, usize)>>,
     /// The total size of all results. Derived.
     result_bytes: usize,
+    /// The memory of all journals. Derived.
+    journals_cost: u64,
+    /// The runs whose journals an operator should know about. Derived.
+    troubled_journals: BTreeSet<Slot>,
 }
 
 impl FinishReason {
@@ -112,11 +122,15 @@ impl RunConditions {
         &self.dependencies
     }
 
+    pub(crate) fn journal(&self) -> Option<&Journal> {
+        self.journal.as_deref()
+    }
+
     /// The total size, and the part of it that is results.
-    pub(crate) const fn bytes(&self) -> (u64, u64) {
+    pub(crate) fn bytes(&self) -> (u64, u64) {
         const PART: usize = 256;
         let all = self.dependencies.len() * PART + self.head.checkpoint.len() + self.result_bytes;
-        (all as u64, self.result_bytes as u64)
+        ((all + self.journal().map_or(0, Journal::cost)) as u64, self.result_bytes as u64)
     }
 
     pub(crate) fn upstreams(&self) -> &[Dependency] {
@@ -131,8 +145,12 @@ impl RunConditions {
     pub(crate) fn put(&self, out: &mut Vec<u8>) {
         self.head.put(out);
         out.put_list(&self.dependencies, |out, dependency| dependency.put(out));
+        if let Some(journal) = &self.journal {
+            journal.put(out);
+        }
     }
 
+    /// Reads the part before the journal.
     pub(crate) fn read(
         from: &mut Cursor<'_>,
     ) -> Result<(ConditionsHead, Vec<Dependency>), DecodeError> {
@@ -229,6 +247,8 @@ impl RunConditionsTable {
     }
 
     pub(crate) fn get(&self, slot: Slot) -> Option<&RunConditions> {
+        let (word, bit) = bit_of(slot);
+        self.present.get(word).filter(|bits| *bits & bit != 0)?;
         self.by_slot.get(&slot).map(Box::as_ref)
     }
 
@@ -253,8 +273,36 @@ impl RunConditionsTable {
         limits::UPSTREAM_BYTES_PER_RUN_MAX.saturating_sub(own).min(all)
     }
 
+    pub(crate) const fn journals_cost(&self) -> u64 {
+        self.journals_cost
+    }
+
+    pub(crate) fn troubled_journals(&self) -> impl Iterator<Item = Slot> {
+        self.troubled_journals.iter().copied()
+    }
+
+    /// Changes the journal of a run that has conditions. The journal is created on first use.
+    pub(crate) fn edit_journal<T>(
+        &mut self,
+        slot: Slot,
+        change: impl FnOnce(&mut Journal) -> T,
+    ) -> Option<T> {
+        let journal = self.by_slot.get_mut(&slot)?.journal.get_or_insert_default();
+        self.journals_cost -= journal.cost() as u64;
+        let result = change(journal);
+        self.journals_cost += journal.cost() as u64;
+        match journal.is_troubled() {
+            true => self.troubled_journals.insert(slot),
+            false => self.troubled_journals.remove(&slot),
+        };
+        Some(result)
+    }
+
     /// Replaces the head of a run's conditions, which are created on first use.
     pub(crate) fn set_head(&mut self, run: RecordRef, head: ConditionsHead) {
+        let (word, bit) = bit_of(run.slot);
+        self.present.resize(self.present.len().max(word + 1), 0);
+        self.present[word] |= bit;
         let conditions = self.by_slot.entry(run.slot).or_default();
         if let Some(at) = conditions.head.alarm {
             self.alarms.remove(&(at, run.serial, run.slot));
@@ -283,8 +331,15 @@ impl RunConditionsTable {
         for index in 0..self.get(slot).map_or(0, |conditions| conditions.dependencies.len()) {
             self.unindex_dependency(slot, index);
         }
-        if let Some(at) = self.by_slot.remove(&slot).and_then(|removed| removed.head.alarm) {
+        let Some(removed) = self.by_slot.remove(&slot) else { return };
+        let (word, bit) = bit_of(slot);
+        self.present[word] &= !bit;
+        if let Some(at) = removed.head.alarm {
             self.alarms.remove(&(at, run.serial, slot));
+        }
+        if let Some(journal) = removed.journal {
+            self.journals_cost -= journal.cost() as u64;
+            self.troubled_journals.remove(&slot);
         }
     }
 
@@ -306,9 +361,20 @@ impl RunConditionsTable {
     /// Whether the derived indexes and totals match the rows, for the consistency check.
     pub(crate) fn is_consistent(&self) -> bool {
         let parts = || self.by_slot.values().flat_map(|conditions| &conditions.dependencies);
+        let journals = || self.all().filter_map(|(slot, it)| Some((slot, it.journal()?)));
+        let troubled = journals().filter(|(_, it)| it.is_troubled()).map(|(slot, _)| slot);
         self.alarms.len() == self.all().filter(|(_, it)| it.head.alarm.is_some()).count()
             && self.awaited.values().map(BTreeSet::len).sum::<usize>()
                 == parts().filter_map(Dependency::awaits).count()
             && self.result_bytes == parts().map(Dependency::bytes).sum::<usize>()
+            && self.all().all(|(slot, _)| self.get(slot).is_some())
+            && journals().all(|(_, journal)| journal.is_consistent())
+            && self.journals_cost == journals().map(|(_, it)| it.cost() as u64).sum::<u64>()
+            && troubled.eq(self.troubled_journals())
     }
+}
+
+/// The word and the bit of a slot in a bit set.
+const fn bit_of(slot: Slot) -> (usize, u64) {
+    (slot.0 as usize / 64, 1 << (slot.0 % 64))
 }

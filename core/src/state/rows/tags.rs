@@ -40,6 +40,8 @@ pub(crate) mod command {
     pub(crate) const OBSERVE: u8 = 43;
     pub(crate) const TROUBLE: u8 = 44;
     pub(crate) const ERASE: u8 = 45;
+    pub(crate) const WRITE: u8 = 46;
+    pub(crate) const SEND_EVENT: u8 = 47;
 }
 
 /// The operation of a command on an archived task.
@@ -124,6 +126,8 @@ pub(crate) mod kind {
     pub(crate) const KEY_RATE: u8 = 21;
     pub(crate) const KEY_RATE_REVIEW: u8 = 22;
     pub(crate) const TROUBLE: u8 = 23;
+    pub(crate) const JOURNAL: u8 = 24;
+    pub(crate) const JOURNAL_CHANGE: u8 = 25;
 }
 
 /// The phase in the row of a record.

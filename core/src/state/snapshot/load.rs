@@ -15,13 +15,14 @@ use crate::seeded_bugs::Bug;
 use crate::state::State;
 use crate::state::index::table::id_hash;
 use crate::state::outbox::{ChangeRef, HistoryOutbox};
+use crate::state::rows::appended::AppendedRow;
 use crate::state::rows::claims::Claim;
 use crate::state::rows::codec;
 use crate::state::rows::codec::read_lease;
 use crate::state::rows::dedup::{EvictionMark, PartitionId};
 use crate::state::rows::grants::read_grant;
 use crate::state::rows::instances::Instance;
-use crate::state::rows::appended::AppendedRow;
+use crate::state::rows::journal::Journal;
 use crate::state::rows::key_rates::KeyRate;
 use crate::state::rows::limits::read_limits;
 use crate::state::rows::meta::Meta;
@@ -35,13 +36,15 @@ use crate::{limits, member};
 
 /// The size of an item's kind and length.
 const ITEM_HEAD: usize = 5;
-/// The largest item: a record with its payload, or an attempt with result, tail and error.
+/// The largest item: a record with its payload and journal, or an attempt with result, tail and error.
 const ITEM_BYTES_MAX: usize = limits::PAYLOAD_BYTES_MAX
     + limits::KEPT_PAYLOADS_MAX as usize
     + limits::RESULT_BYTES_MAX
     + limits::OUTPUT_TAIL_BYTES_MAX
     + limits::UPSTREAM_BYTES_PER_RUN_MAX
-    + (64 << 10);
+    + limits::JOURNAL_BYTES_MAX
+    + limits::BUFFERED_EVENT_BYTES_MAX
+    + (256 << 10);
 /// The longest outbox that a header may declare, which limits what a malformed one can allocate.
 const OUTSTANDING_MAX: u64 = 1 << 28;
 const NO_HEADER: SnapshotError = SnapshotError::Inconsistent("the header is missing");
@@ -199,7 +202,7 @@ impl SnapshotLoader {
                 let (key, row) = TroubleRow::read(&mut from)?;
                 self.state()?.cluster.troubles.insert(key, row);
             }
-            kind::AUDIT | kind::WAIT => {
+            kind::AUDIT | kind::WAIT | kind::JOURNAL_CHANGE => {
                 let (number, entry) = AppendedRow::read(kind, &mut from)?;
                 load_appended_row(self.state()?, number, entry)?;
                 self.change(number, ChangeRef::Appended)?;
@@ -366,6 +369,9 @@ fn load_conditions(
     state.edit(slot).conditions_head(|stored| *stored = head);
     for (place, part) in parts.into_iter().enumerate() {
         state.edit(slot).set_dependency(place, part);
+    }
+    if let Some(journal) = from.trailing(Journal::read)? {
+        state.edit(slot).journal(|stored| *stored = journal);
     }
     Ok(())
 }

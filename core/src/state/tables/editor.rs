@@ -17,6 +17,7 @@ use crate::state::index::queues::ClassId;
 use crate::state::index::ready::Classes;
 use crate::state::outbox::{ChangeRef, HistoryOutbox};
 use crate::state::rows::extras::{RetainedPayload, TaskExtras};
+use crate::state::rows::journal::Journal;
 use crate::state::rows::record::{NONE, PackedBody, Phase, Record, flag};
 use crate::state::rows::run_conditions::{ConditionsHead, Dependency};
 use crate::state::rows::schedules::RunSeries;
@@ -353,6 +354,26 @@ impl<'a> RecordEditor<'a> {
             records.digest.dependency(Sign::Add, slot, index, &part);
             records.conditions.set_dependency(slot, index, part);
         });
+    }
+
+    /// Changes a run's journal, which is created on first use. The record is not touched.
+    pub(crate) fn journal<T>(&mut self, change: impl FnOnce(&mut Journal) -> T) -> Option<T> {
+        if self.records.conditions(self.slot).is_none() {
+            self.conditions_head(|_| {});
+        }
+        self.keep_image();
+        let mut result = None;
+        self.resize(|Records { conditions, digest, .. }, slot| {
+            if let Some(before) = conditions.get(slot).and_then(|it| it.journal()) {
+                digest.journal(Sign::Subtract, slot, before, false);
+            }
+            result = conditions.edit_journal(slot, |journal| {
+                let result = change(journal);
+                digest.journal(Sign::Add, slot, journal, false);
+                result
+            });
+        });
+        result
     }
 
     pub(crate) fn drop_conditions(&mut self) {

@@ -1,6 +1,7 @@
 //! Tests of the state machine, and their shared fixture. Most modules test one feature, while
 //! `property` compares random command sequences with the reference model in `model`.
 
+mod appended;
 mod attempt_details;
 mod authorization;
 mod conditions;
@@ -12,7 +13,7 @@ mod history;
 mod hooks;
 mod ids;
 mod invariants;
-mod appended;
+mod journals;
 mod key_limits;
 mod keys;
 mod legacy;
@@ -229,6 +230,7 @@ fn close(token: Token, outcome: AttemptOutcome) -> Close<'static> {
         again_after_ms: None,
         retry_exactly: false,
         progress: None,
+        suspension: None,
     }
 }
 

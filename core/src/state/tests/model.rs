@@ -185,7 +185,11 @@ impl ReferenceModel {
             | Command::Observe(_) => {
                 unreachable!("the property test does not generate it")
             }
-            Command::Begin { .. } | Command::Save { .. } | Command::SkipAhead => {
+            Command::Begin { .. }
+            | Command::Save { .. }
+            | Command::Write(_)
+            | Command::SendEvent(_)
+            | Command::SkipAhead => {
                 unreachable!("the simulator models these commands")
             }
             Command::SetGrant { .. } | Command::OnBehalfOf(_) => Ok(Applied::Done),

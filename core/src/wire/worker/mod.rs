@@ -4,6 +4,7 @@
 //! oversized result becomes a failure, and long text is truncated.
 
 mod fields;
+mod journal;
 #[cfg(test)]
 mod tests;
 
@@ -65,6 +66,9 @@ pub fn encode_worker_frame(session: Option<SessionId>, frame: WorkerFrame) -> pb
         WorkerFrame::Progress(list) => ToLeader::Progress(pb::WorkerProgress {
             attempts: list.into_iter().map(|(token, it)| encode_progress(token, it)).collect(),
         }),
+        WorkerFrame::Writes(list) => ToLeader::Writes(pb::WorkerWrites {
+            writes: list.into_iter().map(journal::encode_write).collect(),
+        }),
     };
     pb::WorkerToLeader { session: session.map_or(0, |s| s.0), frame: Some(frame) }
 }
@@ -119,6 +123,11 @@ pub fn decode_worker_frame(
             let list = attempts.iter().map(|it| Ok((token(it.token)?, decode_progress(it))));
             WorkerFrame::Progress(list.collect::<Result<_, FrameError>>()?)
         }
+        ToLeader::Writes(pb::WorkerWrites { writes }) => {
+            check_len("writes", writes.len(), limits::WORKER_HELD_MAX)?;
+            let list = writes.into_iter().map(journal::decode_write);
+            WorkerFrame::Writes(list.collect::<Result<_, _>>()?)
+        }
     };
     Ok((session, frame))
 }
@@ -172,6 +181,9 @@ pub fn encode_leader_frame(frame: LeaderFrame) -> pb::LeaderToWorker {
         LeaderFrame::Taken { token, offset } => {
             ToWorker::Taken(pb::SessionTaken { token: token.0, offset })
         }
+        LeaderFrame::Written(list) => ToWorker::Written(pb::SessionWritten {
+            writes: list.into_iter().map(journal::encode_written).collect(),
+        }),
     };
     pb::LeaderToWorker { frame: Some(frame) }
 }
@@ -227,6 +239,10 @@ pub fn decode_leader_frame(message: pb::LeaderToWorker) -> Result<LeaderFrame, F
         ToWorker::Taken(taken) => {
             LeaderFrame::Taken { token: token(taken.token)?, offset: taken.offset }
         }
+        ToWorker::Written(pb::SessionWritten { writes }) => {
+            let list = writes.into_iter().map(journal::decode_written);
+            LeaderFrame::Written(list.collect::<Result<_, _>>()?)
+        }
     })
 }
 
@@ -240,6 +256,7 @@ fn encode_hello(hello: Hello) -> pb::WorkerHello {
         labels: strings(hello.labels),
         tokens: numbers(hello.tokens),
         draining: hello.draining,
+        durable: hello.durable,
         lease_ms: u32::try_from(hello.lease.as_millis()).unwrap_or(u32::MAX),
     }
 }
@@ -257,6 +274,7 @@ fn decode_hello(hello: pb::WorkerHello) -> Result<Hello, FrameError> {
         labels: names("labels", hello.labels, limits::WORKER_LABELS_MAX)?,
         tokens: tokens("tokens", hello.tokens)?,
         draining: hello.draining,
+        durable: hello.durable,
         lease: match hello.lease_ms {
             0 => limits::LEASE_TTL,
             ms => Duration::from_millis(ms.into()),
@@ -265,6 +283,7 @@ fn decode_hello(hello: pb::WorkerHello) -> Result<Hello, FrameError> {
 }
 
 fn encode_report(report: AttemptReport) -> pb::AttemptReport {
+    let (awaits, diverged) = journal::encode_suspension(report.suspension);
     pb::AttemptReport {
         token: report.token.0,
         outcome: encode_outcome(report.outcome).into(),
@@ -281,6 +300,8 @@ fn encode_report(report: AttemptReport) -> pb::AttemptReport {
         retry_exactly: report.retry_exactly,
         progress: report.progress.map(|progress| encode_progress(report.token, *progress)),
         not_started: report.not_started,
+        awaits,
+        diverged,
     }
 }
 
@@ -325,6 +346,7 @@ fn decode_report(report: pb::AttemptReport) -> Result<AttemptReport, FrameError>
         retry_exactly: report.retry_exactly,
         progress: report.progress.map(|progress| decode_progress(&progress).into()),
         not_started: report.not_started,
+        suspension: journal::decode_suspension(&report.awaits, report.diverged),
     };
     report.enforce_limits();
     Ok(report)
@@ -358,6 +380,9 @@ fn encode_assignment(assignment: Assignment) -> pb::AttemptAssignment {
         traceparent: assignment.trace.parent().into(),
         tracestate: assignment.trace.state().into(),
         queue: assignment.queue.into(),
+        journal: assignment
+            .journal
+            .map(|it| pb::RunJournal { entries: journal::encode_entries(it) }),
     }
 }
 
@@ -385,6 +410,7 @@ fn decode_assignment(assignment: pb::AttemptAssignment) -> Result<Assignment, Fr
             .into_iter()
             .map(|(name, value)| (name.into(), value.into()))
             .collect(),
+        journal: assignment.journal.map(|it| journal::decode_entries(it.entries)).transpose()?,
         // A damaged trace context is no reason to refuse the attempt.
         trace: TraceContext::parse(&assignment.traceparent, &assignment.tracestate)
             .unwrap_or_default(),

@@ -19,6 +19,7 @@ fn worker_frames() -> Vec<WorkerFrame> {
             tokens: vec![Token(5), Token(9)],
             draining: true,
             lease: Duration::from_secs(30),
+            durable: false,
         }),
         WorkerFrame::Heartbeat { seq: 7, tokens: vec![Token(1)] },
         WorkerFrame::Started(vec![(Token(1), Timestamp::from_micros(-3))]),
@@ -66,6 +67,7 @@ fn report(output: Bytes) -> AttemptReport {
         progress: None,
         not_started: false,
         saved: None,
+        suspension: None,
     }
 }
 
@@ -97,6 +99,7 @@ fn leader_frames() -> Vec<LeaderFrame> {
             queue: "".into(),
             tags: Vec::new(),
             trace: crate::spec::TraceContext::default(),
+            journal: None,
         }]),
         LeaderFrame::Renewed { seq: 7, extends: vec![] },
         LeaderFrame::Stop { token: Token(1), why: StopReason::TimedOut },

@@ -1,14 +1,17 @@
 //! Builds the frames that a worker sends at the end of a turn (an event-loop iteration): starts,
-//! live output, progress, checkpoints and reports.
+//! live output, progress, checkpoints, journal writes and reports.
 
 use alloc::vec::Vec;
 
 use super::{HeldAttempt, WorkerAttempts, end_of_output};
 use crate::frame::WorkerFrame;
 use crate::id::Token;
+use crate::journal::JournalWritten;
+use crate::machine::Outbox;
 use crate::tail;
 use crate::time::Instant;
 use crate::worker::config::{PROGRESS_PERIOD, SAVES_PER_TURN};
+use crate::worker::io::Effect;
 use crate::worker::updates::HandlerUpdates;
 
 impl WorkerAttempts {
@@ -90,20 +93,37 @@ impl WorkerAttempts {
         }
     }
 
-    /// Sends the checkpoints and the progress that are due. A delayed checkpoint sets no deadline,
-    /// because the next heartbeat is soon enough.
+    /// Passes each answer to its handler, unless it is a duplicate or the handler has ended.
+    pub(in crate::worker) fn written(
+        &mut self,
+        answers: Vec<JournalWritten>,
+        out: &mut Outbox<Effect>,
+    ) {
+        for JournalWritten { token, sequence, result } in answers {
+            if let Some(HeldAttempt::Running(running)) = self.held.get_mut(&token)
+                && running.held_report.is_none()
+                && running.updates.as_mut().is_some_and(|updates| updates.end_write(sequence))
+            {
+                out.push(Effect::Written { token, result });
+            }
+        }
+    }
+
+    /// Sends the journal writes, and the checkpoints and the progress that are due. A delayed
+    /// checkpoint sets no deadline, because the next heartbeat is soon enough.
     pub(in crate::worker) fn take_updates(
         &mut self,
         now: Instant,
         mut send: impl FnMut(WorkerFrame),
     ) {
-        let (mut progress, mut saves) = (Vec::new(), 0);
+        let (mut progress, mut writes, mut saves) = (Vec::new(), Vec::new(), 0);
         self.is_progress_delayed = false;
         self.unsent_updates.retain(|&token| {
             let Some(HeldAttempt::Running(running)) = self.held.get_mut(&token) else {
                 return false;
             };
             let Some(updates) = &mut running.updates else { return false };
+            writes.extend(updates.take_write());
             if saves < SAVES_PER_TURN
                 && let Some(data) = updates.take_save(now)
             {
@@ -116,6 +136,9 @@ impl WorkerAttempts {
             self.is_progress_delayed |= updates.has_unsent_progress();
             updates.has_unsent()
         });
+        if !writes.is_empty() {
+            send(WorkerFrame::Writes(writes));
+        }
         if !progress.is_empty() {
             self.progress_at = now + PROGRESS_PERIOD;
             send(WorkerFrame::Progress(progress));

@@ -3,6 +3,7 @@
 
 mod attached;
 mod drain;
+mod flow;
 mod grace;
 mod leases;
 mod output;
@@ -54,6 +55,7 @@ impl WorkerHarness {
             servers: vec!["a:1".into(), "b:1".into(), "c:1".into()],
             lease: Duration::from_millis(TTL_MS),
             failure_report: false,
+            durable: false,
         };
         Self {
             driver: Driver::new(Worker::new(config.clone())),
@@ -195,6 +197,7 @@ fn assignment(token: u64) -> Assignment {
         queue: "".into(),
         tags: Vec::new(),
         trace: crate::spec::TraceContext::default(),
+        journal: None,
     }
 }
 

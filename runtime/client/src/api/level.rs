@@ -13,6 +13,7 @@ use super::{ApiError, Reason};
 pub fn mark(spec: &mut v1::TaskSpec) {
     let texts = [&spec.unique, &spec.on_finish, &spec.on_failure, &spec.hook_queue];
     if texts.iter().any(|text| !text.is_empty())
+        || spec.durable
         || spec.unique_for.is_some()
         || spec.hook_retries.or(spec.lost_retries).is_some()
         || spec.steps.iter().any(|step| step.lost_retries.is_some())
@@ -26,7 +27,7 @@ pub fn explain(error: ApiError) -> ApiError {
     // Released nodes name the unknown event only in this text.
     let is_mark = |it: &v1::FieldError| it.field == "notify" && it.detail.contains(LEVEL_3_MARK.0);
     match error.0.errors.iter().any(is_mark) {
-        true => node_too_old("unique keys, hooks and lost_retries"),
+        true => node_too_old("durable tasks, unique keys, hooks and lost_retries"),
         false => error,
     }
 }

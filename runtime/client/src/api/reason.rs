@@ -42,6 +42,7 @@ reasons! {
     Begun = "BEGUN",
     BackfillUnderWay = "BACKFILL_UNDER_WAY",
     FeatureLevelTooLow = "FEATURE_LEVEL_TOO_LOW",
+    NotWaiting = "NOT_WAITING",
     RunInputUnknown = "RUN_INPUT_UNKNOWN",
     QuorumAtRisk = "QUORUM_AT_RISK",
     RevisionMismatch = "REVISION_MISMATCH",

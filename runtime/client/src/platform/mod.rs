@@ -93,7 +93,7 @@ pub fn set_thread_nice(nice: i32) -> io::Result<()> {
 
 /// Returns a path to the same Unix socket that fits into a socket address of about 100 bytes. The
 /// path is valid while the returned file is open. Only Linux can shorten a path.
-pub(crate) fn socket_path(path: &Path) -> io::Result<(PathBuf, Option<File>)> {
+pub fn socket_path(path: &Path) -> io::Result<(PathBuf, Option<File>)> {
     if std::os::unix::net::SocketAddr::from_pathname(path).is_ok() {
         return Ok((path.to_owned(), None));
     }
@@ -104,7 +104,6 @@ pub(crate) fn socket_path(path: &Path) -> io::Result<(PathBuf, Option<File>)> {
         let directory = File::open(directory)?;
         return Ok((linux::path_of(&directory).join(name), Some(directory)));
     }
-    let message =
-        "the path is too long for a Unix socket; use a data directory with a shorter path";
+    let message = "the path is too long for a Unix socket; use a directory with a shorter path";
     Err(io::Error::new(io::ErrorKind::InvalidInput, message))
 }

@@ -141,6 +141,7 @@ fn trace_contains_no_free_text() {
         again_after_ms: None,
         retry_exactly: false,
         progress: None,
+        suspension: None,
     };
     let (name, payload, skipped) = (TEXT, bytes, None);
     let update =

@@ -123,7 +123,9 @@ impl Leader {
             )
         } else if served {
             let slots = (needs.extra_slots > 0).then(|| format!("{} slots", needs.slots()).into());
-            let all: Vec<Box<str>> = needs.require.iter().cloned().chain(slots).collect();
+            let durable = needs.durable.then(|| "support for durable tasks".into());
+            let all: Vec<Box<str>> =
+                needs.require.iter().cloned().chain(slots).chain(durable).collect();
             (
                 WaitCode::NoWorkerForLabels,
                 format!("no worker for type {kind} in queue {queue} has {}", all.join(" and ")),

@@ -1,5 +1,5 @@
-//! Alarms: at the end of each entry, runs are checked whose deadline, queue timeout or lateness is
-//! due, or whose dependency has just finished (P17.1).
+//! Alarms: at the end of each entry, runs are checked whose deadline, queue timeout, lateness or
+//! wait is due, or whose dependency has just finished (P17.1).
 //!
 //! A check reads only the current replicated rows, so a spurious alarm is harmless. An entry checks
 //! a limited number of runs, and the rest stay due.
@@ -24,6 +24,8 @@ struct AlarmTimes {
     queue_timeout: Option<Timestamp>,
     deadline: Option<Timestamp>,
     late: Option<Timestamp>,
+    /// When the first pending entry of the journal ends.
+    wait: Option<Timestamp>,
 }
 
 impl State {
@@ -49,10 +51,13 @@ impl State {
                 .conditions(slot)
                 .map_or(0, |run_conditions| run_conditions.dependencies().len() / 16);
             let reported = changes.resolved_dependencies;
+            let run = self.records.reference(slot);
+            let journal = self.journal_records(run);
             self.edit(slot).conditions_head(|head| head.alarm = None);
             self.check_conditions(slot, changes);
             self.promote_touched_keys();
             self.set_alarm(slot);
+            work += journal.saturating_sub(self.journal_records(run));
             work +=
                 self.records.touched().len() - watched + changes.resolved_dependencies - reported;
         }
@@ -67,7 +72,8 @@ impl State {
 
     /// Advances a run's alarm to the earliest time that its conditions need.
     pub(in crate::state::apply) fn set_alarm(&mut self, slot: Slot) {
-        let Some(AlarmTimes { since, queue_timeout, deadline, late }) = self.alarm_times(slot)
+        let Some(AlarmTimes { since, queue_timeout, deadline, late, wait }) =
+            self.alarm_times(slot)
         else {
             return;
         };
@@ -75,7 +81,7 @@ impl State {
             .records
             .conditions(slot)
             .map_or((None, None), |it| (it.head.alarm, it.head.queued_since));
-        let alarm = [held.0, queue_timeout, deadline, late].into_iter().flatten().min();
+        let alarm = [held.0, queue_timeout, deadline, late, wait].into_iter().flatten().min();
         if held != (alarm, since) {
             self.edit(slot)
                 .conditions_head(|head| (head.alarm, head.queued_since) = (alarm, since));
@@ -90,6 +96,9 @@ impl State {
         if is_due(times.late) {
             self.edit(slot).conditions_head(|head| head.late_notified = true);
             self.notify(slot, NotifyEvent::Late, changes);
+        }
+        if is_due(times.wait) || Bug::WaitEndsEarly.is_on() {
+            self.end_due_waits(slot, changes);
         }
         let running = self.records.require(slot).filter(|run| run.phase == Phase::Running);
         match running.map(|run| run.last_token) {
@@ -131,9 +140,12 @@ impl State {
     fn alarm_times(&self, slot: Slot) -> Option<AlarmTimes> {
         let run =
             self.records.get(slot).filter(|run| !run.is_done() && !run.has(flag::RECURRING))?;
-        let profile = &self.records.profile(run.profile)?.profile;
+        let (interned, own) = (self.records.profile(run.profile)?, self.records.conditions(slot));
+        if interned.plain && own.is_none() && !self.has_default_late() {
+            return None;
+        }
+        let (profile, head) = (&interned.profile, own.map(|own| &own.head));
         let conditions = profile.conditions();
-        let head = self.records.conditions(slot).map(|run_conditions| &run_conditions.head);
         // During a resume the run can be `Held` without a cause, until its predecessor is admitted.
         let queues = || {
             run.is_runnable()
@@ -158,6 +170,7 @@ impl State {
                 .or_else(|| self.default_late_after(slot))
                 .filter(|_| not_notified && unstarted())
                 .map(|late_after| run.due_since() + late_after),
+            wait: own.and_then(|own| own.journal()?.first_due()),
         })
     }
 

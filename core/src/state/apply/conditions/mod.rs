@@ -1,9 +1,10 @@
-//! Optional task features: workflow steps, dependencies, deadlines, hooks and notifications
-//! (P17, P18).
+//! Optional task features: workflow steps, dependencies, deadlines, hooks, notifications and
+//! journals (P17, P18, P19).
 
 pub(super) mod alarms;
 mod defaults;
 mod hooks;
+mod journal;
 mod message;
 mod notify;
 mod skips;

@@ -208,6 +208,7 @@ impl State {
             again_after_ms: None,
             retry_exactly: false,
             progress: None,
+            suspension: None,
         };
         // The attempt is open, so this cannot be refused.
         let _ = self.close_open(slot, &close, changes);

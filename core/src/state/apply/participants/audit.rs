@@ -101,6 +101,7 @@ impl State {
             | Command::SetQueuePause { .. }
             | Command::SkipAhead
             | Command::Erase { .. }
+            | Command::SendEvent(_)
             | Command::Limit { .. }
             | Command::SetGrant { .. }
             | Command::Settings(_) => true,
@@ -111,6 +112,7 @@ impl State {
             | Command::Open(_)
             | Command::Begin { .. }
             | Command::Save { .. }
+            | Command::Write(_)
             | Command::Close(_)
             | Command::Fire(_)
             | Command::Reschedule(_)
@@ -225,6 +227,9 @@ impl State {
             Command::Erase { id, serial } => {
                 (AuditAction::Erase, (*id).into(), format!("{}", serial.0))
             }
+            Command::SendEvent(event) => {
+                (AuditAction::SendEvent, self.audit_target(event.target)?, event.name.into())
+            }
             Command::Settings(update) => {
                 (AuditAction::UpdateSettings, Box::default(), update.audit_detail())
             }
@@ -235,6 +240,7 @@ impl State {
             | Command::Open(_)
             | Command::Begin { .. }
             | Command::Save { .. }
+            | Command::Write(_)
             | Command::Close(_)
             | Command::Fire(_)
             | Command::Reschedule(_)

@@ -159,6 +159,7 @@ impl FieldValues {
         self.list("prefer", &needs.prefer);
         self.optional("slots", Some(needs.slots()));
         self.optional("broadcast", Some(needs.broadcast));
+        self.optional("durable", Some(needs.durable));
         let on_failure = match on_failure {
             OnFailure::Skip => "skip",
             OnFailure::Run => "run",

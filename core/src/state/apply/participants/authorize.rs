@@ -5,7 +5,7 @@ use crate::id::RecordRef;
 use crate::spec::access::MissingAccess;
 use crate::spec::{Profile, steps};
 use crate::state::apply::{Changes, EntryProfiles};
-use crate::state::{Applied, Backfill, Command, PrincipalRef, Refusal, Rerun, State};
+use crate::state::{Applied, Backfill, Command, PrincipalRef, Refusal, Rerun, SendEvent, State};
 
 /// The resources that an access token's scope must cover for a command.
 enum CommandScope<'a> {
@@ -125,7 +125,9 @@ impl State {
             Command::Trigger { target, rerun } => {
                 (Role::Submit, CommandScope::Starts(Some(*target), of(target).zip(rerun.payload)))
             }
-            Command::Resume { target, .. } | Command::Backfill(Backfill { target, .. }) => {
+            Command::Resume { target, .. }
+            | Command::Backfill(Backfill { target, .. })
+            | Command::SendEvent(SendEvent { target, .. }) => {
                 (Role::Submit, CommandScope::Starts(Some(*target), None))
             }
             Command::Claim { .. } => (Role::Submit, CommandScope::Unscoped),
@@ -142,6 +144,7 @@ impl State {
             | Command::Open(_)
             | Command::Begin { .. }
             | Command::Save { .. }
+            | Command::Write(_)
             | Command::Close(_)
             | Command::Fire(_)
             | Command::Reschedule(_)
@@ -165,7 +168,9 @@ fn reserved_ids<'a>(command: &Command<'a>) -> [Option<&'a str>; 2] {
         Command::DeleteArchived { archived, .. } | Command::Revive { archived, .. } => {
             (Some(archived.id), None)
         }
-        Command::Cancel { key, .. } | Command::Backfill(Backfill { key, .. }) => (None, *key),
+        Command::Cancel { key, .. }
+        | Command::Backfill(Backfill { key, .. })
+        | Command::SendEvent(SendEvent { key, .. }) => (None, *key),
         Command::Trigger { rerun, .. } => (None, rerun.key),
         Command::Update(_)
         | Command::Delete { .. }
@@ -183,6 +188,7 @@ fn reserved_ids<'a>(command: &Command<'a>) -> [Option<&'a str>; 2] {
         | Command::Open(_)
         | Command::Begin { .. }
         | Command::Save { .. }
+        | Command::Write(_)
         | Command::Close(_)
         | Command::Fire(_)
         | Command::Reschedule(_)

@@ -313,6 +313,7 @@ impl Reconciler {
             | AuditAction::Retry
             | AuditAction::Delete
             | AuditAction::Erase
+            | AuditAction::SendEvent
             | AuditAction::PauseCluster => true,
             // The operator must repeat the choice to skip missed fire times.
             AuditAction::ResumeCluster => {

@@ -188,6 +188,9 @@ impl State {
             for (index, part) in parts.into_iter().enumerate() {
                 self.edit(slot).set_dependency(index, part);
             }
+            if let Some(journal) = before.journal() {
+                self.edit(slot).journal(|restored| restored.clone_from(journal));
+            }
             self.hold_if_blocked(slot);
             self.promote_touched_keys();
             self.alarm_now(slot);

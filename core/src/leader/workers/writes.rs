@@ -1,0 +1,138 @@
+//! Turns the journal writes of workers into log commands, and answers each once it is applied
+//! (P19.1).
+
+use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::vec::Vec;
+
+use super::Workers;
+use super::sessions::Sessions;
+use crate::frame::LeaderFrame;
+use crate::id::{SessionId, Token};
+use crate::journal::{EntryState, JournalError, JournalWrite, JournalWritten, WriteResult};
+use crate::leader::draft::Drafts;
+use crate::leader::origin::Origin;
+use crate::limits;
+use crate::member::LEVEL_3;
+use crate::state::{Applied, Command, Refusal, State};
+use crate::time::Timestamp;
+
+/// The size at which a frame of answers is full, well below `limits::MESSAGE_BYTES_MAX`.
+const ANSWER_BYTES_PER_FRAME: usize = 2 << 20;
+
+/// A write that has been proposed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ProposedWrite {
+    pub session: SessionId,
+    pub token: Token,
+    pub sequence: u64,
+    /// The names of its pending entries.
+    pub waits: Vec<Box<str>>,
+}
+
+/// The writes and answers of the current turn.
+#[derive(Debug, Default)]
+pub(super) struct Writes {
+    received: BTreeMap<Token, (SessionId, JournalWrite)>,
+    answers: BTreeMap<SessionId, Vec<JournalWritten>>,
+}
+
+impl Writes {
+    pub(super) fn plan(&mut self, at: Timestamp, state: &State, drafts: &mut Drafts) {
+        for (token, (session, write)) in core::mem::take(&mut self.received) {
+            let JournalWrite { sequence, changes, .. } = &write;
+            let pending = changes.entries.iter().filter(|it| it.state == EntryState::Pending);
+            let waits = pending.map(|entry| entry.name.clone()).collect();
+            let proposed = ProposedWrite { session, token, sequence: *sequence, waits };
+            let forgets = changes.forget.as_ref().and_then(|_| state.open_attempt(token));
+            let forgotten = forgets.map_or(0, |attempt| state.journal_records(attempt.target));
+            drafts.reserve_records(changes.entries.len() + forgotten);
+            drafts.push(at, &Command::Write(Box::new(write)), Origin::Write(Box::new(proposed)));
+        }
+    }
+
+    pub(super) fn flush(&mut self, sessions: &mut Sessions) {
+        for (session, answers) in core::mem::take(&mut self.answers) {
+            let (mut frame, mut bytes) = (Vec::new(), 0);
+            for answer in answers {
+                if bytes >= ANSWER_BYTES_PER_FRAME {
+                    sessions.send(session, LeaderFrame::Written(core::mem::take(&mut frame)));
+                    bytes = 0;
+                }
+                bytes += answer.size_bytes();
+                frame.push(answer);
+            }
+            sessions.send(session, LeaderFrame::Written(frame));
+        }
+    }
+
+    fn answer(&mut self, session: SessionId, (token, sequence): (Token, u64), result: WriteResult) {
+        self.answers.entry(session).or_default().push(JournalWritten { token, sequence, result });
+    }
+}
+
+impl Workers {
+    pub(super) fn on_writes(&mut self, id: SessionId, writes: Vec<JournalWrite>, state: &State) {
+        // Writes before `Welcome` are ignored, because this node may be deposed.
+        let Some(session) = self.sessions.session(id).filter(|it| it.active) else { return };
+        for write in writes {
+            let lease = self.leases.lease(write.token);
+            let checked = match lease.filter(|lease| lease.instance == session.hello.instance) {
+                None => Err(write_error(Refusal::StaleToken)),
+                // Upholds S24: no task is durable below this level.
+                Some(_) if state.level() < LEVEL_3 => Err(write_error(Refusal::NotDurable)),
+                Some(_) => write.changes.check(),
+            };
+            match checked {
+                Ok(()) => drop(self.writes.received.insert(write.token, (id, write))),
+                Err(error) => self.writes.answer(id, (write.token, write.sequence), Err(error)),
+            }
+        }
+    }
+
+    pub(in crate::leader) fn on_written(
+        &mut self,
+        write: &ProposedWrite,
+        answer: Applied,
+        state: &State,
+    ) {
+        let ProposedWrite { session, token, sequence, waits } = write;
+        let result = match answer {
+            Applied::Refused(refusal) => Err(refusal),
+            // A later command of the entry can have closed the attempt.
+            _ => {
+                let waits = waits.iter().map(|name| state.journal_entry(*token, name));
+                waits.collect::<Option<_>>().ok_or(Refusal::StaleToken)
+            }
+        };
+        self.writes.answer(*session, (*token, *sequence), result.map_err(write_error));
+    }
+}
+
+/// The error with which an attempt fails after `apply` has refused its write.
+fn write_error(refusal: Refusal) -> JournalError {
+    let transient = |message: &str| JournalError { message: message.into(), retryable: true };
+    match refusal {
+        Refusal::StaleToken => transient("the attempt has lost its lease, and cannot record steps"),
+        Refusal::NamespaceFull => transient(
+            "QUEUE_FULL: the namespace uses twice its memory quota, so no journal in it can grow; \
+             cancel tasks, or raise the quota with `dtask cluster settings`",
+        ),
+        Refusal::JournalsFull => transient(&format!(
+            "QUEUE_FULL: the journals of all durable runs take {} GiB, so none can grow; cancel \
+             some of those runs",
+            (2 * limits::JOURNALS_BYTES_MAX) >> 30
+        )),
+        Refusal::JournalFull => JournalError::permanent(format!(
+            "JOURNAL_FULL: the run's journal would exceed {} MiB or {} entries; use `loop`, which \
+             forgets finished iterations, or store large results elsewhere",
+            limits::JOURNAL_BYTES_MAX >> 20,
+            limits::JOURNAL_ENTRIES_MAX
+        )),
+        Refusal::NotDurable => JournalError::permanent(
+            "the task is not durable, so it has no journal; submit it with `durable`",
+        ),
+        _ => JournalError::malformed(),
+    }
+}

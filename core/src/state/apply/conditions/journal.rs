@@ -1,0 +1,320 @@
+//! Changes the journals of durable runs (P19): an attempt writes entries, a timer or an event
+//! settles them, and a suspended run is held until then.
+
+use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use bytes::Bytes;
+
+use crate::id::{RecordRef, RunNumber, Slot, Token};
+use crate::journal::{
+    self, EntryKind, EntryState, JournalChanges, JournalEntry, JournalWrite, Suspension,
+    entry_bytes, event_of, is_below,
+};
+use crate::limits;
+use crate::seeded_bugs::Bug;
+use crate::spec::AttemptOutcome;
+use crate::state::apply::Changes;
+use crate::state::rows::appended::AppendedRow;
+use crate::state::rows::journal::{Journal, Wait};
+use crate::state::rows::record::{Phase, flag};
+use crate::state::{Applied, JournalAction, JournalChange, Refusal, SendEvent, State};
+use crate::time::Timestamp;
+
+impl State {
+    /// Applies an attempt's write, whole or not at all.
+    pub(in crate::state::apply) fn write_journal(
+        &mut self,
+        write: &JournalWrite,
+        changes: &mut Changes,
+    ) -> Result<Applied, Refusal> {
+        let &JournalWrite { token, sequence, changes: ref new } = write;
+        // Upholds S12: a worker that has lost its lease cannot change its successor's journal.
+        let slot = self.attempts.open(token.0).ok_or(Refusal::StaleToken)?.slot;
+        if !self.records.is_durable(slot) {
+            return Err(Refusal::NotDurable);
+        }
+        let empty = Journal::default();
+        let journal = self.records.journal(slot).unwrap_or(&empty);
+        let written = if journal.head.written.0 == token.0 { journal.head.written.1 } else { 0 };
+        if (1..=written).contains(&sequence) {
+            return Ok(Applied::Repeated { live: None });
+        }
+        if sequence != written + 1 || new.check().is_err() {
+            return Err(Refusal::Malformed);
+        }
+        if check_write(journal, new)? > journal.bytes() {
+            self.check_journal_memory(slot, 2 * limits::JOURNALS_BYTES_MAX)?;
+        }
+        self.edit(slot).journal(|journal| journal.head.written = (token.0, sequence));
+        if let Some(scope) = &new.forget {
+            self.edit(slot).journal(|journal| {
+                journal.forget(scope);
+                journal.head.suspensions = 0;
+            });
+            let row = self.journal_change(slot, JournalAction::Forgotten, Some(token));
+            let (name, kind) = (scope.clone(), Some(EntryKind::Loop));
+            self.append_change(JournalChange { name, kind, ..row });
+        }
+        for entry in &new.entries {
+            match entry.state {
+                EntryState::Pending => self.add_wait(slot, entry, token),
+                EntryState::Succeeded | EntryState::Failed | EntryState::TimedOut => {
+                    self.settle_entry(slot, entry, Some(token));
+                }
+            }
+        }
+        if !new.entries.is_empty() {
+            self.reset_retries(slot);
+        }
+        self.end_due_waits(slot, changes);
+        self.set_alarm(slot);
+        Ok(Applied::Done)
+    }
+
+    /// Gives an event to a run. Upholds S120: one command either settles a wait with the event or
+    /// buffers it, and a wait takes a buffered event in the command that adds the wait.
+    pub(in crate::state::apply) fn send_event(
+        &mut self,
+        event: &SendEvent<'_>,
+        changes: &mut Changes,
+    ) -> Result<Applied, Refusal> {
+        let &SendEvent { target, run, name, value, if_waiting, key } = event;
+        if let Some(answer) = self.repeated_request(key) {
+            return answer;
+        }
+        if journal::check_name(name).is_err() || value.len() > limits::EVENT_BYTES_MAX {
+            return Err(Refusal::Malformed);
+        }
+        let slot = self.receiver(target, run)?;
+        let empty = Journal::default();
+        let journal = self.records.journal(slot).unwrap_or(&empty);
+        // A wait whose time has passed times out, even if its alarm has not run yet.
+        let wait = journal.waits().iter().find(|wait| {
+            wait.kind == EntryKind::Event
+                && event_of(&wait.name) == name
+                && wait.due.is_none_or(|due| due > self.meta.at)
+        });
+        let (delivered, value) = (wait.is_some(), Bytes::copy_from_slice(value));
+        if let Some(wait) = wait {
+            if journal.bytes() + value.len() > limits::JOURNAL_BYTES_MAX {
+                return Err(Refusal::JournalFull);
+            }
+            self.check_journal_memory(slot, 2 * limits::JOURNALS_BYTES_MAX)?;
+            let entry = JournalEntry::new(&*wait.name, wait.kind, EntryState::Succeeded, value);
+            self.settle_entry(slot, &entry, None);
+            if !Bug::EventDoesNotWakeRun.is_on() {
+                self.release_suspended(slot, changes);
+            }
+        } else {
+            let (count, bytes) = journal.buffered();
+            if if_waiting {
+                return Err(Refusal::NotWaiting);
+            } else if count >= limits::BUFFERED_EVENTS_MAX
+                || bytes + entry_bytes(name, &value) > limits::BUFFERED_EVENT_BYTES_MAX
+            {
+                return Err(Refusal::EventsFull);
+            }
+            self.check_journal_memory(slot, limits::JOURNALS_BYTES_MAX)?;
+            self.edit(slot).journal(|journal| journal.buffer_event(name, &value));
+            let row = self.journal_change(slot, JournalAction::Buffered, None);
+            let (name, kind) = (name.into(), Some(EntryKind::Event));
+            self.append_change(JournalChange { name, kind, value, ..row });
+        }
+        self.remember_request(key);
+        Ok(Applied::EventSent { delivered })
+    }
+
+    /// Settles the waits whose time has come, and lets their run continue.
+    pub(super) fn end_due_waits(&mut self, slot: Slot, changes: &mut Changes) {
+        let early = Duration::from_secs(Bug::WaitEndsEarly.is_on().into());
+        let waits = self.records.journal(slot).map_or(&[][..], Journal::waits);
+        let due = waits.iter().filter(|it| it.due.is_some_and(|due| due <= self.meta.at + early));
+        let ended = Vec::from_iter(due.map(|wait| {
+            let is_timer = wait.kind == EntryKind::Timer;
+            let state = if is_timer { EntryState::Succeeded } else { EntryState::TimedOut };
+            JournalEntry::new(&*wait.name, wait.kind, state, Bytes::new())
+        }));
+        for entry in &ended {
+            self.settle_entry(slot, entry, None);
+        }
+        if !ended.is_empty() {
+            self.release_suspended(slot, changes);
+        }
+    }
+
+    /// Records how an attempt ended, if its run is durable and gets another one. `error` is the
+    /// attempt's, within its limit.
+    pub(in crate::state::apply) fn record_suspension(
+        &mut self,
+        (slot, token): (Slot, Token),
+        (outcome, error): (AttemptOutcome, &str),
+        suspension: Option<Suspension<&str>>,
+    ) {
+        if !self.records.is_durable(slot) {
+            return;
+        }
+        let hold = self.records.suspension_hold(slot, suspension).cloned();
+        let is_diverged = suspension == Some(Suspension::Diverged);
+        self.edit(slot).journal(|journal| {
+            let head = &mut journal.head;
+            head.awaits = match suspension {
+                Some(Suspension::Awaits(names)) if hold.is_some() => names.into(),
+                Some(_) | None => Box::default(),
+            };
+            head.diverged = match error {
+                _ if !is_diverged => Box::default(),
+                "" => crate::stored_text::DIVERGED.into(),
+                error => error.into(),
+            };
+            head.suspensions = head.suspensions.saturating_add(hold.is_some().into());
+            let is_requeued = outcome == AttemptOutcome::Interrupted;
+            head.interruptions = head.interruptions.saturating_add(is_requeued.into());
+        });
+        if let Some(Wait { name, kind, .. }) = hold {
+            let row = self.journal_change(slot, JournalAction::Suspended, Some(token));
+            self.append_change(JournalChange { name, kind: Some(kind), ..row });
+        } else if is_diverged {
+            let row = self.journal_change(slot, JournalAction::Diverged, Some(token));
+            let value = Bytes::copy_from_slice(error.as_bytes());
+            self.append_change(JournalChange { value, ..row });
+        }
+    }
+
+    /// The unfinished run of a task that receives an event.
+    fn receiver(&self, task: RecordRef, run: Option<RunNumber>) -> Result<Slot, Refusal> {
+        let (slot, phase, flags) = self.locate(task)?;
+        if flags & flag::RUN != 0 {
+            return Err(Refusal::Malformed);
+        } else if matches!(phase, Phase::Done(_)) {
+            return Err(Refusal::Terminal);
+        }
+        let runs = match run {
+            Some(run) => Vec::from_iter(self.live_run(task, run).map(|run| run.slot)),
+            None => self.records.unfinished_slots(slot),
+        };
+        match runs[..] {
+            [run] if self.records.is_durable(run) => Ok(run),
+            [] if self.records.is_durable(slot) => Err(Refusal::NoUnfinishedRun),
+            [] | [_] => Err(Refusal::NotDurable),
+            _ => Err(Refusal::SeveralRuns),
+        }
+    }
+
+    /// Refuses to let a journal grow once all journals take `max` bytes, or its namespace is full.
+    fn check_journal_memory(&self, slot: Slot, max: u64) -> Result<(), Refusal> {
+        if self.records.all_conditions().journals_cost() >= max {
+            return Err(Refusal::JournalsFull);
+        }
+        if self.is_at_hard_quota(slot) { Err(Refusal::NamespaceFull) } else { Ok(()) }
+    }
+
+    fn add_wait(&mut self, slot: Slot, entry: &JournalEntry, token: Token) {
+        let JournalEntry { name, kind, after_ms, .. } = entry.clone();
+        let due: Option<Timestamp> = after_ms.map(|ms| self.meta.at + Duration::from_millis(ms));
+        let row = self.journal_change(slot, JournalAction::Waiting, Some(token));
+        self.append_change(JournalChange { name: name.clone(), kind: Some(kind), due, ..row });
+        let early = self.edit(slot).journal(|journal| {
+            journal.add_wait(Wait { name: name.clone(), kind, due });
+            let takes = kind == EntryKind::Event && !Bug::EarlyEventIgnored.is_on();
+            takes.then(|| journal.take_event(&name))?
+        });
+        if let Some(value) = early.flatten() {
+            let entry = JournalEntry::new(name, kind, EntryState::Succeeded, value);
+            self.settle_entry(slot, &entry, None);
+        }
+    }
+
+    fn settle_entry(&mut self, slot: Slot, entry: &JournalEntry, token: Option<Token>) {
+        self.edit(slot).journal(|journal| {
+            journal.settle(entry);
+            journal.head.interruptions = 0;
+        });
+        let JournalEntry { name, kind, state, value, .. } = entry.clone();
+        let row = self.journal_change(slot, JournalAction::of(state), token);
+        self.append_change(JournalChange { name, kind: Some(kind), value, ..row });
+    }
+
+    /// Gives a run that has made progress all its retries again (P19.5).
+    fn reset_retries(&mut self, slot: Slot) {
+        self.edit(slot).journal(|journal| {
+            (journal.head.interruptions, journal.head.diverged) = (0, Box::default());
+        });
+        if self.records.require(slot).is_some_and(|run| run.failures > 0) {
+            self.touch_run(slot);
+            self.edit(slot).record(|run| run.failures = 0);
+        }
+        if self.records.conditions(slot).is_some_and(|it| it.head.lost > 0) {
+            self.edit(slot).conditions_head(|head| head.lost = 0);
+        }
+    }
+
+    /// Queues a held run, unless something still holds it.
+    fn release_suspended(&mut self, slot: Slot, changes: &mut Changes) {
+        if let Some(run) = self.records.require(slot)
+            && run.phase == Phase::Held
+            && self.records.hold_of(slot, run).is_none()
+        {
+            self.touch_run(slot);
+            self.admit(slot, None, changes);
+        }
+    }
+
+    /// A change of this run's journal, without an entry.
+    fn journal_change(
+        &self,
+        slot: Slot,
+        action: JournalAction,
+        token: Option<Token>,
+    ) -> JournalChange {
+        let parent = self.records.parent_of(slot);
+        let task = parent.unwrap_or_else(|| self.records.reference(slot));
+        let run = parent.and_then(|_| self.records.require(slot));
+        JournalChange {
+            at: self.meta.at,
+            task_id: self.id_of(task).unwrap_or_default().into(),
+            incarnation: task.serial.0,
+            run: run.map_or(RunNumber(1), |run| run.body.run_head().number),
+            token,
+            name: Box::default(),
+            kind: None,
+            action,
+            due: None,
+            value: Bytes::new(),
+        }
+    }
+
+    fn append_change(&mut self, change: JournalChange) {
+        self.append_row(AppendedRow::Journal(Box::new(change)));
+    }
+}
+
+/// Checks a valid write against a journal, and returns the journal's size after it.
+fn check_write(journal: &Journal, new: &JournalChanges) -> Result<usize, Refusal> {
+    let is_kept = |name: &str| !new.forget.as_deref().is_some_and(|scope| is_below(name, scope));
+    let (mut len, mut bytes) = (journal.len(), journal.bytes());
+    for (_, size) in new.forget.iter().flat_map(|scope| journal.below(scope)) {
+        (len, bytes) = (len - 1, bytes - size);
+    }
+    let mut waits = journal.waits().iter().filter(|wait| is_kept(&wait.name)).count();
+    let mut taken = BTreeMap::<&str, usize>::new();
+    for entry in &new.entries {
+        if journal.contains(&entry.name) && is_kept(&entry.name) {
+            return Err(Refusal::Malformed);
+        }
+        (len, bytes) = (len + 1, bytes + entry.size_bytes());
+        waits += usize::from(entry.state == EntryState::Pending);
+        if entry.kind == EntryKind::Event {
+            let taken = taken.entry(event_of(&entry.name)).or_default();
+            bytes += journal.events_for(&entry.name).nth(*taken).map_or(0, <[u8]>::len);
+            *taken += 1;
+        }
+    }
+    if waits > limits::WAITS_MAX {
+        return Err(Refusal::Malformed);
+    }
+    let fits = len <= limits::JOURNAL_ENTRIES_MAX && bytes <= limits::JOURNAL_BYTES_MAX;
+    if fits { Ok(bytes) } else { Err(Refusal::JournalFull) }
+}

@@ -1,0 +1,123 @@
+//! The changes to journals, which stay in the state until history has stored them. History shows
+//! them after the journal itself has been freed.
+
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
+use super::journal::read_kind;
+use crate::cursor::{Cursor, DecodeError, Put};
+use crate::id::{RunNumber, Token};
+use crate::journal::{EntryKind, EntryState};
+use crate::time::Timestamp;
+
+/// One change to the journal of a durable run. Level 3.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct JournalChange {
+    pub at: Timestamp,
+    pub task_id: Box<str>,
+    /// The serial of the task.
+    pub incarnation: u64,
+    pub run: RunNumber,
+    /// The attempt that made the change. `None` if a timer or an event made it.
+    pub token: Option<Token>,
+    pub name: Box<str>,
+    /// `None` for [`JournalAction::Diverged`].
+    pub kind: Option<EntryKind>,
+    pub action: JournalAction,
+    /// For [`JournalAction::Waiting`]: when the wait ends or times out.
+    pub due: Option<Timestamp>,
+    /// The result, or the error for `Failed` and `Diverged`.
+    pub value: Bytes,
+}
+
+/// The position of a variant is stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum JournalAction {
+    /// A pending entry was added.
+    Waiting,
+    Succeeded,
+    Failed,
+    TimedOut,
+    /// The event with this name arrived before a wait for it.
+    Buffered,
+    /// The entries below this name were removed.
+    Forgotten,
+    /// An attempt ended, and the run is held until this entry is settled.
+    Suspended,
+    /// An attempt ended because its code did not match the journal.
+    Diverged,
+}
+
+impl JournalAction {
+    pub const ALL: [Self; 8] = [
+        Self::Waiting,
+        Self::Succeeded,
+        Self::Failed,
+        Self::TimedOut,
+        Self::Buffered,
+        Self::Forgotten,
+        Self::Suspended,
+        Self::Diverged,
+    ];
+
+    /// The name in the API and in history.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Waiting => "waiting",
+            Self::Succeeded => "succeeded",
+            Self::Failed => "failed",
+            Self::TimedOut => "timed_out",
+            Self::Buffered => "buffered",
+            Self::Forgotten => "forgotten",
+            Self::Suspended => "suspended",
+            Self::Diverged => "diverged",
+        }
+    }
+
+    /// The action that puts an entry into this state.
+    pub(crate) const fn of(state: EntryState) -> Self {
+        match state {
+            EntryState::Pending => Self::Waiting,
+            EntryState::Succeeded => Self::Succeeded,
+            EntryState::Failed => Self::Failed,
+            EntryState::TimedOut => Self::TimedOut,
+        }
+    }
+}
+
+impl JournalChange {
+    /// The size of the variable parts.
+    pub fn bytes(&self) -> usize {
+        self.task_id.len() + self.name.len() + self.value.len()
+    }
+
+    pub(crate) fn put(&self, out: &mut Vec<u8>) {
+        out.put_time(self.at);
+        out.put_text(&self.task_id);
+        out.put_u64(self.incarnation);
+        out.put_u32(self.run.0);
+        out.put_option(self.token.map(|token| token.0), Vec::put_u64);
+        out.put_text(&self.name);
+        out.put_option(self.kind.map(|kind| kind as u8), Vec::put_u8);
+        out.put_u8(self.action as u8);
+        out.put_option(self.due, Vec::put_time);
+        out.put_bytes(&self.value);
+    }
+
+    pub(crate) fn read(from: &mut Cursor<'_>) -> Result<Self, DecodeError> {
+        Ok(Self {
+            at: from.time()?,
+            task_id: from.text()?.into(),
+            incarnation: from.u64()?,
+            run: RunNumber(from.u32()?),
+            token: from.option(Cursor::u64)?.map(Token),
+            name: from.text()?.into(),
+            kind: from.option(read_kind)?,
+            action: from.one_of("a journal action", &JournalAction::ALL)?,
+            due: from.option(Cursor::time)?,
+            value: Bytes::copy_from_slice(from.bytes()?),
+        })
+    }
+}

@@ -1,0 +1,99 @@
+//! Converts the journal entries and writes of the worker protocol.
+
+use alloc::boxed::Box;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use dtask_proto::v1 as pb;
+
+use super::fields::{FrameError, check_len, token};
+use crate::journal::{
+    self, EntryKind, EntryState, JournalChanges, JournalEntry, JournalError, JournalWrite,
+    JournalWritten, Suspension,
+};
+use crate::limits;
+
+pub(super) fn encode_write(write: JournalWrite) -> pb::JournalWrite {
+    pb::JournalWrite {
+        token: write.token.0,
+        sequence: write.sequence,
+        forget: write.changes.forget.unwrap_or_default().into(),
+        entries: encode_entries(write.changes.entries),
+    }
+}
+
+/// The leader checks the other limits, and answers with an error instead of ending the session.
+pub(super) fn decode_write(write: pb::JournalWrite) -> Result<JournalWrite, FrameError> {
+    let forget = Some(write.forget).filter(|name| !name.is_empty()).map(Into::into);
+    let changes = JournalChanges { forget, entries: decode_entries(write.entries)? };
+    Ok(JournalWrite { token: token(write.token)?, sequence: write.sequence, changes })
+}
+
+pub(super) fn encode_written(written: JournalWritten) -> pb::JournalWritten {
+    let (token, sequence) = (written.token.0, written.sequence);
+    let answer = pb::JournalWritten { token, sequence, ..Default::default() };
+    match written.result {
+        Ok(waits) => pb::JournalWritten { waits: encode_entries(waits), ..answer },
+        Err(JournalError { message, retryable }) => {
+            pb::JournalWritten { error: message.into(), not_retryable: !retryable, ..answer }
+        }
+    }
+}
+
+pub(super) fn decode_written(written: pb::JournalWritten) -> Result<JournalWritten, FrameError> {
+    let result = match written.error.is_empty() {
+        true => Ok(decode_entries(written.waits)?),
+        false => {
+            Err(JournalError { message: written.error.into(), retryable: !written.not_retryable })
+        }
+    };
+    Ok(JournalWritten { token: token(written.token)?, sequence: written.sequence, result })
+}
+
+/// The fields `awaits` and `diverged` of a report.
+pub(super) fn encode_suspension(suspension: Option<Suspension>) -> (Vec<String>, bool) {
+    match suspension {
+        Some(Suspension::Awaits(names)) => (names.lines().map(Into::into).collect(), false),
+        Some(Suspension::Diverged) => (Vec::new(), true),
+        None => (Vec::new(), false),
+    }
+}
+
+/// A report is never refused (P7.8). Awaits that no journal can have are dropped, so the run is
+/// requeued with backoff.
+pub(super) fn decode_suspension(awaits: &[String], diverged: bool) -> Option<Suspension> {
+    let is_valid = (1..=limits::WAITS_MAX).contains(&awaits.len())
+        && awaits.iter().all(|name| journal::check_full_name(name).is_ok());
+    match diverged {
+        true => Some(Suspension::Diverged),
+        false => is_valid.then(|| Suspension::Awaits(Box::from(awaits.join("\n")))),
+    }
+}
+
+pub(super) fn encode_entries(entries: Vec<JournalEntry>) -> Vec<pb::JournalEntry> {
+    // The numbers of both protobuf enums are the positions of our variants, plus 1.
+    let encode = |JournalEntry { name, kind, state, value, after_ms }| pb::JournalEntry {
+        name: name.into(),
+        kind: kind as i32 + 1,
+        state: state as i32 + 1,
+        value,
+        after_ms,
+    };
+    entries.into_iter().map(encode).collect()
+}
+
+pub(super) fn decode_entries(
+    entries: Vec<pb::JournalEntry>,
+) -> Result<Vec<JournalEntry>, FrameError> {
+    fn variant<T: Copy>(field: &'static str, all: &[T], number: i32) -> Result<T, FrameError> {
+        let position = usize::try_from(number).ok().and_then(|number| number.checked_sub(1));
+        position.and_then(|it| all.get(it).copied()).ok_or(FrameError::Invalid { field })
+    }
+    check_len("entries", entries.len(), limits::JOURNAL_ENTRIES_MAX)?;
+    let decode = |pb::JournalEntry { name, kind, state, value, after_ms }| {
+        let kind = variant("kind", &EntryKind::ALL, kind)?;
+        let state = variant("state", &EntryState::ALL, state)?;
+        Ok(JournalEntry { name: name.into(), kind, state, value, after_ms })
+    };
+    entries.into_iter().map(decode).collect()
+}

@@ -1,0 +1,123 @@
+//! Tests of journal writes and of the replay of durable functions.
+
+use alloc::string::String;
+
+use super::*;
+use crate::journal::EntryKind::{self, Change, Loop, Step, Timer};
+use crate::journal::{EntryState, JournalChanges, JournalEntry, JournalWritten, Suspension};
+use crate::worker::flow::{Answer, Call, Replay};
+
+fn recorded(entries: &[(&str, EntryKind)]) -> Replay {
+    let entry = |&(name, kind): &(&str, _)| {
+        JournalEntry::new(name, kind, EntryState::Succeeded, Bytes::from_static(b"7"))
+    };
+    Replay::new(entries.iter().map(entry).collect())
+}
+
+fn step(name: &str) -> Call {
+    Call::Step(name.into())
+}
+
+fn halt(answer: Answer) -> HandlerExit {
+    let Answer::Halt(exit) = answer else { panic!("{answer:?} is no halt") };
+    *exit
+}
+
+#[test]
+fn unanswered_write_is_resent_and_answered_once() {
+    let mut bench = WorkerHarness::joined(1);
+    bench.open([5]);
+    let (token, changes) = (Token(5), JournalChanges::default());
+    let sequences = |effects: &[Effect]| {
+        let writes = frames(effects).into_iter().flat_map(|frame| match frame {
+            WorkerFrame::Writes(writes) => writes,
+            _ => Vec::new(),
+        });
+        Vec::from_iter(writes.map(|write| write.sequence))
+    };
+    let answer = |sequence| JournalWritten { token, sequence, result: Ok(Vec::new()) };
+    assert_eq!(sequences(&bench.feed(Input::Write { token, changes: changes.clone() })), [1]);
+    bench.disconnect();
+    assert_eq!(sequences(&bench.join(vec![token]).1), [1]);
+    let effects = bench.receive(LeaderFrame::Written(vec![answer(1), answer(1)]));
+    assert_eq!(effects, [Effect::Written { token, result: Ok(Vec::new()) }]);
+    assert_eq!(sequences(&bench.feed(Input::Write { token, changes })), [2]);
+    assert_eq!(bench.receive(LeaderFrame::Written(vec![answer(1)])), []);
+}
+
+#[test]
+fn replay_that_a_drain_cuts_short_is_no_divergence() {
+    let mut bench = WorkerHarness::joined(2);
+    bench.open([5, 6]);
+    bench.feed(Input::Drain { within: Duration::ZERO });
+    let awaits = Suspension::Awaits("pause".into());
+    for (token, given, kept) in [(5, Suspension::Diverged, None), (6, awaits.clone(), Some(awaits))]
+    {
+        let exit = HandlerExit { suspension: Some(given), ..HandlerExit::failure("", true) };
+        let sent = frames(&bench.end(token, exit));
+        let [WorkerFrame::Reports(reports)] = &sent[..] else { panic!("{sent:?}") };
+        assert_eq!(
+            (reports[0].outcome, &reports[0].suspension),
+            (AttemptOutcome::Interrupted, &kept)
+        );
+    }
+}
+
+#[test]
+fn changed_code_diverges_before_it_runs_or_writes_anything() {
+    let sleep = |name: &str| Call::Sleep { name: name.into(), ms: 1 };
+    for call in [step("renamed"), sleep("added"), sleep("charge")] {
+        let mut replay = recorded(&[("charge", Step)]);
+        let exit = halt(replay.call(call));
+        assert!(exit.suspension == Some(Suspension::Diverged) && exit.error.contains("`charge`"));
+        assert_eq!(halt(replay.call(step("charge"))), exit);
+        assert_eq!(replay.finish(HandlerExit::success(Bytes::new())), exit);
+    }
+    let returned = recorded(&[("charge", Step)]).finish(HandlerExit::success(Bytes::new()));
+    assert_eq!(returned.suspension, Some(Suspension::Diverged));
+}
+
+#[test]
+fn guard_takes_the_new_branch_only_for_runs_that_have_not_passed_it() {
+    let changed = || Call::Changed("tax".into());
+    assert_eq!(recorded(&[("old", Step)]).call(changed()), Answer::Changed(false));
+    assert_eq!(recorded(&[("tax", Change), ("new", Step)]).call(changed()), Answer::Changed(true));
+    let mut fresh = recorded(&[]);
+    assert!(matches!(fresh.call(changed()), Answer::Write(_)));
+    assert_eq!(fresh.written(Ok(Vec::new())), Answer::Changed(true));
+    assert_eq!(recorded(&[("tax", Change)]).call(step("a")), Answer::RunStep("a".into()));
+}
+
+#[test]
+fn loop_resumes_in_its_recorded_iteration() {
+    let mut replay = recorded(&[("month/12", Loop), ("month/12/poll", Timer)]);
+    let state = Some(Bytes::from_static(b"7"));
+    assert_eq!(replay.call(Call::Loop("month".into())), Answer::Iterate { number: 12, state });
+    assert!(matches!(replay.call(Call::Sleep { name: "poll".into(), ms: 1 }), Answer::Return(_)));
+    let Answer::Write(next) = replay.call(Call::Next(Bytes::new())) else { panic!("no write") };
+    assert_eq!((next.forget.as_deref(), &*next.entries[0].name), (Some("month"), "month/13"));
+    replay.written(Ok(Vec::new()));
+    for name in ["month/13/poll", "month/13/poll#2"] {
+        assert_eq!(replay.call(step("poll")), Answer::RunStep(name.into()));
+        replay.call(Call::EndStep { failed: false, value: Bytes::new() });
+        replay.written(Ok(Vec::new()));
+    }
+}
+
+#[test]
+fn misuse_fails_permanently_and_says_what_to_do() {
+    let large = Bytes::from(vec![0; limits::STEP_RESULT_BYTES_MAX + 1]);
+    let cases = [
+        (vec![step("a"), step("b")], "must not overlap"),
+        (vec![step("a/b")], "without `/`"),
+        (vec![step(&String::from_iter(['x'; 101]))], "1 to 100 bytes"),
+        (vec![step("a"), Call::EndStep { failed: false, value: large }], "RESULT_TOO_LARGE"),
+        (vec![Call::Sleep { name: "a".into(), ms: u64::MAX }], "10 years"),
+    ];
+    for (calls, advice) in cases {
+        let mut replay = recorded(&[]);
+        let answers = Vec::from_iter(calls.into_iter().map(|call| replay.call(call)));
+        let exit = halt(answers[answers.len() - 1].clone());
+        assert!(!exit.retryable && exit.error.contains(advice), "{exit:?}");
+    }
+}
