@@ -39,6 +39,7 @@ async fn main() {
                 attempts: (first..last).map(|number| attempt(number, ordered)).collect(),
                 audit_entries: Vec::new(),
                 waits: Vec::new(),
+                journal: Vec::new(),
             };
             let (start, cpu_start) = (Instant::now(), cpu_time());
             writer.store(&batch).await.expect("stored");

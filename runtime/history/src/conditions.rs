@@ -44,6 +44,8 @@ macro_rules! stored_conditions { ($($field:ident => $own:ident: $type:ty,)*) => 
         on_failure: Option<Box<str>>,
         #[serde(skip_serializing_if = "is_default")]
         hook_queue: Option<Box<str>>,
+        #[serde(skip_serializing_if = "is_default")]
+        durable: bool,
     }
 
     impl From<&Conditions> for StoredConditions {
@@ -61,6 +63,7 @@ macro_rules! stored_conditions { ($($field:ident => $own:ident: $type:ty,)*) => 
                 prefer: it.needs.prefer.clone(),
                 slots: Some(it.needs.slots()).filter(|slots| *slots > 1),
                 broadcast: it.needs.broadcast,
+                durable: it.needs.durable,
                 after_task: it.after.clone(),
                 on_upstream_failure: RULES[it.on_failure as usize].into(),
                 notify: it
@@ -91,6 +94,7 @@ macro_rules! stored_conditions { ($($field:ident => $own:ident: $type:ty,)*) => 
                     prefer: it.prefer.clone(),
                     extra_slots: it.slots.unwrap_or(1).saturating_sub(1),
                     broadcast: it.broadcast,
+                    durable: it.durable,
                 },
                 after: it.after_task.clone(),
                 on_failure: OnFailure::ALL[rule.unwrap_or(0)],

@@ -6,6 +6,7 @@
 use dtask_core::state::Retention;
 use dtask_core::time::Timestamp;
 
+use super::journal;
 use super::sweep::{Expired, SLICE, SweepBackend};
 use super::writer::DefaultSweep;
 
@@ -29,8 +30,8 @@ pub(super) async fn slice<D: PagedSweep>(
     let Some(last) = database.text(window_end::<D>(&pass.after, SLICE)).await? else {
         return Ok(false);
     };
-    let mut deleted = 0;
-    for sql in expired::<D>(now, pass.retention, (&pass.after, &last)).statements() {
+    let (mut deleted, has_journals) = (0, journal::has_rows(database).await?);
+    for sql in expired::<D>(now, pass.retention, (&pass.after, &last)).statements(has_journals) {
         deleted += database.delete(sql).await?;
         if deleted >= SLICE {
             return Ok(true);

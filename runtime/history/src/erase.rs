@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use dtask_core::state::AuditAction;
 use dtask_core::state::outbox::AuditRow;
 
+use super::journal;
 use super::sql::{Sql, SqlValue, signed};
 use super::sweep::{SLICE, SweepBackend};
 
@@ -95,16 +96,20 @@ pub(super) async fn slice<D: SweepBackend>(database: &mut D) -> Result<bool, Str
         )
     });
     let own = "r.task_id = p.task_id AND r.incarnation <= p.incarnation";
-    let rows = [
+    let mut tables = vec![
         ("execution_logs", "id", "r.id"),
         ("runs", "(task_id, incarnation, run)", "r.task_id, r.incarnation, r.run"),
     ];
-    let rows = rows.map(|(table, key, columns)| {
+    if journal::has_rows(database).await? {
+        let key = "(task_id, incarnation, run, change)";
+        tables.push(("dtask_journal", key, "r.task_id, r.incarnation, r.run, r.change"));
+    }
+    let rows = Vec::from_iter(tables.iter().map(|(table, key, columns)| {
         format!(
             "DELETE FROM {table} WHERE {key} IN \
              (SELECT {columns} FROM {page} CROSS JOIN {table} r WHERE {own} LIMIT {SLICE})"
         )
-    });
+    }));
     for sql in created.into_iter().chain(rows) {
         if database.delete(sql).await? >= SLICE {
             return Ok(true);
@@ -118,11 +123,14 @@ pub(super) async fn slice<D: SweepBackend>(database: &mut D) -> Result<bool, Str
     );
     database.delete(blank).await?;
     // A deposed leader may work on another page at the same time, so check that nothing is left.
+    let no_rows = String::from_iter(
+        tables
+            .iter()
+            .map(|(table, ..)| format!(" AND NOT EXISTS (SELECT 1 FROM {table} r WHERE {own})")),
+    );
     let done = format!(
         "DELETE FROM dtask_erasures WHERE (task_id, incarnation) IN (SELECT task_id, incarnation \
-         FROM {page} WHERE NOT EXISTS (SELECT 1 FROM tasks t WHERE {task}) \
-         AND NOT EXISTS (SELECT 1 FROM execution_logs r WHERE {own}) \
-         AND NOT EXISTS (SELECT 1 FROM runs r WHERE {own}))"
+         FROM {page} WHERE NOT EXISTS (SELECT 1 FROM tasks t WHERE {task}){no_rows})"
     );
     Ok(database.delete(done).await? > 0)
 }

@@ -40,7 +40,7 @@ pub(super) const CAUSES: [(&str, RunCause); 5] = [
 ];
 
 /// The values of the column `wait`.
-pub(super) const WAITS: [(&str, WaitCode); 15] = [
+pub(super) const WAITS: [(&str, WaitCode); 18] = [
     ("not_due", WaitCode::NotDue),
     ("backoff", WaitCode::Backoff),
     ("no_worker_for_type", WaitCode::NoWorkerForType),
@@ -49,6 +49,9 @@ pub(super) const WAITS: [(&str, WaitCode); 15] = [
     ("no_free_slot", WaitCode::NoFreeSlot),
     ("no_leader", WaitCode::NoLeader),
     ("unknown_calendar", WaitCode::UnknownCalendar),
+    ("sleep", WaitCode::Sleep),
+    ("event", WaitCode::Event),
+    ("diverged", WaitCode::Diverged),
     ("paused_task", WaitCode::PausedTask),
     ("paused_queue", WaitCode::PausedQueue),
     ("paused_cluster", WaitCode::PausedCluster),

@@ -22,6 +22,8 @@ mod default_sweep;
 #[cfg(not(madsim))]
 mod erase;
 #[cfg(not(madsim))]
+mod journal;
+#[cfg(not(madsim))]
 mod keywords;
 #[cfg(not(madsim))]
 mod lookups;

@@ -37,6 +37,7 @@ const POSTGRES_FILES: &[MigrationFile] = files!("postgres":
     "0016_attempt_details"
     "0017_wait_counts"
     "0018_bulk_and_erasures"
+    "0019_journal"
 );
 
 const SQLITE_FILES: &[MigrationFile] = files!("sqlite":
@@ -62,6 +63,7 @@ const SQLITE_FILES: &[MigrationFile] = files!("sqlite":
     "0020_attempt_details"
     "0021_wait_counts"
     "0022_bulk_and_erasures"
+    "0023_journal"
 );
 
 pub static POSTGRES: LazyLock<Migrator> = LazyLock::new(|| migrator(POSTGRES_FILES));

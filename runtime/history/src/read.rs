@@ -8,7 +8,7 @@ use bytes::Bytes;
 use dtask_core::api::{StoredId, TaskFilter};
 use dtask_core::id::{ClusterId, RunNumber, Token};
 use dtask_core::spec::AttemptOutcome;
-use dtask_core::state::outbox::{self, AttemptRow, RunRow, WaitRow};
+use dtask_core::state::outbox::{self, AttemptRow, JournalRow, RunRow, WaitRow};
 use dtask_core::state::view::{TaskStatus, TaskView};
 use dtask_core::state::{AuditAction, Retention, ScheduleFields};
 use dtask_core::time::Timestamp;
@@ -214,6 +214,21 @@ pub struct AuditRow {
     /// The selection and the number of tasks of the bulk action that this is, or is a part of.
     pub bulk: Option<(Box<str>, u64)>,
 }
+
+/// Selects a page of the changes to one run's journal, oldest first.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct JournalQuery {
+    pub task_id: Box<str>,
+    pub incarnation: u64,
+    pub run: RunNumber,
+    /// The change number of the previous page's last row, or 0.
+    pub after: u64,
+    pub limit: u32,
+    /// Read values and errors. The page then ends once they total [`JOURNAL_PAGE_BYTES`].
+    pub with_values: bool,
+}
+
+pub const JOURNAL_PAGE_BYTES: usize = 1 << 20;
 
 /// The last id of some tasks, and how many of them have expired in each status.
 pub type ExpiredTasks = (String, Vec<(String, u64)>);
@@ -432,6 +447,23 @@ pub trait HistoryRead: Send + Sync + 'static {
     /// The wait rows of a line, or the leader rows for [`LEADER_LINE`], oldest first.
     fn waits(&self, _line: &str, _window: TimeWindow) -> QueryFuture<'_, Vec<WaitRow>> {
         Box::pin(async { Ok(Vec::new()) })
+    }
+    /// A page of a run's journal. It is empty if the database has no such table yet.
+    fn journal(&self, _query: JournalQuery) -> QueryFuture<'_, Vec<JournalRow>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
+    /// Like [`Self::journal`], but may leave out the changes of steps, loops and `changed`.
+    fn journal_waits(&self, query: JournalQuery) -> QueryFuture<'_, Vec<JournalRow>> {
+        self.journal(query)
+    }
+    /// Whether the database has lost changes during the run of `query`, whose task was created at
+    /// `created_at`. Call it after reading the rows.
+    fn journal_has_gap(
+        &self,
+        _query: JournalQuery,
+        _created_at: Timestamp,
+    ) -> QueryFuture<'_, bool> {
+        Box::pin(async { Ok(false) })
     }
     /// The last `limit` attempts of a run, oldest first and without their output. Only this read
     /// sets `ready_at`. It examines the task's last [`RUN_ATTEMPTS_SCAN`] attempts up to `latest`,

@@ -2,20 +2,21 @@
 
 mod backend;
 mod expired;
+mod run;
 mod schema;
 
 use std::fmt;
 use std::ops::RangeInclusive;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use dtask_core::api::{StoredId, TaskFilter};
 use dtask_core::id::{ClusterId, RunNumber, Token};
-use dtask_core::state::outbox::{self, AttemptRow, RunRow, WaitRow};
+use dtask_core::state::outbox::{self, AttemptRow, JournalRow, RunRow, WaitRow};
 use dtask_core::state::view::{TaskStatus, TaskView};
 use dtask_core::state::{AuditAction, Retention};
 use dtask_core::time::Timestamp;
-use futures_util::future::{BoxFuture, OptionFuture};
+use futures_util::future::BoxFuture;
 use tokio::runtime::Runtime;
 use tokio::sync::oneshot;
 
@@ -27,13 +28,14 @@ use super::spans::FilterStrategy;
 use super::sql::Sql;
 use super::tables::ATTEMPTS;
 use super::{
-    audit, claim, erase, lookups, losses, overviews, postgres, queries, rows, stored_ids, timeline,
-    waits,
+    audit, claim, erase, journal, lookups, losses, overviews, postgres, queries, rows, stored_ids,
+    timeline, waits,
 };
 use crate::read::{
     AuditQuery, AuditRow, BadRunQuery, ChangeEvents, ExecutionQuery, ExpiredTasks, HistoryRead,
-    HistoryTask, HistoryUnavailable, QueryFuture, QueryGate, RejectedQuery, RejectedRow, ResentId,
-    RunQuery, SearchPosition, StatsQuery, StatsRow, TaskQuery, TaskSummary, TimeWindow, WaitCount,
+    HistoryTask, HistoryUnavailable, JournalQuery, QueryFuture, QueryGate, RejectedQuery,
+    RejectedRow, ResentId, RunQuery, SearchPosition, StatsQuery, StatsRow, TaskQuery, TaskSummary,
+    TimeWindow, WaitCount,
 };
 
 const COVERS_POLL: Duration = Duration::from_millis(10);
@@ -80,88 +82,6 @@ impl<S: ReadBackend> HistoryReader<S> {
         };
         let shared = Arc::new(ReaderShared { runtime: Some(runtime), schema: Default::default() });
         Ok(Self { source, shared, gate: None })
-    }
-
-    fn on_own_threads(&self, read: BoxFuture<'static, ()>) {
-        if let Some(runtime) = &self.shared.runtime {
-            runtime.spawn(read);
-        }
-    }
-
-    /// This is not generic, so that the database code is compiled once and not for each query.
-    fn spawn_queries(
-        &self,
-        queries: Vec<Sql>,
-        is_wanted: Weak<()>,
-        on_result: Box<dyn FnOnce(QueryResults) + Send>,
-    ) {
-        let source = self.source.clone();
-        let gate = self.gate.clone();
-        self.on_own_threads(Box::pin(async move {
-            let turn = OptionFuture::from(gate.map(|enter| enter()));
-            match tokio::time::timeout(S::GATE_WAIT_MAX, turn).await {
-                Ok(_turn) if is_wanted.strong_count() > 0 => {
-                    on_result(source.query_each(queries).await)
-                }
-                Ok(_) => {}
-                Err(_) => on_result(Err(sqlx::Error::PoolTimedOut)),
-            }
-        }));
-    }
-
-    pub(super) fn all<T: Send + 'static>(
-        &self,
-        statement: Sql,
-        decode: impl Fn(&dyn Columns) -> sqlx::Result<T> + Send + 'static,
-    ) -> QueryFuture<'static, Vec<T>> {
-        self.all_of(vec![statement], decode)
-    }
-
-    /// The rows of several queries, one after the other.
-    fn all_of<T: Send + 'static>(
-        &self,
-        queries: Vec<Sql>,
-        decode: impl Fn(&dyn Columns) -> sqlx::Result<T> + Send + 'static,
-    ) -> QueryFuture<'static, Vec<T>> {
-        self.several(queries, move |tables| {
-            tables.iter().flatten().map(|row| decode(&**row)).collect()
-        })
-    }
-
-    /// Runs queries in order and decodes their rows. Handing work to another thread costs more than
-    /// a lookup by key, so the queries are handed over together.
-    fn several<T: Send + 'static>(
-        &self,
-        queries: Vec<Sql>,
-        decode: impl FnOnce(Vec<RowSet>) -> sqlx::Result<T> + Send + 'static,
-    ) -> QueryFuture<'static, T> {
-        let source = self.source.clone();
-        let (sender, receiver) = oneshot::channel();
-        let wanted = Arc::new(());
-        self.spawn_queries(
-            queries,
-            Arc::downgrade(&wanted),
-            Box::new(move |result| {
-                let rows = result.and_then(decode);
-                let _gone = sender
-                    .send(rows.map_err(|error| HistoryUnavailable(source.describe_error(&error))));
-            }),
-        );
-        Box::pin(async move {
-            let _until_its_caller_leaves = wanted;
-            receiver
-                .await
-                .map_err(|_| HistoryUnavailable("the history reader has stopped".into()))?
-        })
-    }
-
-    fn first<T: Send + 'static>(
-        &self,
-        statement: Sql,
-        decode: impl Fn(&dyn Columns) -> sqlx::Result<T> + Send + 'static,
-    ) -> QueryFuture<'static, Option<T>> {
-        let all = self.all(statement, decode);
-        Box::pin(async move { Ok(all.await?.into_iter().next()) })
     }
 }
 
@@ -412,6 +332,32 @@ impl<S: ReadBackend> HistoryRead for HistoryReader<S> {
             }
             let rows = self.all(query, waits::decode).await?;
             Ok(timeline::in_order(rows, window, |row| (row.entry.at, row.number)))
+        })
+    }
+
+    fn journal(&self, query: JournalQuery) -> QueryFuture<'_, Vec<JournalRow>> {
+        Box::pin(async move {
+            if !self.has_journal().await? {
+                return Ok(Vec::new());
+            }
+            self.all(journal::page(&query), move |row| journal::decode(row, query.with_values))
+                .await
+        })
+    }
+
+    fn journal_waits(&self, query: JournalQuery) -> QueryFuture<'_, Vec<JournalRow>> {
+        Box::pin(async move {
+            if !self.has_journal().await? {
+                return Ok(Vec::new());
+            }
+            self.all(journal::waits(&query), |row| journal::decode(row, false)).await
+        })
+    }
+
+    fn journal_has_gap(&self, query: JournalQuery, created_at: Timestamp) -> QueryFuture<'_, bool> {
+        let gap = journal::gap(&query, created_at);
+        Box::pin(async move {
+            Ok(self.has_journal().await? && self.first(gap, |_| Ok(())).await?.is_some())
         })
     }
 

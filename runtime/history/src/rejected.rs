@@ -11,7 +11,7 @@ use dtask_core::state::outbox::HistoryBatch;
 use dtask_core::time::Timestamp;
 
 use super::sql::{Sql, SqlValue, signed};
-use super::tables::{ATTEMPTS, AUDIT, RUNS, TASKS, WAITS};
+use super::tables::{ATTEMPTS, AUDIT, JOURNAL, RUNS, TASKS, WAITS};
 
 /// Rejected rows recorded by one statement. Keeps the parameters far below both databases' limits.
 const RECORDED_AT_ONCE: usize = 100;
@@ -48,7 +48,7 @@ pub(super) trait BisectTransaction {
 pub(super) struct RejectedRow {
     table: &'static str,
     change: u64,
-    /// The task's id and incarnation. Audit rows and wait rows have none.
+    /// The task's id and incarnation. Audit, wait and journal rows have none.
     task: Option<(Box<str>, u64)>,
     run: Option<u64>,
     execution: Option<u64>,
@@ -66,7 +66,8 @@ pub(super) async fn store_accepted<T: BisectTransaction>(
         + batch.runs.len()
         + batch.attempts.len()
         + batch.audit_entries.len()
-        + batch.waits.len();
+        + batch.waits.len()
+        + batch.journal.len();
     let (mut pending, mut rejected) = (Vec::new(), Vec::new());
     pending.push(0..count);
     while let Some(range) = pending.pop() {
@@ -104,7 +105,7 @@ pub(super) fn log(rejected: &[RejectedRow]) {
     }
 }
 
-/// The rows in `range`, counting tasks, then runs, then attempts, then audit rows, then waits.
+/// The rows in `range`, counting tasks, runs, attempts, audit, wait and journal rows in this order.
 fn part_of(batch: &HistoryBatch, range: &Range<usize>) -> HistoryBatch {
     fn take<R: Clone>(rows: &[R], range: &Range<usize>, offset: &mut usize) -> Vec<R> {
         let index = |position: usize| position.saturating_sub(*offset).min(rows.len());
@@ -119,6 +120,7 @@ fn part_of(batch: &HistoryBatch, range: &Range<usize>) -> HistoryBatch {
         attempts: take(&batch.attempts, range, offset),
         audit_entries: take(&batch.audit_entries, range, offset),
         waits: take(&batch.waits, range, offset),
+        journal: take(&batch.journal, range, offset),
         ..*batch
     }
 }
@@ -154,7 +156,9 @@ impl RejectedRow {
             return Some(Self { run, execution, ..row(ATTEMPTS.name, attempt.number, id) });
         }
         let audit = part.audit_entries.first().map(|act| row(AUDIT.name, act.number, None));
-        audit.or_else(|| part.waits.first().map(|wait| row(WAITS.name, wait.number, None)))
+        audit
+            .or_else(|| part.waits.first().map(|wait| row(WAITS.name, wait.number, None)))
+            .or_else(|| part.journal.first().map(|it| row(JOURNAL.name, it.number, None)))
     }
 }
 

@@ -4,6 +4,7 @@
 
 use dtask_core::time::Timestamp;
 
+use crate::journal;
 use crate::read::WAITS_KEPT;
 use crate::writer::Cleanup;
 
@@ -62,7 +63,7 @@ pub(super) async fn slice<D: SweepBackend>(
     if waits(database, now.plus_micros(-(WAITS_KEPT.as_micros() as i64))).await? {
         return Ok(true);
     }
-    let retain = D::RETAIN;
+    let (retain, has_journals) = (D::RETAIN, journal::has_rows(database).await?);
     let with = format!("FROM tasks WHERE more IS NOT NULL AND {retain} IS NOT NULL AND {retain}");
     // A `retain` of 0 means forever, and `through` is never below 0.
     let (mut through, mut deleted) = (std::mem::take(done), 0);
@@ -71,7 +72,8 @@ pub(super) async fn slice<D: SweepBackend>(
     {
         let before = D::time_literal(now.plus_micros(span.saturating_mul(-1_000)));
         let tasks = format!("{with} = {span}");
-        for sql in (Expired { tasks, before, since: None, failed_before: None }).statements() {
+        let expired = Expired { tasks, before, since: None, failed_before: None };
+        for sql in expired.statements(has_journals) {
             deleted += database.delete(sql).await?.max(STATEMENT_COST);
             if deleted >= SLICE {
                 *done = through;
@@ -103,7 +105,7 @@ const ITS_RUNS: &str = "CROSS JOIN runs r WHERE r.task_id = t.id AND r.incarnati
 
 impl Expired {
     /// The statements that delete a slice of it.
-    pub(super) fn statements(&self) -> [String; 5] {
+    pub(super) fn statements(&self, has_journals: bool) -> Vec<String> {
         let Self { tasks, before, .. } = self;
         let childless = self.since.as_ref().map_or_else(String::new, |_| childless(""));
         let ended = format!(
@@ -123,7 +125,8 @@ impl Expired {
                 self.recent("r")
             )
         };
-        [
+        let journals = has_journals.then(|| self.journal_statements(&ended));
+        let others = [
             executions(format!("{ended} {ITS_EXECUTIONS}")),
             runs(format!("{ended} {ITS_RUNS}")),
             format!(
@@ -132,7 +135,34 @@ impl Expired {
             ),
             executions(self.old_executions()),
             runs(self.old_runs()),
-        ]
+        ];
+        journals.into_iter().flatten().chain(others).collect()
+    }
+
+    /// The statements that delete the journals of the `ended` tasks and of old runs. They come first,
+    /// because they find their rows through those of the tasks and runs.
+    fn journal_statements(&self, ended: &str) -> [String; 2] {
+        let its_run = "(r.task_id, r.incarnation, r.run) = (j.task_id, j.incarnation, j.run)";
+        // The only run of a one-off task has no row in `runs`.
+        let kept = self.since.as_ref().map(|since| {
+            format!(
+                " AND NOT EXISTS (SELECT 1 FROM runs r WHERE {its_run} AND r.finished_at < {since})"
+            )
+        });
+        let old_runs = format!(
+            "(SELECT r.task_id, r.incarnation, r.run FROM {}{}) r",
+            self.old_runs(),
+            self.recent("r")
+        );
+        let of_task = "j.task_id = t.id AND j.incarnation = t.incarnation";
+        [(ended, format!("{of_task}{}", kept.unwrap_or_default())), (&old_runs, its_run.into())]
+            .map(|(owners, condition)| {
+                format!(
+                    "DELETE FROM dtask_journal WHERE (task_id, incarnation, run, change) IN \
+                     (SELECT j.task_id, j.incarnation, j.run, j.change FROM {owners} \
+                     CROSS JOIN dtask_journal j WHERE {condition} LIMIT {SLICE})"
+                )
+            })
     }
 
     /// The query that counts the finished tasks by their status, and the runs of the others under

@@ -36,7 +36,7 @@ pub(super) enum ColumnType {
     Text,
     Number,
     Flag,
-    /// A blob of up to 1 MB.
+    /// A blob of up to 4 MiB.
     Bytes,
     Time,
 }
@@ -199,6 +199,25 @@ pub(super) static WAITS: TableSchema = TableSchema {
         column("line", Text),
         column("code", Text),
         column("detail", Text),
+    ],
+    newer: "false",
+};
+
+pub(super) static JOURNAL: TableSchema = TableSchema {
+    name: "dtask_journal",
+    key: "task_id, incarnation, run, change",
+    columns: &[
+        column("task_id", Text),
+        column("incarnation", Number),
+        column("run", Number),
+        column("change", Number),
+        column("at", Time),
+        column("execution_id", Number),
+        column("name", Text),
+        column("kind", Text),
+        column("action", Text),
+        column("due_at", Time),
+        column("value", Bytes),
     ],
     newer: "false",
 };

@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
+use dtask_client::api::when;
 use dtask_core::state::outbox::{AttemptRow, HistoryBatch, HistoryGap, TaskRow};
 use dtask_core::time::Timestamp;
 use sqlx::postgres::PgArguments;
@@ -19,7 +20,8 @@ use crate::read::ChangeEvents;
 use crate::rejected::IS_REJECTED_ROW;
 use crate::sql::signed;
 use crate::tables::{
-    self, ATTEMPTS, AUDIT, BULK_TASKS, BindRow, ColumnType, RUNS, TASKS, TableSchema, WAITS,
+    self, ATTEMPTS, AUDIT, BULK_TASKS, BindRow, ColumnType, JOURNAL, RUNS, TASKS, TableSchema,
+    WAITS,
 };
 
 /// The most rows in one statement.
@@ -34,6 +36,7 @@ static UPSERT_ATTEMPTS: LazyLock<String> = LazyLock::new(|| statement(&ATTEMPTS)
 static INSERT_AUDIT: LazyLock<String> = LazyLock::new(|| statement(&AUDIT));
 static INSERT_BULK_TASKS: LazyLock<String> = LazyLock::new(|| statement(&BULK_TASKS));
 static INSERT_WAITS: LazyLock<String> = LazyLock::new(|| statement(&WAITS));
+static INSERT_JOURNAL: LazyLock<String> = LazyLock::new(|| statement(&JOURNAL));
 
 fn statement(table: &TableSchema) -> String {
     let arrays = table.columns.iter().enumerate().map(|(index, column)| {
@@ -53,20 +56,21 @@ fn statement(table: &TableSchema) -> String {
 /// Records a gap. Its counts are the cumulative ones minus those of earlier gaps.
 pub(super) async fn gap(db: &mut PgSession, gap: &HistoryGap) -> Result<()> {
     let statement = sqlx::query(AssertSqlSafe(format!(
-        "INSERT INTO dtask_gaps (first, last, tasks, runs, executions) \
-         SELECT $1::bigint, $2::bigint, \
+        "INSERT INTO dtask_gaps (first, last, recorded_at, tasks, runs, executions) \
+         SELECT $1::bigint, $2::bigint, $6::timestamptz, \
          greatest($3::bigint - coalesce(sum(tasks), 0)::bigint, 0), \
          greatest($4::bigint - coalesce(sum(runs), 0)::bigint, 0), \
          greatest($5::bigint - coalesce(sum(executions), 0)::bigint, 0) \
          FROM dtask_gaps WHERE first < $1::bigint AND NOT {IS_REJECTED_ROW} \
-         ON CONFLICT (first) DO UPDATE SET last = excluded.last, \
+         ON CONFLICT (first) DO UPDATE SET last = excluded.last, recorded_at = excluded.recorded_at, \
          tasks = excluded.tasks, runs = excluded.runs, executions = excluded.executions",
     )))
     .bind(signed(gap.from))
     .bind(signed(gap.to))
     .bind(signed(gap.dropped.tasks))
     .bind(signed(gap.dropped.runs))
-    .bind(signed(gap.dropped.attempts));
+    .bind(signed(gap.dropped.attempts))
+    .bind(PgTimestamp(when::now()));
     db.execute(statement).await.map(drop)
 }
 
@@ -120,7 +124,7 @@ impl<'b> WritePlan<'b> {
         !(self.copied_tasks.is_empty() && self.copied_attempts.is_empty())
     }
 
-    /// Writes the batch's tasks, runs, attempts, audit entries and wait rows.
+    /// Writes the batch's rows.
     pub(super) async fn write(&self, db: &mut PgSession) -> Result<()> {
         let runs = Vec::from_iter(&self.batch.runs);
         let (audit_entries, in_bulk) = crate::audit::by_table(&self.batch.audit_entries);
@@ -132,7 +136,9 @@ impl<'b> WritePlan<'b> {
         upsert(db, &AUDIT, &INSERT_AUDIT, &audit_entries, tables::audit_entry).await?;
         upsert(db, &BULK_TASKS, &INSERT_BULK_TASKS, &in_bulk, tables::bulk_task).await?;
         let waits = Vec::from_iter(&self.batch.waits);
-        upsert(db, &WAITS, &INSERT_WAITS, &waits, crate::waits::bind).await
+        upsert(db, &WAITS, &INSERT_WAITS, &waits, crate::waits::bind).await?;
+        let journal = Vec::from_iter(&self.batch.journal);
+        upsert(db, &JOURNAL, &INSERT_JOURNAL, &journal, crate::journal::bind).await
     }
 }
 

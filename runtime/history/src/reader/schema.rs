@@ -8,7 +8,7 @@ use crate::read::HistoryUnavailable;
 use crate::spans::FilterStrategy;
 use crate::sql::Sql;
 use crate::stats::{MINUTES, WAIT_COUNTS};
-use crate::tables::{BULK_TASKS, WAITS};
+use crate::tables::{BULK_TASKS, JOURNAL, WAITS};
 
 /// The parts of the schema that are known to exist.
 #[derive(Debug, Default)]
@@ -19,6 +19,7 @@ pub(super) struct KnownSchema {
     details: AtomicBool,
     wait_counts: AtomicBool,
     bulk: AtomicBool,
+    journal: AtomicBool,
 }
 
 type Checked = Result<bool, HistoryUnavailable>;
@@ -44,6 +45,10 @@ impl<S: ReadBackend> HistoryReader<S> {
     /// Whether the database has the tables of bulk actions and erasures.
     pub(super) async fn has_bulk(&self) -> Checked {
         self.has_table(BULK_TASKS.name, &self.shared.schema.bulk).await
+    }
+
+    pub(super) async fn has_journal(&self) -> Checked {
+        self.has_table(JOURNAL.name, &self.shared.schema.journal).await
     }
 
     /// Whether `execution_logs` has the column `details`.

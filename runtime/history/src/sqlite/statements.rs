@@ -3,7 +3,10 @@
 
 use std::sync::LazyLock;
 
-use dtask_core::state::outbox::{AttemptRow, AuditRow, HistoryGap, RunRow, TaskRow, WaitRow};
+use dtask_client::api::when;
+use dtask_core::state::outbox::{
+    AttemptRow, AuditRow, HistoryGap, JournalRow, RunRow, TaskRow, WaitRow,
+};
 use rusqlite::Connection;
 
 use super::row::RowBinder;
@@ -12,7 +15,8 @@ use crate::read::ChangeEvents;
 use crate::rejected::IS_REJECTED_ROW;
 use crate::sql::signed;
 use crate::tables::{
-    self, ATTEMPTS, AUDIT, BULK_TASKS, BindRow as _, ColumnSchema, RUNS, TASKS, TableSchema, WAITS,
+    self, ATTEMPTS, AUDIT, BULK_TASKS, BindRow as _, ColumnSchema, JOURNAL, RUNS, TASKS,
+    TableSchema, WAITS,
 };
 
 static UPSERT_TASK: LazyLock<String> = LazyLock::new(|| statement(&TASKS, |_| true));
@@ -22,6 +26,7 @@ static UPSERT_ATTEMPT: LazyLock<String> = LazyLock::new(|| statement(&ATTEMPTS, 
 static INSERT_AUDIT: LazyLock<String> = LazyLock::new(|| statement(&AUDIT, |_| true));
 static INSERT_BULK_TASK: LazyLock<String> = LazyLock::new(|| statement(&BULK_TASKS, |_| true));
 static INSERT_WAIT: LazyLock<String> = LazyLock::new(|| statement(&WAITS, |_| true));
+static INSERT_JOURNAL: LazyLock<String> = LazyLock::new(|| statement(&JOURNAL, |_| true));
 
 /// Builds an upsert that binds only the `given` columns. The others are NULL in `excluded`.
 fn statement(table: &TableSchema, given: fn(&ColumnSchema) -> bool) -> String {
@@ -33,15 +38,15 @@ fn statement(table: &TableSchema, given: fn(&ColumnSchema) -> bool) -> String {
 /// Records a gap. The drop counts are cumulative, so earlier gaps are subtracted.
 pub(super) fn gap(db: &Connection, gap: &HistoryGap) -> rusqlite::Result<()> {
     let sql = format!(
-        "INSERT OR REPLACE INTO dtask_gaps (first, last, tasks, runs, executions) \
-         SELECT ?1, ?2, max(?3 - ifnull(sum(tasks), 0), 0), \
+        "INSERT OR REPLACE INTO dtask_gaps (first, last, recorded_at, tasks, runs, executions) \
+         SELECT ?1, ?2, ?6, max(?3 - ifnull(sum(tasks), 0), 0), \
          max(?4 - ifnull(sum(runs), 0), 0), max(?5 - ifnull(sum(executions), 0), 0) \
          FROM dtask_gaps WHERE first < ?1 AND NOT {IS_REJECTED_ROW}"
     );
     let mut row = RowBinder::new(db, &sql)?;
     row.number(gap.from).number(gap.to);
     row.number(gap.dropped.tasks).number(gap.dropped.runs).number(gap.dropped.attempts);
-    row.store()
+    row.time(when::now()).store()
 }
 
 /// Records a transaction's change events and deletes the oldest ones.
@@ -88,6 +93,14 @@ pub(super) fn waits(db: &Connection, rows: &[WaitRow]) -> rusqlite::Result<()> {
         return Ok(());
     }
     upsert(db, &INSERT_WAIT, rows, crate::waits::bind)
+}
+
+/// Inserts changes to journals, ignoring duplicates.
+pub(super) fn journal(db: &Connection, rows: &[JournalRow]) -> rusqlite::Result<()> {
+    if rows.is_empty() {
+        return Ok(());
+    }
+    upsert(db, &INSERT_JOURNAL, rows, crate::journal::bind)
 }
 
 pub(super) fn attempts(db: &Connection, rows: &[AttemptRow]) -> rusqlite::Result<()> {

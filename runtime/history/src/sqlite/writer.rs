@@ -170,6 +170,7 @@ fn write_rows(connection: &Connection, batch: &HistoryBatch) -> rusqlite::Result
         execute(connection, sql)?;
     }
     statements::waits(connection, &batch.waits)?;
+    statements::journal(connection, &batch.journal)?;
     stats::add_batch(connection, batch)?;
     spans::index_batch(connection, batch)
 }

@@ -9,6 +9,7 @@ mod claims;
 mod concurrency;
 mod counts;
 mod erasures;
+mod journal;
 mod overviews;
 mod pages;
 mod rejected;
@@ -40,6 +41,7 @@ pub(crate) use claims::*;
 pub(crate) use concurrency::*;
 pub(crate) use counts::*;
 pub(crate) use erasures::*;
+pub(crate) use journal::*;
 pub(crate) use overviews::*;
 pub(crate) use pages::*;
 pub(crate) use rejected::*;
@@ -102,6 +104,7 @@ impl<B: Backend> Database<B> {
             attempts: Vec::new(),
             audit_entries: Vec::new(),
             waits: Vec::new(),
+            journal: Vec::new(),
         }
     }
 

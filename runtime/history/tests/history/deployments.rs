@@ -37,6 +37,7 @@ async fn store_next(writer: &mut PostgresWriter) -> u64 {
         attempts: vec![attempt(through)],
         audit_entries: Vec::new(),
         waits: Vec::new(),
+        journal: Vec::new(),
     };
     writer.store(&batch).await.expect("stored")
 }

@@ -68,6 +68,7 @@ async fn latin1_database_of_an_earlier_release_is_migrated_written_and_searched(
         attempts,
         audit_entries,
         waits: Vec::new(),
+        journal: Vec::new(),
     };
     assert_eq!(writer.store(&batch).await.expect("stored"), 5);
 

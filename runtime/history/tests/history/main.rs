@@ -86,6 +86,10 @@ macro_rules! contract_tests {
             wait_rows_expire_after_90_days
             rejected_wait_row_is_a_gap_but_a_rejected_task_is_not
             database_without_wait_rows_is_readable_and_migrates
+            journal_rows_round_trip_in_pages_of_one_run
+            journal_has_a_gap_only_if_changes_were_lost_during_its_run
+            retention_deletes_a_journal_with_its_run
+            erasing_deletes_the_journals_of_earlier_incarnations_too
             covers_waits_for_the_cursor
             closed_database_can_be_read_and_reopened
         }

@@ -125,6 +125,7 @@ async fn dedicated_server() -> (Postgres, PostgresUrl, PostgresWriter, HistoryBa
         attempts: (1..=3).map(attempt).collect(),
         audit_entries: Vec::new(),
         waits: Vec::new(),
+        journal: Vec::new(),
     };
     (server, url, writer, batch)
 }

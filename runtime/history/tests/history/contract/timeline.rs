@@ -49,6 +49,7 @@ fn schedule() -> ScheduleFields {
             prefer: vec!["zone=a".into()],
             extra_slots: 2,
             broadcast: true,
+            durable: false,
         },
         recurrence: recurring(1).view.recurrence.expect("it recurs"),
     }

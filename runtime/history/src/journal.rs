@@ -1,0 +1,102 @@
+//! Encodes, selects and decodes the rows of `dtask_journal`, which record the changes to the
+//! journals of durable runs.
+
+use bytes::Bytes;
+use dtask_core::id::{RunNumber, Token};
+use dtask_core::journal::EntryKind;
+use dtask_core::state::outbox::JournalRow;
+use dtask_core::state::{JournalAction, JournalChange};
+use dtask_core::time::Timestamp;
+use sqlx::Result;
+
+use super::rows::{self, Columns};
+use super::sql::{Sql, SqlValue, signed};
+use super::sweep::SweepBackend;
+use super::tables::{BindRow, JOURNAL};
+use crate::read::{JOURNAL_PAGE_BYTES, JournalQuery};
+
+pub(super) fn bind<'r>(row: &mut impl BindRow<'r>, JournalRow { number, change }: &'r JournalRow) {
+    row.text(&change.task_id).number(change.incarnation).number(change.run.0).number(*number);
+    row.time(change.at).maybe(change.token.map(|token| signed(token.0))).text(&change.name);
+    match change.kind {
+        Some(kind) => row.text(kind.name()),
+        None => row.nulls(1),
+    };
+    row.text(change.action.name()).maybe_time(change.due).bytes(&change.value);
+}
+
+pub(super) fn page(query: &JournalQuery) -> Sql {
+    let columns = if query.with_values { JOURNAL.to_string() } else { JOURNAL.brief() };
+    let mut sql = Sql::new(format!("SELECT {columns} FROM dtask_journal WHERE task_id = "));
+    sql.text(query.task_id.clone());
+    for number in [query.incarnation, query.run.0.into(), query.after] {
+        sql.values.push(SqlValue::Number(signed(number)));
+    }
+    let (of_run, limit) = ("incarnation = $2 AND run = $3 AND change > $4", query.limit);
+    sql.push(format_args!(" AND {of_run}"));
+    if query.with_values {
+        // Both databases know the length of a value without reading it.
+        sql.push(format_args!(
+            " AND change <= (SELECT max(change) FROM (SELECT change, \
+             sum(size) OVER (ORDER BY change) - size AS earlier FROM (SELECT change, \
+             length(value) AS size FROM dtask_journal WHERE task_id = $1 AND {of_run} \
+             ORDER BY change LIMIT {limit}) sizes) sums WHERE earlier < {JOURNAL_PAGE_BYTES})"
+        ));
+    }
+    sql.push(format_args!(" ORDER BY change LIMIT {limit}"));
+    sql
+}
+
+/// Selects a gap or a rejected journal row that was recorded after the run began, and that starts
+/// before the run's last change.
+pub(super) fn gap(query: &JournalQuery, created_at: Timestamp) -> Sql {
+    let (incarnation, run) = (signed(query.incarnation), query.run.0);
+    let of_run =
+        format!("FROM runs WHERE task_id = $1 AND incarnation = {incarnation} AND run = {run}");
+    let mut sql = Sql::new(format!(
+        "SELECT first FROM (SELECT first, recorded_at FROM dtask_gaps UNION ALL \
+         SELECT change, rejected_at FROM dtask_rejected WHERE table_name = 'dtask_journal') losses \
+         WHERE recorded_at >= coalesce((SELECT scheduled_for {of_run} AND cause = 'schedule'), $2) \
+         AND first <= coalesce((SELECT change {of_run} AND finished_at IS NOT NULL), \
+         (SELECT change FROM tasks WHERE id = $1 AND incarnation = {incarnation} \
+         AND finished_at IS NOT NULL), first) LIMIT 1"
+    ));
+    sql.values = vec![SqlValue::Text(query.task_id.clone()), SqlValue::Time(created_at)];
+    sql
+}
+
+/// Selects a page without values, and without the changes of steps, loops and `changed`.
+pub(super) fn waits(query: &JournalQuery) -> Sql {
+    let JournalQuery { task_id, incarnation, run, after, limit, .. } = query;
+    let mut sql =
+        Sql::new(format!("SELECT {} FROM dtask_journal WHERE task_id = ", JOURNAL.brief()));
+    sql.text(task_id.clone()).push(format_args!(
+        " AND incarnation = {incarnation} AND run = {run} AND change > {after} \
+         AND (kind IS NULL OR kind IN ('timer', 'event')) ORDER BY change LIMIT {limit}"
+    ));
+    sql
+}
+
+pub(super) fn decode(row: &dyn Columns, with_value: bool) -> Result<JournalRow> {
+    let kinds = EntryKind::ALL.map(|kind| (kind.name(), kind));
+    let actions = JournalAction::ALL.map(|action| (action.name(), action));
+    let change = JournalChange {
+        at: rows::time(row, "at")?,
+        task_id: rows::text(row, "task_id")?,
+        incarnation: rows::number(row, "incarnation")?,
+        run: RunNumber(rows::number(row, "run")?),
+        token: row.number("execution_id")?.map(|id| Token(id.unsigned_abs())),
+        name: rows::text(row, "name")?,
+        kind: row.text("kind")?.map(|kind| rows::keyword(kind, "kind", &kinds)).transpose()?,
+        action: rows::keyword(&rows::text(row, "action")?, "action", &actions)?,
+        due: row.time("due_at")?,
+        value: if with_value { row.bytes("value")?.into() } else { Bytes::new() },
+    };
+    Ok(JournalRow { number: rows::number(row, "change")?, change })
+}
+
+/// Whether the table has a row. If it has none, a cleanup skips its statements for the table.
+pub(super) async fn has_rows(database: &mut impl SweepBackend) -> Result<bool, String> {
+    let first = "SELECT (SELECT change FROM dtask_journal ORDER BY task_id LIMIT 1)";
+    Ok(database.number(first.into()).await?.is_some())
+}
