@@ -10,6 +10,7 @@ import { DTaskError, TaskFailed, WaitTimeout, needsUpgrade } from './errors.js';
 import { watchEvents, type EventOptions, type Events } from './events.js';
 import { outputOf, workflowResult } from './final-steps.js';
 import { hookFields, type Hooks } from './hooks.js';
+import { readJournal, sendEvent, type JournalChange, type SendOptions, type SendOutcome } from './journal.js';
 import type { Json } from './json.js';
 import { readLog, type LogOptions } from './logs.js';
 import { checkMiddleware, submit, withRegistered, type Middleware } from './middleware.js';
@@ -313,6 +314,16 @@ export class Client {
     return taskInfo(await this.#calls.ask(service.cancelTask, ask, { signal }));
   }
 
+  /** Sends an event with up to 256 KiB of JSON to a durable run, which receives it from `Flow.event`. */
+  send(id: string, name: string, value?: unknown, options: SendOptions = {}): Promise<SendOutcome> {
+    return sendEvent(this.#calls, { id, name, value }, options);
+  }
+
+  /** The changes to the journal of a durable task's latest run, or of `run`, oldest first. */
+  journal(id: string, options: CallOptions & { run?: number } = {}): AsyncGenerator<JournalChange, void> {
+    return readJournal(this.#calls, id, options);
+  }
+
   /** Runs a task now, beside its schedule. The answer's `lastRun` is the new run. */
   async trigger(id: string, options?: CallOptions): Promise<TaskInfo> {
     checkOptions('trigger', options, CALL);
@@ -321,7 +332,8 @@ export class Client {
 
   /**
    * Repeats a run that has ended: the latest one unless told; of its steps those that did not succeed.
-   * A `payload` replaces the input of that run.
+   * A `payload` replaces the input of that run. A durable task needs `allSteps`, because it starts again with
+   * an empty journal.
    */
   async retry(
     id: string,

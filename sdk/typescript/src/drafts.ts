@@ -52,6 +52,7 @@ export function draft(
   // A schema may restore what JSON changes, so `refusal` reports the changes in its input.
   const payload = hasSchema(type) ? serialize(input, place) : encode(input, place);
   const spec = specOf(place.type, payload, policies, when);
+  if (typeof type !== 'string' && !('steps' in type) && type.durable) spec.durable = true;
   return markLevel(typeof type !== 'string' && 'steps' in type ? { ...spec, steps: type.steps } : spec);
 }
 

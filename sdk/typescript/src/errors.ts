@@ -21,6 +21,7 @@ export type Reason =
   | 'BEGUN'
   | 'BACKFILL_UNDER_WAY'
   | 'FEATURE_LEVEL_TOO_LOW'
+  | 'NOT_WAITING'
   | 'RUN_INPUT_UNKNOWN'
   | 'REVISION_MISMATCH'
   | 'IDEMPOTENCY_KEY_REUSED'
@@ -113,6 +114,11 @@ export class Fail extends Error {
   override readonly name: string = 'Fail';
 }
 
+/** A durable function's wait for an event has timed out. Unless the function catches it, the run fails. */
+export class TimedOut extends Fail {
+  override readonly name = 'TimedOut';
+}
+
 /** Thrown by a task function: not now, but after so long. That costs no retry, and what it has saved is kept. */
 export class Again extends Error {
   override readonly name = 'Again';
@@ -170,7 +176,7 @@ export function errorOf(error: {
   retryAfter?: number;
 }): DTaskError {
   if (error.errors.some(({ field, detail }) => field === 'notify' && detail.includes(LEVEL_3_MARK))) {
-    return needsUpgrade('apply unique keys, hooks or lostRetries');
+    return needsUpgrade('run durable functions, or apply unique keys, hooks or lostRetries');
   }
   return new DTaskError(error.reason as Reason, error.detail, error.errors, error.retryAfter);
 }

@@ -59,6 +59,11 @@ function definitionOf(option: string, hook: Hooks['onFinish']): Pick<Hook, 'type
   if (typeof hook !== 'object' || !hook.type || !hook.policies) {
     throw new TypeError(`${option} must be a task or the name of a task type; wrap a function with task()`);
   }
+  if (hook.durable) {
+    throw new TypeError(
+      `${option}: the durable function ${hook.type} cannot be a hook; use a task() that submits it`,
+    );
+  }
   const others = Object.entries(defined({ ...hook.policies, schema: hook.schema }))
     .filter(([name, value]) => name !== 'queue' && name !== 'retries' && value !== null)
     .map(([name]) => name);

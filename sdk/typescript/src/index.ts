@@ -11,10 +11,13 @@ export type {
   SubmitOptions,
 } from './client.js';
 export type { BatchItem } from './drafts.js';
-export { Again, DTaskError, Fail, Retry, TaskFailed, WaitTimeout } from './errors.js';
+export { durable } from './durable.js';
+export type { Done, DurableRun, Flow, StepContext } from './durable.js';
+export { Again, DTaskError, Fail, Retry, TaskFailed, TimedOut, WaitTimeout } from './errors.js';
 export type { FieldError, Reason } from './errors.js';
 export type { EventOptions, Events, MissedEvents, StatusEvent } from './events.js';
 export type { Hook } from './hooks.js';
+export type { JournalChange, SendOptions, SendOutcome } from './journal.js';
 export type { Json } from './json.js';
 export type { LogOptions } from './logs.js';
 export { use } from './middleware.js';

@@ -28,7 +28,8 @@ export interface Middleware {
   submit?(submission: Submission, next: () => Promise<SubmitResult>): Promise<SubmitResult>;
   /**
    * Wraps each attempt. `next` resolves to the handler's return value or rejects with its error. For a result
-   * that cannot be written, it rejects with `ValueRefused`, whose `value` you can convert and return.
+   * that cannot be written, it rejects with `ValueRefused`, whose `value` you can convert and return. When a
+   * durable function suspends, it rejects with `Again`.
    */
   execute?(context: Context, next: () => Promise<unknown>): unknown;
 }

@@ -72,7 +72,8 @@ export function specOf(type: string, payload: Buffer, policies: Policies, when?:
 /** Makes an older node refuse the spec if it has a field that such a node would ignore. */
 export function markLevel(spec: Draft<TaskSpec>): Draft<TaskSpec> {
   const isNew = (part: Record<string, unknown>) => LEVEL_3.some((field) => (part[field] ?? '') !== '');
-  if (isNew(spec) || spec.steps?.some(isNew)) spec.notify = { ...spec.notify, [LEVEL_3_MARK]: '' };
+  if (spec.durable || isNew(spec) || spec.steps?.some(isNew))
+    spec.notify = { ...spec.notify, [LEVEL_3_MARK]: '' };
   return spec;
 }
 

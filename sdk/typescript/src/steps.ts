@@ -39,6 +39,10 @@ export class Steps<Name extends string = never> {
     input: Input,
     given: StepOptions<Name> = {},
   ): Steps<Name | Next> {
+    if (typeof type !== 'string' && type.durable) {
+      const advice = 'submit it by itself, and order it with afterTask';
+      throw new TypeError(`step ${name}: the durable function ${type.type} cannot be a step; ${advice}`);
+    }
     const { after, ...options } = defined(given);
     const own = typeof type === 'string' ? { type, policies: {}, schema: undefined } : type;
     const policies: Policies = { ...own.policies, ...options };

@@ -1,6 +1,7 @@
 // The handle that a submit returns.
 import type { CallOptions } from './calls.js';
 import type { Client, ResultOptions } from './client.js';
+import type { SendOptions, SendOutcome } from './journal.js';
 import type { Progress } from './views.js';
 
 /** An accepted task. */
@@ -35,6 +36,11 @@ export class Submitted<Output = unknown> {
   /** Waits for a workflow's end and returns the result of its final step. See `Client.lastResult`. */
   lastResult<Last = unknown>(options?: ResultOptions): Promise<Last> {
     return this.#client.lastResult<Last>(this.id, options);
+  }
+
+  /** Sends an event to the run of a durable task. See `Client.send`. */
+  send(name: string, value?: unknown, options?: SendOptions): Promise<SendOutcome> {
+    return this.#client.send(this.id, name, value, options);
   }
 
   /** The progress of the task's latest attempt, or `undefined` if that has reported none. */

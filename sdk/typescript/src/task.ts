@@ -3,6 +3,7 @@ import type { StandardSchemaV1 } from '@standard-schema/spec';
 import type { CallOptions } from './calls.js';
 import type { Client, ScheduleOptions, SubmitOptions } from './client.js';
 import { sharedClient } from './client.js';
+import type { DurableRun } from './durable.js';
 import { hookFields } from './hooks.js';
 import { checkSchema } from './input.js';
 import type { Json } from './json.js';
@@ -120,12 +121,16 @@ export interface Runnable {
   readonly retryRules?: RetryRules | undefined;
   /** For a hook, the client that fetches a large input or result. Default: the worker's cluster and access. */
   readonly client?: Client | undefined;
+  /** Set by `durable`. A worker calls this function instead of `run`. */
+  readonly durable?: DurableRun<any, unknown> | undefined;
 }
 
 /** A task type and its function. Callers pass `Input`, and a schema converts it to the handler's `Parsed`. */
 export class Task<Input, Output, Parsed = Input> {
   /** Exists only as a type, so that a caller cannot pass less than `Input`. */
   declare readonly '~accepts'?: (input: Input) => void;
+  /** The function of a task type that `durable` has made. */
+  declare readonly durable?: DurableRun<any, unknown>;
 
   constructor(
     readonly type: string,

@@ -4,6 +4,7 @@ import { once } from 'node:events';
 import { openSync, writeSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { Again, Fail, Retry, Worker, task } from 'dtask';
+import { flow } from './conformance-flow.js';
 import { THROWABLES } from './throwables.js';
 
 interface Life {
@@ -114,5 +115,6 @@ const tasks = [
   zone,
   throws,
   spawns,
+  flow,
 ];
 await new Worker({ tasks }).run();

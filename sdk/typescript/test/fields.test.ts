@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { after, test } from 'node:test';
-import { Client, steps, task } from 'dtask';
+import { Client, durable, steps, task } from 'dtask';
 import { startScheduler } from 'dtask/testing';
 
 type Row = Record<'field' | 'applies' | 'step' | 'typescript' | 'example', string>;
@@ -19,6 +19,7 @@ const reindex = task('reindex', (edit: number) => void ran.push(edit), {
   overlap: 'buffer_latest',
   postponeMax: '25m',
 });
+const waits = durable('unhandled', () => {});
 const scheduler = await startScheduler({ tasks: [reindex], clock: '2080-01-01T00:00:00Z' });
 const client = new Client(scheduler);
 after(() => scheduler.stop());
@@ -64,8 +65,9 @@ test('each option of a step sets its field', async () => {
 test('a submit sets the fields that are not options', async () => {
   const { id, type, payload } = await stored((await client.submit('unhandled', [7], { id: 'plain' })).id);
   const workflow = await stored((await client.submit(steps().add('only', 'unhandled', 1), undefined)).id);
-  const found = { id, type, payload, steps: workflow.steps[0].name };
-  assert.deepEqual(found, { id: 'plain', type: 'unhandled', payload: [7], steps: 'only' });
+  const flow = await stored((await client.submit(waits, undefined)).id);
+  const found = { id, type, payload, steps: workflow.steps[0].name, durable: flow.durable };
+  assert.deepEqual(found, { id: 'plain', type: 'unhandled', payload: [7], steps: 'only', durable: true });
   const others = rows.filter((row) => !options.includes(row)).map((row) => row.field);
   assert.deepEqual(Object.keys(found), others);
 });

@@ -1,6 +1,7 @@
 // Runs the function of a task as a worker would, without any scheduler: input and result go through JSON,
 // and the context is the real one.
 import { callsOf, sharedClient } from '../client.js';
+import { needsScheduler } from '../durable.js';
 import { joinError, splitError } from '../error-class.js';
 import { TaskFailed } from '../errors.js';
 import { checkInput } from '../input.js';
@@ -110,6 +111,7 @@ export async function attempt<Input, Output, Parsed = Input>(
   options: AttemptOptions = {},
 ): Promise<Attempted<Output>> {
   checkOptions('attempt', options, ATTEMPT);
+  if (task.durable) throw needsScheduler(task.type);
   const place = { type: task.type, name: 'input' };
   const payload = serialize(input, place);
   // An input that does not fit the schema is not refused here, because it fails the attempt as in a worker.
@@ -141,6 +143,7 @@ export async function attempt<Input, Output, Parsed = Input>(
     timezone: options.timezone ?? '',
     saved: encode(options.saved, { type: task.type, name: 'saved' }),
     upstreams: Buffer.from(JSON.stringify(Object.fromEntries(before))),
+    journal: null,
   };
   const { report, saved } = await runAssignment(task, assignment, options);
   const { outcome, output, error, notRetryable, tail, againAfterMs, retryAfterMs, progress } = report;

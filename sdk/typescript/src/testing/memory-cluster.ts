@@ -118,6 +118,7 @@ export class MemoryCluster {
 
   #checkRunnable(spec: TaskSpec, { tasks }: Runner): void {
     if (spec.broadcast) throw this.#unsupported('a broadcast');
+    if (spec.durable) throw this.#unsupported(`the durable function ${spec.type}`);
     const types = spec.steps.length > 0 ? spec.steps.map(({ type }) => type) : [spec.type];
     const missing = [...types, spec.onFinish, spec.onFailure].find((type) => type && !tasks.has(type));
     if (missing) throw this.#faulty(`inline: no task has the type ${missing}; add it to \`tasks\``);

@@ -158,5 +158,6 @@ function assignmentOf(
     timezone: '',
     saved: new Uint8Array(),
     upstreams: Buffer.from(JSON.stringify(Object.fromEntries(passed))),
+    journal: null,
   };
 }

@@ -113,9 +113,12 @@ export class Attempt {
   }
 
   /** What is reported: after a request to end that request decides, whatever the function says. */
-  report({ output, error, errorClass, isFinal, againAfter, retryAfter }: Ending): Draft<AttemptReport> {
+  report(ending: Ending): Draft<AttemptReport> {
+    const { errorClass, againAfter, retryAfter, awaits, diverged } = ending;
+    let { output, isFinal } = ending;
+    const error = diverged && this.halt ? undefined : ending.error;
     let outcome: AttemptOutcome = this.halt ?? (error === undefined ? 'succeeded' : 'failed');
-    if (againAfter !== undefined && !this.halt) outcome = 'interrupted';
+    if ((againAfter !== undefined || awaits || diverged) && !this.halt) outcome = 'interrupted';
     let text = this.halt ? [SAID[this.halt], error].filter(Boolean).join('; ') : (error ?? '');
     if (output.length > RESULT_MAX && outcome === 'succeeded') {
       outcome = 'failed';
@@ -134,6 +137,8 @@ export class Attempt {
         retryAfter !== undefined && { retryAfterMs: retryAfter, retryExactly: true }),
       progress: this.notes.progress,
       againAfterMs: outcome === 'interrupted' ? againAfter : undefined,
+      awaits: outcome === 'interrupted' ? awaits : undefined,
+      diverged: this.halt ? undefined : diverged,
       saved: outcome === 'succeeded' ? undefined : this.notes.saved,
       tail: this.output.written > 0 ? this.output.tail() : undefined,
     };

@@ -1,6 +1,7 @@
 // Runs the function of a task: its payload as a value, and whatever it returns or throws as an ending.
 import type { Calls } from '../calls.js';
 import { callsOf } from '../client.js';
+import { Fail } from '../errors.js';
 import { parseInput } from '../input.js';
 import { execute, withRegistered, type Middleware } from '../middleware.js';
 import { isHook, outcomeOf, type HookPayload } from '../outcome.js';
@@ -14,6 +15,7 @@ import {
   type Parsed,
   type Place,
 } from '../values.js';
+import type { Replay } from './replay.js';
 import type { Scope } from './scope.js';
 import { describeThrown } from './thrown.js';
 
@@ -31,6 +33,10 @@ export interface Ending {
   isFinal: boolean;
   /** It asks to be run again after so many milliseconds. */
   againAfter?: number;
+  /** The full name of the pending entry that a durable function waits for. */
+  awaits?: string[];
+  /** The code of a durable function does not match its journal, and `error` says how. */
+  diverged?: true;
 }
 
 const NOTHING = Buffer.alloc(0);
@@ -42,11 +48,14 @@ export async function invoke(
   middleware: readonly Middleware[],
   /** The connections with which a hook that has no client of its own fetches large values. */
   calls: () => Calls,
+  /** Present if the assignment has a journal. */
+  replay?: Replay,
 ): Promise<Ending> {
   // An input that does not fit is retried, because another worker for this type may be able to read it.
   let isInputUnfit = false;
   const handler = async () => {
     const { assignment } = scope.attempt;
+    if (!task.durable !== !replay) throw mismatch(task);
     const place = { type: task.type, name: 'input' };
     isInputUnfit = true;
     const json = read(assignment.payload);
@@ -60,8 +69,9 @@ export async function invoke(
       reportRounded(json.integers, place);
     }
     isInputUnfit = false;
-    return await task.run(input, context);
+    return await (replay ? replay.run(task.durable!, input, context) : task.run(input, context));
   };
+  const guarded = () => (replay ? replay.untilHalt(() => scope.guard(handler)) : scope.guard(handler));
   // While the latest result cannot be written, any error is final: middleware may have wrapped the original one.
   let isUnwritable = false;
   const write = <Written>(how: (value: unknown, place: Place) => Written, result: unknown): Written => {
@@ -75,7 +85,7 @@ export async function invoke(
     const chain = withRegistered(middleware);
     // Without exactValues, middleware receives even a result that cannot be written, because it may convert it.
     const result = await scope.run(() =>
-      execute(chain, context, () => scope.guard(handler), hasExactValues() ? check : () => {}),
+      execute(chain, context, guarded, hasExactValues() ? check : () => {}),
     );
     if (scope.failure) throw scope.failure;
     try {
@@ -96,8 +106,18 @@ export async function invoke(
     context.log(details);
     return { output: NOTHING, error: message, ...others, isFinal: isFinal || isUnwritable };
   } finally {
+    replay?.close();
     scope.end();
   }
+}
+
+function mismatch({ type, durable }: Runnable): Fail {
+  return new Fail(
+    durable
+      ? `${type} is a durable function, but the task is not durable; submit it with the result of durable() ` +
+          'instead of its name, or with `dtask submit --durable`. It cannot be a hook or a workflow step'
+      : `the task is durable, but ${type} is a plain function; define it with durable(), or submit it without \`durable\``,
+  );
 }
 
 function read(payload: Uint8Array): Parsed {

@@ -18,6 +18,7 @@ import { now } from './clock.js';
 import { invoke } from './invoke.js';
 import { Link, type Speaker } from './link.js';
 import { settingsOf, type Settings, type WorkerOptions } from './options.js';
+import { Replay } from './replay.js';
 import { Scope } from './scope.js';
 import { StallDetector } from './stall.js';
 import {
@@ -32,6 +33,7 @@ import {
 } from './timings.js';
 import { sweepNow } from './unreachable.js';
 import { Watchdog } from './watchdog.js';
+import { Writes } from './writes.js';
 
 /** The exit code of a process that only its end could free of a function. */
 const STUCK = 70;
@@ -62,6 +64,7 @@ export class Worker {
   readonly #settings: Settings;
   readonly #tasks: Map<string, Runnable>;
   readonly #attempts: Attempts;
+  readonly #writes = new Writes(() => this.#flushSoon());
   readonly #link: Link;
   readonly #watchdog: Watchdog;
   readonly #middleware: readonly Middleware[];
@@ -164,7 +167,8 @@ export class Worker {
     const kinds = [...this.#tasks.keys()];
     const tokens = this.#attempts.tokens();
     const draining = this.#drain !== undefined;
-    return { name, instance: this.#instance, slots, kinds, queues, labels, tokens, draining, leaseMs };
+    const instance = this.#instance;
+    return { name, instance, slots, kinds, queues, labels, tokens, draining, leaseMs, durable: true };
   }
 
   #welcomed({ leaseTtlMs, extends: extended }: NonNullable<LeaderToWorker['welcome']>, sent: number): void {
@@ -173,6 +177,7 @@ export class Worker {
     // The Hello named everything that is held.
     this.#attempts.extend(extended, Infinity, sent, now());
     this.#attempts.joined();
+    this.#writes.joined();
     this.#sendProgressSoon();
     delete this.#drain?.marker;
     this.#flushSoon();
@@ -181,7 +186,7 @@ export class Worker {
   #hear(frame: LeaderToWorker, sent: number | undefined): void {
     // Time comes first: after a pause a lease is over before the frame that would extend it is read.
     if (now() >= this.#lookAt) this.#look();
-    const { open, renewed, stop, acknowledged, follow, unfollow } = frame;
+    const { open, renewed, stop, acknowledged, follow, unfollow, written } = frame;
     if (open) this.#open(open.assignments);
     if (renewed?.dismissed) {
       if (!this.#drain)
@@ -194,6 +199,7 @@ export class Worker {
     }
     if (stop) this.#attempts.stop(stop.token, stop.reason, now());
     if (acknowledged) this.#attempts.acknowledge(acknowledged.ranges);
+    for (const answer of written?.writes ?? []) this.#writes.answer(answer);
     // Only commands are attached; here are none.
     if (follow && !follow.attached) this.#follow(follow.token, follow.offset);
     if (unfollow && !unfollow.attached) this.#follow(unfollow.token, undefined);
@@ -229,7 +235,9 @@ export class Worker {
     );
     const scope = new Scope(this.#capture, attempt, written, this.#settings.notify);
     const task = this.#tasks.get(attempt.assignment.kind)!;
-    const ending = await invoke(task, context, scope, this.#middleware, () => this.#calls);
+    const replay = attempt.assignment.journal ? new Replay(task, scope, this.#writes) : undefined;
+    const invoked = await invoke(task, context, scope, this.#middleware, () => this.#calls, replay);
+    const ending = replay?.ending ?? invoked;
     const returnedAt = now();
     attempt.returned(returnedAt);
     // The subprocesses must be dead before the attempt's deadline, which would end this process.
@@ -240,9 +248,9 @@ export class Worker {
     if (attempt.output.isFollowed) {
       this.#link.send({ output: { token: attempt.token, offset: attempt.output.written, end: true } });
     }
-    const { outcome, error } = this.#attempts.end(attempt, ending);
+    const { outcome, error, diverged } = this.#attempts.end(attempt, ending);
     this.#flushSoon();
-    const failure = outcome && FAILURES[outcome];
+    const failure = diverged ? 'cannot continue' : outcome && FAILURES[outcome];
     if (failure) {
       this.#settings.notify(
         `${attempt.describe()} ${failure}: ${splitError(error ?? '').error}${ending.stack ? `\n${ending.stack}` : ''}`,
@@ -315,6 +323,9 @@ export class Worker {
       const attempts = this.#attempts.takeStarted();
       if (attempts.length > 0) this.#link.send({ started: { attempts } });
       const { uplink } = this.#link;
+      for (let writes; !uplink.isFull && (writes = this.#writes.take()).length > 0;) {
+        this.#link.send({ writes: { writes } });
+      }
       for (let reports; !uplink.isFull && (reports = this.#attempts.takeReports()).length > 0;) {
         this.#link.send({ reports: { reports } });
       }

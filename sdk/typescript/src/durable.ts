@@ -1,0 +1,108 @@
+// Durable functions: tasks that record their steps in a journal, and wait without holding a slot.
+import type { StandardSchemaV1 } from '@standard-schema/spec';
+import type { Json } from './json.js';
+import { task, type Context, type Task, type TaskOptions } from './task.js';
+import type { Duration } from './times.js';
+
+/**
+ * The calls of a durable function. Await each one before you make the next, and make none inside a step. A
+ * name has 1 to 100 bytes without `/`, `#` or control characters, and can be used more than once.
+ */
+export interface Flow {
+  /** The context of the current attempt. */
+  readonly context: Context;
+  /**
+   * Runs `body` unless its result is recorded, and returns the recorded JSON, of at most 4 MiB. An error that
+   * forbids a retry is recorded too, and the call rejects with a `Fail` that has its message and class name.
+   * Any other error ends the attempt and cannot be caught, and the retry runs `body` again.
+   */
+  step<Result>(
+    name: string,
+    body: (step: StepContext) => Result | PromiseLike<Result>,
+  ): Promise<Json<Result>>;
+  /** Ends the attempt, and continues the function in another one after `duration`. */
+  sleep(name: string, duration: Duration): Promise<void>;
+  /**
+   * Returns the value of the oldest event with this name that `Client.send` has sent, and waits like `sleep`
+   * if there is none. Rejects with `TimedOut` after `timeout`. Nothing checks that the value is a `Value`.
+   */
+  event<Value = unknown>(name: string, options?: { timeout?: Duration | undefined }): Promise<Json<Value>>;
+  /** Guards a change to the function's calls. It is false in a run that has passed this point with the old code. */
+  changed(name: string): Promise<boolean>;
+  /**
+   * Calls `body` with `initial`, and then with each state that it returns, until it returns `done(result)`. The
+   * journal keeps only the current iteration, so pass everything that a later one needs in the state.
+   */
+  loop<State, Result = never>(
+    name: string,
+    initial: State,
+    body: (state: Json<State>) => Next<State, Result> | PromiseLike<Next<State, Result>>,
+  ): Promise<Json<Result>>;
+  /** Return this from the body of a loop to end the loop. */
+  done<Result = undefined>(result?: Result): Done<Result>;
+}
+
+/** The argument of a step's body. */
+export interface StepContext {
+  /** The same in every attempt of this step. A step can run twice, so pass it to the service that you call. */
+  idempotencyKey: string;
+  /** The attempt's signal. A result that the body returns after an abort is not recorded. */
+  signal: AbortSignal;
+}
+
+/** The result of `Flow.done`. */
+export class Done<Result> {
+  readonly #result: Result;
+
+  constructor(result: Result) {
+    this.#result = result;
+  }
+
+  get result(): Result {
+    return this.#result;
+  }
+}
+
+type Next<State, Result> = State | Json<State> | Done<Result>;
+
+/** A durable function. Each attempt runs it from its start, so everything with an effect belongs in a step. */
+export type DurableRun<Input, Output> = (input: Input, flow: Flow) => Output | Promise<Output>;
+
+/** Makes a durable function a task type whose input is validated, like `task`. */
+export function durable<Schema extends StandardSchemaV1, Output = void>(
+  type: string,
+  options: TaskOptions & { schema: Schema },
+  run: DurableRun<StandardSchemaV1.InferOutput<Schema>, Output>,
+): Task<StandardSchemaV1.InferInput<Schema>, Output, StandardSchemaV1.InferOutput<Schema>>;
+export function durable<Schema extends StandardSchemaV1, Output = void>(
+  type: string,
+  run: DurableRun<StandardSchemaV1.InferOutput<Schema>, Output>,
+  options: TaskOptions & { schema: Schema },
+): Task<StandardSchemaV1.InferInput<Schema>, Output, StandardSchemaV1.InferOutput<Schema>>;
+/** Makes a durable function a task type, with the options of `task`. `retries` defaults to 10 for each step. */
+export function durable<Input = void, Output = void>(
+  type: string,
+  options: TaskOptions,
+  run: DurableRun<Input, Output>,
+): Task<Input, Output>;
+/** Makes a durable function a task type, with the options of `task`. `retries` defaults to 10 for each step. */
+export function durable<Input = void, Output = void>(
+  type: string,
+  run: DurableRun<Input, Output>,
+  options?: TaskOptions,
+): Task<Input, Output>;
+export function durable(type: string, second: unknown, third?: unknown): Task<unknown, unknown> {
+  const [run, options] = typeof second === 'function' ? [second, third] : [third, second];
+  if (typeof run !== 'function') throw new TypeError(`durable ${type}: pass a function of (input, flow)`);
+  const refuse = () => {
+    throw needsScheduler(type);
+  };
+  return Object.assign(task<unknown, unknown>(type, refuse, options as TaskOptions), { durable: run });
+}
+
+/** The error for running a durable function without a cluster. */
+export function needsScheduler(type: string): TypeError {
+  return new TypeError(
+    `${type} is a durable function, whose journal needs a cluster; submit it, and use startScheduler() in a test`,
+  );
+}

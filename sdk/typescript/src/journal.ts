@@ -1,0 +1,91 @@
+// The client's requests for durable runs: it sends them events, and reads their journals.
+import { randomUUID } from 'node:crypto';
+import { CALL, type CallOptions, type Calls } from './calls.js';
+import { splitError } from './error-class.js';
+import { checkOptions, type Known } from './options.js';
+import { pages } from './pages.js';
+import { date } from './times.js';
+import { encode } from './values.js';
+import { valueOf } from './views.js';
+import { TaskService as service } from './wire/schema.js';
+
+export interface SendOptions extends CallOptions {
+  /** The run that receives the event. Default: the task's only unfinished run. */
+  run?: number;
+  /** Throws `NOT_WAITING` instead of buffering the event, unless the run is waiting for it now. */
+  ifWaiting?: boolean;
+  /** An idempotency key. For 1 hour, a call with the same key sends no second event. */
+  key?: string;
+}
+
+/**
+ * - `delivered`: The run was waiting for the event, and continues.
+ * - `buffered`: The event is kept until the run waits for it.
+ * - `repeated`: The event was sent by an earlier call with this `key`, or by this call before it lost a response.
+ */
+export type SendOutcome = 'delivered' | 'buffered' | 'repeated';
+
+/** One change to the journal of a durable run. Later releases may add kinds and actions. */
+export interface JournalChange {
+  at: Date;
+  /** The full name of the entry, such as `poll#2`, or `month/3/invoice` inside a loop. */
+  name: string;
+  /** `step`, `timer`, `event`, `loop` or `change`. */
+  kind: string;
+  /** `waiting`, `succeeded`, `failed`, `timed_out`, `buffered`, `forgotten`, `suspended` or `diverged`. */
+  action: string;
+  /** The result of a step, the value of an event or the state of a loop. */
+  value: unknown;
+  /** The error for `failed` and `diverged`. */
+  error: string;
+  /** See `TaskFailed.errorClass`. */
+  errorClass?: string;
+  /** For `waiting`, when the wait ends or times out. */
+  dueAt?: Date;
+  /** The attempt that made the change, unless a timer or an event made it. */
+  execution: number | undefined;
+}
+
+const SEND: Known<SendOptions> = { run: true, ifWaiting: true, key: true, ...CALL };
+
+export async function sendEvent(
+  calls: Calls,
+  { id, name, value }: { id: string; name: string; value: unknown },
+  options: SendOptions,
+): Promise<SendOutcome> {
+  checkOptions('send', options, SEND);
+  const { run, ifWaiting, key, signal } = options;
+  // Without a key, a resent request would be a second event.
+  if (key === '') throw new TypeError('send: key is empty; pass an idempotency key, or leave it out');
+  const bytes = encode(value, { type: '', name: 'event' });
+  const request = { id, name, value: bytes, run, ifWaiting, requestId: key ?? randomUUID() };
+  return (await calls.ask(service.sendEvent, request, { signal })).outcome as SendOutcome;
+}
+
+export async function* readJournal(
+  calls: Calls,
+  taskId: string,
+  options: CallOptions & { run?: number },
+): AsyncGenerator<JournalChange, void> {
+  checkOptions('journal', options, { run: true, ...CALL });
+  let { run } = options;
+  const changes = pages(async (pageToken) => {
+    const request = { taskId, run, pageToken, pageSize: 1_000 };
+    const page = await calls.ask(service.listJournal, request, { signal: options.signal });
+    // A schedule may start another run between two pages.
+    run = page.run;
+    return { ...page, items: page.changes };
+  });
+  for await (const { at, name, kind, action, value, error, dueAt, executionId } of changes) {
+    yield {
+      at: date(at),
+      name,
+      kind,
+      action,
+      value: valueOf(value, { type: '', name: 'journal' }),
+      ...splitError(error),
+      ...(dueAt !== undefined && { dueAt: date(dueAt) }),
+      execution: executionId,
+    };
+  }
+}
