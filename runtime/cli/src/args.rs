@@ -120,6 +120,23 @@ pub(crate) enum Command {
     /// Inspect, update, pause, cancel, retry and delete tasks
     #[command(subcommand)]
     Task(task::TaskCommand),
+    /// Record steps and wait inside a durable script
+    ///
+    /// These commands work in a task that was submitted with --durable. A wait kills the script and
+    /// frees its slot. The script later runs again from its start, and each call that has finished
+    /// returns its recorded result. Put everything that has an effect, or whose result can change,
+    /// in a step. Calls must not overlap or occur inside a step.
+    #[command(
+        subcommand,
+        after_help = "Examples:
+  dtask submit --durable --id release-7 -- ./release.sh
+
+In release.sh:
+  image=$(dtask flow step build -- ./build.sh)
+  dtask flow event approval --timeout 1d || exit
+  dtask flow step deploy -- ./deploy.sh \"$image\""
+    )]
+    Flow(crate::flow::FlowCommand),
     /// Create or update tasks from YAML or JSON files
     Apply(apply::ApplyArgs),
     /// Export task definitions as YAML for `dtask apply`

@@ -13,6 +13,7 @@ mod config_as_code;
 mod cron;
 mod failure;
 mod files;
+mod flow;
 mod forecast;
 #[doc(hidden)]
 pub mod fuzzing;
@@ -88,7 +89,11 @@ pub fn main(program: Program, version: String) -> ExitCode {
     if let Some((_, verb)) = program.alias() {
         argv.insert(argv.len().min(1), verb.into());
     }
-    match run(program, &argv, version) {
+    let mut result = run(program, &argv, version);
+    if argv.get(1).is_some_and(|verb| verb == "flow") {
+        result = result.map_err(flow::halt_attempt);
+    }
+    match result {
         Ok(()) => ExitCode::from(code::SUCCESS),
         Err(failure) => {
             if !failure.message.is_empty() {
@@ -155,6 +160,7 @@ fn run(program: Program, argv: &[OsString], version: String) -> Result<(), Failu
         Command::Run(args) => with_client(to, async |client| args.run(client, &out).await),
         Command::Submit(args) => with_client(to, async |client| args.run(client, &out).await),
         Command::Task(task) => with_client(to, async |client| task.run(client, &out).await),
+        Command::Flow(flow) => block_on(flow.run())?,
         Command::Apply(args) => with_client(to, async |client| args.run(client, &out).await),
         Command::Export(args) => with_client(to, async |client| args.run(client, &out).await),
         Command::Import(import) => import.run(),

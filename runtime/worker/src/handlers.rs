@@ -87,8 +87,21 @@ impl Handlers {
         self.runners.keys().cloned().collect()
     }
 
+    pub(super) fn is_durable(&self) -> bool {
+        self.runners.values().any(|runner| runner.is_durable())
+    }
+
     pub(super) fn begin(&self, assignment: Box<Assignment>, events: AttemptEvents) -> RunnerStart {
         match self.runners.get(&assignment.kind) {
+            Some(runner) if assignment.journal.is_some() && !runner.is_durable() => {
+                events.discard();
+                let text = format!(
+                    "the task is durable, but this worker's handler for task type {:?} cannot keep \
+                     a journal; submit the task without `durable`",
+                    assignment.kind
+                );
+                RunnerStart::Ended(HandlerExit::failure(text, false))
+            }
             Some(runner) => runner.begin(assignment, events),
             None => {
                 events.discard();

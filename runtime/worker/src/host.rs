@@ -111,6 +111,7 @@ impl WorkerHost {
             servers: boxed(config.servers),
             lease: config.lease,
             failure_report,
+            durable: config.handlers.is_durable(),
         })
         .with_kill_grace(config.handlers.grace.kill);
         Self {
@@ -205,6 +206,11 @@ impl WorkerHost {
             Effect::AllowOutput { token, cost_limit } => {
                 if let Some(control) = self.running.get_mut(&token) {
                     control.allow(cost_limit);
+                }
+            }
+            Effect::Written { token, result } => {
+                if let Some(control) = self.running.get_mut(&token) {
+                    control.written(result);
                 }
             }
             Effect::Log(note) => {

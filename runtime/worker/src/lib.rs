@@ -26,7 +26,7 @@ use tokio::sync::oneshot;
 pub use builtin::{HttpSettings, SecretPattern, Secrets, SecretsError, UrlPrefix, watchdog};
 #[cfg(feature = "builtin")]
 #[doc(hidden)]
-pub use builtin::{SecretMask, StderrTail, retry_after};
+pub use builtin::{SecretMask, StderrTail, exit_code, flow_wire, retry_after};
 pub use config::{Drained, WorkConfig, WorkError, random_instance};
 pub use detached::run_detached;
 pub use function::{TaskError, TaskHandle};

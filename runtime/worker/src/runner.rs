@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use dtask_core::frame::{Assignment, Pipe, Progress};
 use dtask_core::id::Token;
+use dtask_core::journal::{JournalChanges, WriteResult};
 use dtask_core::worker::{HandlerExit, HandlerSignal, Input};
 use tokio::sync::mpsc;
 
@@ -14,6 +15,11 @@ pub trait Runner: Send + Sync + 'static {
     /// Starts an attempt. Unless it finishes immediately, it must report its end to `events` and
     /// obey the returned control.
     fn begin(&self, assignment: Box<Assignment>, events: AttemptEvents) -> RunnerStart;
+
+    /// Whether it replays the journal of a durable task. If not, it gets no such task's attempts.
+    fn is_durable(&self) -> bool {
+        false
+    }
 }
 
 pub enum RunnerStart {
@@ -31,6 +37,11 @@ pub trait AttemptControl: Send + 'static {
     /// attempt that ignores the limit loses any output that an attached reader takes too late.
     fn allow(&mut self, weight: u64) {
         let _ = weight;
+    }
+
+    /// Answers [`AttemptLog::write_journal`].
+    fn written(&mut self, result: WriteResult) {
+        let _ = result;
     }
 }
 
@@ -62,6 +73,11 @@ impl AttemptLog {
     /// Saves a checkpoint for the next attempt of the run.
     pub async fn save(&self, data: Bytes) {
         let _ = self.inbox.send(Input::Saved { token: self.token, data }).await;
+    }
+
+    /// Changes the journal of a durable run. Wait for [`AttemptControl::written`] before the next.
+    pub async fn write_journal(&self, changes: JournalChanges) {
+        let _ = self.inbox.send(Input::Write { token: self.token, changes }).await;
     }
 
     pub(super) async fn write_to(&self, pipe: Pipe, data: Bytes) {

@@ -1,5 +1,6 @@
 //! The private temporary directory of a command's attempt (docs/guides/handlers.md). It holds the
-//! results of dependencies, the checkpoint, and the report file that the command writes.
+//! results of dependencies, the checkpoint, the report file that the command writes, and the
+//! socket of a durable command.
 
 use std::ffi::OsString;
 use std::fs::{self, DirBuilder, File};
@@ -58,8 +59,9 @@ impl AttemptDir {
         saved: &[u8],
     ) -> io::Result<(Self, Vec<(String, OsString)>)> {
         static WARNED: Once = Once::new();
-        // Other users can write to the parent directory, so the name must be unguessable.
-        let path = stem.with_extension(uuid::Uuid::new_v4().simple().to_string());
+        // Other users can write to the parent directory, so the name must be unguessable. It must
+        // also be short, because the path of a socket in the directory is limited to 103 bytes.
+        let path = stem.with_extension(format!("{:x}", uuid::Uuid::new_v4().as_u64_pair().1));
         let folder = match DirBuilder::new().mode(0o700).create(&path) {
             Ok(()) => Self { path: Some(path) },
             Err(error) if upstreams.is_empty() && saved.is_empty() => {
@@ -106,6 +108,10 @@ impl AttemptDir {
                 return lines.delays;
             }
         }
+    }
+
+    pub(super) fn path(&self) -> Option<&Path> {
+        self.path.as_deref()
     }
 
     fn file(&self, name: &str) -> PathBuf {

@@ -6,7 +6,9 @@ use dtask_core::id::RunNumber;
 use dtask_core::worker::HandlerExit;
 
 use super::environment::{task_env, trace_env};
-use super::process::{ProcessSettings, ProcessSpec, StdoutUse};
+use super::flow::Flow;
+use super::outcome::StdoutUse;
+use super::process::{ProcessSettings, ProcessSpec};
 use super::secrets::{SecretMask, Secrets};
 use crate::runner::{AttemptEvents, Runner, RunnerStart};
 
@@ -23,7 +25,11 @@ impl ExecRunner {
 }
 
 impl Runner for ExecRunner {
-    fn begin(&self, assignment: Box<Assignment>, events: AttemptEvents) -> RunnerStart {
+    fn is_durable(&self) -> bool {
+        true
+    }
+
+    fn begin(&self, mut assignment: Box<Assignment>, events: AttemptEvents) -> RunnerStart {
         let payload = match parse(&assignment.payload) {
             Ok(payload) => payload,
             // Not retryable, because every attempt gets the same payload.
@@ -47,6 +53,7 @@ impl Runner for ExecRunner {
         env.extend(payload.env.into_iter().map(|(name, value)| (name, value.into())));
         env.extend(payload.secret_env.into_keys().zip(values.into_iter().map(Into::into)));
         env.extend(task_env(&assignment));
+        let flow = Flow::take(&mut assignment);
         let launch = ProcessSpec {
             argv: payload.argv,
             env,
@@ -61,7 +68,8 @@ impl Runner for ExecRunner {
             grace: self.processes.grace,
             memory: self.processes.memory,
             watchdog: self.processes.watchdog.clone(),
+            dtask_directory: flow.as_ref().and_then(|_| self.processes.dtask_directory.clone()),
         };
-        RunnerStart::Running(Box::new(launch.spawn(events)))
+        RunnerStart::Running(Box::new(launch.spawn(flow, events)))
     }
 }

@@ -3,19 +3,23 @@
 mod attempt_dir;
 mod environment;
 mod exec;
+mod flow;
 mod group;
 mod http;
 mod last_line;
 mod leftovers;
 mod memory;
+mod outcome;
 mod process;
 mod register;
 mod secrets;
 mod settings;
 pub mod watchdog;
 
+pub use flow::wire as flow_wire;
 pub use http::retry_after::delay as retry_after;
 pub use http::{HttpSettings, UrlPrefix};
 pub use last_line::StderrTail;
+pub use outcome::exit_code;
 pub use secrets::{SecretMask, SecretPattern, Secrets, SecretsError};
 pub(crate) use settings::BuiltinSettings;

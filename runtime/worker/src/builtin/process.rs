@@ -1,11 +1,9 @@
-//! Runs a handler as a process group with a clean environment, captures its output, and converts
-//! its exit status into the attempt's result.
+//! Runs a handler as a process group with a clean environment, and captures its output.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::io;
-use std::os::unix::process::ExitStatusExt as _;
-use std::path::Path;
+use std::path::PathBuf;
 use std::process::{ExitStatus, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -13,7 +11,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use dtask_core::frame::{Assignment, Pipe};
-use dtask_core::limits;
+use dtask_core::journal::WriteResult;
 use dtask_core::worker::config::ATTACHED_HELD_MAX;
 use dtask_core::worker::{HandlerExit, HandlerSignal, write_cost};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
@@ -22,15 +20,15 @@ use tokio::sync::{mpsc, watch};
 
 use super::attempt_dir::{AttemptDir, RequestedDelays, random_stem};
 use super::environment::{task_env, trace_env};
+use super::flow::{self, Flow, FlowControl};
 use super::group::ProcessGroup;
 use super::last_line::StderrTail;
+use super::outcome::{CapturedStdout, StdoutUse, ending, exit_code, not_started};
 use super::secrets::SecretMask;
 use super::watchdog::Watchdog;
 use super::{leftovers, memory};
 use crate::Grace;
-use crate::runner::{
-    AttemptControl, AttemptEvents, AttemptLog, RERUN_REQUESTED, Runner, RunnerStart,
-};
+use crate::runner::{AttemptControl, AttemptEvents, AttemptLog, Runner, RunnerStart};
 
 const READ_BYTES: usize = 16 << 10;
 /// The read size while a client is attached, which is the capacity of a pipe.
@@ -39,8 +37,6 @@ const READ_ATTACHED_BYTES: usize = 64 << 10;
 const PIPE_GRACE: Duration = Duration::from_secs(2);
 /// How much is read from a pipe after the group has exited: the most that a pipe can buffer.
 const PIPE_BYTES_MAX: usize = 1 << 20;
-/// `EX_TEMPFAIL`, the exit code of a command that requests a later attempt.
-const EX_TEMPFAIL: i32 = 75;
 
 /// Runs the shell command of a `--handler TYPE=COMMAND` option.
 #[derive(Debug)]
@@ -58,6 +54,8 @@ pub(super) struct ProcessSettings {
     /// The memory limit of each process, in bytes.
     pub(super) memory: Option<u64>,
     pub(super) watchdog: Option<Arc<Watchdog>>,
+    /// Appended to the `PATH` of a durable command, so that it finds `dtask flow`.
+    pub(super) dtask_directory: Option<PathBuf>,
 }
 
 impl CommandRunner {
@@ -67,7 +65,12 @@ impl CommandRunner {
 }
 
 impl Runner for CommandRunner {
-    fn begin(&self, assignment: Box<Assignment>, events: AttemptEvents) -> RunnerStart {
+    fn is_durable(&self) -> bool {
+        true
+    }
+
+    fn begin(&self, mut assignment: Box<Assignment>, events: AttemptEvents) -> RunnerStart {
+        let flow = Flow::take(&mut assignment);
         let mut env = self.processes.env.clone();
         env.extend(task_env(&assignment));
         trace_env(&assignment, &mut env);
@@ -84,8 +87,9 @@ impl Runner for CommandRunner {
             grace: self.processes.grace,
             memory: self.processes.memory,
             watchdog: self.processes.watchdog.clone(),
+            dtask_directory: flow.as_ref().and_then(|_| self.processes.dtask_directory.clone()),
         };
-        RunnerStart::Running(Box::new(launch.spawn(events)))
+        RunnerStart::Running(Box::new(launch.spawn(flow, events)))
     }
 }
 
@@ -108,21 +112,15 @@ pub(super) struct ProcessSpec {
     /// The memory limit of each process, in bytes.
     pub(super) memory: Option<u64>,
     pub(super) watchdog: Option<Arc<Watchdog>>,
+    pub(super) dtask_directory: Option<PathBuf>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum StdoutUse {
-    /// It is the result, and is not logged (`--handler`).
-    Result,
-    /// It is logged, and its tail is the result (`exec`).
-    Logged,
-}
-
-/// Passes signals and the output limit to the task that supervises a process group.
+/// Passes signals, the output limit and answered writes to the task that supervises a process group.
 #[derive(Debug)]
 pub(super) struct ProcessControl {
     signals: mpsc::UnboundedSender<HandlerSignal>,
     allowed: watch::Sender<u64>,
+    flow: Option<FlowControl>,
 }
 
 /// Copies stdout and stderr of a process to the attempt's log, with masking and flow control.
@@ -142,6 +140,9 @@ struct OutputPump<'a> {
 
 impl AttemptControl for ProcessControl {
     fn signal(&mut self, signal: HandlerSignal) {
+        if let Some(flow) = &self.flow {
+            flow.stop();
+        }
         // There are at most 2 signals per attempt. An error means that the attempt has finished.
         let _ = self.signals.send(signal);
         if signal == HandlerSignal::Kill {
@@ -153,19 +154,35 @@ impl AttemptControl for ProcessControl {
     fn allow(&mut self, weight: u64) {
         self.allowed.send_replace(weight);
     }
+
+    fn written(&mut self, result: WriteResult) {
+        if let Some(flow) = &self.flow {
+            flow.written(result);
+        }
+    }
 }
 
 impl ProcessSpec {
     /// Starts the process in a new tokio task. Dropping the returned control kills the group.
-    pub(super) fn spawn(self, events: AttemptEvents) -> ProcessControl {
+    pub(super) fn spawn(
+        self,
+        flow: Option<(Box<Flow>, FlowControl)>,
+        events: AttemptEvents,
+    ) -> ProcessControl {
+        let (flow, flow_control) = flow.unzip();
         let (signals, requests) = mpsc::unbounded_channel();
         let (allowed, room) =
             watch::channel(if self.attached { ATTACHED_HELD_MAX } else { u64::MAX });
+        // The channel must still close when the control is dropped.
+        let own_signals = signals.downgrade();
+        let kill = move || {
+            let _worker_is_gone = own_signals.upgrade().map(|it| it.send(HandlerSignal::Kill));
+        };
         tokio::spawn(async move {
-            let ending = self.run(&events, requests, room).await;
+            let ending = self.run(&events, requests, room, flow, kill).await;
             events.ended(ending).await;
         });
-        ProcessControl { signals, allowed }
+        ProcessControl { signals, allowed, flow: flow_control }
     }
 
     async fn run(
@@ -173,6 +190,8 @@ impl ProcessSpec {
         events: &AttemptEvents,
         mut requests: mpsc::UnboundedReceiver<HandlerSignal>,
         allowed: watch::Receiver<u64>,
+        mut flow: Option<Box<Flow>>,
+        kill: impl FnOnce(),
     ) -> HandlerExit {
         let stem = self.watchdog.as_ref().map_or_else(random_stem, |it| it.stem().to_owned());
         let (folder, files) = match AttemptDir::create(&stem, &self.upstreams, &self.saved) {
@@ -185,6 +204,16 @@ impl ProcessSpec {
             }
         };
         self.env.extend(files);
+        let listen = |_| flow::listen(&folder, self.dtask_directory.as_deref(), &mut self.env);
+        let listener = match flow.as_ref().map(listen).transpose() {
+            Ok(listener) => listener,
+            Err(error) => {
+                let text = format!(
+                    "cannot create the attempt's socket: {error}; check the worker's TMPDIR"
+                );
+                return HandlerExit::failure(text, true);
+            }
+        };
         let mut group = match self.start() {
             Ok(group) => group,
             Err(error) => return not_started(&self.argv[0], self.cwd.as_deref(), &error),
@@ -204,7 +233,7 @@ impl ProcessSpec {
             let (exited, over) = watch::channel(false);
             let read_bytes = if self.attached { READ_ATTACHED_BYTES } else { READ_BYTES };
             let written = AtomicU64::new(0);
-            let flow = OutputPump {
+            let pump = OutputPump {
                 log: events.log(),
                 mask: &self.mask,
                 allowed,
@@ -214,13 +243,13 @@ impl ProcessSpec {
                 is_cut_off: &is_cut_off,
             };
             let shown = (self.stdout == StdoutUse::Logged).then_some(Pipe::Stdout);
-            let out = flow.read(stdout, shown, |data| captured.push(data));
-            let err = flow.read(stderr, Some(Pipe::Stderr), |data| stderr_tail.push(data));
+            let out = pump.read(stdout, shown, |data| captured.push(data));
+            let err = pump.read(stderr, Some(Pipe::Stderr), |data| stderr_tail.push(data));
             let report = async {
-                delays = folder.follow_report(flow.log, flow.mask, flow.over.clone()).await
+                delays = folder.follow_report(pump.log, pump.mask, pump.over.clone()).await
             };
             // A process that the command left behind may keep stdin open forever.
-            let mut over = flow.over.clone();
+            let mut over = pump.over.clone();
             let stdin = async {
                 tokio::select! {
                     biased;
@@ -232,10 +261,19 @@ impl ProcessSpec {
             let mut piped = false;
             let ended = {
                 let mut ended = std::pin::pin!(supervise(&mut group, self.grace, &mut requests));
+                let mut calls = std::pin::pin!(async {
+                    match flow.as_mut().zip(listener) {
+                        Some((flow, listener)) => {
+                            flow.serve(listener, pump.log, pump.mask, kill).await
+                        }
+                        None => std::future::pending().await,
+                    }
+                });
                 loop {
                     tokio::select! {
                         biased;
                         ended = &mut ended => break ended,
+                        never = &mut calls => match never {},
                         _ = &mut pipes, if !piped => piped = true,
                     }
                 }
@@ -246,6 +284,9 @@ impl ProcessSpec {
                     true,
                 );
             };
+            if let Some(flow) = &mut flow {
+                flow.disconnect();
+            }
             exited.send_replace(true);
             if !piped {
                 pipes.await;
@@ -256,7 +297,7 @@ impl ProcessSpec {
             return not_started(&self.argv[0], self.cwd.as_deref(), &error);
         }
         let mut ending = match status {
-            Ok(status) => ending(status, result_of(captured.data.into()), delays),
+            Ok(status) => ending(exit_code(status), captured.into_result(), delays),
             Err(error) => {
                 HandlerExit::failure(format!("cannot wait for the process: {error}"), true)
             }
@@ -275,7 +316,10 @@ impl ProcessSpec {
             let separator = if ending.error.is_empty() { "" } else { "; " };
             ending.error = format!("{}{separator}{note}", ending.error).into();
         }
-        ending
+        match flow {
+            Some(flow) => flow.finish(ending, delays),
+            None => ending,
+        }
     }
 
     fn start(&self) -> io::Result<ProcessGroup> {
@@ -391,92 +435,4 @@ impl OutputPump<'_> {
         self.written.fetch_add(write_cost(data.len()), Ordering::Relaxed);
         self.log.write_to(pipe, data).await;
     }
-}
-
-/// The part of stdout that becomes the result, within the size limit.
-struct CapturedStdout {
-    usage: StdoutUse,
-    data: VecDeque<u8>,
-}
-
-impl CapturedStdout {
-    const fn new(usage: StdoutUse) -> Self {
-        Self { usage, data: VecDeque::new() }
-    }
-
-    fn push(&mut self, data: &[u8]) {
-        match self.usage {
-            StdoutUse::Result => {
-                // One extra byte shows that the limit was exceeded (P7.8).
-                let room = limits::RESULT_BYTES_MAX + 1 - self.data.len();
-                self.data.extend(&data[..data.len().min(room)]);
-            }
-            StdoutUse::Logged => {
-                self.data.extend(data);
-                let surplus = self.data.len().saturating_sub(limits::OUTPUT_TAIL_BYTES_MAX);
-                self.data.drain(..surplus);
-            }
-        }
-    }
-}
-
-/// Converts output to a result. JSON and binary data stay as they are, and other text becomes a
-/// JSON string without its final newline.
-pub(super) fn result_of(data: Vec<u8>) -> Bytes {
-    if data.is_empty() || data.len() > limits::RESULT_BYTES_MAX {
-        return data.into();
-    }
-    if serde_json::from_slice::<&serde_json::value::RawValue>(&data).is_ok() {
-        return Bytes::copy_from_slice(data.trim_ascii());
-    }
-    match std::str::from_utf8(&data) {
-        Ok(text) => {
-            let text = text.strip_suffix('\n').unwrap_or(text);
-            serde_json::Value::from(text).to_string().into()
-        }
-        Err(_) => data.into(),
-    }
-}
-
-/// Converts an exit status to the attempt's outcome. Every failure is marked retryable, because the
-/// leader applies the task's `no_retry_exit`.
-fn ending(status: ExitStatus, output: Bytes, delays: RequestedDelays) -> HandlerExit {
-    let again_after = delays.again_after.filter(|_| status.code() == Some(EX_TEMPFAIL));
-    let (code, error) = match (status.code(), status.signal()) {
-        (Some(0), _) => (0, String::new()),
-        (Some(code), _) if again_after.is_some() => (code, RERUN_REQUESTED.to_owned()),
-        (Some(code), _) => (code, format!("exit code {code}")),
-        (None, signal) => {
-            let signal = signal.unwrap_or_default();
-            (-signal, format!("killed by signal {signal}"))
-        }
-    };
-    HandlerExit {
-        succeeded: code == 0,
-        retryable: true,
-        exit_code: Some(code),
-        output,
-        error: error.into(),
-        again_after,
-        retry_after: delays.retry_after,
-        retry_exactly: delays.retry_after.is_some(),
-        conclusive: false,
-    }
-}
-
-/// The outcome of a program that cannot be started, with a shell's exit code. It is retryable,
-/// because another worker may have the program.
-fn not_started(program: &str, cwd: Option<&str>, error: &io::Error) -> HandlerExit {
-    let exit_code = match error.kind() {
-        io::ErrorKind::NotFound => Some(127),
-        io::ErrorKind::PermissionDenied => Some(126),
-        _ => None,
-    };
-    let text = match cwd {
-        Some(cwd) if !Path::new(cwd).is_dir() => {
-            format!("cannot start {program:?}: working directory {cwd:?} does not exist")
-        }
-        _ => format!("cannot start {program:?}: {error}"),
-    };
-    HandlerExit { exit_code, ..HandlerExit::failure(text, true) }
 }

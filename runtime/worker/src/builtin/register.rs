@@ -9,6 +9,7 @@ use dtask_client::api::http::HTTP;
 
 use super::environment::base_env;
 use super::exec::ExecRunner;
+use super::flow::dtask_directory;
 use super::http::{HttpRunner, HttpSettings};
 use super::process::{CommandRunner, ProcessSettings};
 use super::secrets::Secrets;
@@ -77,6 +78,12 @@ impl Handlers {
 
     fn processes(&self) -> ProcessSettings {
         let (env, watchdog) = (base_env(&self.builtin.pass_env), self.builtin.watchdog.clone());
-        ProcessSettings { env, grace: self.grace, memory: self.builtin.memory, watchdog }
+        ProcessSettings {
+            env,
+            grace: self.grace,
+            memory: self.builtin.memory,
+            watchdog,
+            dtask_directory: dtask_directory(),
+        }
     }
 }

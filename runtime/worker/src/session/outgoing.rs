@@ -74,6 +74,9 @@ impl FrameQueue {
             WorkerFrame::Progress(list) => {
                 overflow(list, |(_, it)| progress_bytes(it)).map(WorkerFrame::Progress)
             }
+            WorkerFrame::Writes(list) => {
+                overflow(list, |it| it.changes.size_bytes()).map(WorkerFrame::Writes)
+            }
             _ => None,
         };
         if let Some(rest) = rest {
@@ -121,6 +124,7 @@ fn bulk_bytes(frame: &WorkerFrame) -> Option<usize> {
         WorkerFrame::Reports(reports) => Some(reports.iter().map(report_bytes).sum()),
         WorkerFrame::Output { data, .. } | WorkerFrame::Save { data, .. } => Some(data.len()),
         WorkerFrame::Progress(list) => Some(list.iter().map(|(_, it)| progress_bytes(it)).sum()),
+        WorkerFrame::Writes(list) => Some(list.iter().map(|it| it.changes.size_bytes()).sum()),
         WorkerFrame::Started(_) => Some(0),
         WorkerFrame::Hello(_) | WorkerFrame::Heartbeat { .. } | WorkerFrame::Draining => None,
     }
@@ -159,6 +163,7 @@ mod tests {
             retry_exactly: false,
             progress: None,
             not_started: false,
+            suspension: None,
         };
         WorkerFrame::Reports(tokens.iter().map(report).collect())
     }

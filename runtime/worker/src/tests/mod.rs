@@ -30,6 +30,7 @@ fn assignment(token: u64, kind: &str, payload: impl Into<Bytes>) -> Assignment {
         queue: "".into(),
         tags: Vec::new(),
         trace: dtask_core::spec::TraceContext::default(),
+        journal: None,
     }
 }
 

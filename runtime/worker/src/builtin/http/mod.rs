@@ -28,7 +28,7 @@ use url::Url;
 pub use allow::UrlPrefix;
 pub(super) use runner::HttpRunner;
 
-use super::process::result_of;
+use super::outcome::result_of;
 use super::secrets::{SecretMask, Secrets};
 use crate::runner::AttemptLog;
 use resolve::ResolvedRequest;

@@ -1,0 +1,91 @@
+//! The messages between `dtask flow` and the worker. Each `dtask flow` process has one connection,
+//! on which every request gets one reply. A halt has no reply, because the process is killed.
+
+use std::io;
+use std::path::Path;
+use std::pin::Pin;
+use std::task::Context;
+
+use dtask_client::platform::socket_path;
+use dtask_core::limits;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use tokio::io::{
+    AsyncBufRead as _, AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader,
+};
+use tokio::net::UnixStream;
+
+/// The variable that holds the path of a durable attempt's socket.
+pub const SOCKET_VARIABLE: &str = "DTASK_TASK_FLOW";
+/// The limit for a message and for its data, which leaves room for the largest result.
+const PART_BYTES_MAX: usize = 2 * limits::STEP_RESULT_BYTES_MAX;
+
+#[derive(Debug, Deserialize, Serialize)]
+pub enum Request {
+    /// Starts a call. `depth` counts the `dtask flow loop` processes among the caller's ancestors.
+    Begin { depth: usize, operation: Operation },
+    /// The body of a step or an iteration has exited with `code`, which is -N for signal N. The data
+    /// is its stdout after a success, and otherwise the end of its stderr.
+    Exited { code: i32, record_failure: bool },
+    /// Fails the attempt. The data is the error.
+    Abort { retryable: bool },
+}
+
+/// A subcommand of `dtask flow`.
+#[derive(Debug, Deserialize, Serialize)]
+pub enum Operation {
+    Step { name: Box<str> },
+    Sleep { name: Box<str>, ms: u64 },
+    Event { name: Box<str>, timeout_ms: Option<u64> },
+    Changed { name: Box<str> },
+    Loop { name: Box<str> },
+    Done,
+}
+
+#[derive(Debug, Deserialize, Serialize)]
+pub enum Reply {
+    /// Ends the call with this exit code. The data is its value for 0, and otherwise its error.
+    Exit(u8),
+    /// Run the step's body. The data is its idempotency key.
+    RunStep,
+    /// Run the loop's body. The data is its state, unless this is the first iteration.
+    Iterate { is_first: bool },
+}
+
+/// One end of a connection. A message is a line of JSON with the length of the data that follows.
+#[derive(Debug)]
+pub struct Channel(BufReader<UnixStream>);
+
+impl Channel {
+    pub async fn connect(socket: &Path) -> io::Result<Self> {
+        let (short, _directory) = socket_path(socket)?;
+        UnixStream::connect(short).await.map(Self::new)
+    }
+
+    pub(super) fn new(stream: UnixStream) -> Self {
+        Self(BufReader::new(stream))
+    }
+
+    pub async fn send(&mut self, message: &impl Serialize, data: &[u8]) -> io::Result<()> {
+        let line = serde_json::to_vec(&(message, data.len()))?;
+        self.0.write_all(&[&line[..], b"\n", data].concat()).await
+    }
+
+    /// Fails with `InvalidData` if the other end has another protocol.
+    pub async fn receive<T: DeserializeOwned>(&mut self) -> io::Result<(T, Vec<u8>)> {
+        let mut line = Vec::new();
+        (&mut self.0).take(PART_BYTES_MAX as u64).read_until(b'\n', &mut line).await?;
+        let (message, length): (T, usize) = serde_json::from_slice(&line)?;
+        if length > PART_BYTES_MAX {
+            return Err(io::ErrorKind::InvalidData.into());
+        }
+        let mut data = vec![0; length];
+        self.0.read_exact(&mut data).await?;
+        Ok((message, data))
+    }
+
+    /// Whether a message has begun or the connection has ended. If not, the task is woken then.
+    pub(super) fn is_readable(&mut self, context: &mut Context<'_>) -> bool {
+        Pin::new(&mut self.0).poll_fill_buf(context).is_ready()
+    }
+}
