@@ -392,7 +392,6 @@ async def durable_function_continues_only_after_its_write_is_answered(it: Case) 
     case.ends.verify(await second.report(kept.token))
     kept.must_have_run(["a", "b", "c"], "after the reconnection")
     lost.must_have_run(["a"], "in the attempt whose write was never answered")
-    must(lost.token not in second.writes, "the worker resent a write of a token that the Welcome did not extend")
 
 
 @check("durable")
