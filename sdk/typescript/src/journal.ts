@@ -68,12 +68,10 @@ export async function* readJournal(
   options: CallOptions & { run?: number },
 ): AsyncGenerator<JournalChange, void> {
   checkOptions('journal', options, { run: true, ...CALL });
-  let { run } = options;
+  const { run, signal } = options;
   const changes = pages(async (pageToken) => {
     const request = { taskId, run, pageToken, pageSize: 1_000 };
-    const page = await calls.ask(service.listJournal, request, { signal: options.signal });
-    // A schedule may start another run between two pages.
-    run = page.run;
+    const page = await calls.ask(service.listJournal, request, { signal });
     return { ...page, items: page.changes };
   });
   for await (const { at, name, kind, action, value, error, dueAt, executionId } of changes) {

@@ -155,6 +155,16 @@ test('a loop carries its state across waits, and the journal lists its changes',
   );
 });
 
+test('a journal with large values is listed in several pages', async () => {
+  const large = await start(async (flow) => {
+    for (const length of [1_100_000, 1]) await flow.step('read', () => 'x'.repeat(length));
+  });
+  await large.result();
+  const lengths = [];
+  for await (const { value } of client.journal(large.id)) lengths.push(String(value).length);
+  assert.deepEqual(lengths, [1_100_000, 1]);
+});
+
 test('a call returns the recorded JSON also the first time, and follows exactValues', async (t) => {
   const body = async (flow: Flow) => {
     const nothing: undefined = await flow.step('nothing', () => {});

@@ -5,7 +5,7 @@ import type { RetryRules } from '../task.js';
 
 const FRAME = /\n +at .*:\d+:\d+\)?/g;
 /** The modules between the worker and a handler. Their stack frames would only lengthen the log. */
-const PLUMBING = /[\\/]dtask[\\/]dist[\\/](worker[\\/](invoke|scope|capture)|middleware)\.js:/;
+const PLUMBING = /[\\/]dtask[\\/]dist[\\/](worker[\\/](invoke|scope|capture|replay)|middleware)\.js:/;
 
 export interface Thrown {
   /** The text that is stored as the attempt's error. */
