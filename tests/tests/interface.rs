@@ -10,7 +10,7 @@ use dtask_tests::{files, required_roles, root, text};
 type Names = BTreeSet<String>;
 
 /// The rows of docs/reference/limits.md, in order.
-const LIMITS: [(&str, u64); 50] = [
+const LIMITS: [(&str, u64); 59] = [
     ("Payload", limits::PAYLOAD_BYTES_MAX as u64),
     ("`--payload` file or `dtask run --stdin` input", limits::PAYLOAD_BYTES_MAX as u64 >> 20),
     ("Result", limits::RESULT_BYTES_MAX as u64),
@@ -57,6 +57,15 @@ const LIMITS: [(&str, u64); 50] = [
     ("Types or queues per worker", limits::WORKER_KINDS_MAX as u64),
     ("Labels per worker", limits::WORKER_LABELS_MAX as u64),
     ("Total size of a worker's types, queues and labels", limits::WORKER_NAMES_BYTES_MAX as u64),
+    ("Name of a call or event", limits::CALL_NAME_BYTES_MAX as u64),
+    ("Name of a call with those of its loops", limits::ENTRY_NAME_BYTES_MAX as u64),
+    ("Result of a step, or state of a loop", limits::STEP_RESULT_BYTES_MAX as u64),
+    ("Size of a run's journal", limits::JOURNAL_BYTES_MAX as u64),
+    ("Entries of a run's journal", limits::JOURNAL_ENTRIES_MAX as u64),
+    ("Value of an event", limits::EVENT_BYTES_MAX as u64),
+    ("Buffered events per run", limits::BUFFERED_EVENTS_MAX as u64),
+    ("Size of those events", limits::BUFFERED_EVENT_BYTES_MAX as u64),
+    ("Memory of all journals", limits::JOURNALS_BYTES_MAX),
     ("Memory per namespace", limits::NAMESPACE_QUOTA),
     ("Memory per access token on one node", limits::TOKEN_HELD_BYTES_MAX as u64),
     ("Log and event streams per access token on one node", limits::TOKEN_STREAMS_MAX as u64),

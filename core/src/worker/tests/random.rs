@@ -92,7 +92,7 @@ impl RandomRun {
                 | Effect::Disconnect { .. }
                 | Effect::AllowOutput { .. }
                 | Effect::Log(_) => {}
-                Effect::Done(exit) => panic!("{exit:?}"),
+                Effect::Done(_) | Effect::Written { .. } => panic!("{effect:?}"),
             }
         }
         for (token, attempt) in &self.attempts {
