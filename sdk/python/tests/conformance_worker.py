@@ -73,6 +73,66 @@ async def zone(context: dtask.Context) -> str:
     return context.timezone
 
 
+@app.durable("flow")
+async def interpret(file: str, program: list[Any], flow: dtask.Flow) -> list[Any]:
+    async def each(operations: list[Any]) -> list[Any]:
+        return [await perform(it) for it in operations]
+
+    def finish_step(op: Any) -> Any:
+        with open(file, "a") as trace:
+            trace.write(op["step"] + "\n")
+        if "fail" in op:
+            raise (dtask.Fail if op["fail"] == "permanent" else RuntimeError)("declined")
+        return dtask.idempotency_key() if op.get("key") else "x" * op["bytes"] if "bytes" in op else op.get("value")
+
+    def regular_step(op: Any, seconds: float) -> Any:
+        time.sleep(seconds)
+        return finish_step(op)
+
+    async def async_step(op: Any, seconds: float) -> Any:
+        if "inner" in op:
+            await perform(op["inner"])
+        await asyncio.sleep(seconds)
+        return finish_step(op)
+
+    async def perform(op: Any, seconds: float = 0) -> Any:
+        match op:
+            case {"step": name}:
+                try:
+                    return await flow.step(name, async_step if "inner" in op or not sys.argv[1:] else regular_step, op, seconds)
+                except Exception if op.get("catch") else ():
+                    return "caught"
+            case {"sleep": name}:
+                return await flow.sleep(name, op["ms"] / 1000)
+            case {"event": name}:
+                try:
+                    return await flow.event(name, timeout=op["ms"] / 1000 if "ms" in op else None)
+                except dtask.TimedOut if op.get("catch") else ():
+                    return "timed out"
+            case {"changed": name}:
+                return await flow.changed(name)
+            case {"loop": name}:
+
+                async def body(state: int) -> int | dtask.Done[int]:
+                    await each(op["body"])
+                    return flow.done(state + 1) if state + 1 == op["times"] else state + 1
+
+                return await flow.loop(name, 0, body)
+            case {"try": operations}:
+                try:
+                    await each(operations)
+                except BaseException:
+                    pass
+                finally:
+                    await each(op.get("finally", []))
+            case {"overlap": [first, second]}:
+                return await asyncio.gather(perform(first, 0.3), perform(second))
+            case {"raise": message}:
+                raise RuntimeError(message)
+
+    return await each(program)
+
+
 class Unprintable(Exception):
     def __str__(self) -> str:
         raise RuntimeError("no text")

@@ -10,7 +10,7 @@ from django.db import connections, transaction
 
 import dtask
 import dtask.django
-from dtask.testing import run
+from dtask.testing import Scheduler, run
 
 app = dtask.App()
 dtask.django.install(app)
@@ -33,6 +33,11 @@ async def failing() -> None:
     raise KeyError("missing")
 
 
+@app.durable
+async def durable(flow: dtask.Flow) -> None:
+    await flow.step("query", query)
+
+
 @pytest.fixture(scope="module", autouse=True)
 def database(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
     file = tmp_path_factory.mktemp("django") / "db"
@@ -45,6 +50,12 @@ def database(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
 def test_connection_is_closed_after_each_attempt() -> None:
     assert (run(regular).outcome, run(failing).error) == ("succeeded", "KeyError: 'missing'")
     assert [connection.connection for connection in used] == [None, None]
+
+
+def test_connection_of_a_regular_step_is_closed(dtask_scheduler: Scheduler, dtask_client: dtask.Client) -> None:
+    with dtask_scheduler.working(app):
+        dtask_client.submit(durable.call()).result(30)
+    assert used.pop().connection is None
 
 
 def test_wrong_option_raises_before_the_commit() -> None:

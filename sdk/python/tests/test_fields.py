@@ -67,7 +67,8 @@ def test_call_sets_the_fields_that_are_not_options(dtask_client: dtask.Client) -
     workflow = dtask_client.get(dtask_client.submit(dtask.steps(dtask.step("only", CALL))).id).message
     found = {"id": task.id, "type": task.type, "payload": task.payload, "steps": [it.name for it in workflow.steps]}
     assert found == {"id": "plain", "type": "unhandled", "payload": b'{"order":7}', "steps": ["only"]}
-    assert found.keys() == {row["field"] for row in ROWS if row not in OPTIONS}
+    assert not task.durable and dtask_client.get(dtask_client.submit(CALL.as_durable()).id).message.durable
+    assert {*found, "durable"} == {row["field"] for row in ROWS if row not in OPTIONS}
 
 
 @pytest.mark.parametrize("codes", ["64", 64, b"@", [True], [1.5], [2**31]])

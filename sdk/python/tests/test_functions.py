@@ -38,6 +38,22 @@ def static_types() -> None:
     plain.submit("a")  # type: ignore[arg-type]
 
 
+async def static_types_of_durable_functions() -> None:
+    """The type checker verifies this function. It never runs."""
+
+    @app.durable(retries=1)
+    async def order(flow: dtask.Flow, count: int) -> str:
+        async def body(state: int) -> int | dtask.Done[str]:
+            return flow.done("") if state else 1
+
+        assert_type(await flow.step("a", plain, count), int)
+        assert_type(await flow.step("b", body, 1), int | dtask.Done[str])
+        assert_type(await flow.event("c", type=int), int)
+        return str(await flow.loop("d", 0, body))
+
+    assert_type(order.submit(1).result(), str)
+
+
 def test_decorator_works_without_parentheses() -> None:
     assert list(app.tasks) == ["plain", "waits", "renamed"]
     assert (plain(1), run(plain, {"a": 1}).value, run(waits, {"text": "a"}).value) == (3, 3, "a")

@@ -18,15 +18,19 @@ from dtask.errors import (
     OutcomeUnknown,
     ResultRefused,
     Retry,
+    Suspended,
     TaskCancelled,
     TaskFailed,
+    TimedOut,
     Unreachable,
     ValueRefused,
     ValueWarning,
 )
 from dtask.events import Event
+from dtask.flow import Flow, idempotency_key
+from dtask.flow_values import Done
 from dtask.graph import Workflow, WorkflowStep, step, steps
-from dtask.model import Progress, Run, Step, Task
+from dtask.model import JournalChange, Progress, Run, Step, Task
 from dtask.operations import BulkResult, WorkerInfo
 from dtask.outcome import Outcome
 from dtask.queues import AsyncQueue, Queue, QueueCounts
@@ -42,4 +46,5 @@ __all__ = [
     "ScheduleChange", "Submission", "SyncFailed", "Workflow", "WorkflowStep",
     "ResultRefused", "ValueRefused", "ValueWarning",
     "AsyncQueue", "BulkResult", "Event", "Outcome", "Progress", "Queue", "QueueCounts", "Retry", "WorkerInfo",
+    "Done", "Flow", "JournalChange", "Suspended", "TimedOut", "idempotency_key",
 ]  # fmt: skip

@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+import builtins
 import os
 import threading
 from collections.abc import Callable, Coroutine, Iterable, Mapping
 from functools import cached_property, update_wrapper
-from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, Protocol, TypeVar, overload
 
 from dtask import declared, hooks, middleware
 from dtask.access import Access
 from dtask.client import AsyncClient, Client, SubmitMiddleware
 from dtask.context import Context
+from dtask.durable import DurableSignature
+from dtask.flow import Flow
 from dtask.loading import Loader
 from dtask.model import Task
 from dtask.spec import Call, Options, ScheduleOptions, override
@@ -107,6 +110,21 @@ class App:
         """Makes a function a task, as `@app.task` or `@app.task(...)`. Its type is its name unless one is given."""
         return _Decorator(self, "", options)(type) if callable(type) else _Decorator(self, type, options)
 
+    @overload
+    def durable(self, type: str = "", **options: Unpack[_Declaration]) -> _DurableDecorator: ...
+    @overload
+    def durable(
+        self, type: Callable[Concatenate[Flow, P], Coroutine[Any, Any, R]], **options: Unpack[_Declaration]
+    ) -> TaskFunction[P, Coroutine[Any, Any, R], R]: ...
+    @overload
+    def durable(
+        self, type: Callable[P, Coroutine[Any, Any, R]], **options: Unpack[_Declaration]
+    ) -> TaskFunction[P, Coroutine[Any, Any, R], R]: ...
+    def durable(self, type: str | Callable[..., Any] = "", **options: Unpack[_Declaration]) -> Any:
+        """Like `task`, for an `async def` function that records its steps and waits through a `dtask.Flow` parameter."""
+        decorator = _Decorator(self, "" if callable(type) else type, options, DurableSignature)
+        return decorator(type) if callable(type) else decorator
+
     def submit_middleware(self, function: Submits) -> Submits:
         """Registers `function(submissions, call_next)` to wrap each submit. The first one registered is outermost."""
         middleware.check(function)
@@ -198,8 +216,8 @@ class App:
 
 
 class _Decorator:
-    def __init__(self, app: App, type: str, options: _Declaration) -> None:
-        self._app, self._type, self._options = app, type, options
+    def __init__(self, app: App, type: str, options: _Declaration, kind: builtins.type[Signature] = Signature) -> None:
+        self._app, self._type, self._options, self._kind = app, type, options, kind
 
     @overload
     def __call__(self, function: Callable[P, Coroutine[Any, Any, R]]) -> TaskFunction[P, Coroutine[Any, Any, R], R]: ...
@@ -211,12 +229,25 @@ class _Decorator:
             raise ValueError(f"task type {name!r} is already registered; choose another with @app.task(type=...)")
         app, options = self._app, self._options.copy()
         retry_on, no_retry_on = options.pop("retry_on", None), options.pop("no_retry_on", None)
-        signature = Signature(
+        signature = self._kind(
             function, app._execution_middleware, app._exact_values, app=app, retry_on=retry_on, no_retry_on=no_retry_on
         )
+        if signature.is_durable and not signature.is_async:
+            raise TypeError(f"the durable function {name} is a regular function; define it with `async def`")
         task: TaskFunction[..., Any, Any] = TaskFunction(app, name, function, signature, options)
         self._app.tasks[name] = task
         return task
+
+
+class _DurableDecorator(Protocol):
+    """Type checkers can leave out the Flow only if it is the first parameter."""
+
+    @overload
+    def __call__(
+        self, function: Callable[Concatenate[Flow, P], Coroutine[Any, Any, R]]
+    ) -> TaskFunction[P, Coroutine[Any, Any, R], R]: ...
+    @overload
+    def __call__(self, function: Callable[P, Coroutine[Any, Any, R]]) -> TaskFunction[P, Coroutine[Any, Any, R], R]: ...
 
 
 class TaskFunction(Generic[P, Returned, R]):
@@ -240,8 +271,9 @@ class TaskFunction(Generic[P, Returned, R]):
 
     def call(self, *arguments: P.args, **named: P.kwargs) -> Call[R]:
         """A call that is not made yet: for `client.submit`, `client.submit_many` and `client.schedule`."""
-        payload = self.signature.payload(arguments, named)
-        return Call(self.type, payload, self._options, self.signature.result, (), self._when or None, self.app)
+        signature, when = self.signature, self._when or None
+        payload = signature.payload(arguments, named)
+        return Call(self.type, payload, self._options, signature.result, (), when, self.app, durable=signature.is_durable)
 
     def options(
         self,

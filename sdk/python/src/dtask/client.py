@@ -127,6 +127,8 @@ class Client:
     logs = _each(Words.logs)
     cancel = _blocking(Words.cancel)
     trigger = _blocking(Words.trigger)
+    send = _blocking(Words.send)
+    journal = _each(Words.journal)
     retry = _blocking(Words.retry)
     pause = _blocking(Words.pause)
     resume = _blocking(Words.resume)

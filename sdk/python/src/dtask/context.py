@@ -17,6 +17,7 @@ from dtask.values.guard import Guard
 
 if TYPE_CHECKING:
     from dtask.client import AsyncClient, Client
+    from dtask.flow import Flow
     from dtask.v1.worker_pb2 import AttemptAssignment
 
 current: ContextVar[Context | None] = ContextVar("dtask_context", default=None)
@@ -78,7 +79,7 @@ class Context:
         "task_id", "task_name", "type", "run", "attempt", "token", "body", "cancelled", "step", "last_save", "last_progress",
         "timezone", "queue", "tags", "traceparent", "tracestate",
         "_scheduled_for_us", "_started_us", "_timeout_ms", "_write", "_waiter", "_upstreams", "_saved",
-        "_saved_guard", "_error", "_progress", "_is_retried",
+        "_saved_guard", "_error", "_progress", "_is_retried", "_flow",
     )  # fmt: skip
 
     def __init__(
@@ -142,6 +143,7 @@ class Context:
         self._progress: tuple[int, str, bytes] | None = None
         """`last_progress` and the JSON of its data."""
         self._is_retried: Callable[[BaseException], bool] | None = None
+        self._flow: Flow | None = None
 
     @classmethod
     def of(cls, assignment: AttemptAssignment, started_us: int, write: Callable[[str], None]) -> Context:

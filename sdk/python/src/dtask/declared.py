@@ -153,7 +153,7 @@ def _definition(task: t.Task | t.TaskSpec) -> dict[str, Any]:
     if not task.jitter:
         found.pop("jitter", None)
     found.setdefault("name", task.id)
-    found.setdefault("max_retries", 0 if task.delivery == t.DELIVERY_AT_MOST_ONCE else 3)
+    found.setdefault("max_retries", 0 if task.delivery == t.DELIVERY_AT_MOST_ONCE else 10 if task.durable else 3)
     found.setdefault("backoff_max", max(600_000, found["backoff_base"]))
     found.setdefault("overlap", t.OVERLAP_BUFFER_ALL if task.misfire == t.MISFIRE_FIRE_ALL else t.OVERLAP_SKIP)
     found["steps"] = {step.name: _step_definition(step, found) for step in task.steps}

@@ -36,6 +36,8 @@ def install(app: App) -> None:
             # Under `testing.inline`, the attempt shares the connection of the test, which may be in a transaction.
             return await call_next()
         if app.tasks[context.type].signature.is_async:
+            if context._flow is not None:
+                context._flow._in_thread = lambda step: sync_to_async(step)()
             # As in an ASGI request, the attempt's queries run in a thread of its own, which ends with the attempt.
             async with ThreadSensitiveContext():
                 try:

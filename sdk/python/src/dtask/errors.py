@@ -43,6 +43,18 @@ class Cancelled(BaseException):
     """Raised in a regular function that must stop: by `Context.check`, and at last by the worker."""
 
 
+class Suspended(BaseException):
+    """Unwinds a durable function, and its middleware, while the run waits for `name`. It is not a failure."""
+
+    def __init__(self, name: str) -> None:
+        super().__init__(name)
+        self.name = name
+
+
+class TimedOut(Fail):
+    """Raised by `flow.event` after its timeout. If the function does not catch it, the run fails without a retry."""
+
+
 class ValueRefused(TypeError, ValueError):
     """An argument or saved value would not arrive unchanged, so nothing was sent. The message names the field."""
 
@@ -180,6 +192,7 @@ _BY_REASON: dict[str, type[DTaskError]] = {
     "ID_CONFLICT": Conflict,
     "TERMINAL": Conflict,
     "RUNNING": Conflict,
+    "NOT_WAITING": Conflict,
     "BEGUN": Conflict,
     "REVISION_MISMATCH": Conflict,
     "HISTORY_GAP": Conflict,
@@ -201,7 +214,7 @@ def refusal(
 ) -> DTaskError:
     """The error for a reason that a node has given."""
     if reason == "FIELD_INVALID" and LEVEL_3_MARK in " ".join([detail, *(it.detail for it in fields)]):
-        return outdated("a task with a hook, a unique key or lost_retries")
+        return outdated("a durable task or a task with a hook, a unique key or lost_retries")
     return _BY_REASON.get(reason, DTaskError)(reason, detail, fields, retry_after)
 
 

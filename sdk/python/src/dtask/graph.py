@@ -118,6 +118,8 @@ def step(
         raise TypeError(f"step {name!r} needs a call, not {type(call).__name__}; pass function.call(arguments)")
     if call.steps:
         raise TypeError(f"step {name!r} is a workflow, and workflows cannot be nested; add its steps to the outer one")
+    if call.durable:
+        raise TypeError(f"step {name!r} is durable, and a workflow's steps cannot be; submit it as a task of its own")
     function = call.app.tasks.get(call.type) if call.app else None
     declared: Mapping[str, Any] = function._options if function else {}
     own = {key: value for key, value in call.options.items() if key not in _LABELS or value != declared.get(key)}

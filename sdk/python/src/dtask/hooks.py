@@ -51,7 +51,7 @@ def _find(app: App | None, option: str, hook: object) -> TaskFunction[..., Any, 
         return None
     if isinstance(hook, TaskFunction):
         return hook
-    if isinstance(hook, Call) and hook.app is None and not (hook.payload or hook.steps or hook.options):
+    if isinstance(hook, Call) and hook.app is None and not (hook.payload or hook.steps or hook.options or hook.durable):
         return hook.type
     if not isinstance(hook, str) or not hook:
         raise TypeError(f"option {option}: expected a task function, its type or False, not {hook!r}")
@@ -66,6 +66,8 @@ def _find(app: App | None, option: str, hook: object) -> TaskFunction[..., Any, 
 
 
 def _check(option: str, hook: TaskFunction[..., Any, Any]) -> None:
+    if hook.signature.is_durable:
+        raise TypeError(f"option {option}: task {hook.type!r} is durable, and a hook cannot be; submit it from a hook")
     if not hook.signature.is_hook:
         raise TypeError(f"option {option}: task {hook.type!r} is not a hook; give it a dtask.Outcome parameter")
     given: dict[str, Any] = {**hook._options, **hook._when}

@@ -8,6 +8,7 @@ from datetime import datetime
 from typing import Any, Literal
 
 from dtask import times, values
+from dtask.v1 import task_pb2
 from dtask.v1 import types_pb2 as t
 from dtask.v1.worker_pb2 import AttemptProgress
 
@@ -80,6 +81,30 @@ class Step:
     @classmethod
     def of(cls, step: t.StepState) -> Step:
         return cls(_STATUS[step.status], step.reason, step.task_id, step.execution_id or None)
+
+
+@dataclass(frozen=True)
+class JournalChange:
+    """One change to the journal of a durable run."""
+
+    at: datetime
+    name: str
+    """The entry's full name, such as "poll#2", or "month/3/invoice" inside a loop."""
+    kind: str
+    """One of "step", "timer", "event", "loop" and "change"; empty for a divergence."""
+    action: str
+    """Such as "waiting", "succeeded", "failed", "timed_out", "buffered", "forgotten", "suspended" or "diverged"."""
+    value: Any
+    """The result, event value or loop state, as plain JSON values."""
+    error: str
+    due_at: datetime | None
+    """When a wait ends or times out."""
+    message: task_pb2.JournalChange = field(repr=False, compare=False)
+
+    @classmethod
+    def of(cls, it: task_pb2.JournalChange) -> JournalChange:
+        due_at = times.moment(it.due_at) if it.HasField("due_at") else None
+        return cls(times.moment(it.at), it.name, it.kind, it.action, values.from_result(it.value), it.error, due_at, it)
 
 
 @dataclass(frozen=True)

@@ -16,7 +16,7 @@ from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapProp
 
 from dtask.app import App
 from dtask.context import Context
-from dtask.errors import Again, DTaskError
+from dtask.errors import Again, DTaskError, Suspended
 from dtask.submitting import Submission
 
 TRACESTATE_MAX = 512
@@ -94,7 +94,7 @@ def _current(span: Span) -> Iterator[None]:
     with trace.use_span(span, end_on_exit=True, record_exception=False, set_status_on_exception=False):
         try:
             yield
-        except Again:
+        except (Again, Suspended):
             raise
         except BaseException as error:
             kind = type(error)

@@ -111,7 +111,9 @@ class Operations:
         To change a hook, pass both `on_finish` and `on_failure`.
         """
         given = override({}, {"at": at, "delay": delay, "cron": cron, "every": every, **options})
-        changed = Call[Any]("") if call is None else Call(call.type, call.payload, steps=call.steps)
+        changed = (
+            Call[Any]("") if call is None else Call(call.type, call.payload, steps=call.steps, durable=call.durable)
+        )
         function = call.app.tasks.get(call.type) if call and call.app else None
         if call and (call.when or call.options != (function._options if function else {})):
             raise TypeError("update() takes only the type and arguments of a call; pass its options to update() itself")
@@ -127,7 +129,12 @@ class Operations:
         if both := {field_name(name) for name in reset} & is_set:
             raise ValueError(f"update() cannot both set and reset {min(both)}")
         request = w.UpdateTaskRequest(task=spec, reset=sorted(names - is_set), revision=revision)
-        return Task.of(await self._call("UpdateTask", request, t.Task))
+        task = await self._call("UpdateTask", request, t.Task)
+        # Nodes before 0.3.0 would refuse this field in the first request.
+        if call and task.durable and not call.durable:
+            request = w.UpdateTaskRequest(task=t.TaskSpec(id=id), reset=["durable"], revision=task.revision)
+            task = await self._call("UpdateTask", request, t.Task)
+        return Task.of(task)
 
     async def bulk(
         self,

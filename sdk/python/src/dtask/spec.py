@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import warnings
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from dtask import hooks, values
@@ -38,6 +38,7 @@ class Call(Generic[R]):
     when: Mapping[str, Any] | None = field(default=None, repr=False)
     """The `id`, `at` and `delay` of its submit, if `function.options(...)` set any."""
     app: App | None = field(default=None, compare=False, repr=False)
+    durable: bool = field(default=False, repr=False, kw_only=True)
 
     def __post_init__(self) -> None:
         # The calls of a function share this dict, and an iterator would be empty for all but the first of them.
@@ -46,6 +47,10 @@ class Call(Generic[R]):
             if isinstance(value, Iterator):
                 options[name] = list(value)
 
+    def as_durable(self) -> Call[R]:
+        """The same call as a durable task, for `dtask.call(...)` of a durable function that you cannot import."""
+        return replace(self, durable=True)
+
     def spec(self, id: str, **more: Any) -> t.TaskSpec:
         """The protocol's form. Of `more`, what is None counts as not given."""
         return self.spec_with(id, override(self.options, more))
@@ -53,6 +58,8 @@ class Call(Generic[R]):
     def spec_with(self, id: str, options: Mapping[str, Any]) -> t.TaskSpec:
         """The protocol's form, with `options` instead of the call's own."""
         given = fields(hooks.resolve(self._hook_app(), self.type, options))
+        if self.durable:
+            given["durable"] = True
         spec = t.TaskSpec(id=id, type=self.type, payload=self.payload, steps=self.steps, **given)
         if not LEVEL_3_FIELDS.isdisjoint(given) or any(step.HasField("lost_retries") for step in self.steps):
             spec.notify[LEVEL_3_MARK] = ""

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from dtask import middleware, values
 from dtask.context import Context
 from dtask.errors import Again, Fail, ResultRefused, Retry, ValueRefused
+from dtask.flow import Flow
 from dtask.outcome import Outcome
 from dtask.values import forms
 from dtask.values.codecs import undefined
@@ -35,6 +36,9 @@ class Ending(NamedTuple):
     again_after_ms: int | None = None
     traceback: str = ""
     retry_after_ms: int | None = None
+    awaits: str = ""
+    """The full name of the journal entry that a durable run waits for."""
+    diverged: bool = False
 
 
 class PayloadMismatch(Exception):
@@ -43,6 +47,8 @@ class PayloadMismatch(Exception):
 
 class Signature:
     """Which payload a function takes, and what it returns."""
+
+    is_durable = False
 
     def __init__(
         self,
@@ -84,6 +90,13 @@ class Signature:
     def _context(self) -> str | None:
         """The parameter that gets the Context."""
         return self._parameter_of(Context)
+
+    @cached_property
+    def _flow(self) -> str | None:
+        """The parameter that gets the Flow."""
+        if self._parameter_of(Flow):
+            raise TypeError(f"{self.function.__qualname__} takes a dtask.Flow; register it with @app.durable")
+        return None
 
     def _parameter_of(self, kind: type) -> str | None:
         return next((name for name in self._signature.parameters if _names(kind, self._annotations.get(name))), None)
@@ -131,8 +144,9 @@ class Signature:
 
     @cached_property
     def _public(self) -> inspect.Signature:
-        """The signature that callers see, which has no Context."""
-        parameters = [one for one in self._signature.parameters.values() if one.name != self._context]
+        """The signature that callers see, which has no Context and no Flow."""
+        injected = self._context, self._flow
+        parameters = [one for one in self._signature.parameters.values() if one.name not in injected]
         return self._signature.replace(parameters=parameters)
 
     @cached_property
@@ -202,7 +216,7 @@ class Signature:
         for one in self._leading:
             if one.name in named:
                 positional.append(named.pop(one.name))
-            elif one.name != self._context:
+            elif one.name not in (self._context, self._flow):
                 if one.default is one.empty:
                     raise TypeError(f"missing a required argument: {one.name!r}")
                 positional.append(one.default)
@@ -217,6 +231,8 @@ class Signature:
         found = self.decode(context.body)
         if self._context is not None:
             found[self._context] = context
+        if self._flow is not None:
+            found[self._flow] = context._flow
         return found
 
     def decode(self, body: bytes) -> dict[str, Any]:

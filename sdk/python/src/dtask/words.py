@@ -18,9 +18,9 @@ from google.protobuf.message import Message
 from dtask import graph, interception, schedules, submitting, values, waits
 from dtask.errors import FieldError, TaskCancelled, TaskFailed, outdated, refusal
 from dtask.middleware import Middleware
-from dtask.model import Progress, Run, Status, Step, Task, status_numbers
+from dtask.model import JournalChange, Progress, Run, Status, Step, Task, status_numbers
 from dtask.operations import Operations
-from dtask.option_values import choice, flag, named
+from dtask.option_values import choice, flag, named, nonempty
 from dtask.pushed import Push
 from dtask.search import Search
 from dtask.search import add as add_search
@@ -33,7 +33,13 @@ if TYPE_CHECKING:
     from typing_extensions import Unpack
 
 T = TypeVar("T")
-Page = TypeVar("Page", w.ListTasksResponse, w.ListRunsResponse)
+Page = TypeVar("Page", w.ListTasksResponse, w.ListRunsResponse, w.ListJournalResponse)
+Sent = Literal["delivered", "buffered", "repeated"]
+_SENT: dict[int, Sent] = {
+    w.EVENT_OUTCOME_DELIVERED: "delivered",
+    w.EVENT_OUTCOME_BUFFERED: "buffered",
+    w.EVENT_OUTCOME_REPEATED: "repeated",
+}
 # One question to a node may take so long; then it is asked again.
 WAIT = 25.0
 BATCH_TASKS_MAX, BATCH_BYTES_MAX = 5_000, 3 << 20
@@ -66,6 +72,13 @@ class Submitted(Generic[R]):
         if not self._words._blocking:
             raise TypeError("progress() cannot block on a task of an AsyncClient; use await client.progress(job.id)")
         return self._words.block(self._words.progress(self.id))
+
+    def send(
+        self, name: str, value: Any = None, *, run: int | None = None, if_waiting: bool = False, key: str | None = None
+    ) -> Any:
+        """`client.send` for this task. With an AsyncClient, await it."""
+        sending = self._words.send(self.id, name, value, run=run, if_waiting=if_waiting, key=key)
+        return self._words.block(sending) if self._words._blocking else sending
 
     def __await__(self) -> Generator[Any, None, R]:
         return self._words.result(self).__await__()
@@ -274,8 +287,15 @@ class Words(Operations):
             for run in page.runs:
                 yield Run.of(run)
 
+    async def journal(self, id: str, *, run: int | None = None) -> AsyncIterator[JournalChange]:
+        """The changes to the journal of a durable task's latest run, or of a certain one, oldest first."""
+        request = w.ListJournalRequest(task_id=id, run=run, page_size=1_000)
+        async for page in self._pages("ListJournal", request, w.ListJournalResponse):
+            for change in page.changes:
+                yield JournalChange.of(change)
+
     async def _pages(
-        self, method: str, request: w.ListTasksRequest | w.ListRunsRequest, kind: builtins.type[Page]
+        self, method: str, request: w.ListTasksRequest | w.ListRunsRequest | w.ListJournalRequest, kind: builtins.type[Page]
     ) -> AsyncIterator[Page]:
         """Fetches every page of a list. Warns after the last one if rows may be missing."""
         partial = False
@@ -321,10 +341,32 @@ class Words(Operations):
         body = b"" if payload is None else values.to_json(payload)
         return await self._task("TriggerTask", w.TriggerTaskRequest(id=id, payload=body, request_id=str(uuid.uuid4())))
 
+    async def send(
+        self,
+        id: str,
+        name: str,
+        value: Any = None,
+        *,
+        run: int | None = None,
+        if_waiting: bool = False,
+        key: str | None = None,
+    ) -> Sent:
+        """Sends an event to a durable task's only unfinished run, or to a certain one.
+
+        Returns "delivered" if the run was waiting for it, and "buffered" if it is kept until the run does. With
+        `if_waiting`, Conflict is raised instead of keeping it. Returns "repeated" if the event had been sent already:
+        with the same `key` in the last hour, or by this call before a response was lost.
+        """
+        body = b"" if value is None else values.to_json(value, "event value")
+        request = w.SendEventRequest(id=id, name=name, value=body, run=run)
+        request.if_waiting = named("if_waiting", flag, if_waiting)
+        request.request_id = str(uuid.uuid4()) if key is None else named("key", nonempty, key)
+        return _SENT[(await self._call("SendEvent", request, w.SendEventResponse)).outcome]
+
     async def retry(self, id: str, *, run: int | None = None, all_steps: bool = False, payload: Any = None) -> Task:
         """Runs once more what has ended: the latest run, or a certain one; of steps those that did not succeed.
 
-        A `payload` replaces the payload of that run.
+        A `payload` replaces the payload of that run. A durable task needs `all_steps`, because all its steps run again.
         """
         body = b"" if payload is None else values.to_json(payload)
         request = w.RetryTaskRequest(id=id, run=run, all_steps=all_steps, payload=body, request_id=str(uuid.uuid4()))

@@ -97,6 +97,8 @@ async def run_async(
     upstreams: Mapping[str, object] | None = None,
 ) -> Ended[R]:
     """`run` for tests that are coroutines."""
+    if task.signature.is_durable:
+        raise InlineError("dtask.testing.run does not support durable functions; use dtask.testing.Scheduler")
     # The test cannot prepare this event loop by calling `app.load()` first.
     if task.app._loader.has_async:
         await task.app._loader.load_async()

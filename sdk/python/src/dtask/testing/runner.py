@@ -150,6 +150,8 @@ class Runner:
             raise InlineError(f"no app under dtask.testing.inline has the task type {task.type!r}; pass its app too")
         if spec.broadcast:
             raise InlineError("dtask.testing.inline does not support broadcasts; use dtask.testing.Scheduler")
+        if spec.durable or task.function.signature.is_durable:
+            raise InlineError("dtask.testing.inline does not support durable tasks; use dtask.testing.Scheduler")
         assignment = w.AttemptAssignment(task_id=task.id, task_name=spec.name or task.id, kind=task.type, run=1)
         assignment.payload, assignment.queue, assignment.step = spec.payload, task.queue, step
         assignment.traceparent, assignment.tracestate = spec.traceparent, spec.tracestate

@@ -238,10 +238,15 @@ class Attempts:
         if ending.again_after_ms is not None and attempt.outcome in (None, w.ATTEMPT_OUTCOME_INTERRUPTED):
             report.outcome = w.ATTEMPT_OUTCOME_INTERRUPTED
             report.again_after_ms = ending.again_after_ms
+        elif ending.awaits and attempt.outcome in (None, w.ATTEMPT_OUTCOME_INTERRUPTED):
+            report.outcome = w.ATTEMPT_OUTCOME_INTERRUPTED
+            report.awaits.append(ending.awaits)
         elif attempt.outcome is not None:
             # What ends after the request ends by the request (rule 5).
             report.outcome = attempt.outcome
-            report.error = _cut(": ".join(filter(None, (_WHY[attempt.outcome], ending.error))))
+            report.error = _cut(": ".join(filter(None, (_WHY[attempt.outcome], "" if ending.diverged else ending.error))))
+        elif ending.diverged:
+            report.outcome, report.diverged, report.error = w.ATTEMPT_OUTCOME_INTERRUPTED, True, _cut(ending.error)
         elif ending.succeeded:
             report.outcome = w.ATTEMPT_OUTCOME_SUCCEEDED
             # One byte too many says as much as all of them: the leader fails the attempt for good.

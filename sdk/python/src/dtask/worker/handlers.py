@@ -5,11 +5,15 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import os
+import sys
 from collections import deque
 from collections.abc import Callable, Mapping
+from concurrent.futures import ThreadPoolExecutor
 
 from dtask import waits
 from dtask.context import Context, current
+from dtask.durable import DurableSignature
+from dtask.replay import Commit
 from dtask.task import Ending, Signature
 from dtask.worker import failures, forks, lease, log, spawned, watchdog
 from dtask.worker.attempts import Attempt, describe
@@ -20,16 +24,26 @@ from dtask.worker.threads import Job, Threads
 EXIT_STUCK = 70
 # How often a stopped attempt checks whether its calls in executors have ended.
 _POLL = 0.05
+_NO_JOURNAL = (
+    "the function {!r} is durable, but the task is not; submit it through the function, "
+    "as dtask.call(...).as_durable(), or with `dtask submit --durable`"
+)
+_NOT_DURABLE = "the task is durable, but the function {!r} is not; submit it without `durable`, or use @app.durable"
 
 
 class Handlers:
     """The `Runner` of a worker."""
 
-    def __init__(self, tasks: Mapping[str, Signature], ended: Callable[[Attempt, Ending], None]) -> None:
+    def __init__(
+        self, tasks: Mapping[str, Signature], ended: Callable[[Attempt, Ending], None], commit: Commit | None = None
+    ) -> None:
         self._tasks = tasks
         self._ended = ended
         self._loop = asyncio.get_running_loop()
         self._threads = Threads()
+        self._commit = commit
+        # asyncio's own executor has only a few threads. These start on demand, and the slots limit their number.
+        self._step_threads = ThreadPoolExecutor(sys.maxsize, "dtask-step")
         self._in_threads = 0
         self._finished: deque[tuple[Attempt, Ending]] = deque()
         self._waking = False
@@ -43,7 +57,13 @@ class Handlers:
             ending = Ending(False, error=f"this worker has no handler for task type {assignment.kind!r}")
             self._loop.call_soon(self._ended, attempt, ending)
             return
+        if signature.is_durable != assignment.HasField("journal"):
+            error = (_NO_JOURNAL if signature.is_durable else _NOT_DURABLE).format(assignment.kind)
+            self._loop.call_soon(self._ended, attempt, Ending(False, error=error, retryable=False))
+            return
         context = attempt.context = Context.of(assignment, attempt.started_us, attempt.write)
+        if isinstance(signature, DurableSignature) and self._commit:
+            signature.attach(context, assignment.journal.entries, self._commit, self._step_threads)
         attempt.spawned = spawned.Spawned()
         self._streams.enter()
         if signature.is_async:
@@ -109,7 +129,8 @@ class Handlers:
     def _finish(self, attempt: Attempt, ending: Ending) -> None:
         """Ends the attempt of a handler that has returned. A stopped one must leave no work that overlaps its retry."""
         stopped = attempt.outcome is not None or attempt.returned_at >= attempt.timeout_at
-        if stopped and not attempt.spawned.stop():
+        flow = attempt.context._flow
+        if (stopped or (flow and flow._has_abandoned_step)) and not attempt.spawned.stop():
             self._loop.call_later(_POLL, self._finish, attempt, ending)
         else:
             self._streams.leave()

@@ -22,6 +22,7 @@ from dtask.worker.pool.source import AppSource
 from dtask.worker.route import Route
 from dtask.worker.session import NotLeader, Parted, Session, Timeouts
 from dtask.worker.stall import StallDetector
+from dtask.worker.writes import Writes
 
 log = logging.getLogger("dtask.worker")
 
@@ -68,7 +69,8 @@ class Host:
         self._heir = bool(heir_of)
         self._config = config
         self._kinds = kinds
-        self._handlers = Handlers(tasks, self.finish)
+        self._writes = Writes(self._wake)
+        self._handlers = Handlers(tasks, self.finish, self._writes.commit)
         self._attempts = Attempts(config.slots, lease.Fence.of(config.lease), self)
         self._guard = Guard(config.will(self.instance, kinds))
         self._pool = Pool(*pool, self._guard, self) if pool else None
@@ -113,7 +115,9 @@ class Host:
         self._runner(attempt).kill(attempt)
 
     def _runner(self, attempt: Attempt) -> Handlers | Pool:
-        return self._pool if self._pool and attempt.assignment.kind in self._pool.kinds else self._handlers
+        it = attempt.assignment
+        # The pool's functions are not durable, and `Handlers` reports that.
+        return self._pool if self._pool and it.kind in self._pool.kinds and not it.HasField("journal") else self._handlers
 
     def begin(self, attempt: Attempt) -> bool:
         """Called by the pool when a waiting attempt gets a child."""
@@ -202,6 +206,7 @@ class Host:
         # The Hello named everything that is held: nothing is opened between it and the Welcome.
         attempts.extend(now, session.answered, sys.maxsize, welcome.extends)
         attempts.joined(lease.Fence.of(min(welcome.lease_ttl_ms / 1000, self._config.lease)))
+        self._writes.joined(welcome.extends)
         # The leader does not resend an attempt whose lease it has stopped extending, so these go out unasked.
         attempts.adopt(self._exit_reports, self._seq + 1)
         self._guard.tell(attempts.guarded_until())
@@ -233,6 +238,7 @@ class Host:
             tokens=sorted(self._attempts.tokens()),
             draining=self.draining,
             lease_ms=round(config.lease * 1000),
+            durable=True,
         )
 
     def _hear(self, frame: w.LeaderToWorker) -> None:
@@ -248,6 +254,8 @@ class Host:
                 attempts.open(now, now_us, assignment, session.answered, self._seq + 1, refusal)
             if attempts.unsent:
                 session.wake()
+        elif kind == "written":
+            self._writes.answered(frame.written.writes)
         elif kind == "acknowledged":
             attempts.acknowledged([(span.first, span.last) for span in frame.acknowledged.ranges])
         elif kind == "renewed" and frame.renewed.dismissed:
@@ -311,6 +319,8 @@ class Host:
                 reports.append(report)
                 size += len(report.output) + len(report.tail) + report.progress.ByteSize()
             yield w.WorkerToLeader(session=session.id, reports=w.WorkerReports(reports=reports))
+        while self._writes.unsent and not session.uplink.is_full:
+            yield w.WorkerToLeader(session=session.id, writes=self._writes.take_frame())
         while self._saves:
             yield w.WorkerToLeader(session=session.id, save=self._saves.pop(0))
         news, self._progress = [it for it in self._progress if it.token in attempts.running], []
@@ -383,5 +393,7 @@ def _log_failure(attempt: Attempt, report: w.AttemptReport, ending: Ending) -> N
     if report.outcome in _FAILURES:
         trace = f"\n{ending.traceback.rstrip()}" if ending.traceback else ""
         log.error("%s %s: %s%s", describe(attempt), _FAILURES[report.outcome], report.error, trace)
+    elif report.diverged:
+        log.error("%s cannot continue: %s", describe(attempt), report.error)
     elif len(report.output) > RESULT_BYTES_MAX:
         log.error("%s failed: its result is larger than %d bytes", describe(attempt), RESULT_BYTES_MAX)

@@ -1,0 +1,59 @@
+"""A durable function as a task: it gets a Flow, and a halt of that Flow decides how its attempt ends."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from concurrent.futures import Executor
+from functools import cached_property, partial
+from typing import Any
+
+from dtask.context import Context
+from dtask.errors import Suspended
+from dtask.flow import Flow
+from dtask.flow_values import FlowValues
+from dtask.outcome import Outcome
+from dtask.replay import Commit, Replay, ReplayError
+from dtask.task import Ending, Signature
+from dtask.v1 import worker_pb2 as w
+
+
+class DurableSignature(Signature):
+    is_durable = True
+
+    @cached_property
+    def _flow(self) -> str:
+        name = self.function.__qualname__
+        if self._parameter_of(Outcome):
+            raise TypeError(f"{name}: a hook cannot be durable; use @app.task, and submit a durable task from the hook")
+        if (found := self._parameter_of(Flow)) is None:
+            raise TypeError(f"{name}: a durable function needs a parameter that is annotated dtask.Flow; add one")
+        return found
+
+    @cached_property
+    def _values(self) -> FlowValues:
+        return FlowValues(self.function, self.exact)
+
+    def attach(self, context: Context, journal: Iterable[w.JournalEntry], commit: Commit, threads: Executor) -> None:
+        """Gives the context of an attempt its Flow."""
+        context._flow = Flow(context, Replay(context.token, journal, commit), self._values, threads)
+
+    def _invoke(self, context: Context) -> Any:
+        # The package `dtask.worker` imports this module.
+        from dtask.worker.coroutine import Killable
+
+        assert context._flow is not None
+        return context._flow._run(Killable(partial(super()._invoke, context)))
+
+    async def await_(self, context: Context) -> Ending:
+        flow = context._flow
+        assert flow is not None
+        try:
+            ending = await super().await_(context)
+        except BaseException:
+            if not isinstance(flow._halt, Suspended):
+                raise
+        if isinstance(halt := flow._halt, Suspended):
+            return Ending(False, awaits=halt.name)
+        if isinstance(halt, ReplayError):
+            return Ending(False, error=str(halt), retryable=halt.retryable, diverged=halt.diverged)
+        return ending

@@ -1,0 +1,100 @@
+"""Encodes and decodes the values in a durable function's journal by the annotations of its steps and loops."""
+
+from __future__ import annotations
+
+import inspect
+import operator
+import typing
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import partial, reduce
+from types import UnionType
+from typing import Any, Generic, TypeVar
+
+from dtask.middleware import signature_of
+from dtask.replay import ReplayError, diverged
+from dtask.v1 import worker_pb2 as w
+from dtask.values import from_json
+from dtask.values.codecs import Scope
+from dtask.values.guard import Guard
+
+R = TypeVar("R", covariant=True)
+
+
+@dataclass(frozen=True)
+class Done(Generic[R]):
+    """The value of `flow.done(result)`. Annotate the body of a loop as returning `State | dtask.Done[Result]`."""
+
+    result: R
+
+
+class FlowValues:
+    """The guards of one durable function. Its steps are often closures, so guards are kept by their code."""
+
+    def __init__(self, function: Callable[..., Any], exact: bool) -> None:
+        self._function, self._exact = function, exact
+        self._guards: dict[tuple[Any, ...], tuple[Any, Guard]] = {}
+
+    def step(self, function: Callable[..., Any]) -> Guard:
+        annotation = function if isinstance(function, type) else _annotations(function)[1]
+        return self._guard(self._owner(function), "result", annotation)
+
+    def loop(self, body: Callable[..., Any], *, is_result: bool) -> Guard:
+        """The guard of a loop's result or state. Without a return annotation, the state has that of the parameter."""
+        owner, (parameter, returned) = self._owner(body), _annotations(body)
+        returned = Scope.of(owner).resolve(returned)
+        members = typing.get_args(returned) if typing.get_origin(returned) in (typing.Union, UnionType) else [returned]
+        ends = [it for it in members if (typing.get_origin(it) or it) is Done]
+        if is_result:
+            return self._guard(owner, "result", _union([(*typing.get_args(it), Any)[0] for it in ends], Any))
+        return self._guard(owner, "state", _union([it for it in members if it not in (*ends, Any)], parameter))
+
+    def event(self, annotation: Any) -> Guard:
+        return self._guard(self._function, "event", annotation)
+
+    def _owner(self, function: Callable[..., Any]) -> Callable[..., Any]:
+        """The Python function in whose module the annotations of `function` are evaluated."""
+        function = inspect.unwrap(function)
+        if isinstance(function, partial):
+            return self._owner(function.func)
+        for candidate in (getattr(function, "__func__", function), type(function).__call__):
+            if inspect.isfunction(candidate):
+                return candidate
+        return self._function
+
+    def _guard(self, owner: Callable[..., Any], role: str, annotation: Any) -> Guard:
+        key = owner.__module__, getattr(owner, "__code__", None), role
+        if (kept := self._guards.get(key)) is None or kept[0] != annotation:
+            kept = self._guards[key] = annotation, Guard(owner, role, annotation, self._exact)
+        return kept[1]
+
+
+def encode(name: str, guard: Guard, value: object) -> bytes:
+    try:
+        return guard.encode(value)
+    except Exception as error:
+        raise ReplayError(f"cannot record `{name}`: {error}") from None
+
+
+def decode(entry: w.JournalEntry, guard: Callable[[], Guard]) -> Any:
+    """The value was checked when it was recorded, so an error means that an annotation has changed since."""
+    try:
+        return guard().read(from_json(entry.value))
+    except Exception as error:
+        raise diverged(f"cannot read the recorded value of `{entry.name}` ({error})") from None
+
+
+def _annotations(function: Callable[..., Any]) -> tuple[Any, Any]:
+    """The annotations of the first parameter and of the result."""
+    try:
+        signature = signature_of(function)
+    except (TypeError, ValueError):
+        # Some built-in functions have no signature.
+        return Any, Any
+    first = next((it.annotation for it in signature.parameters.values()), Any)
+    returned = signature.return_annotation
+    return Any if first is signature.empty else first, Any if returned is signature.empty else returned
+
+
+def _union(members: list[Any], default: Any) -> Any:
+    return reduce(operator.or_, members) if members else default
