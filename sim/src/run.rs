@@ -164,9 +164,10 @@ impl RunPlan {
     }
 }
 
-/// The fault profile of a seed when none is specified: seeds rotate through those with faults.
-pub fn default_profile(seed: u64) -> FaultProfile {
-    FaultProfile::WITH_FAULTS[(seed % FaultProfile::WITH_FAULTS.len() as u64) as usize]
+/// The fault profile of a seed when none is specified: seeds rotate through those with faults,
+/// and 2 in 11 add durable functions to the faults of their turn.
+pub const fn default_profile(seed: u64) -> FaultProfile {
+    if matches!(seed % 11, 6 | 7) { FaultProfile::Durable } else { FaultProfile::in_rotation(seed) }
 }
 
 /// Runs the seeds in parallel, and passes each outcome to `seen` in the order of the seeds. A few

@@ -143,6 +143,7 @@ impl Workload {
             tokens: Vec::new(),
             draining: self.rng.chance(1, 20),
             lease: LEASE_TTL,
+            durable: false,
         };
         self.workers.insert(worker, (session, Vec::new()));
         self.step(Input::Worker { session, frame: WorkerFrame::Hello(hello) });
@@ -171,6 +172,7 @@ impl Workload {
             retry_exactly: false,
             progress: None,
             not_started: false,
+            suspension: None,
         });
         let (session, frame) = (*session, WorkerFrame::Reports(Vec::from_iter(report)));
         self.step(Input::Worker { session, frame });

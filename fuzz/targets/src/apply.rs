@@ -5,7 +5,7 @@
 use arbitrary::{Arbitrary as _, Result, Unstructured};
 use bytes::Bytes;
 use dtask_core::id::{IndexKey, NodeId};
-use dtask_core::member::{FeatureLevels, LEVEL_2};
+use dtask_core::member::{FeatureLevels, LEVEL_2, LEVEL_3};
 use dtask_core::state::command::entry::{EntryBuilder, EntryHeader, EntryRef};
 use dtask_core::state::{Changes, Command, RaiseLevel, State};
 
@@ -15,14 +15,16 @@ use crate::snapshot::load;
 /// The most entries that one input produces.
 const ENTRIES_MAX: usize = 40;
 
-/// Runs the input with plain tasks, with tasks that have conditions and steps, and at level 2.
+/// Runs the input with plain tasks, with tasks that have conditions and steps, at level 2, and
+/// with durable tasks.
 pub(crate) fn run(data: &[u8]) {
     run_with(data, ApplyHarness::new(EntryGenerator::new(true)));
     run_with(data, ApplyHarness::new(EntryGenerator::new(false)));
     run_with(
         data,
-        ApplyHarness::new(EntryGenerator::new(data.len().is_multiple_of(2))).at_level_2(),
+        ApplyHarness::new(EntryGenerator::new(data.len().is_multiple_of(2))).raise(LEVEL_2),
     );
+    run_with(data, ApplyHarness::new(EntryGenerator::durable()).raise(LEVEL_2).raise(LEVEL_3));
 }
 
 fn run_with(data: &[u8], mut harness: ApplyHarness) {
@@ -57,9 +59,9 @@ impl ApplyHarness {
         }
     }
 
-    fn at_level_2(mut self) -> Self {
+    fn raise(mut self, to: u32) -> Self {
         let (node, levels) = (NodeId(1), FeatureLevels::SUPPORTED);
-        let raise = RaiseLevel { to: LEVEL_2, release: "", members: vec![node] };
+        let raise = RaiseLevel { to, release: "", members: vec![node] };
         for command in [
             Command::SetAddresses { node, grpc: "a", http: "a", levels },
             Command::RaiseLevel(raise),
@@ -69,7 +71,7 @@ impl ApplyHarness {
             self.index += 1;
             self.apply(entry.finish());
         }
-        assert_eq!(self.state.level(), LEVEL_2);
+        assert_eq!(self.state.level(), to);
         self
     }
 

@@ -284,6 +284,7 @@ fn close<'a>(u: &mut Unstructured<'_>, state: &State, text: &'a [u8]) -> Result<
         again_after_ms: None,
         retry_exactly: false,
         progress: None,
+        suspension: None,
     })
 }
 
@@ -359,7 +360,7 @@ fn rerun(u: &mut Unstructured<'_>) -> Result<Rerun<'static>> {
     })
 }
 
-fn key(u: &mut Unstructured<'_>) -> Result<Option<RequestId<'static>>> {
+pub(crate) fn key(u: &mut Unstructured<'_>) -> Result<Option<RequestId<'static>>> {
     if !bool::arbitrary(u)? {
         return Ok(None);
     }

@@ -7,7 +7,7 @@ use dtask_core::state::State;
 use dtask_core::state::command::entry::EntryBuilder;
 use dtask_core::time::Timestamp;
 
-use crate::{commands, conditions};
+use crate::{commands, conditions, journals};
 
 /// The most commands in one entry.
 const COMMANDS_MAX: usize = 12;
@@ -19,11 +19,17 @@ pub(crate) struct EntryGenerator {
     at: Timestamp,
     /// No task has conditions or steps.
     plain: bool,
+    /// Most tasks are durable.
+    durable: bool,
 }
 
 impl EntryGenerator {
     pub(crate) fn new(plain: bool) -> Self {
-        Self { at: Timestamp::default(), plain }
+        Self { at: Timestamp::default(), plain, durable: false }
+    }
+
+    pub(crate) fn durable() -> Self {
+        Self { durable: true, ..Self::new(false) }
     }
 
     /// Generates an entry of a few commands that refer to `state`.
@@ -36,6 +42,8 @@ impl EntryGenerator {
         let mut builder = EntryBuilder::new(level, self.at);
         let profile = if self.plain { commands::profile } else { conditions::profile };
         let command = if self.plain { commands::command } else { conditions::command };
+        let profile = if self.durable { journals::profile } else { profile };
+        let command = if self.durable { journals::command } else { command };
         for _ in 0..u.int_in_range(1..=2)? {
             builder.intern(&profile(u)?);
         }

@@ -57,6 +57,10 @@ fn worker_bounds(frame: &WorkerFrame) {
         }
         WorkerFrame::Output { data, .. } => assert!(data.len() <= limits::RESULT_BYTES_MAX),
         WorkerFrame::Draining => {}
+        WorkerFrame::Writes(list) => {
+            assert!(list.len() <= limits::WORKER_HELD_MAX);
+            assert!(list.iter().all(|it| it.changes.entries.len() <= limits::JOURNAL_ENTRIES_MAX));
+        }
         WorkerFrame::Save { data, .. } => assert!(data.len() <= limits::SAVED_BYTES_MAX),
         WorkerFrame::Progress(list) => {
             for (_, progress) in list {

@@ -23,6 +23,7 @@ mod host;
 mod http2;
 #[cfg(feature = "edges")]
 mod import;
+mod journals;
 #[cfg(feature = "edges")]
 mod json;
 mod log;

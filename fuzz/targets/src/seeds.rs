@@ -7,6 +7,9 @@ use dtask_core::grant::{Role, TokenGrant};
 use dtask_core::id::{
     IndexKey, InstanceId, NodeId, RecordRef, RunNumber, Serial, SessionId, Slot, Token,
 };
+use dtask_core::journal::{
+    EntryKind, EntryState, JournalChanges, JournalEntry, JournalWrite, JournalWritten,
+};
 use dtask_core::limits;
 use dtask_core::log::DataFile;
 use dtask_core::member::{FeatureLevels, LEVEL_1};
@@ -17,7 +20,7 @@ use dtask_core::spec::{
 };
 use dtask_core::state::command::entry::EntryBuilder;
 use dtask_core::state::{
-    Changes, Close, Command, Create, Fire, LimitsPatch, Open, Patch, Rerun, ResumePoint,
+    Changes, Close, Command, Create, Fire, LimitsPatch, Open, Patch, Rerun, ResumePoint, SendEvent,
     SkippedFires, Start, State, Update,
 };
 use dtask_core::time::Timestamp;
@@ -139,6 +142,7 @@ fn commands() -> Vec<Command<'static>> {
             again_after_ms: None,
             retry_exactly: false,
             progress: None,
+            suspension: None,
         }),
         Command::Fire(Fire {
             target: RecordRef { slot: Slot(2), serial: Serial(3) },
@@ -196,6 +200,16 @@ fn pass() -> TokenGrant {
     }
 }
 
+fn write() -> JournalWrite {
+    let wait = JournalEntry::new("a/2/b", EntryKind::Event, EntryState::Pending, Bytes::new());
+    let entries = vec![JournalEntry { after_ms: Some(1_000), ..wait }];
+    JournalWrite {
+        token: Token(3),
+        sequence: 1,
+        changes: JournalChanges { forget: Some("a".into()), entries },
+    }
+}
+
 fn entry(commands: &[Command<'_>], second: i64) -> Bytes {
     let mut builder = EntryBuilder::new(LEVEL_1, Timestamp::from_seconds(second));
     builder.intern(&profile());
@@ -206,7 +220,10 @@ fn entry(commands: &[Command<'_>], second: i64) -> Bytes {
 }
 
 fn entries() -> Vec<Seed> {
-    let commands = commands();
+    let (target, run) = (RecordRef { slot: Slot(0), serial: Serial(1) }, Some(RunNumber(1)));
+    let event = SendEvent { target, run, name: "a", value: b"7", if_waiting: true, key: None };
+    let mut commands = commands();
+    commands.extend([Command::Write(Box::new(write())), Command::SendEvent(event)]);
     let mut seeds = vec![("entry", entry(&commands, 1_000).to_vec())];
     for command in commands {
         let mut bytes = Vec::new();
@@ -276,6 +293,7 @@ fn frames() -> Vec<Seed> {
         tokens: vec![Token(3)],
         draining: false,
         lease: limits::LEASE_TTL,
+        durable: false,
     };
     let report = AttemptReport {
         token: Token(4),
@@ -293,6 +311,7 @@ fn frames() -> Vec<Seed> {
         progress: None,
         not_started: false,
         saved: None,
+        suspension: None,
     };
     let data = Bytes::from_static(b"out");
     let worker = [
@@ -302,6 +321,7 @@ fn frames() -> Vec<Seed> {
         WorkerFrame::Reports(vec![report]),
         WorkerFrame::Output { token: Token(3), offset: 9, data, end: true, attached: None },
         WorkerFrame::Draining,
+        WorkerFrame::Writes(vec![write()]),
     ];
     let assignment = Assignment {
         token: Token(5),
@@ -320,6 +340,7 @@ fn frames() -> Vec<Seed> {
         queue: "".into(),
         tags: Vec::new(),
         trace: dtask_core::spec::TraceContext::default(),
+        journal: Some(write().changes.entries),
     };
     let leader = [
         LeaderFrame::Welcome {
@@ -336,6 +357,11 @@ fn frames() -> Vec<Seed> {
         LeaderFrame::Acknowledged(vec![(Token(3), Token(4))]),
         LeaderFrame::Follow { token: Token(3), offset: 0, attached: false },
         LeaderFrame::Unfollow { token: Token(3), attached: false },
+        LeaderFrame::Written(vec![JournalWritten {
+            token: Token(3),
+            sequence: 1,
+            result: Ok(write().changes.entries),
+        }]),
     ];
     let first = |byte: u8, rest: Vec<u8>| [vec![byte], rest].concat();
     let text = worker

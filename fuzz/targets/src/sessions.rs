@@ -6,12 +6,13 @@ use std::collections::BTreeMap;
 
 use arbitrary::{Arbitrary as _, Result, Unstructured};
 use bytes::Bytes;
-use dtask_core::api::{Mutation, Request};
+use dtask_core::api::{Event, Mutation, Request};
 use dtask_core::frame::{AttemptReport, Hello, LeaderFrame, WorkerFrame};
 use dtask_core::id::{InstanceId, SessionId, Ticket, Token};
+use dtask_core::journal::Suspension;
 use dtask_core::limits;
 use dtask_core::node::{Input, Node};
-use dtask_core::spec::{AttemptOutcome, TaskDraft};
+use dtask_core::spec::{AttemptOutcome, ConditionsDraft, TaskDraft};
 use dtask_core::state::RerunKind;
 use dtask_core::time::Timestamp;
 use dtask_core::wire::worker::{
@@ -21,6 +22,7 @@ use dtask_proto::v1;
 use prost::Message as _;
 
 use crate::host::{FuzzHost, TurnOutput, clock};
+use crate::journals;
 
 /// The most steps that one input runs.
 const STEPS_MAX: usize = 120;
@@ -157,6 +159,12 @@ impl SessionHarness {
                             upstreams: Vec::new(),
                         })
                     }
+                    _ if *id >= *"t6" => Request::Mutate(Mutation::SendEvent(Box::new(Event {
+                        id,
+                        name: crate::commands::word(u)?.into(),
+                        if_waiting: u.arbitrary()?,
+                        ..Event::default()
+                    }))),
                     _ => Request::Workers,
                 };
                 self.turn(vec![Input::Request { ticket, request, by: Default::default() }]);
@@ -214,6 +222,7 @@ impl SessionHarness {
             payload,
             every_ms,
             max_retries,
+            conditions: ConditionsDraft { durable: id.as_str() >= "t6", ..Default::default() },
             ..TaskDraft::default()
         };
         let request = Request::Submit(vec![draft.check().expect("a valid task")]);
@@ -224,6 +233,10 @@ impl SessionHarness {
 
     fn frame(&self, u: &mut Unstructured<'_>) -> Result<WorkerFrame> {
         Ok(match u.int_in_range(0..=9)? {
+            4 | 5 if self.runs_durable_task() => {
+                let token = self.token(u)?;
+                WorkerFrame::Writes(vec![journals::write(u, token)?])
+            }
             0..=2 => WorkerFrame::Hello(Hello {
                 name: "w".into(),
                 instance: InstanceId(u.int_in_range(1..=3)?),
@@ -234,6 +247,7 @@ impl SessionHarness {
                 tokens: self.tokens(u)?,
                 draining: u.ratio(1, 8)?,
                 lease: limits::LEASE_TTL_MIN,
+                durable: true,
             }),
             3 | 4 => {
                 WorkerFrame::Heartbeat { seq: u.int_in_range(0..=9)?, tokens: self.tokens(u)? }
@@ -291,7 +305,21 @@ impl SessionHarness {
             progress: None,
             not_started: false,
             saved: None,
+            suspension: match self
+                .runs_durable_task()
+                .then(|| journals::suspension(u))
+                .transpose()?
+            {
+                Some(Suspension::Awaits(names)) => Some(Suspension::Awaits(names.into())),
+                Some(Suspension::Diverged) => Some(Suspension::Diverged),
+                None => None,
+            },
         })
+    }
+
+    fn runs_durable_task(&self) -> bool {
+        let state = self.node().state();
+        state.open_attempts().any(|open| state.journal_of(open.target).is_some())
     }
 
     /// A fencing token, usually that of an open attempt.

@@ -104,6 +104,7 @@ fn check_usable(mut state: State) {
             again_after_ms: None,
             retry_exactly: false,
             progress: None,
+            suspension: None,
         }));
         builder.push(&Command::Trigger { target, rerun: Rerun::default() });
         builder.push(&Command::Cancel { target, key: None });

@@ -21,6 +21,7 @@ use dtask_proto::v1;
 use prost::Message as _;
 
 use crate::host::clock;
+use crate::journals;
 
 const SLOTS: u32 = 3;
 /// The watchdog's deadline under the shortest lease.
@@ -67,6 +68,7 @@ impl WorkerFuzzer {
             servers: vec!["a:1".into(), "b:1".into()],
             lease: limits::LEASE_TTL_MIN,
             failure_report: false,
+            durable: true,
         };
         Self {
             driver: Driver::new(Worker::new(config)),
@@ -127,6 +129,9 @@ impl WorkerFuzzer {
                     self.running.get_mut(&token.0).expect("only running handlers are signalled");
                 *killed |= signal == HandlerSignal::Kill;
             }
+            Effect::Written { token, .. } => {
+                assert!(self.running.contains_key(&token.0), "only running handlers are answered")
+            }
             Effect::AllowOutput { .. } | Effect::Log(_) => {}
             Effect::Done(_) => {
                 assert!(self.running.is_empty(), "it leaves handlers behind");
@@ -152,6 +157,7 @@ impl WorkerFuzzer {
             | WorkerFrame::Output { .. }
             | WorkerFrame::Save { .. }
             | WorkerFrame::Progress(_)
+            | WorkerFrame::Writes(_)
             | WorkerFrame::Draining => {}
         }
     }
@@ -199,6 +205,10 @@ impl WorkerFuzzer {
             9 => {
                 if let Some((&token, _)) = self.running.last_key_value() {
                     self.feed(Input::Started { token: Token(token) });
+                    if u.arbitrary()? {
+                        let changes = journals::changes(u)?;
+                        self.feed(Input::Write { token: Token(token), changes });
+                    }
                 }
             }
             10 if u.ratio(1, 4)? => {
@@ -287,6 +297,10 @@ impl WorkerFuzzer {
                 let attached = bool::arbitrary(u)?;
                 LeaderFrame::Follow { token: token(u)?, offset: u64::arbitrary(u)?, attached }
             }
+            _ if u.ratio(1, 2)? => {
+                let token = self.running.keys().next_back().map_or(token(u)?, |it| Token(*it));
+                LeaderFrame::Written(vec![journals::written(u, token)?])
+            }
             _ if u.ratio(1, 6)? => LeaderFrame::Refused { reason: "no".into() },
             _ if u.ratio(1, 12)? => LeaderFrame::Dismiss,
             _ if bool::arbitrary(u)? => {
@@ -337,6 +351,7 @@ impl WorkerFuzzer {
                 queue: "".into(),
                 tags: Vec::new(),
                 trace: dtask_core::spec::TraceContext::default(),
+                journal: u.ratio(1, 4)?.then(Vec::new),
             });
         }
         Ok(list)

@@ -229,6 +229,7 @@ fn target_of(command: &Command<'_>) -> Option<Serial> {
         | Command::Resume { target, .. }
         | Command::Backfill(Backfill { target, .. }) => Some(target.serial),
         Command::Update(update) => Some(update.target.serial),
+        Command::SendEvent(event) => Some(event.target.serial),
         Command::Rerun { archived, .. } | Command::Revive { archived, .. } => Some(archived.serial),
         _ => None,
     }

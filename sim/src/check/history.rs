@@ -98,6 +98,15 @@ pub fn s18_history_is_exact(chain: &CommittedLog, history: &HistoryDb) -> Verdic
             "change {number} is {entry:?}; history says {row:?}"
         );
     }
+    let stored = BTreeMap::from_iter(history.journal());
+    for (number, change) in ledger.journal_rows() {
+        let row = stored.get(&number);
+        hold!(
+            "S18",
+            row == Some(&change) || row.is_none() && excuses.audit_entry(number),
+            "change {number} is {change:?}; history says {row:?}"
+        );
+    }
     let rows = history.attempts().map(|row| (row.view.token, row.view.outcome));
     s18_each_attempt_is_one_row(ledger, rows, |token| excuses.attempt(token))?;
     s18_rows_are_current(ledger, history, &excuses)?;

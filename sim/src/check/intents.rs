@@ -68,7 +68,11 @@ impl Intents {
         let Some(arrived) = self.pending.remove(&ticket) else { return Ok(()) };
         let is_success = matches!(
             reply,
-            Reply::Task(_) | Reply::Queues(_) | Reply::Applied { .. } | Reply::Settings(_)
+            Reply::Task(_)
+                | Reply::Queues(_)
+                | Reply::Applied { .. }
+                | Reply::Settings(_)
+                | Reply::Event(_)
         );
         let has_id = matches!(
             request,
@@ -77,7 +81,7 @@ impl Intents {
                     | Mutation::Trigger { request: Some(_), .. }
                     | Mutation::Backfill { request: Some(_), .. }
             )
-        );
+        ) || matches!(request, Request::Mutate(Mutation::SendEvent(it)) if it.request.is_some());
         // A pause without a note repeats the leader's own note, which no request is matched to.
         let is_plain_pause = matches!(request, Request::Mutate(Mutation::SetQueuePause { queue, pause: Some(note) }) if queue.is_empty() && note.is_empty());
         if is_success && !has_id && !is_plain_pause {

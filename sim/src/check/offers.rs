@@ -38,12 +38,13 @@ pub struct WorkerOffers {
 }
 
 impl WorkerOffer {
-    /// Whether the worker serves the profile's type and queue and has its required labels.
+    /// Whether the worker serves the profile's type and queue and meets its requirements.
     pub fn fits(&self, profile: &Profile) -> bool {
         let has = |label| {
             self.hello.labels.contains(label) || **label == format!("worker={}", self.hello.name)
         };
         self.serves(&profile.queue, &profile.kind)
+            && (self.hello.durable || !profile.conditions().needs.durable)
             && profile.conditions().needs.require.iter().all(has)
     }
 
@@ -147,6 +148,8 @@ impl WorkerOffers {
         let run = ledger.record(attempt.serial);
         let (Some(run), Some(offer)) = (run, self.of(attempt.instance)) else { return Ok(()) };
         let Profile { kind, queue, .. } = &run.profile;
+        let is_able = offer.hello.durable || !run.is_durable();
+        hold!("S121", is_able, "worker {} is sent the durable {}", offer.hello.name, run.id);
         hold!(
             "S43",
             offer.fits(&run.profile),

@@ -59,10 +59,17 @@ impl RunCursor {
             let full =
                 ledger.is_key_full(run) || matters && ledger.waits_for_key_rate_or_order(run);
             let (may, must) = (may && !shared, must && !shared && !full);
+            let is_stuck = run.was_suspended() && must && !is_queued && !behind;
+            hold!(
+                "L22",
+                !is_stuck,
+                "the wait of {} has ended, but it is not queued: {run:?}",
+                run.id
+            );
             hold!(
                 "S32",
                 if is_queued { may } else { !must || behind },
-                "{} (serial {serial}) {} queued at {}, held by its task's pause: {}, another of its key \
+                "{} (serial {serial}) {} queued at {}, held: {}, another of its key \
                  stands: {shared}, its key is full: {full}; {run:?}",
                 run.id,
                 if is_queued { "is" } else { "is not" },

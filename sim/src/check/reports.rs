@@ -1,9 +1,11 @@
-//! S65 for workers: registrations, checkpoints and results reach the log as the worker sent them.
+//! S65 for workers: registrations, checkpoints, journal writes and results reach the log as the
+//! worker sent them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use dtask_core::frame::{AttemptReport, WorkerFrame};
 use dtask_core::id::{InstanceId, Token};
+use dtask_core::journal::{JournalWrite, Suspension};
 use dtask_core::member::{LEVEL_2, LEVEL_3};
 use dtask_core::spec::AttemptOutcome;
 use dtask_core::state::{Applied, Close, Command, ProgressRef};
@@ -21,6 +23,8 @@ pub struct WorkerMessages {
     reports: BTreeMap<Token, Vec<(AttemptReport, u32)>>,
     /// The hashes of the checkpoints that were sent.
     checkpoints: BTreeSet<(Token, u64)>,
+    /// The latest journal write with each sequence number.
+    writes: BTreeMap<(Token, u64), JournalWrite>,
     /// The hash of the latest `Save` command of each open attempt.
     last_saved: BTreeMap<Token, u64>,
 }
@@ -34,6 +38,9 @@ impl WorkerMessages {
             }
             WorkerFrame::Save { token, data } => {
                 self.checkpoints.insert((*token, xxh3_64(data)));
+            }
+            WorkerFrame::Writes(writes) => {
+                self.writes.extend(writes.iter().map(|it| ((it.token, it.sequence), it.clone())));
             }
             WorkerFrame::Reports(reports) => {
                 for report in reports {
@@ -72,6 +79,10 @@ impl WorkerMessages {
                 self.last_saved.insert(*token, hash);
                 let is_sent = self.checkpoints.contains(&(*token, hash));
                 hold!("S65", is_sent, "no worker sent {command:?}");
+            }
+            Command::Write(write) => {
+                let sent = self.writes.get(&(write.token, write.sequence));
+                hold!("S65", sent == Some(write), "{command:?}, but the worker sent {sent:?}");
             }
             Command::Close(close) if matches!(answer, Applied::Closed { .. }) => {
                 let reports = self.reports.remove(&close.token).unwrap_or_default();
@@ -125,6 +136,7 @@ fn is_close_of(report: &AttemptReport, level: u32, close: &Close<'_>, ledger: &L
         retry_after_ms,
         retry_exactly,
         not_started,
+        suspension,
         saved: _,
         progress: _,
     } = report;
@@ -152,6 +164,7 @@ fn is_close_of(report: &AttemptReport, level: u32, close: &Close<'_>, ledger: &L
         retry_exactly: *retry_exactly && (level >= LEVEL_3 || close.retry_exactly),
         // S115 checks it.
         progress: close.progress,
+        suspension: suspension.as_ref().map(Suspension::as_ref),
     };
     expected == *close
 }

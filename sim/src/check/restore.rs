@@ -2,6 +2,7 @@
 //! database knew about. The checks compare those inputs with what it holds, starts and stores.
 
 mod fields;
+mod journals;
 mod runs;
 mod warnings;
 
@@ -9,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dtask_core::frame::Assignment;
 use dtask_core::id::RunNumber;
+use dtask_core::member::LEVEL_3;
 use dtask_core::spec::AttemptOutcome;
 use dtask_core::state::view::{RunCause, TaskView};
 use dtask_core::state::{AuditAction, ReconcileReport, State};
@@ -52,6 +54,11 @@ fn tasks(state: &State) -> Vec<TaskView> {
         true
     });
     tasks
+}
+
+/// Whether a restore cancels the task, because the backup's feature level has no durable tasks.
+fn is_unsupported(task: &TaskView, restored: &State) -> bool {
+    task.profile.conditions().needs.durable && restored.level() < LEVEL_3
 }
 
 impl RestoreBaseline {
@@ -107,7 +114,10 @@ impl RestoreBaseline {
         };
         for (id, (known, _)) in &self.unfinished {
             let held = restored.find(id).and_then(|task| restored.task_view(task));
-            let same = held.as_ref().is_some_and(|held| spec(held) == spec(known));
+            let same = match is_unsupported(known, restored) {
+                true => held.as_ref().is_none_or(|held| !held.profile.conditions().needs.durable),
+                false => held.as_ref().is_some_and(|held| spec(held) == spec(known)),
+            };
             hold!("S45", same, "the restored cluster has {held:?} for {known:?}");
         }
         let entries = self.history.audit_entries_after(self.committed);
@@ -143,6 +153,10 @@ impl RestoreBaseline {
         let comparison =
             Comparison { backup, lost, history, restored, warnings, attempts, open_rows };
         for (task, source) in self.unfinished.values() {
+            comparison.journals(task)?;
+            if comparison.is_journal_outdated(&task.id) || is_unsupported(task, restored) {
+                continue;
+            }
             comparison.task(task, *source).map_err(|mut violation| {
                 let held = restored.find(&task.id).and_then(|it| restored.task_brief(it));
                 violation.detail += &format!("\n  {source:?}: {task:?}\n  restored: {held:?}");
@@ -165,6 +179,7 @@ impl RestoreBaseline {
         let mut least = audited.fold(old.at(), Timestamp::max);
         let runs = history.runs().filter(|row| row.number <= cursor).map(|row| &row.view);
         let times = runs.filter_map(|run| run.finished_at.or(run.started_at));
+        let times = times.chain(history.journal().map(|(_, row)| row.at));
         let (mut most, mut counts, mut unsure) = (times.fold(least, Ord::max), [0; 4], 0);
         for row in history.newest_tasks().filter(|row| row.number > after) {
             let TaskView { id, serial, status, created_at, updated_at, .. } = &row.view;
@@ -228,10 +243,12 @@ impl RestoreBaseline {
             interrupted += u16::from(*outcome == Some(AttemptOutcome::Interrupted));
         }
         // S14: attempts from before the restore still count. One more attempt is always allowed,
-        // because a gap in history may hide interrupted ones.
+        // because a gap in history may hide interrupted ones. A durable run gets its retries again
+        // with each entry (P19.5).
         if let Some((known, Source::History)) = self.unfinished.get(id)
             && let Some(known_run) = known.last_run.as_ref().filter(|it| it.run == *run)
             && (known.serial, restored.revision_of(task)) == (serial, 1)
+            && given.journal.is_none()
         {
             let most = (known.profile.retry.max_retries + interrupted).max(known_run.attempts) + 1;
             let most = most + known.profile.conditions().lost_retries.unwrap_or(0) as u16;

@@ -76,6 +76,12 @@ catalog! {
     EveryFailureNotifies: "Every failure of a streak creates a notification.",
     CancelSkipsHook: "A cancelled run gets no `on_finish` hook.",
 
+    // Durable functions
+    RecordedStepRunsAgain: "A replay runs a step although its result is in the journal.",
+    WaitEndsEarly: "A sleep ends, or a wait for an event times out, up to a second early.",
+    EarlyEventIgnored: "A new wait does not take an event that came before it.",
+    EventDoesNotWakeRun: "An event settles its wait, but the suspended run is not queued.",
+    OldWorkerGetsDurableRun: "A worker that keeps no journal is assigned a durable run.",
     // History and disaster recovery
     HistoryBacklogUnbounded: "The history backlog grows beyond its limit.",
     WantedHistoryHeldBack: "A busy leader delays changes that a reader is waiting for.",

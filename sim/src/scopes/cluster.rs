@@ -366,6 +366,7 @@ impl<'a> Cluster<'a> {
             servers: self.servers(first),
             lease: LEASE_TTL_MIN,
             failure_report: false,
+            durable: false,
         })));
         self.worker_turn(worker::Input::Wake)
     }

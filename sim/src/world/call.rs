@@ -350,6 +350,7 @@ pub(super) fn request_id_of(request: &Request) -> Option<&str> {
             | Mutation::Backfill { request, .. },
         ) => request.as_deref(),
         Request::Mutate(Mutation::Claim { request, .. }) => Some(request),
+        Request::Mutate(Mutation::SendEvent(event)) => event.request.as_deref(),
         _ => None,
     }
 }
@@ -368,6 +369,7 @@ fn request_name(request: &Request) -> &'static str {
         Request::Mutate(Mutation::Trigger { .. }) => "request trigger",
         Request::Mutate(Mutation::Delete { .. }) => "request delete",
         Request::Mutate(Mutation::Erase { .. }) => "request erase",
+        Request::Mutate(Mutation::SendEvent(_)) => "request event",
         Request::Mutate(Mutation::Update { .. }) => "request update",
         Request::Mutate(Mutation::Pause { .. }) => "request pause",
         Request::Mutate(Mutation::Resume { .. }) => "request resume",
@@ -405,6 +407,7 @@ fn reply_name(reply: &Reply) -> &'static str {
         Reply::NotLive { .. } => "reply not live",
         Reply::Repeated { .. } => "reply repeated",
         Reply::Output { .. } => "reply output",
+        Reply::Event(_) => "reply event",
         Reply::Queues(_) => "reply queues",
         Reply::Workers(_) => "reply workers",
         Reply::Troubles { .. } => "reply troubles",

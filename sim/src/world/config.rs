@@ -80,6 +80,18 @@ pub struct ClientLoad {
 
 impl Config {
     pub fn draw(seed: u64, profile: FaultProfile) -> Self {
+        if profile != FaultProfile::Durable {
+            return Self::draw_faults(seed, profile);
+        }
+        let mut config = Self::draw_faults(seed, FaultProfile::in_rotation(seed));
+        (config.profile, config.mix) =
+            (profile, Mix::draw(&mut Rng::new(seed).fork("mix"), profile));
+        config.densify(&mut Rng::new(seed).fork("dense"));
+        config.workers = config.workers.max(2);
+        config
+    }
+
+    fn draw_faults(seed: u64, profile: FaultProfile) -> Self {
         let rng = &mut Rng::new(seed).fork("config");
         let mut config = Self {
             seed,
@@ -179,7 +191,7 @@ impl Config {
 
     fn bias(&mut self, rng: &mut Rng) {
         match self.profile {
-            FaultProfile::Swarm => {}
+            FaultProfile::Swarm | FaultProfile::Durable => {}
             FaultProfile::Elections => {
                 self.nodes = if rng.chance(1, 2) { 3 } else { 5 };
                 self.net.partition_every = log_uniform(rng, 1_000_000, 8_000_000);

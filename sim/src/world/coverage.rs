@@ -8,7 +8,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use dtask_core::api::{
-    ArchivedTask, BackfillRange, ExpectedVersion, MembershipRequest, Mutation, Request, TaskFilter,
+    ArchivedTask, BackfillRange, Event, ExpectedVersion, MembershipRequest, Mutation, Request,
+    TaskFilter,
 };
 use dtask_core::grant::{FormerSecret, Role, TokenGrant};
 use dtask_core::id::{Incarnation, NodeId, RunNumber, Serial, Token};
@@ -115,6 +116,7 @@ cover! {
             => [id, wish, beside, payload, recalled, request, retry, past, stored_run],
         Mutation::Delete { id, cancel, past } => [id, cancel, past],
         Mutation::Erase { id, serial } => [id, serial],
+        Mutation::SendEvent(event) => [event],
         Mutation::Update { task, expected: seen } => [task, seen],
         Mutation::Pause { id, note } => [id, note],
         Mutation::Resume { id, missed, past } => [id, missed, past],
@@ -140,6 +142,10 @@ cover! {
             statuses, kind, queue, name, owner, tags, created_after, created_before, recurring,
             one_off, failing, unplanned, prefix
         ],
+    }
+    Event {
+        Event { id, run, name, value, if_waiting, request, retry }
+            => [id, run, name, value, if_waiting, request, retry],
     }
     BackfillRange { BackfillRange { from, to, parallel, dry_run } => [from, to, parallel, dry_run], }
     ExpectedVersion { ExpectedVersion { serial, revision } => [serial, revision], }
@@ -203,8 +209,8 @@ cover! {
     }
     Hooks { Hooks { on_finish, on_failure, queue } => [on_finish, on_failure, queue], }
     WorkerRequirements {
-        WorkerRequirements { require, prefer, extra_slots: more_slots, broadcast }
-            => [require, prefer, more_slots, broadcast],
+        WorkerRequirements { require, prefer, extra_slots: more_slots, broadcast, durable }
+            => [require, prefer, more_slots, broadcast, durable],
     }
     OnFailure { OnFailure::Skip, OnFailure::Run, OnFailure::Fail, OnFailure::Only, }
     NotifyEvent { NotifyEvent::Failure, NotifyEvent::Recovered, NotifyEvent::Late, NotifyEvent::Missed, NotifyEvent::Overlap, }
@@ -249,7 +255,7 @@ cover! {
         Command::HistoryStored { .. }, Command::HistoryDropped { .. }, Command::SetAddresses { .. },
         Command::SetGrant { .. }, Command::Settings(_), Command::Fault { .. }, Command::OnBehalfOf(_),
         Command::RaiseLevel(_), Command::Begin { .. }, Command::Save { .. }, Command::Observe(_),
-        Command::Trouble(_), Command::Erase { .. },
+        Command::Trouble(_), Command::Erase { .. }, Command::Write(_), Command::SendEvent(_),
     } - {
         Command::Reschedule(_) => "a reschedule, which needs nodes with different time zone tables",
     }

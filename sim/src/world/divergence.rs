@@ -167,6 +167,7 @@ impl World {
             | Reply::NotLive { .. }
             | Reply::Repeated { .. }
             | Reply::Output { .. }
+            | Reply::Event(_)
             | Reply::Queues(_)
             | Reply::Workers(_)
             | Reply::Joined(_)

@@ -41,9 +41,11 @@ pub struct HandlerRun {
 /// The stages of a handler, which `Event::HandlerDue` carries.
 const STARTED: u32 = 0;
 const EFFECT: u32 = 1;
-const END: u32 = 2;
+pub(super) const END: u32 = 2;
 pub(super) const KILLED: u32 = 3;
 const PRINT: u32 = 4;
+/// The body of a durable function's step has run.
+pub(super) const STEP: u32 = 5;
 
 /// The result of the attempt `token`, if it succeeds.
 pub(super) fn result_of(token: Token) -> Bytes {
@@ -76,6 +78,7 @@ impl World {
         let rng = &mut host.rng;
         let most =
             if healed { config.load.handler_max.min(20_000) } else { config.load.handler_max };
+        let most = if assignment.journal.is_some() { most.min(400_000) } else { most };
         let length = log_uniform(rng, 1_000, most.max(1_000));
         let length = if assignment.payload == FILL { FILL_MICROS } else { length };
         let fails = !healed && rng.chance(config.worker.fail_permille, 1_000);
@@ -123,6 +126,7 @@ impl World {
         self.agenda.push(at + 1 + slow, SimEvent::HandlerDue(life, token, STARTED));
         let until_end = if token.0.is_multiple_of(4) { 0 } else { slow + length };
         self.steer_at_task(&assignment.task_id, FollowUpCause::Attempt, until_end);
+        self.start_function(assignment);
     }
 
     /// Whether handlers now and then produce as much as the size limits allow, or more.
@@ -186,10 +190,13 @@ impl World {
                     self.fail("S11", format!("{token} has an effect after a newer one had"));
                 }
                 self.send_updates(who, token, 50, run.checkpoint_bytes);
-                if !run.hangs {
+                if !run.hangs && self.functions.is_running(token) {
+                    self.run_function(who, token, None);
+                } else if !run.hangs {
                     self.agenda.push(at + run.length / 2, SimEvent::HandlerDue(life, token, END));
                 }
             }
+            STEP => self.end_step(who, token),
             _ => {
                 self.workers[who].handlers.remove(&token);
                 self.outside.ended(&run.key, token);
@@ -199,6 +206,7 @@ impl World {
                 } else {
                     run.ending
                 };
+                let exit = self.end_function(token, exit, stage == END);
                 self.note(101 + who as u32, "handler ends", [token.0, u64::from(stage), 0]);
                 self.handler_input(who, Input::Finished { token, exit });
             }
@@ -206,7 +214,7 @@ impl World {
     }
 
     /// Passes a handler's input to its worker. A frozen worker receives it when it resumes.
-    fn handler_input(&mut self, who: usize, input: Input) {
+    pub(super) fn handler_input(&mut self, who: usize, input: Input) {
         let at = self.at;
         let host = &mut self.workers[who];
         if host.paused_until > at {

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use dtask_core::id::{ClusterId, RunNumber, Token};
 use dtask_core::state::outbox::{AttemptRow, HistoryBatch, HistoryGap, RunRow, TaskRow};
-use dtask_core::state::{AuditEntry, WaitEntry};
+use dtask_core::state::{AuditEntry, JournalChange, WaitEntry};
 
 use crate::check::gaps::RolledBack;
 
@@ -40,6 +40,7 @@ struct Tables {
     gaps: BTreeMap<u64, HistoryGap>,
     audit: BTreeMap<u64, AuditEntry>,
     waits: BTreeMap<u64, WaitEntry>,
+    journal: BTreeMap<u64, JournalChange>,
     /// The ids whose rows [`HistoryDb::sweep`] has deleted.
     swept: Vec<Box<str>>,
 }
@@ -92,6 +93,9 @@ impl HistoryDb {
         for row in &batch.audit_entries {
             tables.audit.entry(row.number).or_insert_with(|| row.entry.clone());
         }
+        for row in &batch.journal {
+            tables.journal.entry(row.number).or_insert_with(|| row.change.clone());
+        }
         for row in &batch.waits {
             tables.waits.entry(row.number).or_insert_with(|| row.entry.clone());
         }
@@ -106,6 +110,11 @@ impl HistoryDb {
     /// All wait entries, ordered by change number.
     pub fn waits(&self) -> impl Iterator<Item = (u64, &WaitEntry)> {
         self.now.waits.iter().map(|(number, entry)| (*number, entry))
+    }
+
+    /// All changes to journals, ordered by change number.
+    pub fn journal(&self) -> impl Iterator<Item = (u64, &JournalChange)> {
+        self.now.journal.iter().map(|(number, change)| (*number, change))
     }
 
     /// The audit entry with this change number.
@@ -132,6 +141,7 @@ impl HistoryDb {
         self.now.tasks.retain(|(id, _), _| is_kept(id.clone()));
         self.now.runs.retain(|(id, ..), _| is_kept(id.clone()));
         self.now.attempts.retain(|_, row| is_kept(row.task_id.clone()));
+        self.now.journal.retain(|_, row| is_kept(row.task_id.clone()));
         self.now.swept = ids;
     }
 

@@ -194,6 +194,8 @@ impl World {
         let workers = &self.workers[..self.first_spare];
         let slots = |queue: &str, kind: &str| -> u32 {
             let serving = workers.iter().filter(|it| it.serves(queue, kind));
+            let serving =
+                serving.filter(|it| it.config.durable || self.config.profile != Bias::Durable);
             serving.map(|worker| worker.config.slots).sum()
         };
         let classes = self.config.names.classes();

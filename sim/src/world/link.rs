@@ -259,6 +259,7 @@ pub(super) fn leader_frame(frame: &LeaderFrame) -> &'static str {
         F::Refused { .. } => "is refused",
         F::Open(_) => "is given attempts",
         F::Renewed { .. } => "is renewed",
+        F::Written(_) => "is told of writes",
         F::Dismiss => "is dismissed",
         F::Stop { .. } => "is told to stop one",
         F::Acknowledged(_) => "is acknowledged",
@@ -275,6 +276,7 @@ fn worker_frame(frame: &WorkerFrame) -> &'static str {
         WorkerFrame::Output { .. } => "sends output",
         WorkerFrame::Draining => "says draining",
         WorkerFrame::Save { .. } => "saves",
+        WorkerFrame::Writes(_) => "writes",
         WorkerFrame::Progress(_) => "sends progress",
     }
 }

@@ -39,7 +39,8 @@ pub struct Mix {
 
 impl Mix {
     pub fn draw(rng: &mut Rng, profile: FaultProfile) -> Self {
-        let is_dense = profile != FaultProfile::Calm && rng.chance(3, 4);
+        let is_dense =
+            profile == FaultProfile::Durable || profile != FaultProfile::Calm && rng.chance(3, 4);
         let mut odds = [0; FEATURES].map(|_| if is_dense { pick(rng, &[0, 2, 3, 7]) } else { 0 });
         odds[Feature::Key as usize] = pick(rng, &[2, 6, 10]);
         odds[Feature::Debounce as usize] = pick(rng, &[4, 8, 12]);

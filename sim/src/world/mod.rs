@@ -23,6 +23,7 @@ pub mod degraded;
 pub mod disk;
 pub mod divergence;
 mod doctor;
+mod durable;
 mod edge;
 mod errors;
 pub mod event;
@@ -191,6 +192,7 @@ pub struct World {
     largest_submit: usize,
     /// Decides what handlers do while a forecast is being compared (S83).
     script: Option<forecast::script::Script>,
+    functions: durable::Functions,
     over: bool,
     failure: Option<Violation>,
 }
@@ -288,6 +290,7 @@ impl World {
             quota_reply: None,
             largest_submit: 0,
             script: None,
+            functions: durable::Functions::draw(root.fork("functions"), &config),
             over: false,
             failure: None,
             config,

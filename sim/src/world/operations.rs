@@ -11,6 +11,7 @@ use super::client::Purpose;
 use super::config::log_uniform;
 use super::mix::Feature;
 use super::names::pick;
+use super::profile::FaultProfile;
 use super::schedules::{draw_delayed, draw_recurring};
 use super::specs::{Specs, draw_trace};
 
@@ -38,6 +39,7 @@ pub(super) enum Operation {
     Edit,
     Pause,
     Backfill,
+    Event,
     /// Submits a task that depends on it.
     Dependent,
     /// Submits a task with the same queue, type, key and conditions.
@@ -70,6 +72,10 @@ impl Operation {
 impl World {
     /// Draws a client's next request by the seed's weights.
     pub(super) fn draw_request(&mut self, who: usize) -> Option<Request> {
+        if self.config.profile == FaultProfile::Durable && self.clients[who].rng.chance(1, 5) {
+            let task = self.draw_known(who, false)?;
+            return self.draw_operation(who, Operation::Event, task);
+        }
         let (now, weights) = (self.workload_now(), self.config.load.weights);
         let (may_submit, may_schedule) = (self.may_submit(0), self.may_schedule());
         let rng = &mut self.clients[who].rng;
@@ -134,6 +140,10 @@ impl World {
             Operation::Backfill => {
                 let backfill = self.draw_backfill(who, task.id);
                 self.or_repeat(who, backfill)
+            }
+            Operation::Event => {
+                let event = self.draw_event(who, task.id);
+                self.or_repeat(who, event)
             }
             Operation::Delete => Some(Request::Mutate(Mutation::Delete {
                 id: task.id,

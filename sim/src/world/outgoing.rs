@@ -15,11 +15,14 @@ use crate::check::wire::is_leader_message;
 use crate::check::{Verdict, hold};
 
 impl World {
-    /// Checks a frame to a worker (S33, S42, S43).
+    /// Checks a frame to a worker (S33, S42, S43, S118, S121).
     pub(super) fn check_frame_to_worker(&self, who: usize, frame: &LeaderFrame) -> Verdict {
         match frame {
             LeaderFrame::Acknowledged(ranges) if !self.may_have_diverged(who) => {
                 self.settled.s42_report_is_committed(self.chain.ledger(), ranges)
+            }
+            LeaderFrame::Written(answers) if !self.may_have_diverged(who) => {
+                answers.iter().try_for_each(|it| self.chain.ledger().s118_write_is_committed(it))
             }
             LeaderFrame::Open(given) if !self.may_have_diverged(who) => {
                 let ledger = self.chain.ledger();

@@ -23,12 +23,14 @@ pub enum FaultProfile {
     Cron,
     /// Clocks that step and drift.
     Clock,
+    /// Durable functions and their events, under the faults of one of the profiles above.
+    Durable,
     /// No faults, for measurements.
     Calm,
 }
 
 impl FaultProfile {
-    /// The profiles that inject faults.
+    /// The profiles that have faults of their own.
     pub const WITH_FAULTS: [Self; 8] = [
         Self::Swarm,
         Self::Elections,
@@ -39,6 +41,11 @@ impl FaultProfile {
         Self::Cron,
         Self::Clock,
     ];
+
+    /// The profile of [`Self::WITH_FAULTS`] whose turn it is at this seed.
+    pub const fn in_rotation(seed: u64) -> Self {
+        Self::WITH_FAULTS[(seed % Self::WITH_FAULTS.len() as u64) as usize]
+    }
 
     /// The profile's name on the command line.
     pub const fn name(self) -> &'static str {
@@ -51,6 +58,7 @@ impl FaultProfile {
             Self::History => "history",
             Self::Cron => "cron",
             Self::Clock => "clock",
+            Self::Durable => "durable",
             Self::Calm => "calm",
         }
     }
@@ -62,7 +70,7 @@ impl FromStr for FaultProfile {
     fn from_str(text: &str) -> Result<Self, String> {
         Self::WITH_FAULTS
             .into_iter()
-            .chain([Self::Calm])
+            .chain([Self::Durable, Self::Calm])
             .find(|profile| profile.name() == text)
             .ok_or_else(|| format!("unknown profile {text}: see `dtask-sim run --help`"))
     }

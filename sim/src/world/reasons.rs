@@ -49,6 +49,9 @@ impl World {
             WaitCode::RateLimit => Probe::WaitsForRate,
             WaitCode::KeyLimit => Probe::WaitsForKey,
             WaitCode::NoLeader => Probe::WaitsForLeader,
+            WaitCode::Sleep => Probe::WaitsForTimer,
+            WaitCode::Event => Probe::WaitsForEvent,
+            WaitCode::Diverged => Probe::WaitsForCode,
             // All simulated releases have the same time zone tables.
             WaitCode::UnknownCalendar => return,
         });

@@ -5,13 +5,17 @@
 //! Most restored clusters run for 3 s. In some seeds, one becomes a *shadow*: it stays alive beside
 //! the old cluster and receives a copy of every client request.
 
+use std::collections::BTreeSet;
+
 use dtask_core::id::NodeId;
 use dtask_core::log::{BackupHeader, Persist};
 use dtask_core::node::Backup;
 use dtask_core::rng::Rng;
-use dtask_core::state::outbox::HistoryBatch;
+use dtask_core::state::outbox::{HistoryBatch, JournalRow};
 use dtask_core::state::view::AttemptView;
-use dtask_core::state::{HistoryPosition, ReconcileReport, Reconciler, RestoreError, State};
+use dtask_core::state::{
+    DurableRun, HistoryPosition, ReconcileReport, Reconciler, RestoreError, State,
+};
 use dtask_core::time::Timestamp;
 
 use super::World;
@@ -329,6 +333,13 @@ fn reconcile(
     for (id, serial) in recall.take_expected(usize::MAX) {
         if history.task(&id).is_none_or(|row| row.view.serial < serial) {
             recall.add_missing(&id);
+        }
+    }
+    let runs = BTreeSet::from_iter(recall.durable_runs());
+    for (number, change) in history.journal().filter(|(number, _)| *number > after) {
+        let (task_id, incarnation) = (change.task_id.clone(), change.incarnation);
+        if runs.contains(&DurableRun { task_id, incarnation, run: change.run }) {
+            recall.add_journal_row(&JournalRow { number, change: change.clone() });
         }
     }
     let point = recall.recovery_point();

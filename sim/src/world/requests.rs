@@ -1,7 +1,7 @@
 //! Draws the requests that can carry an idempotency key (a *request id*), and repeats them (P8.3).
 
 use bytes::Bytes;
-use dtask_core::api::{BackfillRange, Mutation, Request};
+use dtask_core::api::{BackfillRange, Event, Mutation, Request};
 use dtask_core::id::RunNumber;
 use dtask_core::namespace;
 use dtask_core::spec::steps;
@@ -10,6 +10,7 @@ use dtask_core::time::Timestamp;
 
 use super::World;
 use super::call::{ClientCall, request_id_of};
+use super::durable::program::EVENTS;
 use super::names::pick;
 use super::schedules::draw_time;
 
@@ -73,6 +74,18 @@ impl World {
         Request::Mutate(Mutation::Backfill { id, range, request, retry: false })
     }
 
+    /// Draws an event, which the task may or may not be waiting for.
+    pub(super) fn draw_event(&mut self, who: usize, id: Box<str>) -> Request {
+        let run = self.clients[who].rng.chance(1, 4).then(|| self.draw_run(who, &id));
+        let request = self.draw_request_id(who, &id);
+        let rng = &mut self.clients[who].rng;
+        let (name, if_waiting) = (pick(rng, &EVENTS).into(), rng.chance(1, 4));
+        let value =
+            Bytes::copy_from_slice(&rng.next_u64().to_le_bytes()[..pick(rng, &[0, 8, 8, 8])]);
+        let event = Event { id, run, name, value, if_waiting, request, retry: false };
+        Request::Mutate(Mutation::SendEvent(Box::new(event)))
+    }
+
     /// Draws a claim of a new or recent request id, with the same content or another.
     pub(super) fn draw_claim(&mut self, who: usize, task: &str) -> Request {
         let client = &mut self.clients[who];
@@ -132,6 +145,9 @@ fn marked_request(mut request: Request) -> Request {
     ) = &mut request
     {
         *retry = true;
+    }
+    if let Request::Mutate(Mutation::SendEvent(event)) = &mut request {
+        event.retry = true;
     }
     match request {
         Request::Submit(tasks) => Request::Resubmit(tasks),

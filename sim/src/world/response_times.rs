@@ -86,6 +86,7 @@ impl PendingReplies {
                 | Mutation::SetQueuePause { .. }
                 | Mutation::SkipAhead
                 | Mutation::Erase { .. }
+                | Mutation::SendEvent(_)
                 | Mutation::UpdateSettings(_),
             )
             | Request::Dismiss { .. }

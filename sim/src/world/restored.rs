@@ -173,6 +173,7 @@ impl RestoredCluster {
             tokens: Vec::new(),
             draining: false,
             lease: limits::LEASE_TTL,
+            durable: true,
         }));
         self.run(TURNS_PER_SECOND, promises)?;
         let opened = self.state().attempts_opened() - view.attempts_opened;
@@ -351,5 +352,6 @@ pub(super) fn report(given: &Assignment) -> AttemptReport {
         progress: None,
         not_started: false,
         saved: None,
+        suspension: None,
     }
 }

@@ -13,8 +13,10 @@ use dtask_core::time::Timestamp;
 use dtask_core::{limits, namespace};
 
 use super::config::{Config, log_uniform};
+use super::durable::program;
 use super::mix::Feature;
 use super::names::{LABELS, pick, subset};
+use super::profile::FaultProfile;
 use super::schedules;
 use super::validate::assert_valid;
 
@@ -53,6 +55,9 @@ impl Specs<'_> {
             conditions.unique_for_ms =
                 self.rng.chance(1, 2).then(|| log_uniform(self.rng, 100, 20_000));
         }
+        let is_durable = self.config.profile == FaultProfile::Durable
+            && self.rng.chance(if self.level >= LEVEL_3 { 10 } else { 1 }, 16);
+        conditions.needs.durable = is_durable;
         let mut profile = Profile {
             kind: pick(self.rng, &self.config.names.kinds).into(),
             queue: queue.into(),
@@ -64,7 +69,9 @@ impl Specs<'_> {
             conditions: conditions.boxed(),
         };
         let mut payload = self.payload();
-        if self.has(Feature::Workflow) {
+        if is_durable {
+            payload = program::draw_payload(self.rng, is_one_off);
+        } else if self.has(Feature::Workflow) {
             payload = self.steps(namespace::of(&id), &profile, is_one_off);
             profile.kind = steps::KIND.into();
         }
@@ -157,13 +164,17 @@ impl Specs<'_> {
             }
         }
         if *task.profile.kind == *steps::KIND {
-            conditions.needs.broadcast = false;
+            (conditions.needs.broadcast, conditions.needs.durable) = (false, false);
             let steps = steps::read(&task.payload).expect("a workflow has a step table");
             let [step_key, other_key] = self.config.names.keys;
             let is_used = steps.iter().any(|step| !step.work.profile.key.is_empty());
             if is_used && *task.profile.key == *step_key {
                 task.profile.key = other_key.into();
             }
+        }
+        if conditions.needs.durable {
+            (conditions.needs.broadcast, conditions.at_most_once) = (false, false);
+            task.profile.debounce = None;
         }
         if conditions.needs.broadcast {
             task.payload.truncate(limits::BROADCAST_PAYLOAD_BYTES_MAX);

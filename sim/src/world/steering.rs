@@ -167,6 +167,13 @@ impl World {
         }
     }
 
+    /// Sends an event to a task about `delay` µs from now.
+    pub(super) fn steer_event(&mut self, id: &str, delay: u64) {
+        let (at, node) = (self.near(delay), self.leader());
+        let (task, operation) = (Some(id.into()), Some(Operation::Event));
+        self.agenda.push(at, SimEvent::FollowUp(FollowUp { task, operation, node, by: None }));
+    }
+
     pub(super) fn follow_up(&mut self, FollowUp { task, operation, node, by }: FollowUp) {
         let Steering { rng, recent, .. } = &mut self.steering;
         let any = recent.get(rng.below(recent.len() as u64) as usize).cloned();

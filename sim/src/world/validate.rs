@@ -61,6 +61,7 @@ fn assert_accepted(task: &NewTask) {
             prefer: split_labels(&conditions.needs.prefer),
             slots: Some(conditions.needs.slots()),
             broadcast: conditions.needs.broadcast,
+            durable: conditions.needs.durable,
             after: &after,
             on_failure: (!after.is_empty()).then_some(conditions.on_failure),
             notify: notify

@@ -348,7 +348,7 @@ impl World {
         let Some(request) = request_id_of(&call.request) else { return Ok(()) };
         let ledger = self.chain.ledger();
         match reply {
-            Reply::Task(_) | Reply::Claimed { .. } | Reply::Repeated { .. } => {
+            Reply::Task(_) | Reply::Claimed { .. } | Reply::Event(_) | Reply::Repeated { .. } => {
                 if matches!(reply, Reply::Repeated { .. }) {
                     self.probes.hit(Probe::RepeatedAfterItsTask);
                 }
@@ -393,6 +393,9 @@ impl World {
                 | Mutation::Cancel { request, retry, .. }
                 | Mutation::Backfill { request, retry, .. },
             ) => request.as_ref().is_some_and(|key| *retry || ledger.was_resent(key)),
+            Request::Mutate(Mutation::SendEvent(it)) => {
+                it.request.as_ref().is_some_and(|key| it.retry || ledger.was_resent(key))
+            }
             _ => false,
         };
         let kept = ledger.ids_kept();

@@ -22,6 +22,7 @@ use super::event::{ProcessRef, SimEvent};
 use super::handlers::HandlerRun;
 use super::link::{WorkerLink, leader_frame};
 use super::names::{pick, subset, worker_labels, worker_name};
+use super::profile::FaultProfile;
 use super::trace::Probe;
 use super::{World, node_of};
 use crate::check::Verdict;
@@ -79,6 +80,7 @@ impl WorkerHost {
         queues.dedup();
         let mut host = Self::new(place, config, rng, kinds, slots);
         host.config.queues = queues;
+        host.config.durable = host.config.durable && place % 3 != 1;
         if host.rng.chance(1, 4) {
             host.kill_grace = Duration::from_millis(host.rng.range(100, 5_000));
         }
@@ -112,6 +114,7 @@ impl WorkerHost {
             servers,
             lease: Duration::from_millis(config.worker.lease_micros / 1_000),
             failure_report: false,
+            durable: config.profile == FaultProfile::Durable,
         };
         Self {
             incarnation: 0,
@@ -380,6 +383,7 @@ impl World {
             Effect::SignalHandler { token, signal } => self.handler_signal(who, token, signal),
             // Simulated output never fills the worker's buffer.
             Effect::AllowOutput { .. } => {}
+            Effect::Written { token, result } => self.on_written(who, token, result),
             Effect::Log(note) => self.worker_note(who, &note),
             Effect::Done(farewell) if self.workers[who].config.failure_report => {
                 if farewell == WorkerExit::Drained {

@@ -38,6 +38,7 @@ impl CommittedLog {
             let bytes = EntryRef::parse(data).map_err(|error| undecodable(index, error))?;
             self.apply_commands(index, &bytes, promises, meanings)?;
         }
+        self.ledger.s119_journal_rows_match(&self.state, newest)?;
         meanings.extend(self.ledger.finish_entry(&self.state, &self.changes)?);
         if meanings[observed..].contains(&LedgerEvent::Dropped) {
             self.departed.on_dropped(stored, self.state.stored());

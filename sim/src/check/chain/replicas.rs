@@ -74,6 +74,7 @@ impl CommittedLog {
                 batch.attempts.retain(|row| row.number <= end);
                 batch.audit_entries.retain(|row| row.number <= end);
                 batch.waits.retain(|row| row.number <= end);
+                batch.journal.retain(|row| row.number <= end);
                 batch
             });
         }

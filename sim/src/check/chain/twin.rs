@@ -179,9 +179,10 @@ impl CommittedLog {
                     loads_task = is_first && twin.find(archived.id).is_none();
                 }
                 Command::Create(_) | Command::Open(_) | Command::Close(_) => odds = 64,
-                Command::Fire(_) | Command::HistoryStored { .. } | Command::Save { .. } => {
-                    odds = 16
-                }
+                Command::Fire(_)
+                | Command::HistoryStored { .. }
+                | Command::Save { .. }
+                | Command::Write(_) => odds = 16,
                 _ => {}
             }
             if odds == 0 || !rng.chance(1, odds) {

@@ -74,7 +74,7 @@ impl<'a> Accepted<'a, '_> {
             Open(state::Open { target, .. }) | Fire(state::Fire { target, .. }) | Begin { target, .. }
             | Backfill(state::Backfill { target, .. }) | Cancel { target, .. } | Delete { target, .. }
             | Pause { target, .. } | Resume { target, .. } | Trigger { target, .. }
-                => target.serial.0 += FAR => no(NotFound);
+            | SendEvent(state::SendEvent { target, .. }) => target.serial.0 += FAR => no(NotFound);
             Create(it) => it.id = "" => no(Malformed);
             Create(it) => it.id = long => no(Malformed);
             Create(it) => it.name = long => no(Malformed);
@@ -95,6 +95,11 @@ impl<'a> Accepted<'a, '_> {
             Close(state::Close { token, .. }) | Save { token, .. } => token.0 += FAR => no(StaleToken);
             Save { data, .. } => *data = &huge[..=limits::SAVED_BYTES_MAX] => no(Malformed);
             Save { data, .. } => *data = &huge[..limits::SAVED_BYTES_MAX] => DONE;
+            Write(it) => it.token.0 += FAR => no(StaleToken);
+            Write(it) => it.sequence += 1 => no(Malformed);
+            Write(it) => it.changes.entries.extend_from_within(..) => no(Malformed);
+            SendEvent(it) => it.name = text(1) => no(Malformed);
+            SendEvent(it) => it.value = &huge[..=limits::EVENT_BYTES_MAX] => no(Malformed);
             Fire(it) => it.revision += 1 => no(Stale);
             Fire(it) => it.fire_time = it.fire_time.plus_micros(-1) => no(Stale);
             Fire(it) => it.next = Some(it.fire_time) => no(Stale);
@@ -175,8 +180,10 @@ impl<'a> Accepted<'a, '_> {
                 => (it.fire_time, it.next) = (it.next.unwrap_or(it.fire_time), None) => ANY;
             Backfill(it) if it.cursor.is_some() => it.key = None => no(Backfilling);
             Cancel { key: Some(key), .. } | Backfill(state::Backfill { key: Some(key), .. })
+            | SendEvent(state::SendEvent { key: Some(key), .. })
             | Trigger { rerun: state::Rerun { key: Some(key), .. }, .. }
             | Rerun { rerun: state::Rerun { key: Some(key), .. }, .. } => key.content ^= 1 => no(RequestReused);
+            Write(it) => it.changes.forget = None => Some(Applied::Repeated { live: None });
             Claim { content, .. } => *content ^= 1 => no(RequestReused);
             SetGrant { grant: Some(grant), .. } => grant.hash[0] ^= 1 => no(IdConflict);
             RegisterInstance { name: own, lease_ms, .. } => (*own, *lease_ms) = (name, LEASE_MS_MAX) => DONE;
@@ -242,6 +249,7 @@ pub(super) fn close<'a>(token: Token, edit: impl FnOnce(&mut state::Close<'a>)) 
         again_after_ms: None,
         retry_exactly: false,
         progress: None,
+        suspension: None,
     };
     edit(&mut it);
     Close(it)

@@ -13,9 +13,10 @@ const ALL: usize = 1 << 20;
 
 /// The change numbers of a batch's rows.
 fn numbers(batch: &HistoryBatch) -> BTreeSet<u64> {
-    let HistoryBatch { tasks, runs, attempts, audit_entries, waits, .. } = batch;
+    let HistoryBatch { tasks, runs, attempts, audit_entries, waits, journal, .. } = batch;
     let rows = tasks.iter().map(|it| it.number).chain(runs.iter().map(|it| it.number));
     let appended = audit_entries.iter().map(|it| it.number).chain(waits.iter().map(|it| it.number));
+    let appended = appended.chain(journal.iter().map(|it| it.number));
     rows.chain(attempts.iter().map(|it| it.number)).chain(appended).collect()
 }
 

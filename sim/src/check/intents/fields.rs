@@ -1,11 +1,11 @@
 //! The intent of a request or a command: the fields that the two have in common.
 
-use dtask_core::api::{BackfillRange, ExpectedVersion, Mutation, Request};
+use dtask_core::api::{BackfillRange, Event, ExpectedVersion, Mutation, Request};
 use dtask_core::grant::TokenGrant;
 use dtask_core::member::LEVEL_2;
 use dtask_core::spec::{NewTask, Profile, Schedule};
 use dtask_core::state::{
-    Backfill, Command, Create, LimitsPatch, MissedFires, RequestId, Rerun, Start, Update,
+    Backfill, Command, Create, LimitsPatch, MissedFires, RequestId, Rerun, SendEvent, Start, Update,
 };
 use dtask_core::time::Timestamp;
 use xxhash_rust::xxh3::xxh3_64;
@@ -28,6 +28,7 @@ pub(super) enum Intent<'a> {
     Pause { id: &'a str, note: &'a str },
     Resume { id: &'a str, skips_missed: bool },
     Backfill { id: &'a str, parallel: Option<u32>, key: IdempotencyKey<'a> },
+    Event { id: &'a str, content: String, key: IdempotencyKey<'a> },
     Claim { request: &'a str, content: u64 },
     PauseQueue { queue: &'a str, note: Option<&'a str> },
     SkipAhead,
@@ -120,6 +121,11 @@ pub(super) fn intents_of_request(request: &Request, level: u32) -> Vec<(usize, I
             let repeat = key.map(|_| Intent::Backfill { id, parallel: None, key });
             let intents = repeat.into_iter().chain([Intent::Backfill { id, parallel, key }]);
             return intents.map(|intent| (0, intent)).collect();
+        }
+        Request::Mutate(Mutation::SendEvent(event)) => {
+            let Event { id, run, name, value, if_waiting, request, retry } = &**event;
+            let content = format!("{:?}", (run, name, &value[..], if_waiting));
+            Intent::Event { id, content, key: key(request, *retry) }
         }
         Request::Mutate(Mutation::Claim { request, content }) => {
             Intent::Claim { request, content: *content }
@@ -265,6 +271,10 @@ pub(super) fn intents_of_command<'a>(
             let parallel = hand.map(|cursor| cursor.parallel);
             vec![Intent::Backfill { id: id_of(target.serial.0), parallel, key: key(*request) }]
         }
+        Command::SendEvent(SendEvent { target, run, name, value, if_waiting, key: request }) => {
+            let content = format!("{:?}", (run, name, value, if_waiting));
+            vec![Intent::Event { id: id_of(target.serial.0), content, key: key(*request) }]
+        }
         Command::Claim { request, content } => vec![Intent::Claim { request, content: *content }],
         Command::Erase { id, serial } => vec![Intent::Erase { id, serial: serial.0 }],
         Command::SkipAhead => vec![Intent::SkipAhead],
@@ -287,6 +297,7 @@ pub(super) fn intents_of_command<'a>(
         | Command::OnBehalfOf(_)
         | Command::RaiseLevel(_)
         | Command::Begin { .. }
+        | Command::Write(_)
         | Command::Save { .. } => Vec::new(),
     }
 }

@@ -70,11 +70,13 @@ impl Session {
     }
 
     pub(super) fn meets(&self, needs: &WorkerRequirements) -> bool {
-        let Hello { name, labels, slots, .. } = &self.hello;
+        let Hello { name, labels, slots, durable, .. } = &self.hello;
         let has = |it: &str| {
             labels.iter().any(|own| **own == *it) || it.strip_prefix("worker=") == Some(&**name)
         };
-        needs.extra_slots < *slots && needs.require.iter().all(|label| has(label))
+        needs.extra_slots < *slots
+            && (*durable || !needs.durable)
+            && needs.require.iter().all(|label| has(label))
     }
 }
 

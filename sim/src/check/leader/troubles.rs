@@ -1,5 +1,6 @@
 //! S46: `dtask troubles` lists exactly the troubles that exist, each with its true count, tasks and
-//! cause, and none before its time. `ledger/alerts.rs` checks the failures of one-off tasks.
+//! cause, and none before its time. `ledger/alerts.rs` checks the failures of one-off tasks,
+//! and `ledger/troubles.rs` the durable runs that have diverged.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -87,7 +88,7 @@ impl<'a> Facts<'a> {
                 take(&what, &|it| it.since == oldest.since && self.describes_line(it, &line))?;
             }
         }
-        for trouble in found {
+        for trouble in found.into_iter().filter(|it| it.kind != TroubleKind::JournalDiverged) {
             let has_count = trouble.summary.starts_with(&format!("{} of ", trouble.count));
             let is_true = is_of_one_offs(&trouble) && has_count;
             hold!("S46", is_true, "at {wall} nothing accounts for {trouble:?}");

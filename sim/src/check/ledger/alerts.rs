@@ -35,6 +35,11 @@ impl Alerts {
         self.retried.extend(retry.filter(|(_, used)| *used > 0).map(|retry| (run, retry)));
         self.closing = retry.is_none().then_some(run);
     }
+
+    /// A durable run that records an entry has got past its failures.
+    pub(super) fn on_progress(&mut self, run: u64) {
+        self.retried.remove(&run);
+    }
 }
 
 /// What a fire time means for the `missed` and `overlap` streaks of its schedule.
@@ -90,7 +95,10 @@ impl Results {
 
 pub(super) fn needs_level_3(profile: &Profile) -> bool {
     let own = profile.conditions();
-    own.unique.is_some() || own.hooks != Hooks::NONE || own.lost_retries.is_some()
+    own.unique.is_some()
+        || own.hooks != Hooks::NONE
+        || own.lost_retries.is_some()
+        || own.needs.durable
 }
 
 impl Ledger {
@@ -227,6 +235,7 @@ impl Ledger {
                 && run.flow.workflow.is_none()
                 && self.is_one_off(run)
                 && !is_working
+                && !run.was_suspended()
             {
                 types.entry((&run.profile.queue, &run.profile.kind)).or_default().push(*retry);
             }

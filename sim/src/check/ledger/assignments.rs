@@ -56,6 +56,8 @@ impl Ledger {
             // Checked by S38 below.
             upstreams: _,
             saved: _,
+            // Checked by S118 below.
+            journal: _,
         } = given;
         let Some(known) = self.attempt(*token) else { return Ok(()) };
         let run = &self.records[&known.serial];
@@ -104,6 +106,7 @@ impl Ledger {
                 timezone == zone,
             );
         }
+        self.s118_journal_matches(run, given)?;
         self.s38_inputs_match_the_log(run, given)
     }
 }

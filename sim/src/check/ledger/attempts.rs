@@ -55,6 +55,7 @@ impl Ledger {
             instance == InstanceId::SCHEDULER || self.instances.contains_key(&instance);
         hold!("S43", is_registered, "token {token} opens {id} on the unregistered {instance}");
         record.flow.checkpoints = vec![record.flow.checkpoints.pop().unwrap_or_default()];
+        record.flow.journal.on_open();
         record.counted += 1;
         let most = 1 + u32::from(record.profile.retry.max_retries);
         hold!("S14", record.counted <= most, "{id} has {} attempts of {most}", record.counted);
@@ -71,6 +72,7 @@ impl Ledger {
             number: record.visible.attempts,
             level: self.level,
             stop: None,
+            writes: 0,
             result: None,
         };
         self.attempts.insert(token, attempt);
@@ -163,6 +165,7 @@ impl Ledger {
         if retried {
             record.not_before = entry.at.plus_micros(least);
             record.due_by = entry.at.plus_micros(most);
+            self.suspend(serial, close);
             self.release_limits(&profile);
             return Ok(LedgerEvent::Closed { token, outcome: close.outcome, retried });
         }

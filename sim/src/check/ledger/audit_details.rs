@@ -96,6 +96,7 @@ fn fields(
         ("prefer", list(&own.needs.prefer)),
         ("slots", plain(Some(1 + own.needs.extra_slots))),
         ("broadcast", plain(Some(own.needs.broadcast))),
+        ("durable", plain(Some(own.needs.durable))),
         ("on_upstream_failure", Some(format!("{:?}", own.on_failure).to_lowercase())),
         ("notify", list(urls.chain(own.no_default_notify.then(|| "off".into())))),
         ("late_after", duration(own.late_after_ms)),

@@ -178,6 +178,9 @@ impl Ledger {
             Command::Backfill(backfill) => {
                 (Role::Submit, starts(task_of(&backfill.target)).and(uses_key(backfill.key)))
             }
+            Command::SendEvent(event) => {
+                (Role::Submit, starts(task_of(&event.target)).and(uses_key(event.key)))
+            }
             Command::Claim { request, .. } => (Role::Submit, uses(request)),
             Command::SetQueuePause { queue, .. } | Command::Limit { queue, .. } => {
                 (Role::Operate, Permission::of(scope.may_operate(queue)))
@@ -364,6 +367,9 @@ impl Ledger {
                 let detail =
                     (self.level >= LEVEL_2).then(|| self.audit_detail_of_limits(queue, new));
                 ((AuditAction::LimitQueue, detail.unwrap_or_default()), (*queue).into())
+            }
+            Command::SendEvent(event) => {
+                ((AuditAction::SendEvent, event.name.into()), id(&event.target))
             }
             Command::Erase { id, serial } => {
                 ((AuditAction::Erase, serial.0.to_string()), (*id).into())

@@ -38,6 +38,7 @@ pub(super) struct ConditionState {
     pub(super) outcome: PassedOutcome,
     /// The serial of the workflow run, if this is a step.
     pub(super) workflow: Option<u64>,
+    pub(super) journal: super::journals::JournalModel,
 }
 
 /// The state of conditions and workflows across all runs.
@@ -169,7 +170,16 @@ impl Ledger {
             );
             self.s48_nothing_is_dropped_silently(state)?;
             for &serial in &self.flows.watched {
-                self.s41_no_alarm_is_overdue(&self.records[&serial])?;
+                let run = &self.records[&serial];
+                let is_ahead = run.flow.journal.first_due().is_none_or(|due| due > self.at);
+                hold!(
+                    "L22",
+                    is_ahead,
+                    "a wait of {} has not ended at {}: {run:?}",
+                    run.id,
+                    self.at
+                );
+                self.s41_no_alarm_is_overdue(run)?;
                 self.s36_nothing_is_left_waiting(serial)?;
             }
         }
@@ -334,10 +344,12 @@ impl Ledger {
         Ok(())
     }
 
-    /// The earliest time at which an entry is needed for a deadline, a queue timeout or a summary of
-    /// suppressed notifications.
+    /// The earliest time at which an entry is needed for a deadline, a queue timeout, the end of a
+    /// wait or a summary of suppressed notifications.
     pub fn first_alarm(&self) -> Option<Timestamp> {
-        let alarms = self.flows.watched.iter().flat_map(|run| self.alarms(&self.records[run]));
+        let runs = self.flows.watched.iter().map(|run| &self.records[run]);
+        let alarms =
+            runs.flat_map(|run| self.alarms(run).into_iter().chain([run.flow.journal.first_due()]));
         alarms.chain([self.defaults.summary_due()]).flatten().min()
     }
 

@@ -19,6 +19,7 @@ mod eviction;
 mod fires;
 mod hooks;
 mod ids;
+mod journals;
 mod key_limits;
 mod limits;
 mod listings;
@@ -125,6 +126,7 @@ pub struct Ledger {
     refused_plans: BTreeSet<u64>,
     callers: Callers,
     waits: waits::WaitModel,
+    journals: journals::JournalRows,
     flows: conditions::ConditionsModel,
     alerts: alerts::Alerts,
     hooks: hooks::HooksModel,
@@ -208,6 +210,8 @@ impl Ledger {
             },
             Command::Begin { workers, .. } => self.begin_steps(entry, workers, answer),
             Command::Save { token, data } => self.save(*token, data, answer),
+            Command::Write(write) => self.write_journal(write, answer),
+            Command::SendEvent(event) => self.send_event(event, answer),
             Command::Close(close) => self.close(entry, close, answer),
             Command::Fire(fire) if fire.is_backfill => self.fire_backfill(entry, fire, answer),
             Command::Fire(fire) => self.fire(entry, fire, answer),

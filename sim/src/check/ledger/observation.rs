@@ -50,6 +50,14 @@ pub enum LedgerEvent {
     },
     /// A command carried a history row that was older than the log.
     StaleRow,
+    /// A journal write was resent, or came after the end of its attempt.
+    WriteRepeated,
+    /// An event settled a wait.
+    EventDelivered,
+    /// A new wait took a buffered event.
+    EarlyEventTaken,
+    /// An event with `if_waiting` met no wait.
+    EventNotAwaited,
     CancelledWaiting,
     CancelledRunning,
     CancelTooLate,

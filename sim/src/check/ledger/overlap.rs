@@ -37,7 +37,7 @@ impl Ledger {
     /// holds does not count.
     pub fn waits_for_previous_run(&self, run: &LedgerRecord) -> bool {
         let goes_on = |other: &LedgerRecord| {
-            other.began.is_some() && (other.open.is_some() || !self.is_held(other))
+            other.began.is_some() && (other.open.is_some() || !self.is_set_aside(other))
         };
         let task = self.waits_within(run);
         task.is_some_and(|task| self.overlapping_runs(task).any(|(_, other)| goes_on(other)))

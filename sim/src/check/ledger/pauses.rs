@@ -58,8 +58,13 @@ impl Ledger {
         self.paused.iter().filter_map(|serial| self.records.get(serial))
     }
 
-    /// Whether a run is held by an upstream task, or by its task's pause unless it is a manual run.
+    /// Whether a run is set aside or suspended.
     pub fn is_held(&self, run: &LedgerRecord) -> bool {
+        self.is_set_aside(run) || run.suspension().is_some()
+    }
+
+    /// Whether a run is held by an upstream task, or by its task's pause unless it is a manual run.
+    pub(super) fn is_set_aside(&self, run: &LedgerRecord) -> bool {
         run.awaits_upstream()
             || match run.kind {
                 RecordKind::OneOff => run.paused.is_some(),
@@ -110,7 +115,7 @@ impl Ledger {
         let Some(run) = self.records.get(&serial) else { return Ok(()) };
         let (id, queue) = (&run.id, &run.profile.queue);
         hold!("S44", !self.is_paused(queue), "token {token} opens {id}; queue {queue} is paused");
-        hold!("S44", !self.is_held(run), "token {token} opens {id}, whose task is paused");
+        hold!("S44", !self.is_held(run), "token {token} opens {id}, which is held");
         Ok(())
     }
 

@@ -69,8 +69,11 @@ pub(super) fn chosen_delay_ms(close: &Close<'_>) -> Option<u64> {
 pub(super) fn backoff_range(record: &LedgerRecord, close: &Close<'_>) -> (i64, i64) {
     let (retry, failures) = (&record.profile.retry, record.counted + record.flow.losses);
     if close.outcome == AttemptOutcome::Interrupted {
-        let seconds =
-            [0, 0, 0, 0, 1, 2, 4, 8, 16, 32].get(record.flow.interruptions as usize).unwrap_or(&60);
+        let requeues = match record.is_durable() {
+            true => record.flow.journal.requeues(close),
+            false => record.flow.interruptions,
+        };
+        let seconds = [0, 0, 0, 0, 1, 2, 4, 8, 16, 32].get(requeues as usize).unwrap_or(&60);
         let wait =
             close.again_after_ms.map_or(seconds * 1_000, |asked| asked.max(100)) as i64 * 1_000;
         return (wait, wait);

@@ -63,8 +63,13 @@ impl Ledger {
         let (names_queue, limits) = (|| says(format!("queue {queue}")), self.limits.get(queue));
         match wait.code {
             WaitCode::NotDue => run.began.is_none() && is_due_then,
+            WaitCode::Sleep | WaitCode::Event => run.is_suspended_as(wait),
+            WaitCode::Diverged => {
+                is_due_then && run.divergence().is_some_and(|how| wait.message.starts_with(how))
+            }
             WaitCode::Backoff => {
                 run.began.is_some()
+                    && run.divergence().is_none()
                     && is_due_then
                     && says(format!("attempt {}", run.visible.attempts))
             }
@@ -79,7 +84,7 @@ impl Ledger {
                     let (own, ahead) = (run.run_number(), other.run_number());
                     own != ahead
                         && !other.beside
-                        && (other.open.is_some() || !self.is_held(other))
+                        && (other.open.is_some() || !self.is_set_aside(other))
                         && says(format!("run {own} is waiting for run {ahead}"))
                 };
                 (self.waits_for_previous_run(run) || self.competing_runs(run).len() > 1)

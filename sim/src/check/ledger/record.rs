@@ -27,6 +27,8 @@ pub struct LedgerAttempt {
     /// The feature level at which it opened.
     pub(super) level: u32,
     pub(super) stop: Option<StopReason>,
+    /// The number of its committed journal writes.
+    pub(super) writes: u64,
     /// Absent while it is open, and for a workflow.
     pub(super) result: Option<AttemptResult>,
 }
@@ -96,7 +98,7 @@ pub struct LedgerRecord {
     pub due_by: Timestamp,
     pub open: Option<Token>,
     /// The attempts that count toward `max_retries`, which excludes interrupted ones and those
-    /// that `lost_retries` covers.
+    /// that `lost_retries` covers. A new journal entry resets the count.
     pub counted: u32,
     /// Whether it was cancelled, or stopped by a policy or its workflow.
     pub cancelled: bool,

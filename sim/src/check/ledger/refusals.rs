@@ -105,6 +105,7 @@ impl Ledger {
             | Command::Trigger { target, .. } => target.serial.0,
             Command::Update(update) => update.target.serial.0,
             Command::Backfill(backfill) => backfill.target.serial.0,
+            Command::SendEvent(event) => event.target.serial.0,
             Command::Rerun { archived, .. }
             | Command::DeleteArchived { archived, .. }
             | Command::Revive { archived, .. } => {
@@ -132,6 +133,7 @@ impl Ledger {
                 );
             }
             Command::Pause { .. } => reasons.must(Refusal::Terminal, is_over),
+            Command::SendEvent(event) => reasons.certain.extend(self.receiver(event).err()),
             Command::Resume { resume_point, .. } => {
                 reasons.must(Refusal::Terminal, is_over);
                 if let (Some(_), Some(due), Some(resume_point)) =

@@ -26,6 +26,7 @@ impl Ledger {
                 | Mutation::Backfill { id, .. },
             ) => id,
             Request::Mutate(Mutation::Update { task, .. }) => &task.id,
+            Request::Mutate(Mutation::SendEvent(event)) => &event.id,
             _ => return Ok(()),
         };
         let Some((serial, task)) = self.find(id) else { return Ok(()) };
@@ -39,6 +40,10 @@ impl Ledger {
                 let mut profiles = steps.iter().map(|it| &it.work.profile).chain([&new.profile]);
                 self.level < LEVEL_3 && profiles.any(needs_level_3)
             }
+            (
+                Request::Mutate(Mutation::SendEvent(_)),
+                Reply::Rejected(Rejection::NeedsLevel { .. }),
+            ) => self.level < LEVEL_3,
             (_, Reply::Rejected(Rejection::NeedsLevel { .. })) => self.level < LEVEL_2,
             (
                 Request::Mutate(Mutation::Update { expected, .. }),

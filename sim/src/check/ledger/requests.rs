@@ -1,5 +1,6 @@
 //! Checks request ids: each stands for one request while it is remembered (P8.3).
 
+use dtask_core::id::RunNumber;
 use dtask_core::limits;
 use dtask_core::state::{Applied, Refusal, RerunKind};
 use dtask_core::time::Timestamp;
@@ -18,6 +19,8 @@ pub(super) enum RequestContent {
     Cancel(Box<str>, Option<u32>, u64),
     /// A backfill of the task with this id, with the leader's hash of the request.
     Backfill(Box<str>, u64),
+    /// An event for the task with this id: its run, its name and the hash of its value.
+    Event(Box<str>, Option<RunNumber>, Box<str>, u64),
     /// A submit, with the client's hash of its tasks.
     Tasks(u64),
 }
@@ -64,6 +67,7 @@ impl Ledger {
             | Applied::Closed { .. }
             | Applied::Fired { .. }
             | Applied::Stopping { .. }
+            | Applied::EventSent { .. }
             | Applied::Done => {}
         }
         let new = known.as_ref().is_none_or(|(_, then)| at.since(*then) >= limits::DEDUP_WINDOW);

@@ -67,11 +67,24 @@ impl Ledger {
             troubles.iter().filter(is_type).map(|it| (it.since, it.count)).eq(types.clone())
                 && troubles.iter().filter(is_queue).map(|it| it.since).eq(pauses.clone());
         hold!("S46", is_right, "{types:?} fail and {pauses:?} are old pauses: {troubles:?}");
+        self.check_divergences(&troubles)?;
         let (waiting, rest): (Vec<_>, Vec<_>) = (troubles.iter())
             .filter(|it| !is_type(it) && !is_queue(it))
+            .filter(|it| it.kind != TroubleKind::JournalDiverged)
             .partition(|it| matches!(it.kind, TroubleKind::Late | TroubleKind::NoWorker));
         self.check_waiting(state, now, &waiting)?;
         if capped { Ok(()) } else { self.check_tasks(now, &rest) }
+    }
+
+    /// The runs whose latest attempt diverged are reported, until they record an entry.
+    fn check_divergences(&self, troubles: &[Trouble]) -> Verdict {
+        let diverged = self.unfinished().filter(|(_, run)| run.divergence().is_some());
+        let ids = Vec::from_iter(diverged.map(|(_, run)| &run.id));
+        let shown = || troubles.iter().filter(|it| it.kind == TroubleKind::JournalDiverged);
+        let is_right = shown().map(|it| it.count).sum::<u64>() == ids.len() as u64
+            && shown().flat_map(|it| &it.tasks).all(|task| ids.contains(&&task.id));
+        hold!("S46", is_right, "{ids:?} have diverged: {troubles:?}");
+        Ok(())
     }
 
     /// The runs that only lack a worker are reported once they have waited for 10 seconds.

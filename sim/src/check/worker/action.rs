@@ -18,6 +18,9 @@ pub(super) enum Action {
     Started(Token, Timestamp),
     Progress(Token, u8, Box<str>, Box<str>),
     Save(Token, Bytes),
+    /// A journal write or its result, as `Debug` text.
+    Write(Token, String),
+    Written(Token, String),
     Report(Token),
     LogSessionStart,
     LogSessionEnd,

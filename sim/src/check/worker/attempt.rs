@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dtask_core::frame::Progress;
 use dtask_core::id::Token;
+use dtask_core::journal::{JournalChanges, JournalWrite, JournalWritten};
 use dtask_core::limits::{SAVE_PERIOD, SAVED_BYTES_MAX};
 use dtask_core::spec::AttemptOutcome;
 use dtask_core::time::{Instant, Now, Timestamp};
@@ -104,6 +105,9 @@ pub(super) struct AttemptModel {
     pub(super) progress: Option<Update<Progress>>,
     pub(super) checkpoint: Option<Update<Bytes>>,
     next_checkpoint: Instant,
+    /// The journal write that is not answered, and the number of those that are.
+    write: Option<Update<JournalWrite>>,
+    written: u64,
     pub(super) printed: Vec<u8>,
     /// The offset at which each write ends.
     write_ends: Vec<u64>,
@@ -128,6 +132,8 @@ impl AttemptModel {
             progress: None,
             checkpoint: None,
             next_checkpoint: Instant::default(),
+            write: None,
+            written: 0,
             printed: Vec::new(),
             write_ends: Vec::new(),
             consumed: 0,
@@ -220,6 +226,21 @@ impl AttemptModel {
         self.detach_absent_reader(owed);
     }
 
+    pub(super) fn write(&mut self, changes: JournalChanges) {
+        self.write =
+            Update::new(JournalWrite { token: self.token, sequence: self.written + 1, changes });
+    }
+
+    /// The handler gets the first answer to its write.
+    pub(super) fn on_written(&mut self, answer: &JournalWritten, owed: &mut Vec<Action>) {
+        if self.has_handler()
+            && self.write.take_if(|it| it.value.sequence == answer.sequence).is_some()
+        {
+            self.written += 1;
+            owed.push(Action::Written(self.token, format!("{:?}", answer.result)));
+        }
+    }
+
     pub(super) fn print(&mut self, data: &[u8]) {
         self.printed.extend_from_slice(data);
         self.write_ends.push(self.printed.len() as u64);
@@ -294,6 +315,7 @@ impl AttemptModel {
         Update::resend(&mut self.started);
         Update::resend(&mut self.progress);
         Update::resend(&mut self.checkpoint);
+        Update::resend(&mut self.write);
         if self.reader != Reader::None {
             self.reader = Reader::Absent(Some(now));
         }
@@ -323,6 +345,8 @@ impl AttemptModel {
             due.get_or_insert(now + OUTPUT_DELAY);
         }
         owed.extend(Update::take_unsent(&mut self.started).map(|at| Action::Started(token, at)));
+        let write = Update::take_unsent(&mut self.write);
+        owed.extend(write.map(|write| Action::Write(token, format!("{write:?}"))));
         if now >= self.next_checkpoint
             && let Some(data) = Update::take_unsent(&mut self.checkpoint)
         {

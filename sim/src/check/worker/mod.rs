@@ -120,6 +120,7 @@ impl WorkerContract {
             | Input::Output { token, .. }
             | Input::Progress { token, .. }
             | Input::Saved { token, .. }
+            | Input::Write { token, .. }
             | Input::Finished { token, .. } => self.on_handler_input(now, *token, input),
         }
     }
@@ -136,6 +137,7 @@ impl WorkerContract {
             Input::Output { data, .. } => attempt.print(data),
             Input::Progress { progress, .. } => attempt.progress = Update::new(progress.clone()),
             Input::Saved { data, .. } => attempt.checkpoint = Update::new(data.clone()),
+            Input::Write { changes, .. } => attempt.write(changes.clone()),
             Input::Finished { exit, .. } => attempt.on_exit(now, exit, &mut self.owed),
             _ => {}
         }
@@ -200,6 +202,11 @@ impl WorkerContract {
                     if let Some(drain) = &mut self.drain {
                         drain.is_confirmed |= drain.announced_by.is_some_and(|it| it <= *seq);
                     }
+                }
+            }
+            LeaderFrame::Written(answers) => {
+                for answer in answers {
+                    self.attempts.entry(answer.token).and_modify(|it| it.on_written(answer, owed));
                 }
             }
             LeaderFrame::Dismiss => {
@@ -378,6 +385,9 @@ impl WorkerContract {
                 Effect::AllowOutput { token, cost_limit } => {
                     taken.push(Action::AllowOutput(*token, *cost_limit));
                 }
+                Effect::Written { token, result } => {
+                    taken.push(Action::Written(*token, format!("{result:?}")))
+                }
                 Effect::Log(event) => taken.push(action_of(event)),
                 Effect::Done(how) => exit = Some(how.clone()),
             }
@@ -405,8 +415,18 @@ impl WorkerContract {
                 let WorkerConfig { name, instance, slots, kinds, queues, labels, lease, .. } =
                     self.config.clone();
                 let (tokens, draining) = (tokens(&self.attempts), self.drain.is_some());
-                let owed =
-                    Hello { name, instance, slots, kinds, queues, labels, tokens, draining, lease };
+                let owed = Hello {
+                    name,
+                    instance,
+                    slots,
+                    kinds,
+                    queues,
+                    labels,
+                    tokens,
+                    draining,
+                    lease,
+                    durable: self.config.durable,
+                };
                 hold!("S93", *hello == owed, "a worker sends {hello:?} instead of {owed:?}");
                 taken.push(Action::Hello);
             }
@@ -430,6 +450,9 @@ impl WorkerContract {
                 }
             }
             WorkerFrame::Draining => taken.push(Action::Draining),
+            WorkerFrame::Writes(list) => {
+                taken.extend(list.iter().map(|it| Action::Write(it.token, format!("{it:?}"))))
+            }
             WorkerFrame::Save { token, data } => taken.push(Action::Save(*token, data.clone())),
             WorkerFrame::Progress(list) => taken.extend(list.iter().map(|(token, it)| {
                 Action::Progress(*token, it.percent, it.note.clone(), it.data.clone())

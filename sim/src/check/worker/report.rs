@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use dtask_core::frame::{AttemptReport, Progress};
 use dtask_core::id::Token;
+use dtask_core::journal::Suspension;
 use dtask_core::limits::{
     ERROR_BYTES_MAX, OUTPUT_TAIL_BYTES_MAX, RESULT_BYTES_MAX, SAVED_BYTES_MAX,
 };
@@ -65,6 +66,7 @@ impl OwedReport {
             retry_exactly: false,
             progress: None,
             not_started: true,
+            suspension: None,
         };
         Self { fields, error: Box::default(), explanation: Some("worker") }
     }
@@ -84,10 +86,17 @@ impl OwedReport {
                 (cause.outcome().0, Some(cause.outcome().1), cause != StopCause::Cancel)
             }
             _ if exit.succeeded => (AttemptOutcome::Succeeded, None, exit.retryable),
-            _ if exit.again_after.is_some() => (AttemptOutcome::Interrupted, None, exit.retryable),
+            _ if exit.again_after.is_some() || exit.suspension.is_some() => {
+                (AttemptOutcome::Interrupted, None, exit.retryable)
+            }
             _ => (AttemptOutcome::Failed, None, exit.retryable),
         };
         let (mut output, mut error) = (exit.output.clone(), exit.error.clone());
+        // A replay that a stop has cut short says nothing about the code.
+        let mut suspension = exit.suspension.clone();
+        if suspension.take_if(|it| stop.is_some() && *it == Suspension::Diverged).is_some() {
+            error = Box::default();
+        }
         let mut saved = saved.filter(|_| outcome != AttemptOutcome::Succeeded);
         let mut too_large = (output.len() > RESULT_BYTES_MAX).then_some("RESULT_TOO_LARGE");
         if too_large.is_some() {
@@ -119,6 +128,7 @@ impl OwedReport {
                 && outcome == AttemptOutcome::Failed,
             progress: progress.map(Box::new),
             not_started: false,
+            suspension: suspension.filter(|_| is_interrupted),
             ..Self::declined(token, now, StopCause::Cancel).fields
         };
         Self { fields, error, explanation }

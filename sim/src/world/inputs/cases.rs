@@ -20,6 +20,7 @@ key <- key=a×{..128}
 owner <- owner=a×{..128}
 payload <- payload=a×{..1048576} | broadcast=&payload=a×{..16384}
 broadcast <- broadcast=&type=steps
+durable <- durable=&broadcast= | durable=&at_most_once= | durable=&type=http
 priority <- priority={..9}
 timeout 3650d <- timeout={1..315360000000}
 max_retries <- max_retries={..10000}
@@ -81,6 +82,7 @@ cron_expr remove timezone UTC <- cron=CRON_TZ=UTC 0 0 * * * | cron=0 0 * * * UTC
 cron_expr command <- cron=0 0 * * * /bin/true | cron=0 0 * * * echo a b | cron=@daily ./run
 cron_expr valid value <- cron=0 0 0 * * mom 2030 | cron=0 UTC * * * | cron=0 0 0 * * mom
 ok max_retries:_0 <- at_most_once=
+ok max_retries:_10 <- durable=
 ok backoff_max_ms:_700000 <- backoff_base=700000
 same <- no_retry_exit=1,3 | no_retry_exit=3,1,3
 same <- cron=@daily&except=01-01,02-02 | cron=@daily&except=02-02,01-01,02-02

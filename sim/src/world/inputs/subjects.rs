@@ -142,6 +142,7 @@ impl Input<'_> {
                 prefer: self.pairs("prefer"),
                 slots: self.number("slots"),
                 broadcast: self.get("broadcast").is_some(),
+                durable: self.get("durable").is_some(),
                 after: self.list("after"),
                 on_failure: self.get("on_failure").map(|_| OnFailure::Run),
                 notify: self.pairs("notify"),

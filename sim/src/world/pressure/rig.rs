@@ -79,6 +79,7 @@ pub(in crate::world) fn hello(number: u64, slots: u32) -> Hello {
         tokens: Vec::new(),
         draining: false,
         lease: LEASE_TTL_MIN,
+        durable: false,
     }
 }
 
@@ -99,6 +100,7 @@ pub(super) fn report(token: Token, outcome: AttemptOutcome) -> AttemptReport {
         retry_exactly: false,
         progress: None,
         not_started: false,
+        suspension: None,
     }
 }
 

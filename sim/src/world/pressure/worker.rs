@@ -75,6 +75,7 @@ pub(super) fn run(seed: u64) -> Verdict {
         servers,
         lease,
         failure_report,
+        durable: false,
     };
     let mut worker = Driver::new(Worker::new(config));
     let (mut now, mut connection, mut seq) = (Now::default(), ConnectionId(0), 0);

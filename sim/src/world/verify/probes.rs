@@ -90,6 +90,10 @@ impl World {
                 }
                 if skipped { Probe::FireSkipped } else { Probe::Fired }
             }
+            LedgerEvent::WriteRepeated => Probe::WriteRepeated,
+            LedgerEvent::EventDelivered => Probe::EventDelivered,
+            LedgerEvent::EarlyEventTaken => Probe::EarlyEventTaken,
+            LedgerEvent::EventNotAwaited => Probe::EventNotAwaited,
             LedgerEvent::Triggered => Probe::Triggered,
             LedgerEvent::Backfilled => Probe::Backfilled,
             LedgerEvent::Rerun { from_history: false } => Probe::RanAgain,

@@ -27,7 +27,13 @@ fn length(span: &Span) -> Duration {
 impl World {
     /// Checks the answer that `rows` gave last, which is about a run by its number.
     pub(super) fn check_completeness(&self, rows: &TaskRows<'_>, answer: &Answer) -> Verdict {
-        let is_whole = rows.is_complete && !answer.partial && !rows.is_cut();
+        // The expected spans do not model suspensions. An edit may have made the task a plain one.
+        let ledger = self.chain.ledger();
+        let own =
+            answer.run.as_ref().and_then(|it| ledger.run_and_serial(rows.task.serial, it.run.0));
+        let is_durable = rows.task.profile.conditions().needs.durable
+            || own.and_then(|(_, serial)| ledger.record(serial)).is_some_and(|it| it.is_durable());
+        let is_whole = rows.is_complete && !answer.partial && !rows.is_cut() && !is_durable;
         let Some(run) = answer.run.as_ref().filter(|_| is_whole) else { return Ok(()) };
         let life = Life::of(rows, run);
         life.s82_spans_say_what_is_known(answer)?;

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use dtask_core::id::InstanceId;
 use dtask_core::spec::{AttemptOutcome, Profile, Rate};
 use dtask_core::state::view::WaitCode;
-use dtask_core::state::{AuditAction, WaitEvent};
+use dtask_core::state::{AuditAction, JournalAction, WaitEvent};
 use dtask_core::time::Timestamp;
 use dtask_explain::why::{Code, Span};
 
@@ -14,6 +14,7 @@ use super::facts::{Facts, WorkerFacts};
 use super::truth::TOLERANCE_MICROS;
 use crate::check::ledger::LedgerRecord;
 use crate::world::World;
+use crate::world::profile::FaultProfile;
 
 /// The profiles that a run has had.
 fn profiles(run: &LedgerRecord) -> impl Iterator<Item = &Profile> {
@@ -64,6 +65,7 @@ impl World {
             | WaitCode::Backoff
             | WaitCode::NotDue
             | WaitCode::UnknownCalendar => self.is_own_wait(serial, run, text, span),
+            WaitCode::Sleep | WaitCode::Event | WaitCode::Diverged => run.is_durable(),
         };
         (!is_true).then(|| text.into())
     }
@@ -86,8 +88,19 @@ impl World {
                 Some(AttemptOutcome::Cancelled) => " was cancelled",
                 Some(AttemptOutcome::Interrupted) => " was interrupted",
             };
+            let mut rows = ledger.journal_rows().filter(|(_, row)| row.token == Some(token));
+            let suspension = rows.find_map(|(_, row)| match row.action {
+                JournalAction::Suspended => Some(" was suspended"),
+                JournalAction::Diverged => Some(" diverged from the journal"),
+                _ => None,
+            });
+            // History may lack the row of the suspension, and an edit can make a task durable.
+            let continued = (attempt.outcome == Some(AttemptOutcome::Interrupted)
+                && self.config.profile == FaultProfile::Durable)
+                .then_some(" ended, and the run continued");
+            let mut endings = [outcome].into_iter().chain(suspension).chain(continued);
             attempt.opened_at <= span.to
-                && text == Some(&*format!("attempt {number}{place}{outcome}"))
+                && endings.any(|end| text == Some(&*format!("attempt {number}{place}{end}")))
         })
     }
 
@@ -210,7 +223,9 @@ impl World {
                 && throughout(&|facts| facts.queued.iter().any(is_ahead))
         } else {
             let slots_text = (slots > 1).then(|| format!("{slots} slots").into());
-            let all: Vec<Box<str>> = needs.require.iter().cloned().chain(slots_text).collect();
+            let durable = needs.durable.then(|| "support for durable tasks".into());
+            let all: Vec<Box<str>> =
+                needs.require.iter().cloned().chain(slots_text).chain(durable).collect();
             [
                 format!("no worker was accepting type {kind} in queue {queue}"),
                 format!(

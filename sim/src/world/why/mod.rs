@@ -206,6 +206,9 @@ impl World {
                         | WaitCode::Dependency
                         | WaitCode::PreviousRun
                         | WaitCode::KeyLimit
+                        | WaitCode::Sleep
+                        | WaitCode::Event
+                        | WaitCode::Diverged
                 )
         );
         // A short state can fall between two samples. The leader records a line's reason only if it
@@ -315,6 +318,7 @@ const fn probe_of(code: Code) -> Option<Probe> {
         Code::Wait(WaitCode::NoFreeSlot) => Some(Probe::WhyNoFreeSlot),
         Code::Wait(WaitCode::PausedTask) => Some(Probe::WhyPausedTask),
         Code::Wait(WaitCode::PreviousRun) => Some(Probe::WhyPreviousRun),
+        Code::Wait(WaitCode::Sleep | WaitCode::Event) => Some(Probe::WhySuspended),
         Code::Wait(WaitCode::Backoff) => Some(Probe::WhyBackoff),
         _ => None,
     }

@@ -10,7 +10,7 @@ use std::task::{Context, Poll, Waker};
 
 use dtask_core::id::RunNumber;
 use dtask_core::spec::steps;
-use dtask_core::state::outbox::{AttemptRow, AuditRow, RunRow, WaitRow};
+use dtask_core::state::outbox::{AttemptRow, AuditRow, JournalRow, RunRow, WaitRow};
 use dtask_core::state::view::{AttemptView, RunView, TaskView};
 use dtask_core::state::{AuditAction, OwnPayload, WaitEvent};
 use dtask_core::time::Timestamp;
@@ -188,6 +188,13 @@ impl Source for TaskRows<'_> {
             view: view.clone(),
         });
         Ok(rows.collect())
+    }
+
+    async fn journal(&self, run: RunNumber, limit: u32) -> Result<Vec<JournalRow>, Infallible> {
+        let all = self.history.journal().chain(self.log.state().journal_changes_after(0));
+        let own = all.filter(|(_, row)| (row.incarnation, row.run) == (self.task.serial, run));
+        let rows = BTreeMap::from_iter(own).into_iter().take(limit as usize);
+        Ok(rows.map(|(number, change)| JournalRow { number, change: change.clone() }).collect())
     }
 
     async fn waits(&self, line: &str, window: Window) -> Result<Vec<WaitRow>, Infallible> {
