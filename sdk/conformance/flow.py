@@ -64,7 +64,8 @@ class Ending:
     output: Any = None
     error: str = ""
     """Text that the report's error contains."""
-    not_retryable: bool = False
+    not_retryable: bool | None = False
+    """None accepts both values."""
     awaits: tuple[str, ...] = ()
     diverged: bool = False
 
@@ -80,7 +81,9 @@ class Ending:
             must(report.HasField("started_at_us"), "the handler ran, but the INTERRUPTED report has no start time")
         if self.outcome == "failed":
             must(report.error, "the report has no error")
-            must(report.not_retryable == self.not_retryable, f"not_retryable is {report.not_retryable}; {error}")
+            must(
+                self.not_retryable in (None, report.not_retryable), f"not_retryable is {report.not_retryable}; {error}"
+            )
         if self.outcome == "succeeded":
             must(is_json(report.output, self.output), f"the result is {report.output[:300]!r}; expected {self.output}")
 

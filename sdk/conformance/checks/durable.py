@@ -280,7 +280,6 @@ CODE_CHANGES = [
 LARGEST = "x" * (RESULT_BYTES_MAX - 2)
 
 ERRORS = [
-    Replay("an assignment without a journal", [step("a")], fails_permanently(), journal=None),
     Replay("overlapping steps", despite({"overlap": [step("a"), step("b")]}), fails_permanently(), may_run="a"),
     Replay("a step inside a step", despite(step("a", inner=step("b"))), fails_permanently(), may_run="a"),
     Replay("a caught sleep inside a step", [step("a", inner=swallow(sleep("nap")))], fails_permanently(), may_run="a"),
@@ -348,9 +347,11 @@ async def durable_code_change_diverges_unless_it_is_guarded(it: Case) -> None:
 async def durable_misuse_and_refused_writes_fail_the_attempt(it: Case) -> None:
     """Overlapping calls, exceeded limits, a missing journal and refused writes fail the attempt, even if caught."""
     _, session = await it.begin("flow")
-    await replay_all(it, session, ERRORS)
-    # Only an SDK, which offers fail_for_good, knows that a handler is a plain function.
-    if "fail_for_good" in session.hello.kinds:
+    # Only an SDK, which offers fail_for_good, knows whether a handler is a durable function.
+    is_sdk = "fail_for_good" in session.hello.kinds
+    ends = Ending("failed", error="durable", not_retryable=True if is_sdk else None)
+    await replay_all(it, session, [*ERRORS, Replay("an assignment without a journal", [step("a")], ends, journal=None)])
+    if is_sdk:
         plain = session.assignment("echo", 1)
         plain.journal.SetInParent()
         await session.say(open=p.SessionOpen(assignments=[plain]))
