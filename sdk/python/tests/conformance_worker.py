@@ -98,8 +98,9 @@ async def interpret(file: str, program: list[Any], flow: dtask.Flow) -> list[Any
     async def perform(op: Any, seconds: float = 0) -> Any:
         match op:
             case {"step": name}:
+                body = async_step if "inner" in op or not sys.argv[1:] else regular_step
                 try:
-                    return await flow.step(name, async_step if "inner" in op or not sys.argv[1:] else regular_step, op, seconds)
+                    return await flow.step(name, body, op, seconds)
                 except Exception if op.get("catch") else ():
                     return "caught"
             case {"sleep": name}:
@@ -113,11 +114,11 @@ async def interpret(file: str, program: list[Any], flow: dtask.Flow) -> list[Any
                 return await flow.changed(name)
             case {"loop": name}:
 
-                async def body(state: int) -> int | dtask.Done[int]:
+                async def iterate(state: int) -> int | dtask.Done[int]:
                     await each(op["body"])
                     return flow.done(state + 1) if state + 1 == op["times"] else state + 1
 
-                return await flow.loop(name, 0, body)
+                return await flow.loop(name, 0, iterate)
             case {"try": operations}:
                 try:
                     await each(operations)

@@ -121,7 +121,7 @@ class App:
         self, type: Callable[P, Coroutine[Any, Any, R]], **options: Unpack[_Declaration]
     ) -> TaskFunction[P, Coroutine[Any, Any, R], R]: ...
     def durable(self, type: str | Callable[..., Any] = "", **options: Unpack[_Declaration]) -> Any:
-        """Like `task`, for an `async def` function that records its steps and waits through a `dtask.Flow` parameter."""
+        """Like `task`, for an `async def` function that records its steps and waits through a `dtask.Flow`."""
         decorator = _Decorator(self, "" if callable(type) else type, options, DurableSignature)
         return decorator(type) if callable(type) else decorator
 
@@ -272,8 +272,8 @@ class TaskFunction(Generic[P, Returned, R]):
     def call(self, *arguments: P.args, **named: P.kwargs) -> Call[R]:
         """A call that is not made yet: for `client.submit`, `client.submit_many` and `client.schedule`."""
         signature, when = self.signature, self._when or None
-        payload = signature.payload(arguments, named)
-        return Call(self.type, payload, self._options, signature.result, (), when, self.app, durable=signature.is_durable)
+        payload, durable = signature.payload(arguments, named), signature.is_durable
+        return Call(self.type, payload, self._options, signature.result, (), when, self.app, durable=durable)
 
     def options(
         self,

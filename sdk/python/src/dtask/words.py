@@ -295,7 +295,10 @@ class Words(Operations):
                 yield JournalChange.of(change)
 
     async def _pages(
-        self, method: str, request: w.ListTasksRequest | w.ListRunsRequest | w.ListJournalRequest, kind: builtins.type[Page]
+        self,
+        method: str,
+        request: w.ListTasksRequest | w.ListRunsRequest | w.ListJournalRequest,
+        kind: builtins.type[Page],
     ) -> AsyncIterator[Page]:
         """Fetches every page of a list. Warns after the last one if rows may be missing."""
         partial = False

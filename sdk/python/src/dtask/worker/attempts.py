@@ -244,7 +244,8 @@ class Attempts:
         elif attempt.outcome is not None:
             # What ends after the request ends by the request (rule 5).
             report.outcome = attempt.outcome
-            report.error = _cut(": ".join(filter(None, (_WHY[attempt.outcome], "" if ending.diverged else ending.error))))
+            error = "" if ending.diverged else ending.error
+            report.error = _cut(": ".join(filter(None, (_WHY[attempt.outcome], error))))
         elif ending.diverged:
             report.outcome, report.diverged, report.error = w.ATTEMPT_OUTCOME_INTERRUPTED, True, _cut(ending.error)
         elif ending.succeeded:

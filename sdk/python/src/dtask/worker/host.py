@@ -115,9 +115,9 @@ class Host:
         self._runner(attempt).kill(attempt)
 
     def _runner(self, attempt: Attempt) -> Handlers | Pool:
-        it = attempt.assignment
+        pool, it = self._pool, attempt.assignment
         # The pool's functions are not durable, and `Handlers` reports that.
-        return self._pool if self._pool and it.kind in self._pool.kinds and not it.HasField("journal") else self._handlers
+        return pool if pool and it.kind in pool.kinds and not it.HasField("journal") else self._handlers
 
     def begin(self, attempt: Attempt) -> bool:
         """Called by the pool when a waiting attempt gets a child."""
