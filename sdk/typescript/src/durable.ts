@@ -71,33 +71,21 @@ export type DurableRun<Input, Output> = (input: Input, flow: Flow) => Output | P
 /** Makes a durable function a task type whose input is validated, like `task`. */
 export function durable<Schema extends StandardSchemaV1, Output = void>(
   type: string,
-  options: TaskOptions & { schema: Schema },
-  run: DurableRun<StandardSchemaV1.InferOutput<Schema>, Output>,
-): Task<StandardSchemaV1.InferInput<Schema>, Output, StandardSchemaV1.InferOutput<Schema>>;
-export function durable<Schema extends StandardSchemaV1, Output = void>(
-  type: string,
   run: DurableRun<StandardSchemaV1.InferOutput<Schema>, Output>,
   options: TaskOptions & { schema: Schema },
 ): Task<StandardSchemaV1.InferInput<Schema>, Output, StandardSchemaV1.InferOutput<Schema>>;
-/** Makes a durable function a task type, with the options of `task`. `retries` defaults to 10 for each step. */
-export function durable<Input = void, Output = void>(
-  type: string,
-  options: TaskOptions,
-  run: DurableRun<Input, Output>,
-): Task<Input, Output>;
 /** Makes a durable function a task type, with the options of `task`. `retries` defaults to 10 for each step. */
 export function durable<Input = void, Output = void>(
   type: string,
   run: DurableRun<Input, Output>,
   options?: TaskOptions,
 ): Task<Input, Output>;
-export function durable(type: string, second: unknown, third?: unknown): Task<unknown, unknown> {
-  const [run, options] = typeof second === 'function' ? [second, third] : [third, second];
+export function durable(type: string, run: unknown, options?: TaskOptions): Task<unknown, unknown> {
   if (typeof run !== 'function') throw new TypeError(`durable ${type}: pass a function of (input, flow)`);
   const refuse = () => {
     throw needsScheduler(type);
   };
-  return Object.assign(task<unknown, unknown>(type, refuse, options as TaskOptions), { durable: run });
+  return Object.assign(task<unknown, unknown>(type, refuse, options), { durable: run });
 }
 
 /** The error for running a durable function without a cluster. */

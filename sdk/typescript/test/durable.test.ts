@@ -19,9 +19,9 @@ class Declined extends Error {}
 
 /** Each test registers its function under the id of its task. */
 const bodies = new Map<string, (flow: Flow) => unknown>();
-const anything = durable('anything', { noRetryOn: [Declined] }, (_: void, flow) =>
-  bodies.get(flow.context.taskId)!(flow),
-);
+const anything = durable('anything', (_: void, flow) => bodies.get(flow.context.taskId)!(flow), {
+  noRetryOn: [Declined],
+});
 const greet = durable('greet', ({ name }, flow) => flow.step('greet', () => `hello ${name.toUpperCase()}`), {
   schema: z.object({ name: z.string().default('ada') }),
 });
