@@ -114,10 +114,10 @@ impl RecentFailures {
             {
                 self.count_cause(state, target, &error, false);
             }
-            if let Applied::Closed { target, token, retried: true } = *answer
-                && state.one_off_run(target).is_some_and(|run| run.retries > 0)
-                && let Some(failure) = FailureSample::new(state, target, state.error_of(token))
-            {
+            let Applied::Closed { target, token, retried: true } = *answer else { continue };
+            if !state.one_off_run(target).is_some_and(|run| is_retrying(&run)) {
+                self.retrying.remove(&target.serial);
+            } else if let Some(failure) = FailureSample::new(state, target, state.error_of(token)) {
                 self.retrying.insert(target.serial, (target, failure));
                 if self.retrying.len() > RETRYING_MAX {
                     self.retrying.pop_first();
@@ -195,7 +195,7 @@ impl RecentFailures {
             tallies.extend(types.iter().map(|(kind, it)| ((&**queue, &**kind), it.tally(now))));
         }
         for (target, failure) in self.retrying.values() {
-            let Some(run) = state.one_off_run(*target).filter(|run| run.is_live) else { continue };
+            let Some(run) = state.one_off_run(*target).filter(is_retrying) else { continue };
             // A retry that has been running for this long is probably doing its work.
             if !run.is_running || now.since(failure.at) < BUCKET {
                 tallies
@@ -238,6 +238,11 @@ impl RecentFailures {
         });
         self.types = self.results.values().map(BTreeMap::len).sum();
     }
+}
+
+/// Whether a run has yet to get past its failures. A durable run has once it records or waits.
+const fn is_retrying(run: &OneOffRun<'_>) -> bool {
+    run.is_live && run.retries > 0 && !run.is_suspended
 }
 
 impl FailureSample {

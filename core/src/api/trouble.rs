@@ -12,6 +12,8 @@ use crate::time::Timestamp;
 pub enum TroubleKind {
     /// Schedules whose latest runs failed, or one-off tasks of one queue and type that fail.
     Failing,
+    /// Durable runs whose code does not match their journals.
+    JournalDiverged,
     /// Runs that have waited too long although a suitable worker exists.
     Late,
     NoWorker,
@@ -19,6 +21,8 @@ pub enum TroubleKind {
     Overrunning,
     /// Schedules that skip several fire times in a row, or that missed their latest one.
     Skipping,
+    /// Durable runs whose journals are half full, or that have waited very often outside a loop.
+    LongJournal,
     /// Tasks, queues or a cluster that have been paused for so long that they may be forgotten.
     Paused,
 }
@@ -32,7 +36,7 @@ pub struct Trouble {
     pub count: u64,
     pub summary: String,
     pub advice: String,
-    /// The first line of the latest error, for [`TroubleKind::Failing`].
+    /// The first line of the latest error, for failures and divergences.
     pub error: String,
     /// A sample of the affected tasks.
     pub tasks: Vec<AffectedTask>,

@@ -33,8 +33,8 @@ use crate::member::FeatureLevels;
 
 pub use crate::grant::NO_ACTOR;
 pub use apply::{
-    Applied, ApplyError, Changes, Finished, HistoryPosition, ReconcileReport, Reconciler, Refusal,
-    UncommittedTail,
+    Applied, ApplyError, Changes, DurableRun, Finished, HistoryPosition, ReconcileReport,
+    Reconciler, Refusal, UncommittedTail,
 };
 pub use command::{
     ArchivedTaskRef, Backfill, Close, Command, Create, Fire, LimitsPatch, MissedFires, Open,

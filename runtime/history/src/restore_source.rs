@@ -6,9 +6,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use dtask_core::id::{ClusterId, RunNumber};
-use dtask_core::state::outbox::{AttemptRow, RunRow, TaskRow};
+use dtask_core::state::outbox::{AttemptRow, JournalRow, RunRow, TaskRow};
 use dtask_core::state::view::TaskView;
-use dtask_core::state::{self, AuditAction, NO_ACTOR, Reconciler, State, UncommittedTail};
+use dtask_core::state::{
+    self, AuditAction, DurableRun, NO_ACTOR, Reconciler, State, UncommittedTail,
+};
 use dtask_core::time::Timestamp;
 
 use super::claim::cluster_text;
@@ -19,7 +21,7 @@ use super::tables::{ATTEMPTS, RUNS, TASKS, WAITS};
 use super::writer::{CursorPosition, HistoryWriter as _};
 use super::{PostgresReader, PostgresUrl, PostgresWriter, SqliteReader, SqliteWriter};
 use super::{queries, waits};
-use crate::read::{AuditQuery, AuditRow, HistoryRead, LEADER_LINE, RESTORE_ACT};
+use crate::read::{AuditQuery, AuditRow, HistoryRead, JournalQuery, LEADER_LINE, RESTORE_ACT};
 
 /// Rows per query. Each can be a megabyte.
 const PAGE: usize = 256;
@@ -102,14 +104,14 @@ impl SurvivingHistory {
         let gaps = format!("dtask_gaps WHERE NOT {IS_RESTORE}");
         if self.highest("last", &gaps).await? > recall.after() {
             let gap = "the history database has a gap after the backup (see table dtask_gaps): \
-                       tasks that finished during the gap will run again, and access tokens \
-                       revoked during it are valid again";
+                       tasks that finished during the gap will run again, as will the steps that \
+                       durable runs recorded, and access tokens revoked during it are valid again";
             recall.warn(gap.to_owned());
         }
         if is_older {
             let warning = "the history database is older than the backup: tasks that finished after \
-                         the backup will run again, and access tokens revoked after it are valid \
-                         again";
+                         the backup will run again, as will the steps that durable runs recorded, \
+                         and access tokens revoked after it are valid again";
             recall.warn(warning.to_owned());
         }
         self.replay_audit(&mut recall, then).await?;
@@ -131,7 +133,43 @@ impl SurvivingHistory {
             }
         }
         self.find_missing(&mut recall).await?;
+        let (runs, after) = (recall.durable_runs(), recall.after());
+        self.journal_rows(&runs, after, |row| recall.add_journal_row(row)).await?;
         Ok(recall)
+    }
+
+    /// Passes on the changes to these runs' journals after change `after`, without their values.
+    async fn journal_rows(
+        &self,
+        runs: &[DurableRun],
+        after: u64,
+        mut each: impl FnMut(&JournalRow),
+    ) -> Result<()> {
+        for page in runs.chunks(PAGE) {
+            // Most runs sleep and have no such row, so one query rules out many of them.
+            let mut sql = Sql::new("SELECT CAST(column1 AS bigint) AS place FROM (VALUES ");
+            for (place, DurableRun { task_id, incarnation, run }) in page.iter().enumerate() {
+                sql.push(if place == 0 { "(" } else { ", (" }).push(place).push(", ");
+                sql.text(task_id.clone()).push(format_args!(", {incarnation}, {run})"));
+            }
+            sql.push(format_args!(
+                ") wanted WHERE (SELECT change FROM dtask_journal WHERE task_id = column2 AND \
+                 incarnation = column3 AND run = column4 AND change > {after} LIMIT 1) > 0"
+            ));
+            let changed = self.query(sql, |row| rows::number::<usize>(row, "place")).await?;
+            for run in changed.into_iter().filter_map(|place| page.get(place)) {
+                let DurableRun { task_id, incarnation, run } = run.clone();
+                let (limit, with_values) = (WINDOW as u32, false);
+                let first = JournalQuery { task_id, incarnation, run, after, limit, with_values };
+                let mut from = Some(after);
+                while let Some(after) = from {
+                    let rows = self.read().journal(JournalQuery { after, ..first.clone() }).await?;
+                    rows.iter().for_each(&mut each);
+                    from = rows.get(WINDOW - 1).map(|last| last.number);
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Finds the unfinished tasks of the backup that have lost their rows.
@@ -170,6 +208,15 @@ impl SurvivingHistory {
             sql.push(format_args!(" ORDER BY change LIMIT {WINDOW}"));
             let leaders = self.query(sql, waits::decode).await?;
             if leaders.iter().any(|row| tail.is_contradicted_by_audit(row.number, row.entry.at)) {
+                return Ok(true);
+            }
+            // So does a journal's row, and a step changes no other row.
+            let (runs, mut differs) = (Vec::from_iter(state.durable_runs()), false);
+            self.journal_rows(&runs, after, |row| {
+                differs |= tail.is_contradicted_by_audit(row.number, row.change.at);
+            })
+            .await?;
+            if differs {
                 return Ok(true);
             }
         }

@@ -107,7 +107,7 @@ fn hellos(workers: &[ModelWorker], state: &State) -> Vec<Hello> {
             tokens,
             draining,
             lease,
-            durable: false,
+            durable: true,
         }
     };
     let mut known: Vec<_> = state.instances().filter(|it| it.0 != InstanceId::SCHEDULER).collect();

@@ -1,7 +1,7 @@
 //! Decides the cause of each instant of a wait. The first of these applies:
 //!
 //! 1. No leader, or a paused cluster.
-//! 2. Before the run entered its line: whatever held it, such as a pause or another run.
+//! 2. Before the run entered its line: whatever held it, such as a pause, a sleep or another run.
 //! 3. In its line: a paused queue, or the reason that the leader recorded for the line.
 //! 4. Unknown.
 
@@ -17,6 +17,7 @@ use dtask_core::state::view::{AttemptView, RunCause, RunView, TaskStatus, WaitCo
 use dtask_core::time::Timestamp;
 
 use super::evidence::{self, Evidence};
+use super::journal::Suspension;
 use super::lines::{self, LineRecord};
 use super::source::{Reader, Source, Window};
 use super::spans::{RunFacts, push};
@@ -31,6 +32,8 @@ pub(super) struct Wait<'a> {
     pub(super) from: Timestamp,
     pub(super) to: Timestamp,
     pub(super) previous: Option<&'a AttemptView>,
+    /// How the previous attempt ended, if it was suspended or diverged.
+    pub(super) suspension: Option<&'a Suspension>,
     pub(super) next: Option<&'a AttemptRow>,
 }
 
@@ -147,6 +150,7 @@ impl<'a> Causes<'a> {
         );
         edges.extend(timer.iter().flat_map(|timer| [timer.start, timer.end]));
         edges.extend(self.ready_at(wait).into_iter().chain(self.current_hold(wait).map(|it| it.1)));
+        edges.extend(wait.suspension.and_then(|it| it.settled_at));
         edges.retain(|edge| (wait.from..wait.to).contains(edge));
         edges.extend([wait.from, wait.to]);
         edges.sort_unstable();
@@ -210,6 +214,11 @@ impl<'a> Causes<'a> {
         if let Some(span) = shown(&self.outages).or_else(|| shown(&self.cluster)).or_else(paused) {
             return Ok(span);
         }
+        if let Some(it) = wait.suspension.filter(|it| it.is_pending(reader, at, change))
+            && !is_in_line
+        {
+            return Ok(it.span());
+        }
         // Such a run was skipped as it was created, so it never waited for anything else.
         let is_fire = run.cause == RunCause::Schedule;
         if is_fire
@@ -246,11 +255,15 @@ impl<'a> Causes<'a> {
                 Err(possible) => possible,
             };
             let timed = if wait.previous.is_some() { WaitCode::Backoff } else { WaitCode::NotDue };
-            possible.extend((at < timer.end).then_some(timed));
+            possible.extend((at < timer.end).then(|| wait.suspension.map_or(timed, |it| it.code)));
+            if spec.needs.durable && self.may_lack_suspension(reader, wait, change) {
+                possible.extend([WaitCode::Sleep, WaitCode::Event, WaitCode::Diverged]);
+            }
+            let is_report_dated = wait.previous.is_none() || wait.suspension.is_some();
             possible.extend(spec.has_key().then_some(WaitCode::KeyLimit));
             match possible[..] {
                 // A late report of the previous attempt also delays the backoff.
-                [WaitCode::KeyLimit] if is_outside && wait.previous.is_some() => {
+                [WaitCode::KeyLimit] if is_outside && !is_report_dated => {
                     return Err(alloc::vec![WaitCode::Backoff, WaitCode::KeyLimit]);
                 }
                 [only] if is_outside => return Ok(self.held(only, wait)),
@@ -284,6 +297,20 @@ impl<'a> Causes<'a> {
         Ok(span)
     }
 
+    /// Whether the previous attempt may have been suspended, although no row that was read says so.
+    fn may_lack_suspension<S: Source>(
+        &self,
+        reader: &Reader<'_, S>,
+        wait: &Wait<'_>,
+        change: u64,
+    ) -> bool {
+        let was_read = self.facts.suspensions.is_durable;
+        wait.previous.filter(|_| wait.suspension.is_none()).is_some_and(|attempt| {
+            attempt.outcome == Some(AttemptOutcome::Interrupted)
+                && !(was_read && reader.has_changes_since(attempt.opened_at, change))
+        })
+    }
+
     /// A time from which the run stayed in its line until the end of the wait.
     fn ready_at(&self, wait: &Wait<'_>) -> Option<Timestamp> {
         match wait.next {
@@ -310,6 +337,9 @@ impl<'a> Causes<'a> {
             let fire = spec.recurrence.filter(|_| self.facts.run.view.cause == RunCause::Schedule);
             return wait.from..after(fire.map_or(0, |it| it.details.jitter_ms));
         };
+        if let Some(settled) = wait.suspension.and_then(|it| it.settled_at) {
+            return wait.from..settled;
+        }
         if let Some(chosen) = previous.retry_delay_ms {
             return after(chosen)..after(chosen);
         }
@@ -383,6 +413,9 @@ impl<'a> Causes<'a> {
     }
 
     fn held(&self, code: WaitCode, wait: &Wait<'_>) -> Span {
+        if let Some(suspension) = wait.suspension.filter(|it| it.code == code) {
+            return suspension.span();
+        }
         let message = match wait.previous.filter(|_| code == WaitCode::Backoff) {
             Some(attempt) => format!("it waited to retry after attempt {}", attempt.attempt),
             None => format!("it waited for {}", words::cause(code)),

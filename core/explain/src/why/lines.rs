@@ -174,7 +174,9 @@ fn describe(question: &Question<'_>, spec: &Spec<'_>, reason: &LineReason) -> Sp
             format!("no worker was accepting type {kind} in queue {queue}"),
         WaitCode::NoWorkerForLabels => {
             let slots = (slots > 1).then(|| format!("{slots} slots").into());
-            let all: Vec<Box<str>> = spec.needs.require.iter().cloned().chain(slots).collect();
+            let durable = spec.needs.durable.then(|| "support for durable tasks".into());
+            let all: Vec<Box<str>> =
+                spec.needs.require.iter().cloned().chain(slots).chain(durable).collect();
             let all = if all.is_empty() { "a slot".into() } else { all.join(" and ") };
             format!("no available worker for type {kind} in queue {queue} had {all}")
         }

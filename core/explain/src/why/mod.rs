@@ -7,6 +7,7 @@
 mod absence;
 mod causes;
 mod evidence;
+mod journal;
 mod lines;
 mod search;
 mod source;

@@ -6,7 +6,7 @@ use core::ops::RangeInclusive;
 
 use dtask_core::id::RunNumber;
 use dtask_core::state::AuditAction;
-use dtask_core::state::outbox::{AttemptRow, AuditRow, RunRow, WaitRow};
+use dtask_core::state::outbox::{AttemptRow, AuditRow, JournalRow, RunRow, WaitRow};
 use dtask_core::state::view::{RunCause, RunView, TaskView};
 use dtask_core::time::Timestamp;
 
@@ -46,6 +46,16 @@ pub trait Source: Sized + Send + Sync {
         run: &RunView,
         limit: u32,
     ) -> impl Future<Output = Result<Vec<AttemptRow>, Self::Error>> + Send;
+
+    /// The first `limit` changes to the journal of a durable run, oldest first. Values and the
+    /// changes of steps and loops are not needed. A source without durable tasks has none.
+    fn journal(
+        &self,
+        _run: RunNumber,
+        _limit: u32,
+    ) -> impl Future<Output = Result<Vec<JournalRow>, Self::Error>> + Send {
+        async { Ok(Vec::new()) }
+    }
 
     /// The wait rows of a line, or those of leaders for the empty name.
     fn waits(

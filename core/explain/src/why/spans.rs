@@ -10,6 +10,7 @@ use dtask_core::state::view::{AttemptView, RunCause, TaskStatus, WaitCode};
 use dtask_core::time::Timestamp;
 
 use super::causes::{Causes, Wait};
+use super::journal::Suspensions;
 use super::search::{RUNS_AFTER, RUNS_BEFORE, due_time};
 use super::source::{Reader, Run, Source};
 use super::{Code, SPANS_MAX, Span, words};
@@ -30,6 +31,9 @@ pub(super) struct RunFacts {
     pub(super) run: Run,
     /// Oldest first. Some may be missing.
     pub(super) attempts: Vec<AttemptRow>,
+    pub(super) suspensions: Suspensions,
+    /// The run has more attempts than were read.
+    pub(super) is_cut: bool,
     /// The schedule's other runs with nearby numbers, newest first.
     pub(super) others: Vec<Run>,
     /// When the run was due, or else the earliest time at which it is known to have existed.
@@ -46,13 +50,16 @@ impl RunFacts {
         run: Run,
     ) -> Result<Self, S::Error> {
         let (task, view) = (reader.question.task, &run.view);
-        let mut attempts = Vec::new();
+        let (mut attempts, mut is_cut) = (Vec::new(), false);
         if view.attempts > 0 {
             let limit = reader.allow(SPANS_MAX as u32);
             attempts = reader.source.attempts(view, limit).await?;
             reader.spend(attempts.len());
+            is_cut = attempts.len() >= limit as usize;
             attempts.retain(|row| row.view.attempt <= view.attempts);
         }
+        let suspensions = Suspensions::read(reader, view.run, &mut attempts).await?;
+        is_cut |= suspensions.is_cut;
         let mut others = Vec::new();
         if task.recurrence.is_some() {
             let overlaps = view.reason_code() == Some(ReasonCode::Overlap);
@@ -80,7 +87,7 @@ impl RunFacts {
         let start = [due, first, queued].into_iter().flatten().fold(end, Timestamp::min);
         let is_stale = !is_over && reader.is_stale(&run);
         reader.partial |= is_stale || attempts.len() < usize::from(view.attempts);
-        Ok(Self { run, attempts, others, start, end, is_stale })
+        Ok(Self { run, attempts, suspensions, is_cut, others, start, end, is_stale })
     }
 
     /// Whether the run certainly went on to wait for a retry after this attempt. Otherwise the time
@@ -88,6 +95,7 @@ impl RunFacts {
     fn waited_after(&self, attempt: &AttemptView) -> bool {
         let run = &self.run.view;
         attempt.attempt < run.attempts
+            || self.suspensions.after(attempt).is_some()
             || !run.status.is_terminal()
             || attempt.outcome == Some(AttemptOutcome::Lost)
             || run.status == TaskStatus::Cancelled && !attempt.stop_requested
@@ -97,6 +105,9 @@ impl RunFacts {
     /// When an attempt ended, if that is known. `limit` is when the run next changed.
     fn end_of(&self, attempt: &AttemptView, limit: Timestamp) -> Option<Timestamp> {
         let run = &self.run.view;
+        if let Some(suspension) = self.suspensions.after(attempt) {
+            return Some(suspension.at.min(limit).max(attempt.opened_at));
+        }
         let is_last = attempt.attempt == run.attempts && !self.is_stale;
         let Some(outcome) = attempt.outcome else {
             return (is_last && run.status == TaskStatus::Running).then_some(limit);
@@ -140,17 +151,21 @@ pub(super) async fn of_run<S: Source>(
             let possible = alloc::vec![WaitCode::Backoff];
             push(&mut spans, Span { from, to, possible, ..Span::new(Code::Unknown, message) });
         } else if is_dated && follows && (next.is_some() || !facts.is_stale) {
-            causes.explain(reader, &Wait { from, to, previous, next }, &mut spans);
+            let suspension = previous.and_then(|it| facts.suspensions.after(it));
+            causes.explain(reader, &Wait { from, to, previous, suspension, next }, &mut spans);
         } else {
-            let span = Span::new(Code::Unknown, "history lacks the attempts of this time");
-            push(&mut spans, Span { from, to, ..span });
+            let message = match facts.is_cut && next.is_none() {
+                true => "the run has more attempts than one answer can read",
+                false => "history lacks the attempts of this time",
+            };
+            push(&mut spans, Span { from, to, ..Span::new(Code::Unknown, message) });
         }
         let Some(attempt) = next.map(|row| &row.view) else { break };
         let following = facts.attempts.get(index + 1).map(|row| &row.view);
         let limit = following.map_or(facts.end, |it| it.ready_at.unwrap_or(it.opened_at)).max(to);
         let end = facts.end_of(attempt, limit);
         (from, previous, is_dated) = (end.unwrap_or(to), Some(attempt), end.is_some());
-        push(&mut spans, Span { from: to, to: from, ..running(attempt, from.since(to)) });
+        push(&mut spans, Span { from: to, to: from, ..running(facts, attempt, from.since(to)) });
     }
     absorb_short_gaps(&mut spans);
     Ok(spans)
@@ -184,7 +199,7 @@ pub(super) fn limited<S: Source>(reader: &mut Reader<'_, S>, mut spans: Vec<Span
 }
 
 /// Describes an attempt that was open for `open`.
-fn running(attempt: &AttemptView, open: Duration) -> Span {
+fn running(facts: &RunFacts, attempt: &AttemptView, open: Duration) -> Span {
     let place = match &*attempt.worker {
         "" => "".into(),
         worker => format!(" on {worker}"),
@@ -195,7 +210,13 @@ fn running(attempt: &AttemptView, open: Duration) -> Span {
         Some(AttemptOutcome::TimedOut) => " timed out",
         Some(AttemptOutcome::Lost) => " was lost",
         Some(AttemptOutcome::Cancelled) => " was cancelled",
-        Some(AttemptOutcome::Interrupted) => " was interrupted",
+        Some(AttemptOutcome::Interrupted) => match facts.suspensions.after(attempt) {
+            Some(it) if it.code == WaitCode::Diverged => " diverged from the journal",
+            Some(_) => " was suspended",
+            // A wait that ends before its attempt does leaves no row of a suspension.
+            None if facts.suspensions.is_durable => " ended, and the run continued",
+            None => " was interrupted",
+        },
     };
     let mut message = format!("attempt {}{place}{outcome}", attempt.attempt);
     if let Some((started, finished)) = attempt.started_at.zip(attempt.finished_at)
@@ -220,11 +241,12 @@ pub(super) fn push(spans: &mut Vec<Span>, span: Span) {
 }
 
 /// Adds each unknown span that lies between two samples to a wait next to it, but never to a pause
-/// that has ended, because its end is exact. Drops it if it is the only span. The sample in which
-/// the holders changed likewise counts toward the next holders.
+/// or a suspension that has ended, because its end is exact. Drops it if it is the only span. The
+/// sample in which the holders changed likewise counts toward the next holders.
 fn absorb_short_gaps(spans: &mut Vec<Span>) {
     let is_extensible = |span: &Span| match span.code {
         Code::Wait(WaitCode::PausedTask | WaitCode::PausedQueue | WaitCode::PausedCluster) => false,
+        Code::Wait(WaitCode::Sleep | WaitCode::Event) => false,
         Code::Wait(_) | Code::Unknown => true,
         Code::Running => false,
     };

@@ -41,7 +41,9 @@ pub(super) fn of_run(
         Some(at) => format!("started {} late and ", words::between(facts.start, at)),
         None => String::new(),
     };
-    format!("run {}, {origin}, {started}{}{step}", run.run, outcome(question, facts, last))
+    let has_all_attempts = facts.attempts.len() == usize::from(run.attempts);
+    let waits = if has_all_attempts { facts.suspensions.summary() } else { String::new() };
+    format!("run {}, {origin}, {started}{}{step}{waits}", run.run, outcome(question, facts, last))
 }
 
 fn outcome(question: &Question<'_>, facts: &RunFacts, last: Option<&Span>) -> String {
@@ -49,6 +51,8 @@ fn outcome(question: &Question<'_>, facts: &RunFacts, last: Option<&Span>) -> St
     let attempts = match run.attempts {
         0 => " before it started".into(),
         1 => String::new(),
+        // Most attempts of a durable run follow a wait, and are not retries.
+        _ if facts.suspensions.is_durable => String::new(),
         attempts => format!(" after {attempts} attempts"),
     };
     // A failed run's reason is otherwise the handler's error, which may span many lines.
@@ -71,16 +75,33 @@ fn outcome(question: &Question<'_>, facts: &RunFacts, last: Option<&Span>) -> St
         TaskStatus::Waiting | TaskStatus::Ready => {
             // The task's wait reason is about this run only if it has no other unfinished one.
             let is_only = facts.others.iter().all(|other| other.view.finished_at.is_some());
-            let reason = question.task.wait.as_ref().filter(|_| is_only).map(|wait| wait.code);
+            let wait = question.task.wait.as_ref().filter(|_| is_only);
             // A task has the reason `no_free_slot` whenever a matching worker is connected.
-            let reason = reason.filter(|code| *code != WaitCode::NoFreeSlot);
+            let reason = wait.map(|wait| wait.code).filter(|code| *code != WaitCode::NoFreeSlot);
             match (reason, last.map(|span| span.code)) {
                 (Some(code), _) | (None, Some(Code::Wait(code))) => {
-                    format!("is waiting for {}", words::cause(code))
+                    waiting(question, facts, code, wait.and_then(|wait| wait.until))
                 }
                 (None, Some(Code::Running | Code::Unknown) | None) => "is waiting".into(),
             }
         }
+    }
+}
+
+/// What an unfinished run waits for. `until` is when that wait ends at the latest.
+fn waiting(
+    question: &Question<'_>,
+    facts: &RunFacts,
+    code: WaitCode,
+    until: Option<Timestamp>,
+) -> String {
+    let until = until.map(|at| format!(" until {}", question.zoned(at))).unwrap_or_default();
+    match (code, facts.suspensions.awaited(facts.run.view.token)) {
+        (WaitCode::Sleep, Some(name)) => format!("is sleeping in {name}{until}"),
+        (WaitCode::Sleep, None) => format!("is sleeping{until}"),
+        (WaitCode::Event, Some(name)) => format!("is waiting for the event {name}{until}"),
+        (WaitCode::Event, None) => format!("is waiting for an event{until}"),
+        _ => format!("is waiting for {}", words::cause(code)),
     }
 }
 

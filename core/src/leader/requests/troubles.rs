@@ -1,5 +1,6 @@
 //! Finds troubles: problems with tasks that need an operator, each with a summary and advice.
 
+mod journals;
 mod waiting;
 
 use alloc::collections::BTreeMap;
@@ -18,7 +19,7 @@ use crate::time::{Now, Timestamp};
 
 /// The most tasks that one trouble lists.
 const LISTED_MAX: usize = 20;
-/// The most schedules or paused tasks that one request scans, since it runs on the event loop.
+/// The most schedules, journals or paused tasks that one request scans, since it runs on the event loop.
 const SCAN_MAX: usize = 2_000;
 /// A pause that has lasted longer is reported, because it may be forgotten.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(86_400);
@@ -43,7 +44,7 @@ impl TroubleGroup {
     fn add(&mut self, state: &State, since: Timestamp, id: &str) {
         self.since = self.since.min(since);
         self.count += 1;
-        if self.tasks.len() < LISTED_MAX {
+        if self.tasks.len() < LISTED_MAX && self.tasks.iter().all(|task| *task.id != *id) {
             self.tasks.push(AffectedTask::find(state, id, since));
         }
     }
@@ -88,10 +89,12 @@ impl Leader {
         troubles.extend(missed(now, state));
         troubles.extend(self.waiting(now, state));
         troubles.extend(busy(state));
+        troubles.extend(journals::troubles(state));
         let (paused, more) = paused(now, state);
         troubles.extend(paused);
         troubles.sort_by_key(|trouble| (trouble.kind, trouble.since));
         let more = more || !self.workers.sessions().may_scan() || recent.is_capped();
+        let more = more || state.troubled_journals().nth(SCAN_MAX).is_some();
         let capped =
             more || state.failing_len().max(state.busy_len()).max(state.missed_len()) > SCAN_MAX;
         Reply::Troubles { troubles, capped }

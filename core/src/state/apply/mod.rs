@@ -28,7 +28,7 @@ mod stop;
 
 pub use changes::{ApplyError, Changes, Finished};
 pub use outcome::{Applied, Refusal};
-pub use reconcile::{HistoryPosition, ReconcileReport, Reconciler, UncommittedTail};
+pub use reconcile::{DurableRun, HistoryPosition, ReconcileReport, Reconciler, UncommittedTail};
 
 use alloc::vec::Vec;
 

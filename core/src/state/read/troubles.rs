@@ -48,6 +48,8 @@ pub struct OneOffRun<'a> {
     pub retries: u16,
     pub is_live: bool,
     pub is_running: bool,
+    /// The run is durable, and waits for a timer or an event.
+    pub is_suspended: bool,
 }
 
 impl State {
@@ -64,6 +66,8 @@ impl State {
             retries: record.failures,
             is_live: !record.is_done(),
             is_running: record.phase == Phase::Running,
+            is_suspended: record.phase == Phase::Held
+                && self.records.journal(run.slot).is_some_and(|it| !it.head.awaits.is_empty()),
         })
     }
 

@@ -101,6 +101,8 @@ pub(super) async fn run(
 /// Warns of facts of the period that the forecasts do not have.
 fn warn_of_differences(history: &History, period: &Range<Timestamp>) {
     super::warn_if_partial(history.partial);
+    let schedules = history.schedules.values().map(|(_, spec)| spec);
+    super::warn_if_durable(schedules.chain(&history.templates).any(|spec| spec.durable));
     let attempts = || history.attempts.values().flat_map(BTreeMap::values);
     let workers = attempts().filter(|it| period.contains(&it.opened)).map(|it| &*it.worker);
     let mut gone: BTreeSet<&str> = workers.filter(|name| !name.is_empty()).collect();

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use std::time::Duration;
 
 use dtask_core::spec::{defaults, steps};
 use dtask_core::time::Timestamp;
@@ -34,7 +35,8 @@ impl History {
         self.row_of(id).and_then(slots).unwrap_or(1)
     }
 
-    /// Each attempt of a task, as it ended.
+    /// Each attempt of a task, as it ended. The attempts of a durable run that only its waits
+    /// separate count as one, or each wait would use a retry.
     pub(super) fn samples_of(&self, id: &str) -> Vec<(&Attempt, Sample)> {
         let attempts = self.attempts.get(id).into_iter().flat_map(BTreeMap::values);
         let attempts: Vec<_> = attempts.filter(|attempt| !attempt.worker.is_empty()).collect();
@@ -43,13 +45,15 @@ impl History {
             step_of(id, spec).and_then(|step| step.max_retries).or(spec.max_retries)
         };
         let retries = self.row_of(id).and_then(retries).unwrap_or(defaults::MAX_RETRIES.into());
+        let is_durable = self.row_of(id).is_some_and(|(_, spec)| spec.durable);
         let sample = |attempt: &'_ Attempt| {
             // History does not say whether an error was retryable, but a retry shows that it was.
-            let gave_up = attempt.number <= retries
+            let gave_up = (is_durable || attempt.number <= retries)
                 && !retried.contains(&(attempt.run, attempt.number))
                 && !self.is_unfinished(id, attempt.run);
             let outcome = match attempt.status {
                 ExecutionStatus::Failed if gave_up => Outcome::FailedPermanently,
+                ExecutionStatus::Interrupted if is_durable => Outcome::Succeeded,
                 ExecutionStatus::Failed | ExecutionStatus::Lost | ExecutionStatus::Interrupted => {
                     Outcome::Failed
                 }
@@ -61,7 +65,18 @@ impl History {
             };
             Sample { duration: attempt.duration, outcome }
         };
-        attempts.into_iter().map(|attempt| (attempt, sample(attempt))).collect()
+        let (mut samples, mut earlier) = (Vec::new(), BTreeMap::<u32, Duration>::new());
+        for attempt in attempts {
+            let mut sample = sample(attempt);
+            sample.duration += earlier.remove(&attempt.run).unwrap_or_default();
+            let is_continued = attempt.status == ExecutionStatus::Interrupted
+                && retried.contains(&(attempt.run, attempt.number));
+            match is_durable && is_continued {
+                true => drop(earlier.insert(attempt.run, sample.duration)),
+                false => samples.push((attempt, sample)),
+            }
+        }
+        samples
     }
 
     fn is_unfinished(&self, id: &str, run: u32) -> bool {
@@ -174,4 +189,37 @@ fn with_phase(task: &v1::Task, mut spec: v1::TaskSpec) -> Task {
         spec.starts_at = Some(first).filter(|first| spec.ends_at.is_none_or(|end| *first <= end));
     }
     Task { spec, paused: task.paused.is_some(), in_backup: false }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn waits_of_a_durable_run_are_not_failures() {
+        use ExecutionStatus::{Failed, Interrupted, Succeeded};
+        let attempts = [(1, 1, Interrupted), (2, 1, Interrupted), (1, 2, Failed)];
+        let attempts = attempts.into_iter().chain([(1, 3, Interrupted), (1, 4, Succeeded)]);
+        let attempts = attempts.map(|(run, number, status)| Attempt {
+            run,
+            number,
+            due: Timestamp::default(),
+            opened: Timestamp::default(),
+            duration: Duration::from_secs(number.into()),
+            status,
+            kind: "exec".into(),
+            queue: "default".into(),
+            worker: "w1".into(),
+        });
+        let mut history = History::default();
+        let spec = v1::TaskSpec { durable: true, ..v1::TaskSpec::default() };
+        history.schedules.insert("bill".into(), (v1::Task::default(), spec));
+        history.attempts.insert("bill".into(), (1..).zip(attempts).collect());
+        let samples = history.samples_of("bill").into_iter();
+        let samples =
+            samples.map(|(it, sample)| (it.run, sample.duration.as_secs(), sample.outcome));
+        let expected =
+            [(2, 1, Outcome::Succeeded), (1, 3, Outcome::Failed), (1, 7, Outcome::Succeeded)];
+        assert_eq!(Vec::from_iter(samples), expected);
+    }
 }

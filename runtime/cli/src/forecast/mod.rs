@@ -184,6 +184,7 @@ impl ForecastArgs {
             }
             out::note(&format!("warning: {why}"));
         }
+        warn_if_durable(model.specs().any(|spec| spec.durable));
         let mut changed = model.to_engine()?;
         changed.slowdown_permille = self.what_ifs.slower;
         let trials = usize::from(self.trials);
@@ -375,6 +376,9 @@ fn start_from_backup(model: &mut Model, path: &Path) -> Result<Timestamp, Failur
         out::note("note: the cluster is paused in the backup, and the forecast resumes it");
         cluster.paused = false;
     }
+    if state.durable_runs().next().is_some() {
+        out::note("note: the backup's durable runs get no events, and end with their next attempt");
+    }
     Ok(state.at())
 }
 
@@ -399,6 +403,15 @@ fn warn_if_partial(partial: bool) {
     if partial {
         out::note(
             "warning: the history database was unavailable or behind, so runs may be missing",
+        );
+    }
+}
+
+fn warn_if_durable(has_durable_tasks: bool) {
+    if has_durable_tasks {
+        out::note(
+            "warning: the forecast ignores the sleeps and event waits of durable tasks, so their \
+             runs do all their work in one attempt and end too early",
         );
     }
 }

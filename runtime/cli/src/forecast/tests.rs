@@ -91,6 +91,12 @@ fn violations(report: &Report) -> [Vec<String>; 2] {
 }
 
 #[test]
+fn workers_take_durable_tasks() {
+    let report = Folder::with(&MODEL.replace("owner: ops", "durable: true")).day("--slots w2=0");
+    assert_eq!(late(&report.forecast, "report"), 30 * MINUTE);
+}
+
+#[test]
 fn removing_a_worker_delays_the_report_until_a_slot_is_free() {
     let report = Folder::with(MODEL).day("--slots w2=0");
     let expected = "\

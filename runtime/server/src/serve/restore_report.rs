@@ -8,6 +8,10 @@ use serde::Serialize;
 /// The copy of the report that stays in the data directory.
 pub const REPORT_FILE: &str = "restore.json";
 
+/// The warning of a restore without history, if a durable run is unfinished.
+const JOURNALS_LOST: &str = "durable runs continue from the recovery point: the steps that they \
+    recorded after it will run again, and the events that were sent after it are lost";
+
 /// The result of a restore or recovery. Its times are in RFC 3339.
 #[derive(Debug, Serialize)]
 pub struct Restored {
@@ -75,7 +79,10 @@ impl RecoveryPoint {
             restored_at: state.at().to_string(),
             history: reconciled.as_ref().map(counts),
             valid_tokens: valid.map(|(name, _)| name.to_string()).collect(),
-            warnings: reconciled.map(|it| it.warnings).unwrap_or_default(),
+            warnings: match reconciled {
+                Some(report) => report.warnings,
+                None => Vec::from_iter(state.durable_runs().next().map(|_| JOURNALS_LOST.into())),
+            },
         }
     }
 }

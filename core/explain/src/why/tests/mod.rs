@@ -1,6 +1,7 @@
 //! Tests of each kind of answer, on hand-made rows.
 
 mod details;
+mod durable;
 mod times;
 mod waits;
 
@@ -18,7 +19,7 @@ use bytes::Bytes;
 use dtask_core::id::{NodeId, RunNumber, Token};
 use dtask_core::spec::text::parse_time;
 use dtask_core::spec::{AttemptOutcome, Profile, Recurrence, Schedule, TaskDraft, TraceContext};
-use dtask_core::state::outbox::{AttemptRow, AuditRow, RunRow, WaitRow};
+use dtask_core::state::outbox::{AttemptRow, AuditRow, JournalRow, RunRow, WaitRow};
 use dtask_core::state::view::{AttemptView, RunCause, RunView, TaskStatus, TaskView, WaitCode};
 use dtask_core::state::{
     AuditAction, AuditEntry, LineDetail, LineReason, OwnPayload, ScheduleFields, SlotHolder,
@@ -95,6 +96,7 @@ struct History {
     attempts: Vec<AttemptRow>,
     waits: Vec<WaitRow>,
     audit: Vec<AuditRow>,
+    journal: Vec<JournalRow>,
     gaps: Vec<RangeInclusive<u64>>,
     upstreams: Vec<TaskView>,
     steps: Vec<Self>,
@@ -111,6 +113,7 @@ impl History {
             attempts: Vec::new(),
             waits: Vec::new(),
             audit: Vec::new(),
+            journal: Vec::new(),
             gaps: Vec::new(),
             upstreams: Vec::new(),
             steps: Vec::new(),
@@ -326,6 +329,12 @@ impl Source for &History {
     async fn attempts(&self, run: &RunView, limit: u32) -> Result<Vec<AttemptRow>, Infallible> {
         let attempts = self.attempts.iter().filter(|row| row.run == run.run);
         self.count(attempts.take(limit as usize).cloned().collect())
+    }
+
+    async fn journal(&self, run: RunNumber, limit: u32) -> Result<Vec<JournalRow>, Infallible> {
+        assert!(self.task.profile.conditions().needs.durable, "a plain task has no journal");
+        let rows = self.journal.iter().filter(|row| row.change.run == run);
+        self.count(rows.take(limit as usize).cloned().collect())
     }
 
     async fn waits(&self, line: &str, window: Window) -> Result<Vec<WaitRow>, Infallible> {

@@ -120,8 +120,10 @@ fn catch_up(run: &mut RunView, task: &TaskView, attempts: &[AttemptRow]) -> bool
     let outcomes = own().filter_map(|it| it.outcome);
     let failures =
         outcomes.filter(|it| *it != AttemptOutcome::Interrupted && lost_retries(*it) == limit);
-    let is_spent =
-        failures.count() > limit.unwrap_or_else(|| task.profile.retry.max_retries.into()) as usize;
+    // Each new entry gives a durable run its retries again, so its attempts prove nothing.
+    let is_spent = !task.profile.conditions().needs.durable
+        && failures.count()
+            > limit.unwrap_or_else(|| task.profile.retry.max_retries.into()) as usize;
     run.attempts = newest.attempt;
     run.status = match newest.outcome {
         None => TaskStatus::Running,

@@ -4,13 +4,14 @@
 //! A task whose row is newer than the backup is removed (`evict`) and, unless the row shows it as
 //! finished, rebuilt from the row (`recreate`). Nothing is replayed, and no finished task is
 //! written to history again. A task is paused with a warning if its rows leave open whether some
-//! work is done (`earlier_runs`, `missing_rows`).
+//! work is done (`earlier_runs`, `missing_rows`), or if it would repeat steps (`journals`).
 //!
 //! This module is frozen: fix its faults, but let a new feature keep the backup's value, with a
 //! warning (decision 21).
 
 mod earlier_runs;
 mod evict;
+mod journals;
 mod missing_rows;
 mod plan;
 mod recreate;
@@ -24,6 +25,8 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use self::evict::OwnedRows;
+pub use self::journals::DurableRun;
+use self::journals::LaterChanges;
 use self::plan::{TaskPlan, TaskRows};
 use self::relink::DependencyLinks;
 pub use self::tail::UncommittedTail;
@@ -100,6 +103,10 @@ pub struct Reconciler {
     settings_changed: bool,
     /// The runs that waited for their key in the backup. Evicting the key's holder queues them.
     behind_keys: BTreeSet<Slot>,
+    /// The runs whose journals changed after the backup.
+    journals: BTreeMap<DurableRun, LaterChanges>,
+    /// The durable tasks that the backup's feature level cannot run.
+    unsupported: Vec<Box<str>>,
     report: ReconcileReport,
 }
 
@@ -148,6 +155,8 @@ impl Reconciler {
             missing: Vec::new(),
             backfilled: BTreeSet::new(),
             settings_changed: false,
+            journals: BTreeMap::new(),
+            unsupported: Vec::new(),
             state,
             recovery_point,
             through: position.through,
@@ -199,7 +208,7 @@ impl Reconciler {
     /// has values that no node writes.
     pub fn add_task(
         &mut self,
-        row: TaskRow,
+        mut row: TaskRow,
         runs: &[RunRow],
         attempts: &[AttemptRow],
     ) -> Result<(), RestoreError> {
@@ -233,6 +242,7 @@ impl Reconciler {
                 self.state.record_finished_id(&row).map_err(|reason| invalid_row(&id, reason))?;
             }
         } else {
+            self.check_durable_level(&mut row.view);
             let plan = self.plan(TaskRows { row, runs, attempts });
             let plan = plan.map_err(|reason| invalid_row(&id, reason))?;
             self.report.changed += u64::from(known == Some(serial));
@@ -355,6 +365,16 @@ impl Reconciler {
         state.relink(&self.links, &mut self.report.warnings);
         for task in self.missing {
             state.hold_missing(task, &mut self.report.warnings);
+        }
+        for id in &self.unsupported {
+            if let Some(task) = state.find(id) {
+                // It is refused only if the task has already finished.
+                state.cancel(task, &mut Changes::default()).ok();
+                state.promote_touched_keys();
+            }
+        }
+        for later in &self.journals {
+            state.hold_durable_run(later, &mut self.report.warnings);
         }
         if self.settings_changed && state.settings().is_some_and(|row| row.retention().is_some()) {
             state.cluster.edit_settings(|row| row.values.retain_ms = KEEP_FOREVER);

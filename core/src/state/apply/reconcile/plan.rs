@@ -16,7 +16,9 @@ use crate::state::State;
 use crate::state::apply::admit::is_manual_cause;
 use crate::state::outbox::{AttemptRow, RunRow, TaskRow};
 use crate::state::rows::schedules::RunSeries;
-use crate::state::view::{AttemptView, PauseView, RunCause, RunView, TaskStatus, TaskView};
+use crate::state::view::{
+    AttemptView, PauseView, RunCause, RunView, TaskStatus, TaskView, WaitCode,
+};
 use crate::stored_text;
 use crate::time::Timestamp;
 
@@ -234,8 +236,14 @@ impl UnfinishedRun {
             task.profile.conditions().lost_retries.map_or(0, |_| count(AttemptOutcome::Lost));
         let failures =
             closed.saturating_sub(count(AttemptOutcome::Interrupted)).saturating_sub(lost);
+        // Each new entry gives a durable run its retries again, which its attempts do not show.
+        let is_durable = task.profile.conditions().needs.durable;
+        let (failures, lost) = if is_durable { (0, 0) } else { (failures, lost) };
         let open = own().find(|it| running && it.attempt == view.attempts && it.outcome.is_none());
         let waits = view.status == TaskStatus::Waiting && task.status == TaskStatus::Waiting;
+        // Only its journal holds a suspended run, so that an event can end the wait early.
+        let wait = task.wait.as_ref();
+        let wait = wait.filter(|it| waits && !matches!(it.code, WaitCode::Sleep | WaitCode::Event));
         let slot = state.same_task(task);
         let held = slot.and_then(|slot| state.records.series(slot)?.live.get(&view.run.0));
         let held = held.and_then(|&run| state.records.require(run));
@@ -254,13 +262,14 @@ impl UnfinishedRun {
         // An attempt stays a worker's or a workflow's, whatever an edit has made of its task.
         let begun_as = was.filter(|_| begun.is_some()).unwrap_or(&task.profile);
         let has_steps = open.map_or(begun_as.has_steps(), |open| open.worker.is_empty());
-        let is_converted = running && has_steps != task.profile.has_steps();
+        let is_converted = running && has_steps != task.profile.has_steps()
+            || begun_as.conditions().needs.durable != is_durable;
         let is_unrunnable = unknown || moved && payload.is_some() || is_converted;
         Self {
             view: view.clone(),
             failures: failures.min(task.profile.retry.max_retries),
             lost,
-            until: task.wait.as_ref().and_then(|wait| wait.until).filter(|_| waits),
+            until: wait.and_then(|wait| wait.until),
             open: open.cloned().map(Box::new),
             concurrent: held.is_some_and(|run| run.body.run_head().concurrent),
             payload: payload.filter(|_| !moved).map(Box::from),

@@ -204,7 +204,7 @@ impl State {
         ended > self.records.require(slot).map(|run| run.created_at)
     }
 
-    fn run_identity(&self, slot: Slot) -> Option<(Serial, RunNumber)> {
+    pub(super) fn run_identity(&self, slot: Slot) -> Option<(Serial, RunNumber)> {
         let run = self.run_view(slot).filter(|run| !run.status.is_terminal())?;
         Some((self.task_of(self.records.reference(slot))?.serial, run.run))
     }

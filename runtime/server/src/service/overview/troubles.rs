@@ -115,6 +115,8 @@ fn task_trouble(reported: Trouble) -> v1::Trouble {
         TroubleKind::Overrunning => v1::TroubleKind::Overrunning,
         TroubleKind::Skipping => v1::TroubleKind::Skipping,
         TroubleKind::Paused => v1::TroubleKind::Paused,
+        TroubleKind::JournalDiverged => v1::TroubleKind::JournalDiverged,
+        TroubleKind::LongJournal => v1::TroubleKind::LongJournal,
     };
     let task_ids = reported.tasks.iter().map(|task| task.id.to_string()).collect();
     let tasks = reported.tasks.into_iter().map(|task| v1::AffectedTask {

@@ -10,12 +10,14 @@ use dtask_core::api::Request;
 use dtask_core::id::RunNumber;
 use dtask_core::spec::conditions::KEEP_FOREVER;
 use dtask_core::spec::text::parse_time;
-use dtask_core::state::outbox::{AttemptRow, AuditRow, RunRow, WaitRow};
+use dtask_core::state::outbox::{AttemptRow, AuditRow, JournalRow, RunRow, WaitRow};
 use dtask_core::state::view::{RunCause, RunView, TaskStatus, TaskView};
 use dtask_core::state::{AuditAction, OwnPayload, SettingsRow};
 use dtask_core::time::Timestamp;
 use dtask_explain::why::{self, Answer, Code, Question, Select, Source, Span, WhyError, Window};
-use dtask_history::read::{HistoryRead, QueryFuture, RejectedQuery, RunQuery, TimeWindow};
+use dtask_history::read::{
+    HistoryRead, JournalQuery, QueryFuture, RejectedQuery, RunQuery, TimeWindow,
+};
 use dtask_proto::v1;
 
 use super::one::no_such_run;
@@ -228,6 +230,12 @@ impl Source for Rows<'_> {
             rows.insert(row.view.token, row);
         }
         Ok(rows.into_values().take(limit as usize).collect())
+    }
+
+    async fn journal(&self, run: RunNumber, limit: u32) -> Result<Vec<JournalRow>, ApiError> {
+        let (task_id, incarnation) = (self.live.task.id.clone(), self.live.task.serial);
+        let query = JournalQuery { task_id, incarnation, run, after: 0, limit, with_values: false };
+        self.read(|history| history.journal_waits(query)).await
     }
 
     async fn waits(&self, line: &str, window: Window) -> Result<Vec<WaitRow>, ApiError> {

@@ -1,0 +1,208 @@
+//! Tests of what a restore does with durable runs.
+
+use alloc::boxed::Box;
+use alloc::string::String;
+use alloc::vec::Vec;
+use alloc::{format, vec};
+
+use bytes::Bytes;
+
+use super::{StateFixture, close, create, created, profile, recurring, trigger};
+use crate::id::{RecordRef, RunNumber, Token};
+use crate::journal::{
+    EntryKind, EntryState, JournalChanges, JournalEntry, JournalWrite, Suspension,
+};
+use crate::member::{LEVEL_2, LEVEL_3};
+use crate::spec::{AttemptOutcome, Conditions, Overlap, Profile};
+use crate::state::snapshot::SnapshotLoader;
+use crate::state::view::{TaskStatus, TaskView, WaitCode};
+use crate::state::{
+    Applied, Close, Command, Create, Fire, HistoryPosition, Reconciler, SendEvent, Start, State,
+};
+
+fn copy(state: &mut State) -> State {
+    let mut loader = SnapshotLoader::new();
+    state.begin_snapshot();
+    loader.push(&state.step_snapshot(usize::MAX).expect("digest matches").data).expect("valid");
+    loader.finish().expect("valid snapshot")
+}
+
+fn submit(rig: &mut StateFixture, start: Start) -> RecordRef {
+    let mut conditions = Conditions::default();
+    conditions.needs.durable = true;
+    let durable = Profile { conditions: conditions.boxed(), ..profile(1) };
+    created(rig.run_with(&durable, &[Command::Create(Create { start, ..create("a") })])[0])
+}
+
+/// A cluster with the durable task `a`, whose first attempt is open.
+fn started() -> (StateFixture, RecordRef, Token) {
+    let mut rig = StateFixture::new().at_level(LEVEL_3);
+    let task = submit(&mut rig, Start::Ready);
+    let token = rig.start(task, 1);
+    (rig, task, token)
+}
+
+fn write(rig: &mut StateFixture, (token, sequence): (Token, u64), entries: Vec<JournalEntry>) {
+    let changes = JournalChanges { forget: None, entries };
+    let write = JournalWrite { token, sequence, changes };
+    assert_eq!(rig.one(Command::Write(Box::new(write))), Applied::Done);
+}
+
+fn step(name: &str) -> JournalEntry {
+    JournalEntry::new(name, EntryKind::Step, EntryState::Succeeded, Bytes::new())
+}
+
+/// A wait for an event, with a timeout of an hour.
+fn event(name: &str) -> JournalEntry {
+    let pending = JournalEntry::new(name, EntryKind::Event, EntryState::Pending, Bytes::new());
+    JournalEntry { after_ms: Some(3_600_000), ..pending }
+}
+
+fn suspend(rig: &mut StateFixture, token: Token, name: &str) {
+    let suspension = Some(Suspension::Awaits(name));
+    rig.one(Command::Close(Close { suspension, ..close(token, AttemptOutcome::Interrupted) }));
+}
+
+fn send(rig: &mut StateFixture, target: RecordRef, name: &str) -> Applied {
+    let event = SendEvent { target, run: None, name, value: b"", if_waiting: false, key: None };
+    rig.one(Command::SendEvent(event))
+}
+
+/// Restores a backup with the whole history of `lost`, and returns the warnings too.
+fn restore(backup: State, lost: &StateFixture) -> (StateFixture, String) {
+    let rows = lost.state.history_batch(0, 1_000).expect("there are changes");
+    let found = HistoryPosition { epoch: 5, through: rows.through, token: 99 };
+    let mut recall = Reconciler::begin(backup, found, lost.at).expect("valid position");
+    for task in rows.tasks {
+        recall.add_task(task, &rows.runs, &rows.attempts).expect("valid row");
+    }
+    for run in recall.durable_runs() {
+        let own = rows.journal.iter().filter(|row| row.change.run == run.run);
+        own.for_each(|row| recall.add_journal_row(row));
+    }
+    let (mut state, report) = recall.finish("").expect("valid state");
+    assert!(
+        rows.journal.iter().all(|row| row.number < report.gap && report.gap <= state.changes())
+    );
+    let (index, state) = (state.applied_index(), copy(&mut state));
+    let rig = StateFixture { state, index, at: lost.at, changes: Default::default() };
+    (rig, report.warnings.join("\n"))
+}
+
+fn view(rig: &StateFixture) -> (RecordRef, TaskView) {
+    let task = rig.state.find("a").expect("it is restored");
+    (task, rig.state.task_view(task).expect("it is restored"))
+}
+
+#[test]
+fn run_whose_task_row_did_not_change_is_paused_and_its_attempt_is_closed() {
+    let (mut lost, _, token) = started();
+    write(&mut lost, (token, 1), vec![step("before")]);
+    let backup = copy(&mut lost.state);
+    write(&mut lost, (token, 2), Vec::from_iter((1..=7).map(|it| step(&format!("s{it}")))));
+    let (restored, warnings) = restore(backup, &lost);
+    let note = "paused by a restore because the journal of run 1 changed after the backup; steps \
+                that would run again: s1, s2, s3, s4, s5 and 2 more";
+    assert_eq!(warnings, format!("task a: {note}; cancel the run, or resume the task"));
+    let (task, view) = view(&restored);
+    assert_eq!((view.status, &*view.paused.expect("paused").note), (TaskStatus::Waiting, note));
+    assert_eq!(restored.state.open_attempts().count(), 0);
+    assert_eq!(restored.state.journal_of(task), Some(vec![step("before")]));
+}
+
+#[test]
+fn run_created_after_the_backup_is_paused() {
+    let (mut lost, _, token) = started();
+    write(&mut lost, (token, 1), vec![step("charge"), event("approval")]);
+    suspend(&mut lost, token, "approval");
+    let (mut restored, warnings) = restore(StateFixture::new().at_level(LEVEL_3).state, &lost);
+    assert!(warnings.contains("run again: charge; cancel"), "{warnings}");
+    let (target, _) = view(&restored);
+    assert_eq!(restored.state.journal_of(target), Some(Vec::new()));
+    restored.one(Command::Resume { target, resume_point: None });
+    let run = view(&restored).1.last_run.expect("it has a run");
+    assert_eq!((run.status, run.attempts), (TaskStatus::Ready, 1));
+}
+
+#[test]
+fn only_events_that_the_backup_lacks_are_reported_as_lost() {
+    let (mut lost, task, token) = started();
+    send(&mut lost, task, "kept");
+    let backup = copy(&mut lost.state);
+    write(&mut lost, (token, 1), vec![event("kept"), event("poll/1/taken")]);
+    send(&mut lost, task, "taken");
+    send(&mut lost, task, "buffered");
+    let (_, warnings) = restore(backup, &lost);
+    assert!(warnings.contains("events that were lost: buffered, taken; cancel"), "{warnings}");
+}
+
+#[test]
+fn recreated_run_with_an_unchanged_journal_keeps_waiting() {
+    let (mut lost, task, token) = started();
+    write(&mut lost, (token, 1), vec![step("charge"), event("approval")]);
+    let backup = copy(&mut lost.state);
+    suspend(&mut lost, token, "approval");
+    let suspended = copy(&mut lost.state);
+    assert_eq!(restore(backup, &lost).1, "");
+    lost.one(Command::Pause { target: task, note: "" });
+    lost.one(Command::Resume { target: task, resume_point: None });
+    for (backup, is_sent) in [(suspended, true), (copy(&mut lost.state), false)] {
+        let (mut restored, warnings) = restore(backup, &lost);
+        let (task, before) = view(&restored);
+        assert_eq!((&*warnings, before.wait.map(|it| it.code)), ("", Some(WaitCode::Event)));
+        match is_sent {
+            true => drop(send(&mut restored, task, "approval")),
+            false => restored.advance(3_600),
+        }
+        assert_eq!(view(&restored).1.status, TaskStatus::Ready);
+    }
+}
+
+#[test]
+fn failures_before_the_latest_entry_use_no_retry_after_a_restore() {
+    let (mut lost, task, token) = started();
+    lost.end(token, AttemptOutcome::Failed);
+    lost.advance(10);
+    let token = lost.start(task, 2);
+    write(&mut lost, (token, 1), vec![event("approval")]);
+    let backup = copy(&mut lost.state);
+    suspend(&mut lost, token, "approval");
+    let (restored, _) = restore(backup, &lost);
+    assert_eq!(restored.state.one_off_run(view(&restored).0).map(|run| run.retries), Some(0));
+}
+
+#[test]
+fn schedule_is_paused_and_its_manual_run_is_cancelled() {
+    let mut lost = StateFixture::new().at_level(LEVEL_3);
+    let (fire_time, next) = (lost.at, Some(lost.at.plus_micros(60_000_000)));
+    let target = submit(&mut lost, recurring(Overlap::Allow, Some(fire_time)));
+    let (revision, skip, also_missed, open) = (lost.state.revision_of(target), None, 0, None);
+    let is_backfill = false;
+    let fire = Fire { target, revision, fire_time, next, skip, also_missed, open, is_backfill };
+    lost.run(&[Command::Fire(fire), trigger(target, None)]);
+    let tokens = [1, 2].map(|run| {
+        let run = lost.state.live_run(target, RunNumber(run)).expect("it is unfinished");
+        lost.start(run, 1)
+    });
+    let backup = copy(&mut lost.state);
+    for token in tokens {
+        write(&mut lost, (token, 1), vec![step("charge")]);
+    }
+    let (restored, warnings) = restore(backup, &lost);
+    assert!(warnings.contains("cancelled a manual run because the journal of run 2"), "{warnings}");
+    let (task, view) = view(&restored);
+    let runs = Vec::from_iter(restored.state.run_views(task).iter().map(|run| run.status));
+    assert_eq!(runs, [TaskStatus::Waiting, TaskStatus::Cancelled]);
+    assert!(view.paused.is_some_and(|pause| pause.note.contains("run 1")));
+}
+
+#[test]
+fn durable_task_is_cancelled_below_level_3() {
+    let mut lost = StateFixture::new().at_level(LEVEL_3);
+    submit(&mut lost, Start::Ready);
+    let (restored, warnings) = restore(StateFixture::new().at_level(LEVEL_2).state, &lost);
+    assert!(warnings.contains("feature level is below 3"), "{warnings}");
+    let rows = restored.state.history_batch(restored.state.stored(), 100).expect("it changed");
+    let task = &rows.tasks[0].view;
+    assert_eq!((task.status, task.profile.is_plain()), (TaskStatus::Cancelled, true));
+}
