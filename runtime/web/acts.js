@@ -11,6 +11,7 @@ import { count, part } from './text.js';
  * @property {string} [explains]
  * @property {string[]} [ids]  the first of those that it concerns
  * @property {{label: string, act: Act}} [wider]  a checkbox that replaces it with an act on more tasks
+ * @property {{field: string, act: Act}} [instead]  replaces it if the node refuses it for this field
  * @property {boolean} [note]  it takes a reason, for people
  * @property {number} [total]  the number of tasks of a bulk action
  * @property {boolean} [atOnce]  it can be taken back by a click, so nobody is asked
@@ -34,7 +35,7 @@ export const trigger = (id) => ({
 });
 
 /** @param {string} id @param {number} [run] @returns {Act} */
-export const retry = (id, run) => ({
+const plainRetry = (id, run) => ({
   title: run ? `Retry run ${run} of ${id}?` : `Retry the latest run of ${id}?`,
   explains:
     'Creates a new run with the same fire time. If the original run had its own payload, the new run uses it.',
@@ -46,6 +47,20 @@ export const retry = (id, run) => ({
   command: ['task', 'retry', id, ...(run ? ['--run', String(run)] : [])],
   done: `Retrying ${id}`,
 });
+
+/** A durable task refuses a plain retry, so the dialog then asks again. @param {string} id @param {number} [run] @returns {Act} */
+export function retry(id, run) {
+  const act = plainRetry(id, run);
+  const allSteps = {
+    ...act,
+    explains: 'Creates a new run that repeats every step, including those that have succeeded.',
+    button: 'Retry all steps',
+    grave: true,
+    wish: { ...act.wish, body: { all_steps: true } },
+    command: [...act.command, '--all-steps'],
+  };
+  return { ...act, instead: { field: 'all_steps', act: allSteps } };
+}
 
 /** @param {string} id @param {number} [run] @returns {Act} */
 export const cancel = (id, run) => ({
@@ -195,6 +210,7 @@ export function many(verb, chosen, seen, command) {
         'Deletes the finished tasks, and removes their payloads, results and logs from history. This cannot be undone.',
       'Tasks that are created or changed after this dialog opened are not affected.',
       (seen.kept_schedules || seen.kept_steps) && 'Neither are schedules and their steps.',
+      seen.refused && `${count(seen.refused, 'other task')} will be rejected.`,
       seen.partial && INCOMPLETE,
       undo(verb, seen),
     ]

@@ -105,6 +105,12 @@ async function confirm(at, verb, chosen, command, otherwise) {
     );
   try {
     const seen = await preview(chosen);
+    const [fault] = seen.count || seen.capped ? [] : (seen.faults ?? []);
+    if (fault)
+      return say(
+        plain(`${count(seen.refused, 'task')} rejected. ${fault.id}: ${fault.error.detail}`),
+        10_000,
+      );
     if (otherwise && !seen.count && !seen.capped && !seen.partial) return otherwise();
     if (!seen.count && !seen.capped)
       return seen.partial ? say(INCOMPLETE, 10_000) : say('This action does not apply to any of these tasks');

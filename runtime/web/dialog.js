@@ -98,6 +98,8 @@ function ask(act, cluster, first) {
     } catch (error) {
       if (!(error instanceof Problem)) throw error;
       problem = error;
+      const { instead } = act;
+      if (instead && error.errors.some(({ field }) => field === instead.field)) act = instead.act;
     }
     busy = false;
     draw();

@@ -20,6 +20,26 @@ export const always = ({ wrong }) => ({
  * @property {string[]} task_ids
  */
 
+/** Kinds of troubles: their shape, and what many of them are together. @type {Record<string, [string, string, string]>} */
+export const KINDS = {
+  failing: ['failed', 'task is failing', 'tasks are failing'],
+  late: ['late', 'run is late', 'runs are late'],
+  no_worker: ['late', 'run has no matching worker', 'runs have no matching worker'],
+  overrunning: [
+    'running',
+    'schedule is running past its next fire time',
+    'schedules are running past their next fire time',
+  ],
+  skipping: ['skipped', 'schedule is skipping runs', 'schedules are skipping runs'],
+  journal_diverged: [
+    'late',
+    'durable run no longer matches its code',
+    'durable runs no longer match their code',
+  ],
+  long_journal: ['late', 'durable run has a long journal', 'durable runs have long journals'],
+  paused: ['paused', 'pause has lasted over a day', 'pauses have lasted over a day'],
+};
+
 /** @param {Record<string, any>} got @returns {Trouble[]} */
 export function troubles(got) {
   if (got.troubles) return got.troubles.troubles;

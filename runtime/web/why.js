@@ -18,9 +18,9 @@ const COLORS = [
   [/^running$/, 'running'],
   [/^unknown$/, 'unknown'],
   [/^paused/, 'paused'],
-  [/^no_(leader|worker)/, 'unserved'],
+  [/^no_(leader|worker)|^diverged$/, 'unserved'],
   [/^no_free_slot$|_limit$/, 'limited'],
-  [/^(dependency|previous_run)$/, 'dependent'],
+  [/^(dependency|previous_run|event)$/, 'dependent'],
 ];
 
 /**

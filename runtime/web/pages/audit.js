@@ -10,7 +10,9 @@ import { plain } from '../text.js';
 /** @typedef {import('../app.js').At} At */
 /** @typedef {import('../schema.js').AuditEntry} Entry */
 
-const TASK_ACTIONS = 'submit update pause resume cancel trigger retry backfill delete erase'.split(' ');
+const TASK_ACTIONS = 'submit update pause resume cancel trigger retry backfill send_event delete erase'.split(
+  ' ',
+);
 const QUEUE_ACTIONS = ['pause_queue', 'resume_queue', 'limit_queue'];
 const OTHER_ACTIONS = ['pause_cluster', 'resume_cluster', 'create_token', 'rotate_token', 'revoke_token'];
 const RANGES = [

@@ -148,7 +148,7 @@ function field(at, name, label, how = {}) {
 /** A field under "Advanced options". @param {At} at @param {string} name */
 const advancedField = (at, name) =>
   field(at, name, LABELS[name] ?? name[0].toUpperCase() + name.slice(1).replaceAll('_', ' '), {
-    hint: HINTS[name] ?? FIELDS[name].hint,
+    hint: name === 'max_retries' && at.ui.form.durable === 'true' ? '10' : (HINTS[name] ?? FIELDS[name].hint),
     list: ['on_finish', 'on_failure'].includes(name) ? 'types' : undefined,
     // A unique key cannot be updated.
     fixed: !!at.params.id && name.startsWith('unique'),

@@ -9,7 +9,7 @@ import { shape } from '../shape.js';
 import { strip } from '../strip.js';
 import { count, line, number, part, query } from '../text.js';
 import { away, clock, letters } from '../time.js';
-import { apart, troubles, wrong } from '../troubles.js';
+import { apart, KINDS, troubles, wrong } from '../troubles.js';
 
 /** @typedef {import('../app.js').At} At */
 /** @typedef {import('../troubles.js').Trouble} Trouble */
@@ -27,20 +27,6 @@ const scope = (at) => ({ from: rangeStart(at), byQueue: true });
 let charts;
 /** @type {Promise<unknown> | undefined} */
 let loading;
-
-/** Kinds of troubles: their shape, and what many of them are together. @type {Record<string, [string, string, string]>} */
-const KINDS = {
-  failing: ['failed', 'task is failing', 'tasks are failing'],
-  late: ['late', 'run is late', 'runs are late'],
-  no_worker: ['late', 'run has no matching worker', 'runs have no matching worker'],
-  overrunning: [
-    'running',
-    'schedule is running past its next fire time',
-    'schedules are running past their next fire time',
-  ],
-  skipping: ['skipped', 'schedule is skipping runs', 'schedules are skipping runs'],
-  paused: ['paused', 'pause has lasted over a day', 'pauses have lasted over a day'],
-};
 
 /** A failure counts as 100 waiting runs, because a backlog is often its symptom. @param {Trouble} trouble */
 const severity = ({ kind, count }) => (kind === 'failing' ? 100 : 1) * count;

@@ -27,7 +27,11 @@ import { line, number, query } from '../text.js';
 /** Each tab's name, its parameters and what it lists. @type {[string, Record<string, string>, unknown][]} */
 const TABS = [
   ['All', {}, 'One-off tasks and schedules, newest first.'],
-  ['Waiting', { status: 'waiting' }, 'Tasks that wait for their start time, a retry or another task.'],
+  [
+    'Waiting',
+    { status: 'waiting' },
+    'Tasks that wait for their start time, a retry, an event or another task.',
+  ],
   ['Ready', { status: 'ready' }, 'Tasks that are due and have not been assigned to a worker yet.'],
   ['Running', { status: 'running' }, 'Tasks that are running.'],
   ['Succeeded', { status: 'succeeded' }, 'Tasks that have finished successfully.'],
