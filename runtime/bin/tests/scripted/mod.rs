@@ -161,6 +161,17 @@ impl TaskService for MockNode {
         Err(Status::unimplemented("no script has steps"))
     }
 
+    async fn send_event(&self, _: Request<v1::SendEventRequest>) -> Reply<v1::SendEventResponse> {
+        Err(unimplemented_status())
+    }
+
+    async fn list_journal(
+        &self,
+        _: Request<v1::ListJournalRequest>,
+    ) -> Reply<v1::ListJournalResponse> {
+        Err(unimplemented_status())
+    }
+
     async fn explain_task(
         &self,
         _: Request<v1::ExplainTaskRequest>,

@@ -21,8 +21,9 @@ pub(crate) fn fields(task: &v1::TaskSpec) -> Result<Map<String, Value>, ApiError
         r#type: task.r#type.clone(),
         payload: task.payload.clone(),
         steps: task.steps.clone(),
-        // The default `max_retries` depends on this field.
+        // The default `max_retries` depends on these two fields.
         delivery: task.delivery,
+        durable: task.durable,
         cron_expr: task.cron_expr.clone(),
         every: task.every,
         at: task.at,
@@ -31,6 +32,7 @@ pub(crate) fn fields(task: &v1::TaskSpec) -> Result<Map<String, Value>, ApiError
         ..v1::TaskSpec::default()
     })?)?;
     baseline["backoff_base"] = duration::format(defaults::BACKOFF_BASE_MS as i64).into();
+    baseline["durable"] = false.into();
     for field in ["id", "type", "payload", "cron_expr", "every", "at", "delivery"] {
         baseline[field] = Value::Null;
     }
@@ -75,6 +77,17 @@ mod tests {
         let source = SourceFile { name: "a.yaml".to_owned(), text: text.to_owned() };
         let tasks = read::tasks(&[source]).unwrap_or_else(|wrong| panic!("{wrong}\n{text}"));
         tasks.into_iter().next().expect("one task")
+    }
+
+    #[test]
+    fn durable_task_is_written_against_its_own_default_of_retries() {
+        let written = |max_retries| {
+            let task = v1::TaskSpec { durable: true, max_retries, ..report() };
+            let fields = fields(&task).expect("it is valid");
+            (fields["durable"].clone(), fields.get("max_retries").cloned())
+        };
+        assert_eq!(written(Some(10)), (true.into(), None));
+        assert_eq!(written(Some(3)), (true.into(), Some(3.into())));
     }
 
     #[test]

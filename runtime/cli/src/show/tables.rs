@@ -388,13 +388,16 @@ fn list(codes: &[i32]) -> Option<String> {
     if codes.is_empty() { None } else { Some(codes.join(", ")) }
 }
 
-/// The beginning of a payload, on one line.
 fn payload(bytes: &[u8]) -> String {
-    const SHOWN: usize = 200;
+    excerpt(bytes, 200)
+}
+
+/// The first `shown` characters of a value, on one line.
+pub(crate) fn excerpt(bytes: &[u8], shown: usize) -> String {
     let text = String::from_utf8_lossy(bytes);
     let line: String =
-        text.chars().take(SHOWN).map(|c| if c.is_control() { ' ' } else { c }).collect();
-    if text.chars().count() > SHOWN { format!("{line}… ({} bytes)", bytes.len()) } else { line }
+        text.chars().take(shown).map(|c| if c.is_control() { ' ' } else { c }).collect();
+    if text.chars().count() > shown { format!("{line}… ({} bytes)", bytes.len()) } else { line }
 }
 
 /// A task's display name, or nothing if it only repeats the id.

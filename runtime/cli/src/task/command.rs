@@ -5,6 +5,7 @@ use clap::Subcommand;
 use super::ListArgs;
 use super::bulk::BulkArgs;
 use super::runs::{DueArgs, PageArgs};
+use super::send::SendArgs;
 use super::steps::StepsArgs;
 use super::update::UpdateArgs;
 
@@ -35,10 +36,22 @@ pub(crate) enum TaskCommand {
         #[command(flatten)]
         page: PageArgs,
     },
-    /// Show the status of each step of a workflow run
+    /// Show the steps of a workflow run, or the journal of a durable run
+    ///
+    /// A journal has one line for each step, sleep and wait for an event. An event that arrived
+    /// before its wait is `buffered`, and `sent early` once a wait has taken it. A wait that was
+    /// pending when the run finished is `abandoned`. JSON and YAML list every change instead.
     #[command(after_help = "Examples:
   dtask task steps nightly --run 3")]
     Steps(StepsArgs),
+    /// Send an event to a durable task
+    ///
+    /// Prints `delivered` if the run was waiting for the event, `buffered` if a later wait will
+    /// take it, or `repeated` if the cluster had already accepted it.
+    #[command(after_help = "Examples:
+  dtask task send release-7 approval
+  dtask task send order-42 payment '{\"amount\":90}' --if-waiting --key payment-42")]
+    Send(SendArgs),
     /// List a task's attempts (executions), newest first
     #[command(after_help = "Examples:
   dtask task executions report --run 3")]
@@ -61,7 +74,8 @@ pub(crate) enum TaskCommand {
     Logs {
         /// Task id
         id: String,
-        /// Stream the output until the attempt ends
+        /// Stream the output until the attempt ends. For a durable task, continue with each later
+        /// attempt until the run finishes, unless you pass --attempt
         #[arg(short, long)]
         follow: bool,
         /// Run number (default: the latest)
@@ -161,7 +175,8 @@ pub(crate) enum TaskCommand {
         /// Use this payload instead: text, @FILE to read a file, or `-` to read standard input
         #[arg(long, value_name = "TEXT|@FILE|-")]
         payload: Option<String>,
-        /// Also rerun the workflow steps that succeeded
+        /// Also rerun the steps that succeeded. A durable task requires it, because its new run
+        /// starts with an empty journal
         #[arg(long)]
         all_steps: bool,
     },

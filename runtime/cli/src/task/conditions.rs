@@ -67,6 +67,10 @@ pub(crate) struct ConditionOptions {
     /// Run the task on every eligible worker
     #[arg(long, help_heading = "Placement")]
     pub broadcast: bool,
+    /// Run the task as a durable function, which can record steps and wait with `dtask flow`. It
+    /// changes the default of --max-retries to 10
+    #[arg(long, help_heading = "Dependencies")]
+    pub durable: bool,
     /// Start after these tasks (comma-separated) have finished, and receive their results
     #[arg(long, value_name = "ID", value_delimiter = ',', help_heading = "Dependencies")]
     after_task: Vec<String>,
@@ -111,6 +115,7 @@ impl ConditionOptions {
             prefer: pairs("--prefer", "NAME=VALUE", &self.prefer)?,
             slots: number("slots", self.slots.as_deref(), limits::WORKER_SLOTS_MAX)?,
             broadcast: self.broadcast,
+            durable: self.durable,
             after_task: self.after_task.clone(),
             on_upstream_failure: enum_value::<v1::OnUpstreamFailure>("on_upstream_failure", rule)?,
             notify: notify(&self.notify, TASK_EVENTS)?,

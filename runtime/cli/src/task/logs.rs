@@ -5,6 +5,7 @@ use std::time::Duration;
 use dtask_core::client::ResendPolicy;
 use dtask_proto::v1::{self, TaskStatus};
 
+use super::wait;
 use crate::client::Client;
 use crate::failure::Failure;
 use crate::show::out::{self, Printer};
@@ -60,6 +61,44 @@ pub(crate) async fn print(
             StreamEnd::Idle => tokio::time::sleep(POLL_INTERVAL).await,
             StreamEnd::Broken => {}
         }
+    }
+}
+
+/// Prints the log of a durable run's latest attempt and of each later one, until the run finishes.
+/// Each wait ends an attempt, so one attempt is only a part of the function.
+pub(super) async fn follow_run(
+    client: &Client,
+    out: &Printer,
+    id: &str,
+    mut run: Option<u32>,
+) -> Result<(), Failure> {
+    let (mut printed, mut is_done) = (None, false);
+    loop {
+        // This follows the check of the run, so that the attempt that finished it is not missed.
+        let latest = wait::last_execution(client, id, run).await?;
+        if let Some(latest) = latest.filter(|latest| Some(latest.id) > printed) {
+            run = Some(latest.run);
+            let attempts = match printed {
+                Some(_) => wait::executions(client, id, run).await?,
+                None => vec![latest],
+            };
+            for attempt in attempts {
+                if Some(attempt.id) > printed {
+                    printed = Some(attempt.id);
+                    print(client, out, id, LogSelector { run, execution: printed }, true).await?;
+                }
+            }
+        }
+        if is_done {
+            return Ok(());
+        }
+        is_done = match run {
+            Some(run) => wait::is_done(client, id, run).await?,
+            None => {
+                tokio::time::sleep(POLL_INTERVAL).await;
+                is_finished(client, id).await?
+            }
+        };
     }
 }
 

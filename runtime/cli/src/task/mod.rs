@@ -8,11 +8,13 @@ pub(super) mod conditions;
 mod counts;
 pub(super) mod delivery;
 pub(super) mod filter;
+mod journal;
 mod logs;
 pub(super) mod options;
 pub(super) mod parse;
 pub(super) mod run;
 pub(super) mod runs;
+mod send;
 mod steps;
 mod stopping;
 pub(super) mod submit;
@@ -87,11 +89,18 @@ impl TaskCommand {
                 out.show(&task, |task| tables::task(task) + &progress)
             }
             Self::Steps(args) => args.run(client, out).await,
+            Self::Send(args) => args.run(client, out).await,
             Self::Runs { id, due, page } => runs::runs(client, out, id, due, page).await,
             Self::Executions { id, run, page } => {
                 runs::executions(client, out, id, *run, page).await
             }
             Self::Logs { id, follow, run, attempt } => {
+                if *follow
+                    && attempt.is_none()
+                    && fetch_task(client, id).await?.is_some_and(|task| task.durable)
+                {
+                    return logs::follow_run(client, out, id, *run).await;
+                }
                 let which = LogSelector {
                     run: *run,
                     execution: execution(client, id, *run, *attempt).await?,

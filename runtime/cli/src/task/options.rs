@@ -373,15 +373,20 @@ impl SpecOptions {
 
 /// Reads a payload argument: literal text, `@FILE`, or `-` for standard input.
 pub(crate) fn payload(text: &str) -> Result<Bytes, Failure> {
+    value("--payload", "payload", text)
+}
+
+/// Reads an argument like a payload. Messages call the argument `option`, and its content `noun`.
+pub(crate) fn value(option: &str, noun: &str, text: &str) -> Result<Bytes, Failure> {
     let path = match (text, text.strip_prefix('@')) {
         ("-", _) => text,
         (_, Some(path)) => path,
         (text, None) => return Ok(Bytes::copy_from_slice(text.as_bytes())),
     };
-    let bytes = read("--payload", path)?;
+    let bytes = read(option, path)?;
     if bytes.is_empty() {
         let name = input::name_of(Path::new(path));
-        out::note(&format!("note: --payload: {name} is empty, so the payload is empty"));
+        out::note(&format!("note: {option}: {name} is empty, so the {noun} is empty"));
     }
     // A byte order mark makes JSON unreadable for handlers. Any other payload keeps its bytes.
     let is_marked =

@@ -60,6 +60,14 @@ impl RunArgs {
             )
             .hint(hint));
         }
+        if self.options.what.conditions.durable {
+            let hint =
+                "use `dtask submit --durable -- COMMAND`, then `dtask task logs --follow ID`";
+            return Err(Failure::usage(
+                "--durable: `dtask run` cannot stay attached to a command across its waits",
+            )
+            .hint(hint));
+        }
         let mut payload = self.options.what.exec_payload(&self.command)?;
         if !self.detach {
             // The worker blocks the command rather than drop output that we have not read.

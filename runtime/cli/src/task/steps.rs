@@ -7,6 +7,7 @@ use dtask_core::client::ResendPolicy;
 use dtask_proto::v1;
 
 use super::logs::{self, LogSelector};
+use super::{fetch_task, journal};
 use crate::client::Client;
 use crate::failure::{Failure, code};
 use crate::show::out::{self, Printer, table};
@@ -31,6 +32,9 @@ pub(crate) struct StepsArgs {
 
 impl StepsArgs {
     pub(crate) async fn run(&self, client: &Client, out: &Printer) -> Result<(), Failure> {
+        if let Some(task) = fetch_task(client, &self.id).await?.filter(|task| task.durable) {
+            return journal::show(client, out, &task, self.run).await;
+        }
         let request = v1::GetGraphRequest { id: self.id.clone(), run: self.run };
         let graph = client
             .call(ResendPolicy::Read, async |mut to| to.tasks.get_graph(request.clone()).await)

@@ -66,6 +66,14 @@ pub(crate) async fn until_done(
     }
 }
 
+/// Whether a run has finished, or does so within half a second.
+pub(crate) async fn is_done(client: &Client, id: &str, run: u32) -> Result<bool, Failure> {
+    match until_done(client, id, Some(run), Some(500)).await {
+        Err(failure) if failure.code == code::WAIT_TIMED_OUT => Ok(false),
+        ended => ended.map(|_| true),
+    }
+}
+
 /// Prints the task's wait reason whenever it changes. Never returns, and leaves it to the caller's
 /// own request to report cluster errors.
 pub(crate) async fn report_wait_reason(client: &Client, id: &str, mut shown: String) -> Infallible {
@@ -158,7 +166,11 @@ impl WaitOutcome {
             return Ok(());
         }
         let word = names::name::<TaskStatus>(status.into()).unwrap_or("is in an unknown state");
-        let why = execution.map(failure_text).unwrap_or_default();
+        // A durable run that ends during a wait has its own reason, and its last attempt did not fail.
+        let is_suspended = |it: &&v1::Execution| {
+            self.task.durable && it.status() == v1::ExecutionStatus::Interrupted
+        };
+        let why = execution.filter(|it| !is_suspended(it)).map(failure_text).unwrap_or_default();
         let why = match &self.task.last_run {
             Some(run) if why.is_empty() => run.reason.clone(),
             _ => why,
@@ -166,7 +178,11 @@ impl WaitOutcome {
         let id = &self.task.id;
         let (was, hint) = match status {
             TaskStatus::Cancelled | TaskStatus::Skipped => {
-                ("was ", format!("run it again with `dtask task retry {}`", shell_quote(id)))
+                let option = if self.task.durable { " --all-steps" } else { "" };
+                (
+                    "was ",
+                    format!("run it again with `dtask task retry {}{option}`", shell_quote(id)),
+                )
             }
             _ => {
                 ("", format!("list its attempts with `dtask task executions {}`", shell_quote(id)))
