@@ -221,6 +221,10 @@ impl RunningAttempt {
         self.stop.is_some()
     }
 
+    pub(super) fn is_lost(&self) -> bool {
+        self.stop.as_ref().is_some_and(|stop| stop.outcome == AttemptOutcome::Lost)
+    }
+
     pub(super) fn report(
         &mut self,
         token: Token,

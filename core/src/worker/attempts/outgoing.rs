@@ -122,8 +122,9 @@ impl WorkerAttempts {
             let Some(HeldAttempt::Running(running)) = self.held.get_mut(&token) else {
                 return false;
             };
+            let is_lost = running.is_lost();
             let Some(updates) = &mut running.updates else { return false };
-            writes.extend(updates.take_write());
+            writes.extend(updates.take_write().filter(|_| !is_lost));
             if saves < SAVES_PER_TURN
                 && let Some(data) = updates.take_save(now)
             {
