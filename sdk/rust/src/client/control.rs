@@ -96,6 +96,34 @@ impl Client {
         self.repeat_run(id, run, Bytes::new(), true).await
     }
 
+    /// Sends an event to the unfinished run of a durable task. If the run is not waiting for an
+    /// event with this name, its next such wait takes the event.
+    ///
+    /// # Errors
+    /// - `NOT_FOUND` if the task does not exist, or `TERMINAL` if it has finished.
+    /// - `NOT_WAITING` if it has no run that can receive the event.
+    /// - `JSON_INVALID` if the value cannot be serialized.
+    pub async fn send_event(
+        &self,
+        id: &str,
+        name: &str,
+        value: &impl Serialize,
+    ) -> Result<(), Error> {
+        let (id, name, value) = (id.to_owned(), name.to_owned(), json::write(value)?);
+        let request = v1::SendEventRequest {
+            id,
+            name,
+            value,
+            request_id: request_id(),
+            ..Default::default()
+        };
+        let sent = self.call(ResendPolicy::SameId, async |mut to| {
+            let request = v1::SendEventRequest { retry: to.is_resend, ..request.clone() };
+            to.tasks.send_event(request).await
+        });
+        sent.await.map(drop)
+    }
+
     /// Cancels a one-off task or a whole schedule.
     ///
     /// Running handlers are asked to stop, but this method does not wait for them.

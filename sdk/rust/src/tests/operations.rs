@@ -47,6 +47,19 @@ async fn batch_returns_handles_in_order_and_reports_each_rejection() -> Result<(
 }
 
 #[tokio::test]
+async fn durable_task_accepts_events_and_is_not_given_to_a_rust_worker() -> Result<(), Error> {
+    let (kit, ran) = start(NEW_YEAR).await?;
+    let client = kit.client();
+    client.submit(HALVE.with(2).id("release").option("durable", true)).await?;
+    client.send_event("release", "approval", &"ada").await?;
+    let error = client.send_event("release", "a/b", &()).await.expect_err("the name has a slash");
+    assert_eq!(error.kind(), ErrorKind::Invalid);
+    kit.advance(HOUR).await?;
+    assert_eq!(ran.try_iter().count(), 0);
+    Ok(())
+}
+
+#[tokio::test]
 async fn same_id_and_delay_keeps_the_first_start_time() -> Result<(), Error> {
     let (kit, ran) = start(NEW_YEAR).await?;
     let (client, due) = (kit.client(), kit.now() + 2 * HOUR);
