@@ -232,7 +232,8 @@ fn sdk() -> Result<()> {
         check(Command::new(script))?;
     }
     let mut own = Command::new("sdk/conformance/run");
-    own.args(["--only", "notes", "--"]).arg(absolute("sdk/conformance/dtask-work")?);
+    own.args(["--only", "notes", "--only", "durable", "--"]);
+    own.arg(absolute("sdk/conformance/dtask-work")?);
     own.env("DTASK_BIN", absolute("target/release/dtask")?);
     std::thread::scope(|scope| {
         let own = scope.spawn(|| check(own));

@@ -16,6 +16,7 @@ use dtask_worker::flow_wire::{Channel, Operation, Reply, Request, SOCKET_VARIABL
 use rustix::process::{Signal, kill_current_process_group};
 use tokio::io::AsyncReadExt as _;
 use tokio::process::{Child, ChildStderr, Command};
+use tokio::signal::unix::{SignalKind, signal};
 
 use crate::block_on;
 use crate::failure::{Failure, code};
@@ -27,6 +28,8 @@ const DEPTH_VARIABLE: &str = "DTASK_TASK_FLOW_DEPTH";
 const STDERR_BYTES_MAX: usize = 2 * limits::SECRET_BYTES_MAX;
 /// How long to wait for a background process that keeps the stderr of a finished step open.
 const STDERR_GRACE: Duration = Duration::from_secs(1);
+/// The exit code of a process that SIGTERM has ended.
+const TERMINATED: u8 = code::SIGNAL + 15;
 
 /// `dtask flow`
 #[derive(Debug, Subcommand)]
@@ -123,6 +126,9 @@ impl FlowCommand {
     pub(crate) async fn run(self) -> Result<(), Failure> {
         let socket = std::env::var_os(SOCKET_VARIABLE).ok_or_else(|| {
             Failure::usage("`dtask flow` needs a durable task; submit the task with --durable")
+                .hint(format!(
+                    "if a durable script clears its environment, keep {SOCKET_VARIABLE}*"
+                ))
         })?;
         let failure = match Channel::connect(Path::new(&socket)).await {
             Ok(mut channel) => match self.call(&mut channel).await {
@@ -148,9 +154,20 @@ impl FlowCommand {
         let depth = std::env::var(DEPTH_VARIABLE).ok().and_then(|it| it.parse().ok()).unwrap_or(0);
         let mut request = Request::Begin { depth, operation: self.operation()? };
         let mut data = Vec::new();
+        // SIGTERM takes effect only after a body has exited, which needs its pipes to clean up.
+        let mut terminate = signal(SignalKind::terminate()).map_err(|error| {
+            Failure::new(code::REFUSED, format!("cannot handle SIGTERM: {error}"))
+        })?;
         loop {
-            channel.send(&request, &data).await.map_err(disconnected)?;
-            let (reply, value) = channel.receive().await.map_err(disconnected)?;
+            let exchange = async {
+                channel.send(&request, &data).await?;
+                channel.receive().await
+            };
+            let (reply, value) = tokio::select! {
+                biased;
+                _ = terminate.recv() => return Err(Failure::quiet(TERMINATED)),
+                replied = exchange => replied.map_err(disconnected)?,
+            };
             let text = OsStr::from_bytes(&value);
             let (code, record_failure);
             ((code, data), record_failure) = match (reply, self) {
@@ -227,7 +244,11 @@ async fn abort(channel: Option<Channel>, failure: Failure) -> Failure {
 }
 
 fn disconnected(error: io::Error) -> Failure {
-    Failure::new(code::UNREACHABLE, format!("lost the connection to the worker: {error}"))
+    let message = match error.kind() {
+        io::ErrorKind::UnexpectedEof => "the worker has ended the attempt".to_owned(),
+        _ => format!("lost the connection to the worker: {error}"),
+    };
+    Failure::new(code::UNREACHABLE, message)
 }
 
 /// `words` is not empty.

@@ -459,3 +459,14 @@ async fn command_reports_progress_data_and_chooses_its_retry_delay() {
     assert_eq!((exit.retry_after, exit.retry_exactly), (Some(Duration::from_secs(7_200)), true));
     assert!(log.contains("the progress data has 4098 bytes, but the limit is 4096"), "{log}");
 }
+
+#[tokio::test]
+async fn handler_without_a_journal_fails_a_durable_attempt_permanently() {
+    let handlers = Handlers::new().noop("noop").expect("the first handler");
+    assert!(!handlers.is_durable());
+    let handlers = handlers.exec().expect("another type");
+    assert!(handlers.is_durable());
+    let durable = Assignment { journal: Some(Vec::new()), ..assignment(5, "noop", "") };
+    let (exit, _) = TestAttempt::begin(&handlers, durable).end().await;
+    assert!(!exit.retryable && exit.error.contains("cannot keep a journal"), "{exit:?}");
+}
