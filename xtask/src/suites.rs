@@ -40,6 +40,7 @@ const SIDE_BY_SIDE: &[(&str, &str)] = &[
     ("access", "3"),
     ("backup", "3"),
     ("daily", "3"),
+    ("durable", "3"),
     ("explain", "3"),
     ("history_lost", "3"),
     ("history_postgres", "3"),

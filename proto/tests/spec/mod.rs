@@ -71,6 +71,36 @@ fn steps() {
 }
 
 #[test]
+fn events_and_journals() {
+    let event = SendEventRequest {
+        id: "order".into(),
+        name: "approval".into(),
+        value: r#"{"by":"ann"}"#.into(),
+        run: Some(3),
+        if_waiting: true,
+        request_id: "r1".into(),
+        retry: true,
+    };
+    golden("SendEventRequest", &event);
+    golden("SendEventResponse", &SendEventResponse { outcome: EventOutcome::Buffered.into() });
+    let (task_id, page_token) = ("order".to_owned(), String::new());
+    let list = ListJournalRequest { task_id, run: Some(3), page_size: Some(10), page_token };
+    golden("ListJournalRequest", &list);
+    let change = JournalChange {
+        at: NINE,
+        name: "month/3/approval".into(),
+        kind: "event".into(),
+        action: "waiting".into(),
+        due_at: Some(NINE + 1_500_000),
+        execution_id: Some(41),
+        ..JournalChange::default()
+    };
+    golden("JournalChange", &change);
+    let page = ListJournalResponse { changes: vec![change], run: 3, ..Default::default() };
+    golden("ListJournalResponse", &page);
+}
+
+#[test]
 fn explanation() {
     let (id, at) = ("report".to_owned(), "2026-01-05T10:00".to_owned());
     golden("ExplainTaskRequest", &ExplainTaskRequest { id, at, run: None, stale: true });

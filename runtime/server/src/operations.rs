@@ -50,6 +50,8 @@ macro_rules! operations {
                     Role(Submit), Payload, qualify [id, request_id], forward Auto => trigger_task;
                 RetryTask: retry_task(RetryTaskRequest) -> Task,
                     Role(Submit), Payload, qualify [id, request_id], forward Auto => retry_task;
+                SendEvent: send_event(SendEventRequest) -> SendEventResponse,
+                    Role(Submit), Payload, qualify [id, request_id], forward Auto => send_event;
                 BackfillTask: backfill_task(BackfillTaskRequest) -> Task,
                     Role(Submit), Small, qualify [id, request_id], forward Auto => backfill_task;
                 DeleteTask: delete_task(DeleteTaskRequest) -> Task,
@@ -61,6 +63,8 @@ macro_rules! operations {
                     Role(Read), Small, qualify [id], forward Read => wait_task;
                 ListRuns: list_runs(ListRunsRequest) -> ListRunsResponse,
                     Role(Read), Small, qualify [task_id], forward Never => runs;
+                ListJournal: list_journal(ListJournalRequest) -> ListJournalResponse,
+                    Role(Read), Small, qualify [task_id], forward Never => journal;
                 ExplainTask: explain_task(ExplainTaskRequest) -> ExplainTaskResponse,
                     Role(Read), Small, qualify [id], forward Never => explain_task;
                 ListExecutions: list_executions(ListExecutionsRequest) -> ListExecutionsResponse,

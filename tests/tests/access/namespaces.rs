@@ -122,7 +122,7 @@ fn has_only_local_names(team: &str, text: &str) -> bool {
 /// Uses every node, so that requests are also forwarded. Both teams use the same idempotency keys.
 fn over_http(secured: &SecuredCluster, team: &str, bearer: &str) -> Result<()> {
     for node in secured.cluster.ids() {
-        let task = json!({"type": "idle", "every": "1h", "payload": team});
+        let task = json!({"type": "idle", "every": "1h", "payload": team, "durable": true});
         // The first key is the task's id.
         let at = format!("/v1/tasks/k{node}-0");
         let lines = [
@@ -134,8 +134,10 @@ fn over_http(secured: &SecuredCluster, team: &str, bearer: &str) -> Result<()> {
             format!("GET {at}/status"),
             format!("GET {at}/runs"),
             format!("GET {at}/runs/1"),
+            format!("POST {at}/events/go {}", json!(team)),
+            format!("GET {at}/journal"),
             format!("POST {at}/runs/1/cancel"),
-            format!("POST {at}/runs/1/retry"),
+            format!("POST {at}/runs/1/retry {}", json!({"all_steps": true})),
             format!("POST {at}/backfill {}", json!({"stop": true})),
             format!("POST {at}/pause"),
             format!("POST {at}/resume"),

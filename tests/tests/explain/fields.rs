@@ -88,13 +88,22 @@ fn except<'a>(fields: &[&'a Field], is_left_out: impl Fn(&Field) -> bool) -> Vec
 fn every_field_survives_submit_update_export_audit_and_history() -> Result<()> {
     let cluster = start()?;
     run(&cluster, "submit other --id import-42")?;
-    for (id, every, cron, least) in [
-        ("once", false, false, "--at 2080-01-01T00:00:00Z --after-task import-42"),
-        ("interval", true, false, "--every 9h"),
-        ("calendar", false, true, "--cron @monthly"),
+    // `durable` excludes the other fields that are left out here.
+    for (id, every, cron, least, left_out) in [
+        (
+            "once",
+            false,
+            false,
+            "--at 2080-01-01T00:00:00Z --after-task import-42",
+            &["durable"][..],
+        ),
+        ("interval", true, false, "--every 9h", &["durable"]),
+        ("calendar", false, true, "--cron @monthly", &["durable"]),
+        ("durable", true, false, "--every 9h", &["broadcast", "delivery"]),
     ] {
         let all: Vec<_> = FIELDS.iter().filter(|field| field.applies.to(every, cron)).collect();
         let all = except(&all, |field| ["id", "steps"].contains(&field.name));
+        let all = except(&all, |field| left_out.contains(&field.name));
         let definition = except(&all, |field| field.role == Role::Context);
         let get = |suffix: &str| json(&cluster, &format!("task get {id}{suffix}"));
         run(&cluster, &format!("submit render --id {id} {}", options(&all)?))?;

@@ -25,6 +25,7 @@ pub(super) fn draft<'a>(
             prefer: pairs(&spec.prefer),
             slots: spec.slots,
             broadcast: spec.broadcast,
+            durable: spec.durable,
             after: &spec.after_task,
             on_failure: choice("on_upstream_failure", spec.on_upstream_failure, unknown),
             notify,
@@ -55,7 +56,7 @@ pub(super) fn fill_task(conditions: &Conditions, task: &mut v1::Task) {
     task.delivery = if conditions.at_most_once { Delivery::AtMostOnce.into() } else { 0 };
     (task.require, task.prefer) = (labels(&needs.require), labels(&needs.prefer));
     task.slots = Some(needs.slots()).filter(|slots| *slots > 1);
-    task.broadcast = needs.broadcast;
+    (task.broadcast, task.durable) = (needs.broadcast, needs.durable);
     task.after_task = after.iter().map(ToString::to_string).collect();
     task.on_upstream_failure = on_failure_to_proto(conditions.on_failure);
     task.notify =

@@ -74,6 +74,9 @@ pub fn rejected(rejection: Rejection) -> ApiError {
                      `dtask cluster status` shows which nodes are holding the level back"
             ),
         ),
+        Rejection::NotWaiting { detail } => {
+            ApiError::new(Code::FailedPrecondition, Reason::NotWaiting, detail)
+        }
         Rejection::RunInputUnknown { detail } => {
             ApiError::new(Code::FailedPrecondition, Reason::RunInputUnknown, detail)
         }

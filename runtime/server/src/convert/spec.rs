@@ -175,7 +175,9 @@ mod tests {
                     name => name,
                 };
                 let is_set = |it: &&Field| {
-                    it.level < field.level.max(2) || [field.name, needed].contains(&it.name)
+                    // `durable` excludes several older fields.
+                    let is_older = it.level < field.level.max(2) && field.name != "durable";
+                    is_older || [field.name, needed, "type"].contains(&it.name)
                 };
                 let set = gated().filter(is_set).filter(|it| it.applies.to(every, cron));
                 let json = |it: &Field| serde_json::from_str(it.example).expect(it.name);

@@ -24,6 +24,9 @@ const fn wait_code(code: WaitCode) -> v1::WaitCode {
         WaitCode::RateLimit => v1::WaitCode::RateLimit,
         WaitCode::KeyLimit => v1::WaitCode::KeyLimit,
         WaitCode::NoLeader => v1::WaitCode::NoLeader,
+        WaitCode::Sleep => v1::WaitCode::Sleep,
+        WaitCode::Event => v1::WaitCode::Event,
+        WaitCode::Diverged => v1::WaitCode::Diverged,
         WaitCode::UnknownCalendar => v1::WaitCode::UnknownCalendar,
     }
 }

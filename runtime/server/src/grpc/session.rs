@@ -143,6 +143,7 @@ fn is_in_order(
         | WorkerFrame::Reports(_)
         | WorkerFrame::Output { .. }
         | WorkerFrame::Save { .. }
+        | WorkerFrame::Writes(_)
         | WorkerFrame::Progress(_)
         | WorkerFrame::Draining => greeted && named == Some(session),
     }
@@ -239,8 +240,18 @@ mod tests {
         };
         let (name, slots, kinds, labels, tokens, draining, lease) = Default::default();
         let (instance, queues) = (InstanceId(7), words(named));
-        let mut hello =
-            Hello { name, instance, slots, kinds, queues, labels, tokens, draining, lease };
+        let mut hello = Hello {
+            name,
+            instance,
+            slots,
+            kinds,
+            queues,
+            labels,
+            tokens,
+            draining,
+            lease,
+            durable: false,
+        };
         resolve_queues(&mut hello, Some("shop"), Some(&grant)).ok().map(|()| hello)
     }
 

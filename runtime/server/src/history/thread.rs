@@ -371,6 +371,7 @@ mod tests {
             attempts: Vec::new(),
             audit_entries: Vec::new(),
             waits: Vec::new(),
+            journal: Vec::new(),
         })
     }
 

@@ -46,7 +46,7 @@ pub(super) async fn text(body: Body, rules: BodyRules) -> Result<Vec<u8>, ApiErr
     }
 }
 
-async fn bytes(body: Body, rules: BodyRules) -> Result<Vec<u8>, ApiError> {
+pub(super) async fn bytes(body: Body, rules: BodyRules) -> Result<Vec<u8>, ApiError> {
     let (mut pieces, mut whole) = (body.into_data_stream(), Vec::new());
     while let Some(piece) = pieces.next().await {
         let piece = piece.map_err(|error| {

@@ -5,6 +5,7 @@
 
 mod cluster;
 mod conditions;
+mod durable;
 mod events;
 mod executions;
 mod files;

@@ -65,8 +65,9 @@ fn operation(schema: &ApiSchema, route: &Route, path: &str) -> Value {
             json!({"name": name, "in": "path", "required": true, "schema": schema})
         })
         .collect();
-    if route.params == ParamSource::Query {
-        parameters.extend(call.iter().flat_map(|call| query_parameters(schema, call, &in_path)));
+    if matches!(route.params, ParamSource::Query | ParamSource::Value) {
+        let fields = call.iter().flat_map(|call| query_parameters(schema, call, &in_path));
+        parameters.extend(fields.filter(|it| it["name"] != "value"));
     }
     if route.line == "POST /v1/tasks/{id}/retry" {
         let fields = call.iter().flat_map(|call| query_parameters(schema, call, &in_path));
@@ -109,6 +110,10 @@ fn operation(schema: &ApiSchema, route: &Route, path: &str) -> Value {
         }
         (ParamSource::Body, Some(call)) => {
             operation["requestBody"] = json!({"content": json_content(schema_ref(&call.request))});
+        }
+        (ParamSource::Value, _) => {
+            let value = json!({"description": "The value of the event, which is any JSON value."});
+            operation["requestBody"] = json!({"content": json_content(value)});
         }
         (ParamSource::Query, _) | (ParamSource::Body, None) => {}
     }

@@ -8,7 +8,9 @@ use dtask_core::grant::Role;
 use dtask_proto::Rpc;
 
 use super::plain::{bare, body, by_id, query};
-use super::{HttpState, cluster, events, executions, openapi, overview, settings, tasks, tokens};
+use super::{
+    HttpState, cluster, durable, events, executions, openapi, overview, settings, tasks, tokens,
+};
 use crate::operations::{self, Permission};
 use crate::service::op;
 
@@ -34,6 +36,8 @@ pub(super) enum ParamSource {
     Body,
     /// The body, which is a task spec.
     Task,
+    /// The query string, except that the body is the field `value`.
+    Value,
 }
 
 impl Route {
@@ -57,6 +61,10 @@ impl Route {
 
     const fn task(self) -> Self {
         Self { params: ParamSource::Task, response_schema: Some("Task"), ..self }
+    }
+
+    const fn value(self) -> Self {
+        Self { params: ParamSource::Value, ..self }
     }
 
     const fn response_schema(self, noun: &'static str) -> Self {
@@ -112,6 +120,9 @@ pub(super) const ROUTES: &[Route] = &[
     Route::new("POST /v1/tasks/{id}/trigger", "TriggerTask", || post(tasks::trigger)).body(),
     Route::new("POST /v1/tasks/{id}/retry", "RetryTask", || post(tasks::retry)).body(),
     Route::new("POST /v1/tasks/{id}/backfill", "BackfillTask", || post(tasks::backfill)).body(),
+    Route::new("POST /v1/tasks/{id}/events/{name}", "SendEvent", || post(durable::send_event))
+        .value(),
+    Route::new("GET /v1/tasks/{id}/journal", "ListJournal", || get(durable::journal)),
     Route::new("GET /v1/tasks/{id}/wait", "WaitTask", || get(tasks::wait)),
     Route::new("GET /v1/tasks/{id}/graph", "GetGraph", || get(by_id::<op::GetGraph>)),
     Route::new("GET /v1/tasks/{id}/why", "ExplainTask", || get(by_id::<op::ExplainTask>)),

@@ -34,6 +34,7 @@ async fn node(mut inbox: Inbox) {
             Request::Mutate(Mutation::Cancel { retry, .. } | Mutation::Trigger { retry, .. }) => {
                 Reply::Rejected(why(retry))
             }
+            Request::Mutate(Mutation::SendEvent(event)) => Reply::Rejected(why(event.retry)),
             Request::Task { id, .. } => Reply::Rejected(Rejection::NotFound { id }),
             other => panic!("unexpected request {other:?}"),
         };
@@ -76,6 +77,7 @@ async fn every_idempotent_post_can_be_marked_as_a_retry() {
         ("/v1/tasks/a/cancel", ""),
         ("/v1/tasks/a/runs/1/cancel", ""),
         ("/v1/tasks/a/trigger", ""),
+        ("/v1/tasks/a/events/approval", "[1]"),
         ("/v1/tasks/a/retry", ""),
         ("/v1/tasks/a/runs/1/retry", ""),
     ] {

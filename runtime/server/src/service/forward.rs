@@ -136,6 +136,15 @@ impl LeaderPool {
         if let Some(api_error) = ApiError::from_status(&status) {
             return Err(api_error);
         }
+        if status.code() == Code::Unimplemented {
+            let detail = "the leader runs an older version of DTask that lacks this operation; \
+                          finish upgrading the cluster";
+            return Err(ApiError::new(
+                Code::FailedPrecondition,
+                Reason::FeatureLevelTooLow,
+                detail,
+            ));
+        }
         // This is a transport error, so a write may have reached the log.
         self.channels.lock().unwrap_or_else(PoisonError::into_inner).remove(address);
         tracing::debug!(

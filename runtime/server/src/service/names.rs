@@ -97,6 +97,7 @@ localize! {
     Event [task_id, queue]
 
     // These have no names, or describe the whole cluster.
+    SendEventResponse [] ListJournalResponse []
     AccessToken [] CreateTokenResponse [] ListTokensResponse []
     Cluster [] Settings [] RetentionPreview [] JoinResponse []
     ExplainCronResponse [] ListFiresResponse [] CountFiresResponse []

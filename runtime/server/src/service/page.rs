@@ -45,6 +45,8 @@ pub enum PagePosition {
     Execution(Token),
     /// An audit entry, by time and change number.
     Audit(Timestamp, u64),
+    /// A row of `dtask_journal`, by incarnation, run and change number.
+    Journal(u64, RunNumber, u64),
     /// The cursor of a scan over live tasks.
     Scan(u64),
     /// A task's position in the order of next run times.
@@ -128,6 +130,9 @@ impl PagePosition {
             }
             Self::Execution(token) => format!("{fingerprint:08x}.e.{token}"),
             Self::Audit(at, change) => format!("{fingerprint:08x}.a.{}.{change}", at.as_micros()),
+            Self::Journal(incarnation, run, change) => {
+                format!("{fingerprint:08x}.j.{incarnation}.{run}.{change}")
+            }
             Self::Scan(cursor) => format!("{fingerprint:08x}.w.{cursor}"),
             Self::NextRun((at, serial)) => {
                 format!("{fingerprint:08x}.m.{}.{serial}", at.as_micros())
@@ -191,6 +196,12 @@ impl PagePosition {
                 let (at, change) = rest.split_once('.')?;
                 Some(Self::Audit(Timestamp::from_micros(at.parse().ok()?), change.parse().ok()?))
             }
+            "j" => {
+                let (incarnation, rest) = rest.split_once('.')?;
+                let (run, change) = rest.split_once('.')?;
+                let run = RunNumber(run.parse().ok()?);
+                Some(Self::Journal(incarnation.parse().ok()?, run, change.parse().ok()?))
+            }
             "w" => Some(Self::Scan(rest.parse().ok()?)),
             "m" => {
                 let (at, serial) = rest.split_once('.')?;
@@ -224,6 +235,7 @@ mod tests {
             }),
             PagePosition::Execution(Token(9)),
             PagePosition::Audit(Timestamp::from_micros(-5), 7),
+            PagePosition::Journal(7, RunNumber(2), 9),
             PagePosition::Scan(1 << 40),
             PagePosition::NextRun((Timestamp::from_micros(7), Serial(3))),
         ] {

@@ -4,7 +4,8 @@
 use bytes::Bytes;
 use dtask_client::api::ApiError;
 use dtask_core::api::{
-    Accepted, ClusterView, DuePosition, Joined, QueueView, Rejection, Reply, Trouble, WorkerView,
+    Accepted, ClusterView, DuePosition, EventOutcome, Joined, QueueView, Rejection, Reply, Trouble,
+    WorkerView,
 };
 use dtask_core::id::Token;
 use dtask_core::state::SettingsRow;
@@ -87,6 +88,11 @@ macro_rules! from_reply {
 
 from_reply! {
     Vec<Result<Accepted, Rejection>> { Reply::Submitted(results) => results }
+    Option<EventOutcome> {
+        Reply::Event(outcome) => Some(outcome),
+        Reply::Repeated { .. } => Some(EventOutcome::Repeated),
+        Reply::NotLive { .. } => None
+    }
     Applied { Reply::Applied { changes, .. } => Self { changes } }
     Claimed { Reply::Claimed { repeated } => Self { repeated } }
     Mutated {

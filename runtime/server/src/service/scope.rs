@@ -40,6 +40,7 @@ impl Api {
             Mutation::Trigger { id, past, request, .. } => (id, past, request, true),
             Mutation::Resume { id, past, .. } => (id, past, &None, true),
             Mutation::Backfill { id, request, .. } => (id, &None, request, true),
+            Mutation::SendEvent(event) => (&event.id, &None, &event.request, true),
             Mutation::Update { task, .. } => {
                 context.check_new_task(task)?;
                 (&task.id, &None, &None, true)

@@ -177,6 +177,7 @@ fn cost(message: &HostMessage) -> u64 {
             WorkerFrame::Heartbeat { tokens, .. } => items(tokens.len() / 8),
             WorkerFrame::Started(attempts) => items(attempts.len() / 8),
             WorkerFrame::Reports(reports) => items(reports.len() / 2),
+            WorkerFrame::Writes(writes) => items(writes.len() / 2),
             WorkerFrame::Progress(attempts) => items(attempts.len() / 2),
             WorkerFrame::Output { .. } | WorkerFrame::Save { .. } | WorkerFrame::Draining => {
                 MESSAGE_COST

@@ -48,7 +48,7 @@ async fn all_refused(cluster: &TestCluster, lines: &[&str], reason: &str) {
     }
 }
 
-const READS_OF_B: [&str; 12] = [
+const READS_OF_B: [&str; 14] = [
     "GET /v1/tasks/b",
     "GET /v1/tasks/b?consistency=stale",
     "GET /v1/tasks/b/status",
@@ -59,6 +59,8 @@ const READS_OF_B: [&str; 12] = [
     "GET /v1/tasks/b/logs",
     "GET /v1/tasks/b/graph",
     "GET /v1/tasks/b/why",
+    "GET /v1/tasks/b/journal",
+    "POST /v1/tasks/b/events/go",
     "POST /v1/tasks/b/retry",
     "POST /v1/tasks/b/cancel",
 ];

@@ -125,7 +125,7 @@ async fn resend_is_retryable_while_history_is_unreadable_and_refused_after_a_gap
     assert!(refusal().await.contains("retry-after"));
     cluster.change_history("ALTER TABLE hidden RENAME TO dtask_gaps");
 
-    cluster.change_history("INSERT INTO dtask_gaps VALUES (1, 2, 1, 0, 1)");
+    cluster.change_history("INSERT INTO dtask_gaps VALUES (1, 2, 1, 0, 1, NULL)");
     assert!(!refusal().await.contains("retry-after"));
     // This row is newer than the gap.
     let repeat = resend(&cluster, 0, &json!({"id": "last-1", "type": "noop"})).await;
@@ -174,7 +174,7 @@ async fn strict_dedup_answers_unmarked_repeats_from_history() {
     let seen = submit(vec![done(1), task("fresh", "nobody"), changed, done(9)]).await;
     assert_eq!(seen, [&*first[1].created_at.to_string(), "new", "ID_CONFLICT", "new"]);
 
-    cluster.change_history("INSERT INTO dtask_gaps VALUES (1, 2, 1, 0, 1)");
+    cluster.change_history("INSERT INTO dtask_gaps VALUES (1, 2, 1, 0, 1, NULL)");
     let unknown = || vec![task("unknown", "nobody")];
     assert_eq!(submit(unknown()).await, ["OUTCOME_UNKNOWN"]);
     set(&cluster, &json!({"strict_dedup": []})).await;

@@ -5,6 +5,7 @@ mod count;
 mod criteria;
 pub(super) mod events;
 pub(super) mod executions;
+mod journal;
 pub(super) mod labels;
 mod list;
 pub(super) mod logs;

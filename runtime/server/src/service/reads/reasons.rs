@@ -26,8 +26,9 @@ impl Api {
         let mut groups = BTreeMap::<_, Vec<&mut v1::Task>>::new();
         for task in tasks {
             if task.status() == v1::TaskStatus::Ready && task.wait.is_none() {
-                let v1::Task { queue, r#type, require, slots, broadcast, .. } = &*task;
-                let group = (queue.clone(), r#type.clone(), require.clone(), *slots, *broadcast);
+                let v1::Task { queue, r#type, require, slots, broadcast, durable, .. } = &*task;
+                let group =
+                    (queue.clone(), r#type.clone(), require.clone(), *slots, *broadcast, *durable);
                 groups.entry(group).or_default().push(task);
             }
         }

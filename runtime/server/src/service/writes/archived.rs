@@ -112,7 +112,8 @@ fn mutation(
     let is_plain = task.runs_count <= 1
         && !is_schedule(task)
         && task.r#type != steps::KIND
-        && task.after_task.is_empty();
+        && task.after_task.is_empty()
+        && !task.durable;
     match request.act() {
         Act::Delete => Some(Mutation::Delete { id, cancel: request.cancel, past }),
         Act::Retry if is_plain => Some(Mutation::Trigger {

@@ -19,6 +19,7 @@ use super::seen::{ONE_OFF, SeenRevisions};
 use super::selection::{
     Selection, count_schedule, is_kept_hook, is_one_off, merge_schedules, missing_action,
 };
+use super::steps::all_steps_required;
 use crate::convert::spec::task_filter;
 use crate::convert::views::{self, is_schedule};
 use crate::service::idempotency::ID_MAX;
@@ -204,6 +205,9 @@ impl Api {
             if request.dry_run {
                 seen.add(&task);
                 let mut refusal = needs_finishing(request.act(), &task);
+                if request.act() == Act::Retry && task.durable {
+                    refusal = Some(all_steps_required());
+                }
                 if refusal.is_none() && request.act() == Act::Erase && !erased.has_step(&task.id) {
                     refusal = Box::pin(self.refuse_step(&task.id)).await?;
                 }

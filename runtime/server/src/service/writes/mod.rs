@@ -7,6 +7,7 @@ mod bulk_start;
 mod delayed;
 pub(super) mod edit;
 mod erase;
+mod events;
 mod late_cancel;
 pub(super) mod order;
 mod resend;

@@ -290,7 +290,7 @@ impl Api {
     }
 
     /// The error for a task that is not in memory: it has finished, or does not exist.
-    async fn not_live(&self, id: &str) -> ApiError {
+    pub(super) async fn not_live(&self, id: &str) -> ApiError {
         match self.stored(id).await {
             Ok(TaskView { status, .. }) => ApiError::new(
                 Code::FailedPrecondition,
@@ -303,7 +303,7 @@ impl Api {
 }
 
 struct RunOptions {
-    /// Rerun every workflow step instead of reusing the successful ones.
+    /// Rerun every step. Otherwise a workflow reuses its successful ones, and a durable task refuses.
     all_steps: bool,
     /// The raw `v1::Overlap` value.
     overlap: i32,

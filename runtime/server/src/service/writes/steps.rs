@@ -30,7 +30,10 @@ impl Api {
         }
         if !task.profile.has_steps() {
             let detail = format!("task {} is not a workflow, so it has no steps", task.id);
-            return Err(ApiError::invalid("id", detail, "list its executions instead"));
+            let is_durable = task.profile.conditions().needs.durable;
+            let hint =
+                if is_durable { "list its journal instead" } else { "list its executions instead" };
+            return Err(ApiError::invalid("id", detail, hint));
         }
         let planned = steps::read(&task.payload).unwrap_or_default().into_iter();
         let steps = planned.map(|WorkflowStep { name, after, .. }| v1::StepState {
@@ -91,6 +94,9 @@ impl Api {
         let Some(task) = optional(self.read_task(id, false).await)? else {
             return Ok(Default::default());
         };
+        if !all_steps && task.profile.conditions().needs.durable {
+            return Err(all_steps_required());
+        }
         let run = match kind {
             RerunKind::Retry(run) => run.0,
             RerunKind::RetryLatest | RerunKind::Trigger => task.runs_count,
@@ -225,6 +231,13 @@ impl Api {
         }
         Ok(self.full_attempt(task, token).await?.map(|attempt| attempt.output))
     }
+}
+
+/// The refusal of a durable task's retry that does not have `all_steps`.
+pub(super) fn all_steps_required() -> ApiError {
+    let detail = "must be set, because a retry of a durable task runs its recorded steps again";
+    let hint = "to repeat every step, retry the task by its id with `--all-steps` or `all_steps`";
+    ApiError::invalid("all_steps", detail, hint)
 }
 
 fn optional<T>(result: Result<T, ApiError>) -> Result<Option<T>, ApiError> {

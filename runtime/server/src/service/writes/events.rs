@@ -1,0 +1,38 @@
+//! Sends events to durable runs.
+
+use dtask_client::api::Reason;
+use dtask_core::api::{Event, EventOutcome, Mutation, Request};
+use dtask_core::id::RunNumber;
+use dtask_proto::v1;
+
+use super::single::checked_request_id;
+use crate::service::{Api, NotServed};
+
+impl Api {
+    pub(in crate::service) async fn send_event(
+        &self,
+        request: &v1::SendEventRequest,
+    ) -> Result<v1::SendEventResponse, NotServed> {
+        let event = Event {
+            id: request.id.as_str().into(),
+            run: request.run.map(RunNumber),
+            name: request.name.as_str().into(),
+            value: request.value.clone(),
+            if_waiting: request.if_waiting,
+            request: checked_request_id(&request.request_id)?,
+            retry: request.retry,
+        };
+        let sent = self.ask(Request::Mutate(Mutation::SendEvent(Box::new(event)))).await;
+        // The leader checks the name and value before the scope, which must not reveal a task.
+        if matches!(&sent, Err(NotServed::Refused(error)) if error.is(Reason::FieldInvalid)) {
+            self.check_task_scope(&request.id).await?;
+        }
+        let outcome = match sent? {
+            Some(EventOutcome::Delivered) => v1::EventOutcome::Delivered,
+            Some(EventOutcome::Buffered) => v1::EventOutcome::Buffered,
+            Some(EventOutcome::Repeated) => v1::EventOutcome::Repeated,
+            None => return Err(self.not_live(&request.id).await.into()),
+        };
+        Ok(v1::SendEventResponse { outcome: outcome.into() })
+    }
+}

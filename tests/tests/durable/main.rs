@@ -1,0 +1,6 @@
+//! Tests of durable functions on real processes.
+#![cfg(not(madsim))]
+
+mod api;
+mod operating;
+mod scripts;
