@@ -293,6 +293,10 @@ impl Monitor {
                 | LedgerEvent::RefusedByPause
                 | LedgerEvent::SkippedAhead
                 | LedgerEvent::Waits(_)
+                | LedgerEvent::WriteRepeated
+                | LedgerEvent::EventDelivered
+                | LedgerEvent::EarlyEventTaken
+                | LedgerEvent::EventNotAwaited
                 | LedgerEvent::LimitReached
                 | LedgerEvent::StaleRow
                 | LedgerEvent::RequestRepeated

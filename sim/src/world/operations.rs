@@ -73,7 +73,14 @@ impl World {
     /// Draws a client's next request by the seed's weights.
     pub(super) fn draw_request(&mut self, who: usize) -> Option<Request> {
         if self.config.profile == FaultProfile::Durable && self.clients[who].rng.chance(1, 5) {
-            let task = self.draw_known(who, false)?;
+            let tasks: Vec<_> = (0..4).filter_map(|_| self.draw_known(who, false)).collect();
+            let is_live = |it: &&NewTask| {
+                self.chain
+                    .ledger()
+                    .find(&it.id)
+                    .is_some_and(|(_, it)| it.is_durable() && it.done.is_none())
+            };
+            let task = tasks.iter().find(is_live).or(tasks.first())?.clone();
             return self.draw_operation(who, Operation::Event, task);
         }
         let (now, weights) = (self.workload_now(), self.config.load.weights);

@@ -40,7 +40,7 @@ impl Releases {
         let all = releases.get(rng.below(8) as usize).copied();
         // Durable tasks need level 3, which a cluster of older releases rarely reaches.
         let all =
-            if profile == FaultProfile::Durable && rng.chance(3, 4) { Some(CURRENT) } else { all };
+            if profile == FaultProfile::Durable && rng.chance(7, 8) { Some(CURRENT) } else { all };
         let mut one = || releases[rng.below(6) as usize];
         let now = (0..nodes).map(|_| all.unwrap_or_else(&mut one)).collect();
         Self { now, change_every: maybe(rng, 2_000_000, 30_000_000) }

@@ -273,7 +273,8 @@ fn new_run(command: &Command<'_>, entry: &EntryRef<'_>, state: &State) -> NewRun
         Command::Rerun { archived, rerun } => {
             run(rerun.open, entry.profile(archived.profile).ok().as_ref(), true, true)
         }
-        Command::Resume { .. }
+        Command::SendEvent(_)
+        | Command::Resume { .. }
         | Command::Update(_)
         | Command::Limit { .. }
         | Command::SkipAhead

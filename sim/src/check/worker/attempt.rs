@@ -289,7 +289,7 @@ impl AttemptModel {
         owed.extend(report.is_problem().then_some(Action::LogProblem(self.token)));
         // The report of any other outcome carries the checkpoint itself.
         if !exit.succeeded || (cause.is_some() && !exit.conclusive) {
-            (self.progress, self.checkpoint) = (None, None);
+            (self.progress, self.checkpoint, self.write) = (None, None, None);
         }
         self.report = Some(Box::new(report));
         self.stop = self.stop.map(|(cause, at)| (cause, at.max(now.mono + LAST_OUTPUT_WAIT)));
@@ -345,7 +345,9 @@ impl AttemptModel {
             due.get_or_insert(now + OUTPUT_DELAY);
         }
         owed.extend(Update::take_unsent(&mut self.started).map(|at| Action::Started(token, at)));
-        let write = Update::take_unsent(&mut self.write);
+        // An attempt that has lost its lease writes nothing.
+        let is_lost = matches!(self.stop, Some((StopCause::Lease, _)));
+        let write = Update::take_unsent(&mut self.write).filter(|_| !is_lost);
         owed.extend(write.map(|write| Action::Write(token, format!("{write:?}"))));
         if now >= self.next_checkpoint
             && let Some(data) = Update::take_unsent(&mut self.checkpoint)
