@@ -1,6 +1,5 @@
 //! Sends events to durable runs.
 
-use dtask_client::api::Reason;
 use dtask_core::api::{Event, EventOutcome, Mutation, Request};
 use dtask_core::id::RunNumber;
 use dtask_proto::v1;
@@ -22,12 +21,7 @@ impl Api {
             request: checked_request_id(&request.request_id)?,
             retry: request.retry,
         };
-        let sent = self.ask(Request::Mutate(Mutation::SendEvent(Box::new(event)))).await;
-        // The leader checks the name and value before the scope, which must not reveal a task.
-        if matches!(&sent, Err(NotServed::Refused(error)) if error.is(Reason::FieldInvalid)) {
-            self.check_task_scope(&request.id).await?;
-        }
-        let outcome = match sent? {
+        let outcome = match self.ask(Request::Mutate(Mutation::SendEvent(Box::new(event)))).await? {
             Some(EventOutcome::Delivered) => v1::EventOutcome::Delivered,
             Some(EventOutcome::Buffered) => v1::EventOutcome::Buffered,
             Some(EventOutcome::Repeated) => v1::EventOutcome::Repeated,
