@@ -59,7 +59,7 @@ impl State {
         if done && flags & flag::DELETED != 0 {
             return Err(Refusal::NotFound);
         }
-        if !cancel && self.has_running(slot, phase) {
+        if !cancel && self.has_running(slot) {
             return Err(Refusal::Running);
         }
         self.edit(slot).record(|record| record.flags |= flag::DELETED);
@@ -86,22 +86,13 @@ impl State {
         if is_unfinished { Err(Refusal::Running) } else { Ok(Applied::Done) }
     }
 
-    fn has_running(&self, slot: Slot, phase: Phase) -> bool {
-        let running = |slot: Slot| {
-            self.records.require(slot).is_some_and(|record| matches!(record.phase, Phase::Running))
-        };
-        match phase {
-            Phase::Running => true,
-            Phase::Scheduled => self
-                .records
-                .series(slot)
-                .is_some_and(|schedule| schedule.live.values().any(|&run| running(run))),
-            Phase::Waiting { .. }
-            | Phase::Held
-            | Phase::BehindKey
-            | Phase::Ready { .. }
-            | Phase::Done(_) => false,
-        }
+    /// Whether a task has an open attempt, or a durable run that is between two of its steps.
+    fn has_running(&self, slot: Slot) -> bool {
+        self.records.unfinished_slots(slot).into_iter().any(|slot| {
+            self.records.require(slot).is_some_and(|run| {
+                run.phase == Phase::Running || run.is_retry() && self.records.is_durable(slot)
+            })
+        })
     }
 
     /// Stops an unfinished run or schedule. A run without an open attempt finishes immediately. A

@@ -246,13 +246,15 @@ fn wait_counts_for_the_deadline_but_not_for_the_queue_timeout() {
 }
 
 #[test]
-fn waiting_run_releases_its_key_and_can_be_cancelled() {
+fn waiting_run_releases_its_key_and_is_ended_only_by_a_cancel() {
     let keyed = Profile { key: "customer".into(), ..durable(|_| {}) };
     let mut run = Run::with(&keyed);
     run.rig.run_with(&keyed, &[Command::Create(create("b"))]);
     assert_eq!(run.rig.ready_len(), 0);
     run.wait_for(wait("approval", Event, None));
     assert_eq!(run.rig.ready_len(), 1);
+    let delete = Command::Delete { target: run.task, cancel: false };
+    assert_eq!(run.rig.one(delete), Applied::Refused(Refusal::Running));
     run.rig.one(Command::Cancel { target: run.task, key: None });
     assert_eq!(run.rig.status("a"), "cancelled");
 }
