@@ -110,8 +110,8 @@ def test_steps_run_once_and_return_typed_values_across_a_long_sleep(
         threads.append(threading.current_thread().name)
         return Invoice(Decimal(total), INVOICE.due)
 
-    async def pair(*, name: str) -> tuple[bytes, set[int]]:
-        return name.encode(), {1}
+    async def pair(*, name: str) -> tuple[bytes, list[int]]:
+        return name.encode(), [1]
 
     async def program(flow: dtask.Flow) -> None:
         seen.append([await flow.step("a", partial(regular, "1.10")), await flow.step("a", pair, name="x")])
@@ -122,10 +122,46 @@ def test_steps_run_once_and_return_typed_values_across_a_long_sleep(
     assert client.get(job.id).status == "waiting"
     scheduler.skip("2d")
     assert job.result(30) is None
-    assert seen == [[INVOICE, (b"x", {1})]] * 2
+    assert seen == [[INVOICE, (b"x", [1])]] * 2
     assert len(threads) == 1 and threads[0].startswith("dtask-step")
     attempts = [it for it in spans.get_finished_spans() if it.attributes["messaging.message.id"] == job.id]
     assert [it.status.status_code for it in attempts] == [StatusCode.UNSET] * 2
+
+
+def test_set_in_a_result_is_refused(start: Start) -> None:
+    def users() -> dict[str, set[str]]:
+        return {"new": {"ada"}}
+
+    with pytest.raises(dtask.TaskFailed, match="use a sorted list"):
+        start(lambda flow: flow.step("users", users)).result(30)
+
+
+@pytest.mark.parametrize("cleanup", [lambda: "partial", lambda: throw(KeyError())])
+def test_step_that_was_stopped_is_not_recorded(start: Start, scheduler: Scheduler, cleanup: Callable[[], str]) -> None:
+    async def copy(attempt: int) -> str:
+        try:
+            await asyncio.sleep(60 if attempt == 1 else 0)
+        except asyncio.CancelledError:
+            return cleanup()
+        return "all"
+
+    job = start(lambda flow: flow.step("copy", copy, flow.context.attempt), timeout="500ms")
+    scheduler.skip("1h")
+    assert job.result(30) == "all"
+
+
+def test_retry_waits_for_a_thread_that_a_step_has_left(start: Start, scheduler: Scheduler) -> None:
+    seen = []
+
+    async def call(attempt: int) -> None:
+        seen.append(attempt)
+        if attempt == 1:
+            await asyncio.wait_for(asyncio.to_thread(lambda: (time.sleep(0.6), seen.append("ended"))), 0.2)
+
+    job = start(lambda flow: flow.step("call", call, flow.context.attempt))
+    scheduler.skip("1h")
+    job.result(30)
+    assert seen == [1, "ended", 2]
 
 
 def test_journal_lists_the_changes_of_a_run(start: Start, client: dtask.Client) -> None:
@@ -310,6 +346,7 @@ def test_schedules_and_updates_follow_the_function(client: dtask.Client) -> None
     declaring.sync_schedules(client=client)
     assert [it.action for it in declaring.sync_schedules(client=client, dry_run=True)] == ["keep"]
     assert client.update("yearly", priority=9).message.durable
+    assert client.update("yearly", dtask.call("interpret")).message.durable
     assert not client.update("yearly", plain.call()).message.durable
     assert client.update("yearly", interpret.call()).message.durable
     client.delete("yearly")

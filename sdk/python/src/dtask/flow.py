@@ -179,10 +179,13 @@ class Flow:
         try:
             result = await self._run_body(name, function, arguments, named)
         except Exception as error:
-            if (message := self._permanent(error)) is None:
+            if self.context.cancelled or (message := self._permanent(error)) is None:
                 raise
             entry = w.JournalEntry(name=name, kind=w.ENTRY_KIND_STEP, state=w.ENTRY_STATE_FAILED, value=message)
         else:
+            # A body that was asked to stop may have returned a partial result.
+            if self.context.cancelled:
+                raise asyncio.CancelledError
             entry = succeeded(name, w.ENTRY_KIND_STEP, encode(name, guard, result))
         if self._halt is not None:
             raise Halted
@@ -197,7 +200,8 @@ class Flow:
             is_async = inspect.iscoroutinefunction(function)
             result = body() if is_async else await self._in_thread(partial(_regular, body))
             return await result if inspect.isawaitable(result) else result
-        except asyncio.CancelledError:
+        except BaseException:
+            # For example, a timeout inside the step leaves its thread running.
             self._has_abandoned_step = True
             raise
         finally:

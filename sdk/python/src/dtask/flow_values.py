@@ -5,6 +5,7 @@ from __future__ import annotations
 import inspect
 import operator
 import typing
+from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial, reduce
@@ -71,9 +72,26 @@ class FlowValues:
 
 def encode(name: str, guard: Guard, value: object) -> bytes:
     try:
-        return guard.encode(value)
+        encoded = guard.encode(value)
     except Exception as error:
         raise ReplayError(f"cannot record `{name}`: {error}") from None
+    # Steps in a `for` over a set would meet each other's results in a replay.
+    if _has_set(value):
+        detail = "it contains a set, whose order can differ in a replay; use a sorted list"
+        raise ReplayError(f"cannot record `{name}`: {detail}")
+    return encoded
+
+
+def _has_set(value: object) -> bool:
+    """Searches a value that can be encoded, and so has no cycle."""
+    if value is None or isinstance(value, (str, bytes, int, float)):
+        return False
+    if isinstance(value, (set, frozenset)):
+        return True
+    if isinstance(value, (list, tuple, deque, dict)):
+        return any(map(_has_set, value.values() if isinstance(value, dict) else value))
+    names = getattr(value, "__dataclass_fields__", None) or getattr(type(value), "model_fields", ())
+    return any(_has_set(getattr(value, name, None)) for name in names)
 
 
 def decode(entry: w.JournalEntry, guard: Callable[[], Guard]) -> Any:

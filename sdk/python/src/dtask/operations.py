@@ -130,8 +130,8 @@ class Operations:
             raise ValueError(f"update() cannot both set and reset {min(both)}")
         request = w.UpdateTaskRequest(task=spec, reset=sorted(names - is_set), revision=revision)
         task = await self._call("UpdateTask", request, t.Task)
-        # Nodes before 0.3.0 would refuse this field in the first request.
-        if call and task.durable and not call.durable:
+        # Nodes before 0.3.0 would refuse this field in the first request. A call by name may well be durable.
+        if call and task.durable and not call.durable and function is not None:
             request = w.UpdateTaskRequest(task=t.TaskSpec(id=id), reset=["durable"], revision=task.revision)
             task = await self._call("UpdateTask", request, t.Task)
         return Task.of(task)
