@@ -170,6 +170,16 @@ fn changed_script_diverges_until_it_is_rolled_back_or_guarded() -> Result<()> {
 }
 
 #[test]
+fn journal_is_listed_after_the_task_stops_being_durable() -> Result<()> {
+    let scripts = Scripts::start(1)?;
+    scripts.submit("was", "", "step build; dtask flow event go")?;
+    scripts.until("was", "event")?;
+    scripts.cli("task update was --reset durable")?;
+    ensure!(scripts.cli("task steps was")?.contains("build"));
+    Ok(())
+}
+
+#[test]
 fn secret_is_masked_before_it_is_recorded() -> Result<()> {
     let scripts = Scripts::start(1)?;
     let script = r#"note "$(dtask flow step login -- echo "is $PASSWORD")"

@@ -25,6 +25,10 @@ struct Line<'a> {
     state: &'a str,
 }
 
+pub(super) async fn exists(client: &Client, id: &str, run: Option<u32>) -> bool {
+    fetch(client, id, run).await.is_ok_and(|journal| !journal.changes.is_empty())
+}
+
 pub(super) async fn show(
     client: &Client,
     out: &Printer,

@@ -32,13 +32,22 @@ pub(crate) struct StepsArgs {
 
 impl StepsArgs {
     pub(crate) async fn run(&self, client: &Client, out: &Printer) -> Result<(), Failure> {
-        if let Some(task) = fetch_task(client, &self.id).await?.filter(|task| task.durable) {
-            return journal::show(client, out, &task, self.run).await;
+        let task = fetch_task(client, &self.id).await?;
+        if let Some(task) = task.as_ref().filter(|task| task.durable) {
+            return journal::show(client, out, task, self.run).await;
         }
         let request = v1::GetGraphRequest { id: self.id.clone(), run: self.run };
         let graph = client
             .call(ResendPolicy::Read, async |mut to| to.tasks.get_graph(request.clone()).await)
-            .await?;
+            .await;
+        let graph = match (graph, task) {
+            (Ok(graph), _) => graph,
+            // A task that is no longer durable keeps the journals of its earlier runs.
+            (Err(_), Some(task)) if journal::exists(client, &task.id, self.run).await => {
+                return journal::show(client, out, &task, self.run).await;
+            }
+            (Err(failure), _) => return Err(failure),
+        };
         out.show(&graph, |graph| {
             table(["STEP", "STATUS", "AFTER", "TASK", "REASON"], graph.steps.iter().map(row))
         })?;
