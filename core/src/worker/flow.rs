@@ -178,7 +178,9 @@ impl Replay {
             Call::Sleep { name, ms } => self.wait(name, EntryKind::Timer, Some(ms)),
             Call::Event { name, timeout_ms } => self.wait(name, EntryKind::Event, timeout_ms),
             Call::Changed(name) => {
-                let name = self.full_name(name)?;
+                // No other call can have this name, so adding or removing a guard renumbers none.
+                journal::check_name(&name).map_err(|error| misuse(&error))?;
+                let name = self.numbered(format!("{name}#changed").into())?;
                 let is_recorded = self.take(&name, EntryKind::Change)?.is_some();
                 // With unread entries, the run has passed this point with the old code.
                 if is_recorded || !self.unread.is_empty() {
@@ -245,6 +247,10 @@ impl Replay {
     /// The entry name of the next call with this name.
     fn full_name(&mut self, name: Box<str>) -> Result<Box<str>, Halt> {
         journal::check_name(&name).map_err(|error| misuse(&error))?;
+        self.numbered(name)
+    }
+
+    fn numbered(&mut self, name: Box<str>) -> Result<Box<str>, Halt> {
         let (mut full, uses) = match self.loops.last_mut() {
             Some(it) => (format!("{}/{}/{name}", it.name, it.number), &mut it.uses),
             None => (String::from(&*name), &mut self.uses),
@@ -314,7 +320,8 @@ fn overlap(other: &str) -> Halt {
 
 fn diverged(how: &str) -> Halt {
     let error = format!(
-        "DIVERGED: the code {how}; deploy the earlier code again, or guard the change with `changed`"
+        "DIVERGED: the code {how}; deploy the earlier code again, or guard the change with \
+         `changed`; if the code is unchanged, move whatever varies between attempts into a step"
     );
     suspended(Suspension::Diverged, error)
 }

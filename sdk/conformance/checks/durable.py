@@ -89,6 +89,7 @@ def fails_permanently(error: str = "") -> Ending:
 
 DIVERGES = Ending("interrupted", diverged=True)
 GUARD: Operation = {"changed": "v2"}
+GUARDED = Entry("change", "v2#changed")
 RAISE: Operation = {"raise": "out of paper"}
 NAP = pending("timer", "nap", 60_000)
 TIMED_OUT = Entry("event", "go", state="timed_out")
@@ -252,27 +253,27 @@ CODE_CHANGES = [
     Replay("a step that was a sleep", [step("a")], DIVERGES, journal=[Entry("timer", "a")]),
     Replay("an event that was a sleep", [event("nap")], DIVERGES, journal=[NAP]),
     Replay("a loop that was a step", [loop("a", 1, step("b"))], DIVERGES, journal=[result("a")]),
-    Replay("a step that was a guard", [step("v2")], DIVERGES, journal=[Entry("change", "v2")]),
     Replay("a return with an unread entry", [step("a")], DIVERGES, journal=[result("a"), result("b")]),
     Replay("an error with an unread entry", [RAISE], DIVERGES, journal=[result("a")]),
     Replay("a pending wait with an unread entry", [sleep("nap")], DIVERGES, journal=[NAP, result("a")]),
     Replay("the end of an iteration with an unread entry", [loop("l", 2)], DIVERGES, journal=[result("l/1/a")]),
     Replay("a caught divergence", despite(swallow(step("new")), step("a")), DIVERGES, journal=[result("a")]),
-    Replay("a new guard is true and is written", [GUARD], returns(True), writes=[Entry("change", "v2")]),
+    Replay("a new guard is true and is written", [GUARD], returns(True), writes=[GUARDED]),
     Replay("a guard before an unread entry is false", [GUARD, step("a")], returns(False, 1), journal=[result("a")]),
     Replay(
         "a recorded guard is true",
         [GUARD, step("a")],
         returns(True, 1),
-        journal=[Entry("change", "v2"), result("a")],
+        journal=[GUARDED, result("a")],
     ),
+    Replay("a guard renumbers no step", [GUARD, step("v2")], returns(True, 1), journal=[GUARDED, result("v2")]),
     Replay(
         "a dropped guard is not unread",
         [GUARD, step("a")],
         returns(True, 1),
-        journal=[Entry("change", "v1")],
+        journal=[Entry("change", "v1#changed")],
         runs=["a"],
-        writes=[Entry("change", "v2"), result("a")],
+        writes=[GUARDED, result("a")],
     ),
 ]
 

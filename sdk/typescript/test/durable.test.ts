@@ -197,6 +197,7 @@ test('a step that was aborted is not recorded, and runs again', async () => {
 
 test('a missing await, Promise.all and bad arguments fail the run with advice', async () => {
   const decline = () => Promise.reject(new Fail('no'));
+  const late = () => Promise.reject(new Error('late'));
   const nothing = () => {};
   const mistakes: [RegExp, (flow: Flow) => unknown][] = [
     [/returned while a call/, (flow) => void flow.step('a', nothing)],
@@ -204,6 +205,7 @@ test('a missing await, Promise.all and bad arguments fail the run with advice', 
     [/await each one/, (flow) => (void flow.step('a', nothing), flow.sleep('b', '1d'))],
     [/Promise.all inside/, (flow) => Promise.all([flow.step('a', decline), flow.step('b', decline)])],
     [/Promise.all inside/, (flow) => Promise.all([flow.loop('a', 0, () => nextTurn(1)), flow.changed('b')])],
+    [/timeout inside/, (flow) => Promise.race([flow.step('a', () => sleep(200)), nextTurn().then(late)])],
     [/not a function/, (flow) => flow.step('a', Promise.resolve() as never)],
     [/invalid duration "soon"/, (flow) => flow.sleep('a', 'soon').catch(nothing)],
     [/options must be an object/, (flow) => flow.event('a', '3d' as never)],

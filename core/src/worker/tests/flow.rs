@@ -81,11 +81,14 @@ fn changed_code_diverges_before_it_runs_or_writes_anything() {
 fn guard_takes_the_new_branch_only_for_runs_that_have_not_passed_it() {
     let changed = || Call::Changed("tax".into());
     assert_eq!(recorded(&[("old", Step)]).call(changed()), Answer::Changed(false));
-    assert_eq!(recorded(&[("tax", Change), ("new", Step)]).call(changed()), Answer::Changed(true));
+    let guard = ("tax#changed", Change);
+    assert_eq!(recorded(&[guard, ("new", Step)]).call(changed()), Answer::Changed(true));
     let mut fresh = recorded(&[]);
     assert!(matches!(fresh.call(changed()), Answer::Write(_)));
     assert_eq!(fresh.written(Ok(Vec::new())), Answer::Changed(true));
-    assert_eq!(recorded(&[("tax", Change)]).call(step("a")), Answer::RunStep("a".into()));
+    // A step of the same name is the same entry with and without the guard.
+    assert_eq!(fresh.call(step("tax")), Answer::RunStep("tax".into()));
+    assert_eq!(recorded(&[guard]).call(step("tax")), Answer::RunStep("tax".into()));
 }
 
 #[test]

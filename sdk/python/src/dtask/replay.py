@@ -32,7 +32,8 @@ class ReplayError(Exception):
 
 def diverged(how: str) -> ReplayError:
     remedy = "deploy the earlier code again, or guard the change with `changed`"
-    return ReplayError(f"DIVERGED: the code {how}; {remedy}", diverged=True)
+    otherwise = "if the code is unchanged, move whatever varies between attempts into a step"
+    return ReplayError(f"DIVERGED: the code {how}; {remedy}; {otherwise}", diverged=True)
 
 
 @dataclass
@@ -61,7 +62,7 @@ class Replay:
                 loop, _, number = entry.name.rpartition("/")
                 self._iterations[loop] = int(number)
 
-    def full_name(self, name: str) -> str:
+    def full_name(self, name: str, suffix: str = "") -> str:
         """The entry name of the next call with this name."""
         if not isinstance(name, str) or _RESERVED.search(name) or not 0 < len(name.encode()) <= NAME_BYTES_MAX:
             raise ReplayError(
@@ -69,7 +70,7 @@ class Replay:
                 f"use a string of 1 to {NAME_BYTES_MAX} bytes without `/`, `#` or control characters"
             )
         # A member of `class Name(str, Enum)` would be formatted as "Name.MEMBER".
-        name, scope = str.__str__(name), self._scopes[-1]
+        name, scope = str.__str__(name) + suffix, self._scopes[-1]
         count = scope.uses[name] = scope.uses.get(name, 0) + 1
         full = (f"{scope.loop}/{scope.number}/{name}" if scope.loop else name) + (f"#{count}" if count > 1 else "")
         if len(full.encode()) > FULL_NAME_BYTES_MAX:
@@ -118,7 +119,8 @@ class Replay:
         return entry
 
     async def changed(self, name: str) -> bool:
-        name = self.full_name(name)
+        # No other call can have this name, so adding or removing a guard renumbers none.
+        name = self.full_name(name, "#changed")
         if self.take(name, w.ENTRY_KIND_CHANGE) is None:
             # With unread entries, the run has passed this point with the old code.
             if self._unread:

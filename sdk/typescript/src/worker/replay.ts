@@ -114,7 +114,13 @@ export class Replay {
     } catch (error) {
       // A replay that is cut short has unread entries, although its code may match.
       if (this.#isClosed || this.#scope.attempt.signal.aborted) throw error;
-      this.#checkAllRead(`failed (${describeThrown(error).message.split('\n')[0]})`);
+      const failed = `failed (${describeThrown(error).message.split('\n')[0]})`;
+      // A retry would run the step beside this body.
+      if (this.#running !== undefined) {
+        const advice = 'await each call, and put a timeout inside the step';
+        throw this.#fail(`the function ${failed} while the step \`${this.#running}\` was running; ${advice}`);
+      }
+      this.#checkAllRead(failed);
       throw error;
     } finally {
       this.close();
@@ -203,7 +209,8 @@ export class Replay {
   }
 
   async #changed(given: string): Promise<boolean> {
-    const name = this.#fullName(given);
+    // No other call can have this name, so adding or removing a guard renumbers none.
+    const name = this.#fullName(given, '#changed');
     if (this.#take(name, 'change')) return true;
     // With unread entries, the run has passed this point with the old code.
     if (this.#unread.size > 0) return false;
@@ -243,7 +250,7 @@ export class Replay {
   }
 
   /** The entry name of the next call with this name. */
-  #fullName(name: string): string {
+  #fullName(name: string, suffix = ''): string {
     const isValid = typeof name === 'string' && /^[^/#\p{Cc}\p{Cs}]+$/u.test(name);
     if (!isValid || Buffer.byteLength(name) > NAME_BYTES_MAX) {
       throw this.#fail(
@@ -252,9 +259,10 @@ export class Replay {
       );
     }
     const { prefix, uses } = this.#level;
-    const count = (uses.get(name) ?? 0) + 1;
-    uses.set(name, count);
-    const full = count > 1 ? `${prefix}${name}#${count}` : prefix + name;
+    const used = name + suffix;
+    const count = (uses.get(used) ?? 0) + 1;
+    uses.set(used, count);
+    const full = count > 1 ? `${prefix}${used}#${count}` : prefix + used;
     if (Buffer.byteLength(full) <= FULL_NAME_BYTES_MAX) return full;
     throw this.#fail(
       `the name \`${full}\` and its loops exceed ${FULL_NAME_BYTES_MAX} bytes; use shorter names`,
@@ -323,7 +331,9 @@ export class Replay {
   }
 
   #diverge(how: string): unknown {
-    const error = `DIVERGED: the code ${how}; deploy the earlier code again, or guard the change with \`changed\``;
+    const error =
+      `DIVERGED: the code ${how}; deploy the earlier code again, or guard the change with \`changed\`; ` +
+      'if the code is unchanged, move whatever varies between attempts into a step';
     return this.#halt(new Error(error), { output: NOTHING, error, isFinal: false, diverged: true });
   }
 

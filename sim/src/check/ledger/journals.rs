@@ -372,13 +372,13 @@ impl Ledger {
         hold!("S118", is_right, "token {token} of {} has {:?}", run.id, given.journal);
         let is_current = run.open == Some(token) && self.attempts[&token].writes == 0;
         let Some(entries) = given.journal.as_ref().filter(|_| is_current) else { return Ok(()) };
-        let is_given = |name: &Box<str>| {
+        let are_given = journal.kept.iter().all(|name| {
             let known = &journal.entries[name];
             let pending = JournalEntry::new(&**name, known.kind, EntryState::Pending, Bytes::new());
             entries.contains(known)
                 || journal.pending_at_open.contains(name) && entries.contains(&pending)
-        };
-        let is_right = entries.len() == journal.kept.len() && journal.kept.iter().all(is_given);
+        });
+        let is_right = entries.len() == journal.kept.len() && are_given;
         hold!("S118", is_right, "token {token} of {} has {entries:?} for {journal:?}", run.id);
         Ok(())
     }

@@ -83,7 +83,7 @@ impl Oracle<'_> {
                 Answer::Return(end?.clone())
             }
             Call::Changed(name) => {
-                let name = self.full_name(name)?;
+                let name = self.full_name(format!("{name}#changed").into())?;
                 Answer::Changed(!self.has_run_old_code || self.run.recorded(&name).is_some())
             }
             Call::Loop(name) => {

@@ -114,8 +114,7 @@ impl Generator {
                 Op::Loop { name, times, body: self.ops(depth + 1) }
             }
             9 | 13 => Op::Try(self.ops(depth + 1)),
-            // A guard that shared its name would renumber the old code's calls.
-            10 | 14 => Op::Changed(format!("v2 {name}").into(), self.sides(depth)),
+            10 | 14 => Op::Changed(name, self.sides(depth)),
             _ => Op::Branch(self.sides(depth)),
         }
     }
