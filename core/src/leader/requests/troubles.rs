@@ -44,8 +44,17 @@ impl TroubleGroup {
     fn add(&mut self, state: &State, since: Timestamp, id: &str) {
         self.since = self.since.min(since);
         self.count += 1;
-        if self.tasks.len() < LISTED_MAX && self.tasks.iter().all(|task| *task.id != *id) {
+        if self.tasks.len() < LISTED_MAX {
             self.tasks.push(AffectedTask::find(state, id, since));
+        }
+    }
+
+    /// Adds a run. A task is listed once, however many of its runs are affected.
+    fn add_run(&mut self, state: &State, since: Timestamp, id: &str) {
+        let listed = self.tasks.len();
+        self.add(state, since, id);
+        if self.tasks[..listed].iter().any(|task| *task.id == *id) {
+            self.tasks.truncate(listed);
         }
     }
 

@@ -24,10 +24,10 @@ pub(super) fn troubles(state: &State) -> Vec<Trouble> {
             let error = journal.diverged.trim().lines().next().unwrap_or_default();
             let (group, _) =
                 diverged.entry(pattern(error)).or_insert_with(|| (TroubleGroup::new(), error));
-            group.add(state, run.updated_at, id);
+            group.add_run(state, run.updated_at, id);
         }
         if journal.is_long {
-            long.add(state, run.updated_at, id);
+            long.add_run(state, run.updated_at, id);
         }
     }
     let diverged = diverged.into_values().filter_map(|(group, error)| divergence(group, error));
