@@ -94,6 +94,7 @@ pub(crate) fn reply(what: &str, reply: &Reply, began: Timestamp) -> Option<Strin
         | Reply::Settings(_)
         | Reply::BackupChunk { .. }
         | Reply::Results(_)
+        | Reply::Event(_)
         | Reply::Applied { .. } => return None,
     })
 }
@@ -173,7 +174,9 @@ fn rejected(why: &Rejection) -> String {
         Rejection::Deleted { id } => format!("{id} was accepted, and deleted since"),
         Rejection::Evicted(_) => "outcome unknown, history can tell".to_owned(),
         Rejection::Forgotten => "outcome unknown, the id may be forgotten".to_owned(),
-        Rejection::QuorumAtRisk { detail } => format!("refused, {detail}"),
+        Rejection::QuorumAtRisk { detail } | Rejection::NotWaiting { detail } => {
+            format!("refused, {detail}")
+        }
         Rejection::InGap => "refused, history has a gap".to_owned(),
         Rejection::Full { what, .. } => format!("refused, full: {what}"),
         Rejection::Unavailable { reason } => format!("refused, {reason}"),

@@ -72,6 +72,7 @@ impl ScriptedWorker {
             LeaderFrame::Unfollow { token, attached: true } => {
                 format!("has lost the reader of token {token}")
             }
+            LeaderFrame::Written(writes) => format!("gets answers to {} writes", writes.len()),
             LeaderFrame::Dismiss => "may finish and end".to_owned(),
             LeaderFrame::Taken { token, offset } => {
                 format!("may forget token {token} before {offset}")

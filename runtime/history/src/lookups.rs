@@ -18,9 +18,9 @@ pub(super) fn labels(task_ids: &[Box<str>]) -> Sql {
     sql
 }
 
-pub(super) fn latest_incarnation(task_id: Box<str>) -> Sql {
+pub(super) fn latest_incarnation(task_id: &str) -> Sql {
     let mut sql = Sql::new("SELECT incarnation FROM execution_logs WHERE task_id = ");
-    sql.text(task_id.clone()).push(" UNION ALL SELECT incarnation FROM runs WHERE task_id = ");
+    sql.text(task_id).push(" UNION ALL SELECT incarnation FROM runs WHERE task_id = ");
     sql.text(task_id).push(" ORDER BY incarnation DESC LIMIT 1");
     sql
 }

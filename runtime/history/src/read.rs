@@ -353,7 +353,7 @@ pub trait HistoryRead: Send + Sync + 'static {
     /// The summaries of the newest tasks with these ids, including deleted ones.
     fn labels(&self, task_ids: Vec<Box<str>>) -> QueryFuture<'_, Vec<TaskSummary>>;
     /// The highest incarnation among the runs and attempts of all tasks that had this id.
-    fn latest_incarnation(&self, _task_id: Box<str>) -> QueryFuture<'_, Option<u64>> {
+    fn latest_incarnation(&self, _task_id: &str) -> QueryFuture<'_, Option<u64>> {
         Box::pin(async { Ok(None) })
     }
     /// A page of the audit log. It is empty if the database keeps none.

@@ -255,7 +255,7 @@ impl<S: ReadBackend> HistoryRead for HistoryReader<S> {
         self.all(lookups::labels(&task_ids), rows::label)
     }
 
-    fn latest_incarnation(&self, task_id: Box<str>) -> QueryFuture<'_, Option<u64>> {
+    fn latest_incarnation(&self, task_id: &str) -> QueryFuture<'_, Option<u64>> {
         self.first(lookups::latest_incarnation(task_id), |row| rows::number(row, "incarnation"))
     }
 

@@ -43,7 +43,7 @@ pub(crate) async fn erasing_removes_every_copy_and_nothing_else<B: Backend>() {
     let deleted = HistoryBatch { tasks: vec![deleted], ..db.batch(5_000, 5_001) };
     db.writer.store(&deleted).await.expect("stored");
     assert!(reader.deleted_task("ann").await.expect("read").is_some());
-    assert_eq!(reader.latest_incarnation("ann".into()).await, Ok(Some(1)));
+    assert_eq!(reader.latest_incarnation("ann").await, Ok(Some(1)));
 
     let counts = "SELECT (SELECT count(*) FROM tasks WHERE length(payload) > 0), \
                   (SELECT count(*) FROM tasks WHERE deleted), (SELECT count(*) FROM execution_logs)";
@@ -51,7 +51,7 @@ pub(crate) async fn erasing_removes_every_copy_and_nothing_else<B: Backend>() {
     assert_eq!(db.backend.numbers(counts).await, [5, 3, 5]);
     assert_eq!(reader.erasures().await, Ok((1, 0)));
     assert_eq!(reader.deleted_task("ann").await, Ok(None));
-    assert_eq!(reader.latest_incarnation("ann".into()).await, Ok(None));
+    assert_eq!(reader.latest_incarnation("ann").await, Ok(None));
 
     let finished = HistoryBatch { tasks: vec![hook], ..db.batch(5_001, 5_002) };
     db.writer.store(&finished).await.expect("stored");

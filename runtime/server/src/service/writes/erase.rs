@@ -71,7 +71,7 @@ impl Api {
         // Retention deletes a task's row without the history of earlier tasks with its id.
         for it in missing.iter().filter(is_unknown) {
             if !found.contains_key(&it.id) {
-                let latest = history.latest_incarnation(it.id.as_str().into()).await;
+                let latest = history.latest_incarnation(&it.id).await;
                 let latest = latest.map_err(|error| self.history_failed(&error))?;
                 found.extend(latest.map(|incarnation| (it.id.clone(), incarnation)));
             }
