@@ -71,11 +71,14 @@ impl World {
         let index = state.applied_index();
         let right = self.chain.s6_equal_index_equal_digest(who, index, state.digest()).is_ok();
         let Some(odd) = &mut self.degradation else { return };
-        if !right
-            || index < odd.last_corrupted
-            || index > self.chain.len()
-            || odd.reported.is_some()
-        {
+        if !right || index > self.chain.len() || odd.reported.is_some() {
+            return;
+        }
+        if index < odd.last_corrupted {
+            // The next flip is in its log already, but until then it forms a majority with the leader.
+            if odd.kind == DegradationKind::Split {
+                (odd.flipped, odd.opened) = (Some(self.at), None);
+            }
             return;
         }
         odd.repaired_nodes |= 1 << who;

@@ -36,6 +36,10 @@ impl Comparison<'_> {
                 let task = state.find(id).filter(|task| task.serial.0 == *serial)?;
                 state.journal_of(state.live_run(task, run.run)?)
             });
+            // The restore stops a run whose task is no longer durable.
+            if open.is_some_and(|open| open.stop_requested) {
+                continue;
+            }
             // The restore advances time, which can end a wait.
             let is_kept = old.iter().flatten().all(|old| {
                 let mut same = new.iter().flatten().filter(|new| new.name == old.name);
