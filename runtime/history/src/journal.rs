@@ -1,5 +1,5 @@
 //! Encodes, selects and decodes the rows of `dtask_journal`, which record the changes to the
-//! journals of durable runs.
+//! journals of durable runs. No decision reads them (P19.4).
 
 use bytes::Bytes;
 use dtask_core::id::{RunNumber, Token};
