@@ -172,8 +172,9 @@ fn changed_script_diverges_until_it_is_rolled_back_or_guarded() -> Result<()> {
 #[test]
 fn journal_is_listed_after_the_task_stops_being_durable() -> Result<()> {
     let scripts = Scripts::start(1)?;
-    scripts.submit("was", "", "step build; dtask flow event go")?;
-    scripts.until("was", "event")?;
+    scripts.submit("was", "--cron @yearly", "step build; step ship; dtask flow event go")?;
+    scripts.cli("task trigger was")?;
+    scripts.until_traced("was", "ship")?;
     scripts.cli("task update was --reset durable")?;
     ensure!(scripts.cli("task steps was")?.contains("build"));
     Ok(())
