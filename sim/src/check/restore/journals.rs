@@ -3,7 +3,7 @@
 
 use dtask_core::id::RunNumber;
 use dtask_core::journal::EntryState;
-use dtask_core::state::JournalAction::{Diverged, Suspended};
+use dtask_core::state::JournalAction::{Buffered, Diverged, Suspended};
 use dtask_core::state::view::TaskView;
 
 use super::fields::Comparison;
@@ -22,12 +22,19 @@ impl Comparison<'_> {
                 && (&row.task_id, row.incarnation) == (id, *serial)
                 && !matches!(row.action, Suspended | Diverged)
         });
-        let changed: Vec<RunNumber> = later.map(|(_, row)| row.run).collect();
+        let task = restored.find(id);
+        let attempts =
+            task.map(|task| restored.attempt_briefs(task, |_| false)).unwrap_or_default();
+        // A run that started as a workflow has no worker, and at most had events before an edit.
+        let is_workflow = |run: &RunNumber| {
+            attempts.iter().any(|it| it.run == *run && it.outcome.is_none() && it.worker.is_empty())
+        };
+        let changed = later.filter(|(_, row)| row.action != Buffered || !is_workflow(&row.run));
+        let changed: Vec<RunNumber> = changed.map(|(_, row)| row.run).collect();
         let is_warned = self.is_journal_outdated(id);
         hold!("S45", !is_warned || !changed.is_empty(), "no journal of {id} has changed");
-        let Some(task) = restored.find(id) else { return Ok(()) };
+        let Some(task) = task else { return Ok(()) };
         let is_paused = restored.task_brief(task).is_some_and(|it| it.paused.is_some());
-        let attempts = restored.attempt_briefs(task, |_| false);
         for run in restored.run_views(task).iter().filter(|run| !run.status.is_terminal()) {
             let open = attempts.iter().find(|it| it.run == run.run && it.outcome.is_none());
             let is_held = open.map_or(is_paused && is_warned, |open| open.stop_requested);

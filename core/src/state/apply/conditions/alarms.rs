@@ -97,9 +97,7 @@ impl State {
             self.edit(slot).conditions_head(|head| head.late_notified = true);
             self.notify(slot, NotifyEvent::Late, changes);
         }
-        if is_due(times.wait) || Bug::WaitEndsEarly.is_on() {
-            self.end_due_waits(slot, changes);
-        }
+        self.end_due_waits(slot, changes);
         let running = self.records.require(slot).filter(|run| run.phase == Phase::Running);
         match running.map(|run| run.last_token) {
             Some(token) => {

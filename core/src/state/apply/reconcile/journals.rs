@@ -19,7 +19,7 @@ use crate::spec::{AttemptOutcome, StopReason};
 use crate::state::apply::admit::is_manual_cause;
 use crate::state::outbox::JournalRow;
 use crate::state::rows::journal::Journal;
-use crate::state::rows::record::flag;
+use crate::state::rows::record::{Phase, flag};
 use crate::state::view::TaskView;
 use crate::state::{Changes, Close, JournalAction, State};
 
@@ -156,6 +156,11 @@ impl State {
         let task = self.find(&key.task_id).filter(|task| task.serial.0 == key.incarnation)?;
         let run = self.live_run(task, key.run)?;
         let record = self.record(run).filter(|it| !it.is_done() && !it.has(flag::CANCEL))?;
+        // The task became a workflow before this run started, so the run has repeated nothing.
+        if record.phase == Phase::Running && self.records.profile_at(run.slot)?.profile.has_steps()
+        {
+            return None;
+        }
         let (token, changes) = (Token(record.last_token), &mut Changes::default());
         let cause = format!("the journal of run {} changed after the backup", key.run);
         let effects = later.effects(self.records.journal(run.slot));
