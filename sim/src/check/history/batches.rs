@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dtask_core::state::State;
-use dtask_core::state::outbox::HistoryBatch;
+use dtask_core::state::outbox::{AuditRow, HistoryBatch};
+use dtask_core::state::{AuditAction, State};
 
 use crate::check::{Verdict, hold};
 
@@ -40,6 +40,16 @@ pub fn s18_batch_size_changes_no_row(state: &State, max: usize) -> Verdict {
         let owners = batch.runs.iter().map(|it| it.incarnation);
         let owners = owners.chain(batch.attempts.iter().map(|it| it.incarnation));
         expected.extend(owners.filter_map(|it| tasks.get(&it)).filter(|it| **it > batch.through));
+        // Nor does an erasure arrive before the task's hooks and notifications (P17.17).
+        for AuditRow { entry, .. } in &batch.audit_entries {
+            let prefix = format!("{}~", entry.target);
+            let copies = whole.tasks.iter().filter(|it| {
+                entry.action == AuditAction::Erase
+                    && it.number > batch.through
+                    && (it.view.id.starts_with(&prefix) || it.view.name.starts_with(&prefix))
+            });
+            expected.extend(copies.map(|it| it.number));
+        }
         let found = numbers(&batch);
         hold!("S18", fits && found == expected, "a batch of {max} has {found:?}, not {expected:?}");
         after = batch.through;
