@@ -37,7 +37,7 @@ class Case:
         self._traces = itertools.count(1)
 
     async def leader(self, port: int = 0) -> Leader:
-        leader = await Leader().start(port)
+        leader = await Leader(self.worker.name).start(port)
         self.leaders.append(leader)
         return leader
 

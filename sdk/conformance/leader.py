@@ -3,7 +3,6 @@
 import asyncio
 import itertools
 import json
-import random
 import socket
 import time
 from collections.abc import Callable
@@ -11,16 +10,16 @@ from typing import Any
 
 import grpc
 
+from . import ports
 from . import protocol as p
 
 LEASE_MS = 15_000
 HEARTBEAT_MS = 500
 MAX_MESSAGE = 16 << 20
+# Each check gives its worker a unique name that starts with this.
+NAME_PREFIX = "conformance-"
 
 _sessions = itertools.count(7_001)
-# Below those that the system gives away: a port that a check has left must not become another one's, since the worker
-# still asks there.
-_ports = itertools.cycle(random.sample(range(20_000, 32_000), 12_000))
 
 
 class Failed(Exception):
@@ -30,8 +29,9 @@ class Failed(Exception):
 class Leader:
     """One node on a port of its own."""
 
-    def __init__(self) -> None:
+    def __init__(self, worker_name: str) -> None:
         self.address = ""
+        self._worker_name = worker_name
         self._server: Any = None
         self._arrived: asyncio.Queue[Session | Failed] = asyncio.Queue()
         self._open: list[Session] = []
@@ -47,7 +47,7 @@ class Leader:
         self._server = grpc.aio.server(options=options)
         self._server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler(service, {method: handler}),))
         while not self.address:
-            address = ("127.0.0.1", port or next(_ports))
+            address = (ports.HOST, port or ports.claim())
             try:
                 socket.create_server(address).close()
                 self._server.add_insecure_port("%s:%d" % address)
@@ -65,7 +65,15 @@ class Leader:
     async def _session(self, _: Any, stream: Any) -> None:
         session = Session(stream)
         self._open.append(session)
-        await session.listen(self._arrived.put_nowait)
+        await session.listen(self._admit)
+
+    def _admit(self, arrived: "Session | Failed") -> None:
+        # A watchdog outlives its check, and even its suite, and keeps connecting to the port that its leader had.
+        name = arrived.hello.name if isinstance(arrived, Session) else ""
+        if isinstance(arrived, Session) and name.startswith(NAME_PREFIX) and name != self._worker_name:
+            arrived.end()
+        else:
+            self._arrived.put_nowait(arrived)
 
     async def session(self, within: float = 15) -> "Session":
         """The next session that a worker opens; its Hello has arrived and is not answered."""

@@ -2,13 +2,14 @@
 
 import asyncio
 import os
+import secrets
 import signal
 import time
 from collections.abc import Mapping
 from pathlib import Path
 
 from . import namespace
-from .leader import Failed
+from .leader import NAME_PREFIX, Failed
 
 SLOTS = 4
 
@@ -18,6 +19,7 @@ class Subject:
 
     def __init__(self, command: list[str], folder: Path) -> None:
         self.command, self.folder = command, folder
+        self.name = NAME_PREFIX + secrets.token_hex(6)
         self.log = folder / "worker.log"
         self.process: asyncio.subprocess.Process | None = None
         self.launcher: tuple[str, ...] = ()
@@ -27,7 +29,7 @@ class Subject:
         environment = {
             **os.environ,
             "DTASK_SERVER": servers,
-            "DTASK_NAME": "conformance",
+            "DTASK_NAME": self.name,
             "DTASK_SLOTS": str(SLOTS),
             "DTASK_LEASE": "15s",
             "DTASK_DRAIN_TIMEOUT": "3s",

@@ -14,7 +14,7 @@ async def hello_introduces_the_worker(it: Case) -> None:
     _, session = await it.begin("echo", "fail", "sleep", "stubborn")
     hello = session.hello
     must(session.frames[0][1].session == 0, "the Hello frame carries a session id")
-    must(hello.name == "conformance", f"the name is {hello.name!r}; expected DTASK_NAME")
+    must(hello.name == it.worker.name, f"the name is {hello.name!r}; expected DTASK_NAME")
     must(hello.instance != 0, "the instance is zero")
     must(hello.slots == SLOTS, f"slots is {hello.slots}; expected DTASK_SLOTS")
     must(hello.lease_ms == 15_000, f"lease_ms is {hello.lease_ms}; expected DTASK_LEASE")
