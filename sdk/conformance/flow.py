@@ -1,59 +1,25 @@
 """Runs programs of the durable task type `flow`, and compares each attempt with what a case expects."""
 
 import asyncio
-import json
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
 from . import protocol as p
 from .case import Case, must, must_end
+from .journal import Entry, is_json, outline, verify_write
 from .leader import Failed, Session
 from .subject import SLOTS
 
 # Every assignment has this run number and due time, which appear in idempotency keys.
 RUN = 3
 DUE_US = 1_700_000_000_123_456
+# The node passes this on to children, so a worker must not.
+TRACEPARENT = f"00-{'1' * 32}-{'2' * 16}-01"
 # The message of a step that fails. A worker may add text around it.
 DECLINED = "declined"
 
 Operation = Mapping[str, Any]
-
-
-@dataclass(frozen=True)
-class Entry:
-    """A journal entry with a parsed value. `kind` and `state` are the enum names in lowercase."""
-
-    kind: str
-    name: str
-    value: Any = None
-    state: str = "succeeded"
-    after_ms: int | None = None
-    forget: str = ""
-    """For an expected write, the scope that the write removes."""
-
-    def message(self) -> Any:
-        """The entry as a leader sends it."""
-        value = ""
-        if self.state == "failed":
-            value = self.value
-        elif self.state == "succeeded" and self.kind not in ("timer", "change"):
-            value = json.dumps(self.value)
-        kind, state = getattr(p, f"ENTRY_KIND_{self.kind.upper()}"), getattr(p, f"ENTRY_STATE_{self.state.upper()}")
-        return p.JournalEntry(name=self.name, kind=kind, state=state, value=value.encode())
-
-    def is_written_by(self, write: Any) -> bool:
-        if write.forget != self.forget or len(write.entries) != 1:
-            return False
-        found, expected = write.entries[0], self.message()
-        after_ms = found.after_ms if found.HasField("after_ms") else None
-        if (found.name, found.kind, found.state, after_ms) != (self.name, expected.kind, expected.state, self.after_ms):
-            return False
-        if self.state == "failed":
-            return expected.value in found.value
-        if self.state == "pending":
-            return not found.value
-        return self.kind == "change" or is_json(found.value, self.value)
 
 
 @dataclass(frozen=True)
@@ -64,6 +30,8 @@ class Ending:
     output: Any = None
     error: str = ""
     """Text that the report's error contains."""
+    prefix: str = ""
+    """Text with which the report's error starts."""
     not_retryable: bool | None = False
     """None accepts both values."""
     awaits: tuple[str, ...] = ()
@@ -75,7 +43,7 @@ class Ending:
         error = f"the error is {report.error!r}"
         must(tuple(report.awaits) == self.awaits, f"awaits is {list(report.awaits)}; expected {list(self.awaits)}")
         must(report.diverged == self.diverged, f"diverged is {report.diverged}; {error}")
-        must(not self.diverged or report.error.startswith("DIVERGED: "), f"{error}; expected `DIVERGED: ` first")
+        must(report.error.startswith(self.prefix), f"{error}; expected {self.prefix!r} first")
         must(self.error in report.error, f"{error}; expected it to contain {self.error!r}")
         if self.outcome == "interrupted":
             must(report.HasField("started_at_us"), "the handler ran, but the INTERRUPTED report has no start time")
@@ -100,8 +68,8 @@ class Replay:
     """The steps whose bodies must run, in order."""
     may_run: str | None = None
     """A step whose body is cut short, so that it may or may not append its name."""
-    writes: Sequence[Entry] = ()
-    """The entry of each expected write, in order."""
+    writes: Sequence[Entry | list[Entry]] = ()
+    """The entry or entries of each expected write, in order."""
     settled: Sequence[Entry] = ()
     """The waits that are already settled in the answer to their write."""
     refusal: Mapping[str, Any] = field(default_factory=dict)
@@ -115,6 +83,7 @@ class Attempt:
         self.session, self.case, self._trace = session, case, it.trace()
         self.assignment = session.assignment("flow", {"file": str(self._trace.path), "program": case.program})
         self.assignment.run, self.assignment.scheduled_for_us = RUN, DUE_US
+        self.assignment.traceparent = TRACEPARENT
         if case.journal is not None:
             # A journal has no order, so the worker must not rely on the order of the calls.
             entries = [entry.message() for entry in reversed(case.journal)]
@@ -142,7 +111,7 @@ class Attempt:
                 waits = [
                     settled.get(entry.name, p.JournalEntry(name=entry.name, kind=entry.kind, state=entry.state))
                     for entry in write.entries
-                    if entry.state == p.ENTRY_STATE_PENDING
+                    if entry.state == p.ENTRY_STATE_PENDING and entry.kind != p.ENTRY_KIND_CHILD
                 ]
                 await self.session.answer(self.token, write.sequence, **(self.case.refusal or {"waits": waits}))
                 answered += 1
@@ -155,13 +124,12 @@ class Attempt:
         """Compares the reported attempt with its case."""
         self.case.ends.verify(self.session.reports[self.token][0])
         self.must_have_run(self.case.runs, "at the end")
-        for sequence, (write, entry) in enumerate(zip(self.writes, self.case.writes, strict=False), 1):
+        expected = [it if isinstance(it, list) else [it] for it in self.case.writes]
+        for sequence, (write, entries) in enumerate(zip(self.writes, expected, strict=False), 1):
             must(write.sequence == sequence, f"write {sequence} has the sequence number {write.sequence}")
-            if not entry.is_written_by(write):
-                raise Failed(f"write {sequence} is {shorten(write)}; expected {shorten(entry)}")
-        names = [entry.name for write in self.writes for entry in write.entries]
-        expected = [entry.name for entry in self.case.writes]
-        must(len(self.writes) == len(expected), f"the worker wrote {names}; expected {expected}")
+            verify_write(write, entries)
+        found = [outline(write.entries) for write in self.writes]
+        must(len(found) == len(expected), f"the worker wrote {found}; expected {list(map(outline, expected))}")
 
 
 async def replay_all(it: Case, session: Session, cases: Sequence[Replay]) -> None:
@@ -185,15 +153,3 @@ async def replay_all(it: Case, session: Session, cases: Sequence[Replay]) -> Non
         except Failed as failure:
             failures.append(f'\n    case "{attempt.case.name}": {failure}')
     must(not failures, f"{len(failures)} of {len(cases)} cases failed:{''.join(failures)}")
-
-
-def is_json(data: bytes, value: Any) -> bool:
-    """Whether `data` is JSON for `value`. Unlike `==`, this distinguishes true from 1."""
-    try:
-        return json.dumps(json.loads(data), sort_keys=True) == json.dumps(value, sort_keys=True)
-    except ValueError:
-        return False
-
-
-def shorten(value: object) -> str:
-    return " ".join(str(value)[:400].split())

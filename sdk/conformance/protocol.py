@@ -16,7 +16,7 @@ def _load() -> dict[str, Any]:
     with tempfile.NamedTemporaryFile() as file:
         well_known = Path(grpc_tools.__file__).parent / "_proto"
         line = ["protoc", f"-I{PROTO}", f"-I{well_known}", "--include_imports", f"--descriptor_set_out={file.name}"]
-        if protoc.main([*line, "dtask/v1/worker.proto"]) != 0:
+        if protoc.main([*line, "dtask/v1/worker.proto", "dtask/v1/types.proto"]) != 0:
             raise SystemExit(f"cannot compile the .proto files in {PROTO}")
         files = descriptor_pb2.FileDescriptorSet.FromString(Path(file.name).read_bytes())
     pool = descriptor_pool.DescriptorPool()
@@ -35,7 +35,7 @@ _names = _load()
 
 
 def __getattr__(name: str) -> Any:
-    """Messages and enum values, by their names in worker.proto."""
+    """Messages and enum values, by their names in worker.proto and types.proto."""
     try:
         return _names[name]
     except KeyError:

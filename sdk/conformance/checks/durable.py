@@ -7,7 +7,8 @@ from typing import Any
 
 from .. import protocol as p
 from ..case import Case, check, must
-from ..flow import DECLINED, DUE_US, RUN, Attempt, Ending, Entry, Operation, Replay, replay_all
+from ..flow import DECLINED, DUE_US, RUN, Attempt, Ending, Operation, Replay, replay_all
+from ..journal import Entry
 from ..subject import SLOTS
 
 RESULT_BYTES_MAX = 4 << 20
@@ -87,7 +88,7 @@ def fails_permanently(error: str = "") -> Ending:
     return Ending("failed", error=error, not_retryable=True)
 
 
-DIVERGES = Ending("interrupted", diverged=True)
+DIVERGES = Ending("interrupted", prefix="DIVERGED: ", diverged=True)
 GUARD: Operation = {"changed": "v2"}
 GUARDED = Entry("change", "v2#changed")
 RAISE: Operation = {"raise": "out of paper"}
