@@ -332,17 +332,18 @@ export class Client {
 
   /**
    * Repeats a run that has ended: the latest one unless told; of its steps those that did not succeed.
-   * A `payload` replaces the input of that run. A durable task needs `allSteps`, because it starts again with
-   * an empty journal.
+   * A `payload` replaces the input of that run. A durable task reuses its journal: none of it with `allSteps`,
+   * and with `from` the entries before the call that has this full name.
    */
   async retry(
     id: string,
-    options: CallOptions & { run?: number; allSteps?: boolean; payload?: unknown } = {},
+    options: CallOptions & { run?: number; allSteps?: boolean; from?: string; payload?: unknown } = {},
   ): Promise<TaskInfo> {
-    checkOptions('retry', options, { run: true, allSteps: true, payload: true, ...CALL });
-    const { run, allSteps, signal } = options;
+    checkOptions('retry', options, { run: true, allSteps: true, from: true, payload: true, ...CALL });
+    const { run, allSteps, from, signal } = options;
+    if (from === '') throw new TypeError('retry: from is empty; pass the name of a call, or leave it out');
     const payload = encode(options.payload, { type: '', name: 'payload' });
-    const ask = { id, run, allSteps, payload, requestId: randomUUID() };
+    const ask = { id, run, allSteps, fromStep: from, payload, requestId: randomUUID() };
     return taskInfo(await this.#calls.ask(service.retryTask, ask, { signal }));
   }
 

@@ -1,12 +1,14 @@
 // Durable functions: tasks that record their steps in a journal, and wait without holding a slot.
 import type { StandardSchemaV1 } from '@standard-schema/spec';
+import type { ChildHandle, ChildOptions, ChildType, Race, Winner } from './child.js';
 import type { Json } from './json.js';
 import { task, type Context, type Task, type TaskOptions } from './task.js';
 import type { Duration } from './times.js';
 
 /**
- * The calls of a durable function. Await each one before you make the next, and make none inside a step. A
- * name has 1 to 100 bytes without `/`, `#` or control characters, and can be used more than once.
+ * The calls of a durable function. Await each one before you make the next, and make none inside a step. For
+ * parallel work, use `start` or `map`. A name has 1 to 100 bytes without `/`, `#` or control characters, and
+ * can be used more than once.
  */
 export interface Flow {
   /** The context of the current attempt. */
@@ -27,6 +29,48 @@ export interface Flow {
    * if there is none. Rejects with `TimedOut` after `timeout`. Nothing checks that the value is a `Value`.
    */
   event<Value = unknown>(name: string, options?: { timeout?: Duration | undefined }): Promise<Json<Value>>;
+  /** Runs a child task and returns its result. It is `start` followed by `join`. */
+  call<Input, Output = unknown>(
+    name: string,
+    task: ChildType<Input, Output>,
+    input: Input,
+    options?: ChildOptions,
+  ): Promise<Json<Output>>;
+  /** Creates a child task without waiting for it. The run finishes only after its children. */
+  start<Input, Output = unknown>(
+    name: string,
+    task: ChildType<Input, Output>,
+    input: Input,
+    options?: ChildOptions,
+  ): Promise<ChildHandle<Json<Output>>>;
+  /**
+   * Returns the result of a child, and waits like `sleep` until it has one. Rejects with `TaskFailed` if the child
+   * has failed or was cancelled. Unless the function catches that, the run fails without a retry.
+   */
+  join<Output>(child: ChildHandle<Output>): Promise<Output>;
+  /**
+   * Runs a child for each of up to 100,000 inputs, which must be the same in every replay, and waits for all of
+   * them. Returns their results in order, or rejects like `join` for the first one that did not succeed.
+   */
+  map<Input, Output = unknown>(
+    name: string,
+    task: ChildType<Input, Output>,
+    inputs: readonly Input[],
+    options?: ChildOptions,
+  ): Promise<Json<Output>[]>;
+  /**
+   * Waits for the first of several child tasks and events, and cancels the other tasks. Rejects like `join` if the
+   * first task to finish did not succeed, and with `TimedOut` after `timeout`.
+   */
+  first<Types extends Record<string, ChildType> = {}, Event extends string = never>(
+    name: string,
+    race: Race<Types, Event>,
+  ): Promise<Winner<Types, Event>>;
+  /**
+   * Registers a compensation: a task that the cluster runs if this run fails or is cancelled, newest first.
+   * Register it before the work that it undoes, and let it tolerate that the work never happened.
+   */
+  undo<Input>(name: string, task: ChildType<Input>, input: Input, options?: ChildOptions): Promise<void>;
   /** Guards a change to the function's calls. It is false in a run that has passed this point with the old code. */
   changed(name: string): Promise<boolean>;
   /**

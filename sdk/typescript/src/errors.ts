@@ -104,6 +104,9 @@ export class TaskFailed extends Error {
   }
 }
 
+/** The failure of a durable function's child. It forbids a retry, which would replay the same error. */
+export class ChildFailed extends TaskFailed {}
+
 /** The time of a wait was up. The task goes on. */
 export class WaitTimeout extends Error {
   override readonly name = 'WaitTimeout';
@@ -114,7 +117,7 @@ export class Fail extends Error {
   override readonly name: string = 'Fail';
 }
 
-/** A durable function's wait for an event has timed out. Unless the function catches it, the run fails. */
+/** A durable function's `event` or `first` has timed out. Unless the function catches it, the run fails. */
 export class TimedOut extends Fail {
   override readonly name = 'TimedOut';
 }

@@ -1,6 +1,7 @@
 // Tasks as plain functions, run by DTask.
 export type { Access, Connect } from './access.js';
 export type { BulkAction, BulkOptions, BulkResult, Selection } from './bulk.js';
+export type { Candidate, ChildHandle, ChildOptions, ChildType, Race, Winner } from './child.js';
 export { Client } from './client.js';
 export type {
   BatchOptions,

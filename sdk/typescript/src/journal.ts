@@ -30,11 +30,14 @@ export interface JournalChange {
   at: Date;
   /** The full name of the entry, such as `poll#2`, or `month/3/invoice` inside a loop. */
   name: string;
-  /** `step`, `timer`, `event`, `loop` or `change`. */
+  /** `step`, `timer`, `event`, `loop`, `change`, `child`, `map`, `first`, `undo` or `compensation`. */
   kind: string;
-  /** `waiting`, `succeeded`, `failed`, `timed_out`, `buffered`, `forgotten`, `suspended` or `diverged`. */
+  /**
+   * `waiting`, `succeeded`, `failed`, `timed_out`, `cancelled`, `oversized`, `reset`, `buffered`, `forgotten`,
+   * `suspended`, `diverged`, `copied` or `ending`.
+   */
   action: string;
-  /** The result of a step, the value of an event or the state of a loop. */
+  /** The result of a step or a child, the value of an event, the state of a loop or the input of an `undo`. */
   value: unknown;
   /** The error for `failed` and `diverged`. */
   error: string;
@@ -42,6 +45,10 @@ export interface JournalChange {
   errorClass?: string;
   /** For `waiting`, when the wait ends or times out. */
   dueAt?: Date;
+  /** For a `child` or a `compensation` that is `waiting`, `failed` or `cancelled`, the id of its task. */
+  childId?: string;
+  /** For an `undo`, the type of its task. */
+  type?: string;
   /** The attempt that made the change, unless a timer or an event made it. */
   execution: number | undefined;
 }
@@ -74,15 +81,21 @@ export async function* readJournal(
     const page = await calls.ask(service.listJournal, request, { signal });
     return { ...page, items: page.changes };
   });
-  for await (const { at, name, kind, action, value, error, dueAt, executionId } of changes) {
+  for await (const { at, name, kind, action, value, error, dueAt, executionId, childId, type } of changes) {
     yield {
       at: date(at),
       name,
       kind,
       action,
-      value: valueOf(value, { type: '', name: 'journal' }),
+      // A key such as `7` is text, although it looks like JSON.
+      value:
+        kind === 'first' && value.length > 0
+          ? Buffer.from(value).toString()
+          : valueOf(value, { type: '', name: 'journal' }),
       ...splitError(error),
       ...(dueAt !== undefined && { dueAt: date(dueAt) }),
+      ...(childId && { childId }),
+      ...(type && { type }),
       execution: executionId,
     };
   }

@@ -1,7 +1,7 @@
 // The durable task type of the conformance suite, which interprets a small program.
 import { appendFileSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { Fail, TimedOut, durable, type Flow } from 'dtask';
+import { Fail, TaskFailed, TimedOut, durable, type ChildHandle, type Flow } from 'dtask';
 
 interface Step {
   step: string;
@@ -12,8 +12,22 @@ interface Step {
   inner?: Operation;
   catch?: boolean;
 }
+interface Child {
+  type: string;
+  payload: unknown;
+  queue?: string;
+}
+type ChildOperation = { catch?: boolean } & (
+  | { call: string; task: Child }
+  | { start: string; task: Child }
+  | { join: string }
+  | { map: string; type: string; count: number; offset?: number; bytes?: number }
+  | { first: string; tasks?: Record<string, Child>; events?: string[]; ms?: number }
+  | { undo: string; task: Child }
+);
 type Operation =
   | Step
+  | ChildOperation
   | { sleep: string; ms: number }
   | { event: string; ms?: number; catch?: boolean }
   | { changed: string }
@@ -22,7 +36,11 @@ type Operation =
   | { overlap: [Step, Operation] }
   | { raise: string };
 
+const optionsOf = ({ queue }: Child) => (queue === undefined ? {} : { queue });
+
 class Interpreter {
+  readonly handles = new Map<string, ChildHandle>();
+
   constructor(
     readonly file: string,
     readonly flow: Flow,
@@ -53,6 +71,13 @@ class Interpreter {
         return state + 1 === it.times ? flow.done(it.times) : state + 1;
       });
     }
+    if (!('try' in it)) {
+      return this.child(it).catch((error: unknown) => {
+        if (it.catch && error instanceof TimedOut) return 'timed out';
+        if (it.catch && error instanceof TaskFailed) return 'caught';
+        throw error;
+      });
+    }
     try {
       await this.all(it.try);
     } catch {
@@ -61,6 +86,28 @@ class Interpreter {
       await this.all(it.finally);
     }
     return null;
+  }
+
+  async child(it: ChildOperation): Promise<unknown> {
+    const { flow, handles } = this;
+    if ('join' in it) return flow.join(handles.get(it.join)!);
+    if ('map' in it) {
+      const pad = it.bytes === undefined ? {} : { pad: 'x'.repeat(it.bytes) };
+      const items = Array.from({ length: it.count }, (_, at) => ({ item: at + (it.offset ?? 0), ...pad }));
+      return flow.map(it.map, it.type, items);
+    }
+    if ('first' in it) {
+      const candidates = Object.entries(it.tasks ?? {}).map(
+        ([key, child]) => [key, { type: child.type, input: child.payload, ...optionsOf(child) }] as const,
+      );
+      const race = { tasks: Object.fromEntries(candidates), events: it.events, timeout: it.ms };
+      const { key, value } = await flow.first(it.first, race);
+      return [key, value];
+    }
+    const child = [it.task.type, it.task.payload, optionsOf(it.task)] as const;
+    if ('call' in it) return flow.call(it.call, ...child);
+    if ('undo' in it) return flow.undo(it.undo, ...child);
+    return void handles.set(it.start, await flow.start(it.start, ...child));
   }
 
   async step(it: Step, duration = 0): Promise<unknown> {

@@ -127,7 +127,6 @@ test('a permanent failure is the same error live and on replay, and a retry star
   await assert.rejects(order.result(), { detail: 'no funds', errorClass: 'Declined' });
   const error = [Fail, 'Declined', 'no funds'];
   assert.deepEqual(errors, [error, error]);
-  await assert.rejects(client.retry(order.id), { reason: 'FIELD_INVALID' });
   await client.retry(order.id, { allSteps: true });
   assert.equal(await client.result(order.id), 'paid');
 });

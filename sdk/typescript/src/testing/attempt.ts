@@ -20,8 +20,10 @@ import type { AttemptAssignment, AttemptOutcome, AttemptReport } from '../wire/s
 import { Attempt, AttemptContext, type Halt } from '../worker/attempt.js';
 import { Capture, type CaptureOptions } from '../worker/capture.js';
 import { invoke } from '../worker/invoke.js';
+import { Replay } from '../worker/replay.js';
 import { Scope } from '../worker/scope.js';
 import { STOP_GRACE } from '../worker/timings.js';
+import type { Writes } from '../worker/writes.js';
 
 /** Every attempt has a higher one, as in a cluster. */
 let token = 0;
@@ -165,6 +167,8 @@ export async function runAssignment(
   task: Runnable,
   assignment: AttemptAssignment,
   options: Pick<RunOptions, 'signal' | 'middleware' | keyof CaptureOptions>,
+  /** Receives the journal writes of a durable function. */
+  writes?: Writes,
 ): Promise<{ report: Draft<AttemptReport>; saved: Uint8Array }> {
   const { signal } = options;
   const tried = new Attempt(assignment, 0, 0, 0);
@@ -189,10 +193,11 @@ export async function runAssignment(
     capture.open();
     const context = new AttemptContext(tried);
     const scope = new Scope(capture, tried, () => {}, console.error);
-    const ending = invoke(task, context, scope, checkMiddleware(options.middleware), () =>
-      callsOf(sharedClient()),
-    );
-    const report = tried.report(await Promise.race([ending, late]));
+    const replay = writes && new Replay(task, scope, writes);
+    const calls = () => callsOf(sharedClient());
+    const invoked = invoke(task, context, scope, checkMiddleware(options.middleware), calls, replay);
+    const ending = await Promise.race([invoked, late]);
+    const report = tried.report(replay?.ending ?? ending);
     return { report, saved: tried.notes.saved ?? assignment.saved };
   } finally {
     capture.close();

@@ -2,10 +2,9 @@
 import type { Middleware } from '../middleware.js';
 import type { Runnable } from '../task.js';
 import type { Draft } from '../wire/message.js';
-import { message, type AttemptAssignment, type AttemptReport, type TaskSpec } from '../wire/schema.js';
+import { TaskSpec, type AttemptAssignment, type AttemptReport } from '../wire/schema.js';
 import { AGAINS_MAX, nextToken, runAssignment } from './attempt.js';
 
-const SPEC = message<TaskSpec>('TaskSpec');
 const RETRIES = 3;
 const TIMEOUT = 86_400_000;
 /** The reason of a cleanup step that had nothing to clean up. It counts as a success. */
@@ -26,7 +25,7 @@ export class Job {
   #resolve!: () => void;
 
   constructor(spec: Draft<TaskSpec>) {
-    this.spec = SPEC.decode(SPEC.encode(spec));
+    this.spec = TaskSpec.decode(TaskSpec.encode(spec));
     this.finished = new Promise((resolve) => (this.#resolve = resolve));
   }
 

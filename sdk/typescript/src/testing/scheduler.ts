@@ -110,7 +110,7 @@ export async function startScheduler(given: SchedulerOptions = {}): Promise<Sche
 }
 
 /** Time must not skip before a worker is there: what falls due would not run. */
-async function connected(page: string): Promise<void> {
+export async function connected(page: string): Promise<void> {
   for (; ; await sleep(20)) {
     const { workers } = (await (await fetch(`${page}/v1/workers`)).json()) as {
       workers?: { connected: boolean }[];

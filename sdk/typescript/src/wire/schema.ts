@@ -82,7 +82,7 @@ export type Event = Plain<Event__Output>;
 export type Execution = Plain<Execution__Output>;
 export type ExecutionStatus = Plain<ExecutionStatus__Output>;
 export type Graph = Plain<Graph__Output>;
-export type JournalEntry = Plain<JournalEntry__Output>;
+export type JournalEntry = Omit<Plain<JournalEntry__Output>, 'task'> & { task?: number };
 export type JournalWrite = Plain<JournalWrite__Output>;
 export type JournalWritten = Plain<JournalWritten__Output>;
 export type LeaderToWorker = Plain<LeaderToWorker__Output>;
@@ -111,6 +111,7 @@ const root = protobuf.Root.fromJSON(JSON.parse(DESCRIPTOR, enumWords)).resolveAl
 
 export const AttemptReport: Message<AttemptReport> = message('AttemptReport');
 export const Error: Message<Error> = message('Error');
+export const TaskSpec: Message<TaskSpec> = message('TaskSpec');
 export const QueueService: Service<QueueServiceDefinition> = service('QueueService');
 export const WorkerAdminService: Service<WorkerAdminServiceDefinition> = service('WorkerAdminService');
 export const TaskService: Service<TaskServiceDefinition> = service('TaskService');

@@ -1,6 +1,6 @@
 // Describes a thrown value. JavaScript can throw anything, including values that throw when they are read.
 import { inspect } from 'node:util';
-import { Again, Fail, Retry } from '../errors.js';
+import { Again, ChildFailed, Fail, Retry } from '../errors.js';
 import type { RetryRules } from '../task.js';
 
 const FRAME = /\n +at .*:\d+:\d+\)?/g;
@@ -16,7 +16,7 @@ export interface Thrown {
   stack: string | undefined;
   /** The class of an `Error`, unless that is `Error` or `Fail` itself. */
   errorClass: string | undefined;
-  /** Whether the value is a `Fail`, or the rules forbid a retry. */
+  /** Whether the value is a `Fail` or the failure of a child, or the rules forbid a retry. */
   isFinal: boolean;
   /** The delay of an `Again`, in milliseconds. */
   againAfter: number | undefined;
@@ -44,7 +44,8 @@ export function describeThrown(value: unknown, rules: RetryRules = {}): Thrown {
 
 function isFinal(value: unknown, { retryOn, noRetryOn }: RetryRules): boolean {
   if (value instanceof Retry) return false;
-  if (value instanceof Fail || noRetryOn?.some((it) => value instanceof it)) return true;
+  if (value instanceof Fail || value instanceof ChildFailed) return true;
+  if (noRetryOn?.some((it) => value instanceof it)) return true;
   return retryOn?.every((it) => !(value instanceof it)) ?? false;
 }
 

@@ -60,6 +60,9 @@ interface Drain {
   farewell?: number;
 }
 
+/** The journal writes of a worker, into which the test kit injects faults. */
+export let writesOf: (worker: Worker) => Writes;
+
 export class Worker {
   readonly #settings: Settings;
   readonly #tasks: Map<string, Runnable>;
@@ -85,6 +88,10 @@ export class Worker {
   #progressTimer: NodeJS.Timeout | undefined;
   /** The earliest time for the next message with progress. */
   #progressAt = 0;
+
+  static {
+    writesOf = (worker) => worker.#writes;
+  }
 
   constructor(options: WorkerOptions) {
     const cluster = clusterOf(options);

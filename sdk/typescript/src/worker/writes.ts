@@ -3,7 +3,7 @@ import type { Draft } from '../wire/message.js';
 import type { JournalWrite, JournalWritten } from '../wire/schema.js';
 import { REPORTS_MAX, REPORT_BYTES_MAX } from './timings.js';
 
-type Write = Draft<JournalWrite> & Pick<JournalWrite, 'token' | 'sequence'>;
+export type Write = Draft<JournalWrite> & Pick<JournalWrite, 'token' | 'sequence'>;
 
 export class Writes {
   /** By fencing token, because an attempt has at most one write in flight. */
@@ -55,6 +55,7 @@ export class Writes {
       this.#unsent.delete(token);
       writes.push(write);
       for (const { value } of write.entries ?? []) bytes += value?.length ?? 0;
+      for (const task of write.tasks ?? []) bytes += task.length;
     }
     return writes;
   }

@@ -1,0 +1,158 @@
+// Replays the unfinished durable runs of a cluster with new code, to find those that a deploy would break.
+import type { Calls } from '../calls.js';
+import { callsOf, sharedClient, type Client } from '../client.js';
+import type { DurableRun } from '../durable.js';
+import { splitError } from '../error-class.js';
+import { Again, DTaskError } from '../errors.js';
+import type { Middleware } from '../middleware.js';
+import { checkOptions, type Known } from '../options.js';
+import { pages } from '../pages.js';
+import type { Runnable } from '../task.js';
+import { TaskService as service, message } from '../wire/schema.js';
+import type { AttemptAssignment, JournalEntry, Run, Task, TaskStatus } from '../wire/schema.js';
+import { Writes } from '../worker/writes.js';
+import { nextToken, runAssignment } from './attempt.js';
+
+const ASSIGNMENT = message<AttemptAssignment>('AttemptAssignment');
+const UNFINISHED: TaskStatus[] = ['waiting', 'ready', 'running'];
+/** The actions of a journal's rows that are also the states of its entries. */
+const SETTLED = ['succeeded', 'failed', 'timed_out', 'cancelled', 'oversized', 'reset'];
+/** A replay that takes longer, in milliseconds, is reported as a problem. */
+const REPLAY_MAX = 60_000;
+const pageSize = 1_000;
+
+export interface CheckOptions {
+  /** The tasks of the new code, as for a `Worker`. Only the runs of its durable functions are checked. */
+  tasks: Runnable[];
+  /** It needs only a `read` token. Default: the client that the environment describes. */
+  client?: Client;
+  /** Wraps each replay, inside the middleware of `use`. */
+  middleware?: Middleware[];
+  /** Gets each line of the output. Default: `console.log`. */
+  print?: (line: string) => void;
+}
+
+const CHECK: Known<CheckOptions> = { tasks: '[order]', client: true, middleware: '[tracing()]', print: true };
+
+export interface Checked {
+  /** The number of runs that were replayed. */
+  runs: number;
+  /** The runs that would diverge, or that the new code cannot replay, for example because it refuses their input. */
+  problems: { taskId: string; run: number; error: string }[];
+}
+
+/**
+ * Replays each unfinished durable run without running a step or changing anything. Prints the runs that would
+ * diverge and the number of runs, and sets the process's exit code to 1 if any would.
+ */
+export async function check(options: CheckOptions): Promise<Checked> {
+  checkOptions('check', options, CHECK);
+  const functions = options?.tasks?.filter((it) => it.durable) ?? [];
+  if (functions.length === 0)
+    throw new TypeError('check: tasks has no durable function; pass the tasks of your worker');
+  const { client = sharedClient(), middleware = [], print = console.log } = options;
+  const calls = callsOf(client);
+  const checked: Checked = { runs: 0, problems: [] };
+  for (const code of functions) {
+    for await (const [task, run] of unfinishedRuns(calls, code.type)) {
+      const entries = await journalOf(calls, task.id, run.run);
+      if (!entries) continue;
+      checked.runs++;
+      const error = await replay(code, assignmentOf(task, run, entries), middleware);
+      if (error === undefined) continue;
+      checked.problems.push({ taskId: task.id, run: run.run, error });
+      print(`task ${task.id}, run ${run.run}: ${error}`);
+    }
+  }
+  const { runs, problems } = checked;
+  print(`checked ${runs} unfinished ${runs === 1 ? 'run' : 'runs'}; ${problems.length} would not continue`);
+  if (problems.length > 0) process.exitCode = 1;
+  return checked;
+}
+
+async function* unfinishedRuns(calls: Calls, type: string): AsyncGenerator<[Task, Run]> {
+  const tasks = pages(async (pageToken) => {
+    const page = await calls.ask(service.listTasks, {
+      type,
+      status: UNFINISHED,
+      view: 'full',
+      pageSize,
+      pageToken,
+    });
+    return { ...complete(page, `the tasks of type ${type}`), items: page.tasks };
+  });
+  for await (const task of tasks) {
+    if (!task.durable || !task.lastRun) continue;
+    const all = async (pageToken: string) => {
+      const page = await calls.ask(service.listRuns, { taskId: task.id, pageSize, pageToken });
+      return { ...complete(page, `the runs of task ${task.id}`), items: page.runs };
+    };
+    for await (const run of task.runsCount > 1 ? pages(all) : [task.lastRun]) {
+      if (UNFINISHED.includes(run.status)) yield [task, run];
+    }
+  }
+}
+
+/** Rebuilds a journal from its changes. Returns nothing if the run is ending, because it is never replayed. */
+async function journalOf(calls: Calls, taskId: string, run: number): Promise<JournalEntry[] | undefined> {
+  const changes = pages(async (pageToken) => {
+    const page = await calls.ask(service.listJournal, { taskId, run, pageSize, pageToken });
+    return { ...complete(page, `the journal of task ${taskId}`), items: page.changes };
+  });
+  const entries = new Map<string, JournalEntry>();
+  for await (const { name, kind, action, value, error, childId } of changes) {
+    if (action === 'ending') return undefined;
+    if (action === 'forgotten') {
+      for (const key of entries.keys()) if (key.startsWith(`${name}/`)) entries.delete(key);
+    } else if (action === 'waiting' || SETTLED.includes(action)) {
+      const state = action === 'waiting' ? 'pending' : action;
+      const hasError = state === 'failed' || state === 'cancelled';
+      const recorded = hasError ? Buffer.from(kind === 'child' ? `${childId}\n${error}` : error) : value;
+      entries.set(name, { name, kind, state, value: recorded } as JournalEntry);
+    }
+  }
+  return [...entries.values()];
+}
+
+/** An incomplete list would let the check pass for the wrong reason. */
+function complete<Page extends { partial: boolean }>(page: Page, what: string): Page {
+  if (!page.partial) return page;
+  const detail = `cannot check ${what}, because the history database is unavailable or behind`;
+  throw new DTaskError('HISTORY_UNAVAILABLE', detail, [], undefined, 'try again when it has caught up');
+}
+
+function assignmentOf(task: Task, run: Run, entries: JournalEntry[]): AttemptAssignment {
+  const { id, name, type, payload, queue, tags } = task;
+  return {
+    ...ASSIGNMENT.decode(ASSIGNMENT.encode({ taskId: id, taskName: name, kind: type, payload, queue, tags })),
+    token: nextToken(),
+    run: run.run,
+    attempt: run.attempts + 1,
+    scheduledForUs: run.scheduledFor,
+    timezone: task.cronExpr ? task.timezone : '',
+    runTimeoutMs: REPLAY_MAX,
+    journal: { entries: entries.map((entry) => ({ ...entry, task: 0 })) },
+  };
+}
+
+/** Replays up to the first new step or write. Returns the error that keeps the function from getting there. */
+async function replay(
+  code: Runnable,
+  assignment: AttemptAssignment,
+  middleware: Middleware[],
+): Promise<string | undefined> {
+  const halt = () => Promise.reject(new Again(0));
+  let hasEnded = false;
+  const durable: DurableRun<unknown, unknown> = async (input, flow) => {
+    try {
+      return await code.durable!(input, { ...flow, step: (name) => flow.step(name, halt) });
+    } finally {
+      hasEnded = true;
+    }
+  };
+  const writes = Object.assign(new Writes(() => {}), { send: halt });
+  const { report } = await runAssignment({ ...code, durable }, assignment, { middleware }, writes);
+  // A function may fail by its own choice once it has read its whole journal.
+  const isProblem = report.diverged || (report.outcome !== 'interrupted' && !hasEnded);
+  return isProblem ? splitError(report.error || 'middleware did not call the function').error : undefined;
+}

@@ -1,0 +1,283 @@
+// Runs a durable function on a real scheduler: once without a fault, and then once for each fault that it can meet.
+import { inspect } from 'node:util';
+import { Client } from '../client.js';
+import { Again, Fail } from '../errors.js';
+import type { Json } from '../json.js';
+import type { Middleware } from '../middleware.js';
+import { checkOptions, type Known } from '../options.js';
+import type { Context, Runnable, Task } from '../task.js';
+import { TaskSpec, type JournalWritten } from '../wire/schema.js';
+import { Diverged } from '../worker/replay.js';
+import { Worker, writesOf } from '../worker/worker.js';
+import type { Write } from '../worker/writes.js';
+import { connected, startScheduler, type Scheduler } from './scheduler.js';
+
+/** A scenario may have this many attempts and writes, including those of its children. */
+const WORK_MAX = 10_000;
+/** The clock advances by each of these in turn until the run has finished. They add up to 19 years. */
+const SKIPS = [0, ...Array.from({ length: 10 }, (_, power) => 4_000 * 8 ** power)];
+/** A child that no worker runs, so that a race can time out. */
+const NEVER = TaskSpec.encode({ type: 'dtask-explore-never' });
+/** The parts of task ids and idempotency keys that differ between scenarios. */
+const VARYING = /explore-\d+(~\w+\.\d+)?|@\d{16,}/g;
+/** Makes `inspect` write a whole value. Unlike JSON, it also writes a `bigint`. */
+const EXACTLY = { depth: null, maxArrayLength: null, maxStringLength: null, compact: false, sorted: true };
+
+export interface ExploreOptions<Output = unknown> {
+  /** The children and compensations of the function, or fakes with the same types. */
+  tasks?: Runnable[];
+  /** Values by event name, or `[name, value]` pairs. Each is sent once, when the function waits for its name. */
+  events?: Record<string, unknown> | (readonly [name: string, value?: unknown])[];
+  /** Called after each scenario. Check and reset the state of your fakes in it. */
+  afterEach?: (scenario: Scenario<Output>) => unknown;
+  /** `explore` rejects if it needs more. A record needs 3 scenarios, and a timeout needs 1. Default: 200. */
+  maxScenarios?: number;
+  /** Wraps each attempt, inside the middleware of `use`. */
+  middleware?: Middleware[];
+  /** See `SchedulerOptions`. */
+  binary?: string;
+}
+
+const EXPLORE: Known<ExploreOptions> = {
+  tasks: '[refund]',
+  events: true,
+  afterEach: true,
+  maxScenarios: true,
+  middleware: '[tracing()]',
+  binary: true,
+};
+
+/** One run of the function, with at most one fault. */
+export interface Scenario<Output = unknown> {
+  fault: 'none' | 'crash before' | 'crash after' | 'cancel after' | 'timeout of';
+  /** The full name of the journal entry at which the fault occurs. */
+  at: string;
+  /** `stuck` means that the run waits for something that never comes, such as an event that was not given. */
+  status: 'succeeded' | 'failed' | 'cancelled' | 'diverged' | 'stuck';
+  result: Output | undefined;
+  /** Why the run did not succeed. */
+  error: string;
+  /** The steps whose body completed more than once. Their effects must be idempotent. */
+  repeated: string[];
+  /** The compensations that ran, in their order. `error` names those that failed. */
+  compensations: string[];
+}
+
+export interface Exploration<Output = unknown> {
+  /** The first one has no fault. */
+  scenarios: [Scenario<Output>, ...Scenario<Output>[]];
+  /** The scenarios in which a replay did not match the journal. */
+  divergences: Scenario<Output>[];
+  /** The other scenarios in which a crash changed the status, the result or the compensations. */
+  differences: Scenario<Output>[];
+  /** Throws if there is a divergence or a difference, or if the first scenario has another status. */
+  assert(status?: Scenario['status']): void;
+}
+
+type Fault = Pick<Scenario, 'fault' | 'at'>;
+
+/**
+ * Runs a durable function, and then again with a crash before and after each record, a cancel after each record,
+ * and each timeout expiring. It starts a scheduler with a simulated clock, and runs children as real tasks.
+ */
+export async function explore<Input, Output, Parsed = Input>(
+  task: Task<Input, Output, Parsed>,
+  input: Input,
+  options: ExploreOptions<Json<Output>> = {},
+): Promise<Exploration<Json<Output>>> {
+  checkOptions('explore', options, EXPLORE);
+  if (!task?.durable)
+    throw new TypeError('explore: pass the result of durable(); test other tasks with run()');
+  const { events = [], afterEach, maxScenarios = 200, middleware = [], binary } = options;
+  const tasks = [task, ...(options.tasks ?? []).filter((it) => it !== task)];
+  const given = Array.isArray(events) ? events : Object.entries(events);
+  const scheduler = await startScheduler({ clock: new Date(), ...(binary && { binary }) });
+  const client = new Client(scheduler);
+  const trials: Trial[] = [];
+  let worker: Worker | undefined;
+  try {
+    const observer: Middleware = { execute: (context, next) => trials.at(-1)!.attempt(context, next) };
+    const { servers } = scheduler;
+    worker = new Worker({
+      servers,
+      tasks,
+      queues: [],
+      middleware: [...middleware, observer],
+      notify: () => {},
+    });
+    const writes = writesOf(worker);
+    const send = writes.send.bind(writes);
+    writes.send = (write) => trials.at(-1)!.write(write, send);
+    await Promise.race([connected(scheduler.page), worker.run()]);
+
+    const scenarios: Scenario<Json<Output>>[] = [];
+    const faults: Fault[] = [{ fault: 'none', at: '' }];
+    for (const fault of faults) {
+      const id = `explore-${trials.length}`;
+      const trial = new Trial(client, id, fault, { tasks, events: [...given], maxScenarios });
+      trials.push(trial);
+      await client.submit(task, input, { id, retain: 'forever' });
+      const scenario = (await trial.finish(scheduler)) as Scenario<Json<Output>>;
+      if (fault.fault === 'none') {
+        if (scenario.status === 'stuck')
+          throw new Error(
+            `explore: ${task.type} never finishes (${scenario.error}); pass its events in \`events\``,
+          );
+        if (scenario.status !== 'diverged') faults.push(...trial.faults);
+      }
+      scenarios.push(scenario);
+      try {
+        await afterEach?.(scenario);
+      } catch (cause) {
+        throw new Error(`explore: afterEach failed for ${describe(scenario)}\n${String(cause)}`, { cause });
+      }
+    }
+    const unused = given.find((event) => trials.every((it) => it.plan.events.includes(event)));
+    if (unused && scenarios[0]!.status === 'succeeded')
+      throw new Error(`explore: no scenario waited for the event ${unused[0]}; check its name, or remove it`);
+    return report(scenarios as Exploration<Json<Output>>['scenarios']);
+  } finally {
+    await worker?.stop().catch(() => {});
+    client.close();
+    await scheduler.stop();
+  }
+}
+
+/** A scenario in progress. It sees each attempt and each journal write of the worker. */
+class Trial {
+  /** The faults that can occur on the path that this run has taken. */
+  readonly faults: Fault[] = [];
+  /** The fencing token of the latest attempt of the function itself, as opposed to its children. */
+  #token = 0;
+  #work = 0;
+  #isInjected = false;
+  readonly #steps: string[] = [];
+  /** Once this is set, every attempt fails permanently, which ends the run. */
+  #fatal: Error | undefined;
+
+  constructor(
+    readonly client: Client,
+    readonly id: string,
+    readonly fault: Fault,
+    readonly plan: { tasks: Runnable[]; events: (readonly [string, unknown?])[]; maxScenarios: number },
+  ) {}
+
+  async attempt({ taskId, fencingToken }: Context, next: () => Promise<unknown>): Promise<unknown> {
+    if (taskId === this.id) this.#token = fencingToken;
+    this.#count();
+    try {
+      return await next();
+    } catch (error) {
+      if (error instanceof Diverged) this.#fatal ??= error;
+      throw error;
+    }
+  }
+
+  /** Rejecting with `Again` is a crash: the function runs no further code, and another attempt replays it. */
+  async write(write: Write, send: (write: Write) => Promise<JournalWritten>): Promise<JournalWritten> {
+    const { tasks, events, maxScenarios } = this.plan;
+    this.#count();
+    for (const { type } of write.tasks?.map((it) => TaskSpec.decode(it)) ?? []) {
+      if (!tasks.some((it) => it.type === type))
+        this.#abort(`the task type ${type} is missing; pass it in \`tasks\``);
+    }
+    if (write.token !== this.#token) return send(write);
+    const entries = write.entries ?? [];
+    const { name: at = '', kind, afterMs } = entries[0]!;
+    if (kind === 'step') this.#steps.push(at);
+    const fault = at === this.fault.at && !this.#isInjected ? this.fault.fault : 'none';
+    this.#isInjected ||= fault !== 'none';
+    if (fault === 'crash before') throw new Again(0);
+    this.faults.push(
+      { fault: 'crash before', at },
+      { fault: 'crash after', at },
+      { fault: 'cancel after', at },
+    );
+    if (kind !== 'timer' && afterMs !== undefined) this.faults.push({ fault: 'timeout of', at });
+    if (this.fault.fault === 'none' && !(this.faults.length < maxScenarios))
+      this.#abort(
+        `the function needs more than ${maxScenarios} scenarios; use a smaller input, or raise maxScenarios`,
+      );
+    if (fault === 'timeout of') return send({ ...write, tasks: write.tasks?.map(() => NEVER) });
+    // An event that is sent before its wait is recorded wins a race in every scenario.
+    const awaited = entries
+      .filter((it) => it.kind === 'event')
+      .map((it) => /([^/#]+)(#\d+)?$/.exec(it.name!)![1]);
+    const due = fault === 'cancel after' ? -1 : events.findIndex(([name]) => awaited.includes(name));
+    if (due >= 0)
+      await this.client
+        .send(this.id, ...events.splice(due, 1)[0]!)
+        .catch((error: Error) => this.#abort(error.message));
+    const written = await send(write);
+    if (fault === 'none' || written.error) return written;
+    if (fault === 'cancel after') await this.client.cancel(this.id);
+    throw new Again(0);
+  }
+
+  /** Advances the clock until the run has finished, and cancels it if it never does. */
+  async finish(scheduler: Scheduler): Promise<Scenario> {
+    const { client, id } = this;
+    let task = await client.get(id);
+    for (const duration of SKIPS) {
+      await scheduler.skip(duration);
+      task = await client.get(id);
+      if (task.finishedAt) break;
+    }
+    if (this.#fatal && !(this.#fatal instanceof Diverged)) throw this.#fatal;
+    const compensations = [];
+    for await (const { name, kind, action } of client.journal(id)) {
+      if (kind === 'compensation' && action === 'waiting') compensations.push(name);
+    }
+    const status = this.#fatal ? 'diverged' : task.finishedAt ? (task.status as Scenario['status']) : 'stuck';
+    const scenario = {
+      ...this.fault,
+      status,
+      result: status === 'succeeded' ? await client.result(id) : undefined,
+      error: this.#fatal?.message ?? task.wait?.message ?? task.lastRun?.reason ?? '',
+      repeated: this.#steps.filter((name, at) => this.#steps.indexOf(name) !== at),
+      compensations,
+    };
+    if (!task.finishedAt) {
+      this.#fatal = new Error('the scenario has ended');
+      await client.cancel(id);
+      await scheduler.skip(0);
+    }
+    return scenario;
+  }
+
+  #count(): void {
+    if (this.#fatal) throw new Fail(this.#fatal.message);
+    if (++this.#work > WORK_MAX)
+      this.#abort(`a scenario has more than ${WORK_MAX} attempts and records; use a smaller input`);
+  }
+
+  #abort(message: string): never {
+    this.#fatal ??= new Error(`explore: ${message}`);
+    throw new Fail(message);
+  }
+}
+
+function report<Output>(scenarios: Exploration<Output>['scenarios']): Exploration<Output> {
+  const [first] = scenarios;
+  const outcome = ({ status, result, compensations }: Scenario) =>
+    inspect([status, result, compensations], EXACTLY).replace(VARYING, '');
+  const divergences = scenarios.filter((it) => it.status === 'diverged');
+  const differences = scenarios.filter(
+    (it) => it.fault.startsWith('crash') && it.status !== 'diverged' && outcome(it) !== outcome(first),
+  );
+  const assert = (status = 'succeeded') => {
+    const faulty = new Set([...divergences, ...differences]);
+    if (faulty.size === 0 && first.status === status) return;
+    const summary =
+      faulty.size > 0
+        ? `${faulty.size} of ${scenarios.length} scenarios diverged or differ`
+        : `expected the status ${status}`;
+    throw new Error([`explore: ${summary}`, ...[...new Set([first, ...faulty])].map(describe)].join('\n  '));
+  };
+  return { scenarios, divergences, differences, assert };
+}
+
+function describe({ fault, at, status, result, error }: Scenario): string {
+  const outcome = status === 'succeeded' ? inspect(result, { depth: 5, breakLength: Infinity }) : error;
+  return `${fault === 'none' ? 'no fault' : `${fault} \`${at}\``}: ${status}${outcome && `: ${outcome}`}`;
+}

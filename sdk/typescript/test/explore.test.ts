@@ -1,0 +1,196 @@
+// The test kit for durable functions: `explore` and `check`.
+import assert from 'node:assert/strict';
+import { once } from 'node:events';
+import { createServer } from 'node:http2';
+import type { AddressInfo } from 'node:net';
+import { test } from 'node:test';
+import { Client, Fail, TimedOut, durable, task, type Flow } from 'dtask';
+import { check, explore, startScheduler, type Scenario } from 'dtask/testing';
+import { z } from 'zod';
+
+const refund = task<string>('refund', () => {});
+const ship = task('ship', (item: string, { attempt }) => {
+  if (item === 'b' && attempt === 1) throw new Error('try again');
+  if (item === 'broken') throw new Fail('broken');
+  return `label ${item}`;
+});
+
+const line = ({ fault, at, status, repeated, compensations }: Scenario) =>
+  [fault, at, status, ...repeated, ...compensations].filter(Boolean).join(', ');
+
+test('explore crashes, cancels and times out a saga at each record', async () => {
+  const order = durable('order', async (id: string, flow) => {
+    await flow.undo('refund', refund, id);
+    const receipt = await flow.step('charge', ({ idempotencyKey }) => idempotencyKey);
+    const by = await flow.event<string>('approval', { timeout: '3d' });
+    await flow.sleep('pause', '30d');
+    return { receipt, by, labels: await flow.map('ship', ship, ['a', 'b']) };
+  });
+  const seen: string[] = [];
+  const report = await explore(order, 'A7', {
+    tasks: [refund, ship],
+    events: { approval: 'ada' },
+    afterEach: (scenario) => seen.push(line(scenario)),
+  });
+  report.assert();
+  assert.throws(() => report.assert('failed'), /expected the status failed\n {2}no fault: succeeded/);
+  const labels: string[] | undefined = report.scenarios[0].result?.labels;
+  assert.deepEqual(labels, ['label a', 'label b']);
+  const faults = (at: string) => [
+    `crash before, ${at}, succeeded${at === 'charge' ? ', charge' : ''}`,
+    `crash after, ${at}, succeeded`,
+    `cancel after, ${at}, cancelled, refund`,
+  ];
+  const timeout = 'timeout of, approval, failed, refund';
+  assert.deepEqual(seen, [
+    'none, succeeded',
+    ...['refund', 'charge', 'approval'].flatMap(faults),
+    timeout,
+    ...['pause', 'ship'].flatMap(faults),
+  ]);
+});
+
+test('explore reports an effect that is not idempotent, and calls that vary between attempts', async () => {
+  let balance = 0;
+  const pay = durable('pay', (_: void, flow) => flow.step('pay', () => (balance += 5)));
+  const twice = await explore(pay, undefined, { afterEach: () => (balance = 0) });
+  assert.deepEqual(twice.differences.map(line), ['crash before, pay, succeeded, pay']);
+  assert.throws(twice.assert, /1 of 4 scenarios .*\n.*no fault: succeeded: 5\n.*`pay`: succeeded: 10$/);
+
+  const varying = durable('varying', (_: void, flow) => flow.step(`try ${flow.context.attempt}`, () => {}));
+  const report = await explore(varying, undefined);
+  assert.deepEqual(report.divergences.map(line), ['crash after, try 1, diverged']);
+  assert.throws(report.assert, /DIVERGED: .* new step `try 2`/);
+});
+
+test('explore lets a race between tasks time out, and reports a wait that never ends', async () => {
+  const race = durable('race', async (_: void, flow) => {
+    try {
+      return await flow.first('quote', { tasks: { a: { type: ship, input: 'a' } }, timeout: '1h' });
+    } catch (error) {
+      return error instanceof TimedOut && flow.event('manual');
+    }
+  });
+  const { scenarios } = await explore(race, undefined, { tasks: [ship] });
+  assert.deepEqual(scenarios[0].result, { key: 'a', value: 'label a' });
+  assert.equal(line(scenarios.at(-1)!), 'timeout of, quote, stuck');
+  assert.match(scenarios.at(-1)!.error, /manual/);
+});
+
+test('explore says what it lacks, and ends a function that never ends', async () => {
+  const of = (body: (flow: Flow) => unknown) => durable('lacking', (_: void, flow) => body(flow));
+  const endless = of((flow) => flow.loop('poll', 0, () => flow.sleep('pause', '1m').then(() => 0)));
+  await assert.rejects(
+    explore(endless, undefined, { maxScenarios: 9 }),
+    /more than 9 scenarios; use a smaller/,
+  );
+  const calling = of((flow) => flow.call('a', ship, 'a').catch(() => {}));
+  await assert.rejects(explore(calling, undefined), /task type ship is missing/);
+  const waiting = of((flow) => flow.event('approval'));
+  await assert.rejects(explore(waiting, undefined), /never finishes .*approval/);
+  await assert.rejects(
+    explore(
+      of(() => {}),
+      undefined,
+      { events: [['aproval']] },
+    ),
+    /waited for the event aproval/,
+  );
+  await assert.rejects(explore(ship, 'a'), /pass the result of durable/);
+});
+
+test('check replays runs, schedules and durable children, and changes nothing', async (t) => {
+  const ran: string[] = [];
+  const version = (extra: (flow: Flow) => unknown) =>
+    durable('order', async (isParent: boolean, flow) => {
+      await extra(flow);
+      await flow.step('charge', () => ran.push('charge'));
+      await flow.map('ship', ship, ['a', 'broken']).catch(() => {});
+      await flow.first('quote', { tasks: { a: { type: ship, input: 'a' } }, events: ['stop'] });
+      await flow.loop('month', 1, async (month) => {
+        await flow.undo('refund', refund, 'x');
+        if (month === 2 && isParent)
+          await flow.call(
+            'child',
+            durable<boolean>('order', () => {}),
+            false,
+          );
+        if (month === 2) await flow.event('never');
+        return month + 1;
+      });
+    });
+  const old = version(() => {});
+  const scheduler = await startScheduler({ clock: '2080-01-01T00:00:00Z', tasks: [old, ship, refund] });
+  t.after(() => scheduler.stop());
+  t.after(() => (process.exitCode = 0));
+  const client = new Client(scheduler);
+  await client.submit(old, true, { id: 'parent' });
+  await client.submit(old, false, { id: 'finished' });
+  await client.schedule('hourly', { every: '1h' }, old, false, { overlap: 'allow' });
+  await scheduler.skip('150m');
+  await client.cancel('finished');
+  await client.wait('finished');
+  const state = async () => {
+    const changes = [];
+    for await (const change of client.journal('parent')) changes.push(change);
+    return [changes, ran.length];
+  };
+  const before = await state();
+  const checked = async (...tasks: Parameters<typeof check>[0]['tasks']) => {
+    const lines: string[] = [];
+    process.exitCode = 0;
+    await check({ tasks, client, print: (it) => lines.push(it) });
+    return { exitCode: process.exitCode, lines };
+  };
+
+  const passed = { exitCode: 0, lines: ['checked 4 unfinished runs; 0 would not continue'] };
+  assert.deepEqual(await checked(old, ship), passed);
+  const added = (flow: Flow) => flow.step('scan', () => ran.push('scan'));
+  assert.deepEqual(
+    await checked(version(async (flow) => (await flow.changed('scan')) && added(flow))),
+    passed,
+  );
+
+  const { exitCode, lines } = await checked(version(added));
+  assert.deepEqual([exitCode, lines.pop()], [1, 'checked 4 unfinished runs; 4 would not continue']);
+  const runs = lines.map((it) =>
+    /^task (.*): DIVERGED: .* new step `scan`/.exec(it)?.[1]?.replace(/\.\d+/, ''),
+  );
+  assert.deepEqual(runs.sort(), ['hourly, run 1', 'hourly, run 2', 'parent, run 1', 'parent~child, run 1']);
+
+  const stricter = durable('order', () => {}, { schema: z.string() });
+  assert.match((await checked(stricter)).lines[0]!, /invalid input for task order/);
+  assert.deepEqual(await state(), before);
+  await assert.rejects(check({ tasks: [ship], client }), /no durable function/);
+});
+
+test('check runs no step of a run that has read its whole journal', async (t) => {
+  const scheduler = await startScheduler();
+  t.after(() => scheduler.stop());
+  const client = new Client(scheduler);
+  const fresh = durable('fresh', (_: void, flow) => flow.step('first', () => (hasRun = true)));
+  let hasRun = false;
+  await client.submit(fresh, undefined);
+  assert.deepEqual(await check({ tasks: [fresh], client, print: () => {} }), { runs: 1, problems: [] });
+  assert.equal(hasRun, false);
+});
+
+test('check refuses an incomplete list of tasks or of changes', async (t) => {
+  const PARTIAL = '1801';
+  // A ListTasksResponse with the durable task `a`, whose first run is waiting.
+  const ONE_TASK = '0a0d0a0161ca010410012801d80601';
+  let tasks = PARTIAL;
+  const node = createServer((request, response) => {
+    const body = Buffer.from(request.url.endsWith('/ListTasks') ? tasks : PARTIAL, 'hex');
+    response.setHeader('content-type', 'application/grpc');
+    response.addTrailers({ 'grpc-status': '0' });
+    response.end(Buffer.concat([Buffer.from([0, 0, 0, 0, body.length]), body]));
+  }).listen(0, '127.0.0.1');
+  await once(node, 'listening');
+  const client = new Client({ servers: `127.0.0.1:${(node.address() as AddressInfo).port}` });
+  t.after(() => (client.close(), node.close()));
+  const options = { tasks: [durable('order', () => {})], client };
+  await assert.rejects(check(options), { reason: 'HISTORY_UNAVAILABLE', detail: /the tasks of type order/ });
+  tasks = ONE_TASK;
+  await assert.rejects(check(options), { reason: 'HISTORY_UNAVAILABLE', detail: /the journal of task a/ });
+});
