@@ -5,12 +5,14 @@ Without an argument they are coroutines. With `threads`, those that wait are pla
 """
 
 import asyncio
+import json
 import logging
 import os
 import signal
 import subprocess
 import sys
 import time
+from collections.abc import Awaitable
 from typing import Any
 
 import dtask
@@ -95,6 +97,20 @@ async def interpret(file: str, program: list[Any], flow: dtask.Flow) -> list[Any
         await asyncio.sleep(seconds)
         return finish_step(op)
 
+    handles: dict[str, dtask.Child[Any]] = {}
+
+    def child(task: Any) -> dtask.Call[Any]:
+        payload = json.dumps(task.get("payload"), separators=(",", ":")).encode()
+        return dtask.Call(task["type"], payload, {"queue": task["queue"]} if "queue" in task else {})
+
+    async def catching(op: Any, call: Awaitable[Any]) -> Any:
+        try:
+            return await call
+        except dtask.TimedOut if op.get("catch") else ():
+            return "timed out"
+        except Exception if op.get("catch") else ():
+            return "caught"
+
     async def perform(op: Any, seconds: float = 0) -> Any:
         match op:
             case {"step": name}:
@@ -110,6 +126,23 @@ async def interpret(file: str, program: list[Any], flow: dtask.Flow) -> list[Any
                     return await flow.event(name, timeout=op["ms"] / 1000 if "ms" in op else None)
                 except dtask.TimedOut if op.get("catch") else ():
                     return "timed out"
+            case {"call": name}:
+                return await catching(op, flow.call(name, child(op["task"])))
+            case {"start": name}:
+                handles[name] = await flow.start(name, child(op["task"]))
+            case {"join": name}:
+                return await catching(op, flow.join(handles.get(name)))
+            case {"map": name}:
+                pad = {"pad": "x" * op["bytes"]} if "bytes" in op else {}
+                calls = (dtask.call(op["type"], item=it + op.get("offset", 0), **pad) for it in range(op["count"]))
+                return await catching(op, flow.map(name, calls))
+            case {"first": name}:
+                tasks = {key: child(task) for key, task in op.get("tasks", {}).items()}
+                timeout = op["ms"] / 1000 if "ms" in op else None
+                won = await catching(op, flow.first(name, tasks=tasks, events=op.get("events", []), timeout=timeout))
+                return list(won) if isinstance(won, tuple) else won
+            case {"undo": name}:
+                return await flow.undo(name, child(op["task"]))
             case {"changed": name}:
                 return await flow.changed(name)
             case {"loop": name}:

@@ -1,6 +1,7 @@
 """Functions as distributed tasks: submit, schedule and run them with DTask."""
 
 from dtask.app import App, TaskFunction
+from dtask.children import Child
 from dtask.client import AsyncClient, Client
 from dtask.context import Context, Upstream
 from dtask.declared import ScheduleChange, SyncFailed
@@ -46,5 +47,5 @@ __all__ = [
     "ScheduleChange", "Submission", "SyncFailed", "Workflow", "WorkflowStep",
     "ResultRefused", "ValueRefused", "ValueWarning",
     "AsyncQueue", "BulkResult", "Event", "Outcome", "Progress", "Queue", "QueueCounts", "Retry", "WorkerInfo",
-    "Done", "Flow", "JournalChange", "Suspended", "TimedOut", "idempotency_key",
+    "Child", "Done", "Flow", "JournalChange", "Suspended", "TimedOut", "idempotency_key",
 ]  # fmt: skip

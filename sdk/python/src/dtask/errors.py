@@ -52,7 +52,7 @@ class Suspended(BaseException):
 
 
 class TimedOut(Fail):
-    """Raised by `flow.event` after its timeout. If the function does not catch it, the run fails without a retry."""
+    """Raised by `flow.event` and `flow.first` after a timeout. If it is not caught, the run fails without a retry."""
 
 
 class ValueRefused(TypeError, ValueError):
@@ -156,6 +156,8 @@ class TaskFailed(DTaskError):
     remedy = "Read the traceback with `client.logs(id)`. Run the task again with `client.retry(id)`."
     error = ""
     """The error of the last attempt, or else the reason why the run ended."""
+    _is_recorded = False
+    """It is the failure of a durable function's child, which a retry of the attempt would only replay."""
 
     @property
     def exception(self) -> str | None:
@@ -176,6 +178,13 @@ class TaskCancelled(TaskFailed):
     """The task that was waited for was cancelled, or skipped."""
 
     remedy = "Submit the task again if it should still run."
+
+
+def task_failure(id: str, status: str, error: str) -> TaskFailed:
+    """The error for the result of a task that has ended with this status."""
+    failure = (TaskFailed if status == "failed" else TaskCancelled)(status.upper(), f"{id}: {error or status}")
+    failure.error = error
+    return failure
 
 
 _BY_REASON: dict[str, type[DTaskError]] = {

@@ -7,18 +7,19 @@ import builtins
 import contextvars
 import inspect
 import traceback
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
 from concurrent.futures import Executor
 from functools import partial
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, overload
 
+from dtask.children import Child, Children
 from dtask.context import Context
-from dtask.errors import Again, Fail, Retry, Suspended, TimedOut
-from dtask.flow_values import Done, FlowValues, decode, encode
+from dtask.errors import Again, Fail, Retry, Suspended, TaskFailed, TimedOut
+from dtask.flow_values import Done, FlowValues, decode, encode, read_event
 from dtask.replay import Replay, ReplayError, succeeded
+from dtask.spec import Call
 from dtask.times import Duration
 from dtask.v1 import worker_pb2 as w
-from dtask.values import from_result
 
 if TYPE_CHECKING:
     from dtask.worker.coroutine import Killable
@@ -57,6 +58,7 @@ class Flow:
     def __init__(self, context: Context, replay: Replay, values: FlowValues, threads: Executor) -> None:
         self.context = context
         self._replay, self._values = replay, values
+        self._children = Children(replay)
         self._in_thread: Callable[[Callable[[], Any]], Awaitable[Any]] = partial(_in_executor, threads)
         self._halt: BaseException | None = None
         """The error that ends the attempt. The first one counts."""
@@ -111,13 +113,78 @@ class Flow:
             entry = await self._replay.wait(name, w.ENTRY_KIND_EVENT, timeout)
             if entry.state == w.ENTRY_STATE_TIMED_OUT:
                 return TimedOut(f"timed out waiting for the event `{entry.name}`")
-            try:
-                return guard.read(from_result(entry.value))
-            except ValueError as error:
-                # A sender's mistake is the same in every replay, so the function may catch it.
-                return Fail(f"the value of the event `{entry.name}` does not fit its type: {error}")
+            return read_event(entry, guard)
 
         return self._call(name, work)
+
+    def call(self, name: str, call: Call[R]) -> Coroutine[Any, Any, R]:
+        """Runs `function.call(arguments)` as a child task, and waits for its result without holding a slot.
+
+        Raises `dtask.TaskFailed` if the child fails after its own retries, and `dtask.TaskCancelled` if it is
+        cancelled. If the function does not catch these, the run fails without a retry.
+        """
+
+        async def work() -> Any:
+            return await self._children.join(await self._children.start(name, call))
+
+        return self._call(name, work)
+
+    def start(self, name: str, call: Call[R]) -> Coroutine[Any, Any, Child[R]]:
+        """Starts a child task, and returns a handle for `join`. The run does not finish before the child."""
+        return self._call(name, lambda: self._children.start(name, call))
+
+    def join(self, child: Child[R]) -> Coroutine[Any, Any, R]:
+        """Waits for a child as `call` does. A handle from inside a loop is valid only until its iteration ends."""
+        return self._call(child.name if isinstance(child, Child) else "join", lambda: self._children.join(child))
+
+    def map(self, name: str, calls: Iterable[Call[R]]) -> Coroutine[Any, Any, list[R]]:
+        """Runs up to 100,000 children in parallel, and returns their results in order.
+
+        It waits for all of them, and then raises the error of the first one that did not succeed. For many calls, pass
+        a generator, so that the worker's other coroutines can run while the calls are made.
+        """
+        return self._call(name, lambda: self._children.map(name, calls))
+
+    @overload
+    def first(
+        self, name: str, *, tasks: Mapping[str, Call[R]], timeout: Duration | None = None
+    ) -> Coroutine[Any, Any, tuple[str, R]]: ...
+    @overload
+    def first(
+        self,
+        name: str,
+        *,
+        tasks: Mapping[str, Call[Any]] | None = None,
+        events: Iterable[str] | Mapping[str, Any] = (),
+        timeout: Duration | None = None,
+    ) -> Coroutine[Any, Any, tuple[str, Any]]: ...
+    def first(
+        self,
+        name: str,
+        *,
+        tasks: Mapping[str, Call[Any]] | None = None,
+        events: Iterable[str] | Mapping[str, Any] = (),
+        timeout: Duration | None = None,
+    ) -> Any:
+        """Waits for the earliest of up to 99 children and events. Returns its key and value, and cancels the others.
+
+        `events` has their names, or their types by name. Raises what `call` or `event` would raise for the winner, and
+        `dtask.TimedOut` after the timeout.
+        """
+
+        def work() -> Awaitable[Any]:
+            names = [events] if isinstance(events, str) else events
+            guards = [(it, self._values.event(events[it] if isinstance(events, Mapping) else Any)) for it in names]
+            return self._children.first(name, tasks or {}, guards, timeout)
+
+        return self._call(name, work)
+
+    def undo(self, name: str, call: Call[Any]) -> Coroutine[Any, Any, None]:
+        """Registers a task that the cluster runs if this run fails or is cancelled. The newest one runs first.
+
+        Register it before the work that it undoes. It must therefore tolerate work that never happened.
+        """
+        return self._call(name, lambda: self._children.undo(name, call))
 
     def changed(self, name: str) -> Coroutine[Any, Any, bool]:
         """Guards a change to the code. Returns False in a run that passed this point before the guard was added."""
@@ -225,13 +292,14 @@ class Flow:
         if self._has_ended:
             self._stop(ReplayError(f"the call `{name}` was made after the function had ended; await each call"))
         elif self._active is not None:
-            detail = "calls must not overlap or occur inside a step, so await each one, and do parallel work"
-            self._stop(ReplayError(f"`{name}` was called while `{self._active}` was in progress; {detail} in one step"))
+            rule = "calls must not overlap or occur inside a step, so await each one"
+            detail = f"{rule}, and use children (flow.start or flow.map) for parallel work"
+            self._stop(ReplayError(f"`{name}` was called while `{self._active}` was in progress; {detail}"))
         self._active = name
         return self._perform(name, work)
 
     async def _perform(self, name: str, work: Callable[[], Awaitable[Any]]) -> Any:
-        """`work` returns the call's result, or the Fail that the call raises. Any error that it raises is a halt."""
+        """`work` returns the call's result, or the error that the call raises. Any error that it raises is a halt."""
         try:
             self._calls += 1
             if self._halt is not None:
@@ -255,7 +323,7 @@ class Flow:
             self._stop(error)
         if self._halt is not None:
             raise self._halt if isinstance(self._halt, Suspended) else Halted()
-        if isinstance(result, Fail):
+        if isinstance(result, (Fail, TaskFailed)):
             raise result
         return result
 

@@ -12,10 +12,11 @@ from functools import partial, reduce
 from types import UnionType
 from typing import Any, Generic, TypeVar
 
+from dtask.errors import Fail
 from dtask.middleware import signature_of
 from dtask.replay import ReplayError, diverged
 from dtask.v1 import worker_pb2 as w
-from dtask.values import from_json
+from dtask.values import from_json, from_result
 from dtask.values.codecs import Scope
 from dtask.values.guard import Guard
 
@@ -27,6 +28,10 @@ class Done(Generic[R]):
     """The value of `flow.done(result)`. Annotate the body of a loop as returning `State | dtask.Done[Result]`."""
 
     result: R
+
+
+class EventMismatch(Fail):
+    """The value of an event does not fit the type that the function expects."""
 
 
 class FlowValues:
@@ -99,7 +104,19 @@ def decode(entry: w.JournalEntry, guard: Callable[[], Guard]) -> Any:
     try:
         return guard().read(from_json(entry.value))
     except Exception as error:
-        raise diverged(f"cannot read the recorded value of `{entry.name}` ({error})") from None
+        raise unreadable(entry, error) from None
+
+
+def unreadable(entry: w.JournalEntry, error: Exception) -> ReplayError:
+    return diverged(f"cannot read the recorded value of `{entry.name}` ({error})")
+
+
+def read_event(entry: w.JournalEntry, guard: Guard) -> Any:
+    """A sender's mistake is the same in every replay, so this returns it as an error that the function may catch."""
+    try:
+        return guard.read(from_result(entry.value))
+    except ValueError as error:
+        return EventMismatch(f"the value of the event `{entry.name}` does not fit its type: {error}")
 
 
 def _annotations(function: Callable[..., Any]) -> tuple[Any, Any]:

@@ -91,7 +91,7 @@ class JournalChange:
     name: str
     """The entry's full name, such as "poll#2", or "month/3/invoice" inside a loop."""
     kind: str
-    """One of "step", "timer", "event", "loop" and "change"; empty for a divergence."""
+    """Such as "step", "timer", "event", "loop", "child" or "compensation"; empty for a change to the whole run."""
     action: str
     """Such as "waiting", "succeeded", "failed", "timed_out", "buffered", "forgotten", "suspended" or "diverged"."""
     value: Any
@@ -100,6 +100,11 @@ class JournalChange:
     due_at: datetime | None
     """When a wait ends or times out."""
     message: task_pb2.JournalChange = field(repr=False, compare=False)
+
+    @property
+    def child_id(self) -> str:
+        """The task id of a child or compensation that is waiting, has failed or was cancelled; otherwise empty."""
+        return self.message.child_id
 
     @classmethod
     def of(cls, it: task_pb2.JournalChange) -> JournalChange:

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from dtask import middleware, values
 from dtask.context import Context
-from dtask.errors import Again, Fail, ResultRefused, Retry, ValueRefused
+from dtask.errors import Again, Fail, ResultRefused, Retry, TaskFailed, ValueRefused
 from dtask.flow import Flow
 from dtask.outcome import Outcome
 from dtask.values import forms
@@ -371,5 +371,6 @@ def _described(error: BaseException, context: Context) -> Ending:
     if isinstance(error, Fail):
         return Ending(False, error=text or "failed permanently", retryable=False, traceback=trace)
     context.write(trace)
-    retryable = context._is_retried is None or context._is_retried(error)
+    is_recorded = isinstance(error, TaskFailed) and error._is_recorded
+    retryable = not is_recorded and (context._is_retried is None or context._is_retried(error))
     return Ending(False, error=text, retryable=retryable, traceback=trace)

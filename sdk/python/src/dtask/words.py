@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar
 from google.protobuf.message import Message
 
 from dtask import graph, interception, schedules, submitting, values, waits
-from dtask.errors import FieldError, TaskCancelled, TaskFailed, outdated, refusal
+from dtask.errors import FieldError, outdated, refusal, task_failure
 from dtask.middleware import Middleware
 from dtask.model import JournalChange, Progress, Run, Status, Step, Task, status_numbers
 from dtask.operations import Operations
@@ -212,11 +212,7 @@ class Words(Operations):
             )
             found = await self._call("ListExecutions", request, w.ListExecutionsResponse)
             return task.read(found.executions[0].output)
-        why = run.reason if run is not None else ""
-        kind = TaskFailed if status == "failed" else TaskCancelled
-        failure = kind(status.upper(), f"{task.id}: {why or status}")
-        failure.error = why
-        raise failure
+        raise task_failure(task.id, status, run.reason if run is not None else "")
 
     async def wait(self, id: str, timeout: Duration | None = None, *, run: int | None = None) -> Task:
         """Waits until the latest run of a task, or a certain one, has ended. TimeoutError when the time is up."""
@@ -366,13 +362,27 @@ class Words(Operations):
         request.request_id = str(uuid.uuid4()) if key is None else named("key", nonempty, key)
         return _SENT[(await self._call("SendEvent", request, w.SendEventResponse)).outcome]
 
-    async def retry(self, id: str, *, run: int | None = None, all_steps: bool = False, payload: Any = None) -> Task:
+    async def retry(
+        self,
+        id: str,
+        *,
+        run: int | None = None,
+        all_steps: bool = False,
+        payload: Any = None,
+        from_step: str | None = None,
+    ) -> Task:
         """Runs once more what has ended: the latest run, or a certain one; of steps those that did not succeed.
 
-        A `payload` replaces the payload of that run. A durable task needs `all_steps`, because all its steps run again.
+        A `payload` replaces the payload of that run. A durable run reuses its journal: all of it by default, nothing
+        with `all_steps`, and with `from_step` the entries before the call with that full name.
         """
         body = b"" if payload is None else values.to_json(payload)
         request = w.RetryTaskRequest(id=id, run=run, all_steps=all_steps, payload=body, request_id=str(uuid.uuid4()))
+        if from_step is not None:
+            request.from_step = named("from_step", nonempty, from_step)
+            # A node before 0.3.0 has no durable tasks, and would ignore the field.
+            if not (await self.get(id)).message.durable:
+                raise ValueError(f"from_step applies only to durable tasks, and task {id} is not one; leave it out")
         return await self._task("RetryTask", request)
 
     async def pause(self, id: str, note: str = "") -> Task:

@@ -26,7 +26,7 @@ ACCESS_ROLE_WORKER: AccessRole
 ACCESS_ROLE_METRICS: AccessRole
 
 class AccessToken(_message.Message):
-    __slots__ = ("name", "role", "types", "queues", "created_at", "expires_at", "used_at", "overlap_ends_at", "overlap_used_at", "trusted_all_at", "trusted_some_at", "trust_unknown_at")
+    __slots__ = ("name", "role", "types", "queues", "created_at", "expires_at", "used_at", "overlap_ends_at", "overlap_used_at", "trusted_all_at", "trusted_some_at", "trust_unknown_at", "children")
     NAME_FIELD_NUMBER: _ClassVar[int]
     ROLE_FIELD_NUMBER: _ClassVar[int]
     TYPES_FIELD_NUMBER: _ClassVar[int]
@@ -39,6 +39,7 @@ class AccessToken(_message.Message):
     TRUSTED_ALL_AT_FIELD_NUMBER: _ClassVar[int]
     TRUSTED_SOME_AT_FIELD_NUMBER: _ClassVar[int]
     TRUST_UNKNOWN_AT_FIELD_NUMBER: _ClassVar[int]
+    CHILDREN_FIELD_NUMBER: _ClassVar[int]
     name: str
     role: AccessRole
     types: _containers.RepeatedScalarFieldContainer[str]
@@ -51,7 +52,8 @@ class AccessToken(_message.Message):
     trusted_all_at: int
     trusted_some_at: int
     trust_unknown_at: int
-    def __init__(self, name: _Optional[str] = ..., role: _Optional[_Union[AccessRole, str]] = ..., types: _Optional[_Iterable[str]] = ..., queues: _Optional[_Iterable[str]] = ..., created_at: _Optional[int] = ..., expires_at: _Optional[int] = ..., used_at: _Optional[int] = ..., overlap_ends_at: _Optional[int] = ..., overlap_used_at: _Optional[int] = ..., trusted_all_at: _Optional[int] = ..., trusted_some_at: _Optional[int] = ..., trust_unknown_at: _Optional[int] = ...) -> None: ...
+    children: bool
+    def __init__(self, name: _Optional[str] = ..., role: _Optional[_Union[AccessRole, str]] = ..., types: _Optional[_Iterable[str]] = ..., queues: _Optional[_Iterable[str]] = ..., created_at: _Optional[int] = ..., expires_at: _Optional[int] = ..., used_at: _Optional[int] = ..., overlap_ends_at: _Optional[int] = ..., overlap_used_at: _Optional[int] = ..., trusted_all_at: _Optional[int] = ..., trusted_some_at: _Optional[int] = ..., trust_unknown_at: _Optional[int] = ..., children: _Optional[bool] = ...) -> None: ...
 
 class RotateTokenRequest(_message.Message):
     __slots__ = ("name", "overlap", "expires_at")
@@ -64,18 +66,20 @@ class RotateTokenRequest(_message.Message):
     def __init__(self, name: _Optional[str] = ..., overlap: _Optional[int] = ..., expires_at: _Optional[int] = ...) -> None: ...
 
 class CreateTokenRequest(_message.Message):
-    __slots__ = ("name", "role", "types", "queues", "expires_at")
+    __slots__ = ("name", "role", "types", "queues", "expires_at", "children")
     NAME_FIELD_NUMBER: _ClassVar[int]
     ROLE_FIELD_NUMBER: _ClassVar[int]
     TYPES_FIELD_NUMBER: _ClassVar[int]
     QUEUES_FIELD_NUMBER: _ClassVar[int]
     EXPIRES_AT_FIELD_NUMBER: _ClassVar[int]
+    CHILDREN_FIELD_NUMBER: _ClassVar[int]
     name: str
     role: AccessRole
     types: _containers.RepeatedScalarFieldContainer[str]
     queues: _containers.RepeatedScalarFieldContainer[str]
     expires_at: int
-    def __init__(self, name: _Optional[str] = ..., role: _Optional[_Union[AccessRole, str]] = ..., types: _Optional[_Iterable[str]] = ..., queues: _Optional[_Iterable[str]] = ..., expires_at: _Optional[int] = ...) -> None: ...
+    children: bool
+    def __init__(self, name: _Optional[str] = ..., role: _Optional[_Union[AccessRole, str]] = ..., types: _Optional[_Iterable[str]] = ..., queues: _Optional[_Iterable[str]] = ..., expires_at: _Optional[int] = ..., children: _Optional[bool] = ...) -> None: ...
 
 class CreateTokenResponse(_message.Message):
     __slots__ = ("token", "secret", "authority", "servers")

@@ -302,20 +302,22 @@ class TriggerTaskRequest(_message.Message):
     def __init__(self, id: _Optional[str] = ..., request_id: _Optional[str] = ..., payload: _Optional[bytes] = ..., overlap: _Optional[_Union[_types_pb2.Overlap, str]] = ..., retry: _Optional[bool] = ...) -> None: ...
 
 class RetryTaskRequest(_message.Message):
-    __slots__ = ("id", "run", "request_id", "payload", "all_steps", "retry")
+    __slots__ = ("id", "run", "request_id", "payload", "all_steps", "from_step", "retry")
     ID_FIELD_NUMBER: _ClassVar[int]
     RUN_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
     PAYLOAD_FIELD_NUMBER: _ClassVar[int]
     ALL_STEPS_FIELD_NUMBER: _ClassVar[int]
+    FROM_STEP_FIELD_NUMBER: _ClassVar[int]
     RETRY_FIELD_NUMBER: _ClassVar[int]
     id: str
     run: int
     request_id: str
     payload: bytes
     all_steps: bool
+    from_step: str
     retry: bool
-    def __init__(self, id: _Optional[str] = ..., run: _Optional[int] = ..., request_id: _Optional[str] = ..., payload: _Optional[bytes] = ..., all_steps: _Optional[bool] = ..., retry: _Optional[bool] = ...) -> None: ...
+    def __init__(self, id: _Optional[str] = ..., run: _Optional[int] = ..., request_id: _Optional[str] = ..., payload: _Optional[bytes] = ..., all_steps: _Optional[bool] = ..., from_step: _Optional[str] = ..., retry: _Optional[bool] = ...) -> None: ...
 
 class SendEventRequest(_message.Message):
     __slots__ = ("id", "name", "value", "run", "if_waiting", "request_id", "retry")
@@ -366,7 +368,7 @@ class ListJournalResponse(_message.Message):
     def __init__(self, changes: _Optional[_Iterable[_Union[JournalChange, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., partial: _Optional[bool] = ..., run: _Optional[int] = ...) -> None: ...
 
 class JournalChange(_message.Message):
-    __slots__ = ("at", "name", "kind", "action", "value", "error", "due_at", "execution_id")
+    __slots__ = ("at", "name", "kind", "action", "value", "error", "due_at", "execution_id", "child_id", "type")
     AT_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     KIND_FIELD_NUMBER: _ClassVar[int]
@@ -375,6 +377,8 @@ class JournalChange(_message.Message):
     ERROR_FIELD_NUMBER: _ClassVar[int]
     DUE_AT_FIELD_NUMBER: _ClassVar[int]
     EXECUTION_ID_FIELD_NUMBER: _ClassVar[int]
+    CHILD_ID_FIELD_NUMBER: _ClassVar[int]
+    TYPE_FIELD_NUMBER: _ClassVar[int]
     at: int
     name: str
     kind: str
@@ -383,7 +387,9 @@ class JournalChange(_message.Message):
     error: str
     due_at: int
     execution_id: int
-    def __init__(self, at: _Optional[int] = ..., name: _Optional[str] = ..., kind: _Optional[str] = ..., action: _Optional[str] = ..., value: _Optional[bytes] = ..., error: _Optional[str] = ..., due_at: _Optional[int] = ..., execution_id: _Optional[int] = ...) -> None: ...
+    child_id: str
+    type: str
+    def __init__(self, at: _Optional[int] = ..., name: _Optional[str] = ..., kind: _Optional[str] = ..., action: _Optional[str] = ..., value: _Optional[bytes] = ..., error: _Optional[str] = ..., due_at: _Optional[int] = ..., execution_id: _Optional[int] = ..., child_id: _Optional[str] = ..., type: _Optional[str] = ...) -> None: ...
 
 class GetGraphRequest(_message.Message):
     __slots__ = ("id", "run")

@@ -66,6 +66,8 @@ class WaitCode(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     WAIT_CODE_SLEEP: _ClassVar[WaitCode]
     WAIT_CODE_EVENT: _ClassVar[WaitCode]
     WAIT_CODE_DIVERGED: _ClassVar[WaitCode]
+    WAIT_CODE_CHILDREN: _ClassVar[WaitCode]
+    WAIT_CODE_COMPENSATING: _ClassVar[WaitCode]
 
 class Backoff(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
@@ -176,6 +178,8 @@ WAIT_CODE_NO_WORKER_FOR_LABELS: WaitCode
 WAIT_CODE_SLEEP: WaitCode
 WAIT_CODE_EVENT: WaitCode
 WAIT_CODE_DIVERGED: WaitCode
+WAIT_CODE_CHILDREN: WaitCode
+WAIT_CODE_COMPENSATING: WaitCode
 BACKOFF_UNSPECIFIED: Backoff
 BACKOFF_FIXED: Backoff
 BACKOFF_EXPONENTIAL: Backoff

@@ -32,6 +32,10 @@ class EntryKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     ENTRY_KIND_EVENT: _ClassVar[EntryKind]
     ENTRY_KIND_LOOP: _ClassVar[EntryKind]
     ENTRY_KIND_CHANGE: _ClassVar[EntryKind]
+    ENTRY_KIND_CHILD: _ClassVar[EntryKind]
+    ENTRY_KIND_MAP: _ClassVar[EntryKind]
+    ENTRY_KIND_FIRST: _ClassVar[EntryKind]
+    ENTRY_KIND_UNDO: _ClassVar[EntryKind]
 
 class EntryState(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
@@ -40,6 +44,9 @@ class EntryState(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     ENTRY_STATE_SUCCEEDED: _ClassVar[EntryState]
     ENTRY_STATE_FAILED: _ClassVar[EntryState]
     ENTRY_STATE_TIMED_OUT: _ClassVar[EntryState]
+    ENTRY_STATE_CANCELLED: _ClassVar[EntryState]
+    ENTRY_STATE_OVERSIZED: _ClassVar[EntryState]
+    ENTRY_STATE_RESET: _ClassVar[EntryState]
 ATTEMPT_OUTCOME_UNSPECIFIED: AttemptOutcome
 ATTEMPT_OUTCOME_SUCCEEDED: AttemptOutcome
 ATTEMPT_OUTCOME_FAILED: AttemptOutcome
@@ -57,11 +64,18 @@ ENTRY_KIND_TIMER: EntryKind
 ENTRY_KIND_EVENT: EntryKind
 ENTRY_KIND_LOOP: EntryKind
 ENTRY_KIND_CHANGE: EntryKind
+ENTRY_KIND_CHILD: EntryKind
+ENTRY_KIND_MAP: EntryKind
+ENTRY_KIND_FIRST: EntryKind
+ENTRY_KIND_UNDO: EntryKind
 ENTRY_STATE_UNSPECIFIED: EntryState
 ENTRY_STATE_PENDING: EntryState
 ENTRY_STATE_SUCCEEDED: EntryState
 ENTRY_STATE_FAILED: EntryState
 ENTRY_STATE_TIMED_OUT: EntryState
+ENTRY_STATE_CANCELLED: EntryState
+ENTRY_STATE_OVERSIZED: EntryState
+ENTRY_STATE_RESET: EntryState
 
 class WorkerToLeader(_message.Message):
     __slots__ = ("session", "hello", "heartbeat", "started", "reports", "output", "draining", "save", "progress", "writes")
@@ -184,30 +198,34 @@ class WorkerWrites(_message.Message):
     def __init__(self, writes: _Optional[_Iterable[_Union[JournalWrite, _Mapping]]] = ...) -> None: ...
 
 class JournalWrite(_message.Message):
-    __slots__ = ("token", "sequence", "forget", "entries")
+    __slots__ = ("token", "sequence", "forget", "entries", "tasks")
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     FORGET_FIELD_NUMBER: _ClassVar[int]
     ENTRIES_FIELD_NUMBER: _ClassVar[int]
+    TASKS_FIELD_NUMBER: _ClassVar[int]
     token: int
     sequence: int
     forget: str
     entries: _containers.RepeatedCompositeFieldContainer[JournalEntry]
-    def __init__(self, token: _Optional[int] = ..., sequence: _Optional[int] = ..., forget: _Optional[str] = ..., entries: _Optional[_Iterable[_Union[JournalEntry, _Mapping]]] = ...) -> None: ...
+    tasks: _containers.RepeatedScalarFieldContainer[bytes]
+    def __init__(self, token: _Optional[int] = ..., sequence: _Optional[int] = ..., forget: _Optional[str] = ..., entries: _Optional[_Iterable[_Union[JournalEntry, _Mapping]]] = ..., tasks: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
 class JournalEntry(_message.Message):
-    __slots__ = ("name", "kind", "state", "value", "after_ms")
+    __slots__ = ("name", "kind", "state", "value", "after_ms", "task")
     NAME_FIELD_NUMBER: _ClassVar[int]
     KIND_FIELD_NUMBER: _ClassVar[int]
     STATE_FIELD_NUMBER: _ClassVar[int]
     VALUE_FIELD_NUMBER: _ClassVar[int]
     AFTER_MS_FIELD_NUMBER: _ClassVar[int]
+    TASK_FIELD_NUMBER: _ClassVar[int]
     name: str
     kind: EntryKind
     state: EntryState
     value: bytes
     after_ms: int
-    def __init__(self, name: _Optional[str] = ..., kind: _Optional[_Union[EntryKind, str]] = ..., state: _Optional[_Union[EntryState, str]] = ..., value: _Optional[bytes] = ..., after_ms: _Optional[int] = ...) -> None: ...
+    task: int
+    def __init__(self, name: _Optional[str] = ..., kind: _Optional[_Union[EntryKind, str]] = ..., state: _Optional[_Union[EntryState, str]] = ..., value: _Optional[bytes] = ..., after_ms: _Optional[int] = ..., task: _Optional[int] = ...) -> None: ...
 
 class WorkerSave(_message.Message):
     __slots__ = ("token", "data")

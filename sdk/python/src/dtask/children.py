@@ -1,0 +1,265 @@
+"""The calls of a durable function that create tasks: which entries they write, and what they return.
+
+"Children" in docs/internals/durable-functions.md states the rules. As in `dtask.replay`, each error that is raised
+here ends the attempt. An error that the function may catch is returned instead.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
+from itertools import islice
+from typing import Any, Generic, TypeVar
+
+from dtask import hooks
+from dtask.errors import TaskFailed, TimedOut, task_failure
+from dtask.flow_values import read_event, unreadable
+from dtask.replay import Replay, ReplayError, Scope, check_full_name, check_name, diverged, pending, succeeded, wait_ms
+from dtask.spec import Call, fields
+from dtask.times import Duration
+from dtask.v1 import types_pb2 as t
+from dtask.v1 import worker_pb2 as w
+from dtask.values import Reader, from_result
+from dtask.values.guard import Guard
+
+R = TypeVar("R", covariant=True)
+T = TypeVar("T")
+
+MAP_ITEMS_MAX, CANDIDATES_MAX, PAYLOAD_BYTES_MAX = 100_000, 99, 1 << 20
+_WRITE_ENTRIES_MAX, _WRITE_BYTES = 1_000, 1 << 20
+# A map lets the worker's other coroutines, such as its heartbeat, run after this many items.
+_ITEMS_PER_TURN = 1_000
+_REFUSED_OPTIONS = {
+    *("id", "name", "at", "delay", "broadcast", "overlap", "postpone_max", "unique", "unique_for", "after_task"),
+    *("notify", "traceparent", "tracestate", "hook_queue", "hook_retries", *hooks.OPTIONS),
+}
+
+
+class Child(Generic[R]):
+    """A child task that `flow.start` has started. Pass it to `flow.join`."""
+
+    __slots__ = ("name", "_entry", "_reader", "_scopes")
+
+    def __init__(self, entry: w.JournalEntry, reader: Reader, scopes: Sequence[Scope]) -> None:
+        self.name: str = entry.name
+        """The full name of its journal entry."""
+        self._entry, self._reader, self._scopes = entry, reader, scopes
+
+    def __repr__(self) -> str:
+        return f"<child {self.name}>"
+
+
+class Children:
+    def __init__(self, replay: Replay) -> None:
+        self._replay = replay
+        self._encoded: tuple[object, bytes] = None, b""
+        """The latest task that was encoded. The items of a map usually differ only in their payloads."""
+
+    async def start(self, name: str, call: Call[T]) -> Child[T]:
+        name = self._replay.full_name(name)
+        _check_call(name, call)
+        entry = self._replay.take(name, w.ENTRY_KIND_CHILD)
+        if entry is None or entry.state == w.ENTRY_STATE_RESET:
+            new = pending(name, w.ENTRY_KIND_CHILD, value=call.payload)
+            await self._replay.write_all([new], [self._task(name, call)], is_new=entry is None)
+            entry = pending(name, w.ENTRY_KIND_CHILD)
+        self._replay.note_child(entry)
+        return Child(entry, call.reader, tuple(self._replay.scopes))
+
+    async def join(self, child: Child[Any]) -> Any:
+        if not isinstance(child, Child):
+            raise ReplayError(f"join needs a handle, not {type(child).__name__}; pass `await flow.start(name, call)`")
+        if child._scopes[0] is not self._replay.scopes[0] or any(it.has_ended for it in child._scopes):
+            raise ReplayError(
+                f"the handle of `{child.name}` is invalid; join it in the attempt and the iteration that started it"
+            )
+        if child._entry.state == w.ENTRY_STATE_PENDING:
+            self._replay.suspend(child.name)
+        return _failure(child._entry) or _result(child._entry, child._reader)
+
+    async def undo(self, name: str, call: Call[Any]) -> None:
+        name = self._replay.full_name(name)
+        _check_call(name, call)
+        if self._replay.take(name, w.ENTRY_KIND_UNDO) is None:
+            await self._replay.write_all([succeeded(name, w.ENTRY_KIND_UNDO, call.payload)], [self._task(name, call)])
+
+    async def map(self, name: str, given: Iterable[Call[Any]]) -> Any:
+        name = self._replay.full_name(name)
+        calls, fingerprint = await _collect(name, given)
+        recorded = self._replay.take(name, w.ENTRY_KIND_MAP)
+        if recorded is not None and recorded.value != fingerprint:
+            raise diverged(f"reached the map `{name}` with other items than are recorded")
+        entries: list[w.JournalEntry] = []
+        unwritten: list[tuple[str, bytes, bytes]] = []
+        is_new = recorded is None
+        async for index, call in _in_turns(enumerate(calls)):
+            entry = self._replay.take(item := f"{name}/{index}", w.ENTRY_KIND_CHILD)
+            if entry is None or entry.state == w.ENTRY_STATE_RESET:
+                is_new |= entry is None
+                unwritten.append((item, call.payload, self._task(item, call)))
+            else:
+                entries.append(entry)
+        head = [succeeded(name, w.ENTRY_KIND_MAP, fingerprint)] if recorded is None else []
+        await self._write_items(head, unwritten, is_new=is_new)
+        if unwritten or any(it.state == w.ENTRY_STATE_PENDING for it in entries):
+            self._replay.suspend(name)
+        if failure := next(filter(None, map(_failure, entries)), None):
+            return failure
+        return [_result(entry, call.reader) async for entry, call in _in_turns(zip(entries, calls, strict=True))]
+
+    async def _write_items(
+        self, entries: list[w.JournalEntry], items: Iterable[tuple[str, bytes, bytes]], *, is_new: bool
+    ) -> None:
+        """Writes `entries`, and then a child for each name, payload and task."""
+        tasks: dict[bytes, int] = {}
+        size = 0
+        for name, payload, task in items:
+            size += len(payload) + (0 if task in tasks else len(task))
+            entries.append(pending(name, w.ENTRY_KIND_CHILD, value=payload, task=tasks.setdefault(task, len(tasks))))
+            if len(entries) == _WRITE_ENTRIES_MAX or size >= _WRITE_BYTES:
+                await self._replay.write_all(entries, tasks, is_new=is_new)
+                entries, tasks, size = [], {}, 0
+        if entries:
+            await self._replay.write_all(entries, tasks, is_new=is_new)
+
+    async def first(
+        self, name: str, tasks: Mapping[str, Call[Any]], events: Sequence[tuple[str, Guard]], timeout: Duration | None
+    ) -> Any:
+        name = self._replay.full_name(name)
+        candidates = _candidates(name, tasks, events)
+        if (race := self._replay.take(name, w.ENTRY_KIND_FIRST)) is None:
+            race, *entries = await self._write_race(name, candidates, timeout)
+        else:
+            entries = []
+            for key, candidate in candidates.items():
+                kind = w.ENTRY_KIND_CHILD if isinstance(candidate, Call) else w.ENTRY_KIND_EVENT
+                if (entry := self._replay.take(f"{name}/{key}", kind)) is None:
+                    raise diverged(f"reached the race `{name}` with the new candidate `{key}`")
+                entries.append(entry)
+            if other := self._replay.unread_candidate(name):
+                raise diverged(f"reached the race `{name}` without its recorded candidate `{other}`")
+        for entry in entries:
+            self._replay.note_child(entry)
+        if race.state == w.ENTRY_STATE_TIMED_OUT:
+            return TimedOut(f"timed out waiting for the first candidate of `{name}`")
+        key = race.value.decode()
+        winner = dict(zip(candidates, entries, strict=True)).get(key)
+        if winner is None or winner.state == w.ENTRY_STATE_PENDING:
+            self._replay.suspend(name)
+        if isinstance(candidate := candidates[key], Call):
+            return _failure(winner) or (key, _result(winner, candidate.reader))
+        value = read_event(winner, candidate)
+        return value if isinstance(value, Exception) else (key, value)
+
+    async def _write_race(
+        self, name: str, candidates: Mapping[str, Call[Any] | Guard], timeout: Duration | None
+    ) -> list[w.JournalEntry]:
+        """Returns the entry of the race, and then those of its candidates."""
+        entries = [pending(name, w.ENTRY_KIND_FIRST, after_ms=None if timeout is None else wait_ms(name, timeout))]
+        tasks: dict[bytes, int] = {}
+        for key, candidate in candidates.items():
+            if isinstance(candidate, Call):
+                task = tasks.setdefault(self._task(f"{name}/{key}", candidate), len(tasks))
+                entries.append(pending(f"{name}/{key}", w.ENTRY_KIND_CHILD, value=candidate.payload, task=task))
+            else:
+                entries.append(pending(f"{name}/{key}", w.ENTRY_KIND_EVENT))
+        answered = {it.name: it for it in await self._replay.write_all(entries, tasks)}
+        return [answered.get(it.name, it) for it in entries]
+
+    def _task(self, name: str, call: Call[Any]) -> bytes:
+        """The encoded TaskSpec of a call, without its payload."""
+        if (size := len(call.payload)) > PAYLOAD_BYTES_MAX:
+            raise ReplayError(
+                f"PAYLOAD_TOO_LARGE: the arguments of `{name}` have {size} bytes, but the limit is "
+                f"{PAYLOAD_BYTES_MAX}; store them elsewhere and pass a reference"
+            )
+        if (key := (call.type, call.options, call.when, call.durable, call.app)) != self._encoded[0]:
+            try:
+                self._encoded = key, _spec(call).SerializeToString(deterministic=True)
+            except (TypeError, ValueError) as error:
+                raise ReplayError(f"the task of `{name}` is invalid: {error}") from None
+        return self._encoded[1]
+
+
+def _spec(call: Call[Any]) -> t.TaskSpec:
+    """As for a workflow's step, the app's hooks and the function's declared `name` do not apply."""
+    given = call.merged({})
+    function = call.app.tasks.get(call.type) if call.app else None
+    if function and given.get("name") == function._options.get("name"):
+        given.pop("name", None)
+    if refused := {option for option in given.keys() & _REFUSED_OPTIONS if given.pop(option)}:
+        option = min(refused)
+        off = False if option in hooks.OPTIONS else None
+        raise TypeError(f"a child or compensation cannot have `{option}`; call it with options({option}={off})")
+    return t.TaskSpec(type=call.type, durable=call.durable, **fields(given))
+
+
+def _check_call(name: str, call: object) -> None:
+    if not isinstance(call, Call):
+        raise ReplayError(f"`{name}` needs a call, not {type(call).__name__}; pass function.call(arguments)")
+    if call.steps:
+        raise ReplayError(f"`{name}` is a workflow, which cannot be a child; make each of its steps a child")
+
+
+async def _in_turns(items: Iterable[T]) -> AsyncIterator[T]:
+    for number, item in enumerate(items, 1):
+        yield item
+        if number % _ITEMS_PER_TURN == 0:
+            await asyncio.sleep(0)
+
+
+async def _collect(name: str, given: Iterable[Call[Any]]) -> tuple[list[Call[Any]], bytes]:
+    """The items of a map, and their fingerprint."""
+    if not isinstance(given, Iterable):
+        raise ReplayError(f"the map `{name}` needs a list of calls, not {type(given).__name__}")
+    calls: list[Call[Any]] = []
+    digest = hashlib.sha256()
+    async for call in _in_turns(islice(given, MAP_ITEMS_MAX + 1)):
+        _check_call(f"{name}/{len(calls)}", call)
+        digest.update(len(call.payload).to_bytes(8, "big") + call.payload)
+        calls.append(call)
+    if len(calls) > MAP_ITEMS_MAX:
+        raise ReplayError(f"the map `{name}` has more than {MAP_ITEMS_MAX} items; give each child several of them")
+    check_full_name(f"{name}/{max(len(calls) - 1, 0)}")
+    return calls, f"{len(calls)}:{digest.hexdigest()[:16]}".encode()
+
+
+def _candidates(
+    name: str, tasks: Mapping[str, Call[Any]], events: Sequence[tuple[str, Guard]]
+) -> dict[str, Call[Any] | Guard]:
+    if not isinstance(tasks, Mapping):
+        raise ReplayError(f"the race `{name}` needs a dict of calls by key as its tasks, not {type(tasks).__name__}")
+    if not 0 < (count := len(tasks) + len(events)) <= CANDIDATES_MAX:
+        raise ReplayError(f"the race `{name}` has {count} candidates; give it 1 to {CANDIDATES_MAX} tasks and events")
+    for key, call in tasks.items():
+        _check_call(f"{name}/{key}", call)
+    candidates: dict[str, Call[Any] | Guard] = {}
+    given: list[tuple[str, Call[Any] | Guard]] = [*tasks.items(), *events]
+    for key, candidate in given:
+        if (key := check_name(key)) in candidates:
+            raise ReplayError(f"the race `{name}` has two candidates with the key `{key}`; use distinct keys")
+        check_full_name(f"{name}/{key}")
+        candidates[key] = candidate
+    return candidates
+
+
+def _failure(entry: w.JournalEntry) -> TaskFailed | None:
+    if entry.state not in (w.ENTRY_STATE_FAILED, w.ENTRY_STATE_CANCELLED):
+        return None
+    id, _, error = entry.value.decode(errors="replace").partition("\n")
+    failure = task_failure(id or entry.name, "failed" if entry.state == w.ENTRY_STATE_FAILED else "cancelled", error)
+    failure._is_recorded = True
+    return failure
+
+
+def _result(entry: w.JournalEntry, reader: Reader) -> Any:
+    if entry.state == w.ENTRY_STATE_OVERSIZED:
+        raise ReplayError(
+            f"JOURNAL_FULL: the child `{entry.name}` succeeded, but the journal has no room for its result; "
+            "store results elsewhere and return references to them"
+        )
+    try:
+        return reader(from_result(entry.value))
+    except Exception as error:
+        raise unreadable(entry, error) from None
