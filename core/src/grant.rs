@@ -104,6 +104,8 @@ pub struct TokenGrant {
     pub expires_at: Option<Timestamp>,
     /// The secrets that rotations have replaced, newest first. Level 3.
     pub former: Vec<FormerSecret>,
+    /// The worker's durable functions may create tasks within the token's scope. Level 3.
+    pub children: bool,
 }
 
 /// An earlier secret of an access token, which has the token's name and permissions.
@@ -206,6 +208,7 @@ mod tests {
             created_at: Timestamp::default(),
             expires_at: None,
             former: Vec::new(),
+            children: false,
         };
         for role in [Role::Submit, Role::Operate, Role::Worker] {
             assert!(grant(role, &[]).can_start("resize") && !grant(role, &[]).can_start("exec"));

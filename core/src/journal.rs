@@ -27,6 +27,16 @@ pub enum EntryKind {
     Loop,
     /// Records that the run takes the new branch of a change to its code.
     Change,
+    /// A child task.
+    Child,
+    /// The fingerprint of the input of a `map`, whose children are below it.
+    Map,
+    /// A race between the entries below it. Its value is the key of the winner.
+    First,
+    /// A registered compensation.
+    Undo,
+    /// Only in history: the task of an [`Self::Undo`].
+    Compensation,
 }
 
 /// An entry that is not pending is *settled*, and never changes. The position of a variant is stored.
@@ -34,10 +44,16 @@ pub enum EntryKind {
 pub enum EntryState {
     Pending,
     Succeeded,
-    /// The step failed permanently, and the entry's value is the error.
+    /// The step or child failed, and the value is the error. See [`child_failure`] for a child's.
     Failed,
-    /// The event did not come in time.
+    /// The event did not come in time, or the race had no winner in time.
     TimedOut,
+    /// The child was cancelled, or the entry lost a race.
+    Cancelled,
+    /// The child succeeded, but the journal had no room for its result.
+    Oversized,
+    /// In a retried run: the child must be written again, which replaces this entry.
+    Reset,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,9 +63,12 @@ pub struct JournalEntry {
     pub name: Box<str>,
     pub kind: EntryKind,
     pub state: EntryState,
+    /// In the write of a child or an undo, the payload of its task.
     pub value: Bytes,
-    /// Only in a write: the duration of a timer, or the timeout of a wait for an event.
+    /// Only in a write: the duration of a timer, or the timeout of an event or a race.
     pub after_ms: Option<u64>,
+    /// Only in the write of a child or an undo: its position in [`JournalChanges::tasks`].
+    pub task: u32,
 }
 
 /// An atomic change to a journal.
@@ -58,6 +77,9 @@ pub struct JournalChanges {
     /// The entries whose names start with this name and `/` are removed first.
     pub forget: Option<Box<str>>,
     pub entries: Vec<JournalEntry>,
+    /// The definitions of the entries' tasks. A worker sends each as a protobuf `TaskSpec`, which the
+    /// node's host replaces by [`crate::spec::child::encode`] of it.
+    pub tasks: Vec<Bytes>,
 }
 
 /// A change to the journal of an open attempt's run.
@@ -77,7 +99,7 @@ pub struct JournalWritten {
     pub result: WriteResult,
 }
 
-/// For a committed write, the current state of each entry that it added as pending.
+/// For a committed write, the current state of each of its [waits](JournalEntry::is_wait).
 pub type WriteResult = Result<Vec<JournalEntry>, JournalError>;
 
 /// Why a journal cannot be changed. The attempt fails with this error.
@@ -97,7 +119,18 @@ pub enum Suspension<T = Box<str>> {
 }
 
 impl EntryKind {
-    pub const ALL: [Self; 5] = [Self::Step, Self::Timer, Self::Event, Self::Loop, Self::Change];
+    pub const ALL: [Self; 10] = [
+        Self::Step,
+        Self::Timer,
+        Self::Event,
+        Self::Loop,
+        Self::Change,
+        Self::Child,
+        Self::Map,
+        Self::First,
+        Self::Undo,
+        Self::Compensation,
+    ];
 
     /// The name in the API and in history.
     pub const fn name(self) -> &'static str {
@@ -107,12 +140,25 @@ impl EntryKind {
             Self::Event => "event",
             Self::Loop => "loop",
             Self::Change => "change",
+            Self::Child => "child",
+            Self::Map => "map",
+            Self::First => "first",
+            Self::Undo => "undo",
+            Self::Compensation => "compensation",
         }
     }
 }
 
 impl EntryState {
-    pub const ALL: [Self; 4] = [Self::Pending, Self::Succeeded, Self::Failed, Self::TimedOut];
+    pub const ALL: [Self; 7] = [
+        Self::Pending,
+        Self::Succeeded,
+        Self::Failed,
+        Self::TimedOut,
+        Self::Cancelled,
+        Self::Oversized,
+        Self::Reset,
+    ];
 }
 
 impl JournalEntry {
@@ -122,22 +168,35 @@ impl JournalEntry {
         state: EntryState,
         value: Bytes,
     ) -> Self {
-        Self { name: name.into(), kind, state, value, after_ms: None }
+        Self { name: name.into(), kind, state, value, after_ms: None, task: 0 }
     }
 
     pub fn size_bytes(&self) -> usize {
         entry_bytes(&self.name, &self.value)
     }
 
+    /// Whether this is a pending entry without a task.
+    pub fn is_wait(&self) -> bool {
+        self.state == EntryState::Pending && self.kind != EntryKind::Child
+    }
+
+    pub const fn has_task(&self) -> bool {
+        matches!(self.kind, EntryKind::Child | EntryKind::Undo)
+    }
+
     /// Whether a worker may add this entry.
     fn is_writable(&self) -> bool {
-        let is_wait = self.state == EntryState::Pending && self.value.is_empty();
+        let is_wait = self.is_wait() && self.value.is_empty();
         let is_result = |state| self.state == state && self.after_ms.is_none();
         match self.kind {
             EntryKind::Timer => is_wait && self.after_ms.is_some(),
-            EntryKind::Event => is_wait,
+            EntryKind::Event | EntryKind::First => is_wait,
+            EntryKind::Child => is_result(EntryState::Pending),
+            EntryKind::Compensation => false,
             EntryKind::Step => is_result(EntryState::Succeeded) || is_result(EntryState::Failed),
-            EntryKind::Loop | EntryKind::Change => is_result(EntryState::Succeeded),
+            EntryKind::Loop | EntryKind::Change | EntryKind::Map | EntryKind::Undo => {
+                is_result(EntryState::Succeeded)
+            }
         }
     }
 }
@@ -145,13 +204,18 @@ impl JournalEntry {
 impl JournalChanges {
     pub fn size_bytes(&self) -> usize {
         let entries: usize = self.entries.iter().map(JournalEntry::size_bytes).sum();
-        entries + self.forget.as_deref().map_or(0, str::len)
+        let tasks: usize = self.tasks.iter().map(|task| 4 + task.len()).sum();
+        entries + tasks + self.forget.as_deref().map_or(0, str::len)
     }
 
     /// Checks the limits that do not depend on the journal.
     pub fn check(&self) -> Result<(), JournalError> {
         let mut names = self.entries.iter().map(|it| &it.name).chain(&self.forget);
         names.try_for_each(|name| check_full_name(name))?;
+        self.entries
+            .iter()
+            .filter(|it| it.has_task())
+            .try_for_each(|it| check_payload(&it.name, &it.value))?;
         let values: usize = self.entries.iter().map(|it| it.value.len()).sum();
         if let Some(first) = self.entries.first()
             && values > limits::STEP_RESULT_BYTES_MAX
@@ -170,7 +234,12 @@ impl JournalChanges {
         }
         let mut seen = BTreeSet::new();
         let is_valid = self.entries.len() <= limits::ROWS_PER_COMMAND_MAX
-            && self.entries.iter().all(|it| it.is_writable() && seen.insert(&it.name));
+            && self.tasks.len() <= self.entries.len()
+            && self.tasks.iter().map(Bytes::len).sum::<usize>() <= limits::STEP_RESULT_BYTES_MAX
+            && self.entries.iter().all(|it| {
+                let finds_task = !it.has_task() || (it.task as usize) < self.tasks.len();
+                it.is_writable() && finds_task && seen.insert(&it.name)
+            });
         if is_valid { Ok(()) } else { Err(JournalError::malformed()) }
     }
 }
@@ -221,6 +290,24 @@ pub fn event_of(entry: &str) -> &str {
 /// Whether `entry` is inside the loop, or other scope, with the full name `scope`.
 pub fn is_below(entry: &str, scope: &str) -> bool {
     entry.strip_prefix(scope).is_some_and(|rest| rest.starts_with('/'))
+}
+
+/// Splits the value of a child that has not succeeded into its task's id and its error.
+pub fn child_failure(value: &[u8]) -> (&str, &str) {
+    let text = core::str::from_utf8(value).unwrap_or_default();
+    text.split_once('\n').unwrap_or((text, ""))
+}
+
+/// Checks the payload of a child or a compensation.
+pub fn check_payload(name: &str, payload: &[u8]) -> Result<(), JournalError> {
+    let (bytes, max) = (payload.len(), limits::PAYLOAD_BYTES_MAX);
+    if bytes <= max {
+        return Ok(());
+    }
+    Err(JournalError::permanent(format!(
+        "PAYLOAD_TOO_LARGE: the payload of `{name}` has {bytes} bytes, but the limit is {max}; store \
+         the data elsewhere and pass a reference to it"
+    )))
 }
 
 /// Checks the name of a call or of an event. The error says what a name must be.

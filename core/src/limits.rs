@@ -294,6 +294,12 @@ pub const JOURNAL_BYTES_MAX: usize = 12 << 20;
 pub const JOURNAL_ENTRIES_MAX: usize = 120_000;
 /// Pending timers and waits for events in a journal. Each change of the journal hashes them all.
 pub const WAITS_MAX: usize = 100;
+/// The children of one `map`. Their entries leave room for about 100 bytes of result each.
+pub const MAP_ITEMS_MAX: usize = 100_000;
+/// The generations of children below a task. This stops a runaway recursion.
+pub const CHILD_DEPTH_MAX: usize = 8;
+/// The compensations of a run, which run one at a time.
+pub const UNDOS_MAX: usize = 1_000;
 /// The value of an event. Larger data belongs in external storage.
 pub const EVENT_BYTES_MAX: usize = 256 << 10;
 /// Events that a run keeps until it waits for them. One command searches them all.

@@ -18,6 +18,8 @@ pub const RESULT_TOO_LARGE: &str =
     "RESULT_TOO_LARGE: the result exceeds 1 MiB; store it elsewhere and return its address";
 /// The reason of a divergence whose attempt reported no error. Level 3.
 pub const DIVERGED: &str = "the code does not match the journal";
+/// Starts the reason of a run with failed compensations, whose names follow. Level 3.
+pub const COMPENSATION_FAILED: &str = "compensation failed: ";
 /// Reason of a run skipped because its task is at the limit of unfinished runs.
 pub const TOO_MANY_RUNS: &str = "too many unfinished runs";
 /// Reason of a run or step that exceeds its namespace's quota.

@@ -288,6 +288,7 @@ fn requests_match_their_golden_files() {
     golden("AttachLogsRequest", &attached);
     golden("ListWorkersRequest", &ListWorkersRequest {});
     let worker = CreateTokenRequest {
+        children: false,
         name: "w7".into(),
         role: AccessRole::Worker.into(),
         types: vec!["resize".into()],

@@ -259,7 +259,9 @@ fn command_size(command: &Command<'_>) -> usize {
             NUMBERS + workers.iter().map(|name| name.len() + 2).sum::<usize>()
         }
         Command::Save { data, .. } => NUMBERS + data.len(),
-        Command::Write(write) => NUMBERS + write.changes.size_bytes() + write.changes.entries.len(),
+        Command::Write(write) => {
+            NUMBERS + write.changes.size_bytes() + 5 * write.changes.entries.len()
+        }
         Command::SendEvent(event) => {
             let key = event.key.map_or(0, |key| key.request.len());
             NUMBERS + event.name.len() + event.value.len() + key
@@ -282,6 +284,7 @@ fn rerun_size(rerun: &Rerun<'_>) -> usize {
     rerun.key.map_or(0, |key| key.request.len())
         + rerun.own_payload().map_or(0, <[u8]>::len)
         + rerun.archived_upstreams.len()
+        + rerun.journal().len()
 }
 
 fn archived_size(archived: &ArchivedTaskRef<'_>) -> usize {

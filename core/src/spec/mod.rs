@@ -5,6 +5,7 @@
 
 pub mod access;
 pub mod chat;
+pub mod child;
 pub mod codec;
 pub mod conditions;
 pub mod cron;

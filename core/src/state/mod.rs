@@ -11,6 +11,7 @@ pub mod command;
 pub mod consistency;
 mod digest;
 mod index;
+mod journal_copy;
 mod level;
 pub mod outbox;
 mod quota;
@@ -44,6 +45,7 @@ pub use command::{
 pub use index::keys::{KeyId, KeyWaiters};
 pub use index::queues::{ClassId, QueueId};
 pub use index::ready::{ReadyClass, ReadyRun};
+pub use journal_copy::{CopyError, JournalCopy};
 pub use read::due::{DueBackfill, DueSchedule};
 pub use read::journals::TroubledJournal;
 pub use read::lookup::OpenAttempt;

@@ -255,6 +255,10 @@ pub enum WaitCode {
     Event,
     /// The code of a durable run does not match its journal.
     Diverged,
+    /// A durable run waits for child tasks.
+    Children,
+    /// A durable run has not succeeded, and its compensations are running.
+    Compensating,
 }
 
 impl WaitCode {
@@ -279,6 +283,8 @@ impl WaitCode {
             Self::Sleep => "sleep",
             Self::Event => "event",
             Self::Diverged => "diverged",
+            Self::Children => "children",
+            Self::Compensating => "compensating",
         }
     }
 
@@ -294,6 +300,8 @@ impl WaitCode {
             | Self::RateLimit
             | Self::Sleep
             | Self::Event
+            | Self::Children
+            | Self::Compensating
             | Self::KeyLimit => true,
             Self::NotDue
             | Self::Backoff

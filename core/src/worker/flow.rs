@@ -2,6 +2,8 @@
 //! carries out the [`Answer`]. docs/internals/durable-functions.md states the rules, which the
 //! Python and TypeScript SDKs repeat.
 
+mod children;
+
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -11,6 +13,7 @@ use core::ops::Bound;
 
 use bytes::Bytes;
 
+pub use self::children::ChildCall;
 use super::io::HandlerExit;
 use crate::journal::{
     self, EntryKind, EntryState, JournalChanges, JournalEntry, JournalError, Suspension,
@@ -46,6 +49,35 @@ pub enum Call {
     Done(Bytes),
     /// An error has left the body of the innermost loop. Nothing is recorded.
     Leave,
+    /// Starts a child. Answered with [`Answer::Started`].
+    Start {
+        name: Box<str>,
+        task: ChildCall,
+    },
+    /// Waits for the child with this full name. Answered with its entry.
+    Join(Box<str>),
+    /// [`Self::Start`], and then [`Self::Join`].
+    Child {
+        name: Box<str>,
+        task: ChildCall,
+    },
+    /// Answered with [`Answer::ReturnAll`].
+    Map {
+        name: Box<str>,
+        tasks: Vec<ChildCall>,
+    },
+    /// Answered with the winner's entry, whose name ends with `/` and its key, or with an entry that
+    /// has timed out. A candidate without a task is the event that has its key as its name.
+    First {
+        name: Box<str>,
+        candidates: Vec<(Box<str>, Option<ChildCall>)>,
+        timeout_ms: Option<u64>,
+    },
+    /// Registers a compensation.
+    Undo {
+        name: Box<str>,
+        task: ChildCall,
+    },
 }
 
 /// What the host does next.
@@ -62,6 +94,10 @@ pub enum Answer {
         state: Option<Bytes>,
     },
     Changed(bool),
+    /// The full name of a child, for [`Call::Join`].
+    Started(Box<str>),
+    /// The settled children of a map, in the order of its items.
+    ReturnAll(Vec<JournalEntry>),
     Left,
     /// Commit these changes, and pass the result to [`Replay::written`].
     Write(JournalChanges),
@@ -80,6 +116,8 @@ pub struct Replay {
     uses: BTreeMap<Box<str>, u64>,
     /// The iterations in progress, outermost first.
     loops: Vec<Iteration>,
+    /// The children that were started by themselves or in a race, as far as this attempt knows them.
+    children: BTreeMap<Box<str>, JournalEntry>,
     progress: Progress,
 }
 
@@ -95,9 +133,21 @@ struct Iteration {
 enum Progress {
     Idle,
     InStep(Box<str>),
-    /// A write is in flight. This is the call's answer, or `None` if the written wait decides it.
-    Writing(Option<Answer>),
+    Writing(Then),
     Halted(Box<HandlerExit>),
+}
+
+/// How a call continues once its write is committed.
+#[derive(Debug)]
+enum Then {
+    Answer(Answer),
+    /// The written wait decides.
+    Resume,
+    Join(Box<str>),
+    /// The written race decides.
+    Race,
+    /// The map with this name has these writes left, last one first.
+    Map(Box<str>, Vec<JournalChanges>),
 }
 
 type Halt = Box<HandlerExit>;
@@ -106,7 +156,8 @@ impl Replay {
     pub fn new(journal: Vec<JournalEntry>) -> Self {
         let entries = journal.into_iter().map(|entry| (entry.name.clone(), entry));
         let (changes, unread) = entries.partition(|(_, entry)| entry.kind == EntryKind::Change);
-        Self { unread, changes, uses: BTreeMap::new(), loops: Vec::new(), progress: Progress::Idle }
+        let (uses, loops, children) = Default::default();
+        Self { unread, changes, uses, loops, children, progress: Progress::Idle }
     }
 
     /// Answers a call. After [`Answer::Halt`], every call gets that answer.
@@ -116,7 +167,7 @@ impl Replay {
             (Progress::InStep(name), Call::EndStep { failed, value }) => {
                 let state = if failed { EntryState::Failed } else { EntryState::Succeeded };
                 let entry = JournalEntry::new(name, EntryKind::Step, state, value);
-                self.write(None, entry.clone(), Some(Answer::Return(entry)))
+                self.write(None, entry.clone(), Then::Answer(Answer::Return(entry)))
             }
             (Progress::InStep(name), _) => Err(overlap(&format!("the step `{name}`"))),
             (Progress::Writing(_), _) => Err(overlap("another call")),
@@ -131,11 +182,14 @@ impl Replay {
         let answer = match (core::mem::replace(&mut self.progress, Progress::Idle), result) {
             (Progress::Halted(exit), _) => Err(exit),
             (_, Err(error)) => Err(error.into()),
-            (Progress::Writing(Some(answer)), Ok(_)) => Ok(answer),
-            (Progress::Writing(None), Ok(mut waits)) if waits.len() == 1 => {
+            (Progress::Writing(Then::Answer(answer)), Ok(_)) => Ok(answer),
+            (Progress::Writing(Then::Resume), Ok(mut waits)) if waits.len() == 1 => {
                 self.resume(waits.remove(0))
             }
-            (Progress::Idle | Progress::InStep(_) | Progress::Writing(None), Ok(_)) => {
+            (Progress::Writing(Then::Join(name)), Ok(_)) => self.join(&name),
+            (Progress::Writing(Then::Race), Ok(waits)) => self.decide_race(&waits),
+            (Progress::Writing(Then::Map(name, rest)), Ok(_)) => self.continue_map(name, rest),
+            (Progress::Idle | Progress::InStep(_) | Progress::Writing(Then::Resume), Ok(_)) => {
                 Err(JournalError::malformed().into())
             }
         };
@@ -187,22 +241,34 @@ impl Replay {
                     return Ok(Answer::Changed(is_recorded));
                 }
                 let entry = succeeded(name, EntryKind::Change, Bytes::new());
-                self.write(None, entry, Some(Answer::Changed(true)))
+                self.write(None, entry, Then::Answer(Answer::Changed(true)))
             }
             Call::Loop(name) => self.enter_loop(name),
             Call::Next(state) => {
-                let Iteration { name, number, .. } = self.leave_loop()?;
+                let Iteration { name, number, .. } = self.end_iteration()?;
                 let (number, uses) = (number + 1, BTreeMap::new());
                 let entry = succeeded(format!("{name}/{number}"), EntryKind::Loop, state.clone());
                 self.loops.push(Iteration { name: name.clone(), number, uses });
-                self.write(Some(name), entry, Some(Answer::Iterate { number, state: Some(state) }))
+                self.write(
+                    Some(name),
+                    entry,
+                    Then::Answer(Answer::Iterate { number, state: Some(state) }),
+                )
             }
             Call::Done(result) => {
-                let Iteration { name, .. } = self.leave_loop()?;
+                let Iteration { name, .. } = self.end_iteration()?;
                 let entry = succeeded(name.clone(), EntryKind::Loop, result);
-                self.write(Some(name), entry.clone(), Some(Answer::Return(entry)))
+                self.write(Some(name), entry.clone(), Then::Answer(Answer::Return(entry)))
             }
             Call::Leave => self.leave_loop().map(|_| Answer::Left),
+            Call::Start { name, task } => self.start(name, task, false),
+            Call::Child { name, task } => self.start(name, task, true),
+            Call::Join(name) => self.join(&name),
+            Call::Map { name, tasks } => self.map(name, tasks),
+            Call::First { name, candidates, timeout_ms } => {
+                self.first(name, candidates, timeout_ms)
+            }
+            Call::Undo { name, task } => self.undo(name, task),
             Call::EndStep { .. } => Err(misuse("a step ended, but none was in progress")),
         }
     }
@@ -213,7 +279,7 @@ impl Replay {
             return self.resume(entry);
         }
         let entry = JournalEntry::new(name, kind, EntryState::Pending, Bytes::new());
-        self.write(None, JournalEntry { after_ms: ms, ..entry }, None)
+        self.write(None, JournalEntry { after_ms: ms, ..entry }, Then::Resume)
     }
 
     /// Returns from a wait if it is settled, and otherwise suspends the run.
@@ -221,8 +287,12 @@ impl Replay {
         if wait.state != EntryState::Pending {
             return Ok(Answer::Return(wait));
         }
-        self.check_all_read(&format!("reached the wait `{}`", wait.name))?;
-        Err(suspended(Suspension::Awaits(wait.name), String::new()))
+        Err(self.suspend(wait.name))
+    }
+
+    fn suspend(&self, awaits: Box<str>) -> Halt {
+        let diverged = self.check_all_read(&format!("reached the wait `{awaits}`")).err();
+        diverged.unwrap_or_else(|| suspended(Suspension::Awaits(awaits), String::new()))
     }
 
     fn enter_loop(&mut self, name: Box<str>) -> Result<Answer, Halt> {
@@ -287,10 +357,13 @@ impl Replay {
         &mut self,
         forget: Option<Box<str>>,
         entry: JournalEntry,
-        then: Option<Answer>,
+        then: Then,
     ) -> Result<Answer, Halt> {
         self.check_all_read(&format!("reached the new {} `{}`", entry.kind.name(), entry.name))?;
-        let changes = JournalChanges { forget, entries: alloc::vec![entry] };
+        self.send(JournalChanges { forget, entries: alloc::vec![entry], tasks: Vec::new() }, then)
+    }
+
+    fn send(&mut self, changes: JournalChanges, then: Then) -> Result<Answer, Halt> {
         changes.check()?;
         self.progress = Progress::Writing(then);
         Ok(Answer::Write(changes))
@@ -314,7 +387,7 @@ fn misuse(message: &str) -> Halt {
 fn overlap(other: &str) -> Halt {
     misuse(&format!(
         "a call was made while {other} was in progress; calls must not overlap or occur inside a \
-         step, so wait for each one, and do parallel work inside one step"
+         step, so wait for each one, and use `start` or `map` for parallel work"
     ))
 }
 

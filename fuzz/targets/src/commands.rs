@@ -105,6 +105,7 @@ pub(crate) fn command<'a>(
                 created_at: Timestamp::default(),
                 expires_at: None,
                 former: Vec::new(),
+                children: false,
             };
             let grant = if u.ratio(2, 3)? { Some(Box::new(grant)) } else { None };
             Command::SetGrant { name: word(u)?, grant }

@@ -74,7 +74,11 @@ pub(crate) fn written(u: &mut Unstructured<'_>, token: Token) -> Result<JournalW
 }
 
 pub(crate) fn changes(u: &mut Unstructured<'_>) -> Result<JournalChanges> {
-    Ok(JournalChanges { forget: u.ratio(1, 6)?.then(|| "a".into()), entries: entries(u)? })
+    Ok(JournalChanges {
+        tasks: Vec::new(),
+        forget: u.ratio(1, 6)?.then(|| "a".into()),
+        entries: entries(u)?,
+    })
 }
 
 fn sequence(u: &mut Unstructured<'_>) -> Result<u64> {

@@ -197,6 +197,7 @@ fn pass() -> TokenGrant {
         created_at: Timestamp::from_seconds(1_000),
         expires_at: Some(Timestamp::from_seconds(2_000)),
         former: Vec::new(),
+        children: false,
     }
 }
 
@@ -206,7 +207,7 @@ fn write() -> JournalWrite {
     JournalWrite {
         token: Token(3),
         sequence: 1,
-        changes: JournalChanges { forget: Some("a".into()), entries },
+        changes: JournalChanges { tasks: Vec::new(), forget: Some("a".into()), entries },
     }
 }
 

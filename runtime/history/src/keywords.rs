@@ -40,7 +40,7 @@ pub(super) const CAUSES: [(&str, RunCause); 5] = [
 ];
 
 /// The values of the column `wait`.
-pub(super) const WAITS: [(&str, WaitCode); 18] = [
+pub(super) const WAITS: [(&str, WaitCode); 20] = [
     ("not_due", WaitCode::NotDue),
     ("backoff", WaitCode::Backoff),
     ("no_worker_for_type", WaitCode::NoWorkerForType),
@@ -52,6 +52,8 @@ pub(super) const WAITS: [(&str, WaitCode); 18] = [
     ("sleep", WaitCode::Sleep),
     ("event", WaitCode::Event),
     ("diverged", WaitCode::Diverged),
+    ("children", WaitCode::Children),
+    ("compensating", WaitCode::Compensating),
     ("paused_task", WaitCode::PausedTask),
     ("paused_queue", WaitCode::PausedQueue),
     ("paused_cluster", WaitCode::PausedCluster),

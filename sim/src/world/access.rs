@@ -158,5 +158,6 @@ fn draw_grant(rng: &mut Rng, names: &NameSet, now: Timestamp) -> TokenGrant {
         created_at: Timestamp::default(),
         expires_at,
         former: Vec::new(),
+        children: false,
     }
 }

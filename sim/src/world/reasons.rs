@@ -51,7 +51,7 @@ impl World {
             WaitCode::NoLeader => Probe::WaitsForLeader,
             WaitCode::Sleep => Probe::WaitsForTimer,
             WaitCode::Event => Probe::WaitsForEvent,
-            WaitCode::Diverged => Probe::WaitsForCode,
+            WaitCode::Diverged | WaitCode::Children | WaitCode::Compensating => Probe::WaitsForCode,
             // All simulated releases have the same time zone tables.
             WaitCode::UnknownCalendar => return,
         });

@@ -100,6 +100,8 @@ pub(super) const fn cause(code: WaitCode) -> &'static str {
         WaitCode::Sleep => "a sleep to end",
         WaitCode::Event => "an event",
         WaitCode::Diverged => "code that matches its journal",
+        WaitCode::Children => "its children",
+        WaitCode::Compensating => "its compensations",
         WaitCode::UnknownCalendar => "a leader that knows its time zone",
     }
 }

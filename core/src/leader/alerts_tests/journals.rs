@@ -35,7 +35,7 @@ impl LeaderFixture {
     }
 
     fn write(&mut self, token: Token, sequence: u64, entry: JournalEntry) {
-        let changes = JournalChanges { forget: None, entries: vec![entry] };
+        let changes = JournalChanges { tasks: Vec::new(), forget: None, entries: vec![entry] };
         let write = JournalWrite { token, sequence, changes };
         assert_eq!(self.apply(&Command::Write(Box::new(write))), Applied::Done);
     }

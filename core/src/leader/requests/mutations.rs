@@ -283,6 +283,7 @@ impl Leader {
                     archived_upstreams: &reported,
                     original,
                 };
+                self.drafts.reserve_records(rerun.journal_records());
                 self.drafts.push(at, &Command::Trigger { target, rerun }, origin);
             }
             Mutation::Delete { cancel, .. } => {
@@ -358,6 +359,7 @@ impl Leader {
                     archived_upstreams: &told,
                     original,
                 };
+                self.drafts.reserve_records(rerun.journal_records());
                 Command::Rerun { archived, rerun }
             }
             Mutation::Delete { cancel, .. } => {

@@ -145,8 +145,8 @@ pub(in crate::leader) fn refused(
         Refusal::IsStep => Rejection::Invalid {
             field: "id".into(),
             detail:
-                "this task is a workflow step; update or retry the workflow instead (the part of \
-                 the id before `~`)"
+                "this task is a workflow step or the child of a durable task; update or retry that \
+                 task instead (the part of the id before `~`)"
                     .into(),
         },
         Refusal::NotDurable => Rejection::Invalid {

@@ -6,8 +6,8 @@ use super::replies::require_level;
 use crate::api::{Mutation, Rejection};
 use crate::id::RunNumber;
 use crate::limits;
-use crate::member::LEVEL_2;
-use crate::spec::steps;
+use crate::member::{LEVEL_2, LEVEL_3};
+use crate::spec::{child, steps};
 use crate::state::view::{TaskStatus, TaskView};
 use crate::state::{OriginalRun, OwnPayload, RequestId, RerunKind, RunInput, State};
 
@@ -27,7 +27,10 @@ pub(super) fn inputs_to_keep(
         RerunKind::RetryLatest => RunNumber(task.runs_count),
         RerunKind::Retry(run) => *run,
     };
-    if state.repeated_request(key).is_some() || steps::parse_id(&task.id).is_some() {
+    if state.repeated_request(key).is_some()
+        || steps::parse_id(&task.id).is_some()
+        || child::is_child_id(&task.id)
+    {
         return Ok(None);
     }
     // At level 1 a retry gets the current time. That is wrong only where the user has named the time.
@@ -61,6 +64,7 @@ pub(super) fn inputs_to_keep(
             run: RunNumber(1),
             scheduled_for: task.at.unwrap_or(task.created_at),
             payload: OwnPayload::Absent,
+            journal: None,
         }),
     ];
     let known = known.into_iter().flatten().filter(|it| (it.serial, it.run) == (task.serial, run));
@@ -71,6 +75,13 @@ pub(super) fn inputs_to_keep(
              task now"
         )));
     };
+    if let Some(stored) = stored_run.as_deref().filter(|it| it.journal.is_some()) {
+        require_level("a retry that reuses a journal", LEVEL_3, state)?;
+        if (stored.serial, stored.run) != (task.serial, run) {
+            return Err(unknown("the task ran again while its journal was read; try again".into()));
+        }
+        input.journal.clone_from(&stored.journal);
+    }
     // The caller's payload takes precedence, and a workflow takes no payload.
     if payload.is_some() || *task.profile.kind == *steps::KIND {
         input.payload = OwnPayload::Absent;
@@ -113,7 +124,8 @@ pub(super) fn original<'a>(input: &'a RunInput, task: &TaskView) -> OriginalRun<
         OwnPayload::Unrecorded | OwnPayload::Absent => None,
     };
     let scheduled_for = input.scheduled_for.clamped();
-    OriginalRun { run: input.run, scheduled_for, payload, revision: task.revision }
+    let journal = input.journal.as_deref().unwrap_or_default();
+    OriginalRun { run: input.run, scheduled_for, payload, revision: task.revision, journal }
 }
 
 fn unknown(detail: alloc::string::String) -> Rejection {

@@ -10,7 +10,7 @@ use super::Workers;
 use super::sessions::Sessions;
 use crate::frame::LeaderFrame;
 use crate::id::{SessionId, Token};
-use crate::journal::{EntryState, JournalError, JournalWrite, JournalWritten, WriteResult};
+use crate::journal::{JournalError, JournalWrite, JournalWritten, WriteResult};
 use crate::leader::draft::Drafts;
 use crate::leader::origin::Origin;
 use crate::limits;
@@ -27,7 +27,7 @@ pub struct ProposedWrite {
     pub session: SessionId,
     pub token: Token,
     pub sequence: u64,
-    /// The names of its pending entries.
+    /// The names of its pending entries, except children.
     pub waits: Vec<Box<str>>,
 }
 
@@ -42,7 +42,7 @@ impl Writes {
     pub(super) fn plan(&mut self, at: Timestamp, state: &State, drafts: &mut Drafts) {
         for (token, (session, write)) in core::mem::take(&mut self.received) {
             let JournalWrite { sequence, changes, .. } = &write;
-            let pending = changes.entries.iter().filter(|it| it.state == EntryState::Pending);
+            let pending = changes.entries.iter().filter(|it| it.is_wait());
             let waits = pending.map(|entry| entry.name.clone()).collect();
             let proposed = ProposedWrite { session, token, sequence: *sequence, waits };
             let forgets = changes.forget.as_ref().and_then(|_| state.open_attempt(token));
@@ -82,7 +82,10 @@ impl Workers {
                 None => Err(write_error(Refusal::StaleToken)),
                 // Upholds S24: no task is durable below this level.
                 Some(_) if state.level() < LEVEL_3 => Err(write_error(Refusal::NotDurable)),
-                Some(_) => write.changes.check(),
+                Some(_) => write
+                    .changes
+                    .check()
+                    .and_then(|()| state.tasks_of_write(write.token, &write.changes).map(drop)),
             };
             match checked {
                 Ok(()) => drop(self.writes.received.insert(write.token, (id, write))),
@@ -124,11 +127,16 @@ fn write_error(refusal: Refusal) -> JournalError {
              some of those runs",
             (2 * limits::JOURNALS_BYTES_MAX) >> 30
         )),
+        Refusal::Full => transient(
+            "QUEUE_FULL: the cluster holds its maximum of tasks, so no child can be created; cancel \
+             tasks, or wait for them to finish",
+        ),
         Refusal::JournalFull => JournalError::permanent(format!(
-            "JOURNAL_FULL: the run's journal would exceed {} MiB or {} entries; use `loop`, which \
-             forgets finished iterations, or store large results elsewhere",
+            "JOURNAL_FULL: the run's journal would exceed {} MiB, {} entries or {} compensations; \
+             use `loop`, which forgets finished iterations, or store large results elsewhere",
             limits::JOURNAL_BYTES_MAX >> 20,
-            limits::JOURNAL_ENTRIES_MAX
+            limits::JOURNAL_ENTRIES_MAX,
+            limits::UNDOS_MAX
         )),
         Refusal::NotDurable => JournalError::permanent(
             "the task is not durable, so it has no journal; submit it with `durable`",

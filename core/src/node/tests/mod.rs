@@ -175,6 +175,7 @@ fn new_leader_refuses_writes_until_grants_are_current() {
         created_at,
         expires_at: None,
         former: Vec::new(),
+        children: false,
     };
     let mut entry = EntryBuilder::new(1, created_at);
     entry.push(&Command::SetGrant { name: "ci", grant: Some(Box::new(pass)) });

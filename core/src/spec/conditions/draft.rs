@@ -115,10 +115,9 @@ impl ConditionsDraft<'_> {
         let (other, hint) = match kind {
             _ if !self.durable => return Ok(()),
             steps::KIND => ("steps", "remove the steps, and call them from the function"),
-            "http" => ("the type http", "send the request from a step of a function or a script"),
             _ if self.at_most_once => (
                 "at-most-once delivery, because a step runs again if its worker is lost",
-                "submit that work as a task of its own from a step",
+                "call that work as a child, which can be at-most-once",
             ),
             _ if self.broadcast => ("broadcast", "remove one of the two"),
             _ if is_debounced => (

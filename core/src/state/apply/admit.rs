@@ -93,6 +93,10 @@ impl State {
 impl Records {
     /// Returns what keeps a due run out of its ready queue, if anything does.
     pub(in crate::state) fn hold_of(&self, slot: Slot, record: &Record) -> Option<Hold> {
+        // A pause does not delay an ending, which starts no attempt.
+        if self.ending(slot).is_some() {
+            return Some(Hold::Journal);
+        }
         let own = self.conditions(slot).and_then(|it| {
             let wait = it.journal().and_then(|journal| journal.hold(&journal.head.awaits));
             it.head.waits.then_some(Hold::Upstream).or(wait.map(|_| Hold::Journal))

@@ -85,9 +85,11 @@ impl State {
         }
         let (slot, serial) = (attempt.slot, attempt.serial);
         // A finished run's last attempt holds its error, so it is freed with the run. A delete can
-        // make history write the run's row again after the attempt's row was stored.
-        let last =
-            self.records.get(slot).is_some_and(|run| run.is_done() && run.last_token == token);
+        // make history write the run's row again after the attempt's row was stored. A run
+        // that is ending needs it for the same reason.
+        let last = self.records.get(slot).is_some_and(|run| {
+            run.last_token == token && (run.is_done() || self.records.ending(slot).is_some())
+        });
         if !last {
             self.attempts.remove(token, &mut self.walk);
         }

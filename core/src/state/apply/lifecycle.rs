@@ -100,8 +100,15 @@ impl State {
         Token(token)
     }
 
-    /// Permanently finishes a touched, unlinked run or schedule (S13).
+    /// Finishes a touched, unlinked run or schedule, unless it must wait for children or compensate.
     pub(super) fn finish(&mut self, slot: Slot, status: TaskStatus, changes: &mut Changes) {
+        if !self.begin_ending(slot, status) {
+            self.finish_now(slot, status, changes);
+        }
+    }
+
+    /// Permanently finishes a touched, unlinked run or schedule (S13).
+    pub(super) fn finish_now(&mut self, slot: Slot, status: TaskStatus, changes: &mut Changes) {
         let finished = self.edit(slot).record(|record| {
             record.phase = Phase::Done(status);
             (record.reference(slot), record.has(flag::RUN))
@@ -109,6 +116,7 @@ impl State {
         let Some((target, child)) = finished else { return };
         self.unindex_debounced(slot);
         if !self.records.are_plain() {
+            self.notify_parent(slot, status, changes);
             self.notify_dependents(slot, status, changes);
             self.notify_of_finish(slot, status, changes);
             if !(Bug::CancelSkipsHook.is_on() && status == TaskStatus::Cancelled) {

@@ -7,13 +7,13 @@ use crate::id::{RecordRef, RunNumber, Slot};
 use crate::invariant::Assume;
 use crate::limits;
 use crate::member::{LEVEL_2, LEVEL_3};
-use crate::spec::steps;
+use crate::spec::{child, steps};
 use crate::state::apply::Changes;
 use crate::state::index::table::id_hash;
 use crate::state::rows::record::{PackedBody, Phase, Record, flag};
 use crate::state::rows::schedules::RunSeries;
 use crate::state::view::{RunCause, RunView, TaskStatus};
-use crate::state::{Applied, ArchivedTaskRef, Refusal, Rerun, RerunKind, State};
+use crate::state::{Applied, ArchivedTaskRef, Refusal, Rerun, RerunKind, State, journal_copy};
 
 impl State {
     /// Applies a trigger or a manual retry. A repeated request id changes nothing (P8.3).
@@ -246,6 +246,9 @@ impl State {
         retry_of: Option<RunNumber>,
         revision: u32,
     ) -> Result<(), Refusal> {
+        if !rerun.journal().is_empty() {
+            journal_copy::read(rerun.journal()).or(Err(Refusal::Malformed))?;
+        }
         let same_run = rerun.original.map(|original| original.run) == retry_of;
         // An edit can move the first run of a one-off task.
         let may_have_moved = self.meta.level >= LEVEL_3 && retry_of == Some(RunNumber(1));
@@ -338,10 +341,14 @@ impl State {
     }
 }
 
-/// Refuses to edit or rerun a workflow step on its own. It would lack the results of earlier steps,
-/// and would run twice when its workflow is retried.
+/// Refuses to edit or rerun a workflow's step or a durable run's child on its own. Nothing would
+/// read its result, and it would run twice when the task that created it is retried.
 pub(super) fn check_not_step(id: &str) -> Result<(), Refusal> {
-    if steps::parse_id(id).is_some() { Err(Refusal::IsStep) } else { Ok(()) }
+    if steps::parse_id(id).is_some() || child::is_child_id(id) {
+        Err(Refusal::IsStep)
+    } else {
+        Ok(())
+    }
 }
 
 /// The run that a retry repeats, out of `runs` runs. It must have finished.

@@ -308,6 +308,10 @@ fn put_rerun(out: &mut Vec<u8>, rerun: Rerun<'_>) {
         out.put_time(original.scheduled_for);
         out.put_option(original.payload, Vec::put_bytes);
         out.put_u32(original.revision);
+        if !original.journal.is_empty() {
+            out.put_u8(rerun::JOURNAL);
+            out.put_bytes(original.journal);
+        }
     }
     if !rerun.archived_upstreams.is_empty() {
         out.put_u8(rerun::ARCHIVED_UPSTREAMS);

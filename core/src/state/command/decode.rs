@@ -257,8 +257,15 @@ fn read_rerun<'a>(from: &mut Cursor<'a>) -> Result<Rerun<'a>, DecodeError> {
             scheduled_for: from.time()?,
             payload: from.option(Cursor::bytes)?,
             revision: from.u32()?,
+            journal: &[],
         });
         tag = from.u8()?;
+    }
+    if let Some(original) = original.as_mut().filter(|_| tag == rerun::JOURNAL) {
+        (original.journal, tag) = (from.bytes()?, from.u8()?);
+        if original.journal.is_empty() {
+            return Err(DecodeError::Range("a reused journal"));
+        }
     }
     if tag == rerun::ARCHIVED_UPSTREAMS {
         (archived_upstreams, tag) = (from.bytes()?, from.u8()?);

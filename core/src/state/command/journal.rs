@@ -35,7 +35,9 @@ pub(super) fn put_write(out: &mut Vec<u8>, write: &JournalWrite) {
         out.put_u8(entry.state as u8);
         out.put_bytes(&entry.value);
         out.put_option(entry.after_ms, Vec::put_u64);
+        out.put_u32(entry.task);
     });
+    out.put_list(&write.changes.tasks, |out, task| out.put_bytes(task));
 }
 
 pub(super) fn read_write(from: &mut Cursor<'_>) -> Result<JournalWrite, DecodeError> {
@@ -48,9 +50,12 @@ pub(super) fn read_write(from: &mut Cursor<'_>) -> Result<JournalWrite, DecodeEr
             state: from.one_of("an entry's state", &EntryState::ALL)?,
             value: Bytes::copy_from_slice(from.bytes()?),
             after_ms: from.option(Cursor::u64)?,
+            task: from.u32()?,
         })
     })?;
-    Ok(JournalWrite { token, sequence, changes: JournalChanges { forget, entries } })
+    let tasks =
+        from.list(limits::ROWS_PER_COMMAND_MAX, |from| from.bytes().map(Bytes::copy_from_slice))?;
+    Ok(JournalWrite { token, sequence, changes: JournalChanges { forget, entries, tasks } })
 }
 
 /// Encodes the suspension that ends a `Close`. The padding keeps the optional part of that command

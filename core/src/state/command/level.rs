@@ -17,7 +17,8 @@ impl Command<'_> {
             self,
             Self::Trouble(_) | Self::Erase { .. } | Self::Write(_) | Self::SendEvent(_)
         ) || matches!(self, Self::OnBehalfOf(Some(by)) if by.bulk.is_some())
-            || matches!(self, Self::SetGrant { grant: Some(it), .. } if !it.former.is_empty())
+            || matches!(self, Self::SetGrant { grant: Some(it), .. } if !it.former.is_empty() || it.children)
+            || matches!(self, Self::Trigger { rerun, .. } | Self::Rerun { rerun, .. } if !rerun.journal().is_empty())
             || matches!(self, Self::Settings(update) if update.needs_level_3())
         {
             return LEVEL_3;

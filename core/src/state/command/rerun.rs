@@ -27,6 +27,15 @@ impl<'a> Rerun<'a> {
     pub fn own_payload(&self) -> Option<&'a [u8]> {
         self.payload.or(self.original.and_then(|original| original.payload))
     }
+
+    /// The work of copying the journal, counted in records (P1.5). It starts with its length.
+    pub fn journal_records(&self) -> usize {
+        self.journal().first_chunk().map_or(0, |len| u32::from_le_bytes(*len) as usize)
+    }
+
+    pub fn journal(&self) -> &'a [u8] {
+        self.original.map_or(&[], |original| original.journal)
+    }
 }
 
 /// The inputs that a retry inherits from its original run, as read from memory or history.
@@ -40,6 +49,8 @@ pub struct OriginalRun<'a> {
     /// The revision of the task for which `payload` was checked. With a payload, the retry is refused if
     /// the task was edited since.
     pub revision: u32,
+    /// The encoded entries that the new run reuses, or empty. Level 3.
+    pub journal: &'a [u8],
 }
 
 /// Whether a manual run is a new run or repeats a finished one.

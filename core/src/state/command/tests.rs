@@ -276,6 +276,7 @@ fn command(m: &CommandParts, profile: u16) -> Command<'_> {
                 namespaced: m.flag,
                 created_at: time,
                 expires_at: later,
+                children: m.small[1].is_multiple_of(5),
                 former: Vec::from_iter(
                     later.map(|until| crate::grant::FormerSecret { hash: [7; 32], until }),
                 ),
@@ -322,6 +323,7 @@ fn rerun(m: &CommandParts, open: Option<InstanceId>) -> Rerun<'_> {
         payload: own,
         archived_upstreams: &[],
         original: m.small[0].is_multiple_of(3).then_some(crate::state::OriginalRun {
+            journal: if m.small[1].is_multiple_of(2) { b"" } else { b"copy" },
             run: RunNumber(m.small[1]),
             scheduled_for: Timestamp::from_seconds(m.small[0].into()),
             payload: m.flag.then_some(m.text.as_bytes()),

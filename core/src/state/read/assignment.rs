@@ -33,7 +33,8 @@ impl State {
         // A step has the tags and the trace context of its workflow.
         let (tagged, traced) = match workflow {
             Some(workflow) => (self.profile_of(workflow)?, self.record(self.task_of(workflow)?)?),
-            None => (&**profile, task),
+            // A child has the trace context of the task from which it descends.
+            None => (&**profile, self.record(self.task_of(self.lineage(run).last()?)?)?),
         };
         let queue = namespace::local_name(namespace::of(id), &profile.queue);
         Some(Assignment {

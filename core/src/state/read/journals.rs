@@ -1,15 +1,21 @@
 //! Reads the journals of unfinished durable runs.
 
 use alloc::format;
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use crate::id::{RecordRef, Slot, Token};
-use crate::journal::{EntryKind, JournalEntry, Suspension, event_of};
+use crate::journal::{
+    EntryKind, JournalChanges, JournalEntry, JournalError, Suspension, event_of, is_below,
+};
+use crate::limits;
+use crate::spec::steps::StepTask;
+use crate::spec::{Conditions, Profile, child};
 use crate::state::rows::appended::AppendedRow;
-use crate::state::rows::journal::{Journal, Wait};
+use crate::state::rows::journal::{Awaited, Ending, Journal};
 use crate::state::rows::record::Record;
 use crate::state::tables::Records;
-use crate::state::view::{WaitCode, WaitView};
+use crate::state::view::{TaskStatus, WaitCode, WaitView};
 use crate::state::{JournalChange, State};
 use crate::time::Timestamp;
 
@@ -33,6 +39,70 @@ impl State {
     /// An entry of the journal of an open attempt's run.
     pub fn journal_entry(&self, token: Token, name: &str) -> Option<JournalEntry> {
         self.records.journal(self.attempts.open(token.0)?.slot)?.entry(name)
+    }
+
+    /// The tasks that a write of an open attempt defines, or the reason why its run cannot have them.
+    pub fn tasks_of_write(
+        &self,
+        token: Token,
+        write: &JournalChanges,
+    ) -> Result<Vec<StepTask>, JournalError> {
+        let run = self.attempts.open(token.0).filter(|_| !write.tasks.is_empty());
+        let Some(run) = run.map(|open| self.records.reference(open.slot)) else {
+            return Ok(Vec::new());
+        };
+        let lineage = Vec::from_iter(self.lineage(run).filter_map(|run| self.profile_of(run)));
+        let read = |(position, encoded): (u32, &bytes::Bytes)| {
+            let task = child::read(encoded, self.id_of(run).unwrap_or_default());
+            task.and_then(|task| self.adopt(&lineage, task)).map_err(|error| {
+                let entry = write.entries.iter().find(|it| it.has_task() && it.task == position);
+                let name = entry.map_or("", |entry| &entry.name);
+                JournalError::permanent(format!("cannot create the task `{name}`: {error}"))
+            })
+        };
+        (0..).zip(&write.tasks).map(read).collect()
+    }
+
+    /// Checks a task against the profiles of its parent and that run's ancestors, and lets it inherit.
+    fn adopt(&self, lineage: &[&Profile], mut task: StepTask) -> Result<StepTask, String> {
+        let Profile { queue, key, .. } = &task.profile;
+        let queues = &self.classes.queues;
+        let is_ordered = || {
+            queues
+                .find(queue)
+                .and_then(|it| queues.get(it))
+                .is_some_and(|it| it.gate.limits.ordered)
+        };
+        if lineage.len() > limits::CHILD_DEPTH_MAX {
+            let max = limits::CHILD_DEPTH_MAX;
+            return Err(format!(
+                "children can be nested only {max} levels deep; use `loop` or `map`"
+            ));
+        } else if !key.is_empty()
+            && lineage.iter().any(|it| it.key == *key && it.queue == *queue)
+            && is_ordered()
+        {
+            return Err(format!(
+                "its parent has the same key in the ordered queue {queue}, so it could never start; \
+                 use another key"
+            ));
+        }
+        let own = task.profile.conditions();
+        if let (None, Some(retain)) =
+            (own.retain_ms, lineage.first().and_then(|it| it.conditions().retain_ms))
+        {
+            task.profile.conditions = Conditions { retain_ms: Some(retain), ..own.clone() }.boxed();
+        }
+        Ok(task)
+    }
+
+    /// A run, the durable run that created it, and so on.
+    pub(super) fn lineage(&self, run: RecordRef) -> impl Iterator<Item = RecordRef> {
+        let parent = |run: &RecordRef| {
+            let parent = self.records.conditions(run.slot)?.head.parent.as_ref()?.run;
+            self.record(parent).map(|_| parent)
+        };
+        core::iter::successors(Some(run), parent).take(limits::CHILD_DEPTH_MAX + 1)
     }
 
     /// The work of freeing a run's journal, counted in records (P1.5).
@@ -77,19 +147,74 @@ impl State {
         WaitView { code, message, since: run.updated_at, until: Some(until), position: None }
     }
 
-    /// The wait reason of a suspended run.
+    /// The wait reason of a run that is suspended or ending.
     pub(super) fn wait_for_entry(&self, slot: Slot, since: Timestamp) -> Option<WaitView> {
         let journal = self.records.journal(slot)?;
-        let Wait { name, kind, due: until } = journal.hold(&journal.head.awaits)?;
-        let event = event_of(name);
-        let (code, message) = match (*kind == EntryKind::Timer, until) {
-            (true, Some(until)) => (WaitCode::Sleep, format!("sleeping in {name} until {until}")),
-            (_, Some(until)) => {
-                (WaitCode::Event, format!("waiting for the event {event} until {until}"))
+        if let Some(ending) = &journal.head.ending {
+            let (code, message) = self.wait_for_ending(journal, ending);
+            return Some(WaitView { code, message, since, until: None, position: None });
+        }
+        let Awaited { name, kind, due: until } = journal.hold(&journal.head.awaits)?;
+        let (code, what) = match kind {
+            EntryKind::Timer => (WaitCode::Sleep, format!("sleeping in {name}")),
+            EntryKind::Event => {
+                (WaitCode::Event, format!("waiting for the event {}", event_of(name)))
             }
-            (_, None) => (WaitCode::Event, format!("waiting for the event {event}")),
+            EntryKind::First => {
+                let events =
+                    journal.waits().iter().map(|it| &*it.name).filter(|it| is_below(it, name));
+                let events = Vec::from_iter(events.map(|it| format!("the event {}", event_of(it))));
+                let tasks = journal.children_below(name).map(|child| self.describe_child(child));
+                let code = if events.is_empty() { WaitCode::Children } else { WaitCode::Event };
+                (
+                    code,
+                    format!(
+                        "waiting for {}",
+                        Vec::from_iter(events.into_iter().chain(tasks)).join(" or ")
+                    ),
+                )
+            }
+            _ => {
+                let own = journal.children().get(name).map(|task| (name, *task));
+                let child = own.or_else(|| journal.children_below(name).next())?;
+                (
+                    WaitCode::Children,
+                    format!("waiting for {}", self.describe_children(journal, child)),
+                )
+            }
         };
-        Some(WaitView { code, message, since, until: *until, position: None })
+        let message = until.map_or_else(|| what.clone(), |until| format!("{what} until {until}"));
+        Some(WaitView { code, message, since, until, position: None })
+    }
+
+    fn wait_for_ending(&self, journal: &Journal, ending: &Ending) -> (WaitCode, String) {
+        let ended = match ending.status {
+            TaskStatus::Succeeded => "the function has returned",
+            TaskStatus::Cancelled => "the run was cancelled",
+            _ => "the run has failed",
+        };
+        if let Some(child) = journal.children_after("").next() {
+            let children = self.describe_children(journal, child);
+            return (WaitCode::Children, format!("{ended}; waiting for {children}"));
+        }
+        let task = ending.compensation.and_then(|task| self.id_of(task));
+        let running = task.map_or_else(String::new, |task| format!(" in task {task}"));
+        let left = journal.undos().len();
+        (
+            WaitCode::Compensating,
+            format!("{ended}; compensating{running}, with {left} more to follow"),
+        )
+    }
+
+    fn describe_children(&self, journal: &Journal, first: (&str, RecordRef)) -> String {
+        match journal.children().len() {
+            1 => self.describe_child(first),
+            all => format!("{}; {all} children are unfinished", self.describe_child(first)),
+        }
+    }
+
+    fn describe_child(&self, (name, task): (&str, RecordRef)) -> String {
+        format!("the child {name} (task {})", self.id_of(task).unwrap_or_default())
     }
 }
 
@@ -102,12 +227,16 @@ impl Records {
         self.conditions(slot)?.journal()
     }
 
+    pub(in crate::state) fn ending(&self, slot: Slot) -> Option<&Ending> {
+        self.journal(slot)?.head.ending.as_deref()
+    }
+
     /// The wait that holds a run after an attempt has ended like this.
-    pub(in crate::state) fn suspension_hold(
+    pub(in crate::state) fn suspension_hold<'a>(
         &self,
         slot: Slot,
-        suspension: Option<Suspension<&str>>,
-    ) -> Option<&Wait> {
+        suspension: Option<Suspension<&'a str>>,
+    ) -> Option<Awaited<'a>> {
         let Suspension::Awaits(names) = suspension? else { return None };
         self.journal(slot)?.hold(names)
     }

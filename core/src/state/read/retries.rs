@@ -19,6 +19,8 @@ pub struct RunInput {
     pub scheduled_for: Timestamp,
     /// The payload that replaced the task's in this run.
     pub payload: OwnPayload,
+    /// The entries that the retry reuses, from [`crate::state::JournalCopy`]. The host sets it.
+    pub journal: Option<Bytes>,
 }
 
 /// Whether a run had a payload of its own.
@@ -46,12 +48,12 @@ impl RunInput {
             RunCause::Trigger | RunCause::Retry => recorded,
             RunCause::Submit | RunCause::Schedule | RunCause::Backfill => OwnPayload::Absent,
         };
-        Self { serial, run: run.run, scheduled_for: run.scheduled_for, payload }
+        Self { serial, run: run.run, scheduled_for: run.scheduled_for, payload, journal: None }
     }
 
-    /// The size of the payload in bytes.
-    pub const fn bytes(&self) -> usize {
-        self.payload.bytes()
+    /// The size of the payload and the journal in bytes.
+    pub fn bytes(&self) -> usize {
+        self.payload.bytes() + self.journal.as_ref().map_or(0, Bytes::len)
     }
 }
 

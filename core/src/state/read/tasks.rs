@@ -18,6 +18,7 @@ use crate::state::view::{
     AttemptView, PauseView, RunCause, RunView, TaskStatus, TaskSummary, TaskView, WaitCode,
     WaitView,
 };
+use crate::stored_text::COMPENSATION_FAILED;
 use crate::time::Timestamp;
 
 impl State {
@@ -298,7 +299,7 @@ impl State {
             cause,
             scheduled_for: record.scheduled_for,
             status,
-            reason: self.reason(record, status, reason),
+            reason: self.with_failed_undos(slot, status, self.reason(record, status, reason)),
             attempts: record.attempts,
             retry_of,
             token: Some(Token(record.last_token)).filter(|token| token.0 > 0),
@@ -313,10 +314,24 @@ impl State {
         Some((task.body.id().into(), self.run_view(run.slot)?))
     }
 
+    /// Puts the failed compensations first, because lists show only the first line of a reason.
+    fn with_failed_undos(&self, slot: Slot, status: TaskStatus, reason: Box<str>) -> Box<str> {
+        let names = self.records.conditions(slot).and_then(|it| it.head.failed_undos.as_ref());
+        match names.filter(|_| matches!(status, TaskStatus::Failed | TaskStatus::Cancelled)) {
+            None => reason,
+            Some(names) if reason.is_empty() => format!("{COMPENSATION_FAILED}{names}").into(),
+            Some(names) => {
+                let all = format!("{COMPENSATION_FAILED}{names}; {reason}");
+                all[..all.floor_char_boundary(crate::limits::ERROR_BYTES_MAX)].into()
+            }
+        }
+    }
+
     fn reason(&self, record: &Record, status: TaskStatus, reason: &str) -> Box<str> {
         match status {
             TaskStatus::Skipped => reason.into(),
             TaskStatus::Failed if !reason.is_empty() => reason.into(),
+            TaskStatus::Cancelled if reason.starts_with(COMPENSATION_FAILED) => reason.into(),
             TaskStatus::Failed => {
                 let last = self.attempts.get(record.last_token);
                 let ending = last.and_then(|attempt| attempt.result.as_deref());

@@ -9,6 +9,8 @@ use crate::limits;
 
 /// A flag in the role byte: the token is confined to a namespace.
 const INSIDE: u8 = 0x80;
+/// A flag in the role byte: the worker may create children.
+const CHILDREN: u8 = 0x40;
 
 pub(crate) fn put_named_grant(out: &mut Vec<u8>, name: &str, grant: &TokenGrant) {
     out.put_text(name);
@@ -17,7 +19,8 @@ pub(crate) fn put_named_grant(out: &mut Vec<u8>, name: &str, grant: &TokenGrant)
 
 pub(crate) fn put_grant(out: &mut Vec<u8>, grant: &TokenGrant) {
     out.raw(&grant.hash);
-    out.put_u8(grant.role as u8 | if grant.namespaced { INSIDE } else { 0 });
+    let inside = if grant.namespaced { INSIDE } else { 0 };
+    out.put_u8(grant.role as u8 | inside | if grant.children { CHILDREN } else { 0 });
     for words in [&grant.kinds, &grant.queues] {
         out.put_u16(u16::try_from(words.len()).unwrap_or(u16::MAX));
         for word in words {
@@ -43,13 +46,14 @@ pub(crate) fn read_hash(from: &mut Cursor<'_>) -> Result<[u8; 32], DecodeError> 
 /// Reads a grant, which must be the last field.
 pub(crate) fn read_grant(from: &mut Cursor<'_>) -> Result<TokenGrant, DecodeError> {
     let (hash, byte) = (read_hash(from)?, from.u8()?);
-    let role = Role::ALL.into_iter().find(|known| *known as u8 == byte & !INSIDE);
+    let role = Role::ALL.into_iter().find(|known| *known as u8 == byte & !(INSIDE | CHILDREN));
     Ok(TokenGrant {
         hash,
         role: role.ok_or(DecodeError::Range("a role"))?,
         kinds: read_words(from)?,
         queues: read_words(from)?,
         namespaced: byte & INSIDE != 0,
+        children: byte & CHILDREN != 0,
         created_at: from.time()?,
         expires_at: from.option(Cursor::time)?,
         former: from.trailing(read_former)?.unwrap_or_default(),

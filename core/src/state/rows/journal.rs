@@ -1,16 +1,22 @@
-//! The journal of an unfinished durable run: its entries, and the events that no wait has taken yet.
+//! The journal of an unfinished durable run: its entries, its compensations, and the events that no
+//! wait has taken yet.
+
+mod codec;
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::vec::Vec;
+use core::ops::{Bound, Range};
 
 use bytes::Bytes;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 
-use crate::cursor::{Cursor, DecodeError, Put};
+pub(crate) use self::codec::{put_reference, read_kind, read_reference};
+use crate::id::RecordRef;
 use crate::journal::{EntryKind, EntryState, JournalEntry, entry_bytes, event_of, is_below};
 use crate::limits;
+use crate::state::view::TaskStatus;
 use crate::time::Timestamp;
 
 /// The memory of an entry or event besides its name and value.
@@ -21,9 +27,13 @@ const ROW_COST: usize = 112;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Journal {
     pub(crate) head: JournalHead,
-    /// The pending entries, oldest first.
+    /// The pending entries other than children, oldest first.
     waits: Vec<Wait>,
     settled: BTreeMap<Box<str>, Settled>,
+    /// The pending children.
+    children: BTreeMap<Box<str>, RecordRef>,
+    /// Oldest first. A loop forgets their entries, but not these.
+    undos: Vec<Undo>,
     /// Oldest first.
     events: Vec<BufferedEvent>,
     /// Derived.
@@ -43,6 +53,33 @@ pub(crate) struct JournalHead {
     pub(crate) interruptions: u16,
     /// The suspensions since entries were last forgotten. Each one replays the whole journal.
     pub(crate) suspensions: u32,
+    pub(crate) ending: Option<Box<Ending>>,
+}
+
+/// The state of a run that has its outcome, but still has children or compensations (P19.7).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Ending {
+    pub(crate) status: TaskStatus,
+    /// The children up to this name have been cancelled.
+    pub(crate) cancelled: Box<str>,
+    /// The compensation in progress.
+    pub(crate) compensation: Option<RecordRef>,
+}
+
+/// A compensation that has not started.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Undo {
+    pub(crate) name: Box<str>,
+    /// See [`crate::spec::child::encode_with_payload`].
+    pub(crate) task: Box<[u8]>,
+}
+
+/// What a suspended run waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Awaited<'a> {
+    pub(crate) name: &'a str,
+    pub(crate) kind: EntryKind,
+    pub(crate) due: Option<Timestamp>,
 }
 
 /// A pending entry.
@@ -50,7 +87,7 @@ pub(crate) struct JournalHead {
 pub(crate) struct Wait {
     pub(crate) name: Box<str>,
     pub(crate) kind: EntryKind,
-    /// When a timer ends, or a wait for an event times out.
+    /// When a timer ends, or another wait times out.
     pub(crate) due: Option<Timestamp>,
 }
 
@@ -72,20 +109,20 @@ struct BufferedEvent {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Totals {
     sum: u128,
-    settled_bytes: usize,
+    bytes: usize,
     event_bytes: usize,
 }
 
 impl Totals {
     fn add(&mut self, other: Self) {
         self.sum = self.sum.wrapping_add(other.sum);
-        self.settled_bytes += other.settled_bytes;
+        self.bytes += other.bytes;
         self.event_bytes += other.event_bytes;
     }
 
     fn subtract(&mut self, other: Self) {
         self.sum = self.sum.wrapping_sub(other.sum);
-        self.settled_bytes -= other.settled_bytes;
+        self.bytes -= other.bytes;
         self.event_bytes -= other.event_bytes;
     }
 }
@@ -94,10 +131,27 @@ fn hash(tag: u64, name: &str, value: &[u8]) -> u128 {
     xxh3_128_with_seed(value, xxh3_64(name.as_bytes()) ^ tag)
 }
 
+/// The names below `scope`. `0` is the character after `/`.
+fn names_below(scope: &str) -> Range<Box<str>> {
+    format!("{scope}/").into()..format!("{scope}0").into()
+}
+
+fn child_totals(name: &str, task: RecordRef) -> Totals {
+    let sum = hash(task.serial.0 ^ 1 << 63, name, &task.slot.0.to_le_bytes());
+    Totals { sum, bytes: entry_bytes(name, &[]), event_bytes: 0 }
+}
+
+impl Undo {
+    fn totals(&self, position: usize) -> Totals {
+        let sum = hash(position as u64 | 1 << 62, &self.name, &self.task);
+        Totals { sum, bytes: entry_bytes(&self.name, &self.task), event_bytes: 0 }
+    }
+}
+
 impl Settled {
     fn totals(&self, name: &str) -> Totals {
         let sum = hash((self.kind as u64) << 56 | (self.state as u64) << 48, name, &self.value);
-        Totals { sum, settled_bytes: entry_bytes(name, &self.value), event_bytes: 0 }
+        Totals { sum, bytes: entry_bytes(name, &self.value), event_bytes: 0 }
     }
 
     fn entry(&self, name: &str) -> JournalEntry {
@@ -109,7 +163,7 @@ impl BufferedEvent {
     fn totals(&self) -> Totals {
         let Self { number, name, value } = self;
         let sum = hash(*number, name, value);
-        Totals { sum, settled_bytes: 0, event_bytes: entry_bytes(name, value) }
+        Totals { sum, bytes: 0, event_bytes: entry_bytes(name, value) }
     }
 }
 
@@ -122,13 +176,13 @@ impl Wait {
 impl Journal {
     /// The number of entries.
     pub(crate) fn len(&self) -> usize {
-        self.settled.len() + self.waits.len()
+        self.settled.len() + self.waits.len() + self.children.len()
     }
 
-    /// The size of the entries, as the journal's limit counts it.
+    /// The size of the entries and compensations, as the journal's limit counts it.
     pub(crate) fn bytes(&self) -> usize {
         let waits = self.waits.iter().map(|wait| entry_bytes(&wait.name, &[]));
-        self.totals.settled_bytes + waits.sum::<usize>()
+        self.totals.bytes + waits.sum::<usize>()
     }
 
     /// The number and the size of the buffered events.
@@ -138,32 +192,63 @@ impl Journal {
 
     /// The approximate memory of the entries and events.
     pub(crate) fn cost(&self) -> usize {
-        self.bytes() + self.totals.event_bytes + ROW_COST * (self.len() + self.events.len())
+        let rows = self.len() + self.undos.len() + self.events.len();
+        self.bytes() + self.totals.event_bytes + ROW_COST * rows
     }
 
     pub(crate) fn waits(&self) -> &[Wait] {
         &self.waits
     }
 
-    pub(crate) fn contains(&self, name: &str) -> bool {
-        self.settled.contains_key(name) || self.waits.iter().any(|wait| *wait.name == *name)
+    pub(crate) fn wait(&self, name: &str) -> Option<&Wait> {
+        self.waits.iter().find(|wait| *wait.name == *name)
     }
 
+    /// The undecided race in which this entry is a candidate.
+    pub(crate) fn race_of(&self, name: &str) -> Option<&Wait> {
+        self.wait(name.rsplit_once('/')?.0).filter(|wait| wait.kind == EntryKind::First)
+    }
+
+    pub(crate) const fn children(&self) -> &BTreeMap<Box<str>, RecordRef> {
+        &self.children
+    }
+
+    pub(crate) fn children_below(&self, scope: &str) -> impl Iterator<Item = (&str, RecordRef)> {
+        self.children.range::<Box<str>, _>(names_below(scope)).map(|(name, it)| (&**name, *it))
+    }
+
+    pub(crate) fn children_after(&self, name: &str) -> impl Iterator<Item = (&str, RecordRef)> {
+        let later = self.children.range::<str, _>((Bound::Excluded(name), Bound::Unbounded));
+        later.map(|(name, it)| (&**name, *it))
+    }
+
+    pub(crate) fn undos(&self) -> &[Undo] {
+        &self.undos
+    }
+
+    pub(crate) fn state_of(&self, name: &str) -> Option<EntryState> {
+        let is_pending = || self.wait(name).is_some() || self.children.contains_key(name);
+        let settled = self.settled.get(name).map(|it| it.state);
+        settled.or_else(|| is_pending().then_some(EntryState::Pending))
+    }
+
+    /// A wait, whether it is pending or settled.
     pub(crate) fn entry(&self, name: &str) -> Option<JournalEntry> {
-        let wait = self.waits.iter().find(|wait| *wait.name == *name);
-        wait.map(Wait::entry).or_else(|| Some(self.settled.get(name)?.entry(name)))
+        self.wait(name).map(Wait::entry).or_else(|| Some(self.settled.get(name)?.entry(name)))
     }
 
     pub(crate) fn entries(&self) -> impl Iterator<Item = JournalEntry> {
         let settled = self.settled.iter().map(|(name, settled)| settled.entry(name));
-        settled.chain(self.waits.iter().map(Wait::entry))
+        let children = self.children.keys().map(|name| {
+            JournalEntry::new(&**name, EntryKind::Child, EntryState::Pending, Bytes::new())
+        });
+        settled.chain(self.waits.iter().map(Wait::entry)).chain(children)
     }
 
-    /// The name and size of each entry below `scope`.
+    /// The name and size of each entry below `scope`, except pending children.
     pub(crate) fn below(&self, scope: &str) -> impl Iterator<Item = (&str, usize)> {
-        // `0` is the character after `/`.
-        let names = Box::from(format!("{scope}/"))..Box::from(format!("{scope}0"));
-        let settled = self.settled.range::<Box<str>, _>(names).map(|(name, it)| (name, &*it.value));
+        let settled = self.settled.range::<Box<str>, _>(names_below(scope));
+        let settled = settled.map(|(name, it)| (name, &*it.value));
         let waits = self.waits.iter().filter(move |wait| is_below(&wait.name, scope));
         let all = settled.chain(waits.map(|wait| (&wait.name, &[][..])));
         all.map(|(name, value)| (&**name, entry_bytes(name, value)))
@@ -171,10 +256,21 @@ impl Journal {
 
     /// The first of the awaited entries, if all of them are still pending. Upholds L22: the hold is
     /// computed from the entries, so an event that comes before the suspension is not missed.
-    pub(crate) fn hold(&self, awaits: &str) -> Option<&Wait> {
-        let mut waits = awaits.lines().map(|name| self.waits.iter().find(|it| *it.name == *name));
-        let first = waits.next()??;
-        waits.all(|wait| wait.is_some()).then_some(first)
+    pub(crate) fn hold<'a>(&self, awaits: &'a str) -> Option<Awaited<'a>> {
+        let mut all = awaits.lines().map(|name| self.awaited(name));
+        let first = all.next()??;
+        all.all(|it| it.is_some()).then_some(first)
+    }
+
+    /// A map or a loop is pending while a child below it is. A race does not wait for its losers.
+    fn awaited<'a>(&self, name: &'a str) -> Option<Awaited<'a>> {
+        if let Some(&Wait { kind, due, .. }) = self.wait(name) {
+            return Some(Awaited { name, kind, due });
+        }
+        let kind = self.settled.get(name).map_or(EntryKind::Child, |it| it.kind);
+        let is_pending = self.children.contains_key(name)
+            || kind != EntryKind::First && self.children_below(name).next().is_some();
+        is_pending.then_some(Awaited { name, kind, due: None })
     }
 
     pub(crate) fn first_due(&self) -> Option<Timestamp> {
@@ -198,10 +294,40 @@ impl Journal {
         self.waits.push(wait);
     }
 
+    /// Adds a pending child, in place of a reset one if there is one.
+    pub(crate) fn add_child(&mut self, name: &str, task: RecordRef) {
+        if let Some(reset) = self.settled.remove(name) {
+            self.totals.subtract(reset.totals(name));
+        }
+        self.totals.add(child_totals(name, task));
+        self.children.insert(name.into(), task);
+    }
+
+    pub(crate) fn push_undo(&mut self, undo: Undo) {
+        self.totals.add(undo.totals(self.undos.len()));
+        self.undos.push(undo);
+    }
+
+    pub(crate) fn pop_undo(&mut self) -> Option<Undo> {
+        let undo = self.undos.pop()?;
+        self.totals.subtract(undo.totals(self.undos.len()));
+        Some(undo)
+    }
+
+    /// Starts or changes the ending of the run, after which nothing can settle its waits.
+    pub(crate) fn end(&mut self, status: TaskStatus) {
+        let ending = Ending { status, cancelled: Box::default(), compensation: None };
+        self.head = JournalHead { ending: Some(Box::new(ending)), ..JournalHead::default() };
+        self.waits.clear();
+    }
+
     /// Adds a settled entry, in place of the pending one if there is one. Upholds S119: a settled
     /// entry is no longer among the waits, so nothing can settle it again.
     pub(crate) fn settle(&mut self, entry: &JournalEntry) {
         self.waits.retain(|wait| wait.name != entry.name);
+        if let Some(task) = self.children.remove(&entry.name) {
+            self.totals.subtract(child_totals(&entry.name, task));
+        }
         let settled =
             Settled { kind: entry.kind, state: entry.state, value: (*entry.value).into() };
         self.totals.add(settled.totals(&entry.name));
@@ -231,12 +357,16 @@ impl Journal {
         self.events.iter().filter(move |it| *it.name == *name).map(|it| &*it.value)
     }
 
-    /// Removes the oldest event that the entry with this name can take, and returns its value.
-    pub(crate) fn take_event(&mut self, entry: &str) -> Option<Bytes> {
-        let position = self.events.iter().position(|it| *it.name == *event_of(entry))?;
+    /// Removes the oldest event that one of these waits can take, if it is still pending. Returns
+    /// that wait as it is settled by the event.
+    pub(crate) fn take_event(&mut self, waits: &[&str]) -> Option<JournalEntry> {
+        let waits = Vec::from_iter(waits.iter().copied().filter(|it| self.wait(it).is_some()));
+        let (position, name) = self.events.iter().enumerate().find_map(|(position, event)| {
+            Some((position, *waits.iter().find(|wait| *event_of(wait) == *event.name)?))
+        })?;
         let event = self.events.remove(position);
         self.totals.subtract(event.totals());
-        Some(event.value.into())
+        Some(JournalEntry::new(name, EntryKind::Event, EntryState::Succeeded, event.value.into()))
     }
 
     fn push_event(&mut self, event: BufferedEvent) {
@@ -247,6 +377,8 @@ impl Journal {
     fn recount(&self) -> Totals {
         let mut totals = Totals::default();
         self.settled.iter().for_each(|(name, settled)| totals.add(settled.totals(name)));
+        self.children.iter().for_each(|(name, task)| totals.add(child_totals(name, *task)));
+        self.undos.iter().enumerate().for_each(|(position, it)| totals.add(it.totals(position)));
         self.events.iter().for_each(|event| totals.add(event.totals()));
         totals
     }
@@ -254,74 +386,6 @@ impl Journal {
     pub(crate) fn is_consistent(&self) -> bool {
         self.recount() == self.totals
             && !self.waits.iter().any(|wait| self.settled.contains_key(&wait.name))
+            && !self.children.keys().any(|name| self.settled.contains_key(name))
     }
-
-    /// Encodes the row of the digest. With `recount`, the sum is computed from the entries again.
-    pub(crate) fn put_row(&self, out: &mut Vec<u8>, recount: bool) {
-        self.put_head(out);
-        out.put_u128(if recount { self.recount() } else { self.totals }.sum);
-    }
-
-    fn put_head(&self, out: &mut Vec<u8>) {
-        let JournalHead { written, awaits, diverged, interruptions, suspensions } = &self.head;
-        out.put_u64(written.0);
-        out.put_u64(written.1);
-        out.put_text(awaits);
-        out.put_text(diverged);
-        out.put_u16(*interruptions);
-        out.put_u32(*suspensions);
-        out.put_list(&self.waits, |out, wait| {
-            out.put_text(&wait.name);
-            out.put_u8(wait.kind as u8);
-            out.put_option(wait.due, Vec::put_time);
-        });
-    }
-
-    /// Encodes the whole journal for a snapshot.
-    pub(crate) fn put(&self, out: &mut Vec<u8>) {
-        self.put_head(out);
-        out.put_u32(self.settled.len() as u32);
-        for (name, Settled { kind, state, value }) in &self.settled {
-            out.put_text(name);
-            out.put_u8(*kind as u8);
-            out.put_u8(*state as u8);
-            out.put_bytes(value);
-        }
-        out.put_list(&self.events, |out, event| {
-            out.put_u64(event.number);
-            out.put_text(&event.name);
-            out.put_bytes(&event.value);
-        });
-    }
-
-    pub(crate) fn read(from: &mut Cursor<'_>) -> Result<Self, DecodeError> {
-        let head = JournalHead {
-            written: (from.u64()?, from.u64()?),
-            awaits: from.text()?.into(),
-            diverged: from.text()?.into(),
-            interruptions: from.u16()?,
-            suspensions: from.u32()?,
-        };
-        let mut waits = from.list(limits::WAITS_MAX, |from| {
-            let (name, kind) = (from.text()?.into(), read_kind(from)?);
-            Ok(Wait { name, kind, due: from.option(Cursor::time)? })
-        })?;
-        waits.shrink_to_fit();
-        let mut journal = Self { head, waits, ..Self::default() };
-        for _ in 0..from.u32()? {
-            let (name, kind) = (from.text()?.into(), read_kind(from)?);
-            let state = from.one_of("an entry's state", &EntryState::ALL)?;
-            journal.settled.insert(name, Settled { kind, state, value: from.bytes()?.into() });
-        }
-        journal.events = from.list(limits::BUFFERED_EVENTS_MAX, |from| {
-            let (number, name) = (from.u64()?, from.text()?.into());
-            Ok(BufferedEvent { number, name, value: from.bytes()?.into() })
-        })?;
-        journal.totals = journal.recount();
-        Ok(journal)
-    }
-}
-
-pub(crate) fn read_kind(from: &mut Cursor<'_>) -> Result<EntryKind, DecodeError> {
-    from.one_of("an entry's kind", &EntryKind::ALL)
 }

@@ -23,12 +23,13 @@ pub struct JournalChange {
     /// The attempt that made the change. `None` if a timer or an event made it.
     pub token: Option<Token>,
     pub name: Box<str>,
-    /// `None` for [`JournalAction::Diverged`].
+    /// `None` for a change that concerns the whole run.
     pub kind: Option<EntryKind>,
     pub action: JournalAction,
     /// For [`JournalAction::Waiting`]: when the wait ends or times out.
     pub due: Option<Timestamp>,
-    /// The result, or the error for `Failed` and `Diverged`.
+    /// The entry's value, or the error for `Diverged`. For a waiting child or compensation, its
+    /// task's id. For an undo, its [task](crate::spec::child::read).
     pub value: Bytes,
 }
 
@@ -48,10 +49,17 @@ pub enum JournalAction {
     Suspended,
     /// An attempt ended because its code did not match the journal.
     Diverged,
+    Cancelled,
+    Oversized,
+    Reset,
+    /// The run is a retry, and has taken the earlier rows from the run that it repeats.
+    Copied,
+    /// The run will get the status in the value, after its children and compensations.
+    Ending,
 }
 
 impl JournalAction {
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 13] = [
         Self::Waiting,
         Self::Succeeded,
         Self::Failed,
@@ -60,6 +68,11 @@ impl JournalAction {
         Self::Forgotten,
         Self::Suspended,
         Self::Diverged,
+        Self::Cancelled,
+        Self::Oversized,
+        Self::Reset,
+        Self::Copied,
+        Self::Ending,
     ];
 
     /// The name in the API and in history.
@@ -73,6 +86,11 @@ impl JournalAction {
             Self::Forgotten => "forgotten",
             Self::Suspended => "suspended",
             Self::Diverged => "diverged",
+            Self::Cancelled => "cancelled",
+            Self::Oversized => "oversized",
+            Self::Reset => "reset",
+            Self::Copied => "copied",
+            Self::Ending => "ending",
         }
     }
 
@@ -83,7 +101,15 @@ impl JournalAction {
             EntryState::Succeeded => Self::Succeeded,
             EntryState::Failed => Self::Failed,
             EntryState::TimedOut => Self::TimedOut,
+            EntryState::Cancelled => Self::Cancelled,
+            EntryState::Oversized => Self::Oversized,
+            EntryState::Reset => Self::Reset,
         }
+    }
+
+    /// The state into which this action puts an entry, if it changes one.
+    pub fn state(self) -> Option<EntryState> {
+        EntryState::ALL.into_iter().find(|state| Self::of(*state) == self)
     }
 }
 

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::journal::Journal;
+use super::journal::{Journal, put_reference, read_reference};
 use crate::cursor::{Cursor, DecodeError, Put};
 use crate::id::{RecordRef, Serial, Slot};
 use crate::limits;
@@ -47,12 +47,24 @@ pub(crate) struct ConditionsHead {
     pub(crate) lost: u16,
     /// Whether the run's key has taken it out of its ready queue since its last attempt. Level 3.
     pub(crate) was_demoted: bool,
+    /// Set for an unfinished child or compensation. Level 3.
+    pub(crate) parent: Option<Box<ParentLink>>,
+    /// The names of the run's compensations that have not succeeded, for its reason. Level 3.
+    pub(crate) failed_undos: Option<Box<str>>,
+}
+
+/// The durable run that waits for a task, and the name of the task's entry in its journal.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct ParentLink {
+    pub(crate) run: RecordRef,
+    pub(crate) name: Box<str>,
 }
 
 /// The bits of the byte that holds [`ConditionsHead::waits`].
 const WAITS: u8 = 1;
 const LOST_FOLLOWS: u8 = 2;
 const WAS_DEMOTED: u8 = 4;
+const FAMILY_FOLLOWS: u8 = 8;
 
 /// The condition that finished a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -130,7 +142,8 @@ impl RunConditions {
     pub(crate) fn bytes(&self) -> (u64, u64) {
         const PART: usize = 256;
         let all = self.dependencies.len() * PART + self.head.checkpoint.len() + self.result_bytes;
-        ((all + self.journal().map_or(0, Journal::cost)) as u64, self.result_bytes as u64)
+        let link = self.head.parent.as_ref().map_or(0, |it| PART + it.name.len());
+        ((all + link + self.journal().map_or(0, Journal::cost)) as u64, self.result_bytes as u64)
     }
 
     pub(crate) fn upstreams(&self) -> &[Dependency] {
@@ -167,13 +180,22 @@ impl ConditionsHead {
         out.put_option(self.queued_since, Vec::put_time);
         out.put_flag(self.late_notified);
         out.put_u16(self.upstreams);
+        let has_family = self.parent.is_some() || self.failed_undos.is_some();
         out.put_u8(
             if self.waits { WAITS } else { 0 }
                 | if self.lost > 0 { LOST_FOLLOWS } else { 0 }
-                | if self.was_demoted { WAS_DEMOTED } else { 0 },
+                | if self.was_demoted { WAS_DEMOTED } else { 0 }
+                | if has_family { FAMILY_FOLLOWS } else { 0 },
         );
         if self.lost > 0 {
             out.put_u16(self.lost);
+        }
+        if has_family {
+            out.put_option(self.parent.as_deref(), |out, link| {
+                put_reference(out, link.run);
+                out.put_text(&link.name);
+            });
+            out.put_option(self.failed_undos.as_deref(), Vec::put_text);
         }
         out.put_option(self.finish_reason.map(|reason| reason as u8), Vec::put_u8);
         out.put_bytes(&self.checkpoint);
@@ -183,10 +205,23 @@ impl ConditionsHead {
         let (alarm, queued_since) = (from.option(Cursor::time)?, from.option(Cursor::time)?);
         let (late_notified, upstreams, bits) = (from.flag()?, from.u16()?, from.u8()?);
         let lost = if bits & LOST_FOLLOWS == 0 { 0 } else { from.u16()? };
-        if bits & !(WAITS | WAS_DEMOTED) != if lost > 0 { LOST_FOLLOWS } else { 0 } {
+        if bits & !(WAITS | WAS_DEMOTED | FAMILY_FOLLOWS) != if lost > 0 { LOST_FOLLOWS } else { 0 }
+        {
             return Err(DecodeError::Range("a count of lost attempts"));
         }
+        let (mut parent, mut failed_undos) = (None, None);
+        if bits & FAMILY_FOLLOWS != 0 {
+            parent = from.option(|from| {
+                Ok(Box::new(ParentLink { run: read_reference(from)?, name: from.text()?.into() }))
+            })?;
+            failed_undos = from.option(Cursor::text)?.map(Into::into);
+            if parent.is_none() && failed_undos.is_none() {
+                return Err(DecodeError::Range("a link to a parent"));
+            }
+        }
         Ok(Self {
+            parent,
+            failed_undos,
             alarm,
             queued_since,
             late_notified,
@@ -221,10 +256,7 @@ impl Dependency {
 
     pub(crate) fn put(&self, out: &mut Vec<u8>) {
         out.put_text(&self.name);
-        out.put_option(self.task, |out, task| {
-            out.put_u32(task.slot.0);
-            out.put_u64(task.serial.0);
-        });
+        out.put_option(self.task, put_reference);
         out.put_option(self.outcome.as_ref(), UpstreamResult::put);
         out.put_text(&self.reason);
     }
@@ -232,9 +264,7 @@ impl Dependency {
     fn read(from: &mut Cursor<'_>) -> Result<Self, DecodeError> {
         Ok(Self {
             name: from.text()?.into(),
-            task: from.option(|from| {
-                Ok(RecordRef { slot: Slot(from.u32()?), serial: Serial(from.u64()?) })
-            })?,
+            task: from.option(read_reference)?,
             outcome: from.option(UpstreamResult::read)?,
             reason: from.text()?.into(),
         })

@@ -76,6 +76,8 @@ pub(crate) mod rerun {
     pub(crate) const RETRY: u8 = 3;
     /// Prefix: the overlap override and the payload of the run.
     pub(crate) const OWN: u8 = 9;
+    /// Prefix, after `ORIGINAL`: the journal that a retry reuses.
+    pub(crate) const JOURNAL: u8 = 0x7d;
     /// Prefix: the run that a retry repeats.
     pub(crate) const ORIGINAL: u8 = 0x7e;
     /// Prefix: the outcomes of archived upstream tasks.

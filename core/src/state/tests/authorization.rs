@@ -22,6 +22,7 @@ fn grant(rig: &mut StateFixture, name: &str, role: Role, queues: &[&str]) {
         created_at: rig.at,
         expires_at: Some(rig.at.plus_micros(60_000_000)),
         former: Vec::new(),
+        children: false,
     };
     assert_eq!(rig.one(Command::SetGrant { name, grant: Some(Box::new(pass)) }), Applied::Done);
 }

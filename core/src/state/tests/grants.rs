@@ -19,6 +19,7 @@ fn grant(name: &str, token: u8) -> Command<'_> {
         created_at: Timestamp::from_seconds(1_000),
         expires_at: None,
         former: Vec::new(),
+        children: false,
     };
     Command::SetGrant { name, grant: Some(Box::new(pass)) }
 }

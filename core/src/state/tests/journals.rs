@@ -47,7 +47,7 @@ fn wait(name: &str, kind: EntryKind, seconds: Option<u64>) -> JournalEntry {
 }
 
 fn write(token: Token, sequence: u64, entries: Vec<JournalEntry>) -> Command<'static> {
-    let changes = JournalChanges { forget: None, entries };
+    let changes = JournalChanges { tasks: Vec::new(), forget: None, entries };
     Command::Write(Box::new(JournalWrite { token, sequence, changes }))
 }
 
@@ -64,7 +64,7 @@ impl Run {
     }
 
     fn change(&mut self, forget: Option<&str>, entries: Vec<JournalEntry>) -> Applied {
-        let changes = JournalChanges { forget: forget.map(Into::into), entries };
+        let changes = JournalChanges { tasks: Vec::new(), forget: forget.map(Into::into), entries };
         let write = JournalWrite { token: self.token, sequence: self.sequence + 1, changes };
         let answer = self.rig.one(Command::Write(Box::new(write)));
         self.sequence += u64::from(answer == Applied::Done);
@@ -296,6 +296,7 @@ fn loop_continues_without_delay_after_attempt_numbers_saturate() {
     for number in 1..=66_000_u64 {
         let name = format!("tick/{number}/pause");
         let changes = JournalChanges {
+            tasks: Vec::new(),
             forget: Some("tick".into()),
             entries: vec![wait(&name, Timer, Some(1))],
         };

@@ -43,7 +43,7 @@ fn started() -> (StateFixture, RecordRef, Token) {
 }
 
 fn write(rig: &mut StateFixture, (token, sequence): (Token, u64), entries: Vec<JournalEntry>) {
-    let changes = JournalChanges { forget: None, entries };
+    let changes = JournalChanges { tasks: Vec::new(), forget: None, entries };
     let write = JournalWrite { token, sequence, changes };
     assert_eq!(rig.one(Command::Write(Box::new(write))), Applied::Done);
 }

@@ -92,6 +92,7 @@ fn grant_must_cover_every_step() {
         created_at: rig.at,
         expires_at: None,
         former: Vec::new(),
+        children: false,
     };
     rig.one(Command::SetGrant { name: "ci", grant: Some(Box::new(pass)) });
     let (by, mut step) =

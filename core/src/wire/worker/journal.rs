@@ -19,13 +19,15 @@ pub(super) fn encode_write(write: JournalWrite) -> pb::JournalWrite {
         sequence: write.sequence,
         forget: write.changes.forget.unwrap_or_default().into(),
         entries: encode_entries(write.changes.entries),
+        tasks: write.changes.tasks,
     }
 }
 
 /// The leader checks the other limits, and answers with an error instead of ending the session.
 pub(super) fn decode_write(write: pb::JournalWrite) -> Result<JournalWrite, FrameError> {
     let forget = Some(write.forget).filter(|name| !name.is_empty()).map(Into::into);
-    let changes = JournalChanges { forget, entries: decode_entries(write.entries)? };
+    let changes =
+        JournalChanges { forget, entries: decode_entries(write.entries)?, tasks: write.tasks };
     Ok(JournalWrite { token: token(write.token)?, sequence: write.sequence, changes })
 }
 
@@ -72,12 +74,13 @@ pub(super) fn decode_suspension(awaits: &[String], diverged: bool) -> Option<Sus
 
 pub(super) fn encode_entries(entries: Vec<JournalEntry>) -> Vec<pb::JournalEntry> {
     // The numbers of both protobuf enums are the positions of our variants, plus 1.
-    let encode = |JournalEntry { name, kind, state, value, after_ms }| pb::JournalEntry {
+    let encode = |JournalEntry { name, kind, state, value, after_ms, task }| pb::JournalEntry {
         name: name.into(),
         kind: kind as i32 + 1,
         state: state as i32 + 1,
         value,
         after_ms,
+        task,
     };
     entries.into_iter().map(encode).collect()
 }
@@ -90,10 +93,10 @@ pub(super) fn decode_entries(
         position.and_then(|it| all.get(it).copied()).ok_or(FrameError::Invalid { field })
     }
     check_len("entries", entries.len(), limits::JOURNAL_ENTRIES_MAX)?;
-    let decode = |pb::JournalEntry { name, kind, state, value, after_ms }| {
+    let decode = |pb::JournalEntry { name, kind, state, value, after_ms, task }| {
         let kind = variant("kind", &EntryKind::ALL, kind)?;
         let state = variant("state", &EntryState::ALL, state)?;
-        Ok(JournalEntry { name: name.into(), kind, state, value, after_ms })
+        Ok(JournalEntry { name: name.into(), kind, state, value, after_ms, task })
     };
     entries.into_iter().map(decode).collect()
 }

@@ -125,6 +125,7 @@ impl TokenCommand {
         match self {
             Self::Create { name, role, types, queue, expires, out: file } => {
                 let request = v1::CreateTokenRequest {
+                    children: false,
                     name,
                     role: v1::AccessRole::from(role).into(),
                     types,

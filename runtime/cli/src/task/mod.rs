@@ -166,6 +166,7 @@ impl TaskCommand {
                 let payload = payload_override(payload.as_ref())?;
                 let request_id = fresh_id();
                 let request = |retry| v1::RetryTaskRequest {
+                    from_step: String::new(),
                     all_steps: *all_steps,
                     id: id.to_owned(),
                     run: *run,

@@ -27,6 +27,8 @@ const fn wait_code(code: WaitCode) -> v1::WaitCode {
         WaitCode::Sleep => v1::WaitCode::Sleep,
         WaitCode::Event => v1::WaitCode::Event,
         WaitCode::Diverged => v1::WaitCode::Diverged,
+        WaitCode::Children => v1::WaitCode::Children,
+        WaitCode::Compensating => v1::WaitCode::Compensating,
         WaitCode::UnknownCalendar => v1::WaitCode::UnknownCalendar,
     }
 }

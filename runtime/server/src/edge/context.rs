@@ -245,6 +245,7 @@ mod tests {
                 created_at,
                 expires_at,
                 former: Vec::new(),
+                children: false,
             };
             let principal = Arc::new(Principal { name: "ci".into(), hash: Some(hash), bulk: None });
             let header = dtask_client::credentials::config::NAMESPACE.parse().expect("valid");

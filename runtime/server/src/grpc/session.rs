@@ -237,6 +237,7 @@ mod tests {
             created_at,
             expires_at,
             former: Vec::new(),
+            children: false,
         };
         let (name, slots, kinds, labels, tokens, draining, lease) = Default::default();
         let (instance, queues) = (InstanceId(7), words(named));

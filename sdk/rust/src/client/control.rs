@@ -205,7 +205,7 @@ impl Client {
     ) -> Result<(), Error> {
         let (id, request_id) = (id.to_owned(), request_id());
         let request =
-            v1::RetryTaskRequest { id, run, request_id, payload, all_steps, retry: false };
+            v1::RetryTaskRequest { id, run, request_id, payload, all_steps, ..Default::default() };
         let retried = self.call(ResendPolicy::SameId, async |mut to| {
             to.tasks
                 .retry_task(v1::RetryTaskRequest { retry: to.is_resend, ..request.clone() })

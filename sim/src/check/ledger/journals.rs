@@ -156,6 +156,9 @@ impl Ledger {
             EntryState::Succeeded => JournalAction::Succeeded,
             EntryState::Failed => JournalAction::Failed,
             EntryState::TimedOut => JournalAction::TimedOut,
+            EntryState::Cancelled => JournalAction::Cancelled,
+            EntryState::Oversized => JournalAction::Oversized,
+            EntryState::Reset => JournalAction::Reset,
         };
         let row = self.expect_row(run, token, action, (&entry.name, Some(entry.kind)));
         (row.due, row.value) = (due, entry.value.clone());

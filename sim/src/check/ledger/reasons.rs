@@ -63,7 +63,9 @@ impl Ledger {
         let (names_queue, limits) = (|| says(format!("queue {queue}")), self.limits.get(queue));
         match wait.code {
             WaitCode::NotDue => run.began.is_none() && is_due_then,
-            WaitCode::Sleep | WaitCode::Event => run.is_suspended_as(wait),
+            WaitCode::Sleep | WaitCode::Event | WaitCode::Children | WaitCode::Compensating => {
+                run.is_suspended_as(wait)
+            }
             WaitCode::Diverged => {
                 is_due_then && run.divergence().is_some_and(|how| wait.message.starts_with(how))
             }

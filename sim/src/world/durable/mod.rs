@@ -122,6 +122,7 @@ impl World {
             let acts = matches!(answer, Answer::RunStep(_) | Answer::Write(_));
             hold!("S118", !(is_broken && acts), "the changed code of {token} is told {answer:?}");
             match answer {
+                Answer::Started(_) | Answer::ReturnAll(_) => return Ok(()),
                 Answer::Write(changes) => {
                     self.steer_at_wait(token, &changes.entries);
                     self.handler_input(who, Input::Write { token, changes });

@@ -64,6 +64,12 @@ impl Oracle<'_> {
 
     fn answer(&mut self, call: Call) -> Option<Answer> {
         Some(match call {
+            Call::Start { .. }
+            | Call::Join(_)
+            | Call::Child { .. }
+            | Call::Map { .. }
+            | Call::First { .. }
+            | Call::Undo { .. } => return None,
             Call::Step(name) => {
                 self.step = self.full_name(name)?;
                 Answer::RunStep(self.step.as_str().into())

@@ -65,7 +65,11 @@ impl World {
             | WaitCode::Backoff
             | WaitCode::NotDue
             | WaitCode::UnknownCalendar => self.is_own_wait(serial, run, text, span),
-            WaitCode::Sleep | WaitCode::Event | WaitCode::Diverged => run.is_durable(),
+            WaitCode::Sleep
+            | WaitCode::Event
+            | WaitCode::Diverged
+            | WaitCode::Children
+            | WaitCode::Compensating => run.is_durable(),
         };
         (!is_true).then(|| text.into())
     }

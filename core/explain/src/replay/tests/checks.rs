@@ -121,6 +121,7 @@ fn trace_contains_no_free_text() {
         hash: *b"MARKERMARKERMARKERMARKERMARKERMA",
         role: Role::Worker,
         former: Vec::new(),
+        children: false,
         kinds: vec![TEXT.into()],
         queues: Vec::new(),
         namespaced: false,

@@ -90,6 +90,7 @@ impl State {
 
     /// Enforces a run's conditions at the current time. Upholds S41.
     fn check_conditions(&mut self, slot: Slot, changes: &mut Changes) {
+        self.advance_ending(slot, changes);
         let Some(times) = self.alarm_times(slot) else { return };
         let at = self.meta.at;
         let is_due = |time: Option<Timestamp>| time.is_some_and(|time| time <= at);
@@ -153,7 +154,10 @@ impl State {
         let timeout = conditions.queue_timeout_ms.filter(|_| queues());
         let since =
             timeout.map(|_| head.and_then(|head| head.queued_since).unwrap_or(self.meta.at));
-        let stops = || self.attempts.open(run.last_token).is_some_and(|open| open.stop.is_some());
+        let stops = || {
+            self.attempts.open(run.last_token).is_some_and(|open| open.stop.is_some())
+                || self.records.ending(slot).is_some_and(|it| it.status != TaskStatus::Succeeded)
+        };
         let unstarted = || run.attempts == 0 || profile.has_steps() && !self.has_started_step(slot);
         let not_notified = head.is_none_or(|head| !head.late_notified);
         Some(AlarmTimes {

@@ -9,16 +9,19 @@ use core::time::Duration;
 use bytes::Bytes;
 
 use crate::id::{RecordRef, RunNumber, Slot, Token};
+use crate::invariant::Assume;
 use crate::journal::{
     self, EntryKind, EntryState, JournalChanges, JournalEntry, JournalWrite, Suspension,
     entry_bytes, event_of, is_below,
 };
 use crate::limits;
 use crate::seeded_bugs::Bug;
-use crate::spec::AttemptOutcome;
+use crate::spec::steps::StepTask;
+use crate::spec::{AttemptOutcome, child};
 use crate::state::apply::Changes;
+use crate::state::journal_copy::{self, CopiedRow};
 use crate::state::rows::appended::AppendedRow;
-use crate::state::rows::journal::{Journal, Wait};
+use crate::state::rows::journal::{Awaited, Journal, Undo, Wait};
 use crate::state::rows::record::{Phase, flag};
 use crate::state::{Applied, JournalAction, JournalChange, Refusal, SendEvent, State};
 use crate::time::Timestamp;
@@ -45,33 +48,57 @@ impl State {
         if sequence != written + 1 || new.check().is_err() {
             return Err(Refusal::Malformed);
         }
-        if check_write(journal, new)? > journal.bytes() {
+        let mut tasks = self.tasks_of_write(token, new).or(Err(Refusal::Malformed))?;
+        if check_write(journal, new, &tasks)? > journal.bytes() {
             self.check_journal_memory(slot, 2 * limits::JOURNALS_BYTES_MAX)?;
+        }
+        if new.entries.iter().any(|entry| entry.kind == EntryKind::Child) {
+            self.check_live_task_limit()?;
+            self.check_record_limit()?;
         }
         self.edit(slot).journal(|journal| journal.head.written = (token.0, sequence));
         if let Some(scope) = &new.forget {
-            self.edit(slot).journal(|journal| {
-                journal.forget(scope);
-                journal.head.suspensions = 0;
-            });
-            let row = self.journal_change(slot, JournalAction::Forgotten, Some(token));
-            let (name, kind) = (scope.clone(), Some(EntryKind::Loop));
-            self.append_change(JournalChange { name, kind, ..row });
+            self.forget_entries(slot, scope, Some(token));
         }
         for entry in &new.entries {
-            match entry.state {
-                EntryState::Pending => self.add_wait(slot, entry, token),
-                EntryState::Succeeded | EntryState::Failed | EntryState::TimedOut => {
-                    self.settle_entry(slot, entry, Some(token));
+            match (entry.kind, tasks.get_mut(entry.task as usize)) {
+                (EntryKind::Child, Some(task)) => {
+                    task.payload = entry.value.clone();
+                    self.add_child(slot, (&entry.name, task), token, changes);
                 }
+                (EntryKind::Undo, Some(task)) => {
+                    let value = child::encode_with_payload(task, &entry.value);
+                    self.record_entry(slot, &JournalEntry { value, ..entry.clone() }, Some(token));
+                }
+                _ if entry.is_wait() => self.add_wait(slot, entry, token),
+                _ => self.record_entry(slot, entry, Some(token)),
             }
         }
+        self.take_early_events(slot, new, changes);
         if !new.entries.is_empty() {
             self.reset_retries(slot);
         }
         self.end_due_waits(slot, changes);
         self.set_alarm(slot);
         Ok(Applied::Done)
+    }
+
+    /// Gives the new run of a retry the entries that it reuses (P19.8).
+    pub(in crate::state::apply) fn copy_journal(&mut self, slot: Slot, copy: &[u8]) {
+        if copy.is_empty() || !self.records.is_durable(slot) {
+            return;
+        }
+        for row in journal_copy::read(copy)
+            .ok()
+            .assume("a retry's journal was checked")
+            .unwrap_or_default()
+        {
+            match row {
+                CopiedRow::Entry(entry) => self.record_entry(slot, &entry, None),
+                CopiedRow::Forget(scope) => self.forget_entries(slot, &scope, None),
+            }
+        }
+        self.append_change(self.journal_change(slot, JournalAction::Copied, None));
     }
 
     /// Gives an event to a run. Upholds S120: one command either settles a wait with the event or
@@ -92,10 +119,12 @@ impl State {
         let empty = Journal::default();
         let journal = self.records.journal(slot).unwrap_or(&empty);
         // A wait whose time has passed times out, even if its alarm has not run yet.
+        let is_in_time = |wait: &Wait| wait.due.is_none_or(|due| due > self.meta.at);
         let wait = journal.waits().iter().find(|wait| {
             wait.kind == EntryKind::Event
                 && event_of(&wait.name) == name
-                && wait.due.is_none_or(|due| due > self.meta.at)
+                && is_in_time(wait)
+                && journal.race_of(&wait.name).is_none_or(is_in_time)
         });
         let (delivered, value) = (wait.is_some(), Bytes::copy_from_slice(value));
         if let Some(wait) = wait {
@@ -104,7 +133,7 @@ impl State {
             }
             self.check_journal_memory(slot, 2 * limits::JOURNALS_BYTES_MAX)?;
             let entry = JournalEntry::new(&*wait.name, wait.kind, EntryState::Succeeded, value);
-            self.settle_entry(slot, &entry, None);
+            self.settle_entry(slot, &entry, changes);
             if !Bug::EventDoesNotWakeRun.is_on() {
                 self.release_suspended(slot, changes);
             }
@@ -130,17 +159,15 @@ impl State {
     /// Settles the waits whose time has come, and lets their run continue.
     pub(super) fn end_due_waits(&mut self, slot: Slot, changes: &mut Changes) {
         let early = Duration::from_secs(Bug::WaitEndsEarly.is_on().into());
-        let waits = self.records.journal(slot).map_or(&[][..], Journal::waits);
-        let due = waits.iter().filter(|it| it.due.is_some_and(|due| due <= self.meta.at + early));
-        let ended = Vec::from_iter(due.map(|wait| {
+        let until = self.meta.at + early;
+        let is_due = |wait: &&Wait| wait.due.is_some_and(|due| due <= until);
+        while let Some(wait) =
+            self.records.journal(slot).and_then(|it| it.waits().iter().find(is_due))
+        {
             let is_timer = wait.kind == EntryKind::Timer;
             let state = if is_timer { EntryState::Succeeded } else { EntryState::TimedOut };
-            JournalEntry::new(&*wait.name, wait.kind, state, Bytes::new())
-        }));
-        for entry in &ended {
-            self.settle_entry(slot, entry, None);
-        }
-        if !ended.is_empty() {
+            let entry = JournalEntry::new(&*wait.name, wait.kind, state, Bytes::new());
+            self.settle_entry(slot, &entry, changes);
             self.release_suspended(slot, changes);
         }
     }
@@ -156,7 +183,7 @@ impl State {
         if !self.records.is_durable(slot) {
             return;
         }
-        let hold = self.records.suspension_hold(slot, suspension).cloned();
+        let hold = self.records.suspension_hold(slot, suspension);
         let is_diverged = suspension == Some(Suspension::Diverged);
         self.edit(slot).journal(|journal| {
             let head = &mut journal.head;
@@ -173,9 +200,9 @@ impl State {
             let is_requeued = outcome == AttemptOutcome::Interrupted;
             head.interruptions = head.interruptions.saturating_add(is_requeued.into());
         });
-        if let Some(Wait { name, kind, .. }) = hold {
+        if let Some(Awaited { name, kind, .. }) = hold {
             let row = self.journal_change(slot, JournalAction::Suspended, Some(token));
-            self.append_change(JournalChange { name, kind: Some(kind), ..row });
+            self.append_change(JournalChange { name: name.into(), kind: Some(kind), ..row });
         } else if is_diverged {
             let row = self.journal_change(slot, JournalAction::Diverged, Some(token));
             let value = Bytes::copy_from_slice(error.as_bytes());
@@ -196,6 +223,7 @@ impl State {
             None => self.records.unfinished_slots(slot),
         };
         match runs[..] {
+            [run] if self.records.ending(run).is_some() => Err(Refusal::NoUnfinishedRun),
             [run] if self.records.is_durable(run) => Ok(run),
             [] if self.records.is_durable(slot) => Err(Refusal::NoUnfinishedRun),
             [] | [_] => Err(Refusal::NotDurable),
@@ -204,7 +232,7 @@ impl State {
     }
 
     /// Refuses to let a journal grow once all journals take `max` bytes, or its namespace is full.
-    fn check_journal_memory(&self, slot: Slot, max: u64) -> Result<(), Refusal> {
+    pub(super) fn check_journal_memory(&self, slot: Slot, max: u64) -> Result<(), Refusal> {
         if self.records.all_conditions().journals_cost() >= max {
             return Err(Refusal::JournalsFull);
         }
@@ -216,23 +244,66 @@ impl State {
         let due: Option<Timestamp> = after_ms.map(|ms| self.meta.at + Duration::from_millis(ms));
         let row = self.journal_change(slot, JournalAction::Waiting, Some(token));
         self.append_change(JournalChange { name: name.clone(), kind: Some(kind), due, ..row });
-        let early = self.edit(slot).journal(|journal| {
-            journal.add_wait(Wait { name: name.clone(), kind, due });
-            let takes = kind == EntryKind::Event && !Bug::EarlyEventIgnored.is_on();
-            takes.then(|| journal.take_event(&name))?
-        });
-        if let Some(value) = early.flatten() {
-            let entry = JournalEntry::new(name, kind, EntryState::Succeeded, value);
-            self.settle_entry(slot, &entry, None);
+        self.edit(slot).journal(|journal| journal.add_wait(Wait { name, kind, due }));
+    }
+
+    /// Gives buffered events to the waits of a write. In a race, the oldest event wins.
+    fn take_early_events(&mut self, slot: Slot, new: &JournalChanges, changes: &mut Changes) {
+        let waits = new.entries.iter().filter(|it| it.kind == EntryKind::Event);
+        let waits = Vec::from_iter(waits.map(|it| &*it.name));
+        while !waits.is_empty()
+            && !Bug::EarlyEventIgnored.is_on()
+            && let Some(entry) = self.edit(slot).journal(|it| it.take_event(&waits)).flatten()
+        {
+            self.settle_entry(slot, &entry, changes);
         }
     }
 
-    fn settle_entry(&mut self, slot: Slot, entry: &JournalEntry, token: Option<Token>) {
+    fn forget_entries(&mut self, slot: Slot, scope: &str, token: Option<Token>) {
         self.edit(slot).journal(|journal| {
-            journal.settle(entry);
+            journal.forget(scope);
+            journal.head.suspensions = 0;
+        });
+        let row = self.journal_change(slot, JournalAction::Forgotten, token);
+        self.append_change(JournalChange {
+            name: scope.into(),
+            kind: Some(EntryKind::Loop),
+            ..row
+        });
+    }
+
+    /// Settles a pending entry, and decides the race that it belongs to (P19.6).
+    pub(super) fn settle_entry(&mut self, slot: Slot, entry: &JournalEntry, changes: &mut Changes) {
+        self.record_entry(slot, entry, None);
+        let Some(journal) = self.records.journal(slot) else { return };
+        if entry.kind == EntryKind::First {
+            let waits = journal.waits().iter().filter(|wait| is_below(&wait.name, &entry.name));
+            let waits = Vec::from_iter(waits.cloned());
+            let children = Vec::from_iter(journal.children_below(&entry.name).map(|(_, it)| it));
+            for Wait { name, kind, .. } in waits {
+                let lost = JournalEntry::new(name, kind, EntryState::Cancelled, Bytes::new());
+                self.record_entry(slot, &lost, None);
+            }
+            self.cancel_children(children, changes);
+        } else if let Some(race) = journal.race_of(&entry.name) {
+            let key = Bytes::copy_from_slice(&entry.name.as_bytes()[race.name.len() + 1..]);
+            let won = JournalEntry::new(&*race.name, race.kind, EntryState::Succeeded, key);
+            self.settle_entry(slot, &won, changes);
+        }
+    }
+
+    /// Stores a settled entry, and its row for history. The value of an undo is its encoded task.
+    fn record_entry(&mut self, slot: Slot, entry: &JournalEntry, token: Option<Token>) {
+        let JournalEntry { name, kind, state, value, .. } = entry.clone();
+        self.edit(slot).journal(|journal| {
+            if kind == EntryKind::Undo {
+                journal.push_undo(Undo { name: name.clone(), task: (*value).into() });
+                journal.settle(&JournalEntry::new(&*name, kind, state, Bytes::new()));
+            } else {
+                journal.settle(entry);
+            }
             journal.head.interruptions = 0;
         });
-        let JournalEntry { name, kind, state, value, .. } = entry.clone();
         let row = self.journal_change(slot, JournalAction::of(state), token);
         self.append_change(JournalChange { name, kind: Some(kind), value, ..row });
     }
@@ -252,7 +323,7 @@ impl State {
     }
 
     /// Queues a held run, unless something still holds it.
-    fn release_suspended(&mut self, slot: Slot, changes: &mut Changes) {
+    pub(super) fn release_suspended(&mut self, slot: Slot, changes: &mut Changes) {
         if let Some(run) = self.records.require(slot)
             && run.phase == Phase::Held
             && self.records.hold_of(slot, run).is_none()
@@ -263,7 +334,7 @@ impl State {
     }
 
     /// A change of this run's journal, without an entry.
-    fn journal_change(
+    pub(super) fn journal_change(
         &self,
         slot: Slot,
         action: JournalAction,
@@ -286,26 +357,42 @@ impl State {
         }
     }
 
-    fn append_change(&mut self, change: JournalChange) {
+    pub(super) fn append_change(&mut self, change: JournalChange) {
         self.append_row(AppendedRow::Journal(Box::new(change)));
     }
 }
 
 /// Checks a valid write against a journal, and returns the journal's size after it.
-fn check_write(journal: &Journal, new: &JournalChanges) -> Result<usize, Refusal> {
+fn check_write(
+    journal: &Journal,
+    new: &JournalChanges,
+    tasks: &[StepTask],
+) -> Result<usize, Refusal> {
     let is_kept = |name: &str| !new.forget.as_deref().is_some_and(|scope| is_below(name, scope));
     let (mut len, mut bytes) = (journal.len(), journal.bytes());
     for (_, size) in new.forget.iter().flat_map(|scope| journal.below(scope)) {
         (len, bytes) = (len - 1, bytes - size);
     }
     let mut waits = journal.waits().iter().filter(|wait| is_kept(&wait.name)).count();
-    let mut taken = BTreeMap::<&str, usize>::new();
+    let (mut taken, mut undos) = (BTreeMap::<&str, usize>::new(), journal.undos().len());
+    // A forgotten child could outlive its parent.
+    if new.forget.iter().any(|scope| journal.children_below(scope).next().is_some()) {
+        return Err(Refusal::Malformed);
+    }
     for entry in &new.entries {
-        if journal.contains(&entry.name) && is_kept(&entry.name) {
-            return Err(Refusal::Malformed);
+        match journal.state_of(&entry.name).filter(|_| is_kept(&entry.name)) {
+            Some(EntryState::Reset) if entry.kind == EntryKind::Child => continue,
+            Some(_) => return Err(Refusal::Malformed),
+            None => {}
         }
-        (len, bytes) = (len + 1, bytes + entry.size_bytes());
-        waits += usize::from(entry.state == EntryState::Pending);
+        let value = if entry.has_task() { &[] } else { &*entry.value };
+        (len, bytes) = (len + 1, bytes + entry_bytes(&entry.name, value));
+        waits += usize::from(entry.is_wait());
+        if let Some(task) = tasks.get(entry.task as usize).filter(|_| entry.kind == EntryKind::Undo)
+        {
+            undos += 1;
+            bytes += entry_bytes(&entry.name, &child::encode_with_payload(task, &entry.value));
+        }
         if entry.kind == EntryKind::Event {
             let taken = taken.entry(event_of(&entry.name)).or_default();
             bytes += journal.events_for(&entry.name).nth(*taken).map_or(0, <[u8]>::len);
@@ -315,6 +402,8 @@ fn check_write(journal: &Journal, new: &JournalChanges) -> Result<usize, Refusal
     if waits > limits::WAITS_MAX {
         return Err(Refusal::Malformed);
     }
-    let fits = len <= limits::JOURNAL_ENTRIES_MAX && bytes <= limits::JOURNAL_BYTES_MAX;
+    let fits = len <= limits::JOURNAL_ENTRIES_MAX
+        && bytes <= limits::JOURNAL_BYTES_MAX
+        && undos <= limits::UNDOS_MAX;
     if fits { Ok(bytes) } else { Err(Refusal::JournalFull) }
 }

@@ -2,7 +2,9 @@
 //! journals (P17, P18, P19).
 
 pub(super) mod alarms;
+mod children;
 mod defaults;
+mod ending;
 mod hooks;
 mod journal;
 mod message;

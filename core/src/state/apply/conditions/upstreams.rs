@@ -134,11 +134,11 @@ impl State {
                 self.alarm_now(run);
             }
         }
-        let why =
-            self.records.conditions(slot).and_then(|conditions| conditions.head.finish_reason);
+        let head = self.records.conditions(slot).map(|conditions| &conditions.head);
+        let why = head.map_or((None, None), |it| (it.finish_reason, it.failed_undos.clone()));
         self.edit(slot).drop_conditions();
-        if why.is_some() {
-            self.edit(slot).conditions_head(|head| head.finish_reason = why);
+        if why != (None, None) {
+            self.edit(slot).conditions_head(|head| (head.finish_reason, head.failed_undos) = why);
         }
     }
 

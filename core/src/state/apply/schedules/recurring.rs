@@ -24,6 +24,8 @@ pub(in crate::state::apply) struct NewRun<'a> {
     pub(in crate::state::apply) payload: Option<&'a [u8]>,
     /// The encoded outcomes of archived upstream tasks.
     pub(in crate::state::apply) archived_upstreams: &'a [u8],
+    /// The encoded entries that a retry reuses.
+    pub(in crate::state::apply) journal: &'a [u8],
 }
 
 impl<'a> NewRun<'a> {
@@ -38,8 +40,17 @@ impl<'a> NewRun<'a> {
         };
         let Rerun { concurrent, archived_upstreams, original, .. } = *rerun;
         let scheduled_for = original.map_or(at, |original| original.scheduled_for);
-        let payload = rerun.own_payload();
-        Self { cause, retry_of, scheduled_for, skip: None, concurrent, payload, archived_upstreams }
+        let (payload, journal) = (rerun.own_payload(), rerun.journal());
+        Self {
+            cause,
+            retry_of,
+            scheduled_for,
+            skip: None,
+            concurrent,
+            payload,
+            archived_upstreams,
+            journal,
+        }
     }
 
     /// A run for a fire time. With a reason in `skip`, it is recorded as skipped.
@@ -56,6 +67,7 @@ impl<'a> NewRun<'a> {
             concurrent: false,
             payload: None,
             archived_upstreams: &[],
+            journal: &[],
         }
     }
 }
@@ -146,6 +158,7 @@ impl State {
         let (slot, phase, flags) = self.locate(target)?;
         let Rerun { kind, open, payload, .. } = *rerun;
         match phase {
+            Phase::Held if self.records.ending(slot).is_some() => Err(Refusal::Running),
             // The only run is unfinished, so there is nothing to retry.
             Phase::Waiting { .. } | Phase::Held | Phase::BehindKey | Phase::Ready { .. }
                 if kind != RerunKind::Trigger =>
@@ -250,6 +263,7 @@ impl State {
                 self.resolve_upstreams_for_rerun(profile, new.archived_upstreams),
             );
         }
+        self.copy_journal(slot, new.journal);
         let due = match new.cause {
             RunCause::Schedule => self.jittered_time(task, new.scheduled_for),
             RunCause::Submit | RunCause::Trigger | RunCause::Retry | RunCause::Backfill => at,

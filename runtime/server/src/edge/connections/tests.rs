@@ -20,6 +20,7 @@ fn holder(name: &str, role: Role) -> Caller {
         created_at,
         expires_at,
         former: Vec::new(),
+        children: false,
     };
     door.set_grants([(name.into(), grant)].into());
     Caller::Token(door.holder(&[1; 32]).expect("the token was just added"))

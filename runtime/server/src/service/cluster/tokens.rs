@@ -187,6 +187,7 @@ fn requested_grant(request: &v1::CreateTokenRequest) -> Result<TokenGrant, ApiEr
         created_at: when::now(),
         expires_at,
         former: Vec::new(),
+        children: false,
     })
 }
 

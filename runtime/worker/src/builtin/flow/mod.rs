@@ -231,7 +231,7 @@ impl Flow {
             }
             Answer::Changed(is_new) => self.exit(u8::from(!is_new), b"").await,
             // `receive` has replied, with the body's exit code.
-            Answer::Left => Ok(()),
+            Answer::Left | Answer::Started(_) | Answer::ReturnAll(_) => Ok(()),
             Answer::Write(changes) => {
                 log.write_journal(changes).await;
                 Ok(())
@@ -322,7 +322,10 @@ impl Flow {
         let (code, error) = match state {
             EntryState::Succeeded | EntryState::Pending => return self.exit(0, &value).await,
             EntryState::TimedOut => (TIMED_OUT, format!("the wait for event `{name}` timed out")),
-            EntryState::Failed => {
+            EntryState::Failed
+            | EntryState::Cancelled
+            | EntryState::Oversized
+            | EntryState::Reset => {
                 let error = String::from_utf8_lossy(&value);
                 let code = error.strip_prefix(RECORDED_CODE).and_then(|it| it.split(':').next());
                 let code = code.and_then(|code| code.parse().ok()).filter(|code| *code != 0);

@@ -1,0 +1,137 @@
+//! Creates the children and compensations of durable runs, and reports their outcomes to their
+//! parents (P19.6).
+
+use alloc::boxed::Box;
+use alloc::format;
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
+use crate::id::{RecordRef, Slot, Token};
+use crate::invariant::Assume;
+use crate::journal::{EntryKind, EntryState, JournalEntry};
+use crate::limits;
+use crate::spec::steps::StepTask;
+use crate::spec::{StopReason, child};
+use crate::state::apply::Changes;
+use crate::state::rows::record::flag;
+use crate::state::rows::run_conditions::ParentLink;
+use crate::state::view::TaskStatus;
+use crate::state::{JournalAction, JournalChange, State};
+
+/// A value of this size takes less memory than the finished child frees.
+const SMALL_VALUE_BYTES: usize = 256;
+
+impl State {
+    pub(super) fn add_child(
+        &mut self,
+        slot: Slot,
+        (name, work): (&str, &StepTask),
+        token: Token,
+        changes: &mut Changes,
+    ) {
+        if let Some(task) =
+            self.spawn_child(slot, (name, EntryKind::Child), work, Some(token), changes)
+        {
+            self.edit(slot).journal(|journal| journal.add_child(name, task));
+        }
+    }
+
+    /// Creates the task of a child or a compensation. Its id has its own serial, so it is unique.
+    pub(super) fn spawn_child(
+        &mut self,
+        slot: Slot,
+        (name, kind): (&str, EntryKind),
+        work: &StepTask,
+        token: Option<Token>,
+        changes: &mut Changes,
+    ) -> Option<RecordRef> {
+        let row = self.journal_change(slot, JournalAction::Waiting, token);
+        let root = child::root_of(&row.task_id);
+        let role = if kind == EntryKind::Child { "child" } else { "undo" };
+        let id = format!("{root}~{role}.{}", self.meta.next_serial);
+        let shown =
+            &name[name.ceil_char_boundary(name.len().saturating_sub(limits::NAME_CHARS_MAX))..];
+        let made = self.spawn_unlimited((&id, &format!("{root}~{shown}")), work, changes);
+        let task = made.ok().assume("a checked child with a new id can be created")?;
+        let link = ParentLink { run: self.records.reference(slot), name: name.into() };
+        self.edit(task.slot).conditions_head(|head| head.parent = Some(Box::new(link)));
+        self.append_change(JournalChange {
+            name: name.into(),
+            kind: Some(kind),
+            value: id.into(),
+            ..row
+        });
+        Some(task)
+    }
+
+    pub(super) fn cancel_children(&mut self, children: Vec<RecordRef>, changes: &mut Changes) {
+        for task in children {
+            if self.record(task).is_some_and(|it| !it.is_done() && !it.has(flag::CANCEL)) {
+                self.stop(task.slot, task, StopReason::Cancelled, changes);
+            }
+        }
+    }
+
+    /// Gives the outcome of a task that has just finished to its parent, if it has one.
+    pub(in crate::state::apply) fn notify_parent(
+        &mut self,
+        slot: Slot,
+        status: TaskStatus,
+        changes: &mut Changes,
+    ) -> Option<()> {
+        let ParentLink { run, name } =
+            self.records.conditions(slot)?.head.parent.as_deref()?.clone();
+        let (task, parent) = (self.records.reference(slot), run.slot);
+        self.record(run)?;
+        let (state, value) = self.child_outcome(slot, status)?;
+        if self.records.ending(parent).is_some_and(|it| it.compensation == Some(task)) {
+            self.end_compensation(
+                parent,
+                JournalEntry::new(name, EntryKind::Compensation, state, value),
+            );
+            return Some(());
+        }
+        self.records.journal(parent)?.children().get(&name).filter(|it| **it == task)?;
+        // A race whose time has passed has no winner, even if its alarm has not run yet (P19.3).
+        self.end_due_waits(parent, changes);
+        let entry =
+            self.within_journal(parent, JournalEntry::new(name, EntryKind::Child, state, value));
+        self.settle_entry(parent, &entry, changes);
+        if self.records.ending(parent).is_none() {
+            self.release_suspended(parent, changes);
+        } else if self.records.journal(parent)?.children().is_empty() {
+            self.alarm_now(parent);
+        }
+        Some(())
+    }
+
+    fn child_outcome(&self, slot: Slot, status: TaskStatus) -> Option<(EntryState, Bytes)> {
+        let task = self.records.require(slot)?;
+        if status == TaskStatus::Succeeded {
+            let last = self.attempts.get(task.last_token).and_then(|it| it.result.as_deref());
+            let result = last.assume("a run that has just succeeded has its attempt")?.output();
+            return Some((EntryState::Succeeded, Bytes::copy_from_slice(result)));
+        }
+        let is_failed = status == TaskStatus::Failed;
+        let state = if is_failed { EntryState::Failed } else { EntryState::Cancelled };
+        Some((state, format!("{}\n{}", task.body.id(), self.run_view(slot)?.reason).into()))
+    }
+
+    /// Cuts a child's error short, or drops its result, if its parent's journal has no room for it.
+    fn within_journal(&self, slot: Slot, entry: JournalEntry) -> JournalEntry {
+        let used = self.records.journal(slot).map_or(0, |journal| journal.bytes());
+        let mut room = limits::JOURNAL_BYTES_MAX.saturating_sub(used);
+        if self.check_journal_memory(slot, 2 * limits::JOURNALS_BYTES_MAX).is_err() {
+            room = room.min(SMALL_VALUE_BYTES);
+        }
+        if entry.value.len() <= room {
+            entry
+        } else if entry.state == EntryState::Succeeded {
+            JournalEntry { state: EntryState::Oversized, value: Bytes::new(), ..entry }
+        } else {
+            let text = core::str::from_utf8(&entry.value).unwrap_or_default();
+            JournalEntry { value: entry.value.slice(..text.floor_char_boundary(room)), ..entry }
+        }
+    }
+}

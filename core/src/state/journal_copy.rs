@@ -1,0 +1,225 @@
+//! Selects the entries that a manual retry reuses, from the rows that history has of a run's journal
+//! (P19.8), and encodes them for the retry's command.
+
+use alloc::boxed::Box;
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::format;
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
+use super::rows::journal::read_kind;
+use super::{JournalAction, JournalChange};
+use crate::cursor::{Cursor, DecodeError, Put};
+use crate::journal::{self, EntryKind, EntryState, JournalEntry, is_below};
+use crate::limits;
+
+/// Why a journal cannot be reused.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum CopyError {
+    #[error("the run has no call named `{0}`; `dtask task steps` lists the full names")]
+    UnknownCall(Box<str>),
+    #[error(
+        "the compensation `{0}` has run, so the calls after it are undone; retry from that name or \
+         an earlier one"
+    )]
+    Compensated(Box<str>),
+    #[error("the journal in history is incomplete or too large; retry with --all-steps")]
+    Invalid,
+}
+
+/// Rebuilds a journal from its rows, oldest first.
+#[derive(Debug, Default)]
+pub struct JournalCopy {
+    /// The first call that runs again, if the retry names one.
+    from: Option<Box<str>>,
+    has_reached_from: bool,
+    /// How many rows were added.
+    position: u64,
+    entries: BTreeMap<Box<str>, Recorded>,
+    /// The undos that a loop has forgotten, and the rows that forgot them, by position.
+    forgotten: BTreeMap<u64, CopiedRow>,
+    /// The position and the name of the latest write.
+    last_write: (u64, Box<str>),
+    compensated: BTreeSet<Box<str>>,
+}
+
+#[derive(Debug)]
+struct Recorded {
+    entry: JournalEntry,
+    /// The positions of the row that added the entry, and of its latest row.
+    added: u64,
+    changed: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum CopiedRow {
+    /// A settled entry. The value of an undo is its encoded task.
+    Entry(JournalEntry),
+    Forget(Box<str>),
+}
+
+impl JournalCopy {
+    pub fn new(from: Option<&str>) -> Self {
+        Self { from: from.map(Into::into), ..Self::default() }
+    }
+
+    pub fn add(&mut self, row: &JournalChange) {
+        self.position += 1;
+        match (row.kind, row.action.state()) {
+            (Some(EntryKind::Compensation), _) => drop(self.compensated.insert(row.name.clone())),
+            (Some(kind), Some(state)) => {
+                self.add_entry(JournalEntry::new(&*row.name, kind, state, row.value.clone()));
+            }
+            _ if row.action == JournalAction::Forgotten && !self.has_reached_from => {
+                self.forget(&row.name)
+            }
+            _ => {}
+        }
+    }
+
+    fn add_entry(&mut self, entry: JournalEntry) {
+        let (name, position) = (entry.name.clone(), self.position);
+        if let Some(known) =
+            self.entries.get_mut(&name).filter(|it| it.entry.state == EntryState::Pending)
+        {
+            // The success of a child that started earlier counts, whenever it came.
+            let is_success = entry.kind == EntryKind::Child && entry.state == EntryState::Succeeded;
+            if !self.has_reached_from || is_success {
+                (known.entry, known.changed) = (entry, position);
+            }
+            return;
+        } else if self.has_reached_from {
+            return;
+        }
+        let from = self.from.as_deref();
+        self.has_reached_from = from.is_some_and(|from| *name == *from || is_below(&name, from));
+        // A retry from `month/3` needs the state with which that iteration starts.
+        let is_state = entry.kind == EntryKind::Loop && name.matches('/').count() % 2 == 1;
+        if !self.has_reached_from || is_state && from == Some(&name) {
+            let added = self.entries.get(&name).map_or(position, |reset| reset.added);
+            self.entries.insert(name.clone(), Recorded { entry, added, changed: position });
+        }
+        self.last_write = (position, name);
+    }
+
+    fn forget(&mut self, scope: &str) {
+        let below = Box::from(format!("{scope}/"))..Box::from(format!("{scope}0"));
+        for (_, Recorded { entry, added, .. }) in self.entries.extract_if(below, |_, _| true) {
+            if entry.kind == EntryKind::Undo {
+                self.forgotten.insert(added, CopiedRow::Entry(entry));
+                self.forgotten.insert(self.position, CopiedRow::Forget(scope.into()));
+            }
+        }
+    }
+
+    /// Encodes the entries that the retry reuses. The result is empty if there are none.
+    pub fn finish(mut self) -> Result<Bytes, CopyError> {
+        if let Some(from) = self.from.as_ref().filter(|_| !self.has_reached_from) {
+            return Err(CopyError::UnknownCall(from.clone()));
+        }
+        let mut rows = core::mem::take(&mut self.forgotten);
+        for recorded in self.entries.values() {
+            rows.extend(self.reused(recorded).map(|it| (recorded.added, CopiedRow::Entry(it))));
+        }
+        let undone = rows.values().find_map(|row| match row {
+            CopiedRow::Entry(entry) if entry.kind == EntryKind::Undo => {
+                self.compensated.get(&entry.name)
+            }
+            CopiedRow::Entry(_) | CopiedRow::Forget(_) => None,
+        });
+        match (undone, self.from) {
+            (Some(name), Some(_)) => Err(CopyError::Compensated(name.clone())),
+            (Some(_), None) => Ok(Bytes::new()),
+            (None, _) if rows.is_empty() => Ok(Bytes::new()),
+            (None, _) => {
+                let encoded = encode(&rows);
+                read(&encoded).map(|_| encoded.into()).or(Err(CopyError::Invalid))
+            }
+        }
+    }
+
+    /// The entry as the new run gets it, or `None` if its call is made again.
+    fn reused(&self, recorded: &Recorded) -> Option<JournalEntry> {
+        let entry = &recorded.entry;
+        let call = self.entries.get(self.call_of(&entry.name)).unwrap_or(recorded);
+        let replaced = |state| JournalEntry { state, value: Bytes::new(), ..entry.clone() };
+        if call.entry.kind == EntryKind::First {
+            // A race is reused or repeated as a whole.
+            let key = core::str::from_utf8(&call.entry.value).unwrap_or_default();
+            let winner = self.entries.get(&*format!("{}/{key}", call.entry.name));
+            return match entry.state {
+                _ if self.runs_again(winner.unwrap_or(call)) => None,
+                EntryState::Pending => Some(replaced(EntryState::Cancelled)),
+                _ => Some(entry.clone()),
+            };
+        }
+        match call.entry.kind {
+            _ if !self.runs_again(recorded) => Some(entry.clone()),
+            // Later calls may be recorded, so the replay must find an entry.
+            EntryKind::Child => Some(replaced(EntryState::Reset)),
+            _ => None,
+        }
+    }
+
+    /// Whether an entry has no success, and no other call can have depended on that.
+    fn runs_again(&self, Recorded { entry, changed, .. }: &Recorded) -> bool {
+        let (position, name) = &self.last_write;
+        match entry.state {
+            EntryState::Succeeded => false,
+            EntryState::Pending | EntryState::Reset => true,
+            _ => changed > position || self.call_of(&entry.name) == self.call_of(name),
+        }
+    }
+
+    /// The name of the map or race that an entry belongs to, or else its own.
+    fn call_of<'a>(&self, name: &'a str) -> &'a str {
+        let scope = name.rsplit_once('/').map(|(scope, _)| scope);
+        let is_group = |it: &Recorded| matches!(it.entry.kind, EntryKind::Map | EntryKind::First);
+        scope.filter(|scope| self.entries.get(*scope).is_some_and(is_group)).unwrap_or(name)
+    }
+}
+
+fn encode(rows: &BTreeMap<u64, CopiedRow>) -> Vec<u8> {
+    let mut out = Vec::new();
+    out.put_u32(rows.len() as u32);
+    for row in rows.values() {
+        let (name, entry) = match row {
+            CopiedRow::Entry(entry) => (&entry.name, Some(entry)),
+            CopiedRow::Forget(scope) => (scope, None),
+        };
+        out.put_text(name);
+        out.put_option(entry, |out, entry| {
+            out.put_u8(entry.kind as u8);
+            out.put_u8(entry.state as u8);
+            out.put_bytes(&entry.value);
+        });
+    }
+    out
+}
+
+/// Decodes a copy, and checks that it is within the limits of a journal.
+pub(crate) fn read(copy: &[u8]) -> Result<Vec<CopiedRow>, DecodeError> {
+    let mut from = Cursor::new(copy);
+    let (mut rows, mut bytes, mut undos) = (Vec::new(), 0, 0);
+    for _ in 0..from.u32()? {
+        let name: Box<str> = from.text()?.into();
+        let entry = from.option(|from| {
+            let (kind, state) =
+                (read_kind(from)?, from.one_of("an entry's state", &EntryState::ALL)?);
+            Ok(JournalEntry::new(&*name, kind, state, Bytes::copy_from_slice(from.bytes()?)))
+        })?;
+        bytes += entry.as_ref().map_or(name.len(), JournalEntry::size_bytes);
+        undos += usize::from(entry.as_ref().is_some_and(|it| it.kind == EntryKind::Undo));
+        let is_valid = journal::check_full_name(&name).is_ok()
+            && entry.as_ref().is_none_or(|it| it.state != EntryState::Pending)
+            && rows.len() < limits::JOURNAL_ENTRIES_MAX
+            && bytes <= limits::JOURNAL_BYTES_MAX
+            && undos <= limits::UNDOS_MAX;
+        if !is_valid {
+            return Err(DecodeError::Range("a reused journal"));
+        }
+        rows.push(entry.map_or(CopiedRow::Forget(name), CopiedRow::Entry));
+    }
+    if from.remaining() > 0 { Err(DecodeError::Trailing) } else { Ok(rows) }
+}
