@@ -51,6 +51,10 @@ pub(crate) enum TokenCommand {
         /// Restrict the token to this queue; repeatable [default: all queues]
         #[arg(long, value_name = "QUEUE")]
         queue: Vec<String>,
+        /// Let the worker's durable functions create children and compensations, with the types and
+        /// queues of the token. Only for the worker role
+        #[arg(long)]
+        children: bool,
         /// Lifetime of the token, such as 12h or 90d [default: never expires]
         #[arg(long, value_name = "DURATION")]
         expires: Option<String>,
@@ -123,23 +127,20 @@ pub(crate) enum Role {
 impl TokenCommand {
     pub(crate) async fn run(self, client: &Client, out: &Printer) -> Result<(), Failure> {
         match self {
-            Self::Create { name, role, types, queue, expires, out: file } => {
+            Self::Create { name, role, types, queue, children, expires, out: file } => {
                 let request = v1::CreateTokenRequest {
-                    children: false,
+                    children,
                     name,
                     role: v1::AccessRole::from(role).into(),
                     types,
                     queues: queue,
                     expires_at: expiry(expires)?,
                 };
-                let create = client.call(ResendPolicy::Once, async |mut to| {
-                    to.access.create_token(request.clone()).await
-                });
                 let remedy = format!(
                     "run `dtask token revoke {}` and create it again",
                     shell_operand(&request.name)
                 );
-                save_secret(file, create, &remedy).await.map(drop)
+                save_secret(file, create(client, &request, &remedy), &remedy).await.map(drop)
             }
             Self::Rotate { name, overlap, expires, out: file } => {
                 let overlap = duration_ms("overlap", Some(&overlap))?;
@@ -185,6 +186,22 @@ impl TokenCommand {
             }
         }
     }
+}
+
+async fn create(
+    client: &Client,
+    request: &v1::CreateTokenRequest,
+    remedy: &str,
+) -> Result<v1::CreateTokenResponse, Failure> {
+    let send = async |mut to: Services| to.access.create_token(request.clone()).await;
+    let created = client.call(ResendPolicy::Once, send).await?;
+    if request.children && !created.token.as_ref().is_some_and(|token| token.children) {
+        let message = "the node ignored --children and created the token without it, because it runs \
+                       DTask 0.2.0 or older";
+        let hint = format!("upgrade the cluster, then {remedy}");
+        return Err(Failure::new(code::REFUSED, message).hint(hint));
+    }
+    Ok(created)
 }
 
 pub(super) async fn list(client: &Client) -> Result<v1::ListTokensResponse, Failure> {
@@ -346,9 +363,10 @@ fn table(list: &v1::ListTokensResponse) -> String {
             true => "all except exec and http".to_owned(),
             false => all(&token.types),
         };
+        let role = name::<v1::AccessRole>(token.role).unwrap_or_default();
         [
             token.name.clone(),
-            name::<v1::AccessRole>(token.role).unwrap_or_default().to_owned(),
+            if token.children { format!("{role} with children") } else { role.to_owned() },
             types,
             all(&token.queues),
             times::relative(now(), token.created_at),

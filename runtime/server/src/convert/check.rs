@@ -16,8 +16,17 @@ use super::scalars::{choice, decode_enum};
 
 /// Validates a spec that has no steps.
 pub(super) fn check(spec: &mut v1::TaskSpec, id: &str) -> Result<NewTask, Vec<FieldError>> {
-    let mut unknown = Vec::new();
-    unknown.extend(payload_error(&spec.r#type, &spec.payload));
+    let mut errors = Vec::new();
+    errors.extend(payload_error(&spec.r#type, &spec.payload));
+    check_fields(spec, id, errors)
+}
+
+/// Like [`check`], but does not parse the payload. `unknown` has the errors that were found before.
+pub(crate) fn check_fields(
+    spec: &mut v1::TaskSpec,
+    id: &str,
+    mut unknown: Vec<FieldError>,
+) -> Result<NewTask, Vec<FieldError>> {
     let payload = std::mem::take(&mut spec.payload);
     macro_rules! draft { ($($field:ident => $own:ident: $type:ty,)*) => {
         TaskDraft {

@@ -2,6 +2,7 @@
 //! transport feed the node's inbox directly.
 
 mod admin;
+mod children;
 mod peer;
 pub mod port;
 mod session;

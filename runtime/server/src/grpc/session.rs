@@ -9,6 +9,7 @@ use std::time::Duration;
 use dtask_core::frame::{Hello, LeaderFrame, WorkerFrame};
 use dtask_core::grant::TokenGrant;
 use dtask_core::id::SessionId;
+use dtask_core::journal::JournalWrite;
 use dtask_core::namespace;
 use dtask_core::node::Input;
 use dtask_core::wire::worker as codec;
@@ -19,13 +20,11 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::api;
-use crate::edge::context::RequestContext;
+use super::{api, children};
 use crate::edge::listener;
 use crate::edge::turns::{Party, SMALL_BYTES, take_turn};
-use crate::host::inbox::NodeHandle;
 use crate::host::session::FrameReceiver;
-use crate::service::Service;
+use crate::service::{Api, Service};
 
 /// How long a new session may take to send its `Hello`.
 const HELLO_MAX: Duration = Duration::from_secs(10);
@@ -47,20 +46,19 @@ impl WorkerService for WorkerGrpc {
         let quota = api.context().quota.clone();
         let (session, frames) = api.node().open_session(quota).await.map_err(stopping)?;
         let (refuse, refused) = oneshot::channel();
-        let (node, context) = (api.node().clone(), api.context().clone());
-        tokio::spawn(receive(node, session, request.into_inner(), context, refuse));
+        tokio::spawn(receive(api, session, request.into_inner(), refuse));
         Ok(Response::new(Box::pin(OutgoingFrames { frames, refused: Some(refused) })))
     }
 }
 
 /// Feeds a worker's frames to the node until the stream ends or breaks its rules.
 async fn receive(
-    node: NodeHandle,
+    api: Api,
     session: SessionId,
     mut frames: Streaming<v1::WorkerToLeader>,
-    context: RequestContext,
     refuse: oneshot::Sender<LeaderFrame>,
 ) {
+    let (node, context) = (api.node(), api.context());
     let (mut greeted, token) = (false, context.token());
     loop {
         let next = frames.message();
@@ -120,12 +118,32 @@ async fn receive(
             // These frames are small, but make the leader examine queues or leases.
             take_turn(Party::Workers(context.principal()), SMALL_BYTES).await;
         }
+        if let WorkerFrame::Writes(writes) = &mut frame
+            && !check_writes(writes, &api).await
+        {
+            break;
+        }
         if node.send(Input::Worker { session, frame }).await.is_err() {
             return;
         }
     }
     // The host then drops the session's sender, which ends the response stream.
     let _stopping = node.send(Input::WorkerDisconnected { session }).await;
+}
+
+/// Checks the tasks that journal writes define. Returns false if the worker's access token is no
+/// longer valid, because its connection is closed only after a delay.
+async fn check_writes(writes: &mut [JournalWrite], api: &Api) -> bool {
+    let (context, mut has_tasks) = (api.context(), false);
+    for write in writes.iter_mut().filter(|write| !write.changes.tasks.is_empty()) {
+        if context.quota.is_some() {
+            let bytes = SMALL_BYTES.max(write.changes.size_bytes() as u64);
+            take_turn(Party::Workers(context.principal()), bytes).await;
+        }
+        children::check_tasks(&mut write.changes, context);
+        has_tasks = true;
+    }
+    !has_tasks || api.recheck_token().is_ok()
 }
 
 /// The `Hello` must come first, once, and without a session id. Every later frame must name its

@@ -221,6 +221,9 @@ impl State {
                 Some(grant) if !grant.former.is_empty() => {
                     (AuditAction::RotateToken, (*name).into(), grant.fingerprint().into())
                 }
+                Some(grant) if grant.children => {
+                    (AuditAction::CreateToken, (*name).into(), "worker with children".into())
+                }
                 Some(grant) => (AuditAction::CreateToken, (*name).into(), grant.role.name().into()),
                 None => (AuditAction::RevokeToken, (*name).into(), nothing()),
             },

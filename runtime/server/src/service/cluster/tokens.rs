@@ -39,6 +39,10 @@ impl Api {
         &self,
         request: &v1::CreateTokenRequest,
     ) -> Result<v1::CreateTokenResponse, NotServed> {
+        // An older leader would ignore the field.
+        if request.children {
+            self.require_level_3("a token that allows children").await?;
+        }
         let grant = |hash| Ok(TokenGrant { hash, ..requested_grant(request)? });
         let exists = || {
             let hint = "revoke the existing token first, give it a new secret with `dtask token rotate`, \
@@ -155,6 +159,10 @@ fn requested_grant(request: &v1::CreateTokenRequest) -> Result<TokenGrant, ApiEr
     request.queues.iter().try_for_each(|queue| check("queues", queue))?;
     check_queues(&request.queues)?;
     let role = role(request.role())?;
+    if request.children && role != Role::Worker {
+        let detail = format!("applies only to the worker role, not to {}", role.name());
+        return Err(ApiError::invalid("children", detail, "omit it, or use the worker role"));
+    }
     let words = request.types.len() + request.queues.len();
     if words > 0 && matches!(role, Role::Admin | Role::Metrics) {
         let hint = "omit types, queues and namespace, or choose another role";
@@ -187,7 +195,7 @@ fn requested_grant(request: &v1::CreateTokenRequest) -> Result<TokenGrant, ApiEr
         created_at: when::now(),
         expires_at,
         former: Vec::new(),
-        children: false,
+        children: request.children,
     })
 }
 
@@ -262,6 +270,7 @@ pub(super) fn view(name: &str, grant: &TokenGrant) -> v1::AccessToken {
             .max()
             .filter(|end| *end > when::now())
             .map(Timestamp::as_micros),
+        children: grant.children,
         ..v1::AccessToken::default()
     }
 }

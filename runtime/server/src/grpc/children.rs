@@ -1,0 +1,90 @@
+//! Validates and authorizes the tasks that a worker defines in a journal write: children and
+//! compensations. The node trusts their encoded form, so a worker's bytes never reach it (P19.6).
+
+use bytes::Bytes;
+use dtask_core::journal::JournalChanges;
+use dtask_core::spec::{NewTask, child, steps};
+use dtask_core::{limits, namespace};
+use dtask_proto::v1;
+use prost::Message as _;
+
+use crate::convert::check::{check_fields, payload_error};
+use crate::edge::context::RequestContext;
+
+/// Above the size of any valid definition. A decoded spec can be 100 times larger.
+const SPEC_BYTES_MAX: usize = 64 << 10;
+
+/// Replaces the specs of a write by their encoded form. If an entry's task is refused, the write
+/// keeps only that entry and the reason, with which the leader answers it.
+pub(super) fn check_tasks(changes: &mut JournalChanges, context: &RequestContext) {
+    let specs = std::mem::take(&mut changes.tasks);
+    // The leader refuses such a write as malformed.
+    if specs.len() > changes.entries.len() || changes.entries.len() > limits::ROWS_PER_COMMAND_MAX {
+        return;
+    }
+    let tasks = Vec::from_iter(specs.into_iter().map(|spec| check_spec(spec, context)));
+    let refused = changes.entries.iter().filter(|entry| entry.has_task()).find_map(|entry| {
+        let error = match tasks.get(entry.task as usize)? {
+            Ok(task) => payload_error(&task.profile.kind, &entry.value)?.to_string(),
+            Err(error) => error.clone(),
+        };
+        Some((entry.clone(), error))
+    });
+    if let Some((mut entry, error)) = refused {
+        entry.task = 0;
+        (changes.entries, changes.tasks) = (vec![entry], vec![child::encode(Err(&error))]);
+    } else {
+        changes.tasks.extend(tasks.iter().map(|it| child::encode(it.as_ref().map_err(|it| &**it))));
+    }
+}
+
+fn check_spec(encoded: Bytes, context: &RequestContext) -> Result<NewTask, String> {
+    if let Some(token) = context.token().filter(|token| !token.grant.children) {
+        return Err(format!(
+            "access token {} does not allow children or compensations; give the worker a token \
+             from `dtask token create NAME --role worker --children`",
+            token.principal.name
+        ));
+    }
+    let bytes = encoded.len();
+    if bytes > SPEC_BYTES_MAX {
+        return Err(format!("its options have {bytes} bytes, but the limit is {SPEC_BYTES_MAX}"));
+    }
+    let mut spec = v1::TaskSpec::decode(encoded)
+        .map_err(|error| format!("{error}; please report this bug in the worker's SDK"))?;
+    if let Some((field, instead)) = unsupported_field(&spec) {
+        return Err(format!("it cannot have {field}; {instead}"));
+    }
+    // The id only gives the queue its namespace.
+    let id = namespace::qualify(context.namespace.as_deref().unwrap_or_default(), "child");
+    let task = check_fields(&mut spec, &id, Vec::new())
+        .map_err(|errors| errors.first().map(ToString::to_string).unwrap_or_default())?;
+    if context.token().is_some() {
+        // An unsupported field is a better reason than the permission that it would need.
+        child::read(&child::encode(Ok(&task)), "")?;
+        context.check_start(&task.profile, &[]).map_err(|error| {
+            format!("{}; give the worker a token that allows it", error.0.detail)
+        })?;
+    }
+    Ok(task)
+}
+
+/// The fields that the encoded form would lose. [`child::read`] refuses the others.
+fn unsupported_field(spec: &v1::TaskSpec) -> Option<(&'static str, &'static str)> {
+    let named = "the cluster names it after its parent and its call";
+    let (repeat, traced) = ("use `loop`", "it joins its parent's trace");
+    let fields = [
+        (!spec.id.is_empty(), "`id`", named),
+        (!spec.name.is_empty(), "`name`", named),
+        (!spec.payload.is_empty(), "`payload` in its spec", "send that as the entry's value"),
+        (!spec.steps.is_empty() || spec.r#type == steps::KIND, "`steps`", "use `map`"),
+        (spec.at.is_some(), "a start time (`at`)", "use `sleep`"),
+        (spec.every.is_some(), "a schedule (`every`)", repeat),
+        (!spec.cron_expr.is_empty(), "a schedule (`cron_expr`)", repeat),
+        (!spec.timezone.is_empty(), "a schedule (`timezone`)", repeat),
+        (!spec.except.is_empty(), "a schedule (`except`)", repeat),
+        (!spec.traceparent.is_empty(), "`traceparent`", traced),
+        (!spec.tracestate.is_empty(), "`tracestate`", traced),
+    ];
+    fields.into_iter().find_map(|(is_set, field, instead)| is_set.then_some((field, instead)))
+}
