@@ -8,7 +8,7 @@ from ..case import Case, check, must
 from ..flow import Attempt, Operation, Replay, replay_all
 from ..journal import Entry
 from ..leader import Session
-from .children import JOURNAL_FULL, cancelled, failed, oversized, reset, running, succeeded
+from .children import JOURNAL_FULL, cancelled, failed, oversized, running, succeeded
 from .durable import DIVERGES, QUIET_SECONDS, awaits, despite, fails_permanently, loop, result, returns, step
 
 ITEMS_MAX = 100_000
@@ -92,10 +92,10 @@ def recorded_maps(marker: Entry, empty_marker: Entry) -> list[Replay]:
         Replay("a recorded empty map", [map_of(0)], returns([]), [empty_marker]),
         Replay("a half-started map", plain, awaits("m"), [marker, *done[:5]], writes=[items(range(5, COUNT))]),
         Replay(
-            "missing and reset items are written",
+            "only missing items are written",
             plain,
             awaits("m"),
-            journal=[marker, done[0], *items([2]), reset("m/3"), *done[4:10], done[11]],
+            journal=[marker, done[0], *items([2]), *done[4:10], done[11]],
             writes=[items([1, 3, 10])],
         ),
         Replay("a half-started map with an unread entry", plain, DIVERGES, [marker, *done[:5], result("a")]),
