@@ -12,7 +12,7 @@ use core::time::Duration;
 use super::causes::{CauseView, Causes, Failure};
 use super::{AffectedTask, error_group};
 use crate::id::{RecordRef, Serial};
-use crate::spec::{ReasonCode, steps};
+use crate::spec::{ReasonCode, child, steps};
 use crate::state::view::TaskStatus;
 use crate::state::{Applied, Changes, OneOffRun, State};
 use crate::time::Timestamp;
@@ -89,6 +89,8 @@ struct ResultCounts {
     succeeded: u64,
     failed: u64,
     failed_attempts: u64,
+    /// The compensations among the failed runs, less those whose manual retry has succeeded.
+    failed_undos: u64,
     first_failure: Option<Timestamp>,
 }
 
@@ -131,14 +133,17 @@ impl RecentFailures {
         for finished in &changes.finished {
             self.retrying.remove(&finished.target.serial);
             let Some(run) = state.one_off_run(finished.record) else { continue };
+            let is_undo = || state.id_of(finished.record).is_some_and(child::is_compensation_id);
             if finished.status == TaskStatus::Succeeded {
-                self.update(&run, TYPES_MAX / 2, |results| results.succeed(state.at()));
+                let repairs = finished.run.0 > 1 && is_undo();
+                self.update(&run, TYPES_MAX / 2, |results| results.succeed(state.at(), repairs));
             } else if finished.status == TaskStatus::Failed
                 && let Some((_, view)) = state.run_of(finished.record)
                 && let Some(failure) =
                     FailureSample::new(state, finished.record, Some(&view.reason))
             {
-                self.update(&run, TYPES_MAX, |results| results.fail(failure, run.retries));
+                let is_undo = finished.run.0 == 1 && is_undo();
+                self.update(&run, TYPES_MAX, |results| results.fail(failure, run.retries, is_undo));
                 if notifies {
                     // A reason such as `deadline` takes precedence over the attempt's error.
                     let attempt = view.token.filter(|_| ReasonCode::parse(&view.reason).is_none());
@@ -257,7 +262,17 @@ impl FailureSample {
 }
 
 impl TypeResults {
-    fn succeed(&mut self, at: Timestamp) {
+    /// `repairs` is true for the manual retry of a compensation.
+    fn succeed(&mut self, at: Timestamp, repairs: bool) {
+        if repairs
+            && let Some((_, counts)) = self
+                .buckets
+                .iter_mut()
+                .filter(|(_, it)| it.failed_undos > 0)
+                .max_by_key(|(number, _)| *number)
+        {
+            counts.failed_undos -= 1;
+        }
         if self.latest.is_some() && self.recovers(at) {
             self.latest = None;
             for (_, counts) in &mut self.buckets {
@@ -277,11 +292,13 @@ impl TypeResults {
         let ResultCounts { failed, succeeded, .. } = tally.counts;
         let earlier = failed + succeeded.saturating_sub(self.successes_in_a_row);
         tally.is_reported()
+            && tally.counts.failed_undos == 0
             && (self.successes_in_a_row + 1) * failed >= failed.min(STREAK) * earlier
     }
 
-    fn fail(&mut self, failure: FailureSample, retries: u16) {
+    fn fail(&mut self, failure: FailureSample, retries: u16, is_undo: bool) {
         let counts = self.counts(failure.at);
+        counts.failed_undos += u64::from(is_undo);
         counts.failed += 1;
         counts.failed_attempts += u64::from(retries) + 1;
         counts.first_failure.get_or_insert(failure.at);
@@ -312,6 +329,7 @@ impl TypeResults {
             succeeded: sum.succeeded + it.succeeded,
             failed: sum.failed + it.failed,
             failed_attempts: sum.failed_attempts + it.failed_attempts,
+            failed_undos: sum.failed_undos + it.failed_undos,
             first_failure: sum.first_failure.into_iter().chain(it.first_failure).min(),
         });
         Tally {
@@ -337,7 +355,9 @@ impl<'a> Tally<'a> {
     const fn is_reported(&self) -> bool {
         let failing = self.counts.failed + self.retrying;
         let is_frequent = failing * RATIO >= failing + self.counts.succeeded;
-        self.counts.failed_attempts >= ATTEMPTS_MIN && (is_frequent || self.streak >= STREAK)
+        // One failed compensation is enough, because it leaves work that someone must undo.
+        self.counts.failed_undos > 0
+            || self.counts.failed_attempts >= ATTEMPTS_MIN && (is_frequent || self.streak >= STREAK)
     }
 }
 

@@ -7,13 +7,14 @@ use alloc::string::String;
 
 use super::State;
 use crate::id::{InstanceId, Slot};
+use crate::spec::child;
 use crate::state::digest::{Digest, Sign};
 use crate::state::index::queues::QueueId;
 use crate::state::index::table::id_hash;
 use crate::state::rows::record::{Phase, Record, flag};
-use crate::state::rows::run_conditions::Dependency;
+use crate::state::rows::run_conditions::{Dependency, RunConditions};
 use crate::state::tables::RecordTotals;
-use crate::state::view::RunCause;
+use crate::state::view::{RunCause, TaskStatus};
 
 /// Returns early with a formatted finding unless the condition holds.
 macro_rules! demand {
@@ -64,8 +65,51 @@ impl State {
             let due = course.journal().and_then(|journal| journal.first_due());
             let is_watched = due.is_none_or(|due| course.head.alarm.is_some_and(|at| at <= due));
             demand!(is_watched, "L22: slot {slot} has no alarm for its wait until {due:?}");
+            self.verify_family(slot, course)?;
         }
         Ok(())
+    }
+
+    /// A run and the tasks that it waits for name each other (P19.6), and an ending advances (P19.7).
+    fn verify_family(&self, slot: Slot, own: &RunConditions) -> Result<(), String> {
+        let run = self.records.reference(slot);
+        if let Some(link) = &own.head.parent {
+            let parent = self.record(link.run).and_then(|_| self.records.journal(link.run.slot));
+            let is_listed = parent.is_some_and(|journal| {
+                journal.children().get(&link.name) == Some(&run)
+                    || journal.head.ending.as_ref().is_some_and(|it| it.compensation == Some(run))
+            });
+            demand!(is_listed, "P19.6: the parent of {run:?} does not wait for it: {link:?}");
+        }
+        let Some(journal) = own.journal() else { return Ok(()) };
+        let compensation = journal.head.ending.as_ref().and_then(|it| it.compensation);
+        for task in journal.children().values().copied().chain(compensation) {
+            let link = self.records.conditions(task.slot).and_then(|it| it.head.parent.as_ref());
+            let is_live = self.record(task).is_some_and(|it| !it.is_done());
+            let is_linked = is_live && link.is_some_and(|link| link.run == run);
+            demand!(is_linked, "P19.6: {run:?} waits for {task:?}, which will not report to it");
+        }
+        let moves = !journal.children().is_empty()
+            || compensation.is_some()
+            || own.head.alarm.is_some_and(|at| at <= self.meta.at);
+        let is_held = self.record(run).is_some_and(|it| it.phase == Phase::Held);
+        demand!(journal.head.ending.is_none() || moves && is_held, "P19.7: {run:?} cannot end");
+        Ok(())
+    }
+
+    /// Whether a slot holds the unfinished first run of a child or compensation without a parent.
+    pub(super) fn is_orphan(&self, slot: Slot) -> bool {
+        let is_task =
+            |it: &&Record| !it.is_done() && !it.has(flag::RUN) && !it.has(flag::RECURRING);
+        let id = self.records.get(slot).filter(is_task).map_or("", |it| it.body.id());
+        (child::is_child_id(id) || child::is_compensation_id(id))
+            && self.records.conditions(slot).is_none_or(|it| it.head.parent.is_none())
+    }
+
+    /// Whether a run was cancelled, or is ending without success.
+    pub(super) fn is_aborting(&self, slot: Slot) -> bool {
+        self.records.get(slot).is_some_and(|run| run.has(flag::CANCEL))
+            || self.records.ending(slot).is_some_and(|it| it.status != TaskStatus::Succeeded)
     }
 
     fn verify_record(
@@ -153,6 +197,7 @@ impl State {
             }
         }
         demand!(self.is_debounce_indexed(slot), "{name:?}: it is not indexed for debounce");
+        demand!(!self.is_orphan(slot) || self.is_aborting(slot), "P19.7: {name:?} has no parent");
         let extras = self.records.extras(slot);
         demand!(
             extras.is_some() == record.has(flag::EXTRAS),
@@ -340,7 +385,8 @@ impl State {
             let last = self
                 .records
                 .get(attempt.slot)
-                .is_some_and(|r| r.is_done() && r.last_token == found);
+                .filter(|r| r.is_done() || self.records.ending(attempt.slot).is_some())
+                .is_some_and(|r| r.last_token == found);
             let unstored = attempt.result.is_none() || attempt.change > self.stored() || last;
             demand!(unstored, "attempt {found}: closed and stored, but in memory");
         }

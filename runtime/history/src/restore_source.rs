@@ -138,7 +138,7 @@ impl SurvivingHistory {
         Ok(recall)
     }
 
-    /// Passes on the changes to these runs' journals after change `after`, without their values.
+    /// Passes on the changes to these runs' journals after change `after`.
     async fn journal_rows(
         &self,
         runs: &[DurableRun],
@@ -159,13 +159,13 @@ impl SurvivingHistory {
             let changed = self.query(sql, |row| rows::number::<usize>(row, "place")).await?;
             for run in changed.into_iter().filter_map(|place| page.get(place)) {
                 let DurableRun { task_id, incarnation, run } = run.clone();
-                let (limit, with_values) = (WINDOW as u32, false);
+                let (limit, with_values) = (WINDOW as u32, true);
                 let first = JournalQuery { task_id, incarnation, run, after, limit, with_values };
                 let mut from = Some(after);
                 while let Some(after) = from {
                     let rows = self.read().journal(JournalQuery { after, ..first.clone() }).await?;
                     rows.iter().for_each(&mut each);
-                    from = rows.get(WINDOW - 1).map(|last| last.number);
+                    from = rows.last().map(|last| last.number);
                 }
             }
         }

@@ -48,7 +48,7 @@ pub struct OneOffRun<'a> {
     pub retries: u16,
     pub is_live: bool,
     pub is_running: bool,
-    /// The run is durable, and waits for a timer or an event.
+    /// The run is durable, and waits for an entry of its journal or is ending.
     pub is_suspended: bool,
 }
 
@@ -67,7 +67,10 @@ impl State {
             is_live: !record.is_done(),
             is_running: record.phase == Phase::Running,
             is_suspended: record.phase == Phase::Held
-                && self.records.journal(run.slot).is_some_and(|it| !it.head.awaits.is_empty()),
+                && self
+                    .records
+                    .journal(run.slot)
+                    .is_some_and(|it| !it.head.awaits.is_empty() || it.head.ending.is_some()),
         })
     }
 

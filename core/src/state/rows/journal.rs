@@ -294,13 +294,15 @@ impl Journal {
         self.waits.push(wait);
     }
 
-    /// Adds a pending child, in place of a reset one if there is one.
+    /// Adds a pending child, in place of the entry with its name if there is one.
     pub(crate) fn add_child(&mut self, name: &str, task: RecordRef) {
         if let Some(reset) = self.settled.remove(name) {
             self.totals.subtract(reset.totals(name));
         }
         self.totals.add(child_totals(name, task));
-        self.children.insert(name.into(), task);
+        if let Some(moved) = self.children.insert(name.into(), task) {
+            self.totals.subtract(child_totals(name, moved));
+        }
     }
 
     pub(crate) fn push_undo(&mut self, undo: Undo) {

@@ -14,20 +14,21 @@ use crate::journal::{
 };
 use crate::member::{LEVEL_2, LEVEL_3};
 use crate::spec::{AttemptOutcome, Conditions, Overlap, Profile};
+use crate::state::outbox::HistoryBatch;
 use crate::state::snapshot::SnapshotLoader;
 use crate::state::view::{TaskStatus, TaskView, WaitCode};
 use crate::state::{
     Applied, Close, Command, Create, Fire, HistoryPosition, Reconciler, SendEvent, Start, State,
 };
 
-fn copy(state: &mut State) -> State {
+pub(super) fn copy(state: &mut State) -> State {
     let mut loader = SnapshotLoader::new();
     state.begin_snapshot();
     loader.push(&state.step_snapshot(usize::MAX).expect("digest matches").data).expect("valid");
     loader.finish().expect("valid snapshot")
 }
 
-fn submit(rig: &mut StateFixture, start: Start) -> RecordRef {
+pub(super) fn submit(rig: &mut StateFixture, start: Start) -> RecordRef {
     let mut conditions = Conditions::default();
     conditions.needs.durable = true;
     let durable = Profile { conditions: conditions.boxed(), ..profile(1) };
@@ -35,7 +36,7 @@ fn submit(rig: &mut StateFixture, start: Start) -> RecordRef {
 }
 
 /// A cluster with the durable task `a`, whose first attempt is open.
-fn started() -> (StateFixture, RecordRef, Token) {
+pub(super) fn started() -> (StateFixture, RecordRef, Token) {
     let mut rig = StateFixture::new().at_level(LEVEL_3);
     let task = submit(&mut rig, Start::Ready);
     let token = rig.start(task, 1);
@@ -48,36 +49,55 @@ fn write(rig: &mut StateFixture, (token, sequence): (Token, u64), entries: Vec<J
     assert_eq!(rig.one(Command::Write(Box::new(write))), Applied::Done);
 }
 
-fn step(name: &str) -> JournalEntry {
+pub(super) fn step(name: &str) -> JournalEntry {
     JournalEntry::new(name, EntryKind::Step, EntryState::Succeeded, Bytes::new())
 }
 
 /// A wait for an event, with a timeout of an hour.
-fn event(name: &str) -> JournalEntry {
+pub(super) fn event(name: &str) -> JournalEntry {
     let pending = JournalEntry::new(name, EntryKind::Event, EntryState::Pending, Bytes::new());
     JournalEntry { after_ms: Some(3_600_000), ..pending }
 }
 
-fn suspend(rig: &mut StateFixture, token: Token, name: &str) {
+pub(super) fn suspend(rig: &mut StateFixture, token: Token, name: &str) {
     let suspension = Some(Suspension::Awaits(name));
     rig.one(Command::Close(Close { suspension, ..close(token, AttemptOutcome::Interrupted) }));
 }
 
-fn send(rig: &mut StateFixture, target: RecordRef, name: &str) -> Applied {
+pub(super) fn send(rig: &mut StateFixture, target: RecordRef, name: &str) -> Applied {
     let event = SendEvent { target, run: None, name, value: b"", if_waiting: false, key: None };
     rig.one(Command::SendEvent(event))
 }
 
 /// Restores a backup with the whole history of `lost`, and returns the warnings too.
-fn restore(backup: State, lost: &StateFixture) -> (StateFixture, String) {
-    let rows = lost.state.history_batch(0, 1_000).expect("there are changes");
+pub(super) fn restore(backup: State, lost: &StateFixture) -> (StateFixture, String) {
+    restore_from(backup, lost, |_| {})
+}
+
+/// Like [`restore`], with a history from which `damage` has removed rows.
+pub(super) fn restore_from(
+    backup: State,
+    lost: &StateFixture,
+    damage: impl FnOnce(&mut HistoryBatch),
+) -> (StateFixture, String) {
+    let mut rows = lost.state.history_batch(0, 1_000).expect("there are changes");
+    damage(&mut rows);
     let found = HistoryPosition { epoch: 5, through: rows.through, token: 99 };
     let mut recall = Reconciler::begin(backup, found, lost.at).expect("valid position");
-    for task in rows.tasks {
-        recall.add_task(task, &rows.runs, &rows.attempts).expect("valid row");
+    for task in &rows.tasks {
+        let own = rows.attempts.iter().filter(|it| it.task_id == task.view.id).cloned();
+        recall.add_task(task.clone(), &rows.runs, &Vec::from_iter(own)).expect("valid row");
+    }
+    for id in recall.take_expected(usize::MAX).keys() {
+        if rows.tasks.iter().all(|row| row.view.id != *id) {
+            recall.add_missing(id);
+        }
     }
     for run in recall.durable_runs() {
-        let own = rows.journal.iter().filter(|row| row.change.run == run.run);
+        let own = rows
+            .journal
+            .iter()
+            .filter(|row| (row.change.incarnation, row.change.run) == (run.incarnation, run.run));
         own.for_each(|row| recall.add_journal_row(row));
     }
     let (mut state, report) = recall.finish("").expect("valid state");
@@ -89,7 +109,7 @@ fn restore(backup: State, lost: &StateFixture) -> (StateFixture, String) {
     (rig, report.warnings.join("\n"))
 }
 
-fn view(rig: &StateFixture) -> (RecordRef, TaskView) {
+pub(super) fn view(rig: &StateFixture) -> (RecordRef, TaskView) {
     let task = rig.state.find("a").expect("it is restored");
     (task, rig.state.task_view(task).expect("it is restored"))
 }

@@ -9,8 +9,9 @@ use serde::Serialize;
 pub const REPORT_FILE: &str = "restore.json";
 
 /// The warning of a restore without history, if a durable run is unfinished.
-const JOURNALS_LOST: &str = "durable runs continue from the recovery point: the steps that they \
-    recorded after it will run again, and the events that were sent after it are lost";
+const JOURNALS_LOST: &str = "durable runs continue from the recovery point: the steps, children \
+    and compensations that ran after it will run again, and the events that were sent and the \
+    compensations that were registered after it are lost";
 
 /// The result of a restore or recovery. Its times are in RFC 3339.
 #[derive(Debug, Serialize)]

@@ -11,6 +11,7 @@ use crate::id::{RecordRef, Slot, Token};
 use crate::invariant::Assume;
 use crate::journal::{EntryKind, EntryState, JournalEntry};
 use crate::limits;
+use crate::seeded_bugs::Bug;
 use crate::spec::steps::StepTask;
 use crate::spec::{StopReason, child};
 use crate::state::apply::Changes;
@@ -73,7 +74,8 @@ impl State {
         }
     }
 
-    /// Gives the outcome of a task that has just finished to its parent, if it has one.
+    /// Gives the outcome of a task that has just finished to its parent, if it has one. Upholds S122,
+    /// and L23: a run that is ending continues in the entry in which its last child finishes.
     pub(in crate::state::apply) fn notify_parent(
         &mut self,
         slot: Slot,
@@ -100,7 +102,9 @@ impl State {
         self.settle_entry(parent, &entry, changes);
         if self.records.ending(parent).is_none() {
             self.release_suspended(parent, changes);
-        } else if self.records.journal(parent)?.children().is_empty() {
+        } else if self.records.journal(parent)?.children().is_empty()
+            && !Bug::LastChildDoesNotWakeParent.is_on()
+        {
             self.alarm_now(parent);
         }
         Some(())

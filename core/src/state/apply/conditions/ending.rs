@@ -10,6 +10,7 @@ use bytes::Bytes;
 use crate::id::Slot;
 use crate::journal::{EntryKind, EntryState, JournalEntry};
 use crate::limits;
+use crate::seeded_bugs::Bug;
 use crate::spec::child;
 use crate::state::apply::Changes;
 use crate::state::rows::journal::{Ending, Journal, Undo};
@@ -22,11 +23,12 @@ const FAILED_UNDOS_BYTES_MAX: usize = 200;
 
 impl State {
     /// Holds a touched, unlinked run that would finish with `status`, if it has work left. Every
-    /// outcome passes through here, so no child is orphaned.
+    /// outcome passes through here, so no child is orphaned (S122).
     pub(in crate::state::apply) fn begin_ending(&mut self, slot: Slot, status: TaskStatus) -> bool {
         let Some(journal) = self.records.journal(slot) else { return false };
         let (has_children, is_success) =
             (!journal.children().is_empty(), status == TaskStatus::Succeeded);
+        let has_children = has_children && !(is_success && Bug::SuccessOrphansChildren.is_on());
         match &journal.head.ending {
             Some(ending) if ending.status != TaskStatus::Succeeded => return true,
             None if !has_children && (is_success || journal.undos().is_empty()) => return false,
@@ -45,6 +47,7 @@ impl State {
     }
 
     /// Takes the next step of a run that is ending. Its alarm calls this whenever one may be possible.
+    /// Upholds S123: a compensation leaves the stack as it starts, and only when nothing else runs.
     pub(super) fn advance_ending(&mut self, slot: Slot, changes: &mut Changes) {
         let Some(journal) = self.records.journal(slot) else { return };
         let Some(Ending { status, cancelled, compensation }) = journal.head.ending.as_deref()
@@ -52,6 +55,8 @@ impl State {
             return;
         };
         let (status, is_success) = (*status, *status == TaskStatus::Succeeded);
+        let is_alone = journal.children().is_empty()
+            || Bug::CompensationRacesChildren.is_on() && !is_success && !journal.undos().is_empty();
         let next = journal.children_after(cancelled);
         let next =
             Vec::from_iter(next.take(if is_success { 0 } else { limits::ROWS_PER_COMMAND_MAX }));
@@ -60,7 +65,7 @@ impl State {
             self.edit_ending(slot, |ending| ending.cancelled = last);
             self.cancel_children(children, changes);
             self.alarm_now(slot);
-        } else if journal.children().is_empty() && compensation.is_none() {
+        } else if is_alone && compensation.is_none() {
             let undo = (!is_success).then(|| self.edit(slot).journal(Journal::pop_undo)?);
             match undo.flatten() {
                 Some(undo) => self.start_compensation(slot, undo, changes),
@@ -86,7 +91,7 @@ impl State {
         }
     }
 
-    pub(super) fn end_compensation(&mut self, slot: Slot, outcome: JournalEntry) {
+    pub(in crate::state::apply) fn end_compensation(&mut self, slot: Slot, outcome: JournalEntry) {
         let JournalEntry { name, kind, state, value, .. } = outcome;
         self.edit_ending(slot, |ending| ending.compensation = None);
         if state != EntryState::Succeeded {
@@ -107,7 +112,11 @@ impl State {
         self.alarm_now(slot);
     }
 
-    fn edit_ending(&mut self, slot: Slot, change: impl FnOnce(&mut Ending)) {
+    pub(in crate::state::apply) fn edit_ending(
+        &mut self,
+        slot: Slot,
+        change: impl FnOnce(&mut Ending),
+    ) {
         self.edit(slot).journal(|journal| journal.head.ending.as_deref_mut().map(change));
     }
 }

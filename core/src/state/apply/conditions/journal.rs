@@ -272,13 +272,20 @@ impl State {
         });
     }
 
-    /// Settles a pending entry, and decides the race that it belongs to (P19.6).
-    pub(super) fn settle_entry(&mut self, slot: Slot, entry: &JournalEntry, changes: &mut Changes) {
+    /// Settles a pending entry, and decides the race that it belongs to (P19.6). Upholds S124: the
+    /// losing waits end in the same command, so none of them can take an event.
+    pub(in crate::state::apply) fn settle_entry(
+        &mut self,
+        slot: Slot,
+        entry: &JournalEntry,
+        changes: &mut Changes,
+    ) {
         self.record_entry(slot, entry, None);
         let Some(journal) = self.records.journal(slot) else { return };
         if entry.kind == EntryKind::First {
             let waits = journal.waits().iter().filter(|wait| is_below(&wait.name, &entry.name));
-            let waits = Vec::from_iter(waits.cloned());
+            let waits =
+                Vec::from_iter(waits.filter(|_| !Bug::RaceKeepsLosingWait.is_on()).cloned());
             let children = Vec::from_iter(journal.children_below(&entry.name).map(|(_, it)| it));
             for Wait { name, kind, .. } in waits {
                 let lost = JournalEntry::new(name, kind, EntryState::Cancelled, Bytes::new());
@@ -323,7 +330,7 @@ impl State {
     }
 
     /// Queues a held run, unless something still holds it.
-    pub(super) fn release_suspended(&mut self, slot: Slot, changes: &mut Changes) {
+    pub(in crate::state::apply) fn release_suspended(&mut self, slot: Slot, changes: &mut Changes) {
         if let Some(run) = self.records.require(slot)
             && run.phase == Phase::Held
             && self.records.hold_of(slot, run).is_none()

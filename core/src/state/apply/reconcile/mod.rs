@@ -11,6 +11,7 @@
 
 mod earlier_runs;
 mod evict;
+mod families;
 mod journals;
 mod missing_rows;
 mod plan;
@@ -103,7 +104,7 @@ pub struct Reconciler {
     settings_changed: bool,
     /// The runs that waited for their key in the backup. Evicting the key's holder queues them.
     behind_keys: BTreeSet<Slot>,
-    /// The runs whose journals changed after the backup.
+    /// The runs that have children in the backup, or whose journals changed after it.
     journals: BTreeMap<DurableRun, LaterChanges>,
     /// The durable tasks that the backup's feature level cannot run.
     unsupported: Vec<Box<str>>,
@@ -155,7 +156,7 @@ impl Reconciler {
             missing: Vec::new(),
             backfilled: BTreeSet::new(),
             settings_changed: false,
-            journals: BTreeMap::new(),
+            journals: state.families(),
             unsupported: Vec::new(),
             state,
             recovery_point,
@@ -352,6 +353,7 @@ impl Reconciler {
     /// Returns the reconciled state, paused as by [`State::restore`], and the report. Fails if the
     /// rows do not form a consistent state.
     pub fn finish(mut self, note: &str) -> Result<(State, ReconcileReport), RestoreError> {
+        let journals = self.take_journals();
         let mut state = self.state;
         // A row may be ahead of the cursor (S18), and only a higher change number overwrites it.
         while state.changes() < self.newest {
@@ -373,9 +375,7 @@ impl Reconciler {
                 state.promote_touched_keys();
             }
         }
-        for later in &self.journals {
-            state.hold_durable_run(later, &mut self.report.warnings);
-        }
+        state.restore_durable_runs(&journals, &self.links, &mut self.report.warnings);
         if self.settings_changed && state.settings().is_some_and(|row| row.retention().is_some()) {
             state.cluster.edit_settings(|row| row.values.retain_ms = KEEP_FOREVER);
             let doubt = "the settings changed after the backup, so its default retention is turned \

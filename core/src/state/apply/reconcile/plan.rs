@@ -242,8 +242,9 @@ impl UnfinishedRun {
         let open = own().find(|it| running && it.attempt == view.attempts && it.outcome.is_none());
         let waits = view.status == TaskStatus::Waiting && task.status == TaskStatus::Waiting;
         // Only its journal holds a suspended run, so that an event can end the wait early.
-        let wait = task.wait.as_ref();
-        let wait = wait.filter(|it| waits && !matches!(it.code, WaitCode::Sleep | WaitCode::Event));
+        let wait = task.wait.as_ref().filter(|it| {
+            waits && !matches!(it.code, WaitCode::Sleep | WaitCode::Event | WaitCode::Children)
+        });
         let slot = state.same_task(task);
         let held = slot.and_then(|slot| state.records.series(slot)?.live.get(&view.run.0));
         let held = held.and_then(|&run| state.records.require(run));

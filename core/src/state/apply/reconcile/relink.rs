@@ -8,9 +8,11 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use super::DurableRun;
 use crate::id::{InstanceId, RecordRef, RunNumber, Serial, Slot, Token};
 use crate::spec::{UpstreamOutcome, UpstreamResult, steps};
 use crate::state::State;
+use crate::state::rows::journal::Journal;
 use crate::state::rows::record::flag;
 use crate::state::rows::run_conditions::{ConditionsHead, Dependency, RunConditions};
 use crate::state::view::{TaskStatus, TaskView};
@@ -47,6 +49,11 @@ impl DependencyLinks {
             }
         }
         Self { conditions, ..Self::default() }
+    }
+
+    /// The journal that a run has in the backup.
+    pub(super) fn journal(&self, run: &DurableRun) -> Option<&Journal> {
+        self.conditions.get(&(Serial(run.incarnation), run.run))?.journal()
     }
 
     pub(super) fn note(&mut self, task: &TaskView) {
@@ -182,14 +189,15 @@ impl State {
                 parts.extend(part.filter(|part| waits || part.outcome.is_some()));
             }
             let (upstreams, lost) = (parts.len() as u16, lost.max(before.head.lost));
-            let head = ConditionsHead { upstreams, waits, lost, ..before.head.clone() };
+            let head =
+                ConditionsHead { upstreams, waits, lost, parent: None, ..before.head.clone() };
             parts.extend(links.steps(self, slot, before.steps()).unwrap_or_default());
             self.edit(slot).conditions_head(|held| *held = head);
             for (index, part) in parts.into_iter().enumerate() {
                 self.edit(slot).set_dependency(index, part);
             }
             if let Some(journal) = before.journal() {
-                self.edit(slot).journal(|restored| restored.clone_from(journal));
+                self.restore_journal(slot, journal);
             }
             self.hold_if_blocked(slot);
             self.promote_touched_keys();
