@@ -6,14 +6,14 @@ CREATE TABLE dtask_journal (
     run bigint NOT NULL,
     change bigint NOT NULL,
     at timestamptz NOT NULL,
-    -- NULL if a timer or an event made the change.
+    -- NULL unless an attempt made the change.
     execution_id bigint,
     name text COLLATE "C" NOT NULL,
-    -- NULL for the action diverged.
+    -- NULL for the actions diverged, copied and ending.
     kind text COLLATE "C",
     action text COLLATE "C" NOT NULL,
     due_at timestamptz,
-    -- The result, or the error for the actions failed and diverged.
+    -- A result, an error or the id of a child, depending on the kind and the action.
     value bytea NOT NULL,
     PRIMARY KEY (task_id, incarnation, run, change)
 );

@@ -6,14 +6,14 @@ CREATE TABLE dtask_journal (
     run INTEGER NOT NULL,
     change INTEGER NOT NULL,
     at INTEGER NOT NULL,
-    -- NULL if a timer or an event made the change.
+    -- NULL unless an attempt made the change.
     execution_id INTEGER,
     name TEXT NOT NULL,
-    -- NULL for the action diverged.
+    -- NULL for the actions diverged, copied and ending.
     kind TEXT,
     action TEXT NOT NULL,
     due_at INTEGER,
-    -- The result, or the error for the actions failed and diverged.
+    -- A result, an error or the id of a child, depending on the kind and the action.
     value BLOB NOT NULL,
     PRIMARY KEY (task_id, incarnation, run, change)
 ) STRICT;

@@ -38,9 +38,10 @@ pub(crate) enum TaskCommand {
     },
     /// Show the steps of a workflow run, or the journal of a durable run
     ///
-    /// A journal has one line for each step, sleep and wait for an event. An event that arrived
-    /// before its wait is `buffered`, and `sent early` once a wait has taken it. A wait that was
-    /// pending when the run finished is `abandoned`. JSON and YAML list every change instead.
+    /// A journal has one line for each call, child and compensation. An event that arrived before
+    /// its wait is `buffered`, and `sent early` once a wait has taken it. A wait that was pending
+    /// when the run ended is `abandoned`. After `ending`, the run waits only for its children and
+    /// compensations. JSON and YAML list every change instead.
     #[command(after_help = "Examples:
   dtask task steps nightly --run 3")]
     Steps(StepsArgs),
@@ -163,8 +164,13 @@ pub(crate) enum TaskCommand {
     ///
     /// The new run uses the task's current payload, unless the original run had a payload of its
     /// own. With filters and no --status, only failed tasks are retried.
+    ///
+    /// A workflow or a durable task reuses the results of the steps that succeeded. A durable run
+    /// that has been compensated starts again from its first call. Filters skip steps and children,
+    /// and also compensations unless you pass --type.
     #[command(after_help = "Examples:
   dtask task retry report --run 3
+  dtask task retry release-7 --from deploy
   dtask task retry --status failed --queue mail --dry-run")]
     Retry {
         #[command(flatten)]
@@ -175,10 +181,15 @@ pub(crate) enum TaskCommand {
         /// Use this payload instead: text, @FILE to read a file, or `-` to read standard input
         #[arg(long, value_name = "TEXT|@FILE|-")]
         payload: Option<String>,
-        /// Also rerun the steps that succeeded. A durable task requires it, because its new run
-        /// starts with an empty journal
+        /// Also rerun the steps that succeeded. A durable task needs this option or --from to
+        /// repeat a successful run, or to use --payload
         #[arg(long)]
         all_steps: bool,
+        /// For a durable task, the first call to run again, as named by `dtask task steps`. The
+        /// results of earlier calls are reused
+        #[arg(long, value_name = "NAME", conflicts_with = "all_steps")]
+        #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
+        from: Option<String>,
     },
     /// Run a schedule for each of its fire times in a past period
     #[command(after_help = "Examples:
@@ -224,9 +235,9 @@ pub(crate) enum TaskCommand {
     },
     /// Delete finished tasks and remove their payloads, results, errors and logs from history
     ///
-    /// This includes their steps, hooks and notifications, and earlier tasks with the same ids. It
-    /// cannot be undone. Filters do not find deleted tasks, so erase those by id. Copies remain in
-    /// backups and in the nodes' logs until these expire.
+    /// This includes their steps, children, compensations, hooks and notifications, and earlier
+    /// tasks with the same ids. It cannot be undone. Filters do not find deleted tasks, so erase
+    /// those by id. Copies remain in backups and in the nodes' logs until these expire.
     #[command(after_help = "Examples:\n  dtask task erase invoice-42\n  \
         dtask task erase --queue mail --payload-field to=ann@example.com --dry-run")]
     Erase {

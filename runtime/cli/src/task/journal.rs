@@ -1,6 +1,6 @@
 //! Shows the journal of a durable run (`dtask task steps`), with one line for each entry.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 
 use dtask_core::client::ResendPolicy;
 use dtask_core::journal::event_of;
@@ -9,12 +9,14 @@ use dtask_proto::v1;
 use super::wait;
 use crate::client::Client;
 use crate::failure::Failure;
-use crate::show::out::{self, Printer, table};
+use crate::show::out::{self, Printer, counted, table};
 use crate::show::tables::{excerpt, format_time, took};
 
 /// The most characters that a line shows of a value, and of an error.
 const VALUE_CHARS: usize = 60;
 const ERROR_CHARS: usize = 300;
+/// The most children that are listed below a collapsed map.
+const FAILURES_MAX: usize = 5;
 
 /// An entry, a buffered event or a series of equal divergences.
 struct Line<'a> {
@@ -23,6 +25,8 @@ struct Line<'a> {
     /// The change that settled it, or else `first`.
     last: &'a v1::JournalChange,
     state: &'a str,
+    /// The children of a map.
+    items: Vec<Self>,
 }
 
 pub(super) async fn exists(client: &Client, id: &str, run: Option<u32>) -> bool {
@@ -34,6 +38,7 @@ pub(super) async fn show(
     out: &Printer,
     task: &v1::Task,
     run: Option<u32>,
+    expand: bool,
 ) -> Result<(), Failure> {
     let journal = fetch(client, &task.id, run).await?;
     out.check_complete(journal.partial, journal.changes.is_empty())?;
@@ -43,12 +48,40 @@ pub(super) async fn show(
             && lines.iter().any(|line| line.state == "waiting")
             && wait::is_done(client, &task.id, journal.run).await?;
     let now = (!is_over).then(|| crate::now().as_micros());
-    let header = ["TIME", "NAME", "KIND", "STATE", "WAITED", "VALUE"];
-    out.show(&journal, |_| table(header, lines.iter().map(|line| line.cells(now))))?;
     if lines.is_empty() && out.is_table() {
         out::note(&format!("note: run {} has no journal entries", journal.run));
     }
-    Ok(())
+    let rows = rows(&group_maps(lines), now, expand);
+    out.show(&journal, |_| {
+        let rows = rows.iter().cloned();
+        if journal.changes.iter().any(|change| !change.child_id.is_empty()) {
+            return table(["TIME", "NAME", "KIND", "STATE", "WAITED", "TASK", "VALUE"], rows);
+        }
+        let rows = rows.map(|[time, name, kind, state, waited, _, value]| {
+            [time, name, kind, state, waited, value]
+        });
+        table(["TIME", "NAME", "KIND", "STATE", "WAITED", "VALUE"], rows)
+    })
+}
+
+/// Says what the latest run has taken over from the run that it retries, if history shows that.
+pub(super) async fn note_reused(client: &Client, task: &v1::Task) {
+    let journal = fetch(client, &task.id, Some(task.runs_count)).await;
+    let Some(journal) = journal.ok().filter(|journal| !journal.partial) else { return };
+    let copied = journal.changes.iter().position(|change| change.action == "copied");
+    let reused = journal.changes[..copied.unwrap_or(0)].iter().filter(|change| {
+        !["reset", "forgotten"].contains(&&*change.action) && change.kind != "map"
+    });
+    let (run, names) = (journal.run, Vec::from_iter(reused.map(|change| &change.name)));
+    out::note(&match names.last() {
+        Some(last) => {
+            format!("run {run} reuses {}, up to `{last}`", counted(names.len(), "recorded call"))
+        }
+        None => format!(
+            "run {run} reuses no results: none were recorded before the call that runs again, or \
+             a compensation has run"
+        ),
+    });
 }
 
 /// All pages of a journal as one.
@@ -75,14 +108,14 @@ async fn fetch(
 
 fn lines(changes: &[v1::JournalChange]) -> Vec<Line<'_>> {
     let mut lines: Vec<Line<'_>> = Vec::new();
-    // The positions of pending waits and of buffered events, by name.
+    // The positions of pending entries and of buffered events, by name.
     let mut pending = HashMap::<&str, usize>::new();
     let mut buffered = HashMap::<&str, VecDeque<usize>>::new();
     for change in changes {
         let (name, state) = (&*change.name, &*change.action);
         let is_repeat = |it: &Line<'_>| it.state == state && it.last.error == change.error;
         match state {
-            "suspended" | "forgotten" => continue,
+            "suspended" | "forgotten" | "reset" => continue,
             "diverged" if lines.last().is_some_and(is_repeat) => continue,
             "buffered" => buffered.entry(name).or_default().push_back(lines.len()),
             "waiting" => {
@@ -93,6 +126,10 @@ fn lines(changes: &[v1::JournalChange]) -> Vec<Line<'_>> {
                 }
                 pending.insert(name, lines.len());
             }
+            "ending" => {
+                let waits = lines.iter_mut().filter(|it| it.state == "waiting");
+                waits.filter(|it| it.first.kind != "child").for_each(|it| it.state = "abandoned");
+            }
             _ => {
                 if let Some(wait) = pending.remove(name) {
                     (lines[wait].last, lines[wait].state) = (change, state);
@@ -100,27 +137,73 @@ fn lines(changes: &[v1::JournalChange]) -> Vec<Line<'_>> {
                 }
             }
         }
-        lines.push(Line { first: change, last: change, state });
+        lines.push(Line { first: change, last: change, state, items: Vec::new() });
     }
     lines
 }
 
+/// Moves the children of each map into its line.
+fn group_maps(lines: Vec<Line<'_>>) -> Vec<Line<'_>> {
+    let (mut grouped, mut maps) = (Vec::<Line<'_>>::new(), HashMap::<&str, usize>::new());
+    for line in lines {
+        let change = line.first;
+        if let Some(&map) = change.name.rsplit_once('/').and_then(|(scope, _)| maps.get(scope)) {
+            grouped[map].items.push(line);
+            continue;
+        } else if change.kind == "map" {
+            maps.insert(&change.name, grouped.len());
+        }
+        grouped.push(line);
+    }
+    grouped
+}
+
+/// `now` is `None` if the run has finished, so that nothing waits any more.
+fn rows(lines: &[Line<'_>], now: Option<i64>, expand: bool) -> Vec<[String; 7]> {
+    let mut rows = Vec::new();
+    for line in lines {
+        let items = line.items.iter().filter(|item| expand || item.is_failure());
+        let items = items.take(if expand { usize::MAX } else { FAILURES_MAX });
+        rows.extend([line].into_iter().chain(items).map(|line| line.cells(now)));
+    }
+    rows
+}
+
 impl Line<'_> {
-    /// `now` is `None` if the run has finished, so that nothing waits any more.
-    fn cells(&self, now: Option<i64>) -> [String; 6] {
-        let Self { first, last, state } = *self;
+    fn is_failure(&self) -> bool {
+        !["waiting", "succeeded"].contains(&self.state)
+    }
+
+    fn cells(&self, now: Option<i64>) -> [String; 7] {
+        let Self { first, last, state, .. } = *self;
+        let value = excerpt(&last.value, VALUE_CHARS);
         let (state, end, value) = match state {
+            _ if first.kind == "map" => self.summary(now),
+            _ if first.kind == "undo" => ("registered", None, format!("{} {value}", first.r#type)),
+            "copied" => (state, None, "the lines above are from the run that was retried".into()),
+            "abandoned" => (state, None, String::new()),
             "waiting" if now.is_none() => ("abandoned", None, String::new()),
             "waiting" => {
                 let until = first.due_at.map(|due| format!("until {}", format_time(Some(due))));
                 (state, now, until.unwrap_or_default())
             }
-            _ if last.error.is_empty() => (state, Some(last.at), excerpt(&last.value, VALUE_CHARS)),
+            _ if last.error.is_empty() => (state, Some(last.at), value),
             _ => (state, Some(last.at), excerpt(last.error.as_bytes(), ERROR_CHARS)),
         };
-        let waited = took(Some(first.at).filter(|_| first.action == "waiting"), end);
-        let (name, kind) = (first.name.clone(), first.kind.clone());
-        [format_time(Some(first.at)), name, kind, state.to_owned(), waited, value]
+        let start = Some(first.at).filter(|_| first.action == "waiting" || first.kind == "map");
+        let (name, kind, task) = (first.name.clone(), first.kind.clone(), first.child_id.clone());
+        [format_time(Some(first.at)), name, kind, state.to_owned(), took(start, end), task, value]
+    }
+
+    /// The state of a map, its end, and the number of its children in each state.
+    fn summary(&self, now: Option<i64>) -> (&'static str, Option<i64>, String) {
+        let mut counts = BTreeMap::<&str, usize>::new();
+        self.items.iter().for_each(|item| *counts.entry(item.state).or_default() += 1);
+        let end = self.items.iter().map(|item| item.last.at).max();
+        let mut states = ["waiting", "failed", "oversized", "cancelled"].into_iter();
+        let state = states.find(|state| counts.contains_key(state)).unwrap_or("succeeded");
+        let counts = Vec::from_iter(counts.iter().map(|(state, count)| format!("{count} {state}")));
+        (state, if state == "waiting" { now } else { end }, counts.join(", "))
     }
 }
 
@@ -129,18 +212,21 @@ mod tests {
     use super::*;
 
     /// The cells after the time, for one change per second of the form `ACTION,KIND,NAME,VALUE`.
-    fn shown(changes: &[&str], now: Option<i64>) -> Vec<String> {
+    fn shown(changes: &[&str], now: Option<i64>, expand: bool) -> Vec<String> {
         let changes = Vec::from_iter(changes.iter().zip(0..).map(|(change, second)| {
             let mut words = change.split(',').map(str::to_owned);
             let [action, kind, name, text] = [(); 4].map(|()| words.next().unwrap_or_default());
-            let (error, value) = match &*action {
-                "failed" | "diverged" => (text, Default::default()),
-                _ => (String::new(), text.into()),
-            };
             let at = second * 1_000_000;
-            v1::JournalChange { at, action, kind, name, value, error, ..Default::default() }
+            let mut change = v1::JournalChange { at, action, kind, name, ..Default::default() };
+            match &*change.action {
+                "failed" | "diverged" => change.error = text,
+                "waiting" => change.child_id = text,
+                _ => change.value = text.into(),
+            }
+            change
         }));
-        lines(&changes).iter().map(|line| line.cells(now)[1..].join("|")).collect()
+        let rows = rows(&group_maps(lines(&changes)), now, expand);
+        rows.iter().map(|cells| cells[1..].join("|")).collect()
     }
 
     #[test]
@@ -160,15 +246,37 @@ mod tests {
             "waiting,event,stop",
         ];
         let expected = [
-            "go|event|sent early||1",
-            "go|event|buffered||2",
-            "pay|step|failed||declined",
-            "go|timer|succeeded|2s|",
-            "month/1/go|event|succeeded|1s|1",
-            "||diverged||renamed",
-            "stop|event|waiting|9s|",
+            "go|event|sent early|||1",
+            "go|event|buffered|||2",
+            "pay|step|failed|||declined",
+            "go|timer|succeeded|2s||",
+            "month/1/go|event|succeeded|1s||1",
+            "||diverged|||renamed",
+            "stop|event|waiting|9s||",
         ];
-        assert_eq!(shown(&changes, Some(20_000_000)), expected);
-        assert_eq!(shown(&changes, None)[6], "stop|event|abandoned||");
+        assert_eq!(shown(&changes, Some(20_000_000), false), expected);
+        assert_eq!(shown(&changes, None, false)[6], "stop|event|abandoned|||");
+    }
+
+    #[test]
+    fn map_shows_only_its_failures_and_an_ending_run_waits_only_for_tasks() {
+        let changes = [
+            "succeeded,map,ship",
+            "succeeded,child,ship/0,7",
+            "reset,child,ship/1",
+            "waiting,child,ship/1,a~child.8",
+            "waiting,child,ship/2,a~child.9",
+            "failed,child,ship/1,lost",
+            "waiting,event,go",
+            "ending,,,cancelled",
+        ];
+        let expected = [
+            "ship|map|waiting|9s||1 failed, 1 succeeded, 1 waiting",
+            "ship/1|child|failed|2s|a~child.8|lost",
+            "go|event|abandoned|||",
+            "||ending|||cancelled",
+        ];
+        assert_eq!(shown(&changes, Some(9_000_000), false), expected);
+        assert_eq!(shown(&changes, Some(9_000_000), true).len(), 6);
     }
 }

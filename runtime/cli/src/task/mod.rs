@@ -155,18 +155,24 @@ impl TaskCommand {
                     .await?;
                 out.show(&task, status_line)
             }
-            Self::Retry { many, run, payload, all_steps } => {
+            Self::Retry { many, run, payload, all_steps, from } => {
                 let single_only = run
                     .map(|_| "--run")
                     .or(payload.as_ref().map(|_| "--payload"))
-                    .or(all_steps.then_some("--all-steps"));
+                    .or(all_steps.then_some("--all-steps"))
+                    .or(from.as_ref().map(|_| "--from"));
                 let Some(id) = many.single_id(single_only)? else {
                     return many.run_bulk(client, out, bulk_request(Act::Retry)).await;
                 };
+                // A node of version 0.2.0 would ignore the option, and has no durable tasks.
+                if from.is_some() && fetch_task(client, id).await?.is_some_and(|it| !it.durable) {
+                    let failure = Failure::usage(format!("--from: task {id} is not durable"));
+                    return Err(failure.hint("omit --from"));
+                }
                 let payload = payload_override(payload.as_ref())?;
                 let request_id = fresh_id();
                 let request = |retry| v1::RetryTaskRequest {
-                    from_step: String::new(),
+                    from_step: from.clone().unwrap_or_default(),
                     all_steps: *all_steps,
                     id: id.to_owned(),
                     run: *run,
@@ -179,6 +185,9 @@ impl TaskCommand {
                         to.tasks.retry_task(request(to.is_resend)).await
                     })
                     .await?;
+                if task.durable && !all_steps && out.is_table() {
+                    journal::note_reused(client, &task).await;
+                }
                 out.show(&task, status_line)
             }
             Self::Backfill { id, from, to, parallel, stop, dry_run } => {

@@ -28,13 +28,16 @@ pub(crate) struct StepsArgs {
     /// Run number (default: the latest run that has started)
     #[arg(long, value_name = "N")]
     run: Option<u32>,
+    /// List every child of a map, instead of their numbers and the first failures
+    #[arg(long)]
+    expand: bool,
 }
 
 impl StepsArgs {
     pub(crate) async fn run(&self, client: &Client, out: &Printer) -> Result<(), Failure> {
         let task = fetch_task(client, &self.id).await?;
         if let Some(task) = task.as_ref().filter(|task| task.durable) {
-            return journal::show(client, out, task, self.run).await;
+            return journal::show(client, out, task, self.run, self.expand).await;
         }
         let request = v1::GetGraphRequest { id: self.id.clone(), run: self.run };
         let graph = client
@@ -44,7 +47,7 @@ impl StepsArgs {
             (Ok(graph), _) => graph,
             // A task that is no longer durable keeps the journals of its earlier runs.
             (Err(_), Some(task)) if journal::exists(client, &task.id, self.run).await => {
-                return journal::show(client, out, &task, self.run).await;
+                return journal::show(client, out, &task, self.run, self.expand).await;
             }
             (Err(failure), _) => return Err(failure),
         };

@@ -49,6 +49,13 @@ pub(super) async fn delete(
     if is_schedule(&task) {
         out::note(&format!("{id} was a schedule; {}", undo_one(Act::Delete, &task)));
     }
+    if task.durable && task.finished_at.is_none() {
+        out::note(&format!(
+            "note: the run is cancelled, but its children may still be stopping, and its \
+             compensations still run; `dtask task list --prefix {}` lists them",
+            shell_quote(&format!("{id}~"))
+        ));
+    }
     out.show(&task, |task| format!("{} deleted", task.id))
 }
 
@@ -93,7 +100,17 @@ fn cancel_state(task: &v1::Task, run: Option<u32>) -> String {
     let option = run.map(|run| format!(" --run {run}")).unwrap_or_default();
     let subject = run.map_or_else(|| id.clone(), |run| format!("run {run} of {id}"));
     let wait = format!("`dtask task wait {}{option}` waits until it has", shell_quote(id));
+    let is_ending = |it: &&v1::Wait| {
+        status == Some(TaskStatus::Waiting)
+            && matches!(it.code(), v1::WaitCode::Children | v1::WaitCode::Compensating)
+    };
+    if let Some(why) = task.wait.as_ref().filter(is_ending) {
+        return format!("{subject} has not finished yet: {}; {wait}", why.message);
+    }
     match status {
+        None if task.durable && task.finished_at.is_none() => {
+            format!("{subject} is cancelled, and finishes after any children and compensations")
+        }
         Some(TaskStatus::Running) => {
             format!("{subject} is being cancelled: it is running and was asked to stop; {wait}")
         }

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use dtask_core::client::ResendPolicy;
 use dtask_core::spec::text::shell_quote;
+use dtask_core::stored_text::COMPENSATION_FAILED;
 use dtask_proto::json::{duration, names};
 use dtask_proto::v1::{self, TaskStatus};
 use dtask_server::convert::failure_text;
@@ -173,16 +174,19 @@ impl WaitOutcome {
         let why = execution.filter(|it| !is_suspended(it)).map(failure_text).unwrap_or_default();
         let why = match &self.task.last_run {
             Some(run) if why.is_empty() => run.reason.clone(),
+            // Only the run's reason names its failed compensations.
+            Some(run)
+                if self.run.is_none_or(|awaited| awaited == run.run)
+                    && run.reason.starts_with(COMPENSATION_FAILED) =>
+            {
+                run.reason.clone()
+            }
             _ => why,
         };
         let id = &self.task.id;
         let (was, hint) = match status {
             TaskStatus::Cancelled | TaskStatus::Skipped => {
-                let option = if self.task.durable { " --all-steps" } else { "" };
-                (
-                    "was ",
-                    format!("run it again with `dtask task retry {}{option}`", shell_quote(id)),
-                )
+                ("was ", format!("run it again with `dtask task retry {}`", shell_quote(id)))
             }
             _ => {
                 ("", format!("list its attempts with `dtask task executions {}`", shell_quote(id)))

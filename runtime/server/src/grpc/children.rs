@@ -88,3 +88,69 @@ fn unsupported_field(spec: &v1::TaskSpec) -> Option<(&'static str, &'static str)
     ];
     fields.into_iter().find_map(|(is_set, field, instead)| is_set.then_some((field, instead)))
 }
+
+#[cfg(all(test, not(madsim)))]
+mod tests {
+    use dtask_client::api::json;
+    use dtask_core::journal::{EntryKind, EntryState, JournalEntry};
+
+    use super::*;
+
+    /// Checks a write with one child for each payload, and returns its first entry and task.
+    fn checked(spec: Bytes, payloads: &[&'static str]) -> (Box<str>, Result<Box<str>, String>) {
+        let entries = payloads.iter().enumerate().map(|(index, &payload)| {
+            let name = format!("ship/{index}");
+            JournalEntry::new(name, EntryKind::Child, EntryState::Pending, payload.into())
+        });
+        let mut changes =
+            JournalChanges { forget: None, entries: entries.collect(), tasks: vec![spec] };
+        let context = RequestContext::anonymous();
+        check_tasks(&mut changes, &context);
+        assert_eq!(changes.check(), Ok(()));
+        let task = child::read(&changes.tasks[0], "").map(|task| task.profile.queue);
+        (changes.entries.remove(0).name, task)
+    }
+
+    fn spec(fields: &str) -> Bytes {
+        let spec: v1::TaskSpec =
+            json::read(format!("{{\"type\":\"exec\",{fields}}}").as_bytes()).expect(fields);
+        spec.encode_to_vec().into()
+    }
+
+    const COMMAND: &str = r#"{"argv":["true"]}"#;
+
+    #[test]
+    fn refusal_names_the_field() {
+        for fields in [
+            r#""id":"a""#,
+            r#""name":"a""#,
+            r#""payload":1"#,
+            r#""steps":[{"name":"a"}]"#,
+            r#""at":"2030-01-01T00:00:00Z""#,
+            r#""every":"1h""#,
+            r#""cron_expr":"@daily""#,
+            r#""jitter":"1s""#,
+            r#""traceparent":"a""#,
+            r#""unique":"a""#,
+            r#""priority":10"#,
+        ] {
+            let error = checked(spec(fields), &[COMMAND]).1.expect_err(fields);
+            assert!(error.contains(fields.split('"').nth(1).expect(fields)), "{error}");
+        }
+        let marked = spec(r#""queue":"q","durable":true,"notify":{"needs_dtask_0.3.0":""}"#);
+        assert_eq!(checked(marked, &[COMMAND]).1.as_deref(), Ok("q"));
+    }
+
+    #[test]
+    fn invalid_payload_is_refused_under_the_name_of_its_entry() {
+        let (name, task) = checked(spec(r#""queue":"q""#), &[COMMAND, "{}", COMMAND]);
+        assert_eq!(&*name, "ship/1");
+        assert!(task.is_err_and(|error| error.starts_with("payload: ")));
+    }
+
+    #[test]
+    fn worker_cannot_send_the_encoded_form() {
+        let task = check_spec(spec(r#""queue":"q""#), &RequestContext::anonymous());
+        assert!(checked(child::encode(Ok(&task.expect("valid"))), &[COMMAND]).1.is_err());
+    }
+}

@@ -71,7 +71,8 @@ fn operation(schema: &ApiSchema, route: &Route, path: &str) -> Value {
     }
     if route.line == "POST /v1/tasks/{id}/retry" {
         let fields = call.iter().flat_map(|call| query_parameters(schema, call, &in_path));
-        parameters.extend(fields.filter(|it| it["name"] == "run" || it["name"] == "all_steps"));
+        let names = ["run", "all_steps", "from_step"];
+        parameters.extend(fields.filter(|it| names.iter().any(|name| it["name"] == *name)));
     }
     let mut description = call.map(|call| call.description.clone()).unwrap_or_default();
     if let Some((selector, second)) = second_call(schema, route) {

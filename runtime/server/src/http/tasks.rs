@@ -317,6 +317,9 @@ pub(super) async fn retry(
     input::set_from_path("id", &mut request.id, id)?;
     request.run = request.run.or(in_query.run);
     request.all_steps |= in_query.all_steps;
+    if request.from_step.is_empty() {
+        request.from_step = in_query.from_step;
+    }
     IdempotencyHeaders::read(&headers, ID_MAX)?.apply(&mut request.request_id, &mut request.retry);
     respond::<op::RetryTask>(&api, request).await
 }

@@ -86,6 +86,8 @@ localize! {
     RefusedTask [id]
     Graph [task_id, steps]
     StepState [task_id]
+    ListJournalResponse [changes]
+    JournalChange [child_id]
     Run [task_id]
     ListRunsResponse [runs]
     // `dtask_explain` has already made the names in the spans local.
@@ -97,7 +99,7 @@ localize! {
     Event [task_id, queue]
 
     // These have no names, or describe the whole cluster.
-    SendEventResponse [] ListJournalResponse []
+    SendEventResponse []
     AccessToken [] CreateTokenResponse [] ListTokensResponse []
     Cluster [] Settings [] RetentionPreview [] JoinResponse []
     ExplainCronResponse [] ListFiresResponse [] CountFiresResponse []

@@ -2,9 +2,12 @@
 
 use dtask_client::api::{ApiError, Reason};
 use dtask_core::id::RunNumber;
+use dtask_core::journal::EntryKind;
+use dtask_core::spec::child;
 use dtask_core::state::JournalAction;
 use dtask_core::state::outbox::JournalRow;
 use dtask_core::state::view::{TaskStatus, TaskView};
+use dtask_core::stored_text;
 use dtask_history::read::{JOURNAL_PAGE_BYTES, JournalQuery};
 use dtask_proto::v1;
 use tonic::Code;
@@ -91,10 +94,24 @@ fn view(JournalRow { change, .. }: JournalRow) -> v1::JournalChange {
         execution_id: change.token.map(|token| token.0),
         ..v1::JournalChange::default()
     };
-    if matches!(change.action, JournalAction::Failed | JournalAction::Diverged) {
-        view.error = String::from_utf8_lossy(&change.value).into_owned();
-    } else {
-        view.value = change.value;
+    let text = || String::from_utf8_lossy(&change.value).into_owned();
+    let has_task = matches!(change.kind, Some(EntryKind::Child | EntryKind::Compensation));
+    match (change.kind, change.action) {
+        (_, JournalAction::Waiting) if has_task => view.child_id = text(),
+        (_, JournalAction::Failed | JournalAction::Cancelled) if has_task => {
+            // Without the newline, the id was cut short.
+            if let Some((id, error)) = text().split_once('\n') {
+                (view.child_id, view.error) = (id.to_owned(), stored_text::display(error).into());
+            }
+        }
+        (_, JournalAction::Failed | JournalAction::Diverged) => view.error = text(),
+        (Some(EntryKind::Undo), JournalAction::Succeeded) => {
+            if let Ok(task) = child::read(&change.value, "") {
+                (view.r#type, view.value) = (task.profile.kind.into(), task.payload);
+            }
+        }
+        // This includes the fingerprint of a map, which the SDKs' `check` command replays.
+        _ => view.value = change.value,
     }
     view
 }

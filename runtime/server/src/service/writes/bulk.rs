@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dtask_client::api::{ApiError, Reason};
-use dtask_core::spec::steps;
 use dtask_core::state::view::TaskView;
 use dtask_proto::v1::{self, Act, TaskStatus};
 use futures_util::{StreamExt as _, stream};
@@ -17,9 +16,8 @@ use super::archived::{self, Batched};
 use super::erase::ErasedWorkflows;
 use super::seen::{ONE_OFF, SeenRevisions};
 use super::selection::{
-    Selection, count_schedule, is_kept_hook, is_one_off, merge_schedules, missing_action,
+    Selection, count_schedule, is_kept_hook, is_one_off, merge_schedules, missing_action, owner_of,
 };
-use super::steps::all_steps_required;
 use crate::convert::spec::task_filter;
 use crate::convert::views::{self, is_schedule};
 use crate::service::idempotency::ID_MAX;
@@ -205,9 +203,6 @@ impl Api {
             if request.dry_run {
                 seen.add(&task);
                 let mut refusal = needs_finishing(request.act(), &task);
-                if request.act() == Act::Retry && task.durable {
-                    refusal = Some(all_steps_required());
-                }
                 if refusal.is_none() && request.act() == Act::Erase && !erased.has_step(&task.id) {
                     refusal = Box::pin(self.refuse_step(&task.id)).await?;
                 }
@@ -438,8 +433,8 @@ fn is_no_op(act: Act, task: &v1::Task) -> bool {
         Act::Resume => {
             task.paused.is_none() && !(is_schedule(task) && task.status() == TaskStatus::Cancelled)
         }
-        // A workflow step is retried with its workflow.
-        Act::Retry => steps::parse_id(&task.id).is_some(),
+        // A step or a child is retried with the task that created it.
+        Act::Retry => owner_of(&task.id).is_some(),
         Act::Unspecified | Act::Cancel | Act::Delete | Act::Erase => false,
     }
 }

@@ -7,12 +7,13 @@ use std::time::Duration;
 use dtask_client::api::{ApiError, Reason};
 use dtask_core::api::{Mutation, Request};
 use dtask_core::id::Serial;
-use dtask_core::spec::steps;
+use dtask_core::spec::{child, steps};
 use dtask_proto::v1::{self, Act, TaskStatus};
 use tokio::time::{Instant, sleep};
 use tonic::Code;
 
 use super::bulk::needs_finishing;
+use super::selection::owner_of;
 use crate::edge::authz::out_of_scope;
 use crate::service::replies::Applied;
 use crate::service::{Api, NotServed, op};
@@ -21,7 +22,8 @@ use crate::service::{Api, NotServed, op};
 const WAIT_MAX: Duration = Duration::from_secs(10);
 const POLL: Duration = Duration::from_millis(50);
 
-/// The tasks that a request erases, on any of its pages. Their steps are erased with them.
+/// The tasks that a request erases, on any of its pages. Their steps, children and
+/// compensations are erased with them.
 #[derive(Default)]
 pub(super) struct ErasedWorkflows(BTreeSet<String>);
 
@@ -29,7 +31,7 @@ impl ErasedWorkflows {
     pub(super) fn add(&mut self, act: Act, tasks: &[v1::Task]) {
         // A deleted task has no type.
         let may_have_steps =
-            |it: &&v1::Task| it.broadcast || ["", steps::KIND].contains(&&*it.r#type);
+            |it: &&v1::Task| it.broadcast || it.durable || ["", steps::KIND].contains(&&*it.r#type);
         let erased =
             tasks.iter().filter(|it| act == Act::Erase && needs_finishing(act, it).is_none());
         self.0.extend(erased.filter(may_have_steps).map(|task| task.id.clone()));
@@ -40,8 +42,13 @@ impl ErasedWorkflows {
     }
 
     pub(super) fn has_step(&self, id: &str) -> bool {
-        steps::parse_id(id).is_some_and(|(workflow, _)| self.0.contains(workflow))
+        holder_of_copy(id).is_some_and(|workflow| self.0.contains(workflow))
     }
+}
+
+/// The task that has a copy of the payload or the result of the task `id`, or whose descendant has.
+fn holder_of_copy(id: &str) -> Option<&str> {
+    owner_of(id).or_else(|| child::is_compensation_id(id).then(|| child::root_of(id)))
 }
 
 impl Api {
@@ -137,11 +144,13 @@ impl Api {
         deleted.or_else(|error| if error.is(Reason::NotFound) { Ok(()) } else { Err(error) })
     }
 
-    /// The refusal to erase a workflow step without its workflow.
+    /// The refusal to erase a step, a child or a compensation without the task that created it.
     pub(super) async fn refuse_step(&self, id: &str) -> Result<Option<ApiError>, ApiError> {
-        let Some((workflow, _)) = steps::parse_id(id) else { return Ok(None) };
-        let detail = format!("its workflow has a copy of its data, so erase {workflow} instead");
-        let refusal = ApiError::invalid("id", detail, "erasing a workflow also erases its steps");
+        let Some(workflow) = holder_of_copy(id) else { return Ok(None) };
+        let detail =
+            format!("the task that created it has a copy of its data, so erase {workflow} instead");
+        let hint = "erasing a task also erases its steps, children and compensations";
+        let refusal = ApiError::invalid("id", detail, hint);
         Ok(self.has_data(workflow).await?.then_some(refusal))
     }
 

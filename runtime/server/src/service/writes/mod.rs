@@ -8,6 +8,7 @@ mod delayed;
 pub(super) mod edit;
 mod erase;
 mod events;
+mod journal_copy;
 mod late_cancel;
 pub(super) mod order;
 mod resend;

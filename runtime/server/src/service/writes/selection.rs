@@ -4,7 +4,7 @@ use dtask_client::api::ApiError;
 use dtask_client::api::search::is_search;
 use dtask_core::api::Request;
 use dtask_core::limits;
-use dtask_core::spec::steps;
+use dtask_core::spec::{child, steps};
 use dtask_proto::v1::{self, Act, TaskStatus};
 
 use crate::convert::spec::check_one_off;
@@ -37,8 +37,9 @@ impl Api {
             response.kept_schedules += 1;
             return Ok(true);
         }
-        let workflow = steps::parse_id(&task.id).filter(|_| task.finished_at.is_none());
-        let Some((id, _)) = workflow else { return Ok(false) };
+        let Some(id) = owner_of(&task.id).filter(|_| task.finished_at.is_none()) else {
+            return Ok(false);
+        };
         // This skips the scope check, because the caller may see a step without its workflow.
         let reply = self.node.request(Request::Task { id: id.into(), stale: true }).await?;
         let is_kept = InMemory::from_reply(reply)?.is_some_and(|it| it.recurrence.is_some());
@@ -47,18 +48,33 @@ impl Api {
     }
 }
 
+/// The workflow of a step, or the top-level durable task of a child.
+pub(super) fn owner_of(id: &str) -> Option<&str> {
+    (steps::parse_id(id).is_some() || child::is_child_id(id)).then(|| child::root_of(id))
+}
+
 pub(super) fn is_one_off(request: &v1::ActOnTasksRequest) -> bool {
     request.filter.as_ref().is_some_and(|filter| filter.one_off)
 }
 
-/// Whether a task is a hook that `one_off` protects from a purge, because its run has already
-/// finished. A filter that names the hook's type selects it.
+/// Whether a task is a hook or a compensation that only a filter with its type selects. `one_off`
+/// protects both from a purge, because their run has already ended. The retry of a compensation
+/// could undo the work of its parent's retry.
 pub(super) fn is_kept_hook(request: &v1::ActOnTasksRequest, task: &v1::Task) -> bool {
-    request.filter.as_ref().is_some_and(|filter| filter.one_off && filter.r#type.is_empty())
-        && matches!(request.act(), v1::Act::Cancel | v1::Act::Delete)
-        && task.finished_at.is_none()
-        && ["~on_finish.", "~on_failure."].iter().any(|mark| task.id.contains(mark))
-        && steps::parse_id(&task.id).is_none()
+    let is_hook = || {
+        ["~on_finish.", "~on_failure."].iter().any(|mark| task.id.contains(mark))
+            && steps::parse_id(&task.id).is_none()
+    };
+    let is_kept = match request.act() {
+        Act::Cancel | Act::Delete => {
+            is_one_off(request)
+                && task.finished_at.is_none()
+                && (is_hook() || child::is_compensation_id(&task.id))
+        }
+        Act::Retry => child::is_compensation_id(&task.id),
+        Act::Unspecified | Act::Erase | Act::Pause | Act::Resume => false,
+    };
+    is_kept && request.filter.as_ref().is_none_or(|filter| filter.r#type.is_empty())
 }
 
 /// Counts and names a selected or changed task, if it is a schedule.

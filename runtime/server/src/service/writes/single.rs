@@ -15,6 +15,8 @@ use dtask_core::state::{RerunKind, RunInput};
 use dtask_proto::v1;
 use tonic::Code;
 
+use super::journal_copy::{needs_choice, unusable};
+use super::steps::{optional, repeated_run};
 use crate::convert::check::payload_error;
 use crate::convert::spec::invalid_fields;
 use crate::convert::views;
@@ -51,6 +53,7 @@ impl Api {
             overlap: request.overlap,
             payload: request.payload.clone(),
             all_steps: true,
+            from_step: None,
         };
         let asked = (&*request.request_id, request.retry);
         self.rerun(&request.id, (RerunKind::Trigger, own), asked).await
@@ -67,6 +70,7 @@ impl Api {
             overlap: 0,
             payload: request.payload.clone(),
             all_steps: request.all_steps,
+            from_step: Some(request.from_step.clone()).filter(|name| !name.is_empty()),
         };
         let asked = (&*request.request_id, request.retry);
         let run = self.rerun(&request.id, (kind, own), asked).await;
@@ -98,11 +102,29 @@ impl Api {
     ) -> Result<v1::Task, NotServed> {
         let request = checked_request_id(request_id)?;
         let ignore_overlap = own.allows_overlap()?;
-        let payload = Some(own.payload).filter(|payload| !payload.is_empty());
+        let payload = Some(own.payload.clone()).filter(|payload| !payload.is_empty());
         if let Some(payload) = &payload {
             self.check_run_payload(id, payload).await?;
         }
-        let (table, recalled) = Box::pin(self.rerun_inputs(id, kind, own.all_steps)).await?;
+        let task = optional(self.read_task(id, false).await)?;
+        let (mut stored_run, mut no_journal) = (None, None);
+        if let Some(task) = &task
+            && own.reuses_journal(task)?
+        {
+            // A journal can be long, so only the leader reads it.
+            if !self.status.is_leader()
+                && !self.context.forwarded
+                && let Some(leader) = self.leader_address().await
+            {
+                return Err(NotServed::Forward(leader));
+            }
+            let (run, from) = (repeated_run(task, kind), own.from_step.as_deref());
+            let input = Box::pin(self.run_with_journal(task, run, from)).await;
+            no_journal = input.as_ref().err().cloned();
+            stored_run = Some(Box::new(input.unwrap_or_else(|_| unusable(task))));
+        }
+        let (table, recalled) =
+            Box::pin(self.rerun_inputs(task.as_ref(), kind, own.all_steps)).await?;
         let payload = payload.or(table);
         let mutation = |past, stored_run| {
             Request::Mutate(Mutation::Trigger {
@@ -118,8 +140,15 @@ impl Api {
             })
         };
         let remedy = "wait for the current run to finish or cancel it, then try again";
+        if stored_run.is_some() {
+            let done = self.mutate(id, |past| mutation(past, stored_run.clone())).await;
+            let done = done.map_err(|no| match (no, no_journal) {
+                (NotServed::Refused(it), Some(why)) if it.is(Reason::RunInputUnknown) => why.into(),
+                (no, _) => no,
+            });
+            return done.map_err(|no| no.with_remedy(Reason::Running, remedy));
+        }
         // The leader knows recent runs. For an older one it refuses, and is asked again with the stored run.
-        let mut stored_run = None;
         for _ in 0..=HISTORY_READS_MAX {
             match self.mutate(id, |past| mutation(past, stored_run.clone())).await {
                 Err(NotServed::Refused(fault)) if fault.is(Reason::RunInputUnknown) => {
@@ -142,10 +171,7 @@ impl Api {
     ) -> Result<Option<Box<RunInput>>, ApiError> {
         let Some(history) = self.history().await? else { return Ok(None) };
         let task = self.read_task(id, false).await?;
-        let run = match kind {
-            RerunKind::Retry(run) => run,
-            RerunKind::RetryLatest | RerunKind::Trigger => RunNumber(task.runs_count),
-        };
+        let run = repeated_run(&task, kind);
         let is_current = self.catch_up(history, false).await?;
         match history.run(id, task.serial, run).await.map_err(|away| self.history_failed(&away))? {
             Some(row) => Ok(Some(Box::new(RunInput::of(task.serial, &row.view, row.payload)))),
@@ -303,8 +329,10 @@ impl Api {
 }
 
 struct RunOptions {
-    /// Rerun every step. Otherwise a workflow reuses its successful ones, and a durable task refuses.
+    /// Rerun every step. Otherwise a workflow or a durable task reuses results.
     all_steps: bool,
+    /// The first call of a durable task that runs again.
+    from_step: Option<String>,
     /// The raw `v1::Overlap` value.
     overlap: i32,
     /// Empty means the task's own payload.
@@ -312,6 +340,22 @@ struct RunOptions {
 }
 
 impl RunOptions {
+    /// Whether the new run starts with entries of the journal of the run that it repeats.
+    fn reuses_journal(&self, task: &TaskView) -> Result<bool, ApiError> {
+        let is_durable = task.profile.conditions().needs.durable;
+        let invalid = |detail, hint| Err(ApiError::invalid("from_step", detail, hint));
+        match &self.from_step {
+            Some(_) if self.all_steps => {
+                invalid("cannot be combined with `all_steps`", "omit one of them")
+            }
+            Some(_) if !is_durable => invalid("applies only to durable tasks", "omit it"),
+            None if is_durable && !self.all_steps && !self.payload.is_empty() => {
+                Err(needs_choice("the recorded results are those of another payload"))
+            }
+            Some(_) | None => Ok(is_durable && !self.all_steps),
+        }
+    }
+
     /// Whether the run may overlap other runs of the task.
     fn allows_overlap(&self) -> Result<bool, ApiError> {
         match v1::Overlap::try_from(self.overlap) {

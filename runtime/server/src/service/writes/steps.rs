@@ -86,22 +86,14 @@ impl Api {
     /// Returns a rerun's step table, which marks the reused steps, and its upstream outcomes.
     pub(super) async fn rerun_inputs(
         &self,
-        id: &str,
+        task: Option<&TaskView>,
         kind: RerunKind,
         all_steps: bool,
     ) -> Result<(Option<Bytes>, ArchivedUpstreams), ApiError> {
         // If the task does not exist, the rerun itself reports that.
-        let Some(task) = optional(self.read_task(id, false).await)? else {
-            return Ok(Default::default());
-        };
-        if !all_steps && task.profile.conditions().needs.durable {
-            return Err(all_steps_required());
-        }
-        let run = match kind {
-            RerunKind::Retry(run) => run.0,
-            RerunKind::RetryLatest | RerunKind::Trigger => task.runs_count,
-        };
-        let table = if all_steps { None } else { self.retry_table(&task, run).await? };
+        let Some(task) = task else { return Ok(Default::default()) };
+        let run = repeated_run(task, kind).0;
+        let table = if all_steps { None } else { self.retry_table(task, run).await? };
         Ok((table, self.upstream_outcomes(&task.profile, &mut BTreeMap::new()).await?))
     }
 
@@ -233,14 +225,15 @@ impl Api {
     }
 }
 
-/// The refusal of a durable task's retry that does not have `all_steps`.
-pub(super) fn all_steps_required() -> ApiError {
-    let detail = "must be set, because a retry of a durable task runs its recorded steps again";
-    let hint = "to repeat every step, retry the task by its id with `--all-steps` or `all_steps`";
-    ApiError::invalid("all_steps", detail, hint)
+/// The run that a retry repeats.
+pub(super) const fn repeated_run(task: &TaskView, kind: RerunKind) -> RunNumber {
+    match kind {
+        RerunKind::Retry(run) => run,
+        RerunKind::RetryLatest | RerunKind::Trigger => RunNumber(task.runs_count),
+    }
 }
 
-fn optional<T>(result: Result<T, ApiError>) -> Result<Option<T>, ApiError> {
+pub(super) fn optional<T>(result: Result<T, ApiError>) -> Result<Option<T>, ApiError> {
     match result {
         Err(error) if error.is(Reason::NotFound) => Ok(None),
         other => other.map(Some),
