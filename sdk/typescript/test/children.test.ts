@@ -22,7 +22,7 @@ const dated = task('dated', ({ at }) => ({ next: new Date(at.getTime() + 1) }), 
 });
 const where = task('where', (_: void, { queue, tags }) => [queue, tags], { queue: 'own', name: 'Where' });
 const nested = durable('nested', (number: number, flow) => flow.call('inner', double, number));
-const hang = task('hang', (_: void, { signal }) => once(signal, 'abort'));
+const hang = task('hang', async (_: void, { signal }) => void (await once(signal, 'abort')));
 const noted: string[] = [];
 const note = task('note', (text: string) => void noted.push(text));
 

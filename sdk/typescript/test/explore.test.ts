@@ -120,16 +120,18 @@ test('check replays runs, schedules and durable children, and changes nothing', 
       });
     });
   const old = version(() => {});
-  const scheduler = await startScheduler({ clock: '2080-01-01T00:00:00Z', tasks: [old, ship, refund] });
+  const scheduler = await startScheduler({ clock: '2080-01-01T00:00:00Z', tasks: [old, ship] });
   t.after(() => scheduler.stop());
   t.after(() => (process.exitCode = 0));
   const client = new Client(scheduler);
   await client.submit(old, true, { id: 'parent' });
-  await client.submit(old, false, { id: 'finished' });
+  await client.submit(old, false, { id: 'ending' });
   await client.schedule('hourly', { every: '1h' }, old, false, { overlap: 'allow' });
   await scheduler.skip('150m');
-  await client.cancel('finished');
-  await client.wait('finished');
+  // No worker runs its compensation, so this run stays unfinished, but is never replayed.
+  await client.cancel('ending');
+  await scheduler.skip(0);
+  assert.equal((await client.get('ending')).wait?.code, 'compensating');
   const state = async () => {
     const changes = [];
     for await (const change of client.journal('parent')) changes.push(change);

@@ -14,8 +14,8 @@ import { connected, startScheduler, type Scheduler } from './scheduler.js';
 
 /** A scenario may have this many attempts and writes, including those of its children. */
 const WORK_MAX = 10_000;
-/** The clock advances by each of these in turn until the run has finished. They add up to 19 years. */
-const SKIPS = [0, ...Array.from({ length: 10 }, (_, power) => 4_000 * 8 ** power)];
+/** The clock advances by each of these in turn until the run has finished. They add up to 12 years. */
+const SKIPS = [0, ...Array.from({ length: 9 }, (_, power) => 4_000 * 8 ** power), '3650d'];
 /** A child that no worker runs, so that a race can time out. */
 const NEVER = TaskSpec.encode({ type: 'dtask-explore-never' });
 /** The parts of task ids and idempotency keys that differ between scenarios. */

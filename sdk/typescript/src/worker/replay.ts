@@ -315,8 +315,8 @@ export class Replay {
     const value = Buffer.from(`${items.length}:${hash.digest('hex').slice(0, 32)}`);
     if (recorded && !value.equals(recorded.value))
       throw this.#diverge(`reached the map \`${name}\` with other inputs than the recorded ones`);
-    if (items.some(({ entry }) => !entry)) this.#checkAllRead(`reached a new child of the map \`${name}\``);
-    const missing = items.filter(({ entry }) => !entry || entry.state === 'reset');
+    const missing = items.filter(({ entry }) => !entry);
+    if (missing.length > 0) this.#checkAllRead(`reached a new child of the map \`${name}\``);
     const entries = await this.#paced(missing, (it) => this.#newChild(it.name, task, it.input, it.payload));
     if (!recorded) entries.unshift({ name, kind: 'map', state: 'succeeded', value });
     const spec = entries.length > 0 ? this.#spec(task) : NOTHING;
@@ -325,8 +325,7 @@ export class Replay {
     }
     if (missing.length > 0 || items.some(({ entry }) => entry!.state === 'pending'))
       throw this.#suspend(name);
-    const failed = items.find(({ entry }) => entry!.state === 'failed' || entry!.state === 'cancelled');
-    return this.#paced(failed ? [failed] : items, ({ entry }) => this.#resultOf(entry!, task.type));
+    return this.#paced(items, ({ entry }) => this.#resultOf(entry!, task.type));
   }
 
   async #first(given: string, race: Race<Record<string, ChildType>, string>): Promise<unknown> {
