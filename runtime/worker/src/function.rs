@@ -7,6 +7,7 @@ use bytes::Bytes;
 use dtask_core::frame::{Assignment, Progress};
 use dtask_core::limits::PROGRESS_DATA_BYTES_MAX;
 use dtask_core::worker::{HandlerExit, HandlerSignal};
+use futures_util::FutureExt as _;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
@@ -109,6 +110,13 @@ impl TaskError {
     }
 }
 
+impl From<TaskError> for HandlerExit {
+    fn from(TaskError { message, retryable, again_after, retry_after }: TaskError) -> Self {
+        let retry_exactly = retry_after.is_some();
+        Self { again_after, retry_after, retry_exactly, ..Self::failure(message, retryable) }
+    }
+}
+
 pub(super) struct FunctionRunner<F> {
     function: Arc<F>,
 }
@@ -125,24 +133,28 @@ where
     R: Future<Output = Result<Bytes, TaskError>> + Send + 'static,
 {
     fn begin(&self, assignment: Box<Assignment>, events: AttemptEvents) -> RunnerStart {
-        let handle = TaskHandle::new(assignment.into(), events.log().clone());
-        let cancel_token = handle.stop.clone();
         let function = self.function.clone();
-        let task = tokio::spawn(async move {
-            events.started().await;
-            let ending = match function(handle).await {
-                Ok(output) => HandlerExit::success(output),
-                Err(TaskError { message, retryable, again_after, retry_after }) => HandlerExit {
-                    again_after,
-                    retry_after,
-                    retry_exactly: retry_after.is_some(),
-                    ..HandlerExit::failure(message, retryable)
-                },
-            };
-            events.ended(ending).await;
-        });
-        RunnerStart::Running(Box::new(FunctionControl { cancel_token, task }))
+        let run = move |handle| {
+            function(handle).map(|result| result.map_or_else(Into::into, HandlerExit::success))
+        };
+        RunnerStart::Running(Box::new(start_function(assignment, events, run)))
     }
+}
+
+/// Runs `function` as an attempt in a new tokio task, for a [`Runner`].
+pub fn start_function<R: Future<Output = HandlerExit> + Send + 'static>(
+    assignment: Box<Assignment>,
+    events: AttemptEvents,
+    function: impl FnOnce(TaskHandle) -> R + Send + 'static,
+) -> impl AttemptControl {
+    let handle = TaskHandle::new(assignment.into(), events.log().clone());
+    let cancel_token = handle.stop.clone();
+    let task = tokio::spawn(async move {
+        events.started().await;
+        let ending = function(handle).await;
+        events.ended(ending).await;
+    });
+    FunctionControl { cancel_token, task }
 }
 
 struct FunctionControl {

@@ -29,7 +29,7 @@ pub use builtin::{HttpSettings, SecretPattern, Secrets, SecretsError, UrlPrefix,
 pub use builtin::{SecretMask, StderrTail, exit_code, flow_wire, retry_after};
 pub use config::{Drained, WorkConfig, WorkError, random_instance};
 pub use detached::run_detached;
-pub use function::{TaskError, TaskHandle};
+pub use function::{TaskError, TaskHandle, start_function};
 pub use grace::Grace;
 pub use handlers::{HandlerError, Handlers};
 pub use runner::{AttemptControl, AttemptEvents, AttemptLog, Runner, RunnerStart};

@@ -1,6 +1,7 @@
 //! The context that a handler receives for its attempt.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use dtask_core::limits::SAVED_BYTES_MAX;
@@ -9,6 +10,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
+use crate::flow::attempt::Attempt;
 use crate::json::{read, to_vec};
 use crate::time::system_time;
 use crate::{CancellationToken, Client, Failure};
@@ -21,11 +23,32 @@ use crate::{CancellationToken, Client, Failure};
 pub struct Context {
     handle: TaskHandle,
     started: Instant,
+    /// Set in an attempt of a durable task.
+    journal: Option<Arc<Attempt>>,
 }
 
 impl Context {
     pub(crate) fn new(handle: TaskHandle) -> Self {
-        Self { handle, started: Instant::now() }
+        Self { handle, started: Instant::now(), journal: None }
+    }
+
+    pub(crate) fn with_journal(self, journal: Option<Arc<Attempt>>) -> Self {
+        Self { journal, ..self }
+    }
+
+    pub(crate) fn journal(&self) -> Result<&Arc<Attempt>, Failure> {
+        self.journal.as_ref().ok_or_else(|| {
+            Failure::for_good(
+                "the handler is a durable function, but the task is not durable; submit it with \
+                 `DurableTask::with` or `dtask submit --durable`",
+            )
+        })
+    }
+
+    /// The idempotency key of the step with this full name.
+    pub(crate) fn idempotency_key(&self, step: &str) -> String {
+        let due = self.handle.assignment.scheduled_for.as_micros();
+        format!("{}:{}:{step}@{due}", self.task_id(), self.run())
     }
 
     /// Returns the id of the task that this attempt belongs to.

@@ -137,6 +137,7 @@ impl Error {
             | "TERMINAL"
             | "RUNNING"
             | "BEGUN"
+            | "NOT_WAITING"
             | "REVISION_MISMATCH"
             | "HISTORY_GAP"
             | "RUN_INPUT_UNKNOWN"
@@ -238,9 +239,15 @@ impl Failure {
 
     /// Returns the name of the error type that the failure was made from, `panic` for a panic, or
     /// `dtask::Failure` for a plain message. Use it to group failures; type names can change
-    /// between compiler versions.
+    /// between compiler versions. The calls of a [`Flow`](crate::Flow) return `dtask::StepFailed`,
+    /// `dtask::TaskFailed` and `dtask::TimedOut`.
     pub const fn error_type(&self) -> &'static str {
         self.error_type
+    }
+
+    /// Returns true if a wait of a [`Flow`](crate::Flow) has timed out.
+    pub fn is_timeout(&self) -> bool {
+        self.error_type == TIMED_OUT
     }
 
     /// Returns false if the failure ends the run even if it has retries left.
@@ -249,7 +256,7 @@ impl Failure {
     }
 
     /// Returns the delay that was passed to [`Failure::again_after`]. Such a failure is not an
-    /// error, so middleware should not report it as one.
+    /// error, so middleware should not report it as one. A durable function that waits gives zero.
     pub const fn requested_delay(&self) -> Option<Duration> {
         self.error.again_after
     }
@@ -273,6 +280,7 @@ impl<E: Into<Box<dyn std::error::Error>>> From<E> for Failure {
 
 /// The error type of a failure that was made from a string.
 const PLAIN: &str = "dtask::Failure";
+pub(crate) const TIMED_OUT: &str = "dtask::TimedOut";
 
 fn error_type_of<E>(_: &E) -> &'static str {
     let name = type_name::<E>().trim_start_matches('&');

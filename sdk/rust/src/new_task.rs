@@ -6,7 +6,9 @@ use bytes::Bytes;
 use dtask_client::api::{ApiError, json, level};
 use dtask_core::spec::task::defaults;
 use dtask_core::time::Timestamp;
+use dtask_core::worker::flow::ChildCall;
 use dtask_proto::v1;
+use prost::Message as _;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
@@ -116,6 +118,20 @@ impl NewTask {
         }
         level::mark(&mut spec);
         Ok(spec)
+    }
+
+    /// Encodes a child or a compensation. The cluster refuses the fields that it cannot have.
+    pub(crate) fn into_child(self) -> Result<ChildCall, Error> {
+        self.check_conflicts()?;
+        let (field, hint) = if self.delay.is_some() {
+            ("delay", "use `Flow::sleep`")
+        } else if self.workflow.is_some() {
+            ("steps", "use `Flow::map`, or a durable child")
+        } else {
+            let spec: v1::TaskSpec = read_fields(self.fields)?;
+            return Ok(ChildCall { spec: spec.encode_to_vec().into(), payload: self.payload? });
+        };
+        Err(Error::refused(ApiError::invalid(field, "is not an option of a child", hint)))
     }
 
     /// Refuses the options that the SDK or the cluster would drop without an error, unless the

@@ -34,3 +34,26 @@ impl<P, R> Task<P, R> {
         Call::new(payload, None).option("type", self.name)
     }
 }
+
+/// A task type whose handler is a durable function; see [`Flow`](crate::Flow).
+///
+/// It is used like a [`Task`], but workers pass it to
+/// [`Worker::handle_durable`](crate::Worker::handle_durable). It cannot be a hook or a workflow
+/// step.
+pub struct DurableTask<P, R = ()>(pub(crate) Task<P, R>);
+
+impl<P, R> DurableTask<P, R> {
+    /// Defines the durable task type `name`.
+    pub const fn new(name: &'static str) -> Self {
+        Self(Task::new(name))
+    }
+
+    /// Prepares a task, as [`Task::with`] does. Its default is 10 retries, and each new entry in
+    /// its journal resets the count.
+    pub fn with(&self, payload: P) -> Call<R>
+    where
+        P: Serialize,
+    {
+        self.0.with(payload).option("durable", true)
+    }
+}

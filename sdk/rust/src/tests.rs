@@ -3,6 +3,7 @@
 mod applications;
 mod connections;
 mod dependencies;
+mod durable;
 mod middleware;
 mod operations;
 mod options;

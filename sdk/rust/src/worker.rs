@@ -7,15 +7,16 @@ use std::time::Duration;
 use dtask_client::ClientConfig;
 use dtask_client::platform::{self, KillTimer};
 use dtask_core::limits;
-use dtask_worker::{self, Handlers, TaskHandle, WorkConfig};
+use dtask_worker::{self, Handlers, WorkConfig};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::signal::unix::{SignalKind, signal};
 
+use crate::flow::attempt::{DurableRunner, replay};
 use crate::middleware::attempt::{AttemptLayer, ErasedHandler};
 use crate::middleware::{NextAttempt, Output};
 use crate::target::Target;
-use crate::{Context, Error, Failure, Task, environment};
+use crate::{Context, DurableTask, Error, Failure, Flow, Task, environment};
 
 /// The default number of slots, as for `dtask work`.
 const SLOTS: u32 = 16;
@@ -35,6 +36,8 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 #[must_use = "a worker does nothing until you call `run` or `run_until`"]
 pub struct Worker {
     handlers: Vec<(&'static str, ErasedHandler)>,
+    /// The task types whose handlers are durable functions.
+    durable: Vec<&'static str>,
     middleware: Vec<AttemptLayer>,
     /// Each attempt also holds the timer, because a blocking attempt can outlive a dropped worker.
     kill_timer: Arc<OnceLock<Arc<KillTimer>>>,
@@ -49,6 +52,7 @@ impl Worker {
     pub fn new() -> Self {
         Self {
             handlers: Vec::new(),
+            durable: Vec::new(),
             middleware: Vec::new(),
             kill_timer: Arc::default(),
             target: Target::default(),
@@ -74,6 +78,29 @@ impl Worker {
         F: Future<Output = Result<R, Failure>> + Send,
     {
         self.handlers.push((task.name, ErasedHandler::new(function)));
+        self
+    }
+
+    /// Registers a durable function as the handler for a task type, like [`Worker::handle`].
+    ///
+    /// Middleware wraps each attempt. When the function waits, middleware sees a failure with a
+    /// [`Failure::requested_delay`], and cannot replace it.
+    pub fn handle_durable<P, R, F>(
+        mut self,
+        DurableTask(task): DurableTask<P, R>,
+        function: impl Fn(P, Flow) -> F + Send + Sync + 'static,
+    ) -> Self
+    where
+        P: DeserializeOwned + Send,
+        R: Serialize,
+        F: Future<Output = Result<R, Failure>> + Send,
+    {
+        let handler = ErasedHandler::new(move |payload, context| {
+            let running = Flow::new(context).map(|flow| function(payload, flow));
+            async { running?.await }
+        });
+        self.handlers.push((task.name, AttemptLayer::new(replay).wrap(handler)));
+        self.durable.push(task.name);
         self
     }
 
@@ -217,15 +244,19 @@ impl Worker {
         let mut handlers = Handlers::new();
         for (kind, handler) in self.wrapped_handlers() {
             let timer = self.kill_timer.clone();
-            let untyped = move |handle: TaskHandle| {
+            let untyped = move |context| {
                 let (handler, timer) = (handler.clone(), timer.clone());
                 async move {
                     let _armed = timer;
-                    let outcome = handler.run(Context::new(handle)).await;
+                    let outcome = handler.run(context).await;
                     outcome.map(|output| output.json).map_err(|failure| failure.error)
                 }
             };
-            handlers = handlers.function(kind, untyped).map_err(Error::setup)?;
+            let added = match self.durable.contains(&kind) {
+                true => handlers.runner(kind, DurableRunner(untyped)),
+                false => handlers.function(kind, move |handle| untyped(Context::new(handle))),
+            };
+            handlers = added.map_err(Error::setup)?;
         }
         if handlers.kinds().is_empty() {
             return Err(Error::setup("the worker has no handlers; register one with handle()"));

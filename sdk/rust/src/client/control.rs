@@ -67,12 +67,13 @@ impl Client {
 
     /// Repeats a finished run of a task with that run's payload. `None` selects the latest run.
     ///
-    /// A workflow reuses the results of the steps that succeeded.
+    /// A workflow reuses the results of the steps that succeeded. A durable task continues from its
+    /// journal, unless a compensation has run.
     ///
     /// # Errors
     /// `NOT_FOUND` if the task does not exist, or `RUNNING` if the run has not finished.
     pub async fn retry(&self, id: &str, run: Option<u32>) -> Result<(), Error> {
-        self.repeat_run(id, run, Bytes::new(), false).await
+        self.repeat_run(id, run, Default::default()).await
     }
 
     /// Repeats a finished run of a task with a different payload. `None` selects the latest run.
@@ -85,15 +86,32 @@ impl Client {
         run: Option<u32>,
         payload: &impl Serialize,
     ) -> Result<(), Error> {
-        self.repeat_run(id, run, json::write(payload)?, false).await
+        let payload = json::write(payload)?;
+        self.repeat_run(id, run, v1::RetryTaskRequest { payload, ..Default::default() }).await
     }
 
-    /// Repeats a finished run of a workflow, including the steps that succeeded.
+    /// Repeats a finished run of a workflow or a durable task, including the steps that succeeded.
     ///
     /// # Errors
     /// The same as for [`Client::retry`].
     pub async fn retry_all_steps(&self, id: &str, run: Option<u32>) -> Result<(), Error> {
-        self.repeat_run(id, run, Bytes::new(), true).await
+        let request = v1::RetryTaskRequest { all_steps: true, ..Default::default() };
+        self.repeat_run(id, run, request).await
+    }
+
+    /// Repeats a finished run of a durable task from the call with the full name `step`, such as
+    /// `poll#2`. It reuses the results of the earlier calls, even if the run succeeded.
+    ///
+    /// # Errors
+    /// `FIELD_INVALID` if the run has no such call, and the errors of [`Client::retry`].
+    pub async fn retry_from(&self, id: &str, run: Option<u32>, step: &str) -> Result<(), Error> {
+        if step.is_empty() {
+            let error =
+                ApiError::invalid("from_step", "must not be empty", "name a call of the run");
+            return Err(Error::refused(error));
+        }
+        let request = v1::RetryTaskRequest { from_step: step.to_owned(), ..Default::default() };
+        self.repeat_run(id, run, request).await
     }
 
     /// Sends an event to the unfinished run of a durable task. If the run is not waiting for an
@@ -200,12 +218,10 @@ impl Client {
         &self,
         id: &str,
         run: Option<u32>,
-        payload: Bytes,
-        all_steps: bool,
+        options: v1::RetryTaskRequest,
     ) -> Result<(), Error> {
         let (id, request_id) = (id.to_owned(), request_id());
-        let request =
-            v1::RetryTaskRequest { id, run, request_id, payload, all_steps, ..Default::default() };
+        let request = v1::RetryTaskRequest { id, run, request_id, ..options };
         let retried = self.call(ResendPolicy::SameId, async |mut to| {
             to.tasks
                 .retry_task(v1::RetryTaskRequest { retry: to.is_resend, ..request.clone() })

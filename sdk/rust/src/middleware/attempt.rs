@@ -136,7 +136,7 @@ fn json_failure(kind: fn(String) -> TaskError, action: &str, error: &serde_json:
     Failure::of_type(type_name::<serde_json::Error>(), kind(format!("cannot {action}: {error}")))
 }
 
-fn panicked(panic: &(dyn Any + Send)) -> Failure {
+pub(crate) fn panicked(panic: &(dyn Any + Send)) -> Failure {
     let text = panic.downcast_ref::<String>().map(String::as_str);
     let text = text.or(panic.downcast_ref::<&str>().copied()).unwrap_or("(no message)");
     Failure::of_type("panic", TaskError::retry(format!("the handler panicked: {text}")))

@@ -54,6 +54,9 @@ impl Runner {
         if conditions.needs.broadcast {
             return Err(Error::setup("a broadcast cannot run inline; use `testing::Scheduler`"));
         }
+        if conditions.needs.durable {
+            return Err(Error::setup("a durable task cannot run inline; use `testing::Scheduler`"));
+        }
         let steps = steps_of(task);
         let own = steps.is_empty().then_some(&*task.profile.kind);
         let hooks = conditions.hooks.kinds().map(|(_, kind)| kind);

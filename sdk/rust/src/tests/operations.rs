@@ -47,7 +47,8 @@ async fn batch_returns_handles_in_order_and_reports_each_rejection() -> Result<(
 }
 
 #[tokio::test]
-async fn durable_task_accepts_events_and_is_not_given_to_a_rust_worker() -> Result<(), Error> {
+async fn durable_task_accepts_events_and_is_not_given_to_a_worker_without_durable_functions()
+-> Result<(), Error> {
     let (kit, ran) = start(NEW_YEAR).await?;
     let client = kit.client();
     client.submit(HALVE.with(2).id("release").option("durable", true)).await?;

@@ -1,13 +1,15 @@
 //! The conformance worker that sdk/conformance/README.md specifies. It also runs the tasks of
 //! `dtask bench`.
 
+mod flow;
+
 use std::fs::File;
 use std::io::{self, Write as _};
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use dtask::{Context, Failure, Task, Worker};
+use dtask::{Context, DurableTask, Failure, Task, Worker};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
@@ -140,6 +142,7 @@ async fn main() -> Result<(), dtask::Error> {
         .handle(Task::new("throw"), throw)
         .handle(Task::new("spawn"), spawn)
         .handle(Task::new("zone"), async |(), it: Context| Ok(it.timezone().map(str::to_owned)))
+        .handle_durable(DurableTask::new("flow"), flow::run)
         .handle(Task::new("bench"), async |IgnoredAny, _| Ok(()))
         .run()
         .await

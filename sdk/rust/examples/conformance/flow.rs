@@ -1,0 +1,155 @@
+//! The durable task type `flow`, which interprets a program.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::Write as _;
+use std::ops::ControlFlow;
+use std::sync::{Mutex, MutexGuard};
+use std::time::Duration;
+
+use dtask::{Call, Child, Failure, Flow, Race, StepContext, Task};
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use serde_json::{Value, json};
+
+const NAMED: [&str; 11] =
+    ["step", "sleep", "event", "changed", "loop", "call", "start", "join", "map", "first", "undo"];
+
+struct Program {
+    file: String,
+    children: Mutex<BTreeMap<String, Child<Value>>>,
+}
+
+pub(crate) async fn run(payload: Value, mut flow: Flow) -> Result<Vec<Value>, Failure> {
+    let program = Program { file: text(&payload["file"]).to_owned(), children: Mutex::default() };
+    program.all(&payload["program"], &mut flow).await
+}
+
+impl Program {
+    fn all<'a>(
+        &'a self,
+        operations: &'a Value,
+        flow: &'a mut Flow,
+    ) -> BoxFuture<'a, Result<Vec<Value>, Failure>> {
+        Box::pin(async move {
+            let mut results = Vec::new();
+            for op in list(operations) {
+                results.push(match self.one(op, flow).await {
+                    Err(error) if op["catch"] == true && error.is_timeout() => json!("timed out"),
+                    Err(_) if op["catch"] == true => json!("caught"),
+                    result => result?,
+                });
+            }
+            Ok(results)
+        })
+    }
+
+    async fn one(&self, op: &Value, flow: &mut Flow) -> Result<Value, Failure> {
+        if let Some(other) = op.get("inner").or(op["overlap"].get(1)) {
+            // Such calls do not compile. The nearest program drops the step before its other call.
+            let name = text(&op["overlap"].get(0).unwrap_or(op)["step"]);
+            flow.step::<(), _>(name, |_| std::future::pending()).now_or_never();
+            return Ok(self.all(&json!([other]), flow).await?.into());
+        }
+        if let Some(body) = op.get("try") {
+            let _swallowed = self.all(body, flow).await;
+            return self.all(&op["finally"], flow).await.map(|_| Value::Null);
+        }
+        let Some(kind) = NAMED.into_iter().find(|kind| op[*kind].is_string()) else {
+            return Err(text(&op["raise"]).into());
+        };
+        let (name, span) = (text(&op[kind]), op["ms"].as_u64().map(Duration::from_millis));
+        match kind {
+            "step" => return flow.step(name, |step| async move { self.body(op, step) }).await,
+            "event" => return flow.event(name, span).await,
+            "changed" => return Ok(flow.changed(name).await.into()),
+            "loop" => return self.repeat(name, op, flow).await,
+            "call" => return flow.call(name, child(&op["task"])).await,
+            "map" => return flow.map(name, items(op)).await.map(Value::from),
+            "first" => return flow.first(name, race(op, span)).await,
+            "join" => {
+                let child = self.children().remove(name).ok_or("no such handle")?;
+                let result = flow.join(&child).await;
+                self.children().insert(name.to_owned(), child);
+                return result;
+            }
+            "start" => {
+                let child = flow.start(name, child(&op["task"])).await;
+                self.children().insert(name.to_owned(), child);
+            }
+            "sleep" => flow.sleep(name, span.unwrap_or_default()).await,
+            _ => flow.undo(name, child(&op["task"])).await,
+        }
+        Ok(Value::Null)
+    }
+
+    async fn repeat(&self, name: &str, op: &Value, flow: &mut Flow) -> Result<Value, Failure> {
+        let body = async |before: u64, mut flow: Flow| {
+            self.all(&op["body"], &mut flow).await?;
+            Ok(match before + 1 {
+                count if op["times"] == count => ControlFlow::Break(json!(count)),
+                count => ControlFlow::Continue(count),
+            })
+        };
+        flow.repeat(name, 0, body).await
+    }
+
+    fn body(&self, op: &Value, step: StepContext) -> Result<Value, Failure> {
+        let mut file = File::options().create(true).append(true).open(&self.file)?;
+        writeln!(file, "{}", text(&op["step"]))?;
+        match text(&op["fail"]) {
+            "permanent" => Err(Failure::for_good("declined")),
+            "retryable" => Err("declined".into()),
+            _ if op["key"] == true => Ok(step.idempotency_key.into()),
+            _ => Ok(padding(op).unwrap_or_else(|| op["value"].clone())),
+        }
+    }
+
+    fn children(&self) -> MutexGuard<'_, BTreeMap<String, Child<Value>>> {
+        self.children.lock().expect("nothing panics while it holds the lock")
+    }
+}
+
+fn child(task: &Value) -> Call<Value> {
+    let call = Task::new("").with(&task["payload"]).option("type", text(&task["type"]));
+    match task["queue"].as_str() {
+        Some(queue) => call.queue(queue),
+        None => call,
+    }
+}
+
+fn items(op: &Value) -> Vec<Call<Value>> {
+    let [count, offset] = ["count", "offset"].map(|field| op[field].as_u64().unwrap_or(0));
+    let item = |number: u64| {
+        let mut payload = json!({"item": number});
+        if let Some(pad) = padding(op) {
+            payload["pad"] = pad;
+        }
+        child(&json!({"type": op["type"], "payload": payload}))
+    };
+    (offset..offset + count).map(item).collect()
+}
+
+fn race(op: &Value, timeout: Option<Duration>) -> Race<Value> {
+    let with_key = |key: &str| {
+        let key = key.to_owned();
+        move |value: Value| json!([key, value])
+    };
+    let mut race = timeout.into_iter().fold(Race::new(), Race::timeout);
+    for (key, task) in op["tasks"].as_object().into_iter().flatten() {
+        race = race.task(key, child(task), with_key(key));
+    }
+    list(&op["events"]).iter().map(text).fold(race, |race, name| race.event(name, with_key(name)))
+}
+
+fn padding(op: &Value) -> Option<Value> {
+    op["bytes"].as_u64().map(|count| "x".repeat(count as usize).into())
+}
+
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+fn list(value: &Value) -> &[Value] {
+    value.as_array().map_or(&[], Vec::as_slice)
+}
