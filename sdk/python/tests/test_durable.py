@@ -316,7 +316,7 @@ def returns_a_thread() -> threading.Thread:
     ("program", "error"),
     [
         (forgets_to_await, "returned while `a` was in progress; await each call"),
-        (lambda flow: asyncio.gather(flow.step("a", int), flow.sleep("b", 1)), "`b` was called while `a`"),
+        (lambda flow: asyncio.gather(flow.step("a", int), flow.sleep("b", 1)), "while `a`.*use children"),
         (lambda flow: flow.step("a", 5), "step `a` needs a function"),
         (lambda flow: flow.step("a", lambda: {"due": INVOICE.due}), r"`a`: .*result\.due: date would arrive as str"),
         (lambda flow: flow.step("a", returns_a_thread), "cannot record `a`: .*cannot decode JSON"),
@@ -330,14 +330,29 @@ def test_misuse_fails_without_a_retry(start: Start, program: Program, error: str
         start(program).result(30)
 
 
-def test_retry_starts_with_an_empty_journal(start: Start, client: dtask.Client) -> None:
-    keys = []
-    job = start(lambda flow: flow.step("a", lambda: keys.append(dtask.idempotency_key())))
-    with pytest.raises(dtask.DTaskError, match="all.steps"):
-        client.retry(job.id)
-    client.retry(job.id, all_steps=True)
-    client.result(job.id, 30)
-    assert [key.partition("@")[0] for key in keys] == [f"{job.id}:1:a", f"{job.id}:2:a"]
+def test_retry_reuses_the_journal_unless_it_forks_or_starts_empty(start: Start, client: dtask.Client) -> None:
+    keys, errors = [], [dtask.Fail("declined")]
+
+    def note() -> None:
+        keys.append(dtask.idempotency_key().partition("@")[0].partition(":")[2])
+        if keys[-1].endswith("b") and errors:
+            raise errors.pop()
+
+    async def program(flow: dtask.Flow) -> None:
+        for name in "abc":
+            await flow.step(name, note)
+
+    job = start(program)
+    with pytest.raises(dtask.TaskFailed, match="declined"):
+        job.result(30)
+    for options in ({}, {"from_step": "c"}, {"all_steps": True}):
+        client.retry(job.id, **options)
+        client.result(job.id, 30)
+    assert keys == ["1:a", "1:b", "2:b", "2:c", "3:c", "4:a", "4:b", "4:c"]
+    with pytest.raises(dtask.DTaskError, match="missing"):
+        client.retry(job.id, from_step="missing")
+    with pytest.raises(ValueError, match="from_step applies only to durable tasks"):
+        client.retry(client.submit(plain.call()).id, from_step="a")
 
 
 def test_schedules_and_updates_follow_the_function(client: dtask.Client) -> None:

@@ -1,4 +1,4 @@
-"""The command line: `python -m dtask work MODULE:NAME` and `python -m dtask schedules MODULE:NAME`."""
+"""The command line: `python -m dtask COMMAND MODULE:NAME`, with the commands `work`, `schedules` and `check`."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import logging
 import os
 import sys
 
-from dtask import declared_command, reload
+from dtask import check_command, declared_command, reload
 from dtask.app import App
 from dtask.worker import Worker, forks, init, worker
 
@@ -79,6 +79,9 @@ def arguments() -> argparse.Namespace:
     schedules = commands.add_parser("schedules", help=declared_command.HELP)
     declared_command.add_arguments(schedules)
     schedules.set_defaults(run=lambda options: declared_command.run(find(options.app), options))
+    check = commands.add_parser("check", help=check_command.HELP, description=check_command.HELP)
+    check_command.add_arguments(check)
+    check.set_defaults(run=lambda options: check_command.run(find(options.app), options))
     return parser.parse_args()
 
 

@@ -104,7 +104,8 @@ class Children:
         await self._write_items(head, unwritten, is_new=is_new)
         if unwritten or any(it.state == w.ENTRY_STATE_PENDING for it in entries):
             self._replay.suspend(name)
-        if failure := next(filter(None, map(_failure, entries)), None):
+        unsuccessful = next((it for it in entries if it.state != w.ENTRY_STATE_SUCCEEDED), None)
+        if unsuccessful is not None and (failure := _failure(unsuccessful)):
             return failure
         return [_result(entry, call.reader) async for entry, call in _in_turns(zip(entries, calls, strict=True))]
 

@@ -2,7 +2,12 @@
 
 from dtask.testing.attempts import Ended, run, run_async
 from dtask.testing.cluster import capture, inline
+from dtask.testing.exploration import Exploration, Scenario, explore
+from dtask.testing.faults import ExploreError
 from dtask.testing.runner import InlineError, Recorded
 from dtask.testing.scheduler import Scheduler
 
-__all__ = ["Ended", "InlineError", "Recorded", "Scheduler", "capture", "inline", "run", "run_async"]
+__all__ = [
+    "Ended", "InlineError", "Recorded", "Scheduler", "capture", "inline", "run", "run_async",
+    "Exploration", "ExploreError", "Scenario", "explore",
+]  # fmt: skip

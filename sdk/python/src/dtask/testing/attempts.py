@@ -98,7 +98,7 @@ async def run_async(
 ) -> Ended[R]:
     """`run` for tests that are coroutines."""
     if task.signature.is_durable:
-        raise InlineError("dtask.testing.run does not support durable functions; use dtask.testing.Scheduler")
+        raise InlineError("dtask.testing.run does not support durable functions; use dtask.testing.Scheduler or explore")
     # The test cannot prepare this event loop by calling `app.load()` first.
     if task.app._loader.has_async:
         await task.app._loader.load_async()

@@ -151,7 +151,8 @@ class Runner:
         if spec.broadcast:
             raise InlineError("dtask.testing.inline does not support broadcasts; use dtask.testing.Scheduler")
         if spec.durable or task.function.signature.is_durable:
-            raise InlineError("dtask.testing.inline does not support durable tasks; use dtask.testing.Scheduler")
+            remedy = "use dtask.testing.Scheduler or explore"
+            raise InlineError(f"dtask.testing.inline does not support durable tasks; {remedy}")
         assignment = w.AttemptAssignment(task_id=task.id, task_name=spec.name or task.id, kind=task.type, run=1)
         assignment.payload, assignment.queue, assignment.step = spec.payload, task.queue, step
         assignment.traceparent, assignment.tracestate = spec.traceparent, spec.tracestate

@@ -1,0 +1,142 @@
+"""Watches the durable attempts of one scenario of `explore`, injects its fault, and sends its events."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Collection, Iterable
+from concurrent.futures import Executor
+from contextlib import suppress
+from functools import partial
+from typing import Any, Literal, NamedTuple
+
+from dtask.client import Client
+from dtask.context import Context
+from dtask.durable import DurableSignature
+from dtask.errors import Conflict, DTaskError
+from dtask.flow import Flow
+from dtask.replay import Commit, Replay, ReplayError
+from dtask.task import Ending, Signature
+from dtask.v1 import types_pb2 as t
+from dtask.v1 import worker_pb2 as w
+
+Kind = Literal["none", "crash before", "crash after", "cancel", "timeout"]
+
+
+class ExploreError(RuntimeError):
+    """`explore` cannot run its scenarios. The message says what to change."""
+
+
+class Fault(NamedTuple):
+    kind: Kind
+    at: str = ""
+    """The full name of a wait, or of the first entry of a write."""
+
+
+class Trial:
+    """One run of the function. The worker's thread changes it, and the test reads it once the run has ended."""
+
+    def __init__(
+        self,
+        id: str,
+        fault: Fault,
+        events: Iterable[tuple[str, Any]],
+        client: Client,
+        types: Collection[str],
+        limit: int,
+    ) -> None:
+        self.id, self.fault, self.events = id, fault, list(events)
+        self.points: dict[Fault, None] = {}
+        """The faults that this run had an occasion for, in order."""
+        self.steps: Counter[tuple[str, str]] = Counter()
+        """How often each step's body has started, by task id and full name."""
+        self.sent: set[str] = set()
+        self.divergence = ""
+        self.error: Exception | None = None
+        self._client, self._types, self._limit = client, types, limit
+        self._unsent: dict[tuple[str, str], tuple[str, Any]] = {}
+        """The event for each recorded wait, by task id and full name."""
+
+    def _injects(self, id: str, kind: Kind, at: str) -> bool:
+        """Notes an occasion for a fault, and returns whether to inject it. Children get no faults."""
+        if id != self.id or (fault := Fault(kind, at)) in self.points:
+            return False
+        self.points[fault] = None
+        return fault == self.fault
+
+    async def commit(self, id: str, commit: Commit, write: w.JournalWrite) -> w.JournalWritten:
+        first, tasks = write.entries[0], [t.TaskSpec.FromString(it) for it in write.tasks]
+        if unknown := {it.type for it in tasks if it.type not in self._types}:
+            self.abort(f"no app has the task type {min(unknown)!r} of `{first.name}`; pass its app in apps=")
+        elif len(self.points) >= self._limit:
+            self.abort(too_many(self._limit))
+        if self._injects(id, "crash before", first.name):
+            raise ReplayError("dtask.testing.explore simulated a crash", retryable=True)
+        if first.kind in (w.ENTRY_KIND_EVENT, w.ENTRY_KIND_FIRST):
+            times_out = first.HasField("after_ms") and self._injects(id, "timeout", first.name)
+            if times_out or self._choose_event(id, write):
+                # No worker has this label, so the tasks of a race cannot win it.
+                for index, task in enumerate(tasks):
+                    task.require["dtask-explore"] = "loses"
+                    write.tasks[index] = task.SerializeToString()
+        answer = await commit(write)
+        if self._injects(id, "crash after", first.name):
+            raise ReplayError("dtask.testing.explore simulated a crash", retryable=True)
+        return answer
+
+    def _choose_event(self, id: str, write: w.JournalWrite) -> bool:
+        names = {it.name.rpartition("/")[2].partition("#")[0] for it in write.entries if it.kind == w.ENTRY_KIND_EVENT}
+        index = next((index for index, (name, _) in enumerate(self.events) if name in names), None)
+        if index is not None:
+            self._unsent[id, write.entries[0].name] = self.events.pop(index)
+        return index is not None
+
+    def ended(self, id: str, ending: Ending) -> None:
+        """Acts before an attempt is reported, because the clock moves on once nothing is running."""
+        if ending.diverged:
+            self.divergence = self.divergence or (ending.error if id == self.id else f"{id}: {ending.error}")
+            self.cancel()
+        elif ending.awaits and self._injects(id, "cancel", ending.awaits):
+            self.cancel()
+        elif event := self._unsent.pop((id, ending.awaits), None):
+            self._client.send(id, *event)
+            self.sent.add(event[0])
+
+    def abort(self, message: str) -> None:
+        self.error = self.error or ExploreError(message)
+        self.cancel()
+
+    def cancel(self) -> None:
+        with suppress(Conflict):
+            self._client.cancel(self.id)
+
+
+def too_many(limit: int) -> str:
+    return f"the function has more than {limit} scenarios; use arguments that make fewer calls, or raise max_scenarios"
+
+
+class Probe(DurableSignature):
+    """A durable function whose attempts pass through the current trial."""
+
+    trial: Trial
+
+    def __init__(self, of: Signature) -> None:
+        super().__init__(of.function, of.middleware, of.exact, retry_on=of._retry_on, no_retry_on=of._no_retry_on)
+
+    def attach(self, context: Context, journal: Iterable[w.JournalEntry], commit: Commit, threads: Executor) -> None:
+        trial = self.trial
+
+        class CountingFlow(Flow):
+            async def _run_body(self, name: str, function: Callable[..., Any], arguments: Any, named: Any) -> Any:
+                trial.steps[context.task_id, name] += 1
+                return await super()._run_body(name, function, arguments, named)
+
+        replay = Replay(context.token, journal, partial(trial.commit, context.task_id, commit))
+        context._flow = CountingFlow(context, replay, self._values, threads)
+
+    async def await_(self, context: Context) -> Ending:
+        ending = await super().await_(context)
+        try:
+            self.trial.ended(context.task_id, ending)
+        except DTaskError as error:
+            self.trial.abort(f"cannot send an event to {context.task_id}: {error}")
+        return ending

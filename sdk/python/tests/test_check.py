@@ -1,0 +1,135 @@
+"""`python -m dtask check` replays the unfinished runs of a real scheduler against other versions of an app."""
+
+from __future__ import annotations
+
+import argparse
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import suppress
+from datetime import datetime, timezone
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import dtask
+from dtask import check_command
+from dtask.testing import Scheduler
+
+effects: list[str] = []
+
+
+def release(*, step: str = "charge", count: Any = int, ship: Any = int, go: Any = int, items: int = 2) -> dtask.App:
+    """An app with these names and annotations."""
+    app = dtask.App(exact_values=True)
+
+    def shipping(item: int):
+        if item < 0:
+            raise dtask.Fail("lost")
+        return item
+
+    async def monthly(flow: dtask.Flow, months) -> None:
+        async def month(number: int) -> int | dtask.Done[None]:
+            await flow.step(step, effects.append, "step")
+            await flow.sleep("pause", "1d" if number < months else "365d")
+            return number + 1
+
+        await flow.loop("month", 1, month)
+
+    async def order(flow: dtask.Flow) -> None:
+        await flow.undo("undo", bill.call(1))
+        await flow.map("ship", [task.call(it) for it in range(items)])
+        with suppress(dtask.TaskFailed):
+            await flow.call("lost", task.call(-1))
+        await flow.first("race", tasks={"won": task.call(1)}, events=["never"])
+        await flow.call("bill", bill.call(1))
+
+    async def approve(flow: dtask.Flow) -> None:
+        await flow.event("go", type=go)
+        await flow.step("deploy", effects.append, "step")
+
+    shipping.__annotations__["return"], monthly.__annotations__["months"] = ship, count
+    task, bill = app.task(shipping), app.durable(monthly)
+    app.durable(order)
+    app.durable(approve)
+    return app
+
+
+@pytest.fixture(scope="module")
+def scheduler() -> Iterator[Scheduler]:
+    """Has 5 runs that can still be replayed: `order`, its child, `approve`, and two of the schedule."""
+    app = release()
+    with Scheduler(clock=datetime(2026, 1, 1, tzinfo=timezone.utc)) as scheduler:
+        with scheduler.working(app), dtask.Client(scheduler.address) as client:
+            client.submit(app.tasks["order"].call(), id="order")
+            client.submit(dtask.call("elsewhere").as_durable())
+            client.schedule("schedule", app.tasks["monthly"].call(2), cron="0 1 1,2 1 *", overlap="allow")
+            paused = client.submit(app.tasks["approve"].call(), id="approve")
+            scheduler.skip("5d")
+            client.pause(paused.id)
+            paused.send("go", 7)
+        yield scheduler
+
+
+def check(scheduler: Scheduler, app: dtask.App, capsys: pytest.CaptureFixture[str]) -> tuple[int, list[str]]:
+    status = check_command.run(app, argparse.Namespace(server=scheduler.address, access=None))
+    return status, capsys.readouterr().out.splitlines()
+
+
+def test_unchanged_code_passes_and_nothing_runs(scheduler: Scheduler, capsys: pytest.CaptureFixture[str]) -> None:
+    effects.clear()
+    with dtask.Client(scheduler.address) as client:
+        before = [(it.id, [*client.journal(it.id)]) for it in client.list(status="waiting")]
+        assert check(scheduler, release(), capsys) == (
+            0,
+            [
+                "not checked: the app has no function 'elsewhere', which is the type of 1 durable task",
+                "checked 5 runs: none would diverge",
+            ],
+        )
+        assert [(it.id, [*client.journal(it.id)]) for it in client.list(status="waiting")] == before
+    assert effects == []
+
+
+@pytest.mark.parametrize(
+    ("change", "runs", "problem"),
+    [
+        ({"step": "pay"}, ["order~child", "schedule run 1", "schedule run 2"], "DIVERGED: the code reached the new"),
+        ({"count": str}, ["order run 1", "order~child", "schedule run 1", "schedule run 2"], "months"),
+        ({"items": 3}, ["order run 1"], "the map `ship` with other items"),
+        ({"ship": str}, ["order run 1"], "cannot read the recorded value of `ship/0`"),
+        ({"go": str}, ["approve run 1"], "the event `go` does not fit its type"),
+    ],
+)
+def test_changed_code_is_reported(
+    scheduler: Scheduler, capsys: pytest.CaptureFixture[str], change: dict[str, Any], runs: list[str], problem: str
+) -> None:
+    status, (*lines, _, summary) = check(scheduler, release(**change), capsys)
+    assert (status, summary) == (1, f"checked 5 runs: {len(runs)} would diverge")
+    for line, run in zip(sorted(lines), runs, strict=True):
+        assert line.startswith(run) and problem in line
+
+
+@pytest.mark.parametrize("method", ["ListTasks", "ListRuns", "ListJournal"])
+def test_partial_list_is_refused(
+    scheduler: Scheduler, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, method: str
+) -> None:
+    async def call(client: dtask.AsyncClient, name: str, *rest: Any) -> Any:
+        answer = await dtask.words.Words._call(client, name, *rest)
+        if name == method:
+            answer.partial = True
+        return answer
+
+    monkeypatch.setattr(dtask.AsyncClient, "_call", call)
+    assert check_command.run(release(), argparse.Namespace(server=scheduler.address, access=None)) == 2
+    printed = capsys.readouterr()
+    assert printed.out == "" and "history database is unavailable or behind" in printed.err
+
+
+def test_command_exits_with_status_1(scheduler: Scheduler, tmp_path: Path) -> None:
+    (tmp_path / "shop.py").write_text("import dtask\napp = dtask.App()\napp.task('order')(lambda: None)\n")
+    line = [sys.executable, "-m", "dtask", "check", "shop:app", "--server", scheduler.address]
+    ended = subprocess.run(line, cwd=tmp_path, text=True, capture_output=True, timeout=60)
+    assert ended.returncode == 1, ended.stderr
+    assert "order run 1 (order): the function is no longer durable\n" in ended.stdout
