@@ -8,16 +8,41 @@ import os
 import subprocess
 import sys
 import time
+from pathlib import Path
 from typing import Any
 
 Operation = dict[str, Any]
 TIMED_OUT = 7
 
 
-def call(*words: str) -> Any:
+def output(*words: str, stdin: str = "") -> str:
     """Raises CalledProcessError if `dtask flow` fails."""
-    output = subprocess.run(["dtask", "flow", *words], stdout=subprocess.PIPE, check=True).stdout
-    return json.loads(output or "null")
+    return subprocess.run(["dtask", "flow", *words], input=stdin, stdout=subprocess.PIPE, text=True, check=True).stdout
+
+
+def call(*words: str) -> Any:
+    return json.loads(output(*words) or "null")
+
+
+def child(task: Operation) -> list[str]:
+    queue = ["--queue", task["queue"]] if "queue" in task else []
+    return ["--type", task["type"], "--payload", json.dumps(task["payload"]), *queue]
+
+
+def perform_map(operation: Operation) -> list[Any]:
+    pad = {"pad": "x" * operation["bytes"]} if "bytes" in operation else {}
+    items = [json.dumps({"item": index + operation.get("offset", 0), **pad}) for index in range(operation["count"])]
+    results = output("map", operation["map"], "--type", operation["type"], stdin="\n".join(items))
+    return [json.loads(line) for line in results.splitlines()]
+
+
+def perform_first(operation: Operation) -> list[Any]:
+    words = [f"--event={key}" for key in operation["events"]]
+    words += ["--timeout", f"{operation['ms']}ms"] if "ms" in operation else []
+    for key, task in operation["tasks"].items():
+        words += [key, *child(task), ";"]
+    key, value = output("first", operation["first"], *words).split("\n", 1)
+    return [key, json.loads(value)]
 
 
 def body(file: str, operation: Operation) -> list[str]:
@@ -51,6 +76,19 @@ def perform_uncaught(file: str, operation: Operation) -> Any:
             return True
         case {"loop": name}:
             return call("loop", name, "--from", "0", *body(file, operation))
+        case {"call": name, "task": task}:
+            return call("call", name, *child(task))
+        case {"undo": name, "task": task}:
+            return call("undo", name, *child(task))
+        case {"start": name, "task": task}:
+            # The handle is in a file, because the body of a loop is another process.
+            Path(f"{file}.{name}.handle").write_text(output("start", name, *child(task)).strip())
+        case {"join": name}:
+            return call("join", Path(f"{file}.{name}.handle").read_text())
+        case {"map": _}:
+            return perform_map(operation)
+        case {"first": _}:
+            return perform_first(operation)
         case {"try": first, "finally": second}:
             try:
                 perform_all(file, first)

@@ -1,6 +1,8 @@
 //! `dtask flow`: the calls of a durable script. The worker decides each call, and this process runs
 //! the body of a step or a loop, so that the body has the script's environment and directory.
 
+mod children;
+
 use std::ffi::{OsStr, OsString};
 use std::io::{self, Write as _};
 use std::os::unix::ffi::OsStrExt as _;
@@ -18,6 +20,7 @@ use tokio::io::AsyncReadExt as _;
 use tokio::process::{Child, ChildStderr, Command};
 use tokio::signal::unix::{SignalKind, signal};
 
+use self::children::ChildCommand;
 use crate::block_on;
 use crate::failure::{Failure, code};
 use crate::show::out;
@@ -120,6 +123,8 @@ pub(crate) enum FlowCommand {
     #[command(after_help = "Examples:
   if [ \"$DTASK_STATE\" = 12 ]; then dtask flow done; fi")]
     Done,
+    #[command(flatten)]
+    Child(ChildCommand),
 }
 
 impl FlowCommand {
@@ -130,8 +135,10 @@ impl FlowCommand {
                     "if a durable script clears its environment, keep {SOCKET_VARIABLE}*"
                 ))
         })?;
+        // Before connecting, so that an earlier call in a pipeline can finish writing a map's input.
+        let operation = self.operation();
         let failure = match Channel::connect(Path::new(&socket)).await {
-            Ok(mut channel) => match self.call(&mut channel).await {
+            Ok(mut channel) => match self.call(operation, &mut channel).await {
                 Err(failure) if !failure.message.is_empty() => {
                     return Err(abort(Some(channel), failure).await);
                 }
@@ -150,9 +157,13 @@ impl FlowCommand {
     }
 
     /// Makes the call. A failure without a message is its answer, and any other is an error.
-    async fn call(&self, channel: &mut Channel) -> Result<(), Failure> {
+    async fn call(
+        &self,
+        operation: Result<Operation, Failure>,
+        channel: &mut Channel,
+    ) -> Result<(), Failure> {
         let depth = std::env::var(DEPTH_VARIABLE).ok().and_then(|it| it.parse().ok()).unwrap_or(0);
-        let mut request = Request::Begin { depth, operation: self.operation()? };
+        let mut request = Request::Begin { depth, operation: operation? };
         let mut data = Vec::new();
         // SIGTERM takes effect only after a body has exited, which needs its pipes to clean up.
         let mut terminate = signal(SignalKind::terminate()).map_err(|error| {
@@ -171,7 +182,6 @@ impl FlowCommand {
             let text = OsStr::from_bytes(&value);
             let (code, record_failure);
             ((code, data), record_failure) = match (reply, self) {
-                (Reply::Exit(0), Self::Event { .. }) => return out::raw(&event_text(value)),
                 (Reply::Exit(0), _) => return out::raw(&value),
                 (Reply::Exit(code), _) => {
                     if !value.is_empty() {
@@ -212,6 +222,7 @@ impl FlowCommand {
             Self::Changed { name } => Operation::Changed { name: name.clone() },
             Self::Loop { name, .. } => Operation::Loop { name: name.clone() },
             Self::Done => Operation::Done,
+            Self::Child(command) => command.operation()?,
         })
     }
 }
@@ -308,14 +319,4 @@ async fn copy_stderr(pipe: Option<ChildStderr>, tail: &mut Vec<u8>) {
         tail.extend_from_slice(&buffer[..read]);
         tail.drain(..tail.len().saturating_sub(STDERR_BYTES_MAX));
     }
-}
-
-/// An event's value as a script reads it: text ends with a newline, and has no JSON quotes.
-fn event_text(value: Vec<u8>) -> Vec<u8> {
-    let unquoted = serde_json::from_slice::<String>(&value);
-    let mut text = unquoted.map_or(value, String::into_bytes);
-    if text.last().is_some_and(|last| *last != b'\n') && std::str::from_utf8(&text).is_ok() {
-        text.push(b'\n');
-    }
-    text
 }

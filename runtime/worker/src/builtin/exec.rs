@@ -3,6 +3,7 @@
 use dtask_client::api::exec::{EXAMPLE, parse};
 use dtask_core::frame::Assignment;
 use dtask_core::id::RunNumber;
+use dtask_core::spec::child::is_child_id;
 use dtask_core::worker::HandlerExit;
 
 use super::environment::{task_env, trace_env};
@@ -53,14 +54,16 @@ impl Runner for ExecRunner {
         env.extend(payload.env.into_iter().map(|(name, value)| (name, value.into())));
         env.extend(payload.secret_env.into_keys().zip(values.into_iter().map(Into::into)));
         env.extend(task_env(&assignment));
-        let flow = Flow::take(&mut assignment);
+        let flow = Flow::take(&mut assignment, payload.cwd.as_deref());
+        // A parent would mistake the tail of its child's output for all of it.
+        let is_child = is_child_id(&assignment.task_id);
         let launch = ProcessSpec {
             argv: payload.argv,
             env,
             mask,
             cwd: payload.cwd,
             stdin: payload.stdin.unwrap_or_default().into(),
-            stdout: StdoutUse::Logged,
+            stdout: if is_child { StdoutUse::LoggedResult } else { StdoutUse::Logged },
             upstreams: assignment.upstreams,
             saved: assignment.saved,
             // `dtask run` reads only the first run, and not those of a retry or trigger.

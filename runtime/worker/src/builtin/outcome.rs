@@ -22,6 +22,8 @@ pub(super) enum StdoutUse {
     Result,
     /// It is logged, and its tail is the result (`exec`).
     Logged,
+    /// It is logged, and all of it is the result (`exec` as the child of a durable function).
+    LoggedResult,
 }
 
 /// The part of stdout that becomes the result, within the size limit.
@@ -41,7 +43,7 @@ impl CapturedStdout {
 
     pub(super) fn push(&mut self, data: &[u8]) {
         match self.usage {
-            StdoutUse::Result => {
+            StdoutUse::Result | StdoutUse::LoggedResult => {
                 // One extra byte shows that the limit was exceeded (P7.8).
                 let room = limits::RESULT_BYTES_MAX + 1 - self.data.len();
                 self.data.extend(&data[..data.len().min(room)]);

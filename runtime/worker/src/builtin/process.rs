@@ -70,7 +70,7 @@ impl Runner for CommandRunner {
     }
 
     fn begin(&self, mut assignment: Box<Assignment>, events: AttemptEvents) -> RunnerStart {
-        let flow = Flow::take(&mut assignment);
+        let flow = Flow::take(&mut assignment, None);
         let mut env = self.processes.env.clone();
         env.extend(task_env(&assignment));
         trace_env(&assignment, &mut env);
@@ -242,7 +242,7 @@ impl ProcessSpec {
                 read_bytes,
                 is_cut_off: &is_cut_off,
             };
-            let shown = (self.stdout == StdoutUse::Logged).then_some(Pipe::Stdout);
+            let shown = (self.stdout != StdoutUse::Result).then_some(Pipe::Stdout);
             let out = pump.read(stdout, shown, |data| captured.push(data));
             let err = pump.read(stderr, Some(Pipe::Stderr), |data| stderr_tail.push(data));
             let report = async {

@@ -3,53 +3,45 @@
 //! [`Replay`] decides each call. This module adds what only processes have: exit codes, secrets in
 //! their output, and callers that can be killed.
 
+pub(super) mod children;
+mod halt;
+mod output;
+mod socket;
 pub mod wire;
 
-use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::ffi::OsString;
-use std::io;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 
 use bytes::Bytes;
-use dtask_client::platform::socket_path;
 use dtask_core::frame::Assignment;
-use dtask_core::journal::{EntryState, JournalEntry, WriteResult};
-use dtask_core::worker::HandlerExit;
+use dtask_core::journal::{JournalEntry, WriteResult};
 use dtask_core::worker::flow::{Answer, Call, Replay};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::mpsc;
 
-use super::attempt_dir::{AttemptDir, RequestedDelays};
 use super::last_line::StderrTail;
-use super::outcome::ending;
 use super::secrets::SecretMask;
 use crate::runner::AttemptLog;
-use wire::{Channel, Operation, Reply, Request, SOCKET_VARIABLE};
-
-/// The exit code of `dtask flow event` after a timeout, as for `dtask task wait`.
-const TIMED_OUT: u8 = 7;
-/// A recorded failure starts with this text and its exit code, which a replay reads back.
-const RECORDED_CODE: &str = "exit code ";
-/// A loop's state is passed in an environment variable, which Linux limits to 128 KiB.
-const STATE_BYTES_MAX: usize = 64 << 10;
-/// The directories that a shell searches if `PATH` is not set.
-const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+use children::Parent;
+use halt::{Halt, fail, lost, overlap};
+use output::{CallFailure, next_state};
+pub(super) use socket::{dtask_directory, listen};
+use wire::{Channel, Operation, Reply, Request};
 
 /// The replay of one attempt of a durable command.
 pub(super) struct Flow {
     replay: Replay,
     /// The parts of a step's idempotency key before and after its name.
     key: [String; 2],
+    parent: Parent,
     written: mpsc::UnboundedReceiver<WriteResult>,
     is_stopping: Arc<AtomicBool>,
     /// The calls in progress: the enclosing loops, outermost first, and then the current call.
     callers: Vec<Caller>,
-    /// The exit code and error of the last call, if it returned a recorded failure or a timeout.
-    last_failure: Option<(u8, String)>,
+    /// Set if the last call returned a recorded failure or a timeout.
+    last_failure: Option<CallFailure>,
     halt: Option<Halt>,
 }
 
@@ -69,25 +61,14 @@ struct Caller {
 
 enum Role {
     Call,
+    /// `dtask flow first`, which prints the key of the winner.
+    Race,
     /// A step whose body has started, with its full name.
     Step(Box<str>),
     /// `is_done` is set by `dtask flow done`.
     Loop {
         is_done: bool,
     },
-}
-
-/// Why an attempt ends before its command does.
-enum Halt {
-    Exit(Box<HandlerExit>),
-    /// A step's body has failed, and `line` is the last line of its stderr.
-    StepFailed {
-        name: Box<str>,
-        code: i32,
-        line: Option<String>,
-    },
-    /// A `dtask flow` process has died during its call.
-    CallerKilled,
 }
 
 impl Caller {
@@ -109,15 +90,20 @@ impl FlowControl {
 }
 
 impl Flow {
-    /// Takes the journal of a durable assignment. Returns `None` for a plain one.
-    pub(super) fn take(assignment: &mut Assignment) -> Option<(Box<Self>, FlowControl)> {
+    /// Takes the journal of a durable assignment, whose command runs in `cwd`. Returns `None` for a
+    /// plain one.
+    pub(super) fn take(
+        assignment: &mut Assignment,
+        cwd: Option<&str>,
+    ) -> Option<(Box<Self>, FlowControl)> {
         let replay = Replay::new(assignment.journal.take()?);
-        let Assignment { task_id, run, scheduled_for, .. } = assignment;
+        let Assignment { task_id, run, scheduled_for, queue, .. } = assignment;
         let (sender, written) = mpsc::unbounded_channel();
         let control = FlowControl { written: sender, is_stopping: Arc::default() };
         let flow = Self {
             replay,
             key: [format!("{task_id}:{run}:"), format!("@{}", scheduled_for.as_micros())],
+            parent: Parent::new(queue, cwd),
             written,
             is_stopping: control.is_stopping.clone(),
             callers: Vec::new(),
@@ -160,32 +146,6 @@ impl Flow {
         }
     }
 
-    /// How the attempt ends, given that its command has ended with `exit`.
-    pub(super) fn finish(self, exit: HandlerExit, delays: RequestedDelays) -> HandlerExit {
-        let is_stopping = self.is_stopping();
-        let failure = |error: &str, retryable| HandlerExit::failure(error, retryable);
-        let exit = match (self.halt, self.last_failure) {
-            (Some(Halt::Exit(halt)), _) => *halt,
-            (Some(Halt::StepFailed { name, code, line }), _) => {
-                let exit = ending(code, exit.output, delays);
-                let error = step_error(&name, &with_line(&exit.error, line)).into();
-                if exit.again_after.is_some() { exit } else { HandlerExit { error, ..exit } }
-            }
-            (Some(Halt::CallerKilled), _) => {
-                failure("a `dtask flow` process was killed before its call had finished", true)
-            }
-            (None, _) if is_stopping => return exit,
-            // A retry would replay the same failure.
-            (None, Some((code, error)))
-                if exit.exit_code == Some(code.into()) && exit.again_after.is_none() =>
-            {
-                HandlerExit { retryable: false, error: error.into(), ..exit }
-            }
-            (None, _) => exit,
-        };
-        self.replay.finish(exit)
-    }
-
     fn is_stopping(&self) -> bool {
         self.is_stopping.load(Ordering::SeqCst)
     }
@@ -219,7 +179,12 @@ impl Flow {
             }
         };
         match answer {
-            Answer::Return(entry) => self.return_entry(entry).await,
+            Answer::Return(entry) => self.return_entry(&entry).await,
+            Answer::ReturnAll(items) => match items.iter().find_map(output::failure) {
+                Some(failure) => self.return_failure(failure).await,
+                None => self.exit(0, &output::lines(&items)).await,
+            },
+            Answer::Started(handle) => self.exit(0, format!("{handle}\n").as_bytes()).await,
             Answer::RunStep(name) => {
                 let key = self.key.join(&name);
                 self.reply(Some(Role::Step(name)), Reply::RunStep, key.as_bytes()).await
@@ -231,7 +196,7 @@ impl Flow {
             }
             Answer::Changed(is_new) => self.exit(u8::from(!is_new), b"").await,
             // `receive` has replied, with the body's exit code.
-            Answer::Left | Answer::Started(_) | Answer::ReturnAll(_) => Ok(()),
+            Answer::Left => Ok(()),
             Answer::Write(changes) => {
                 log.write_journal(changes).await;
                 Ok(())
@@ -253,7 +218,7 @@ impl Flow {
                 return Err(fail(String::from_utf8_lossy(&data), retryable));
             }
             _ if index + 1 < self.callers.len() => return Err(overlap()),
-            Request::Begin { depth, operation } => self.begin(depth, operation).await?,
+            Request::Begin { depth, operation } => self.begin(depth, operation, mask).await?,
             Request::Exited { code, record_failure } => {
                 Some(self.end_body(code, record_failure, data, mask).await?)
             }
@@ -261,7 +226,12 @@ impl Flow {
         Ok(call.map(|call| self.replay.call(call)))
     }
 
-    async fn begin(&mut self, depth: usize, operation: Operation) -> Result<Option<Call>, Halt> {
+    async fn begin(
+        &mut self,
+        depth: usize,
+        operation: Operation,
+        mask: &SecretMask,
+    ) -> Result<Option<Call>, Halt> {
         // A call beside a loop in the background would otherwise become part of its iteration.
         let loops = self.callers.iter().filter(|it| matches!(it.role, Some(Role::Loop { .. })));
         if loops.count() != depth {
@@ -270,14 +240,30 @@ impl Flow {
         self.last_failure = None;
         let mut roles = self.callers.iter_mut().rev().map(|caller| &mut caller.role);
         if let Some(own) = roles.next() {
-            *own = Some(Role::Call);
+            let is_race = matches!(operation, Operation::First { .. });
+            *own = Some(if is_race { Role::Race } else { Role::Call });
         }
+        let child = |name: &str, task| self.parent.child(name, task, mask);
         Ok(Some(match operation {
             Operation::Step { name } => Call::Step(name),
             Operation::Sleep { name, ms } => Call::Sleep { name, ms },
             Operation::Event { name, timeout_ms } => Call::Event { name, timeout_ms },
             Operation::Changed { name } => Call::Changed(name),
             Operation::Loop { name } => Call::Loop(name),
+            Operation::Call { name, task } => Call::Child { task: child(&name, task)?, name },
+            Operation::Start { name, task } => Call::Start { task: child(&name, task)?, name },
+            Operation::Join { handle } => Call::Join(handle),
+            Operation::Undo { name, task } => Call::Undo { task: child(&name, task)?, name },
+            Operation::Map { name, task, lines } => {
+                Call::Map { tasks: self.parent.items(&name, task, lines, mask)?, name }
+            }
+            Operation::First { name, events, tasks, timeout_ms } => {
+                let mut candidates = Vec::from_iter(events.into_iter().map(|key| (key, None)));
+                for (key, task) in tasks {
+                    candidates.push((key, Some(child(&name, task)?)));
+                }
+                Call::First { name, candidates, timeout_ms }
+            }
             Operation::Done => {
                 let Some(Some(Role::Loop { is_done })) = roles.next() else {
                     let error = "`dtask flow done` was called outside a loop or inside a step; \
@@ -310,30 +296,27 @@ impl Flow {
                 if !record_failure {
                     return Err(Halt::StepFailed { name: name.clone(), code, line });
                 }
-                let value = with_line(&format!("{RECORDED_CODE}{shell_code}"), line).into();
-                Ok(Call::EndStep { failed: true, value })
+                Ok(Call::EndStep {
+                    failed: true,
+                    value: output::recorded_failure(shell_code, line),
+                })
             }
             _ => Ok(Call::EndStep { failed: false, value: data }),
         }
     }
 
-    async fn return_entry(&mut self, entry: JournalEntry) -> Result<(), Halt> {
-        let JournalEntry { name, state, value, .. } = entry;
-        let (code, error) = match state {
-            EntryState::Succeeded | EntryState::Pending => return self.exit(0, &value).await,
-            EntryState::TimedOut => (TIMED_OUT, format!("the wait for event `{name}` timed out")),
-            EntryState::Failed
-            | EntryState::Cancelled
-            | EntryState::Oversized
-            | EntryState::Reset => {
-                let error = String::from_utf8_lossy(&value);
-                let code = error.strip_prefix(RECORDED_CODE).and_then(|it| it.split(':').next());
-                let code = code.and_then(|code| code.parse().ok()).filter(|code| *code != 0);
-                (code.unwrap_or(1), step_error(&name, &error))
-            }
-        };
-        self.last_failure = Some((code, error.clone()));
-        self.exit(code, error.as_bytes()).await
+    async fn return_entry(&mut self, entry: &JournalEntry) -> Result<(), Halt> {
+        let is_race = matches!(self.callers.last(), Some(Caller { role: Some(Role::Race), .. }));
+        match output::failure(entry) {
+            Some(failure) => self.return_failure(failure).await,
+            None if is_race => self.exit(0, &output::winner(entry)).await,
+            None => self.exit(0, &output::value(entry)).await,
+        }
+    }
+
+    async fn return_failure(&mut self, failure: CallFailure) -> Result<(), Halt> {
+        self.last_failure = Some(failure.clone());
+        self.exit(failure.code, failure.error.as_bytes()).await
     }
 
     async fn exit(&mut self, code: u8, data: &[u8]) -> Result<(), Halt> {
@@ -348,66 +331,4 @@ impl Flow {
         self.callers.pop_if(|caller| caller.role.is_none());
         Ok(())
     }
-}
-
-/// Creates an attempt's socket, and sets the variables with which its command finds the socket and
-/// `dtask`. The mode of the directory admits only the worker's user.
-pub(super) fn listen(
-    folder: &AttemptDir,
-    dtask_directory: Option<&Path>,
-    env: &mut BTreeMap<String, OsString>,
-) -> io::Result<UnixListener> {
-    let socket = folder.path().ok_or_else(|| io::Error::other("it has no directory"))?.join("flow");
-    let (short, _directory) = socket_path(&socket)?;
-    let listener = UnixListener::bind(short)?;
-    env.insert(SOCKET_VARIABLE.to_owned(), socket.into());
-    if let Some(directory) = dtask_directory {
-        let path = env.entry("PATH".to_owned()).or_insert_with(|| DEFAULT_PATH.into());
-        path.extend([":".as_ref(), directory.as_os_str()]);
-    }
-    Ok(listener)
-}
-
-/// The directory of this process's binary, if that is `dtask`.
-pub(super) fn dtask_directory() -> Option<PathBuf> {
-    let program = std::env::current_exe().ok().filter(|program| program.ends_with("dtask"))?;
-    program.parent().map(Path::to_owned)
-}
-
-/// Converts an iteration's stdout to the next state. Like `$(...)`, it removes final newlines.
-fn next_state(mut stdout: Bytes) -> Result<Bytes, Halt> {
-    stdout.truncate(stdout.iter().rposition(|byte| *byte != b'\n').map_or(0, |last| last + 1));
-    if stdout.len() <= STATE_BYTES_MAX && !stdout.contains(&0) {
-        return Ok(stdout);
-    }
-    let error = format!(
-        "the state of a loop exceeds {STATE_BYTES_MAX} bytes or contains a NUL byte; print only the \
-         next state to stdout, and everything else to stderr"
-    );
-    Err(fail(error, false))
-}
-
-fn step_error(name: &str, error: &str) -> String {
-    format!("the step `{name}` failed: {error}")
-}
-
-fn with_line(error: &str, line: Option<String>) -> String {
-    line.map_or_else(|| error.to_owned(), |line| format!("{error}: {line}"))
-}
-
-fn fail(error: impl Into<Box<str>>, retryable: bool) -> Halt {
-    Halt::Exit(Box::new(HandlerExit::failure(error, retryable)))
-}
-
-fn overlap() -> Halt {
-    let error = "a call was made while another call was in progress; calls must not overlap, so \
-                 do not run `dtask flow` in the background or twice in a pipeline";
-    fail(error, false)
-}
-
-fn lost(error: io::Error) -> Halt {
-    if error.kind() != io::ErrorKind::InvalidData {
-        return Halt::CallerKilled;
-    }
-    fail("cannot read a request of `dtask flow`; use the same version of dtask as the worker", true)
 }

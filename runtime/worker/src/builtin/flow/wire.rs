@@ -7,9 +7,11 @@ use std::pin::Pin;
 use std::task::Context;
 
 use dtask_client::platform::socket_path;
-use dtask_core::limits;
+use dtask_proto::v1;
+use prost::Message as _;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
 use tokio::io::{
     AsyncBufRead as _, AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader,
 };
@@ -17,8 +19,9 @@ use tokio::net::UnixStream;
 
 /// The variable that holds the path of a durable attempt's socket.
 pub const SOCKET_VARIABLE: &str = "DTASK_TASK_FLOW";
-/// The limit for a message and for its data, which leaves room for the largest result.
-const PART_BYTES_MAX: usize = 2 * limits::STEP_RESULT_BYTES_MAX;
+/// The limit for a message and for its data, which leaves room for a map's input or results with
+/// every character escaped.
+const PART_BYTES_MAX: usize = 128 << 20;
 
 #[derive(Debug, Deserialize, Serialize)]
 pub enum Request {
@@ -34,12 +37,75 @@ pub enum Request {
 /// A subcommand of `dtask flow`.
 #[derive(Debug, Deserialize, Serialize)]
 pub enum Operation {
-    Step { name: Box<str> },
-    Sleep { name: Box<str>, ms: u64 },
-    Event { name: Box<str>, timeout_ms: Option<u64> },
-    Changed { name: Box<str> },
-    Loop { name: Box<str> },
+    Step {
+        name: Box<str>,
+    },
+    Sleep {
+        name: Box<str>,
+        ms: u64,
+    },
+    Event {
+        name: Box<str>,
+        timeout_ms: Option<u64>,
+    },
+    Changed {
+        name: Box<str>,
+    },
+    Loop {
+        name: Box<str>,
+    },
     Done,
+    Call {
+        name: Box<str>,
+        task: Task,
+    },
+    Start {
+        name: Box<str>,
+        task: Task,
+    },
+    Join {
+        handle: Box<str>,
+    },
+    Map {
+        name: Box<str>,
+        task: Task,
+        lines: Vec<String>,
+    },
+    First {
+        name: Box<str>,
+        events: Vec<Box<str>>,
+        tasks: Vec<(Box<str>, Task)>,
+        timeout_ms: Option<u64>,
+    },
+    Undo {
+        name: Box<str>,
+        task: Task,
+    },
+}
+
+/// A child or a compensation, before the worker applies the defaults from its parent.
+#[derive(Debug, Deserialize, Serialize)]
+pub struct Task {
+    /// A protobuf `TaskSpec` without a payload.
+    pub(super) spec: Vec<u8>,
+    pub(super) input: TaskInput,
+}
+
+#[derive(Debug, Deserialize, Serialize)]
+pub enum TaskInput {
+    Payload(Vec<u8>),
+    /// The payload of an `exec` task. `directory` replaces its `cwd`, and is derived from the script's
+    /// current directory.
+    Command {
+        payload: Map<String, Value>,
+        directory: Option<String>,
+    },
+}
+
+impl Task {
+    pub fn new(spec: &v1::TaskSpec, input: TaskInput) -> Self {
+        Self { spec: spec.encode_to_vec(), input }
+    }
 }
 
 #[derive(Debug, Deserialize, Serialize)]

@@ -48,6 +48,11 @@ impl SecretMask {
         self.replace(data, false).0
     }
 
+    /// Whether `data` contains a text that would be masked.
+    pub(crate) fn is_in(&self, data: &[u8]) -> bool {
+        self.finder.as_ref().is_some_and(|finder| finder.is_match(data))
+    }
+
     pub(crate) fn text(&self, text: &str) -> String {
         String::from_utf8_lossy(&self.all(Bytes::copy_from_slice(text.as_bytes()))).into_owned()
     }

@@ -1,0 +1,228 @@
+//! The subcommands of `dtask flow` that create tasks: children, maps, races and compensations.
+
+use std::path::Path;
+
+use clap::{Arg, Args, Parser, Subcommand};
+use dtask_client::api::exec::EXEC;
+use dtask_core::spec::text::parse_duration_ms;
+use dtask_proto::v1;
+use dtask_worker::flow_wire::{Operation, Task, TaskInput};
+
+use crate::failure::Failure;
+use crate::files::input;
+use crate::task::options::{self, SCHEDULE, SpecOptions};
+
+/// Separates the tasks of `dtask flow first`.
+const SEPARATOR: &str = ";";
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum ChildCommand {
+    /// Run a child task, wait for it without using a worker's slot, and print its result
+    ///
+    /// A command runs in the script's queue and current directory, possibly on another worker. It
+    /// does not inherit the script's variables, secrets or placement. Its result is its standard
+    /// output, which can have up to 1 MiB. A result that is a JSON string is printed without its
+    /// quotes. A task that contains the value of a secret is refused, so use --secret-env.
+    ///
+    /// Exits with status 1 if the child has failed after its own retries, or was cancelled. If the
+    /// script then exits with status 1, the run fails without a retry.
+    #[command(after_help = "Examples:
+  image=$(dtask flow call build --require arch=arm64 -- ./build.sh)
+  dtask flow call thumbnail --type resize --payload '{\"image\": 7}' --queue media")]
+    Call(Box<ChildArgs>),
+    /// Start a child task without waiting, and print a handle for `dtask flow join`
+    ///
+    /// The task is as for `dtask flow call`. If the script succeeds first, the run finishes after
+    /// the child, whatever its outcome. If the run fails or is cancelled, the child is cancelled.
+    #[command(after_help = "Examples:
+  tests=$(dtask flow start tests -- make test)")]
+    Start(Box<ChildArgs>),
+    /// Wait for a child task that the script has started, and print its result
+    ///
+    /// The output and the exit status are as for `dtask flow call`.
+    #[command(after_help = "Examples:
+  dtask flow join \"$tests\"")]
+    Join {
+        /// Output of `dtask flow start`. In a loop, it is valid until its iteration ends
+        handle: Box<str>,
+    },
+    /// Run a child task for each line of standard input, and print their results in order
+    ///
+    /// Each line becomes the last argument of the command, and no shell interprets it. With --type,
+    /// it is the payload. Empty lines are skipped. The input can have 100,000 lines and 16 MiB, and
+    /// must be the same in every replay, so pipe it from a step. The tasks are otherwise as for
+    /// `dtask flow call`.
+    ///
+    /// Each result is printed as one line, which is empty for an empty result. Text that has
+    /// several lines or starts with a double quote is printed as a JSON string.
+    ///
+    /// Waits for all children. If any has failed or was cancelled, prints no results and exits with
+    /// status 1. If the script then exits with status 1, the run fails without a retry.
+    #[command(after_help = "Examples:
+  dtask flow step list -- ls photos | dtask flow map resize -- ./resize.sh")]
+    Map(Box<MapArgs>),
+    /// Wait for the first of several events and child tasks, and cancel the others
+    ///
+    /// Prints a line with the winner's key, and then its value or result. Exits with status 1 if
+    /// the first task to finish has failed or was cancelled, and with status 7 if --timeout expires.
+    /// If the script then exits with that status, the run fails without a retry.
+    #[command(after_help = "Examples:
+  answer=$(dtask flow first review --event approve --event reject --timeout 1d)
+  dtask flow first fetch --event abort eu -- ./fetch.sh eu ';' us -- ./fetch.sh us")]
+    First {
+        /// Name of the race in the run's journal
+        name: Box<str>,
+        /// Event to wait for, whose key is its name (repeatable)
+        #[arg(long, value_name = "KEY")]
+        event: Vec<Box<str>>,
+        /// Stop waiting after this long (default: no limit). Put it before the first TASK
+        #[arg(long, value_name = "DURATION")]
+        timeout: Option<String>,
+        /// A key, followed by the options and command of `dtask flow call`. Separate tasks with the
+        /// argument ';'
+        #[arg(value_name = "TASK", trailing_var_arg = true)]
+        tasks: Vec<String>,
+    },
+    /// Register a task that runs if this run fails, is cancelled or misses its deadline
+    ///
+    /// The task is as for `dtask flow call`. These compensations run one at a time, newest first,
+    /// without running the script again. Register each before the step that it reverts, and make
+    /// it tolerate that the step has not happened.
+    #[command(after_help = "Examples:
+  dtask flow undo release-room -- ./release.sh \"$booking\"")]
+    Undo(Box<ChildArgs>),
+}
+
+#[derive(Debug, Parser)]
+pub(crate) struct ChildArgs {
+    /// Name of the call in the run's journal
+    #[arg(value_name = "NAME")]
+    call: Box<str>,
+    /// Input for the handler of --type: text, @FILE to read a file, or `-` to read standard input
+    #[arg(long, value_name = "TEXT|@FILE|-", conflicts_with = "command")]
+    payload: Option<String>,
+    #[command(flatten)]
+    task: TaskArgs,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct MapArgs {
+    /// Name of the map in the run's journal
+    #[arg(value_name = "NAME")]
+    call: Box<str>,
+    #[command(flatten)]
+    task: TaskArgs,
+}
+
+#[derive(Args, Debug)]
+#[command(mut_args = for_child)]
+struct TaskArgs {
+    /// Task type, which selects the handler on the worker. Omit it with COMMAND
+    #[arg(
+        long = "type",
+        value_name = "TYPE",
+        required_unless_present = "command",
+        conflicts_with = "command"
+    )]
+    kind: Option<String>,
+    #[command(flatten)]
+    options: SpecOptions,
+    /// Command and arguments to run as a task of type `exec`, on a worker with --allow-exec
+    #[arg(last = true, value_name = "COMMAND")]
+    command: Vec<String>,
+}
+
+/// Hides the options of `dtask submit` that a child cannot have. The node refuses them by name.
+fn for_child(arg: Arg) -> Arg {
+    match (arg.get_id().as_str(), arg.get_help_heading()) {
+        ("name" | "broadcast" | "after_task" | "on_upstream_failure", _)
+        | (_, Some(SCHEDULE | "Unique tasks" | "Hooks" | "Notifications")) => arg.hide(true),
+        ("queue", _) => arg.help(
+            "Queue of the task (default: the script's queue for a command, otherwise `default`)",
+        ),
+        _ => arg,
+    }
+}
+
+impl ChildCommand {
+    /// Reads all of standard input if the call uses it.
+    pub(super) fn operation(&self) -> Result<Operation, Failure> {
+        Ok(match self {
+            Self::Call(it) => Operation::Call { name: it.call.clone(), task: it.task()? },
+            Self::Start(it) => Operation::Start { name: it.call.clone(), task: it.task()? },
+            Self::Undo(it) => Operation::Undo { name: it.call.clone(), task: it.task()? },
+            Self::Join { handle } => Operation::Join { handle: handle.clone() },
+            Self::Map(it) => {
+                let text = input::read_text(Path::new("-")).map_err(Failure::usage)?;
+                let lines =
+                    Vec::from_iter(text.split('\n').filter(|it| !it.is_empty()).map(String::from));
+                let task = it.task.build(Vec::new())?;
+                Operation::Map { name: it.call.clone(), task, lines }
+            }
+            Self::First { name, event, timeout, tasks } => {
+                let timeout_ms = timeout.as_ref().map(|text| parse_duration_ms("--timeout", text));
+                let tasks = tasks.split(|word| word == SEPARATOR).filter(|words| !words.is_empty());
+                Operation::First {
+                    name: name.clone(),
+                    events: event.clone(),
+                    tasks: tasks.map(candidate).collect::<Result<_, _>>()?,
+                    timeout_ms: timeout_ms.transpose()?,
+                }
+            }
+        })
+    }
+}
+
+/// Parses one task of a race, and returns it with its key. `words` is not empty.
+fn candidate(words: &[String]) -> Result<(Box<str>, Task), Failure> {
+    let parsed =
+        ChildArgs::try_parse_from([&[String::new()], words].concat()).map_err(|error| {
+            Failure::usage(format!(
+                "the task `{}`: {}",
+                words[0],
+                crate::usage::failure(&error).message
+            ))
+            .hint("write each task as KEY [OPTIONS] -- COMMAND, after any --event and --timeout")
+        })?;
+    Ok((parsed.call.clone(), parsed.task()?))
+}
+
+impl ChildArgs {
+    fn task(&self) -> Result<Task, Failure> {
+        let payload = self.payload.as_deref().map(options::payload).transpose()?;
+        self.task.build(payload.unwrap_or_default().into())
+    }
+}
+
+impl TaskArgs {
+    /// `payload` is for --type. The node validates the task.
+    fn build(&self, payload: Vec<u8>) -> Result<Task, Failure> {
+        let input = match (&self.kind, self.options.command_only_option()) {
+            (Some(_), Some(option)) => {
+                return Err(Failure::usage(format!("{option}: applies only to a command"))
+                    .hint("put the command after --, and omit --type"));
+            }
+            (Some(_), None) => TaskInput::Payload(payload),
+            (None, _) => {
+                let payload = self.options.exec_payload(&self.command)?;
+                TaskInput::Command { payload, directory: self.directory()? }
+            }
+        };
+        let kind = self.kind.as_deref().unwrap_or(EXEC).to_owned();
+        Ok(Task::new(&v1::TaskSpec { r#type: kind, ..self.options.spec(crate::now())? }, input))
+    }
+
+    /// The working directory of a command, or `None` if --cwd is absolute.
+    fn directory(&self) -> Result<Option<String>, Failure> {
+        let given = self.options.cwd.as_deref().map(Path::new);
+        if given.is_some_and(Path::is_absolute) {
+            return Ok(None);
+        }
+        let current = std::env::current_dir().ok();
+        let directory = current.map(|it| given.map_or_else(|| it.clone(), |given| it.join(given)));
+        directory.and_then(|it| it.into_os_string().into_string().ok()).map(Some).ok_or_else(|| {
+            Failure::usage("the current directory has been removed, or its path is not UTF-8")
+                .hint("pass --cwd with an absolute path")
+        })
+    }
+}

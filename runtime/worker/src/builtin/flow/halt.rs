@@ -1,0 +1,79 @@
+//! Decides how the attempt of a durable command ends, which may be before the command does.
+
+use std::io;
+
+use dtask_core::journal::JournalError;
+use dtask_core::worker::HandlerExit;
+
+use super::Flow;
+use super::output::{CallFailure, step_error, with_line};
+use crate::builtin::attempt_dir::RequestedDelays;
+use crate::builtin::outcome::ending;
+
+/// Why an attempt ends before its command does.
+pub(super) enum Halt {
+    Exit(Box<HandlerExit>),
+    /// A step's body has failed, and `line` is the last line of its stderr.
+    StepFailed {
+        name: Box<str>,
+        code: i32,
+        line: Option<String>,
+    },
+    /// A `dtask flow` process has died during its call.
+    CallerKilled,
+}
+
+impl From<JournalError> for Halt {
+    fn from(error: JournalError) -> Self {
+        fail(error.message, error.retryable)
+    }
+}
+
+impl Flow {
+    /// How the attempt ends, given that its command has ended with `exit`.
+    pub(in crate::builtin) fn finish(
+        self,
+        exit: HandlerExit,
+        delays: RequestedDelays,
+    ) -> HandlerExit {
+        let is_stopping = self.is_stopping();
+        let failure = |error: &str, retryable| HandlerExit::failure(error, retryable);
+        let exit = match (self.halt, self.last_failure) {
+            (Some(Halt::Exit(halt)), _) => *halt,
+            (Some(Halt::StepFailed { name, code, line }), _) => {
+                let exit = ending(code, exit.output, delays);
+                let error = step_error(&name, &with_line(&exit.error, line)).into();
+                if exit.again_after.is_some() { exit } else { HandlerExit { error, ..exit } }
+            }
+            (Some(Halt::CallerKilled), _) => {
+                failure("a `dtask flow` process was killed before its call had finished", true)
+            }
+            (None, _) if is_stopping => return exit,
+            // A retry would replay the same failure.
+            (None, Some(CallFailure { code, error }))
+                if exit.exit_code == Some(code.into()) && exit.again_after.is_none() =>
+            {
+                HandlerExit { retryable: false, error: error.into(), ..exit }
+            }
+            (None, _) => exit,
+        };
+        self.replay.finish(exit)
+    }
+}
+
+pub(super) fn fail(error: impl Into<Box<str>>, retryable: bool) -> Halt {
+    Halt::Exit(Box::new(HandlerExit::failure(error, retryable)))
+}
+
+pub(super) fn overlap() -> Halt {
+    let error = "a call was made while another call was in progress; calls must not overlap, so \
+                 do not run `dtask flow` in the background or twice in a pipeline";
+    fail(error, false)
+}
+
+pub(super) fn lost(error: io::Error) -> Halt {
+    if error.kind() != io::ErrorKind::InvalidData {
+        return Halt::CallerKilled;
+    }
+    fail("cannot read a request of `dtask flow`; use the same version of dtask as the worker", true)
+}

@@ -1,0 +1,116 @@
+//! Converts between journal entries and what scripts have: output, errors and exit codes.
+
+use bytes::Bytes;
+use dtask_core::journal::{EntryKind, EntryState, JournalEntry, child_failure};
+use serde::de::IgnoredAny;
+
+use super::halt::{Halt, fail};
+
+/// The exit code after a child has failed or was cancelled, as for `dtask task wait`.
+const CHILD_FAILED: u8 = 1;
+/// The exit code after a timeout, as for `dtask task wait`.
+const TIMED_OUT: u8 = 7;
+/// A recorded failure starts with this text and its exit code, which a replay reads back.
+const RECORDED_CODE: &str = "exit code ";
+/// A loop's state is passed in an environment variable, which Linux limits to 128 KiB.
+const STATE_BYTES_MAX: usize = 64 << 10;
+
+/// How `dtask flow` exits after a recorded failure or a timeout.
+#[derive(Clone)]
+pub(super) struct CallFailure {
+    pub(super) code: u8,
+    pub(super) error: String,
+}
+
+/// The failure of a settled entry, or `None` if it has succeeded.
+pub(super) fn failure(entry: &JournalEntry) -> Option<CallFailure> {
+    let JournalEntry { name, kind, state, value, .. } = entry;
+    let (code, error) = match (state, kind) {
+        (EntryState::Succeeded, _) => return None,
+        (EntryState::TimedOut, EntryKind::Event) => {
+            (TIMED_OUT, format!("the wait for event `{name}` timed out"))
+        }
+        (EntryState::TimedOut, _) => (TIMED_OUT, format!("the race `{name}` timed out")),
+        (_, EntryKind::Step) => {
+            let error = String::from_utf8_lossy(value);
+            let code = error.strip_prefix(RECORDED_CODE).and_then(|it| it.split(':').next());
+            let code = code.and_then(|code| code.parse().ok()).filter(|code| *code != 0);
+            (code.unwrap_or(1), step_error(name, &error))
+        }
+        _ => {
+            let (id, error) = child_failure(value);
+            let ended = if *state == EntryState::Cancelled { "was cancelled" } else { "failed" };
+            let line = (!error.is_empty()).then(|| error.to_owned());
+            (CHILD_FAILED, with_line(&format!("the child `{name}` ({id}) {ended}"), line))
+        }
+    };
+    Some(CallFailure { code, error })
+}
+
+/// The value of a step that has failed with this exit code and last line of stderr.
+pub(super) fn recorded_failure(code: u8, line: Option<String>) -> Bytes {
+    with_line(&format!("{RECORDED_CODE}{code}"), line).into()
+}
+
+/// What a call prints. The output of a step or a loop is unchanged. The text of an event or a child
+/// has no JSON quotes, and ends with a newline.
+pub(super) fn value(entry: &JournalEntry) -> Bytes {
+    if !matches!(entry.kind, EntryKind::Event | EntryKind::Child) {
+        return entry.value.clone();
+    }
+    let mut text = unquoted(&entry.value);
+    if text.last().is_some_and(|last| *last != b'\n') && std::str::from_utf8(&text).is_ok() {
+        text.push(b'\n');
+    }
+    text.into()
+}
+
+/// What a race prints: a line with the key of its winner, and then the winner's value.
+pub(super) fn winner(entry: &JournalEntry) -> Vec<u8> {
+    let key = entry.name.rsplit('/').next().unwrap_or_default();
+    [key.as_bytes(), b"\n", &value(entry)].concat()
+}
+
+/// What a map prints: one line for each item. Exactly the lines that start with `"` are JSON strings.
+pub(super) fn lines(items: &[JournalEntry]) -> Vec<u8> {
+    let is_break = |byte: &u8| matches!(byte, b'\n' | b'\r' | 0);
+    let mut lines = Vec::new();
+    for JournalEntry { value, .. } in items {
+        let is_structure = matches!(value.trim_ascii_start().first(), Some(b'{' | b'['))
+            && serde_json::from_slice::<IgnoredAny>(value).is_ok();
+        let mut line = unquoted(value);
+        if is_structure {
+            line.retain(|byte| !is_break(byte));
+        } else if line.starts_with(b"\"") || line.iter().any(is_break) {
+            line = serde_json::Value::from(String::from_utf8_lossy(&line)).to_string().into();
+        }
+        lines.extend(line);
+        lines.push(b'\n');
+    }
+    lines
+}
+
+fn unquoted(value: &[u8]) -> Vec<u8> {
+    serde_json::from_slice(value).map_or_else(|_| value.to_vec(), String::into_bytes)
+}
+
+/// Converts an iteration's stdout to the next state. Like `$(...)`, it removes final newlines.
+pub(super) fn next_state(mut stdout: Bytes) -> Result<Bytes, Halt> {
+    stdout.truncate(stdout.iter().rposition(|byte| *byte != b'\n').map_or(0, |last| last + 1));
+    if stdout.len() <= STATE_BYTES_MAX && !stdout.contains(&0) {
+        return Ok(stdout);
+    }
+    let error = format!(
+        "the state of a loop exceeds {STATE_BYTES_MAX} bytes or contains a NUL byte; print only the \
+         next state to stdout, and everything else to stderr"
+    );
+    Err(fail(error, false))
+}
+
+pub(super) fn step_error(name: &str, error: &str) -> String {
+    format!("the step `{name}` failed: {error}")
+}
+
+pub(super) fn with_line(error: &str, line: Option<String>) -> String {
+    line.map_or_else(|| error.to_owned(), |line| format!("{error}: {line}"))
+}
