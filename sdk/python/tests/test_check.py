@@ -18,6 +18,7 @@ from dtask import check_command
 from dtask.testing import Scheduler
 
 effects: list[str] = []
+SCHEDULED = ["schedule run 1", "schedule run 2"]
 
 
 def release(*, step: str = "charge", count: Any = int, ship: Any = int, go: Any = int, items: int = 2) -> dtask.App:
@@ -58,11 +59,12 @@ def release(*, step: str = "charge", count: Any = int, ship: Any = int, go: Any 
 
 @pytest.fixture(scope="module")
 def scheduler() -> Iterator[Scheduler]:
-    """Has 5 runs that can still be replayed: `order`, its child, `approve`, and two of the schedule."""
+    """Has 6 runs to replay: `order`, its child, `approve`, two of `schedule`, and the compensation of `ending`."""
     app = release()
     with Scheduler(clock=datetime(2026, 1, 1, tzinfo=timezone.utc)) as scheduler:
         with scheduler.working(app), dtask.Client(scheduler.address) as client:
             client.submit(app.tasks["order"].call(), id="order")
+            client.submit(app.tasks["order"].call(), id="ending", deadline="1h")
             client.submit(dtask.call("elsewhere").as_durable())
             client.schedule("schedule", app.tasks["monthly"].call(2), cron="0 1 1,2 1 *", overlap="allow")
             paused = client.submit(app.tasks["approve"].call(), id="approve")
@@ -85,7 +87,7 @@ def test_unchanged_code_passes_and_nothing_runs(scheduler: Scheduler, capsys: py
             0,
             [
                 "not checked: the app has no function 'elsewhere', which is the type of 1 durable task",
-                "checked 5 runs: none would diverge",
+                "checked 6 runs: none would diverge",
             ],
         )
         assert [(it.id, [*client.journal(it.id)]) for it in client.list(status="waiting")] == before
@@ -95,8 +97,8 @@ def test_unchanged_code_passes_and_nothing_runs(scheduler: Scheduler, capsys: py
 @pytest.mark.parametrize(
     ("change", "runs", "problem"),
     [
-        ({"step": "pay"}, ["order~child", "schedule run 1", "schedule run 2"], "DIVERGED: the code reached the new"),
-        ({"count": str}, ["order run 1", "order~child", "schedule run 1", "schedule run 2"], "months"),
+        ({"step": "pay"}, ["ending~undo", "order~child", *SCHEDULED], "DIVERGED: the code reached the new"),
+        ({"count": str}, ["ending~undo", "order run 1", "order~child", *SCHEDULED], "months"),
         ({"items": 3}, ["order run 1"], "the map `ship` with other items"),
         ({"ship": str}, ["order run 1"], "cannot read the recorded value of `ship/0`"),
         ({"go": str}, ["approve run 1"], "the event `go` does not fit its type"),
@@ -106,7 +108,7 @@ def test_changed_code_is_reported(
     scheduler: Scheduler, capsys: pytest.CaptureFixture[str], change: dict[str, Any], runs: list[str], problem: str
 ) -> None:
     status, (*lines, _, summary) = check(scheduler, release(**change), capsys)
-    assert (status, summary) == (1, f"checked 5 runs: {len(runs)} would diverge")
+    assert (status, summary) == (1, f"checked 6 runs: {len(runs)} would diverge")
     for line, run in zip(sorted(lines), runs, strict=True):
         assert line.startswith(run) and problem in line
 

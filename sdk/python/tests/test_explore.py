@@ -120,10 +120,16 @@ def test_divergence_is_a_problem() -> None:
 @pytest.mark.parametrize("winner", ["ship", "manual"])
 def test_races_time_out_and_durable_children_get_events(winner: str) -> None:
     events = {"verdict": "good", "escalation": "boss", **({"manual": None} if winner == "manual" else {})}
-    report = explore(race, events=events)
+    fakes = dtask.App()
+
+    @fakes.durable("review")
+    async def loud_review(flow: dtask.Flow) -> str:
+        return (await flow.event("verdict")).upper()
+
+    report = explore(race, events=events, apps=[fakes])
     report.check()
-    assert report.baseline.value == [winner, "good"]
-    assert [it.value for it in report.scenarios if it.fault == "timeout"] == [["boss", "good"]]
+    assert report.baseline.value == [winner, "GOOD"]
+    assert [it.value for it in report.scenarios if it.fault == "timeout"] == [["boss", "GOOD"]]
 
 
 @pytest.mark.parametrize(
