@@ -1,5 +1,8 @@
 //! Tests of durable runs: journal writes, waits, events, retries and limits.
 
+mod children;
+mod retries;
+
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use alloc::{format, vec};

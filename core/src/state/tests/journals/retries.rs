@@ -1,0 +1,116 @@
+//! Tests of the entries that a manual retry reuses.
+
+use alloc::string::String;
+
+use super::children::task_entry;
+use super::*;
+use crate::journal::EntryKind::{Child, First, Map, Undo};
+use crate::journal::EntryState::Failed;
+use crate::state::{CopyError, JournalCopy, OriginalRun, Rerun, RerunKind};
+
+impl Run {
+    /// Retries the latest run and starts it. Returns each entry of its journal as `NAME:STATE`.
+    fn retry(&mut self, from: Option<&str>) -> Result<String, CopyError> {
+        let target = self.rig.state.find("a").expect("it is in memory");
+        let run = RunNumber(self.rig.state.task_brief(target).expect("it exists").runs_count);
+        let mut copy = JournalCopy::new(from);
+        let rows = self.rig.state.journal_changes_after(0).filter(|(_, row)| row.run == run);
+        rows.for_each(|(_, row)| copy.add(row));
+        let (journal, scheduled_for) = (&copy.finish()?, self.rig.at);
+        let original =
+            Some(OriginalRun { run, scheduled_for, payload: None, revision: 1, journal });
+        let rerun = Rerun { kind: RerunKind::RetryLatest, original, ..Rerun::default() };
+        let Applied::Fired { run: Some(new), .. } =
+            self.rig.one(Command::Trigger { target, rerun })
+        else {
+            panic!("the retry was refused");
+        };
+        self.task = new;
+        self.resume();
+        let entries = self.journal().into_iter().map(|it| format!("{}:{:?}", it.name, it.state));
+        Ok(Vec::from_iter(entries).join(" "))
+    }
+}
+
+fn failed_step(name: &str) -> JournalEntry {
+    JournalEntry::new(name, Step, Failed, "no".into())
+}
+
+#[test]
+fn only_the_last_failure_runs_again_also_in_a_second_retry() {
+    let mut run = Run::new();
+    for entry in [failed_step("caught"), result("charge", Step, "7"), failed_step("ship")] {
+        run.add(entry);
+    }
+    for _ in 0..2 {
+        run.fail();
+        assert_eq!(run.retry(None).as_deref(), Ok("caught:Failed charge:Succeeded"));
+        assert_eq!(run.state_of("charge").1, "7");
+    }
+}
+
+#[test]
+fn map_repeats_its_failures_even_if_they_came_before_its_last_write() {
+    let mut run = Run::new();
+    let early = run.spawn(vec![result("m", Map, "x"), task_entry("m/0", Child)])[0];
+    run.complete(early, AttemptOutcome::Failed, "");
+    let late = run.spawn(vec![task_entry("m/1", Child), task_entry("m/2", Child)])[0];
+    run.complete(late, AttemptOutcome::Succeeded, "");
+    run.fail();
+    assert_eq!(run.retry(None).as_deref(), Ok("m:Succeeded m/1:Succeeded"));
+}
+
+#[test]
+fn child_that_was_cancelled_at_the_end_is_reset_and_can_be_written_again() {
+    let mut run = Run::new();
+    run.spawn(vec![task_entry("c", Child)]);
+    run.add(result("later", Step, ""));
+    run.fail();
+    assert_eq!(run.retry(None).as_deref(), Ok("c:Reset later:Succeeded"));
+    assert_eq!(run.spawn(vec![task_entry("c", Child)]).len(), 1);
+}
+
+#[test]
+fn race_is_repeated_as_a_whole_only_if_its_winner_failed() {
+    let kept = "r:Succeeded r/c:Succeeded r/e:Cancelled";
+    for (outcome, entries) in [(AttemptOutcome::Succeeded, kept), (AttemptOutcome::Failed, "")] {
+        let mut run = Run::new();
+        let race = vec![wait("r", First, None), task_entry("r/c", Child), wait("r/e", Event, None)];
+        let task = run.spawn(race)[0];
+        run.complete(task, outcome, "");
+        run.fail();
+        assert_eq!(run.retry(None).as_deref(), Ok(entries));
+    }
+}
+
+#[test]
+fn compensated_work_is_never_reused() {
+    let compensated = || {
+        let mut run = Run::new();
+        run.add(result("quote", Step, ""));
+        run.spawn(vec![task_entry("refund", Undo)]);
+        run.add(result("charge", Step, ""));
+        run.fail();
+        run.complete(run.spawned("refund"), AttemptOutcome::Succeeded, "");
+        run
+    };
+    assert_eq!(compensated().retry(None).as_deref(), Ok(""));
+    assert_eq!(compensated().retry(Some("charge")), Err(CopyError::Compensated("refund".into())));
+    assert_eq!(compensated().retry(Some("refund")).as_deref(), Ok("quote:Succeeded"));
+    assert_eq!(compensated().retry(Some("ref")), Err(CopyError::UnknownCall("ref".into())));
+}
+
+#[test]
+fn fork_inside_a_finished_loop_keeps_its_state_and_earlier_compensations() {
+    for from in ["l/2", "l/2/pay"] {
+        let mut run = Run::new();
+        run.spawn(vec![task_entry("l/1/refund", Undo)]);
+        assert_eq!(run.change(Some("l"), vec![result("l/2", Loop, "9")]), Applied::Done);
+        run.add(result("l/2/pay", Step, ""));
+        assert_eq!(run.change(Some("l"), vec![result("l", Loop, "18")]), Applied::Done);
+        run.rig.end(run.token, AttemptOutcome::Succeeded);
+        assert_eq!(run.retry(Some(from)).as_deref(), Ok("l/2:Succeeded"));
+        run.fail();
+        run.spawned("l/1/refund");
+    }
+}
