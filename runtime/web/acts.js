@@ -1,5 +1,5 @@
 // What can be done, each as a value: the request, the same as a command, and how the page asks for it.
-import { count, part } from './text.js';
+import { count, part, query } from './text.js';
 
 /**
  * @typedef {object} Act
@@ -48,7 +48,7 @@ const plainRetry = (id, run) => ({
   done: `Retrying ${id}`,
 });
 
-/** A durable task refuses a plain retry, so the dialog then asks again. @param {string} id @param {number} [run] @returns {Act} */
+/** If a retry cannot reuse the earlier results, the dialog asks again. @param {string} id @param {number} [run] @returns {Act} */
 export function retry(id, run) {
   const act = plainRetry(id, run);
   const allSteps = {
@@ -61,6 +61,48 @@ export function retry(id, run) {
   };
   return { ...act, instead: { field: 'all_steps', act: allSteps } };
 }
+
+/** @param {string} id @param {number} run @param {string} name  the full name of a call @returns {Act} */
+export function retryFrom(id, run, name) {
+  const act = plainRetry(id, run);
+  return {
+    ...act,
+    title: `Retry run ${run} of ${id} from ${name}?`,
+    explains:
+      'Creates a new run that reuses the results of earlier calls. This call and all later ones run again, even if they have succeeded.',
+    grave: true,
+    wish: { ...act.wish, body: { from_step: name } },
+    command: [...act.command, `--from=${name}`],
+  };
+}
+
+/**
+ * The value is sent byte for byte, as the command sends it.
+ * @param {string} id @param {number} run @param {string} name @param {string} value
+ * @param {boolean} ifWaiting  refuse it if the wait has ended in the meantime @returns {Act}
+ */
+export const sendEvent = (id, run, name, value, ifWaiting) => ({
+  title: `Send the event ${name} to run ${run} of ${id}?`,
+  explains: ifWaiting ? '' : 'The run is not waiting for this event, so it keeps it for a later wait.',
+  button: 'Send event',
+  wish: {
+    method: 'POST',
+    path: path(id, `events/${part(name)}${query({ run, if_waiting: ifWaiting || undefined })}`),
+    body: { base64: btoa(String.fromCharCode(...new TextEncoder().encode(value))) },
+  },
+  command: [
+    'task',
+    'send',
+    '--run',
+    String(run),
+    ...(ifWaiting ? ['--if-waiting'] : []),
+    '--',
+    id,
+    name,
+    ...(value ? [value] : []),
+  ],
+  done: `Sent the event ${name}`,
+});
 
 /** @param {string} id @param {number} [run] @returns {Act} */
 export const cancel = (id, run) => ({
@@ -77,7 +119,7 @@ export const cancel = (id, run) => ({
   command: ['task', 'cancel', id, ...(run ? ['--run', String(run)] : [])],
   done: run
     ? `Cancelling run ${run} of ${id}`
-    : (task) => `${task.status === 'running' ? 'Cancelling' : 'Cancelled'} ${id}`,
+    : (task) => `${task.finished_at ? 'Cancelled' : 'Cancelling'} ${id}`,
 });
 
 /** @param {string} id @returns {Act} */

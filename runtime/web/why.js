@@ -20,7 +20,7 @@ const COLORS = [
   [/^paused/, 'paused'],
   [/^no_(leader|worker)|^diverged$/, 'unserved'],
   [/^no_free_slot$|_limit$/, 'limited'],
-  [/^(dependency|previous_run|event)$/, 'dependent'],
+  [/^(dependency|previous_run|event|children|compensating)$/, 'dependent'],
 ];
 
 /**

@@ -2,6 +2,8 @@
 //! text, and accessibility by axe-core. After each scenario the browser's log must have no script
 //! error, policy violation or missing file.
 
+#[path = "browser/durable.rs"]
+mod durable;
 #[path = "browser/queue_page.rs"]
 mod queue_page;
 #[path = "browser/queue_work.rs"]
@@ -24,13 +26,14 @@ use serde_json::{Value, json};
 const WIDE: u32 = 1280;
 const NARROW: u32 = 390;
 /// One page of each kind.
-const PAGES: [&str; 16] = [
+const PAGES: [&str; 17] = [
     "/",
     "/tasks?recurring=true&order_by=next_run_at",
     "/tasks?page_size=20",
     "/tasks/nightly-report",
     "/tasks/hostile/runs/1",
     "/tasks/sales",
+    "/tasks/order",
     "/tasks/nightly-report/edit",
     "/executions?from=-12h&page_size=10",
     "/errors?from=-24h",
@@ -119,6 +122,7 @@ fn web_ui_scenarios() -> Result<()> {
         ("a new task", new_task),
         ("an edit", edit),
         ("keyboard alone", keyboard),
+        ("the steps of a durable run", durable::journal),
         ("the shown command does the same", command),
         ("texts that try to be more", safety::hostile),
         ("a page of somebody else", safety::cross_site_request),

@@ -24,6 +24,14 @@ const ENDED = ['succeeded', 'failed', 'cancelled', 'skipped'];
 const hasSteps = (task) => task?.type === 'steps' || task?.broadcast;
 /** The id of the task that a step belongs to. @param {any} task */
 const whole = (task) => task.id.match(/^(.+)~\d+~/)?.[1];
+/** Whether a task runs again only with the task that created it. @param {any} task */
+const isPart = (task) => !!whole(task) || task.id.includes('~child.');
+
+/** If a task is a child or a compensation, names the durable task that it descends from. @param {any} task */
+function ancestor(task) {
+  const [, id, role] = task.id.match(/^([^~]+)~(child|undo)\.\d+$/) ?? [];
+  return id ? html`<p>${role === 'undo' ? 'Compensation' : 'Child'} in ${taskLink({ id })}</p>` : nothing;
+}
 
 /** Requests for the runs of a workflow's steps, which the API returns for 100 tasks at a time. @param {At} at */
 function stepCalls(at) {
@@ -45,6 +53,16 @@ function steps(at) {
   });
   const runs = Object.keys(stepCalls(at)).map((name) => at.got[name]);
   return at.got.graph && at.ui.workflow?.(at.got.graph, runs, at);
+}
+
+/** The journal's module, which is loaded when a durable task is first shown. @param {At} at */
+function journalModule(at) {
+  if (!at.got.main?.durable) return undefined;
+  at.ui.loadingJournal ??= import('../journal.js').then((module) => {
+    at.ui.journal = module;
+    at.ask();
+  });
+  return /** @type {typeof import('../journal.js') | undefined} */ (at.ui.journal);
 }
 
 /** The run that the address names, or the latest that tells something. @param {At} at */
@@ -113,7 +131,7 @@ function acts(task, at) {
   // The only run of a task keeps what it began with.
   const begun = !task.cron_expr && !task.every && !!task.last_run?.attempts;
   return html`<div class="acts">
-    ${whole(task) ? nothing : html`<button @click=${() => at.act(trigger(task.id))}>Run now</button>`}
+    ${isPart(task) ? nothing : html`<button @click=${() => at.act(trigger(task.id))}>Run now</button>`}
     ${ended ? nothing : html`<button @click=${() => at.act(task.paused ? rest.resume : rest.pause)}>${task.paused ? 'Resume' : 'Pause'}</button>`}
     ${task.status === 'cancelled' && (task.cron_expr || task.every) ? html`<button @click=${() => at.act(rest.resume)}>Reactivate</button>` : nothing}
     ${ended || begun || task.id.includes('~') ? nothing : html`<a class="button" href="/tasks/${part(task.id)}/edit">Edit</a>`}
@@ -136,7 +154,7 @@ function runPart(task, run, at) {
       <div class="acts">
         ${near(-1) ? html`<a class="button" rel="prev" href=${runPath(task.id, run.run - 1)} aria-label="Previous run">‹</a>` : nothing}
         ${near(1) ? html`<a class="button" rel="next" href=${runPath(task.id, run.run + 1)} aria-label="Next run">›</a>` : nothing}
-        ${whole(task) ? nothing : over ? html`<button @click=${() => at.act(retry(task.id, run.run))}>Retry this run</button>` : html`<button @click=${() => at.act(cancel(task.id, run.run))}>Cancel this run</button>`}
+        ${isPart(task) ? nothing : over ? html`<button @click=${() => at.act(retry(task.id, run.run))}>Retry this run</button>` : html`<button @click=${() => at.act(cancel(task.id, run.run))}>Cancel this run</button>`}
       </div>
     </header>
     ${hookLinks(task, run, at)}
@@ -239,6 +257,7 @@ export default {
       history: hasHistory(at) && runsCall(at),
       ...stepCalls(at),
       ...hookCalls(at.got.main, run),
+      ...(run && journalModule(at)?.journalCalls(at, run)),
     };
   },
   view(at) {
@@ -249,8 +268,9 @@ export default {
     const [title, subtitle] = labels(task);
     return html` ${head(html`<bdi>${plain(title)}</bdi> <bdi class="muted">${line(subtitle, 100)}</bdi>`, acts(task, at))}
     ${whole(task) ? html`<p>Step of workflow ${taskLink({ id: whole(task) })}</p>` : nothing}
-    ${hookSource(task)} ${stands(task, at)} ${summary(task, at)}
-    ${at.got.runs?.runs.length > 1 ? runChart(at.got.runs.runs, at, run?.run) : nothing} ${why(at)}
+    ${hookSource(task)} ${ancestor(task)} ${stands(task, at)} ${summary(task, at)}
+    ${at.got.runs?.runs.length > 1 ? runChart(at.got.runs.runs, at, run?.run) : nothing}
+    ${run ? journalModule(at)?.journal(task, run, at) : nothing} ${why(at)}
     ${run ? runPart(task, run, at) : html`<p class="muted">This task has not run yet.</p>`}
     ${hasSteps(task) && (!run || run.attempts) ? steps(at) : nothing}
     ${runTable(at.got.history, at, run?.run)}

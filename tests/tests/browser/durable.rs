@@ -1,0 +1,46 @@
+//! The steps of a durable run on the task page.
+
+use super::*;
+
+/// `$1` is the `dtask` binary.
+const SCRIPT: &str = r#"set -e
+"$1" flow undo release -- true
+"$1" flow step '<img src=x>' -- printf 'a\nb\nc\nd\ne\nf\ng\n' | "$1" flow map ship -- echo
+approver=$("$1" flow event approval --timeout 1h)
+"$1" flow step deploy -- echo "for $approver"
+"#;
+
+/// Leaves the task `order`, which is one of [`PAGES`].
+pub(super) fn journal(ui: &UiFixture) -> Result<()> {
+    let payload = json!({"argv": ["sh", "-c", SCRIPT, "sh", binary("dtask")]});
+    let task = json!({"id": "order", "type": "exec", "durable": true, "payload": payload});
+    sample_data::post(&ui.cluster, "/v1/tasks", &task)?;
+    ui.go("/tasks/order")?;
+    ui.browser.until(
+        "a collapsed map and the awaited event",
+        "const text = document.querySelector('.journal')?.innerText ?? '';
+         return text.includes('7 succeeded') && text.includes('<img src=x>')
+            && document.querySelectorAll('.journal .item a').length === 5
+            && document.querySelector('.journal [name=name]').value === 'approval'
+            && !document.querySelector('img')",
+    )?;
+    ui.browser.run("document.querySelector('.journal [name=value]').value = 'Zoë 0'")?;
+    ui.browser.click(".journal button", "Send event")?;
+    ui.browser.click("dialog button", "Send event")?;
+    ui.browser.click(".journal tr:last-child button", "Retry from here")?;
+    ui.shows("Retry run 1 of order from deploy?")?;
+    ui.browser.click("dialog button", "Retry")?;
+    ui.shows("event, reused")?;
+    ui.browser.until(
+        "the repeated step with the event's value",
+        "const last = document.querySelector('.journal tr:last-child').innerText;
+         return last.includes('Retry from here') && !last.includes('reused')",
+    )?;
+    let steps = Command::new(binary("dtask"))
+        .args(["task", "steps", "order", "--server", &ui.cluster.servers()])
+        .output()?;
+    ensure!(String::from_utf8_lossy(&steps.stdout).contains("for Zoë 0"), "{steps:?}");
+    ui.browser.click(".journal .item a", "ship/0")?;
+    ui.shows("Child in")?;
+    ui.check_no_errors("a durable run")
+}

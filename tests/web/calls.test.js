@@ -1,0 +1,38 @@
+// Folding a journal's changes into calls.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+
+const WEB = '../../runtime/web';
+const { awaitedEvents, fold } = await import(`${WEB}/calls.js`);
+
+/** Each text is `KIND NAME ACTION`, one second after the last. @param {string[]} texts */
+const calls = (...texts) =>
+  fold(
+    texts.map((text, second) => {
+      const [kind, name, action] = text.split(' ');
+      const child_id = action === 'waiting' ? `a~child.${second}` : '';
+      return { kind, name, action, child_id, at: new Date(1000 * second).toISOString() };
+    }),
+  );
+
+test('a map is one call that lasts as long as its children', () => {
+  const begun = ['map m succeeded', 'child m/0 waiting', 'child m/1 waiting', 'child m/1 failed'];
+  assert.equal(calls(...begun)[0].status, 'waiting');
+  const [map, step, ...others] = calls(...begun, 'child m/0 succeeded', 'step 0 succeeded');
+  assert.deepEqual([map.status, Date.parse(map.to), map.items[0].task], ['failed', 4000, 'a~child.1']);
+  assert.deepEqual([step.name, step.from, others], ['0', map.to, []]);
+});
+
+test('a retry marks what it reuses, and a compensation is apart from its undo', () => {
+  const copied = ['undo u succeeded', 'child c reset', '  copied'];
+  const rows = calls(...copied, 'child c waiting', 'compensation u waiting');
+  assert.deepEqual(
+    rows.map((/** @type {any} */ row) => `${row.kind} ${row.status} ${row.reused}`),
+    ['undo succeeded true', 'child waiting false', 'compensation waiting false'],
+  );
+});
+
+test('an awaited event has neither its loop nor its number in its name', () => {
+  const rows = calls('event a waiting', 'event a succeeded', 'event l/2/vote#3 waiting', 'event b buffered');
+  assert.deepEqual(awaitedEvents(rows), ['vote']);
+});
