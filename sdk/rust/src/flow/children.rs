@@ -21,11 +21,12 @@ pub struct Child<R> {
 /// its value to the common type `W`, such as a variant of an enum.
 #[must_use = "a race does nothing until you pass it to `Flow::first`"]
 pub struct Race<W> {
-    candidates: Vec<(Box<str>, Option<Result<ChildCall, Error>>)>,
+    candidates: Vec<(Box<str>, Option<Encoded>)>,
     readers: Vec<(Box<str>, Reader<W>)>,
     timeout: Option<Duration>,
 }
 
+type Encoded = Result<ChildCall, Error>;
 type Reader<W> = Box<dyn FnOnce(&[u8]) -> serde_json::Result<W> + Send>;
 
 impl Flow {
@@ -153,7 +154,7 @@ impl<W: 'static> Race<W> {
     fn candidate<T: DeserializeOwned + 'static>(
         mut self,
         key: &str,
-        task: Option<Result<ChildCall, Error>>,
+        task: Option<Encoded>,
         convert: impl FnOnce(T) -> W + Send + 'static,
     ) -> Self {
         self.candidates.push((key.into(), task));
