@@ -7,9 +7,9 @@ use dtask_tests::cluster::{Cluster, binary, dtask};
 use dtask_tests::http;
 use serde_json::{Value, json};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+pub(super) const PATIENCE: Duration = Duration::from_secs(60);
 
-fn start(mut cluster: Cluster) -> Result<Cluster> {
+pub(super) fn start(mut cluster: Cluster) -> Result<Cluster> {
     cluster.start_all()?;
     cluster.until("the newest level", PATIENCE, |cluster| {
         let status = json(cluster, "cluster status");
@@ -19,7 +19,7 @@ fn start(mut cluster: Cluster) -> Result<Cluster> {
 }
 
 /// The output of a command that must exit with `code`, followed by its errors if that is not 0.
-fn run(cluster: &Cluster, line: &str, code: i32) -> Result<String> {
+pub(super) fn run(cluster: &Cluster, line: &str, code: i32) -> Result<String> {
     let output = dtask().args(["--server", &cluster.servers()]).args(line.split(' ')).output()?;
     let [out, errors] = [output.stdout, output.stderr].map(String::from_utf8);
     let (out, errors) = (out?, errors?);
@@ -27,18 +27,18 @@ fn run(cluster: &Cluster, line: &str, code: i32) -> Result<String> {
     Ok(if code == 0 { out } else { out + &errors })
 }
 
-fn json(cluster: &Cluster, line: &str) -> Result<Value> {
+pub(super) fn json(cluster: &Cluster, line: &str) -> Result<Value> {
     Ok(serde_json::from_str(&run(cluster, &format!("-o json {line}"), 0)?)?)
 }
 
-fn prints(cluster: &Cluster, line: &str, code: i32, text: &str) -> Result<()> {
+pub(super) fn prints(cluster: &Cluster, line: &str, code: i32, text: &str) -> Result<()> {
     let output = run(cluster, line, code)?;
     ensure!(output.contains(text), "dtask {line} does not print {text:?}: {output}");
     Ok(())
 }
 
 /// Submits a shell script in which `flow` stands for `dtask flow`.
-fn submit(cluster: &Cluster, id: &str, script: &str) -> Result<()> {
+pub(super) fn submit(cluster: &Cluster, id: &str, script: &str) -> Result<()> {
     let script = format!("set -e; flow() {{ \"$0\" flow \"$@\"; }}; {script}");
     let payload = json!({"argv": ["sh", "-c", script, binary("dtask")]});
     let task = json!({"id": id, "type": "exec", "durable": true, "payload": payload});
@@ -47,7 +47,7 @@ fn submit(cluster: &Cluster, id: &str, script: &str) -> Result<()> {
     Ok(())
 }
 
-fn until_event_wait(cluster: &Cluster, id: &str) -> Result<()> {
+pub(super) fn until_event_wait(cluster: &Cluster, id: &str) -> Result<()> {
     cluster.until("the wait for an event", PATIENCE, |cluster| {
         let status = http::get(cluster, 1, &format!("/v1/tasks/{id}/status"))?.body;
         Ok((status["wait"]["code"] == "event").then_some(()))
@@ -134,6 +134,8 @@ fn follower_accepts_events_and_lists_them_at_once_in_pages() -> Result<()> {
     ensure!(listed == [&small[..3], &small[3..]], "{listed:?}");
 
     run(&cluster, "submit plain --id plain", 0)?;
+    let forked = send("plain/retry?from_step=a", &json!({}))?.body;
+    ensure!(forked["errors"][0]["field"] == "from_step", "{forked}");
     for (path, bytes, status, reason) in [
         ("order/events/go?if_waiting", 1, 409, "NOT_WAITING"),
         ("order/events/go?run=2", 1, 409, "NOT_WAITING"),
@@ -162,28 +164,24 @@ fn follower_accepts_events_and_lists_them_at_once_in_pages() -> Result<()> {
     }
     let listed = pages(&cluster, node, "/v1/tasks/order/journal?run=1")?;
     ensure!(Vec::from_iter(listed.iter().map(Vec::len)) == [9, 1]);
+
+    run(&cluster, "task cancel order", 0)?;
+    let retried = send("order/retry", &json!({}))?.body;
+    ensure!(retried["runs_count"] == 2, "{retried}");
     Ok(())
 }
 
 #[test]
-fn retry_needs_all_steps_on_every_path() -> Result<()> {
+fn retry_repeats_an_abandoned_wait() -> Result<()> {
     let mut cluster = start(Cluster::new(1)?)?;
     cluster.start_worker("w1", 1)?;
     submit(&cluster, "pay", "flow event go")?;
     until_event_wait(&cluster, "pay")?;
     run(&cluster, "task cancel pay", 0)?;
-    prints(&cluster, "task wait pay", 1, "dtask task retry pay --all-steps")?;
+    prints(&cluster, "task wait pay", 1, "`dtask task retry pay`")?;
     prints(&cluster, "task steps pay", 0, "abandoned")?;
-    for (line, code) in [
-        ("task retry pay", 2),
-        ("task retry pay --run 1", 2),
-        ("task retry --status cancelled --dry-run", 0),
-        ("task retry --status cancelled --yes", 4),
-    ] {
-        prints(&cluster, line, code, "runs its recorded steps again")?;
-    }
-    ensure!(json(&cluster, "task get pay")?["runs_count"] == 1);
-    prints(&cluster, "task retry pay --all-steps", 0, "run 2")?;
+    prints(&cluster, "task retry pay --run 2", 3, "has no run 2")?;
+    prints(&cluster, "task retry pay", 0, "run 2")?;
     run(&cluster, "task send pay go", 0)?;
     run(&cluster, "task wait pay", 0)?;
     prints(&cluster, "task trigger pay", 0, "run 3")?;
@@ -214,5 +212,8 @@ fn events_work_without_a_history_database_but_the_journal_is_not_listed() -> Res
     let cluster = start(cluster)?;
     submit(&cluster, "order", "true")?;
     prints(&cluster, "task send order go", 0, "buffered")?;
-    prints(&cluster, "task steps order", 4, "--history none")
+    prints(&cluster, "task steps order", 4, "--history none")?;
+    run(&cluster, "task cancel order", 0)?;
+    prints(&cluster, "task retry order", 2, "--all-steps")?;
+    prints(&cluster, "task retry order --all-steps", 0, "run 2")
 }
