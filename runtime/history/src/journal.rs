@@ -1,6 +1,8 @@
 //! Encodes, selects and decodes the rows of `dtask_journal`, which record the changes to the
 //! journals of durable runs. No decision reads them (P19.4).
 
+use std::ops::RangeInclusive;
+
 use bytes::Bytes;
 use dtask_core::id::{RunNumber, Token};
 use dtask_core::journal::EntryKind;
@@ -13,7 +15,12 @@ use super::rows::{self, Columns};
 use super::sql::{Sql, SqlValue, signed};
 use super::sweep::SweepBackend;
 use super::tables::{BindRow, JOURNAL};
-use crate::read::{JOURNAL_PAGE_BYTES, JournalQuery};
+use crate::read::{JOURNAL_PAGE_BYTES, JournalChildQuery, JournalQuery};
+
+/// The most rows that are searched for the parent of a child. The largest map has 200,000.
+const CREATION_SCAN: u32 = 250_000;
+/// The most children with one creation time that are compared. One write starts up to 1,000.
+const CREATIONS_MAX: u32 = 10_000;
 
 pub(super) fn bind<'r>(row: &mut impl BindRow<'r>, JournalRow { number, change }: &'r JournalRow) {
     row.text(&change.task_id).number(change.incarnation).number(change.run.0).number(*number);
@@ -65,15 +72,62 @@ pub(super) fn gap(query: &JournalQuery, created_at: Timestamp) -> Sql {
     sql
 }
 
-/// Selects a page without values, and without the changes of steps, loops and `changed`.
+/// Selects a page, without values, of the rows that start or end a wait of the whole run.
 pub(super) fn waits(query: &JournalQuery) -> Sql {
     let JournalQuery { task_id, incarnation, run, after, limit, .. } = query;
     let mut sql =
         Sql::new(format!("SELECT {} FROM dtask_journal WHERE task_id = ", JOURNAL.brief()));
     sql.text(task_id.clone()).push(format_args!(
         " AND incarnation = {incarnation} AND run = {run} AND change > {after} \
-         AND (kind IS NULL OR kind IN ('timer', 'event')) ORDER BY change LIMIT {limit}"
+         AND (kind IS NULL OR kind IN ('timer', 'event', 'first', 'compensation') \
+         OR action = 'suspended') ORDER BY change LIMIT {limit}"
     ));
+    sql
+}
+
+/// Selects the rows of one child or compensation, newest first. Both searches go backward from
+/// `before`, but only that for a pending one has to read all of the earlier rows.
+pub(super) fn child(query: &JournalChildQuery) -> Sql {
+    let JournalChildQuery { task_id, incarnation, run, scope, before, settled_by } = query;
+    let children = |sql: &mut Sql| {
+        sql.push(" FROM dtask_journal WHERE task_id = ").text(task_id.clone()).push(format_args!(
+            " AND incarnation = {incarnation} AND run = {run} AND change < {} \
+             AND kind IN ('child', 'compensation') AND action <> 'suspended'",
+            signed(*before)
+        ));
+    };
+    let mut sql = Sql::new(format!("SELECT {JOURNAL}"));
+    children(&mut sql);
+    children(sql.push(" AND name = (SELECT name"));
+    if !scope.is_empty() {
+        sql.push(" AND (name = ").text(scope.clone()).push(" OR name > ");
+        sql.text(format!("{scope}/")).push(" AND name < ").text(format!("{scope}0")).push(")");
+    }
+    match settled_by {
+        Some(at) => {
+            sql.push(" AND action <> 'waiting' AND at <= ").bind(SqlValue::Time(*at));
+            sql.push(" ORDER BY change DESC LIMIT 1) ORDER BY change DESC LIMIT 2")
+        }
+        None => sql.push(
+            " GROUP BY name HAVING max(change) = max(CASE WHEN action = 'waiting' THEN change END) \
+             ORDER BY max(change) DESC LIMIT 1) ORDER BY change DESC LIMIT 1",
+        ),
+    };
+    sql
+}
+
+/// Selects the rows that started tasks at `at`, among the newest rows of the tasks in `parents`.
+pub(super) fn creations(parents: RangeInclusive<&str>, at: Timestamp) -> Sql {
+    let mut sql = Sql::new(format!(
+        "SELECT {JOURNAL} FROM (SELECT {}, CASE WHEN action = 'waiting' THEN value END AS value \
+         FROM dtask_journal WHERE task_id BETWEEN ",
+        JOURNAL.brief()
+    ));
+    sql.text(*parents.start()).push(" AND ").text(*parents.end()).push(format_args!(
+        " ORDER BY task_id DESC, incarnation DESC, run DESC, change DESC LIMIT {CREATION_SCAN}) \
+         newest WHERE action = 'waiting' AND at = "
+    ));
+    sql.bind(SqlValue::Time(at)).push(format_args!(" LIMIT {CREATIONS_MAX}"));
     sql
 }
 

@@ -172,6 +172,19 @@ pub struct JournalQuery {
     pub with_values: bool,
 }
 
+/// Selects one child or compensation of a run, from the rows below the change number `before`.
+#[derive(Clone, Debug)]
+pub struct JournalChildQuery {
+    pub task_id: Box<str>,
+    pub incarnation: u64,
+    pub run: RunNumber,
+    /// Only the entry with this name and those below it count. If it is empty, all do.
+    pub scope: Box<str>,
+    pub before: u64,
+    /// Selects the last one that was settled by this time, or else the newest pending one.
+    pub settled_by: Option<Timestamp>,
+}
+
 pub const JOURNAL_PAGE_BYTES: usize = 1 << 20;
 
 /// The last id of some tasks, and how many of them have expired in each status.
@@ -396,9 +409,17 @@ pub trait HistoryRead: Send + Sync + 'static {
     fn journal(&self, _query: JournalQuery) -> QueryFuture<'_, Vec<JournalRow>> {
         Box::pin(async { Ok(Vec::new()) })
     }
-    /// Like [`Self::journal`], but may leave out the changes of steps, loops and `changed`.
+    /// Like [`Self::journal`], but may leave out the entries of steps, loops, children and maps.
     fn journal_waits(&self, query: JournalQuery) -> QueryFuture<'_, Vec<JournalRow>> {
         self.journal(query)
+    }
+    /// The row that settled the selected child, if any, and then the row that started it.
+    fn journal_child(&self, _query: JournalChildQuery) -> QueryFuture<'_, Vec<JournalRow>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
+    /// The row that started the child or compensation `id` at `at`, if a limited search finds it.
+    fn journal_creation(&self, _id: Box<str>, _at: Timestamp) -> QueryFuture<'_, Vec<JournalRow>> {
+        Box::pin(async { Ok(Vec::new()) })
     }
     /// Whether the database has lost changes during the run of `query`, whose task was created at
     /// `created_at`. Call it after reading the rows.

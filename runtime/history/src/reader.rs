@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use dtask_core::api::{StoredId, TaskFilter};
 use dtask_core::id::{ClusterId, RunNumber, Token};
+use dtask_core::spec::child;
 use dtask_core::state::outbox::{self, AttemptRow, JournalRow, RunRow, WaitRow};
 use dtask_core::state::view::{TaskStatus, TaskView};
 use dtask_core::state::{AuditAction, Retention};
@@ -33,9 +34,9 @@ use super::{
 };
 use crate::read::{
     AuditQuery, AuditRow, BadRunQuery, ChangeEvents, ExecutionQuery, ExpiredTasks, HistoryRead,
-    HistoryTask, HistoryUnavailable, JournalQuery, QueryFuture, QueryGate, RejectedQuery,
-    RejectedRow, ResentId, RunQuery, SearchPosition, StatsQuery, StatsRow, TaskQuery, TaskSummary,
-    TimeWindow, WaitCount,
+    HistoryTask, HistoryUnavailable, JournalChildQuery, JournalQuery, QueryFuture, QueryGate,
+    RejectedQuery, RejectedRow, ResentId, RunQuery, SearchPosition, StatsQuery, StatsRow,
+    TaskQuery, TaskSummary, TimeWindow, WaitCount,
 };
 
 const COVERS_POLL: Duration = Duration::from_millis(10);
@@ -351,6 +352,29 @@ impl<S: ReadBackend> HistoryRead for HistoryReader<S> {
                 return Ok(Vec::new());
             }
             self.all(journal::waits(&query), |row| journal::decode(row, false)).await
+        })
+    }
+
+    fn journal_child(&self, query: JournalChildQuery) -> QueryFuture<'_, Vec<JournalRow>> {
+        Box::pin(
+            async move { self.all(journal::child(&query), |row| journal::decode(row, true)).await },
+        )
+    }
+
+    fn journal_creation(&self, id: Box<str>, at: Timestamp) -> QueryFuture<'_, Vec<JournalRow>> {
+        Box::pin(async move {
+            let root = child::root_of(&id);
+            let (first, last) = (format!("{root}~"), format!("{root}~~"));
+            for parents in [root..=root, &*first..=&*last] {
+                let mut rows = self
+                    .all(journal::creations(parents, at), |row| journal::decode(row, true))
+                    .await?;
+                rows.retain(|row| row.change.value == id.as_bytes());
+                if !rows.is_empty() {
+                    return Ok(rows);
+                }
+            }
+            Ok(Vec::new())
         })
     }
 

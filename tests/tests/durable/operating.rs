@@ -1,4 +1,4 @@
-//! Tests of `why`, `troubles` and restores with durable scripts.
+//! Tests of `why`, `troubles`, `forecast` and restores with durable scripts.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -157,5 +157,84 @@ fn restore_pauses_the_runs_that_would_repeat_steps(mut old: Cluster, url: &str) 
     // The repeated step has a change number of its own, so history keeps both rows.
     let text = ok(&new, "task steps moved")?;
     ensure!(text.matches("charge").count() == 2, "{text}");
+    Ok(())
+}
+
+#[test]
+fn saga_is_explained_and_restored_with_sqlite() -> Result<()> {
+    let old = Cluster::new(1)?;
+    let url = format!("sqlite:{}", old.history().display());
+    saga_is_explained_and_restored(old, &url)
+}
+
+#[test]
+fn saga_is_explained_and_restored_with_postgres() -> Result<()> {
+    let postgres = Postgres::start()?;
+    let url = postgres.create_database("survivor")?;
+    saga_is_explained_and_restored(Cluster::new(1)?, &url)
+}
+
+/// Waits until one of a task's spans starts with `expected`, and returns all of them.
+fn until_span(cluster: &Cluster, id: &str, expected: &str) -> Result<Vec<String>> {
+    cluster.until(&format!("why {id} has {expected}"), PATIENCE, |cluster| {
+        let (_, spans) = why(cluster, id)?;
+        Ok(spans.iter().any(|span| span.starts_with(expected)).then_some(spans))
+    })
+}
+
+fn saga_is_explained_and_restored(mut old: Cluster, url: &str) -> Result<()> {
+    old.set_history_url(url.into());
+    let mut old = start(old)?;
+    ok(&old, "queue pause held")?;
+    let inner = deploy(&old, "inner", "printf 'a\\nb\\n' | flow map ship --queue held -- echo")?;
+    let saga = format!(
+        "flow undo refund --queue held --max-retries 0 -- false\n\
+         flow call inner --durable -- sh {}\nflow call late -- true\nflow event go",
+        inner.display()
+    );
+    submit(&old, "saga", &saga)?;
+    until_span(&old, "saga", "paused_queue: child inner: child ship/1: queue held was paused")?;
+    let backup = old.folder().join("all.dtask").display().to_string();
+    ok(&old, &format!("cluster backup {backup}"))?;
+    let forecast = ok(&old, &format!("forecast --backup {backup} --for 1h --trials 1"))?;
+    ensure!(forecast.contains("*exec"), "{forecast}");
+    ok(&old, "queue resume held")?;
+    until(&old, "saga", "/wait/code", "event")?;
+    let spans = until_span(&old, "saga", "children: it waited for the child inner")?;
+    ensure!(spans.iter().any(|span| span.starts_with("paused_queue: child inner: ")), "{spans:#?}");
+    let tasks = old.http(1, "/v1/tasks")?;
+    let tasks = tasks["tasks"].as_array().context("no tasks")?;
+    let id =
+        |name: &str| tasks.iter().find(|it| it["name"] == name).and_then(|it| it["id"].as_str());
+    let (inner, item) = id("saga~inner").zip(id("saga~ship/0")).context("no children")?;
+    let (summary, _) = why(&old, item)?;
+    ensure!(summary.contains(&format!("the child ship/0 of run 1 of task {inner}")), "{summary}");
+    let (summary, _) = why(&old, inner)?;
+    ensure!(summary.contains("it is the child inner of run 1 of task saga"), "{summary}");
+    let week = ok(&old, "forecast --from 2047-01-01T00:00:00Z --trials 1 -o json")?;
+    ensure!(week.replace([' ', '\n'], "").contains(r#""*exec":{"runs":{"median":5,"#), "{week}");
+    old.kill_all();
+    ok(&old, &format!("replay {}", old.data(1).display()))?;
+
+    let mut new = Cluster::new(1)?;
+    let data = new.data(1);
+    let text =
+        ok(&new, &format!("cluster restore {backup} --data {} --history {url}", data.display()))?;
+    let warnings = Vec::from_iter(text.lines().filter(|it| it.contains("check before resuming")));
+    ensure!(warnings.len() == 1 && text.contains("children that would run again: late;"), "{text}");
+    new.set_history_url(url.into());
+    let new = start(new)?;
+    for line in ["cluster resume", "task resume saga", "queue pause held"] {
+        ok(&new, line)?;
+    }
+    // The run gets here only with the result of `inner`, which cannot run again in a paused queue.
+    until(&new, "saga", "/wait/code", "event")?;
+    ok(&new, "task cancel saga")?;
+    until(&new, "saga", "/wait/code", "compensating")?;
+    until_span(&new, "saga", "paused_queue: compensation refund: queue held was paused")?;
+    ok(&new, "queue resume held")?;
+    until(&new, "saga", "/last_run/reason", "compensation failed: refund")?;
+    let (code, text) = run_cli(&new.servers(), &["troubles"])?;
+    ensure!(code == 4 && text.contains("saga~undo."), "{text}");
     Ok(())
 }

@@ -8,7 +8,7 @@ use core::time::Duration;
 
 use dtask_core::frame::Assignment;
 use dtask_core::rng::{Rng, mix};
-use dtask_core::spec::steps;
+use dtask_core::spec::{child, steps};
 use dtask_core::time::Timestamp;
 
 use super::{Model, Outcome, Sample, TaskFigures, arrivals};
@@ -122,5 +122,6 @@ impl<'m> Rows<'m> {
 /// Splits an id into a task and a step, which may be empty. Returns `None` for a notification.
 fn split(id: &str) -> Option<(&str, &str)> {
     let (task, step) = steps::parse_id(id).unwrap_or((id, ""));
-    (!task.contains('~') && !step.contains('~')).then_some((task, step))
+    let is_child = child::is_child_id(id) || child::is_compensation_id(id);
+    (is_child || !task.contains('~') && !step.contains('~')).then_some((task, step))
 }

@@ -257,7 +257,12 @@ impl<'a> Causes<'a> {
             let timed = if wait.previous.is_some() { WaitCode::Backoff } else { WaitCode::NotDue };
             possible.extend((at < timer.end).then(|| wait.suspension.map_or(timed, |it| it.code)));
             if spec.needs.durable && self.may_lack_suspension(reader, wait, change) {
-                possible.extend([WaitCode::Sleep, WaitCode::Event, WaitCode::Diverged]);
+                possible.extend([
+                    WaitCode::Sleep,
+                    WaitCode::Event,
+                    WaitCode::Diverged,
+                    WaitCode::Children,
+                ]);
             }
             let is_report_dated = wait.previous.is_none() || wait.suspension.is_some();
             possible.extend(spec.has_key().then_some(WaitCode::KeyLimit));

@@ -1,4 +1,5 @@
-//! Finds in the changes to a durable run's journal why each attempt ended, and what ended the wait.
+//! Finds in the changes to a durable run's journal why each attempt ended, what ended the wait, and
+//! what the run did while it was ending.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -7,28 +8,30 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use dtask_core::id::{RunNumber, Token};
-use dtask_core::journal::{EntryKind, event_of};
-use dtask_core::spec::AttemptOutcome;
+use dtask_core::journal::{EntryKind, event_of, is_below};
 use dtask_core::state::JournalAction;
 use dtask_core::state::outbox::{AttemptRow, JournalRow};
 use dtask_core::state::view::{AttemptView, WaitCode};
 use dtask_core::time::Timestamp;
 
-use super::source::{Reader, Source};
-use super::{Span, words};
+use super::children::Child;
+use super::source::{LIVE, Reader, Source};
+use super::{Code, Span, words};
 
 /// The most rows that are read. A wait has 3, and an answer has room for 100 waits.
 const ROWS: u32 = 600;
 /// The part of a divergence's error that a span shows.
 const ERROR_BYTES_MAX: usize = 300;
 
-/// The end of an attempt that was suspended or diverged.
+/// The end of an attempt that was suspended or diverged, or the start of a part of a run's ending.
 pub(super) struct Suspension {
-    /// `Sleep`, `Event` or `Diverged`.
     pub(super) code: WaitCode,
     pub(super) at: Timestamp,
     change: u64,
-    message: String,
+    /// The wait, without its times.
+    span: Span,
+    /// The child or compensation whose own waits explain this one.
+    child: Option<Child>,
     /// The name of the timer or event.
     name: String,
     /// When the awaited entry was settled, if a row shows that.
@@ -39,7 +42,9 @@ pub(super) struct Suspension {
 #[derive(Default)]
 pub(super) struct Suspensions {
     by_attempt: BTreeMap<Token, Suspension>,
-    /// The task is durable, so its journal was read if it can explain anything.
+    /// The wait for the remaining children, and then each compensation.
+    ending: Vec<Suspension>,
+    /// The run is durable, and its journal was read.
     pub(super) is_durable: bool,
     /// The run has more rows than were read.
     pub(super) is_cut: bool,
@@ -52,24 +57,82 @@ impl Suspensions {
         run: RunNumber,
         attempts: &mut Vec<AttemptRow>,
     ) -> Result<Self, S::Error> {
-        let is_durable = reader.question.task.profile.conditions().needs.durable;
-        let is_interrupted = |it: &AttemptRow| it.view.outcome == Some(AttemptOutcome::Interrupted);
-        if !is_durable || !attempts.iter().any(is_interrupted) {
-            return Ok(Self { is_durable, ..Self::default() });
+        let task = reader.question.task;
+        let is_durable = task.profile.conditions().needs.durable;
+        // A run stays durable if an edit makes its task a plain one.
+        if !is_durable && task.revision == 1 {
+            return Ok(Self::default());
         }
         let limit = reader.allow(ROWS);
         let rows = reader.source.journal(run, limit).await?;
         reader.spend(rows.len());
-        let is_cut = rows.len() >= limit as usize;
-        if is_cut {
+        let is_durable = is_durable || !rows.is_empty();
+        let is_cut = is_durable && rows.len() >= limit as usize;
+        let ending = rows.iter().position(|row| row.change.action == JournalAction::Ending);
+        if is_cut && ending.is_none() {
             let last = rows.iter().filter_map(|row| row.change.token).max();
             attempts.retain(|row| Some(row.view.token) < last);
         }
-        let found = rows.iter().enumerate().filter_map(|(index, row)| {
-            let attempt = attempts.iter().find(|it| Some(it.view.token) == row.change.token)?;
-            Some((attempt.view.token, Suspension::of(&attempt.view, row, &rows[index..])?))
-        });
-        Ok(Self { by_attempt: found.collect(), is_durable, is_cut })
+        let mut found = Self { is_durable, is_cut, ..Self::default() };
+        for (index, row) in rows.iter().enumerate() {
+            let mut later =
+                attempts.iter().skip_while(|it| Some(it.view.token) != row.change.token);
+            let Some(attempt) = later.next().map(|row| &row.view) else { continue };
+            let resumed = later.next().map(|it| it.view.opened_at);
+            let mut suspension = Suspension::of(attempt, row, &rows[index..]);
+            if row.change.action == JournalAction::Suspended && suspension.is_none() {
+                suspension = Suspension::for_children(reader, &rows, index, resumed).await?;
+            }
+            found.by_attempt.extend(suspension.map(|it| (attempt.token, it)));
+        }
+        if let Some(start) = ending {
+            found.ending = Suspension::of_ending(reader, &rows[start..]).await?;
+            reader.partial |= is_cut;
+        }
+        Ok(found)
+    }
+
+    /// When the run got its outcome, if it then had children or compensations left.
+    pub(super) fn ending_at(&self) -> Option<Timestamp> {
+        self.ending.first().map(|it| it.at)
+    }
+
+    /// The spans from [`Self::ending_at`] to the run's `end`, which precedes the change `before`.
+    pub(super) fn ending<S: Source>(
+        &self,
+        reader: &mut Reader<'_, S>,
+        end: Timestamp,
+        before: u64,
+    ) -> Vec<Span> {
+        let mut spans = Vec::new();
+        for (index, part) in self.ending.iter().enumerate() {
+            let next = self.ending.get(index + 1);
+            let (to, before) = next.map_or((end, before), |it| (it.at.min(end), it.change));
+            let is_known =
+                reader.has_changes(part.change, before) && (next.is_some() || !self.is_cut);
+            reader.partial |= !is_known;
+            let span = if is_known {
+                part.span()
+            } else {
+                let message = "it waited for its children or its compensations";
+                let possible = alloc::vec![WaitCode::Children, WaitCode::Compensating];
+                Span { possible, ..Span::new(Code::Unknown, message) }
+            };
+            spans.push(Span { from: part.at, to, ..span });
+        }
+        spans
+    }
+
+    /// Each wait for a child or a compensation, in a run that lasts until `end`.
+    pub(super) fn children(&self, end: Timestamp) -> impl Iterator<Item = (Span, Child)> {
+        let suspended =
+            self.by_attempt.values().map(move |it| (it, self.ending_at().unwrap_or(end)));
+        suspended.chain(self.ending.iter().map(move |it| (it, end))).filter_map(|(it, end)| {
+            Some((
+                Span { from: it.at, to: it.settled_at.unwrap_or(end), ..it.span() },
+                it.child.clone()?,
+            ))
+        })
     }
 
     pub(super) fn after(&self, attempt: &AttemptView) -> Option<&Suspension> {
@@ -78,29 +141,41 @@ impl Suspensions {
 
     /// The name of the timer or event that the attempt with this token was suspended for.
     pub(super) fn awaited(&self, token: Option<Token>) -> Option<&str> {
-        self.by_attempt.get(&token?).map(|it| &*it.name)
+        self.by_attempt.get(&token?).map(|it| &*it.name).filter(|name| !name.is_empty())
     }
 
     /// How long the run spent in the waits that have ended, as the end of a summary.
     pub(super) fn summary(&self) -> String {
         let total = |code| {
-            let waits = self.by_attempt.values().filter(|it| it.code == code);
+            let waits = self.by_attempt.values().chain(&self.ending).filter(|it| it.code == code);
             let total: Duration = waits.filter_map(|it| Some(it.settled_at?.since(it.at))).sum();
             (!total.is_zero()).then(|| words::duration(total))
         };
-        match (total(WaitCode::Sleep), total(WaitCode::Event)) {
-            (Some(slept), Some(waited)) => {
-                format!("; it slept for {slept} and waited {waited} for events")
-            }
-            (Some(slept), None) => format!("; it slept for {slept}"),
-            (None, Some(waited)) => format!("; it waited {waited} for events"),
-            (None, None) => String::new(),
-        }
+        let parts = [
+            total(WaitCode::Sleep).map(|time| format!("slept for {time}")),
+            total(WaitCode::Event).map(|time| format!("waited {time} for events")),
+            total(WaitCode::Children).map(|time| format!("waited {time} for children")),
+            total(WaitCode::Compensating).map(|time| format!("compensated for {time}")),
+        ];
+        let parts = Vec::from_iter(parts.into_iter().flatten());
+        if parts.is_empty() { String::new() } else { format!("; it {}", parts.join(" and ")) }
     }
 }
 
 impl Suspension {
-    /// The suspension that `row` records, if it records one.
+    fn new(row: &JournalRow, code: WaitCode, message: String) -> Self {
+        let (at, change, span) = (row.change.at, row.number, Span::wait(code, message));
+        Self { code, at, change, span, child: None, name: String::new(), settled_at: None }
+    }
+
+    fn with_child<S: Source>(self, reader: &Reader<'_, S>, child: Option<Child>) -> Self {
+        let Some(child) = child else { return self };
+        let (span, settled_at) =
+            (child.name_in(reader.question, self.span), self.settled_at.or(child.settled_at));
+        Self { span, settled_at, child: Some(child), ..self }
+    }
+
+    /// The sleep, wait for an event or divergence that `row` records, if it records one.
     fn of(attempt: &AttemptView, row: &JournalRow, later: &[JournalRow]) -> Option<Self> {
         use JournalAction::{Diverged, Succeeded, Suspended, TimedOut};
         let entry = &row.change.name;
@@ -111,7 +186,7 @@ impl Suspension {
             (Suspended, Some(EntryKind::Timer)) => {
                 (WaitCode::Sleep, &**entry, format!("it slept in {entry}"))
             }
-            (Suspended, _) => {
+            (Suspended, Some(EntryKind::Event)) => {
                 let event = event_of(entry);
                 let place = if *event == **entry { String::new() } else { format!(" in {entry}") };
                 let is_late = settled.is_some_and(|it| it.action == TimedOut);
@@ -127,12 +202,105 @@ impl Suspension {
             }
             _ => return None,
         };
-        let (at, change, settled_at) = (row.change.at, row.number, settled.map(|it| it.at));
-        Some(Self { code, at, change, message, name: name.into(), settled_at })
+        let settled_at = settled.map(|it| it.at);
+        Some(Self { name: name.into(), settled_at, ..Self::new(row, code, message) })
+    }
+
+    /// The wait for children or for a race that `rows[index]` records. `resumed` is when the next
+    /// attempt started.
+    async fn for_children<S: Source>(
+        reader: &mut Reader<'_, S>,
+        rows: &[JournalRow],
+        index: usize,
+        resumed: Option<Timestamp>,
+    ) -> Result<Option<Self>, S::Error> {
+        use JournalAction::{Ending, Succeeded, Suspended, TimedOut};
+        let (row, mut later) = (&rows[index], rows[index + 1..].iter());
+        let (run, name) = (row.change.run, &*row.change.name);
+        let is_race = row.change.kind == Some(EntryKind::First);
+        let decides = |it: &&JournalRow| is_race && *it.change.name == *name;
+        let end = later.find(|it| matches!(it.change.action, Suspended | Ending) || decides(it));
+        let among = (run, name, end.map_or(LIVE, |it| it.number));
+        if !is_race {
+            let Some(child) = Child::find(reader, among, resumed).await? else { return Ok(None) };
+            let message = match child.label.strip_prefix("child ") == Some(name) {
+                true => format!("it waited for the {}", child.label),
+                false => {
+                    format!("it waited for the children of {name}, such as the {}", child.label)
+                }
+            };
+            return Ok(Some(
+                Self::new(row, WaitCode::Children, message).with_child(reader, Some(child)),
+            ));
+        }
+        let decision = end.filter(decides).map(|it| &it.change);
+        let mut events = rows
+            .iter()
+            .map(|it| &it.change)
+            .filter(|it| it.kind == Some(EntryKind::Event) && is_below(&it.name, name));
+        // The wait reason of an undecided race is the same.
+        let code =
+            if events.clone().next().is_some() { WaitCode::Event } else { WaitCode::Children };
+        let event = events.find(|it| it.action == Succeeded);
+        let won_at =
+            decision.filter(|it| it.action == Succeeded && event.is_none()).map(|it| it.at);
+        let child = match won_at.is_some() || code == WaitCode::Children {
+            true => Child::find(reader, among, won_at).await?,
+            false => None,
+        };
+        let result = match (event, &child) {
+            _ if decision.is_some_and(|it| it.action == TimedOut) => ", which timed out".into(),
+            (Some(event), _) => format!(", which the event {} won", event_of(&event.name)),
+            (None, Some(child)) if won_at.is_some() => format!(", which the {} won", child.label),
+            (None, _) => String::new(),
+        };
+        let race = Self::new(row, code, format!("it waited for the race {name}{result}"));
+        Ok(Some(Self { settled_at: decision.map(|it| it.at), ..race }.with_child(reader, child)))
+    }
+
+    /// The parts of the ending that the first of `rows` starts.
+    async fn of_ending<S: Source>(
+        reader: &mut Reader<'_, S>,
+        rows: &[JournalRow],
+    ) -> Result<Vec<Self>, S::Error> {
+        let Some(start) = rows.first() else { return Ok(Vec::new()) };
+        let undos = Vec::from_iter(
+            rows.iter().filter(|it| it.change.kind == Some(EntryKind::Compensation)),
+        );
+        let (run, first) = (start.change.run, undos.first());
+        let mut child = None;
+        if first.is_none_or(|it| it.change.at > start.change.at) {
+            let among = (run, "", first.map_or(LIVE, |it| it.number));
+            child = Child::find(reader, among, first.map(|it| it.change.at)).await?;
+        }
+        let child = child.filter(|it| it.settled_at.is_none_or(|at| at >= start.change.at));
+        let example =
+            child.as_ref().map(|it| format!(", such as the {}", it.label)).unwrap_or_default();
+        let message = format!("it was ending, and waited for its children{example}");
+        let mut parts =
+            alloc::vec![Self::new(start, WaitCode::Children, message).with_child(reader, child)];
+        for (index, row) in
+            undos.iter().enumerate().filter(|it| it.1.change.action == JournalAction::Waiting)
+        {
+            let name = &*row.change.name;
+            let end = undos.get(index + 1).filter(|it| *it.change.name == *name);
+            let has_failed = end.is_some_and(|it| it.change.action != JournalAction::Succeeded);
+            let result = if has_failed { ", which did not succeed" } else { "" };
+            let part = Self::new(
+                row,
+                WaitCode::Compensating,
+                format!("it waited for the compensation {name}{result}"),
+            );
+            let (among, ended) =
+                ((run, name, end.unwrap_or(row).number + 1), end.map(|it| it.change.at));
+            let child = Child::find(reader, among, ended).await?;
+            parts.push(Self { settled_at: ended, ..part }.with_child(reader, child));
+        }
+        Ok(parts)
     }
 
     pub(super) fn span(&self) -> Span {
-        Span::wait(self.code, self.message.clone())
+        self.span.clone()
     }
 
     /// Whether the awaited entry was certainly pending at `at`, which precedes the change number

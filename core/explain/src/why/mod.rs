@@ -6,6 +6,7 @@
 
 mod absence;
 mod causes;
+mod children;
 mod evidence;
 mod journal;
 mod lines;
@@ -30,7 +31,7 @@ use dtask_core::time::Timestamp;
 
 use self::search::Found;
 use self::source::Reader;
-pub use self::source::{GAPS_MAX, Source, Window};
+pub use self::source::{ChildQuery, GAPS_MAX, Source, Window};
 
 /// The most spans in an answer. The last one then covers the remaining time.
 pub const SPANS_MAX: usize = 200;
@@ -123,7 +124,7 @@ pub struct Span {
     pub message: String,
     /// The access token that caused the wait.
     pub actor: Option<Box<str>>,
-    /// The tasks that the run waited for. If a workflow's step waited, the step is the first.
+    /// The tasks that the run waited for. If a step or a child waited, it is the first.
     pub tasks: Vec<Box<str>>,
     /// Other reasons that the rows neither show nor rule out.
     pub possible: Vec<WaitCode>,
@@ -190,9 +191,13 @@ async fn answer<S: Source>(source: &S, question: &Question<'_>) -> Result<Answer
         Found::Run(run, note) => {
             let facts = spans::RunFacts::read(&mut reader, run).await?;
             let own = spans::of_run(&mut reader, &facts).await?;
-            let steps = steps::StepWaits::read(&mut reader, &facts).await?;
-            let mut summary = note + &summary::of_run(question, &facts, own.last(), &steps);
-            let spans = spans::limited(&mut reader, steps.overlay(own));
+            let mut steps = steps::StepWaits::read(&mut reader, &facts).await?;
+            let last = own.last().cloned();
+            let spans =
+                children::overlay(&mut reader, &facts, steps.overlay(own), &mut steps).await?;
+            let mut summary = note + &summary::of_run(question, &facts, last.as_ref(), &steps);
+            summary += &children::origin(&reader).await?;
+            let spans = spans::limited(&mut reader, spans);
             if matches!(question.select, Select::Latest) {
                 summary += &absence::since_latest_run(question);
             }

@@ -1,13 +1,15 @@
 //! Reads history rows within the row limit, and tracks which periods they describe completely.
 
 use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::ops::RangeInclusive;
 
 use dtask_core::id::RunNumber;
-use dtask_core::state::AuditAction;
+use dtask_core::journal::{EntryKind, is_below};
 use dtask_core::state::outbox::{AttemptRow, AuditRow, JournalRow, RunRow, WaitRow};
 use dtask_core::state::view::{RunCause, RunView, TaskView};
+use dtask_core::state::{AuditAction, JournalAction};
 use dtask_core::time::Timestamp;
 
 use super::{Question, ROWS_MAX};
@@ -26,6 +28,41 @@ pub struct Window {
     pub from: Timestamp,
     pub to: Timestamp,
     pub limit: u32,
+}
+
+/// Selects the child or compensation that a durable run waited for the longest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ChildQuery<'a> {
+    pub run: RunNumber,
+    /// Only the entry with this name and those below it count. If it is empty, all do.
+    pub scope: &'a str,
+    /// Only rows with a lower change number count.
+    pub before: u64,
+    /// Selects the last one that was settled by this time, or else the newest pending one.
+    pub settled_by: Option<Timestamp>,
+}
+
+impl ChildQuery<'_> {
+    /// Answers the query from all rows of the run, oldest first.
+    fn select(&self, mut rows: Vec<JournalRow>) -> Vec<JournalRow> {
+        rows.retain(|JournalRow { number, change }| {
+            matches!(change.kind, Some(EntryKind::Child | EntryKind::Compensation))
+                && change.action != JournalAction::Suspended
+                && *number < self.before
+                && (["", &change.name].contains(&self.scope) || is_below(&change.name, self.scope))
+        });
+        let latest = BTreeMap::from_iter(rows.iter().map(|row| (&row.change.name, row)));
+        let is_wanted = |row: &&JournalRow| match (row.change.action, self.settled_by) {
+            (JournalAction::Waiting, by) => by.is_none(),
+            (_, by) => Some(row.change.at) <= by,
+        };
+        let last = latest.into_values().filter(is_wanted).max_by_key(|row| row.number);
+        let own = rows
+            .iter()
+            .rev()
+            .filter(|row| last.is_some_and(|it| it.change.name == row.change.name));
+        own.take(1 + usize::from(self.settled_by.is_some())).cloned().collect()
+    }
 }
 
 /// The rows from which a question is answered. Runs and attempts are those of the question's task.
@@ -47,14 +84,29 @@ pub trait Source: Sized + Send + Sync {
         limit: u32,
     ) -> impl Future<Output = Result<Vec<AttemptRow>, Self::Error>> + Send;
 
-    /// The first `limit` changes to the journal of a durable run, oldest first. Values and the
-    /// changes of steps and loops are not needed. A source without durable tasks has none.
+    /// The first `limit` changes to the journal of a durable run, oldest first. Values are not
+    /// needed, and neither are the entries of steps, loops, children, maps and undos. A source
+    /// without durable tasks has none.
     fn journal(
         &self,
         _run: RunNumber,
         _limit: u32,
     ) -> impl Future<Output = Result<Vec<JournalRow>, Self::Error>> + Send {
         async { Ok(Vec::new()) }
+    }
+
+    /// The row that settled the selected child, if any, and then the row that started it, with its
+    /// value. The default needs a [`Self::journal`] that leaves out nothing.
+    fn child(
+        &self,
+        query: ChildQuery<'_>,
+    ) -> impl Future<Output = Result<Vec<JournalRow>, Self::Error>> + Send {
+        async move { Ok(query.select(self.journal(query.run, u32::MAX).await?)) }
+    }
+
+    /// The row of another task's journal that started this child or compensation, if it is found.
+    fn creation(&self) -> impl Future<Output = Result<Option<JournalRow>, Self::Error>> + Send {
+        async { Ok(None) }
     }
 
     /// The wait rows of a line, or those of leaders for the empty name.
@@ -87,7 +139,7 @@ pub trait Source: Sized + Send + Sync {
         run: RunNumber,
     ) -> impl Future<Output = Result<Vec<Box<str>>, Self::Error>> + Send;
 
-    /// A step's task, and the source of its rows.
+    /// The task of a step, child or compensation, and the source of its rows.
     fn step(
         &self,
         id: &str,

@@ -96,7 +96,7 @@ impl RunFacts {
         let run = &self.run.view;
         attempt.attempt < run.attempts
             || self.suspensions.after(attempt).is_some()
-            || !run.status.is_terminal()
+            || !run.status.is_terminal() && self.suspensions.ending_at().is_none()
             || attempt.outcome == Some(AttemptOutcome::Lost)
             || run.status == TaskStatus::Cancelled && !attempt.stop_requested
             || run.reason_code() == Some(ReasonCode::QueueTimeout)
@@ -128,7 +128,8 @@ impl RunFacts {
                     run.reason_code(),
                     Some(ReasonCode::QueueTimeout | ReasonCode::Deadline)
                 );
-        if is_last && ends_run && run.finished_at.is_some() { Some(limit) } else { reported }
+        let has_outcome = run.finished_at.or(self.suspensions.ending_at()).is_some();
+        if is_last && ends_run && has_outcome { Some(limit) } else { reported }
     }
 }
 
@@ -141,9 +142,11 @@ pub(super) async fn of_run<S: Source>(
     let mut spans = Vec::new();
     let (mut from, mut previous): (_, Option<&AttemptView>) = (facts.start, None);
     let mut is_dated = true;
+    // No attempt follows the start of an ending.
+    let end = facts.suspensions.ending_at().map_or(facts.end, |at| at.min(facts.end));
     for index in 0..=facts.attempts.len() {
         let next = facts.attempts.get(index);
-        let to = next.map_or(facts.end, |row| row.view.opened_at).max(from);
+        let to = next.map_or(end, |row| row.view.opened_at).max(from);
         let number = next.map_or(facts.run.view.attempts, |row| row.view.attempt.saturating_sub(1));
         let follows = previous.map_or(0, |attempt| attempt.attempt) == number;
         if is_dated && previous.is_some_and(|it| !facts.waited_after(it)) {
@@ -162,12 +165,17 @@ pub(super) async fn of_run<S: Source>(
         }
         let Some(attempt) = next.map(|row| &row.view) else { break };
         let following = facts.attempts.get(index + 1).map(|row| &row.view);
-        let limit = following.map_or(facts.end, |it| it.ready_at.unwrap_or(it.opened_at)).max(to);
-        let end = facts.end_of(attempt, limit);
-        (from, previous, is_dated) = (end.unwrap_or(to), Some(attempt), end.is_some());
+        let limit = following.map_or(end, |it| it.ready_at.unwrap_or(it.opened_at)).max(to);
+        let ended = facts.end_of(attempt, limit);
+        (from, previous, is_dated) = (ended.unwrap_or(to), Some(attempt), ended.is_some());
         push(&mut spans, Span { from: to, to: from, ..running(facts, attempt, from.since(to)) });
     }
     absorb_short_gaps(&mut spans);
+    for span in facts.suspensions.ending(reader, facts.end, facts.run.change) {
+        // A short wait before the ending may have been dropped.
+        let from = spans.last().map_or(facts.start, |last| last.to);
+        push(&mut spans, Span { from, ..span });
+    }
     Ok(spans)
 }
 
@@ -246,7 +254,7 @@ pub(super) fn push(spans: &mut Vec<Span>, span: Span) {
 fn absorb_short_gaps(spans: &mut Vec<Span>) {
     let is_extensible = |span: &Span| match span.code {
         Code::Wait(WaitCode::PausedTask | WaitCode::PausedQueue | WaitCode::PausedCluster) => false,
-        Code::Wait(WaitCode::Sleep | WaitCode::Event) => false,
+        Code::Wait(WaitCode::Sleep | WaitCode::Event | WaitCode::Children) => false,
         Code::Wait(_) | Code::Unknown => true,
         Code::Running => false,
     };

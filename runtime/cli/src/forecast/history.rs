@@ -193,8 +193,9 @@ impl History {
         task: v1::Task,
         templates: &mut BTreeMap<String, usize>,
     ) -> Result<(), Failure> {
-        // The cluster creates steps, hooks and notifications, whose ids contain `~`.
-        if task.every.is_some() || task.cron_expr.is_some() || task.id.contains('~') {
+        // A simulated run creates its own steps, but no children, so those arrive like submits.
+        if task.every.is_some() || task.cron_expr.is_some() || model::owner_of(&task.id) != task.id
+        {
             return Ok(());
         }
         self.retentions.insert(task.retain);

@@ -118,7 +118,7 @@ impl History {
         let mut templates = BTreeMap::new();
         for (id, attempts) in &self.attempts {
             // A forecast repeats one-off tasks that were submitted earlier, but no ended schedule.
-            let is_one_off = !id.contains('~') && attempts.values().all(|it| it.run == 1);
+            let is_one_off = model::owner_of(id) == id && attempts.values().all(|it| it.run == 1);
             if !(is_unscored(id) || self.row_of(id).is_none() && (unscored.is_some() || is_one_off))
             {
                 continue;

@@ -410,8 +410,8 @@ fn warn_if_partial(partial: bool) {
 fn warn_if_durable(has_durable_tasks: bool) {
     if has_durable_tasks {
         out::note(
-            "warning: the forecast ignores the sleeps and event waits of durable tasks, so their \
-             runs do all their work in one attempt and end too early",
+            "warning: the forecast ignores the sleeps and event waits of durable tasks, and their \
+             waits for children, so their runs do all their work in one attempt and end too early",
         );
     }
 }

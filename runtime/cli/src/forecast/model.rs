@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dtask_client::api::{ApiError, exec, http};
-use dtask_core::spec::steps;
+use dtask_core::spec::{child, steps};
 use dtask_core::state::LimitsPatch;
 use dtask_explain::forecast::{self as engine, Arrival, Sample};
 use dtask_proto::v1;
@@ -224,7 +224,9 @@ pub(super) fn is_schedule(spec: &v1::TaskSpec) -> bool {
     spec.every.is_some() || !spec.cron_expr.is_empty()
 }
 
-/// The task or group that a row of the report belongs to. The row of a step is `ID~STEP`.
+/// The task or group that a row of the report belongs to. The row of a step is `ID~STEP`. The
+/// id of a hook or a notification has that form too, but a child or compensation is its own task.
 pub(super) fn owner_of(row: &str) -> &str {
-    row.split_once('~').map_or(row, |(task, _)| task)
+    let is_own = |id: &&str| child::is_child_id(id) || child::is_compensation_id(id);
+    Some(row).filter(is_own).unwrap_or_else(|| child::root_of(row))
 }

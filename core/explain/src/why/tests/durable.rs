@@ -16,14 +16,20 @@ use dtask_core::state::{AuditAction, JournalChange};
 use super::{History, at, full, one_off, reason, spans};
 use crate::why::{Code, Question, ROWS_MAX, SPANS_MAX, Select};
 
-fn durable() -> TaskDraft<'static> {
+pub(super) fn durable() -> TaskDraft<'static> {
     let conditions = ConditionsDraft { durable: true, ..ConditionsDraft::default() };
     TaskDraft { conditions, ..one_off() }
 }
 
 impl History {
     /// Adds a change to the journal. The latest attempt makes any change that settles nothing.
-    fn record(&mut self, second: i64, name: &str, kind: Option<EntryKind>, action: JournalAction) {
+    pub(super) fn record(
+        &mut self,
+        second: i64,
+        name: &str,
+        kind: Option<EntryKind>,
+        action: JournalAction,
+    ) {
         let attempt = self.attempts.last().filter(|_| !matches!(action, Succeeded | TimedOut));
         let change = JournalChange {
             at: at(second),
@@ -93,6 +99,16 @@ fn pause_shows_during_a_sleep_and_a_failure_still_backs_off() {
             "62..70 backoff: it waited to retry after attempt 2",
         ]
     );
+}
+
+#[test]
+fn wait_is_explained_after_an_edit_has_made_the_task_plain() {
+    let mut history = History::new(durable());
+    history.suspended(0, "pause", Timer);
+    history.edit(10, one_off());
+    history.record(60, "pause", Some(Timer), Succeeded);
+    history.success(0, Some(60), 60, 61);
+    assert_eq!(spans(&history.ask(Select::Latest))[1], "2..60 sleep: it slept in pause");
 }
 
 #[test]

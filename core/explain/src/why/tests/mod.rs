@@ -1,5 +1,6 @@
 //! Tests of each kind of answer, on hand-made rows.
 
+mod children;
 mod details;
 mod durable;
 mod times;
@@ -332,7 +333,8 @@ impl Source for &History {
     }
 
     async fn journal(&self, run: RunNumber, limit: u32) -> Result<Vec<JournalRow>, Infallible> {
-        assert!(self.task.profile.conditions().needs.durable, "a plain task has no journal");
+        let was_durable = self.task.profile.conditions().needs.durable || self.task.revision > 1;
+        assert!(was_durable, "a plain task has no journal");
         let rows = self.journal.iter().filter(|row| row.change.run == run);
         self.count(rows.take(limit as usize).cloned().collect())
     }

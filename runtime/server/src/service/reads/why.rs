@@ -14,9 +14,11 @@ use dtask_core::state::outbox::{AttemptRow, AuditRow, JournalRow, RunRow, WaitRo
 use dtask_core::state::view::{RunCause, RunView, TaskStatus, TaskView};
 use dtask_core::state::{AuditAction, OwnPayload, SettingsRow};
 use dtask_core::time::Timestamp;
-use dtask_explain::why::{self, Answer, Code, Question, Select, Source, Span, WhyError, Window};
+use dtask_explain::why::{
+    self, Answer, ChildQuery, Code, Question, Select, Source, Span, WhyError, Window,
+};
 use dtask_history::read::{
-    HistoryRead, JournalQuery, QueryFuture, RejectedQuery, RunQuery, TimeWindow,
+    HistoryRead, JournalChildQuery, JournalQuery, QueryFuture, RejectedQuery, RunQuery, TimeWindow,
 };
 use dtask_proto::v1;
 
@@ -236,6 +238,25 @@ impl Source for Rows<'_> {
         let (task_id, incarnation) = (self.live.task.id.clone(), self.live.task.serial);
         let query = JournalQuery { task_id, incarnation, run, after: 0, limit, with_values: false };
         self.read(|history| history.journal_waits(query)).await
+    }
+
+    async fn child(&self, query: ChildQuery<'_>) -> Result<Vec<JournalRow>, ApiError> {
+        let (task_id, incarnation) = (self.live.task.id.clone(), self.live.task.serial);
+        let ChildQuery { run, scope, before, settled_by } = query;
+        let query = JournalChildQuery {
+            task_id,
+            incarnation,
+            run,
+            scope: scope.into(),
+            before,
+            settled_by,
+        };
+        self.read(|history| history.journal_child(query)).await
+    }
+
+    async fn creation(&self) -> Result<Option<JournalRow>, ApiError> {
+        let (id, at) = (self.live.task.id.clone(), self.live.task.created_at);
+        Ok(self.read(|history| history.journal_creation(id, at)).await?.pop())
     }
 
     async fn waits(&self, line: &str, window: Window) -> Result<Vec<WaitRow>, ApiError> {
