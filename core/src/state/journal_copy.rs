@@ -13,6 +13,7 @@ use super::{JournalAction, JournalChange};
 use crate::cursor::{Cursor, DecodeError, Put};
 use crate::journal::{self, EntryKind, EntryState, JournalEntry, is_below};
 use crate::limits;
+use crate::seeded_bugs::Bug;
 
 /// Why a journal cannot be reused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -34,6 +35,8 @@ pub struct JournalCopy {
     /// The first call that runs again, if the retry names one.
     from: Option<Box<str>>,
     has_reached_from: bool,
+    /// `from` is in an iteration that an earlier run has finished, of which this run has only undos.
+    is_from_inherited: bool,
     /// How many rows were added.
     position: u64,
     entries: BTreeMap<Box<str>, Recorded>,
@@ -74,15 +77,20 @@ impl JournalCopy {
             _ if row.action == JournalAction::Forgotten && !self.has_reached_from => {
                 self.forget(&row.name)
             }
+            _ if row.action == JournalAction::Forgotten && row.token.is_none() => {
+                self.is_from_inherited |= self.from.iter().any(|from| is_below(from, &row.name));
+            }
             _ => {}
         }
     }
 
     fn add_entry(&mut self, entry: JournalEntry) {
         let (name, position) = (entry.name.clone(), self.position);
-        if let Some(known) =
-            self.entries.get_mut(&name).filter(|it| it.entry.state == EntryState::Pending)
-        {
+        let is_open = |it: &&mut Recorded| {
+            it.entry.state == EntryState::Pending
+                || it.entry.state == EntryState::Reset && self.has_reached_from
+        };
+        if let Some(known) = self.entries.get_mut(&name).filter(is_open) {
             // The success of a child that started earlier counts, whenever it came.
             let is_success = entry.kind == EntryKind::Child && entry.state == EntryState::Succeeded;
             if !self.has_reached_from || is_success {
@@ -113,10 +121,13 @@ impl JournalCopy {
         }
     }
 
-    /// Encodes the entries that the retry reuses. The result is empty if there are none.
+    /// Encodes the entries that the retry reuses. The result is empty if there are none. Upholds
+    /// S125: a success is reused unless it is compensated, or at or after `from`.
     pub fn finish(mut self) -> Result<Bytes, CopyError> {
         if let Some(from) = self.from.as_ref().filter(|_| !self.has_reached_from) {
             return Err(CopyError::UnknownCall(from.clone()));
+        } else if self.is_from_inherited {
+            return Err(CopyError::Invalid);
         }
         let mut rows = core::mem::take(&mut self.forgotten);
         for recorded in self.entries.values() {
@@ -128,7 +139,7 @@ impl JournalCopy {
             }
             CopiedRow::Entry(_) | CopiedRow::Forget(_) => None,
         });
-        match (undone, self.from) {
+        match (undone.filter(|_| !Bug::RetryReusesUndoneStep.is_on()), self.from) {
             (Some(name), Some(_)) => Err(CopyError::Compensated(name.clone())),
             (Some(_), None) => Ok(Bytes::new()),
             (None, _) if rows.is_empty() => Ok(Bytes::new()),

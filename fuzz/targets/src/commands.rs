@@ -4,7 +4,7 @@
 use arbitrary::{Arbitrary as _, Result, Unstructured};
 use dtask_core::grant::{Role, TokenGrant};
 use dtask_core::id::{InstanceId, NodeId, RecordRef, RunNumber, Serial, Slot, Token};
-use dtask_core::member::{FeatureLevels, LEVEL_1};
+use dtask_core::member::{FeatureLevels, LEVEL_1, LEVEL_3};
 use dtask_core::spec::draft::keywords;
 use dtask_core::spec::{
     AttemptOutcome, Backoff, DstFold, DstGap, Misfire, Profile, Rate, Recurrence, RecurrenceRule,
@@ -105,7 +105,7 @@ pub(crate) fn command<'a>(
                 created_at: Timestamp::default(),
                 expires_at: None,
                 former: Vec::new(),
-                children: false,
+                children: state.level() >= LEVEL_3 && bool::arbitrary(u)?,
             };
             let grant = if u.ratio(2, 3)? { Some(Box::new(grant)) } else { None };
             Command::SetGrant { name: word(u)?, grant }

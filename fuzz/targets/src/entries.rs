@@ -49,11 +49,16 @@ impl EntryGenerator {
         }
         let payload =
             if self.plain { Bytes::from_static(&[0x5a; 40]) } else { conditions::table(u)? };
+        let journal = if self.durable { Some(journals::reused(u, state)?) } else { None };
         for _ in 0..u.int_in_range(1..=COMMANDS_MAX)? {
             if u.is_empty() {
                 break;
             }
-            builder.push(&command(u, state, &payload)?);
+            let mut command = command(u, state, &payload)?;
+            if let Some(journal) = &journal {
+                journals::reuse(&mut command, state, journal);
+            }
+            builder.push(&command);
         }
         Ok(builder.finish())
     }

@@ -1,5 +1,5 @@
-//! Generates durable tasks, journal writes, suspensions and events from fuzzer bytes, including
-//! ones that no correct worker sends.
+//! Generates durable tasks, journal writes, children, suspensions, events and reused journals from
+//! fuzzer bytes, including ones that no correct worker sends.
 
 use arbitrary::{Arbitrary as _, Result, Unstructured};
 use bytes::Bytes;
@@ -8,14 +8,15 @@ use dtask_core::journal::{
     EntryKind, EntryState, JournalChanges, JournalEntry, JournalError, JournalWrite,
     JournalWritten, Suspension,
 };
-use dtask_core::spec::{AttemptOutcome, Profile};
-use dtask_core::state::{Command, SendEvent, State};
+use dtask_core::spec::steps::StepTask;
+use dtask_core::spec::{AttemptOutcome, Profile, child};
+use dtask_core::state::{Command, JournalCopy, OriginalRun, RerunKind, SendEvent, State};
 
 use crate::commands::{key, record, word};
 use crate::conditions;
 
-/// Full names that collide, repeat, and lie inside or just outside the loop `a`.
-const NAMES: [&str; 7] = ["a", "b", "a#2", "a/1/b", "a/2", "a0", ""];
+/// Full names that collide, repeat, and lie inside or just outside the loop, map or race `a`.
+const NAMES: [&str; 8] = ["a", "b", "a#2", "a/1/b", "a/2", "a/b", "a0", ""];
 
 /// A profile with any conditions, which is usually durable.
 pub(crate) fn profile(u: &mut Unstructured<'_>) -> Result<Profile> {
@@ -59,6 +60,19 @@ pub(crate) fn command<'a>(
     })
 }
 
+/// Makes a retry reuse `journal`.
+pub(crate) fn reuse<'a>(command: &mut Command<'a>, state: &State, journal: &'a [u8]) {
+    let Command::Trigger { target, rerun } = command else { return };
+    let Some(task) = state.task_brief(*target) else { return };
+    let run = match rerun.kind {
+        RerunKind::Trigger => return,
+        RerunKind::RetryLatest => RunNumber(task.runs_count),
+        RerunKind::Retry(run) => run,
+    };
+    let (scheduled_for, revision) = (task.created_at, task.revision);
+    rerun.original = Some(OriginalRun { run, scheduled_for, payload: None, revision, journal });
+}
+
 pub(crate) fn suspension(u: &mut Unstructured<'_>) -> Result<Suspension<&'static str>> {
     let awaits = ["a", "b", "a/1/b", "a\nb", ""].map(Suspension::Awaits);
     Ok(if u.ratio(1, 4)? { Suspension::Diverged } else { *u.choose(&awaits)? })
@@ -74,11 +88,29 @@ pub(crate) fn written(u: &mut Unstructured<'_>, token: Token) -> Result<JournalW
 }
 
 pub(crate) fn changes(u: &mut Unstructured<'_>) -> Result<JournalChanges> {
-    Ok(JournalChanges {
-        tasks: Vec::new(),
-        forget: u.ratio(1, 6)?.then(|| "a".into()),
-        entries: entries(u)?,
+    let (forget, entries) = (u.ratio(1, 6)?.then(|| "a".into()), entries(u)?);
+    let has_task = entries.iter().any(JournalEntry::has_task) != u.ratio(1, 16)?;
+    Ok(JournalChanges { forget, entries, tasks: Vec::from_iter(has_task.then_some(task(u)?)) })
+}
+
+/// The definition of a child or a compensation, which is usually valid.
+fn task(u: &mut Unstructured<'_>) -> Result<Bytes> {
+    let (priority, profile) = (u.int_in_range(0..=10)?, profile(u)?);
+    let task = StepTask { priority, profile, payload: Bytes::new(), reused_result: None };
+    let encoded = child::encode_with_payload(&task, b"");
+    Ok(match u.int_in_range(0..=15)? {
+        14 => child::encode(Err("it is invalid")),
+        15 => encoded.slice(..u.choose_index(encoded.len())?),
+        _ => encoded,
     })
+}
+
+/// The entries that a retry reuses, selected from the rows of any runs and sometimes cut short.
+pub(crate) fn reused(u: &mut Unstructured<'_>, state: &State) -> Result<Bytes> {
+    let mut copy = JournalCopy::new(u.ratio(1, 3)?.then_some(*u.choose(&NAMES)?));
+    state.journal_changes_after(0).for_each(|(_, row)| copy.add(row));
+    let encoded = copy.finish().unwrap_or_default();
+    Ok(encoded.slice(..encoded.len().saturating_sub(u.ratio(1, 8)?.into())))
 }
 
 fn sequence(u: &mut Unstructured<'_>) -> Result<u64> {
@@ -86,18 +118,23 @@ fn sequence(u: &mut Unstructured<'_>) -> Result<u64> {
 }
 
 fn entries(u: &mut Unstructured<'_>) -> Result<Vec<JournalEntry>> {
-    (0..*u.choose(&[1, 1, 2, 0])?).map(|_| entry(u)).collect()
+    (0..*u.choose(&[1, 1, 2, 3, 0])?).map(|_| entry(u)).collect()
 }
 
 /// An entry whose fields usually suit its kind.
 fn entry(u: &mut Unstructured<'_>) -> Result<JournalEntry> {
     let (name, kind) = (*u.choose(&NAMES)?, *u.choose(&EntryKind::ALL)?);
-    let is_wait = matches!(kind, EntryKind::Timer | EntryKind::Event) != u.ratio(1, 16)?;
+    let is_wait =
+        matches!(kind, EntryKind::Timer | EntryKind::Event | EntryKind::First) != u.ratio(1, 16)?;
     if is_wait {
         let after_ms = *u.choose(&[Some(20_000), Some(200_000), Some(0), None, Some(u64::MAX)])?;
         let entry = JournalEntry::new(name, kind, EntryState::Pending, Bytes::new());
         return Ok(JournalEntry { after_ms, ..entry });
     }
-    let state = if u.ratio(1, 4)? { *u.choose(&EntryState::ALL)? } else { EntryState::Succeeded };
-    Ok(JournalEntry::new(name, kind, state, word(u)?.into()))
+    let usual = if kind == EntryKind::Child { EntryState::Pending } else { EntryState::Succeeded };
+    let state = if u.ratio(1, 4)? { *u.choose(&EntryState::ALL)? } else { usual };
+    Ok(JournalEntry {
+        task: u.ratio(1, 16)?.into(),
+        ..JournalEntry::new(name, kind, state, word(u)?.into())
+    })
 }

@@ -154,7 +154,10 @@ impl RestoreBaseline {
             Comparison { backup, lost, history, restored, warnings, attempts, open_rows };
         for (task, source) in self.unfinished.values() {
             comparison.journals(task)?;
-            if comparison.is_journal_outdated(&task.id) || is_unsupported(task, restored) {
+            if comparison.is_journal_outdated(&task.id)
+                || comparison.has_family_changed(task)
+                || is_unsupported(task, restored)
+            {
                 continue;
             }
             comparison.task(task, *source).map_err(|mut violation| {
@@ -163,6 +166,7 @@ impl RestoreBaseline {
                 violation
             })?;
         }
+        comparison.no_orphans()?;
         comparison.swept_tasks()?;
         comparison.no_unknown_tasks(|id| self.unfinished.contains_key(id))?;
         comparison.finished_tasks(remembers_all_ids)?;
@@ -262,6 +266,7 @@ impl RestoreBaseline {
         if history.through() < restored.changes() {
             return Ok(());
         }
+        journals::s45_compensations_run_once(history)?;
         let facts =
             |it: &TaskView| (it.serial, it.revision, it.runs_count, it.status.is_terminal());
         // A row that was lost in a gap is written with its task's next change.

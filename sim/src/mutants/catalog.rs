@@ -82,6 +82,13 @@ catalog! {
     EarlyEventIgnored: "A new wait does not take an event that came before it.",
     EventDoesNotWakeRun: "An event settles its wait, but the suspended run is not queued.",
     OldWorkerGetsDurableRun: "A worker that keeps no journal is assigned a durable run.",
+    MapResultsReversed: "A map returns the results of its children in reverse order.",
+    SuccessOrphansChildren: "A run whose function has returned finishes before its children.",
+    CompensationRacesChildren: "A compensation starts while cancelled children are stopping.",
+    RaceKeepsLosingWait: "A wait that has lost a race stays pending, and can take an event.",
+    RetryReusesUndoneStep: "A retry reuses the entries of a run that was compensated.",
+    LastChildDoesNotWakeParent: "An ending run does not continue after its last child.",
+
     // History and disaster recovery
     HistoryBacklogUnbounded: "The history backlog grows beyond its limit.",
     WantedHistoryHeldBack: "A busy leader delays changes that a reader is waiting for.",

@@ -158,6 +158,6 @@ fn draw_grant(rng: &mut Rng, names: &NameSet, now: Timestamp) -> TokenGrant {
         created_at: Timestamp::default(),
         expires_at,
         former: Vec::new(),
-        children: false,
+        children: role == Role::Worker && hash[0].is_multiple_of(2),
     }
 }

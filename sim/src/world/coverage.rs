@@ -159,8 +159,8 @@ cover! {
     Rate { Rate { starts, period_ms } => [starts, period_ms], }
     TokenGrant {
         // `hash` is exempt because it is random, and `created_at` because the leader overwrites it.
-        TokenGrant { hash: _, role, kinds, queues, namespaced: inside, created_at: _, expires_at: until, former, children: _ }
-            => [role, kinds, queues, inside, until, former],
+        TokenGrant { hash: _, role, kinds, queues, namespaced: inside, created_at: _, expires_at: until, former, children }
+            => [role, kinds, queues, inside, until, former, children],
     }
     Role { Role::Worker, Role::Read, Role::Submit, Role::Operate, Role::Admin, Role::Metrics, }
     SettingsUpdate {

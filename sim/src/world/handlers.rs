@@ -105,6 +105,9 @@ impl World {
                 ..HandlerExit::success(result_of(token))
             }
         };
+        if !fails && assignment.journal.is_none() {
+            ending = super::durable::program::plain_exit(&assignment.payload).unwrap_or(ending);
+        }
         let mut checkpoint_bytes = 0;
         match tests_limits.then(|| rng.below(64)) {
             Some(0) => ending.output = vec![0; limits::RESULT_BYTES_MAX + 1].into(),

@@ -154,20 +154,18 @@ impl World {
         }
     }
 
-    /// L3: the runs that were due at the healing finish.
+    /// L3: the runs that were due at the healing finish. L23: so do those that were ending.
     fn l3_due_tasks_end(&mut self, since: u64) -> Verdict {
         // Scanning all records is expensive, so only every 8th check does it.
         if self.progress.due_over || !(since / CHECK_MICROS).is_multiple_of(8) {
             return Ok(());
         }
         let overdue = self.chain.overdue(self.heal_time);
-        match overdue {
-            None => self.progress.due_over = true,
-            Some(detail) => {
-                let bound = DUE_MICROS + self.config.worker.lease_micros;
-                hold!("L3", since <= bound, "{detail}");
-            }
-        }
+        let ending = self.chain.ledger().overdue_ending(self.heal_time);
+        let is_early = since <= DUE_MICROS + self.config.worker.lease_micros;
+        hold!("L3", is_early || overdue.is_none(), "{}", overdue.unwrap_or_default());
+        hold!("L23", is_early || ending.is_none(), "a run is still ending: {ending:?}");
+        self.progress.due_over = overdue.is_none() && ending.is_none();
         Ok(())
     }
 

@@ -40,6 +40,8 @@ pub(super) enum Operation {
     Pause,
     Backfill,
     Event,
+    /// Retries a run of a durable task with its journal.
+    Retry,
     /// Submits a task that depends on it.
     Dependent,
     /// Submits a task with the same queue, type, key and conditions.
@@ -143,6 +145,11 @@ impl World {
             Operation::Trigger => {
                 let trigger = self.draw_trigger(who, task.id);
                 self.or_repeat(who, trigger)
+            }
+            Operation::Retry => {
+                let retry = self.draw_trigger(who, task.id);
+                let retry = self.with_reused_journal(retry)?;
+                self.or_repeat(who, retry)
             }
             Operation::Backfill => {
                 let backfill = self.draw_backfill(who, task.id);

@@ -51,7 +51,9 @@ impl World {
             WaitCode::NoLeader => Probe::WaitsForLeader,
             WaitCode::Sleep => Probe::WaitsForTimer,
             WaitCode::Event => Probe::WaitsForEvent,
-            WaitCode::Diverged | WaitCode::Children | WaitCode::Compensating => Probe::WaitsForCode,
+            WaitCode::Diverged => Probe::WaitsForCode,
+            WaitCode::Children => Probe::WaitsForChildren,
+            WaitCode::Compensating => Probe::WaitsForUndo,
             // All simulated releases have the same time zone tables.
             WaitCode::UnknownCalendar => return,
         });

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use dtask_core::grant::Principal;
 use dtask_core::rng::Rng;
-use dtask_core::spec::Schedule;
+use dtask_core::spec::{NewTask, Schedule, child};
 use dtask_core::time::Timestamp;
 
 use super::World;
@@ -167,10 +167,10 @@ impl World {
         }
     }
 
-    /// Sends an event to a task about `delay` µs from now.
-    pub(super) fn steer_event(&mut self, id: &str, delay: u64) {
+    /// Performs `operation` on a task about `delay` µs from now.
+    pub(super) fn steer(&mut self, id: &str, operation: Operation, delay: u64) {
         let (at, node) = (self.near(delay), self.leader());
-        let (task, operation) = (Some(id.into()), Some(Operation::Event));
+        let (task, operation) = (Some(id.into()), Some(operation));
         self.agenda.push(at, SimEvent::FollowUp(FollowUp { task, operation, node, by: None }));
     }
 
@@ -179,7 +179,9 @@ impl World {
         let any = recent.get(rng.below(recent.len() as u64) as usize).cloned();
         let Some(id) = task.or(any).filter(|_| !self.healed) else { return };
         let Some((who, task)) = self.clients.iter().enumerate().find_map(|(who, client)| {
-            Some((who, client.known.iter().rev().find(|task| task.id == id)?.clone()))
+            // An operation on a child or a compensation needs only its id.
+            let root = client.known.iter().rev().find(|task| *task.id == *child::root_of(&id))?;
+            Some((who, NewTask { id: id.clone(), ..root.clone() }))
         }) else {
             return;
         };

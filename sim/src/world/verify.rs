@@ -151,6 +151,12 @@ impl World {
                     LedgerEvent::Stored { epoch, through } => {
                         self.settled.s42_stored_changes_are_confirmed(epoch, through)?;
                     }
+                    LedgerEvent::EndingFinished { run, end } => {
+                        self.s123_compensations_follow_the_oracle(run, end)?;
+                    }
+                    LedgerEvent::JournalReused { run, old, copy } => {
+                        self.s125_retry_is_as_asked(run, old, copy)?;
+                    }
                     _ => {}
                 }
                 self.s9_resend_creates_nothing(meaning)?;

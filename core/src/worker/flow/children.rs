@@ -13,6 +13,7 @@ use crate::journal::{
     self, EntryKind, EntryState, JournalChanges, JournalEntry, JournalError, is_below,
 };
 use crate::limits;
+use crate::seeded_bugs::Bug;
 
 /// The size of payloads and definitions at which a write of a map is full.
 const MAP_WRITE_BYTES: usize = 1 << 20;
@@ -115,6 +116,9 @@ impl Replay {
         } else if recorded.iter().all(|entry| entry.state != EntryState::Pending) {
             let first_bad = recorded.iter().find(|entry| entry.state != EntryState::Succeeded);
             first_bad.map_or(Ok(()), check_fits)?;
+            if Bug::MapResultsReversed.is_on() {
+                recorded.reverse();
+            }
             return Ok(Answer::ReturnAll(recorded));
         }
         self.continue_map(name, writes)

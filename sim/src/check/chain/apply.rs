@@ -34,11 +34,11 @@ impl CommittedLog {
         hold!("S24", result.is_ok(), "entry {index} is refused: {:?}", result.err());
         self.digests.push(self.state.digest());
         self.failures.record(&self.state, &self.changes);
+        self.ledger.begin_entry(&self.state, &self.changes, newest);
         if !data.is_empty() {
             let bytes = EntryRef::parse(data).map_err(|error| undecodable(index, error))?;
             self.apply_commands(index, &bytes, promises, meanings)?;
         }
-        self.ledger.s119_journal_rows_match(&self.state, newest)?;
         meanings.extend(self.ledger.finish_entry(&self.state, &self.changes)?);
         if meanings[observed..].contains(&LedgerEvent::Dropped) {
             self.departed.on_dropped(stored, self.state.stored());

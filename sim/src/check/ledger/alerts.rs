@@ -36,6 +36,11 @@ impl Alerts {
         self.closing = retry.is_none().then_some(run);
     }
 
+    /// The result of a run that is ending is recorded without a report.
+    pub(super) const fn on_ending(&mut self) {
+        self.closing = None;
+    }
+
     /// A durable run that records an entry has got past its failures.
     pub(super) fn on_progress(&mut self, run: u64) {
         self.retried.remove(&run);
@@ -60,6 +65,8 @@ struct Results {
     /// The failures that no recovery has cleared, and their attempts.
     counted: Vec<Timestamp>,
     attempts: u32,
+    /// The failed compensations, less the successful retries of compensations.
+    failed_undos: u32,
     succeeded: u64,
     successes_in_a_row: u64,
     failures_in_a_row: u64,
@@ -70,13 +77,14 @@ struct Results {
 }
 
 impl Results {
-    /// Whether 3 attempts have failed, and either 1 run in 20 or 10 in a row.
+    /// Whether a compensation has failed, or 3 attempts and either 1 run in 20 or 10 in a row.
     fn is_reported(&self, retrying: &[(Timestamp, u32)]) -> bool {
         let attempts = self.attempts + retrying.iter().map(|(_, used)| used).sum::<u32>();
         let failing = (self.counted.len() + retrying.len()) as u64;
         let streak = retrying.iter().filter(|(at, _)| Some(*at) > self.last_success_at).count();
-        attempts >= 3
-            && (19 * failing >= self.succeeded || self.failures_in_a_row + streak as u64 >= 10)
+        self.failed_undos > 0
+            || attempts >= 3
+                && (19 * failing >= self.succeeded || self.failures_in_a_row + streak as u64 >= 10)
     }
 
     /// A reported type has recovered once its successes in a row would, at the earlier rate, have
@@ -85,7 +93,10 @@ impl Results {
         let failed = self.counted.len() as u64;
         let earlier = failed + self.succeeded - self.successes_in_a_row;
         self.successes_in_a_row += 1;
-        if self.is_reported(&[]) && self.successes_in_a_row * failed >= failed.min(10) * earlier {
+        if self.is_reported(&[])
+            && self.failed_undos == 0
+            && self.successes_in_a_row * failed >= failed.min(10) * earlier
+        {
             (self.counted, self.attempts) = (Vec::new(), 0);
         }
         self.succeeded += 1;
@@ -195,6 +206,11 @@ impl Ledger {
         let [a, b, c] = if results.latest.0 == self.index { results.latest.1 } else { [false; 3] };
         results.latest = (self.index, [a || succeeded, b || failed, c || is_indirect]);
         results.is_unordered |= results.latest.1 == [true; 3];
+        match run.kind {
+            _ if !run.id.contains("~undo.") => {}
+            RecordKind::OneOff => results.failed_undos += u32::from(failed),
+            _ => results.failed_undos = results.failed_undos.saturating_sub(succeeded.into()),
+        }
         if succeeded {
             results.succeed(self.at);
         } else if failed {
@@ -236,6 +252,7 @@ impl Ledger {
                 && self.is_one_off(run)
                 && !is_working
                 && !run.was_suspended()
+                && run.ending().is_none()
             {
                 types.entry((&run.profile.queue, &run.profile.kind)).or_default().push(*retry);
             }

@@ -36,6 +36,7 @@ impl Ledger {
 
     /// S33: an attempt has the spec with which its run began. S63: it carries its own identity,
     /// fire time and queue, and the tags, time zone and trace context of its task or workflow.
+    /// A child has the trace context of its oldest ancestor.
     pub fn s33_assignment_matches(&self, given: &Assignment) -> Verdict {
         let Assignment {
             token,
@@ -90,7 +91,7 @@ impl Ledger {
             step == run.flow.workflow.and_then(|_| run.id.rsplit('~').next()).unwrap_or(""),
             queue == local_name(&run.id, &run.profile.queue),
             tags == &outer.profile.about.tags,
-            trace == &*outer_task.trace,
+            trace == &*self.records[&self.task_of(self.ancestor(outer_serial))].trace,
         );
         // The name and the time zone are those of the latest revision that the leader has applied.
         if outer.began.is_some_and(|(revision, _)| revision == outer_task.revision) {

@@ -10,6 +10,9 @@ use super::views::failure_reason;
 use super::{EntryContext, FinalStatus, Ledger, LedgerAttempt, LedgerEvent, policy};
 use crate::check::{Verdict, Violation, hold};
 
+/// The most bytes that the progress of a simulated handler takes in memory.
+const PROGRESS_BYTES_MAX: usize = 64;
+
 impl Ledger {
     pub(super) fn open(
         &mut self,
@@ -109,6 +112,10 @@ impl Ledger {
         let is_lost = close.outcome == AttemptOutcome::Lost;
         attempt.result = Some(AttemptResult {
             text_hashes: [close.output, close.tail].map(xxh3_64),
+            bytes: close.output.len()
+                + close.tail.len()
+                + close.error.len()
+                + close.progress.map_or(0, |_| PROGRESS_BYTES_MAX),
             error: close.error.into(),
             exit_code: close.exit_code,
             started_at: close.started_at,
@@ -184,9 +191,9 @@ impl Ledger {
             _ => FinalStatus::Cancelled,
         };
         self.release_limits(&profile);
-        self.end(serial, end, entry.at);
-        let succeeded = close.outcome == AttemptOutcome::Succeeded;
-        self.count_failures(serial, succeeded, failed);
+        if self.conclude(serial, end) {
+            self.count_failures(serial, close.outcome == AttemptOutcome::Succeeded, failed);
+        }
         Ok(LedgerEvent::Closed { token, outcome: close.outcome, retried })
     }
 

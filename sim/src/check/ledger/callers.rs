@@ -378,7 +378,11 @@ impl Ledger {
                 ((AuditAction::RotateToken, grant.fingerprint().into()), (*name).into())
             }
             Command::SetGrant { name, grant: Some(grant) } => {
-                ((AuditAction::CreateToken, grant.role.name().into()), (*name).into())
+                let suffix = if grant.children { " with children" } else { "" };
+                (
+                    (AuditAction::CreateToken, format!("{}{suffix}", grant.role.name())),
+                    (*name).into(),
+                )
             }
             Command::SetGrant { name, grant: None } => {
                 (plain(AuditAction::RevokeToken), (*name).into())

@@ -9,7 +9,7 @@ use dtask_core::id::{InstanceId, RecordRef};
 use dtask_core::spec::steps::WorkflowStep;
 use dtask_core::spec::{NotifyEvent, OnFailure, StopReason};
 use dtask_core::state::view::TaskStatus;
-use dtask_core::state::{Changes, Finished, State};
+use dtask_core::state::{Changes, State};
 use dtask_core::time::Timestamp;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -39,6 +39,7 @@ pub(super) struct ConditionState {
     /// The serial of the workflow run, if this is a step.
     pub(super) workflow: Option<u64>,
     pub(super) journal: super::journals::JournalModel,
+    pub(super) family: super::children::Family,
 }
 
 /// The state of conditions and workflows across all runs.
@@ -128,22 +129,28 @@ impl Ledger {
         state: &State,
         changes: &Changes,
     ) -> Result<Vec<LedgerEvent>, Violation> {
-        let mut meanings = Vec::new();
-
         self.expect_hooks_of_skipped_fires();
         self.check_quotas(state, changes)?;
+        // A row can show that a queue timeout has expired.
+        if self.journals.next().is_some() {
+            self.update_alarms();
+        }
+        self.s119_journal_rows_match(state, changes)?;
         self.update_alarms();
         self.time_out_workflows(state);
-        for &made in &changes.spawned {
+        let is_new = |made: &&RecordRef| self.record(made.serial.0).is_none();
+        let spawned = Vec::from_iter(changes.spawned.iter().filter(is_new).copied());
+        for &made in &spawned {
             self.add_derived_task(made, state)?;
         }
         for ended in &changes.finished {
             if self.unfinished.contains(&ended.target.serial.0) {
-                meanings.push(self.finish_without_command(ended)?);
+                self.finish_by_alarm(ended.target.serial.0, ended.status)?;
             }
         }
         self.s17_stops_are_sent(changes)?;
-        for &made in &changes.spawned {
+        let mut meanings = std::mem::take(&mut self.journals.observed);
+        for &made in &spawned {
             let serial = made.serial.0;
             let payload = || state.task_view(made).map(|view| view.payload).unwrap_or_default();
             meanings.push(match self.records[&serial].flow.workflow {
@@ -180,6 +187,7 @@ impl Ledger {
                     self.at
                 );
                 self.s41_no_alarm_is_overdue(run)?;
+                Self::l23_ending_run_awaits_a_task(run)?;
                 self.s36_nothing_is_left_waiting(serial)?;
             }
         }
@@ -281,11 +289,25 @@ impl Ledger {
         Ok(meaning)
     }
 
-    /// S41: a run that no command finished has reached a timeout, or its steps or upstream tasks
-    /// explain its status.
-    fn finish_without_command(&mut self, ended: &Finished) -> Result<LedgerEvent, Violation> {
-        let (serial, status, at) = (ended.target.serial.0, ended.status, self.at);
+    /// Finishes a run that no command has finished. S122: it has no children or undos left.
+    pub(super) fn finish_by_alarm(&mut self, serial: u64, status: TaskStatus) -> Verdict {
+        if self.records[&serial].ending().is_some() {
+            return self.finish_ending(serial, status);
+        }
+        self.conclude_by_alarm(serial, status)?;
         let run = &self.records[&serial];
+        hold!("S122", run.done.is_some(), "{} ends as {status:?} too early: {run:?}", run.id);
+        Ok(())
+    }
+
+    /// S41: a run that gets its outcome without a command has reached a timeout, or its steps,
+    /// upstream tasks or parent explain it.
+    pub(super) fn conclude_by_alarm(&mut self, serial: u64, status: TaskStatus) -> Verdict {
+        let (run, at) = (&self.records[&serial], self.at);
+        if status == TaskStatus::Cancelled && self.is_unwanted(serial) {
+            self.stop(serial, StopReason::Cancelled);
+            return Ok(());
+        }
         let alarms = [run.deadline(), self.queue_timeout(run, run.flow.queued_since.0, 0)];
         let has_come = alarms.iter().flatten().any(|alarm| *alarm <= at);
         let meaning =
@@ -331,9 +353,11 @@ impl Ledger {
             self.touched.skipped.insert(serial);
             self.skipped_by_upstreams(serial);
         }
-        self.end(serial, end, at);
-        self.count_failures(serial, end == FinalStatus::Succeeded, end == FinalStatus::Failed);
-        Ok(meaning)
+        if self.conclude(serial, end) {
+            self.count_failures(serial, end == FinalStatus::Succeeded, end == FinalStatus::Failed);
+        }
+        self.journals.observed.push(meaning);
+        Ok(())
     }
 
     /// S41: no run waits beyond a timeout, or runs beyond its deadline without being stopped.
@@ -355,7 +379,8 @@ impl Ledger {
 
     /// The latest times at which a run's `deadline` and `queue_timeout` take effect.
     fn alarms(&self, run: &LedgerRecord) -> [Option<Timestamp>; 2] {
-        let stops = run.open.is_some_and(|token| self.attempts[&token].stop.is_some());
+        let stops = run.open.is_some_and(|token| self.attempts[&token].stop.is_some())
+            || run.is_unwinding();
         let task =
             if let RecordKind::Run { parent } = run.kind { &self.records[&parent] } else { run };
         let since = run.flow.queued_since.1.map(|since| since.max(task.resumed_at));

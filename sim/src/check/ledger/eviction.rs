@@ -43,6 +43,9 @@ impl Ledger {
             needed += self.task_bytes(&self.records[&serial]);
         }
         for (_, run) in self.unfinished() {
+            // A run that is ending keeps its last attempt, which has its result or error.
+            let last = run.ending().and(run.visible.last_token).and_then(|it| self.attempt(it));
+            needed += last.and_then(|it| it.result.as_ref()).map_or(0, |result| result.bytes);
             if let RecordKind::Run { parent } = run.kind {
                 runs += 1;
                 needed += self.run_bytes(run, &self.records[&parent]);

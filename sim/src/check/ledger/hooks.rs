@@ -7,6 +7,7 @@ use dtask_core::state::view::{RunView, TaskStatus};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::access::local_name;
+use super::children::own_reason;
 use super::views::{hold_fields, reason_as_json};
 use super::{Ledger, LedgerEvent, LedgerRecord};
 use crate::check::{Verdict, Violation, hold};
@@ -103,7 +104,7 @@ impl Ledger {
         let attempt = run.token.and_then(|token| self.attempt(token));
         let is_workflow = attempt.is_some_and(|it| it.instance == InstanceId::SCHEDULER);
         let outcome = attempt.and_then(|it| it.outcome);
-        let reason = match (run.status, &*run.reason, outcome) {
+        let reason = match (run.status, own_reason(&run.reason), outcome) {
             (_, it @ ("deadline" | "queue_timeout" | "outcome_unknown" | "upstream"), _) => it,
             (TaskStatus::Failed, _, Some(AttemptOutcome::TimedOut)) => "timeout",
             (TaskStatus::Failed, _, Some(AttemptOutcome::Lost)) => "lost",

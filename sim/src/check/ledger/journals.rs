@@ -1,21 +1,22 @@
-//! Models the journals of durable runs from P19: their entries (S118, S119), their events (S120)
-//! and the suspensions that hold a run (L22). Each change predicts its row in history.
+//! Models the journals of durable runs from P19: their entries (S118, S119), their events (S120),
+//! their races (S124) and the suspensions that hold a run (L22). Each change predicts its row in history.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
 use dtask_core::frame::Assignment;
-use dtask_core::id::{RunNumber, Token};
+use dtask_core::id::Token;
 use dtask_core::journal::{
     EntryKind, EntryState, JournalEntry, JournalWrite, JournalWritten, Suspension,
 };
-use dtask_core::spec::AttemptOutcome;
+use dtask_core::spec::{AttemptOutcome, StopReason, child};
 use dtask_core::state::view::{WaitCode, WaitView};
-use dtask_core::state::{Applied, Close, JournalAction, JournalChange, Refusal, SendEvent, State};
+use dtask_core::state::{Applied, Close, JournalAction, Refusal, SendEvent};
 use dtask_core::time::Timestamp;
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::journal_rows::action_of;
 use super::{Ledger, LedgerEvent, LedgerRecord, RequestContent};
 use crate::check::leader::mentions;
 use crate::check::{Verdict, Violation, hold};
@@ -24,10 +25,12 @@ use crate::check::{Verdict, Violation, hold};
 #[derive(Clone, Debug, Default)]
 pub(super) struct JournalModel {
     /// Every entry that was ever added, also if it is forgotten.
-    entries: BTreeMap<Box<str>, JournalEntry>,
+    pub(super) entries: BTreeMap<Box<str>, JournalEntry>,
+    /// Their names, in the order in which they were added.
+    pub(super) order: Vec<Box<str>>,
     /// The names of the entries that are not forgotten.
     kept: Vec<Box<str>>,
-    /// The pending entries and their ends, oldest first.
+    /// The pending entries other than children, and their ends. They belong to one call.
     waits: Vec<(Box<str>, Option<Timestamp>)>,
     /// The names and values of the buffered events, oldest first.
     events: Vec<(Box<str>, Bytes)>,
@@ -41,13 +44,9 @@ pub(super) struct JournalModel {
     interruptions: u32,
 }
 
-/// The history rows of all journals.
-#[derive(Clone, Debug, Default)]
-pub(super) struct JournalRows {
-    /// The rows that the current log entry must produce.
-    expected: Vec<JournalChange>,
-    /// All rows, by change number.
-    rows: BTreeMap<u64, JournalChange>,
+/// Whether the entry `name` belongs to the loop, map or race `scope`.
+pub(super) fn is_inside(name: &str, scope: &str) -> bool {
+    name.starts_with(&format!("{scope}/"))
 }
 
 /// The event that a wait with this full name takes.
@@ -57,7 +56,27 @@ fn event_name(entry: &str) -> &str {
 
 impl JournalModel {
     pub(super) fn on_open(&mut self) {
-        self.pending_at_open = self.waits.iter().map(|(name, _)| name.clone()).collect();
+        self.pending_at_open = self.pending().map(|entry| entry.name.clone()).collect();
+    }
+
+    /// Nothing settles the waits of a run that is ending.
+    pub(super) fn on_ending(&mut self) {
+        (self.waits, self.awaits, self.diverged) = Default::default();
+    }
+
+    fn pending(&self) -> impl Iterator<Item = &JournalEntry> {
+        let kept = self.kept.iter().map(|name| &self.entries[name]);
+        kept.filter(|entry| entry.state == EntryState::Pending)
+    }
+
+    /// The kind of the entry `name`, if it holds a run that awaits it. A map or a loop does while one
+    /// of its children is pending.
+    fn awaited(&self, name: &str) -> Option<EntryKind> {
+        let kind = self.entries.get(name).map_or(EntryKind::Child, |entry| entry.kind);
+        let holds = |it: &JournalEntry| {
+            *it.name == *name || kind != EntryKind::First && is_inside(&it.name, name)
+        };
+        self.pending().any(holds).then_some(kind)
     }
 
     fn wait(&self, name: &str) -> Option<&(Box<str>, Option<Timestamp>)> {
@@ -73,7 +92,7 @@ impl JournalModel {
     /// suspension has no backoff, and a divergence starts with the first one that is not 0.
     pub(super) fn requeues(&self, close: &Close<'_>) -> u32 {
         match close.suspension {
-            Some(Suspension::Awaits(name)) if self.wait(name).is_some() => 0,
+            Some(Suspension::Awaits(name)) if self.awaited(name).is_some() => 0,
             Some(Suspension::Diverged) => self.interruptions + 4,
             Some(Suspension::Awaits(_)) | None => self.interruptions + 1,
         }
@@ -95,94 +114,142 @@ impl LedgerRecord {
         self.flow.journal.awaits.is_some()
     }
 
-    /// The code, the name and the end of the wait that holds the run (P19.2).
-    pub(super) fn suspension(&self) -> Option<(WaitCode, &str, Option<Timestamp>)> {
+    /// The race in which the entry `name` is a candidate.
+    pub(super) fn race_of(&self, name: &str) -> Option<&JournalEntry> {
+        self.recorded(name.rsplit_once('/')?.0).filter(|it| it.kind == EntryKind::First)
+    }
+
+    /// The code of the wait or the ending that holds the run (P19.2, P19.7).
+    pub fn suspension(&self) -> Option<WaitCode> {
+        if let Some((code, _)) = self.ending_wait() {
+            return Some(code);
+        }
         let journal = &self.flow.journal;
-        let (name, due) = journal.wait(journal.awaits.as_deref()?)?;
-        Some(match journal.entries[name].kind {
-            EntryKind::Timer => (WaitCode::Sleep, name, *due),
-            _ => (WaitCode::Event, event_name(name), *due),
+        let name = journal.awaits.as_deref()?;
+        Some(match journal.awaited(name)? {
+            EntryKind::Timer => WaitCode::Sleep,
+            EntryKind::Event => WaitCode::Event,
+            EntryKind::First if journal.waits.len() > 1 => WaitCode::Event,
+            _ => WaitCode::Children,
         })
     }
 
     pub(super) fn divergence(&self) -> Option<&str> {
         self.flow.journal.diverged.as_deref()
     }
-
-    /// Whether `wait` describes the wait that holds the run.
-    pub(super) fn is_suspended_as(&self, wait: &WaitView) -> bool {
-        self.suspension().is_some_and(|(code, name, due)| {
-            (code, due) == (wait.code, wait.until) && mentions(&wait.message, name)
-        })
-    }
 }
 
 impl Ledger {
-    fn journal(&mut self, run: u64) -> &mut JournalModel {
+    pub(super) fn journal(&mut self, run: u64) -> &mut JournalModel {
         &mut self.records.get_mut(&run).expect("the run was looked up before").flow.journal
     }
 
-    /// Expects the history row of a change, and returns it for the remaining fields.
-    fn expect_row(
-        &mut self,
-        run: u64,
-        token: Option<Token>,
-        action: JournalAction,
-        (name, kind): (&str, Option<EntryKind>),
-    ) -> &mut JournalChange {
-        let (task, number) = self.task_and_number(run);
-        self.touched.tasks.insert(task);
-        let (task_id, last) = (self.id_of(run), self.journals.expected.len());
-        self.journals.expected.push(JournalChange {
-            at: self.at,
-            task_id,
-            incarnation: task,
-            run: RunNumber(number),
-            token,
-            name: name.into(),
-            kind,
-            action,
-            due: None,
-            value: Bytes::new(),
-        });
-        &mut self.journals.expected[last]
+    /// Whether `wait` describes what holds the run.
+    pub(super) fn is_suspended_as(&self, run: &LedgerRecord, wait: &WaitView) -> bool {
+        let (journal, says) = (&run.flow.journal, |words: &str| mentions(&wait.message, words));
+        let says_task = |task: u64| says(&format!("task {}", self.id_of(task)));
+        let name = journal.awaits.as_deref().unwrap_or_default();
+        let mut awaited =
+            journal.pending().filter(|it| *it.name == *name || is_inside(&it.name, name));
+        let is_named = |entry: &JournalEntry| match entry.kind {
+            EntryKind::Child => says(&entry.name) && run.child(&entry.name).is_some_and(says_task),
+            EntryKind::Event => says(event_name(&entry.name)),
+            EntryKind::Timer => says(&entry.name),
+            _ => true,
+        };
+        let has_names = match (run.ending_wait(), journal.awaited(name)) {
+            (Some((_, task)), _) => task.is_none_or(says_task),
+            (_, Some(EntryKind::First)) => awaited.all(is_named),
+            _ => awaited.any(is_named),
+        };
+        let due = journal.wait(name).and_then(|(_, due)| *due);
+        has_names && (run.suspension(), due) == (Some(wait.code), wait.until)
     }
 
     /// Adds an entry to a run's journal, or settles the pending one with its name.
-    fn put_entry(&mut self, run: u64, entry: JournalEntry, token: Option<Token>) {
-        let due = entry.after_ms.map(|ms| self.at + Duration::from_millis(ms));
-        let action = match entry.state {
-            EntryState::Pending => JournalAction::Waiting,
-            EntryState::Succeeded => JournalAction::Succeeded,
-            EntryState::Failed => JournalAction::Failed,
-            EntryState::TimedOut => JournalAction::TimedOut,
-            EntryState::Cancelled => JournalAction::Cancelled,
-            EntryState::Oversized => JournalAction::Oversized,
-            EntryState::Reset => JournalAction::Reset,
-        };
-        let row = self.expect_row(run, token, action, (&entry.name, Some(entry.kind)));
-        (row.due, row.value) = (due, entry.value.clone());
-        let (journal, name) = (self.journal(run), entry.name.clone());
+    pub(super) fn put_entry(&mut self, run: u64, entry: JournalEntry, token: Option<Token>) {
+        let JournalEntry { name, kind, state, mut value, after_ms, .. } = entry;
+        let due = after_ms.map(|ms| self.at + Duration::from_millis(ms));
+        let row = self.expect_row(run, token, action_of(state), (&name, Some(kind)));
+        (row.due, row.value) = (due, value.clone());
+        let is_pending = state == EntryState::Pending;
+        // Only the row has the task of an undo, and the id of a pending child.
+        if kind == EntryKind::Undo {
+            self.family(run).undos.push((name.clone(), std::mem::take(&mut value)));
+        } else if is_pending {
+            value.clear();
+        }
+        let journal = self.journal(run);
         journal.interruptions = 0;
         journal.waits.retain(|(own, _)| *own != name);
-        journal.waits.extend((entry.state == EntryState::Pending).then(|| (name.clone(), due)));
-        let entry = JournalEntry { after_ms: None, ..entry };
+        journal.waits.extend((is_pending && kind != EntryKind::Child).then(|| (name.clone(), due)));
+        let entry = JournalEntry::new(&*name, kind, state, value);
         if journal.entries.insert(name.clone(), entry).is_none() {
+            journal.order.push(name.clone());
             journal.kept.push(name);
         }
     }
 
-    /// Ends a wait whose time has come.
-    fn expire_wait(&mut self, run: u64, name: &str) {
-        let kind = self.journal(run).entries[name].kind;
-        let is_timer = kind == EntryKind::Timer;
-        let state = if is_timer { EntryState::Succeeded } else { EntryState::TimedOut };
-        self.put_entry(run, JournalEntry::new(name, kind, state, Bytes::new()), None);
+    /// Settles a pending entry. S124: the first candidate that is settled wins its race, whose other
+    /// candidates are cancelled at once.
+    pub(super) fn settle(&mut self, run: u64, entry: JournalEntry) {
+        let (name, kind) = (entry.name.clone(), entry.kind);
+        self.put_entry(run, entry, None);
+        let record = &self.records[&run];
+        let race = record.race_of(&name).map(|race| &race.name);
+        if let Some(race) = race.filter(|race| record.flow.journal.wait(race).is_some()) {
+            let key = Bytes::copy_from_slice(&name.as_bytes()[race.len() + 1..]);
+            let won = JournalEntry::new(&**race, EntryKind::First, EntryState::Succeeded, key);
+            self.journals.observed.push(LedgerEvent::RaceWon(kind));
+            return self.settle(run, won);
+        } else if kind != EntryKind::First {
+            return;
+        }
+        let children = record.flow.family.pending.clone();
+        for (wait, _) in self.journal(run).waits.clone() {
+            let lost =
+                JournalEntry::new(wait, EntryKind::Event, EntryState::Cancelled, Bytes::new());
+            self.put_entry(run, lost, None);
+        }
+        // Among alarms, a loser's own deadline can come first, so the rows decide.
+        for (_, child) in children.into_iter().filter(|(child, _)| is_inside(child, &name)) {
+            if !self.journals.is_in_alarms && !self.records[&child].cancelled {
+                self.stop(child, StopReason::Cancelled);
+            }
+        }
+    }
+
+    /// Ends the waits whose time has come.
+    pub(super) fn expire_due_waits(&mut self, run: u64) {
+        let at = self.at;
+        let is_due = |(_, due): &&(Box<str>, Option<Timestamp>)| due.is_some_and(|due| due <= at);
+        while let Some((name, _)) = self.journal(run).waits.iter().find(is_due).cloned() {
+            let kind = self.journal(run).entries[&name].kind;
+            let is_timer = kind == EntryKind::Timer;
+            let state = if is_timer { EntryState::Succeeded } else { EntryState::TimedOut };
+            self.settle(run, JournalEntry::new(name, kind, state, Bytes::new()));
+        }
     }
 
     fn deliver(&mut self, run: u64, wait: &str, value: Bytes) {
-        let entry = JournalEntry::new(wait, EntryKind::Event, EntryState::Succeeded, value);
-        self.put_entry(run, entry, None);
+        self.settle(run, JournalEntry::new(wait, EntryKind::Event, EntryState::Succeeded, value));
+    }
+
+    /// Gives the oldest buffered event that a wait can take to that wait.
+    fn take_early_event(&mut self, run: u64, written: &[JournalEntry]) -> Option<()> {
+        let journal = self.journal(run);
+        let waits = || written.iter().filter(|it| it.kind == EntryKind::Event);
+        let (place, wait) = journal.events.iter().enumerate().find_map(|(place, (event, _))| {
+            Some((place, waits().find(|it| *event_name(&it.name) == **event)?))
+        })?;
+        let (_, value) = journal.events.remove(place);
+        self.deliver(run, &wait.name, value);
+        Some(())
+    }
+
+    pub(super) fn forget(&mut self, run: u64, scope: &str, token: Option<Token>) {
+        self.journal(run).kept.retain(|name| !is_inside(name, scope));
+        self.expect_row(run, token, JournalAction::Forgotten, (scope, Some(EntryKind::Loop)));
     }
 
     /// S12: a write takes effect exactly if its attempt is open, and only once (P19.1).
@@ -191,10 +258,22 @@ impl Ledger {
         JournalWrite { token, sequence, changes }: &JournalWrite,
         answer: Applied,
     ) -> Result<LedgerEvent, Violation> {
+        let run = self.attempt(*token).map(|attempt| &self.records[&attempt.serial]);
+        let is_at_limit = match answer {
+            // S67 counts the tasks at the end of the entry.
+            Applied::Refused(Refusal::Full) => {
+                changes.entries.iter().any(|it| it.kind == EntryKind::Child)
+            }
+            Applied::Refused(Refusal::NamespaceFull) => {
+                run.is_some_and(|run| self.may_be_over_quota(&run.profile.queue))
+            }
+            _ => false,
+        };
         let open = self.attempts.get_mut(token).filter(|attempt| attempt.outcome.is_none());
         let expected = match &open {
             None => Applied::Refused(Refusal::StaleToken),
             Some(attempt) if *sequence <= attempt.writes => Applied::Repeated { live: None },
+            Some(_) if is_at_limit => return Ok(LedgerEvent::Nothing),
             Some(_) => Applied::Done,
         };
         hold!("S12", answer == expected, "write {sequence} of {token} is answered {answer:?}");
@@ -202,32 +281,29 @@ impl Ledger {
             return Ok(LedgerEvent::WriteRepeated);
         };
         attempt.writes = *sequence;
-        let (run, at) = (attempt.serial, self.at);
+        let run = attempt.serial;
         if let Some(scope) = &changes.forget {
-            let (journal, prefix) = (self.journal(run), format!("{scope}/"));
-            journal.kept.retain(|name| !name.starts_with(&prefix));
-            journal.waits.retain(|(name, _)| !name.starts_with(&prefix));
-            let subject = (&**scope, Some(EntryKind::Loop));
-            self.expect_row(run, Some(*token), JournalAction::Forgotten, subject);
+            let pending = self.journal(run).pending().find(|it| is_inside(&it.name, scope));
+            hold!("S122", pending.is_none(), "token {token} forgets {pending:?}");
+            self.forget(run, scope, Some(*token));
         }
-        let mut meaning = LedgerEvent::Nothing;
         for entry in &changes.entries {
             let known = self.records[&run].recorded(&entry.name);
-            hold!("S119", known.is_none(), "token {token} writes {entry:?} over {known:?}");
-            self.put_entry(run, entry.clone(), Some(*token));
-            let events = &mut self.journal(run).events;
-            let early = events.iter().position(|(name, _)| **name == *event_name(&entry.name));
-            if let Some(place) = early.filter(|_| entry.kind == EntryKind::Event) {
-                let (_, value) = events.remove(place);
-                self.deliver(run, &entry.name, value);
-                meaning = LedgerEvent::EarlyEventTaken;
+            let is_new = known.is_none_or(|it| it.state == EntryState::Reset);
+            hold!("S119", is_new, "token {token} writes {entry:?} over {known:?}");
+            let task = || self.adopted(run, &changes.tasks[entry.task as usize], &entry.value);
+            match entry.kind {
+                EntryKind::Child => self.add_child(run, &entry.name, task(), *token)?,
+                EntryKind::Undo => {
+                    let value = child::encode_with_payload(&task(), &entry.value);
+                    self.put_entry(run, JournalEntry { value, ..entry.clone() }, Some(*token));
+                }
+                _ => self.put_entry(run, entry.clone(), Some(*token)),
             }
         }
-        for (name, due) in self.journal(run).waits.clone() {
-            if due.is_some_and(|due| due <= at) {
-                self.expire_wait(run, &name);
-            }
-        }
+        let taken = self.take_early_event(run, &changes.entries);
+        let meaning = taken.map_or(LedgerEvent::Nothing, |()| LedgerEvent::EarlyEventTaken);
+        self.expire_due_waits(run);
         self.alerts.on_progress(run);
         // P19.5: only the open attempt still counts.
         self.records.entry(run).and_modify(|run| {
@@ -246,16 +322,17 @@ impl Ledger {
         runs.retain(|run| event.run.is_none_or(|it| it.0 == self.task_and_number(*run).1));
         let run = match runs[..] {
             _ if task.done.is_some() => return Err(Refusal::Terminal),
+            [run] if self.records[&run].ending().is_some() => return Err(Refusal::NoUnfinishedRun),
             [run] if self.records[&run].is_durable() => run,
             [] if task.is_durable() => return Err(Refusal::NoUnfinishedRun),
             [] | [_] => return Err(Refusal::NotDurable),
             _ => return Err(Refusal::SeveralRuns),
         };
         let journal = &self.records[&run].flow.journal;
-        let wait = journal.waits.iter().find(|(name, due)| {
+        let wait = journal.waits.iter().find(|(name, _)| {
             journal.entries[name].kind == EntryKind::Event
                 && event_name(name) == event.name
-                && due.is_none_or(|due| self.at < due)
+                && journal.first_due().is_none_or(|due| self.at < due)
         });
         if wait.is_none() && event.if_waiting {
             return Err(Refusal::NotWaiting);
@@ -307,9 +384,9 @@ impl Ledger {
         journal.interruptions += u32::from(close.outcome == AttemptOutcome::Interrupted);
         (journal.awaits, journal.diverged) = (None, None);
         match close.suspension {
-            Some(Suspension::Awaits(name)) if journal.wait(name).is_some() => {
+            Some(Suspension::Awaits(name)) if journal.awaited(name).is_some() => {
                 journal.awaits = Some(name.into());
-                let subject = (name, Some(journal.entries[name].kind));
+                let subject = (name, journal.awaited(name));
                 self.expect_row(run, token, JournalAction::Suspended, subject);
             }
             Some(Suspension::Diverged) => {
@@ -319,44 +396,6 @@ impl Ledger {
             }
             Some(Suspension::Awaits(_)) | None => {}
         }
-    }
-
-    /// S119 and S120: a log entry changes journals as its commands say. After them it only ends
-    /// waits whose time has come. `newest` is the last change number before the entry.
-    pub fn s119_journal_rows_match(&mut self, state: &State, newest: u64) -> Verdict {
-        let mut count = 0;
-        for (number, row) in state.journal_changes_after(newest) {
-            if count == self.journals.expected.len() {
-                let run = self.run_and_serial(row.incarnation, row.run.0).map(|(_, run)| run);
-                let run = run.filter(|run| self.unfinished.contains(run));
-                let wait = run.and_then(|run| self.records[&run].flow.journal.wait(&row.name));
-                let is_due = wait.and_then(|it| it.1).is_some_and(|due| due <= self.at);
-                hold!("S119", is_due, "{row:?} has no cause; the wait is {wait:?}");
-                run.filter(|_| is_due).into_iter().for_each(|it| self.expire_wait(it, &row.name));
-            }
-            self.compare_row(count, Some(row))?;
-            self.journals.rows.insert(number, row.clone());
-            count += 1;
-        }
-        self.compare_row(count, None)?;
-        self.journals.expected.clear();
-        Ok(())
-    }
-
-    fn compare_row(&self, place: usize, found: Option<&JournalChange>) -> Verdict {
-        let expected = self.journals.expected.get(place);
-        let is_event = expected.is_some_and(|it| {
-            it.kind == Some(EntryKind::Event)
-                && matches!(it.action, JournalAction::Succeeded | JournalAction::Buffered)
-        });
-        hold!("S120", found == expected || !is_event, "history gets {found:?} for {expected:?}");
-        hold!("S119", found == expected || is_event, "history gets {found:?} for {expected:?}");
-        Ok(())
-    }
-
-    /// The history rows of all journals, ordered by change number.
-    pub fn journal_rows(&self) -> impl Iterator<Item = (u64, &JournalChange)> {
-        self.journals.rows.iter().map(|(number, row)| (*number, row))
     }
 
     /// S118: a write is acknowledged only once it is committed (P19.1).

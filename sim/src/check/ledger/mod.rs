@@ -9,6 +9,7 @@ mod attempts;
 mod audit_details;
 mod backfill;
 mod callers;
+mod children;
 mod conditions;
 mod creation;
 mod debounce;
@@ -19,6 +20,7 @@ mod eviction;
 mod fires;
 mod hooks;
 mod ids;
+mod journal_rows;
 mod journals;
 mod key_limits;
 mod limits;
@@ -35,6 +37,7 @@ mod rejections;
 mod requests;
 mod reruns;
 mod resends;
+mod reuse;
 mod revivals;
 mod runs;
 mod settings;
@@ -126,7 +129,7 @@ pub struct Ledger {
     refused_plans: BTreeSet<u64>,
     callers: Callers,
     waits: waits::WaitModel,
-    journals: journals::JournalRows,
+    journals: journal_rows::JournalRows,
     flows: conditions::ConditionsModel,
     alerts: alerts::Alerts,
     hooks: hooks::HooksModel,

@@ -1,10 +1,11 @@
 //! The ledger's summary of each command, for probes and other checkers.
 
 use dtask_core::id::Token;
+use dtask_core::journal::EntryKind;
 use dtask_core::spec::AttemptOutcome;
 use dtask_core::state::view::{TaskStatus, WaitCode};
 
-use super::Holder;
+use super::{FinalStatus, Holder};
 
 /// Whether an earlier task with a new task's id was deleted within the deduplication window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,6 +59,22 @@ pub enum LedgerEvent {
     EarlyEventTaken,
     /// An event with `if_waiting` met no wait.
     EventNotAwaited,
+    /// A candidate of this kind has won a race.
+    RaceWon(EntryKind),
+    /// A cancel or a deadline has met a success that waited for children.
+    SuccessReplaced,
+    CompensationFailed,
+    /// A run has finished after its children and compensations.
+    EndingFinished {
+        run: u64,
+        end: FinalStatus,
+    },
+    /// A retry has taken entries from the run `old`. `copy` is the hash of their encoding.
+    JournalReused {
+        run: u64,
+        old: u64,
+        copy: u64,
+    },
     CancelledWaiting,
     CancelledRunning,
     CancelTooLate,

@@ -64,7 +64,7 @@ impl Ledger {
         match wait.code {
             WaitCode::NotDue => run.began.is_none() && is_due_then,
             WaitCode::Sleep | WaitCode::Event | WaitCode::Children | WaitCode::Compensating => {
-                run.is_suspended_as(wait)
+                self.is_suspended_as(run, wait)
             }
             WaitCode::Diverged => {
                 is_due_then && run.divergence().is_some_and(|how| wait.message.starts_with(how))

@@ -4,8 +4,7 @@ use std::collections::BTreeSet;
 
 use dtask_core::id::{InstanceId, Slot, Token};
 use dtask_core::spec::{AttemptOutcome, Profile, Recurrence, StopReason};
-use dtask_core::state::view::BackfillView;
-use dtask_core::state::view::ProgressView;
+use dtask_core::state::view::{BackfillView, ProgressView, TaskStatus};
 use dtask_core::time::Timestamp;
 
 use super::conditions::ConditionState;
@@ -38,6 +37,8 @@ pub struct LedgerAttempt {
 pub(super) struct AttemptResult {
     /// The hashes of the result and of the end of the output.
     pub text_hashes: [u64; 2],
+    /// The most bytes that its texts and its progress take in memory.
+    pub bytes: usize,
     pub error: Box<str>,
     pub exit_code: Option<i32>,
     pub started_at: Option<Timestamp>,
@@ -161,4 +162,15 @@ pub enum FinalStatus {
     Skipped,
     /// A schedule has no fire time left.
     Exhausted,
+}
+
+impl FinalStatus {
+    pub(super) const fn status(self) -> TaskStatus {
+        match self {
+            Self::Succeeded => TaskStatus::Succeeded,
+            Self::Failed => TaskStatus::Failed,
+            Self::Cancelled => TaskStatus::Cancelled,
+            Self::Skipped | Self::Exhausted => TaskStatus::Skipped,
+        }
+    }
 }

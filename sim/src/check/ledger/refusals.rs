@@ -152,7 +152,10 @@ impl Ledger {
             }
             Command::Update(update) => {
                 reasons.must(Refusal::Terminal, is_over);
-                reasons.must(Refusal::IsStep, task.flow.workflow.is_some());
+                reasons.must(
+                    Refusal::IsStep,
+                    task.flow.workflow.is_some() || task.id.contains("~child."),
+                );
                 let profile = entry.bytes.profile(update.profile).ok()?;
                 self.reasons_for_update(task, update, &profile, &mut reasons);
             }
@@ -258,11 +261,12 @@ impl Ledger {
         reasons.must(Refusal::Terminal, has_runs && task.done.is_none() && task.cancelled);
         // A one-off task has one unfinished run at most, which a trigger only brings forward.
         if let (None, Some(run)) = (task.recurrence(), unfinished.first()) {
-            let is_running = self.records[run].open.is_some();
+            let is_running =
+                self.records[run].open.is_some() || self.records[run].ending().is_some();
             reasons.must(Refusal::Running, is_running || rerun.kind != RerunKind::Trigger);
             return reasons.must(Refusal::OwnPayload, rerun.payload.is_some());
         }
-        reasons.must(Refusal::IsStep, task.flow.workflow.is_some());
+        reasons.must(Refusal::IsStep, task.flow.workflow.is_some() || task.id.contains("~child."));
         // S111 checks that this refusal is not left out.
         reasons.may(Refusal::UniqueKeyHeld, self.other_holder(serial).is_some());
         reasons.must(Refusal::Full, unfinished.len() >= limits::UNFINISHED_RUNS_MAX);

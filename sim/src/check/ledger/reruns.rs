@@ -234,6 +234,10 @@ impl Ledger {
             run.visible.records_payload = self.level >= LEVEL_2;
         }
         self.add_run(serial, run.serial.0);
-        Ok(())
+        let reuses = !rerun.journal().is_empty() && self.records[&serial].is_durable();
+        match retry_of.and_then(|number| self.run_and_serial(serial, number.0)).filter(|_| reuses) {
+            Some((_, old)) => self.s125_reused_entries_are_true(run.serial.0, old, rerun.journal()),
+            None => Ok(()),
+        }
     }
 }

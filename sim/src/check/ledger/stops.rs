@@ -30,6 +30,7 @@ impl Ledger {
             && self.level >= LEVEL_3;
         record.flow.outcome.error = has_error.then(|| record.visible.reason.clone());
         let outcome = record.flow.outcome.clone();
+        self.notify_parent(serial);
         self.expect_hooks(serial);
         let RecordKind::Run { parent } = self.records[&serial].kind else {
             self.count_kept_task(serial);
@@ -117,7 +118,7 @@ impl Ledger {
             return Some(stopped.contains(&Some(true)));
         }
         let Some(token) = record.open else {
-            self.end(serial, FinalStatus::Cancelled, at);
+            self.conclude(serial, FinalStatus::Cancelled);
             return Some(false);
         };
         self.stop_attempt(token, why);
@@ -140,8 +141,8 @@ impl Ledger {
         }
     }
 
-    /// S17: workers are told to stop exactly the attempts that a command, a deadline or their
-    /// workflow stops, with the right reason.
+    /// S17: workers are told to stop exactly the attempts that a command, a deadline, their
+    /// workflow or their parent stops, with the right reason.
     pub(super) fn s17_stops_are_sent(&mut self, changes: &Changes) -> Verdict {
         for &(token, _, why) in &changes.stops {
             let Some(serial) = self.attempt(token).map(|attempt| attempt.serial) else { continue };
@@ -152,6 +153,8 @@ impl Ledger {
                 && run.deadline().is_some_and(|end| end <= self.at)
             {
                 self.time_out(token);
+            } else if self.is_unwanted(serial) {
+                self.stop(serial, StopReason::Cancelled);
             } else if self.is_workflow_stopping(serial) {
                 let workflow = run
                     .flow

@@ -13,7 +13,7 @@ use dtask_core::state::view::{AttemptView, PauseView, RunCause, RunView, TaskSta
 use dtask_core::time::Timestamp;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{FinalStatus, Ledger, LedgerRecord, RecordKind};
+use super::{Ledger, LedgerRecord, RecordKind};
 use crate::check::{Verdict, Violation, hold};
 
 /// Fails with `$id` unless each field of `$subject` equals its expected value.
@@ -97,10 +97,7 @@ impl LedgerRecord {
         match (self.done, self.open) {
             (None, None) => TaskStatus::Waiting,
             (None, Some(_)) => TaskStatus::Running,
-            (Some(FinalStatus::Succeeded), _) => TaskStatus::Succeeded,
-            (Some(FinalStatus::Failed), _) => TaskStatus::Failed,
-            (Some(FinalStatus::Cancelled), _) => TaskStatus::Cancelled,
-            (Some(FinalStatus::Skipped | FinalStatus::Exhausted), _) => TaskStatus::Skipped,
+            (Some(end), _) => end.status(),
         }
     }
 }
@@ -116,7 +113,8 @@ impl Ledger {
             run.visible;
         let status = run.run_status();
         let last = last_token.filter(|_| status != TaskStatus::Waiting);
-        let has_reason = matches!(status, TaskStatus::Failed | TaskStatus::Skipped);
+        let has_reason = matches!(status, TaskStatus::Failed | TaskStatus::Skipped)
+            || status == TaskStatus::Cancelled && !run.flow.family.failed.is_empty();
         RunView {
             run: RunNumber(number),
             cause,

@@ -59,7 +59,7 @@ impl Ledger {
             RecordKind::OneOff | RecordKind::Recurring { .. } | RecordKind::Rerun { .. } => run,
         };
         let has_timer = run.due_by > self.at;
-        let suspension = run.suspension().map(|(code, ..)| code);
+        let suspension = run.suspension();
         let is_behind = self.waits_for_previous_run(run) || self.competing_runs(run).len() > 1;
         let shares_key = self.is_key_full(run) || self.key_peers(run).next().is_some();
         Causes::of([
@@ -68,6 +68,8 @@ impl Ledger {
             (WaitCode::Diverged, has_timer && run.divergence().is_some()),
             (WaitCode::Sleep, suspension == Some(WaitCode::Sleep)),
             (WaitCode::Event, suspension == Some(WaitCode::Event)),
+            (WaitCode::Children, suspension == Some(WaitCode::Children)),
+            (WaitCode::Compensating, suspension == Some(WaitCode::Compensating)),
             (WaitCode::PausedTask, task.paused.is_some() && !run.is_manual),
             (WaitCode::Dependency, run.awaits_upstream()),
             (WaitCode::PreviousRun, is_behind),

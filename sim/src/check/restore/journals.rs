@@ -1,13 +1,47 @@
 //! S45 for durable runs: a restore keeps the journals of the backup, and holds exactly the runs
-//! whose journals history shows to have changed since.
+//! whose journals history shows to have changed since. The outcomes of the backup's children and the
+//! progress of an ending are taken from history instead.
+
+use std::collections::BTreeSet;
 
 use dtask_core::id::RunNumber;
-use dtask_core::journal::EntryState;
-use dtask_core::state::JournalAction::{Buffered, Diverged, Suspended};
+use dtask_core::journal::{EntryKind, EntryState, JournalEntry};
+use dtask_core::spec::child;
+use dtask_core::state::JournalAction::{Buffered, Diverged, Ending, Suspended, Waiting};
 use dtask_core::state::view::TaskView;
+use dtask_core::state::{JournalChange, State};
 
 use super::fields::Comparison;
+use super::tasks;
 use crate::check::{Verdict, hold};
+use crate::world::history::HistoryDb;
+
+fn journal_of(state: &State, task: &TaskView, run: RunNumber) -> Option<Vec<JournalEntry>> {
+    let task = state.find(&task.id).filter(|it| it.serial.0 == task.serial)?;
+    state.journal_of(state.live_run(task, run)?)
+}
+
+/// Whether a row settles a child or a race that is pending in `journal`.
+fn settles_child(row: &JournalChange, journal: &[JournalEntry]) -> bool {
+    let scope = row.name.rsplit_once('/').map(|(scope, _)| scope);
+    journal.iter().filter(|it| it.state == EntryState::Pending).any(|it| match it.kind {
+        EntryKind::Child => it.name == row.name,
+        EntryKind::First => it.name == row.name || scope == Some(&it.name),
+        _ => false,
+    })
+}
+
+/// S45: no compensation starts in both the old and the restored cluster.
+pub(super) fn s45_compensations_run_once(history: &HistoryDb) -> Verdict {
+    let mut started = BTreeSet::new();
+    for (_, row) in history.journal() {
+        let starts = (row.kind, row.action) == (Some(EntryKind::Compensation), Waiting);
+        let is_first =
+            !starts || started.insert((&row.task_id, row.incarnation, row.run, &row.name));
+        hold!("S45", is_first, "the restored cluster repeats {row:?}");
+    }
+    Ok(())
+}
 
 impl Comparison<'_> {
     /// Whether the restore says that it has held or cancelled a run because of its journal.
@@ -15,13 +49,54 @@ impl Comparison<'_> {
         self.warnings_of(id).any(|it| it.contains("because the journal of run"))
     }
 
-    pub(super) fn journals(&self, TaskView { id, serial, .. }: &TaskView) -> Verdict {
-        let Self { backup, restored, .. } = *self;
-        let later = self.history.journal().filter(|(number, row)| {
-            *number > backup.changes()
-                && (&row.task_id, row.incarnation) == (id, *serial)
+    /// The changes to a task's journals after the backup.
+    fn later_rows(&self, task: &TaskView) -> impl Iterator<Item = &JournalChange> {
+        let later = self.history.journal().filter(|(number, _)| *number > self.backup.changes());
+        later.map(|(_, row)| row).filter(|row| {
+            (&row.task_id, row.incarnation) == (&task.id, task.serial)
                 && !matches!(row.action, Suspended | Diverged)
-        });
+        })
+    }
+
+    /// Whether the restore may have moved a task on because of its children, its ending or its parent.
+    pub(super) fn has_family_changed(&self, task: &TaskView) -> bool {
+        self.later_rows(task).next().is_some()
+    }
+
+    /// S45: an unfinished child is stopping, or a restored run waits for it.
+    pub(super) fn no_orphans(&self) -> Verdict {
+        let all = tasks(self.restored);
+        let mut awaited = Vec::new();
+        // A deleted parent that is still ending has no view.
+        for task in
+            all.iter().filter(|task| task.profile.conditions().needs.durable || task.revision > 1)
+        {
+            let runs = (1..=task.runs_count)
+                .filter_map(|run| journal_of(self.restored, task, RunNumber(run)));
+            let pending = runs.flatten().filter(|it| it.state == EntryState::Pending);
+            awaited.extend(pending.map(|it| format!("{}~{}", child::root_of(&task.id), it.name)));
+        }
+        for task in all.iter().filter(|it| child::is_child_id(&it.id) && !it.status.is_terminal()) {
+            let attempts =
+                self.restored.find(&task.id).map(|it| self.restored.attempt_briefs(it, |_| false));
+            let is_stopping = attempts.iter().flatten().any(|it| it.stop_requested)
+                || task.wait.as_ref().is_some_and(|it| it.message.starts_with("the run "));
+            hold!(
+                "S45",
+                is_stopping || awaited.iter().any(|it| **it == *task.name),
+                "no run waits for {task:?}"
+            );
+        }
+        Ok(())
+    }
+
+    pub(super) fn journals(&self, known: &TaskView) -> Verdict {
+        let (backup, restored, id) = (self.backup, self.restored, &known.id);
+        let old = |run| journal_of(backup, known, run).unwrap_or_default();
+        let ends =
+            |row: &JournalChange| row.kind == Some(EntryKind::Compensation) || row.action == Ending;
+        let later =
+            self.later_rows(known).filter(|row| !ends(row) && !settles_child(row, &old(row.run)));
         let task = restored.find(id);
         let attempts =
             task.map(|task| restored.attempt_briefs(task, |_| false)).unwrap_or_default();
@@ -29,20 +104,27 @@ impl Comparison<'_> {
         let is_workflow = |run: &RunNumber| {
             attempts.iter().any(|it| it.run == *run && it.outcome.is_none() && it.worker.is_empty())
         };
-        let changed = later.filter(|(_, row)| row.action != Buffered || !is_workflow(&row.run));
-        let changed: Vec<RunNumber> = changed.map(|(_, row)| row.run).collect();
+        let changed = later.filter(|row| row.action != Buffered || !is_workflow(&row.run));
+        let changed: Vec<RunNumber> = changed.map(|row| row.run).collect();
         let is_warned = self.is_journal_outdated(id);
-        hold!("S45", !is_warned || !changed.is_empty(), "no journal of {id} has changed");
+        let has_lost_child = self.warnings_of(id).any(|it| it.contains("their outcome was lost"));
+        hold!(
+            "S45",
+            !is_warned || !changed.is_empty() || has_lost_child,
+            "no journal of {id} has changed"
+        );
         let Some(task) = task else { return Ok(()) };
         let is_paused = restored.task_brief(task).is_some_and(|it| it.paused.is_some());
         for run in restored.run_views(task).iter().filter(|run| !run.status.is_terminal()) {
             let open = attempts.iter().find(|it| it.run == run.run && it.outcome.is_none());
             let is_held = open.map_or(is_paused && is_warned, |open| open.stop_requested);
+            // The function of a run that has failed or was cancelled never runs again.
+            let is_unwinding = self
+                .later_rows(known)
+                .any(|row| row.run == run.run && ends(row) && row.value != "succeeded");
+            let is_held = is_held || is_unwinding && open.is_none();
             hold!("S45", is_held || !changed.contains(&run.run), "{id} repeats steps in {run:?}");
-            let [old, new] = [backup, restored].map(|state| {
-                let task = state.find(id).filter(|task| task.serial.0 == *serial)?;
-                state.journal_of(state.live_run(task, run.run)?)
-            });
+            let [old, new] = [backup, restored].map(|state| journal_of(state, known, run.run));
             // The restore stops a run whose task is no longer durable.
             if open.is_some_and(|open| open.stop_requested) {
                 continue;
@@ -50,7 +132,16 @@ impl Comparison<'_> {
             // The restore advances time, which can end a wait.
             let is_kept = old.iter().flatten().all(|old| {
                 let mut same = new.iter().flatten().filter(|new| new.name == old.name);
-                same.any(|new| new == old || old.state == EntryState::Pending)
+                let mut rows = self
+                    .later_rows(known)
+                    .filter(|row| (row.run, &row.name) == (run.run, &old.name));
+                match (old.state, old.kind, rows.next()) {
+                    (EntryState::Pending, EntryKind::Child, Some(row)) => same
+                        .any(|new| Some(new.state) == row.action.state() && new.value == row.value),
+                    // An ending drops the waits.
+                    (EntryState::Pending, ..) => same.next().is_some() || is_unwinding,
+                    _ => same.any(|new| new == old),
+                }
             });
             hold!("S45", is_kept, "run {} of {id} has the journal {new:?}, not {old:?}", run.run);
         }

@@ -3,24 +3,28 @@
 
 mod oracle;
 pub(super) mod program;
+mod retries;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
 use dtask_core::frame::Assignment;
 use dtask_core::id::Token;
-use dtask_core::journal::{EntryKind, JournalEntry, Suspension, WriteResult};
+use dtask_core::journal::{EntryKind, EntryState, JournalEntry, Suspension, WriteResult};
 use dtask_core::rng::Rng;
 use dtask_core::worker::flow::{Answer, Call, Replay};
 use dtask_core::worker::{HandlerExit, Input};
 
-use self::oracle::Next;
-use self::program::{Code, Program, Stop};
+use self::oracle::{Next, Outcome};
+use self::program::{Code, Program, Stop, child_result};
 use super::World;
 use super::config::{Config, log_uniform};
 use super::event::{ProcessRef, SimEvent};
 use super::handlers::{END, STEP, result_of};
 use super::names::pick;
+use super::operations::Operation;
 use super::trace::Probe;
+use crate::check::ledger::FinalStatus;
 use crate::check::{Verdict, hold};
 
 /// The durable functions that are running on any worker.
@@ -28,8 +32,13 @@ pub(super) struct Functions {
     rng: Rng,
     /// Attempts that start before this time run the old code.
     deployed_at: u64,
-    /// The serials of the runs that have had such an attempt.
+    /// The serials of the runs that have had such an attempt. A retry that reuses a journal counts as
+    /// the first run with that journal, here and in `payloads`.
     old_runs: BTreeSet<u64>,
+    /// The payload that stands for each run's program. An edit would otherwise make a retry diverge.
+    payloads: BTreeMap<u64, Bytes>,
+    /// The call from which each retry starts, by the repeated run and the hash of the reused entries.
+    retries: BTreeMap<(u64, u64), Option<Box<str>>>,
     running: BTreeMap<Token, Function>,
 }
 
@@ -45,7 +54,8 @@ struct Function {
 impl Functions {
     pub(super) fn draw(mut rng: Rng, config: &Config) -> Self {
         let deployed_at = rng.below(config.safety_micros);
-        Self { rng, deployed_at, old_runs: BTreeSet::new(), running: BTreeMap::new() }
+        let (old_runs, payloads, retries, running) = Default::default();
+        Self { rng, deployed_at, old_runs, payloads, retries, running }
     }
 
     pub(super) fn is_running(&self, token: Token) -> bool {
@@ -70,23 +80,29 @@ impl World {
     /// Prepares the function of an attempt, if that is durable.
     pub(super) fn start_function(
         &mut self,
-        Assignment { token, payload, journal, .. }: &Assignment,
+        Assignment { token, task_id, payload, journal, .. }: &Assignment,
     ) {
         let (Some(journal), Some(attempt)) = (journal, self.chain.ledger().attempt(*token)) else {
             return;
         };
         let (functions, run) = (&mut self.functions, attempt.serial);
+        let origin = self.chain.ledger().record(run).and_then(|run| run.origin()).unwrap_or(run);
+        if journal.iter().any(|entry| entry.state == EntryState::Reset) {
+            self.probes.hit(Probe::ChildReset);
+        }
         // With an empty journal, any code is right, and the run would diverge after the rollback.
         let has_entries = journal.iter().any(|entry| entry.kind != EntryKind::Change);
         let code = if has_entries && !self.healed && functions.rng.chance(1, 12) {
             Code::Broken
         } else if self.at < functions.deployed_at {
-            functions.old_runs.insert(run);
+            functions.old_runs.insert(origin);
             Code::Old
         } else {
             Code::New
         };
-        let (program, replay) = (Program::of(payload, code), Replay::new(journal.clone()));
+        let payload = functions.payloads.entry(origin).or_insert_with(|| payload.clone());
+        let (program, replay) =
+            (Program::of(task_id, payload, code, self.config.names), Replay::new(journal.clone()));
         functions.running.insert(*token, Function { run, program, replay, answers: Vec::new() });
     }
 
@@ -122,9 +138,12 @@ impl World {
             let acts = matches!(answer, Answer::RunStep(_) | Answer::Write(_));
             hold!("S118", !(is_broken && acts), "the changed code of {token} is told {answer:?}");
             match answer {
-                Answer::Started(_) | Answer::ReturnAll(_) => return Ok(()),
                 Answer::Write(changes) => {
+                    let run = function.run;
                     self.steer_at_wait(token, &changes.entries);
+                    if !changes.tasks.is_empty() {
+                        self.steer_at_family(run);
+                    }
                     self.handler_input(who, Input::Write { token, changes });
                     return Ok(());
                 }
@@ -138,7 +157,12 @@ impl World {
                     return Ok(());
                 }
                 Answer::Changed(false) if !is_broken => self.probes.hit(Probe::OldBranchKept),
-                Answer::Return(_) | Answer::Iterate { .. } | Answer::Changed(_) | Answer::Left => {}
+                Answer::Return(_)
+                | Answer::Iterate { .. }
+                | Answer::Changed(_)
+                | Answer::Left
+                | Answer::Started(_)
+                | Answer::ReturnAll(_) => {}
             }
             function.answers.push(answer);
         }
@@ -177,9 +201,13 @@ impl World {
             self.probes.hit(Probe::FunctionEnded);
         }
         let exit = match end {
+            Ok(sum) if function.program.is_child() => HandlerExit::success(child_result(sum)),
             Ok(_) => HandlerExit::success(result_of(token)),
             Err(_) => HandlerExit::failure("an error was not caught", false),
         };
+        let run = function.run;
+        self.steer_at_family(run);
+        self.steer_retry(run);
         self.end_handler(who, token, exit);
         Ok(())
     }
@@ -187,28 +215,62 @@ impl World {
     /// S118: a function does next what a straight run of its program does after the recorded
     /// entries. So a recorded step never runs again, none is left out, and the results are the same.
     fn s118_function_follows_the_oracle(&self, function: &Function, done: &Next) -> Verdict {
-        let Function { run: serial, program, .. } = function;
-        let Some(run) = self.chain.ledger().record(*serial) else { return Ok(()) };
-        let due = oracle::next(program, run, self.functions.old_runs.contains(serial));
+        let Function { run, program, .. } = function;
+        let Some(Outcome { next: due, .. }) = oracle::run(self, *run, program) else {
+            return Ok(());
+        };
+        let run = self.chain.ledger().record(*run);
         hold!("S118", *done == due, "{done:?} instead of {due:?}, in {program:?} of {run:?}");
         Ok(())
     }
 
+    /// S123: a run that has not succeeded has run the undos of a straight run, newest first.
+    pub(super) fn s123_compensations_follow_the_oracle(
+        &mut self,
+        serial: u64,
+        end: FinalStatus,
+    ) -> Verdict {
+        let ledger = self.chain.ledger();
+        let Some(run) = ledger.record(serial) else { return Ok(()) };
+        let payload = &self.functions.payloads[&run.origin().unwrap_or(serial)];
+        let program = Program::of(&run.id, payload, Code::New, self.config.names);
+        let is_success = end == FinalStatus::Succeeded;
+        let due = oracle::run(self, serial, &program).filter(|_| !is_success);
+        let due = due.map(|it| it.undos).unwrap_or_default();
+        let done = run.compensations().iter().rev();
+        let done = done
+            .filter_map(|(name, task)| Some((name.clone(), ledger.record(*task)?.payload_hash)));
+        let done = Vec::from_iter(done);
+        hold!("S123", done == due, "{done:?} instead of {due:?}, in {program:?} of {run:?}");
+        let last = run.compensations().last().map(|(_, task)| *task);
+        if is_success {
+            self.probes.hit(Probe::SuccessAwaitedChildren);
+        } else if done.len() > 1 {
+            self.probes.hit(Probe::CompensationsMatched);
+            last.into_iter().for_each(|task| self.steer_retry(task));
+        }
+        self.steer_retry(serial);
+        Ok(())
+    }
+
     /// How an attempt ends whose handler has exited. S118: unless it was killed, it diverges exactly
-    /// if its code is broken.
+    /// if its code is broken. S125: that includes a retry.
     pub(super) fn end_function(
         &mut self,
         token: Token,
         exit: HandlerExit,
         is_own: bool,
     ) -> HandlerExit {
-        let Some(Function { program, replay, .. }) = self.functions.running.remove(&token) else {
+        let Some(Function { run, program, replay, .. }) = self.functions.running.remove(&token)
+        else {
             return exit;
         };
         let exit = replay.finish(exit);
         let has_diverged = exit.suspension == Some(Suspension::Diverged);
         if is_own && has_diverged != (program.code == Code::Broken) {
-            self.fail("S118", format!("token {token} ends as {exit:?} in {program:?}"));
+            let run = self.chain.ledger().record(run);
+            let id = if run.and_then(|run| run.origin()).is_some() { "S125" } else { "S118" };
+            self.fail(id, format!("token {token} ends as {exit:?} in {program:?} of {run:?}"));
         }
         exit
     }
@@ -216,14 +278,37 @@ impl World {
     /// Often sends an event while a new wait is being committed, during it, or as it times out.
     fn steer_at_wait(&mut self, token: Token, entries: &[JournalEntry]) {
         let Functions { rng, running, .. } = &mut self.functions;
-        let Some(wait) = entries.iter().find(|entry| entry.kind == EntryKind::Event) else {
-            return;
-        };
-        let timeout = wait.after_ms.unwrap_or(5_000) * 1_000;
+        let id = self.chain.ledger().id_of(running[&token].run);
+        let timeout = entries.iter().find_map(|entry| entry.after_ms).unwrap_or(5_000) * 1_000;
         let during = rng.below(timeout);
-        if let Some(delay) = pick(rng, &[None, Some(0), Some(during), Some(timeout)]) {
-            let id = self.chain.ledger().id_of(running[&token].run);
-            self.steer_event(&id, delay);
+        let delay = pick(rng, &[None, Some(0), Some(during), Some(timeout)]);
+        if let Some(delay) = delay.filter(|_| entries.iter().any(|it| it.kind == EntryKind::Event))
+        {
+            self.steer(&id, Operation::Event, delay);
+        }
+    }
+
+    /// Sometimes aims a request at a durable run with children or undos, or at one of its children.
+    fn steer_at_family(&mut self, run: u64) {
+        let (rng, ledger) = (&mut self.functions.rng, self.chain.ledger());
+        let Some(record) = ledger.record(run).filter(|_| rng.chance(1, 3)) else { return };
+        let child = record.awaited_tasks().last().filter(|_| rng.chance(1, 2));
+        let operations = [
+            Operation::Cancel,
+            Operation::Cancel,
+            Operation::Cancel,
+            Operation::Delete,
+            Operation::Trigger,
+            Operation::Get,
+        ];
+        let (operation, delay) = (pick(rng, &operations), log_uniform(rng, 1_000, 2_000_000));
+        self.steer(&ledger.id_of(child.unwrap_or(run)), operation, delay);
+    }
+
+    /// Often retries a run that is about to finish.
+    fn steer_retry(&mut self, run: u64) {
+        if self.functions.rng.chance(1, 2) {
+            self.follow_soon(&self.chain.ledger().id_of(run), Operation::Retry);
         }
     }
 

@@ -1,21 +1,30 @@
 //! The reference for S118. It runs a program straight through, executing every step and every
-//! iteration. Only the outcomes of races come from the log: how each wait ended, and which
+//! iteration, and computing the result of every child. Only the outcomes of races come from the
+//! log: how each wait and `first` ended, whether a fault or a cancel stopped a child, and which
 //! changes the old code had passed.
+
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use dtask_core::journal::{EntryKind, EntryState, JournalEntry};
-use dtask_core::worker::flow::{Answer, Call};
+use dtask_core::worker::flow::{Answer, Call, ChildCall};
+use xxhash_rust::xxh3::xxh3_64;
 
-use super::program::{Program, Stop};
+use super::program::{Code, Program, Stop, child_result, plain_exit};
 use crate::check::ledger::LedgerRecord;
+use crate::world::World;
 
 /// The first thing in a straight run of a program that the log does not have.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Next {
     /// The step that produces this entry. If the log has the name, it has another result.
     Step(JournalEntry),
-    /// The end of the wait with this full name.
+    /// The end of the wait or child with this full name, or the entry of this undo.
     Wait(Box<str>),
+    /// The child with this full name and payload. If the log has the name, it has another payload.
+    Child(Box<str>, Bytes),
+    /// The log shows a success of this child, but its program does not give one.
+    Failure(Box<str>),
     End(Result<u64, Stop>),
 }
 
@@ -29,6 +38,7 @@ struct Scope {
 }
 
 struct Oracle<'a> {
+    world: &'a World,
     run: &'a LedgerRecord,
     has_run_old_code: bool,
     /// Outermost first.
@@ -36,13 +46,26 @@ struct Oracle<'a> {
     /// The full name of the running step.
     step: String,
     next: Option<Next>,
+    /// The payload of each child.
+    payloads: BTreeMap<Box<str>, Bytes>,
+    undos: Vec<(Box<str>, u64)>,
 }
 
-pub(super) fn next(program: &Program, run: &LedgerRecord, has_run_old_code: bool) -> Next {
-    let scopes = vec![Scope::default()];
-    let mut oracle = Oracle { run, has_run_old_code, scopes, step: String::new(), next: None };
+/// A straight run of a program, as far as the log goes.
+pub(super) struct Outcome {
+    pub(super) next: Next,
+    /// The name and the hash of the payload of each undo, oldest first.
+    pub(super) undos: Vec<(Box<str>, u64)>,
+}
+
+/// Runs the program of the run with this serial.
+pub(super) fn run(world: &World, serial: u64, program: &Program) -> Option<Outcome> {
+    let run = world.chain.ledger().record(serial)?;
+    let has_run_old_code = world.functions.old_runs.contains(&run.origin().unwrap_or(serial));
+    let (scopes, (step, next, payloads, undos)) = (vec![Scope::default()], Default::default());
+    let mut oracle = Oracle { world, run, has_run_old_code, scopes, step, next, payloads, undos };
     let end = program.run(&mut |call| oracle.answer(call));
-    oracle.next.unwrap_or(Next::End(end))
+    Some(Outcome { next: oracle.next.unwrap_or(Next::End(end)), undos: oracle.undos })
 }
 
 pub(super) fn step_entry(name: &str, failed: bool, value: Bytes) -> JournalEntry {
@@ -62,14 +85,86 @@ impl Oracle<'_> {
         Some(full)
     }
 
+    fn settled(&mut self, name: &str) -> Option<JournalEntry> {
+        let is_open = |state| matches!(state, EntryState::Pending | EntryState::Reset);
+        let end = self.run.recorded(name).filter(|entry| !is_open(entry.state));
+        self.next = end.is_none().then(|| Next::Wait(name.into()));
+        end.cloned()
+    }
+
+    fn child(&self, name: &str) -> Option<(u64, &LedgerRecord)> {
+        let serial = self.run.recorded(name).and(self.run.child(name))?;
+        Some((serial, self.world.chain.ledger().record(serial)?))
+    }
+
+    fn start(&mut self, name: &str, task: &ChildCall) -> Option<()> {
+        let is_started =
+            self.child(name).is_some_and(|(_, it)| it.payload_hash == xxh3_64(&task.payload));
+        self.next = (!is_started).then(|| Next::Child(name.into(), task.payload.clone()));
+        self.payloads.insert(name.into(), task.payload.clone());
+        is_started.then_some(())
+    }
+
+    fn join(&mut self, name: &str) -> Option<JournalEntry> {
+        let entry = self.settled(name)?;
+        if entry.state != EntryState::Succeeded {
+            return Some(entry);
+        }
+        let value = self.result_of(name);
+        self.next = value.is_none().then(|| Next::Failure(name.into()));
+        Some(JournalEntry { value: value?, ..entry })
+    }
+
+    fn result_of(&self, name: &str) -> Option<Bytes> {
+        let ((serial, child), payload) = (self.child(name)?, self.payloads.get(name)?);
+        if !child.is_durable() {
+            return plain_exit(payload).filter(|exit| exit.succeeded).map(|exit| exit.output);
+        }
+        let program = Program::of(&child.id, payload, Code::New, self.world.config.names);
+        match run(self.world, serial, &program)?.next {
+            Next::End(Ok(sum)) => Some(child_result(sum)),
+            _ => None,
+        }
+    }
+
     fn answer(&mut self, call: Call) -> Option<Answer> {
         Some(match call {
-            Call::Start { .. }
-            | Call::Join(_)
-            | Call::Child { .. }
-            | Call::Map { .. }
-            | Call::First { .. }
-            | Call::Undo { .. } => return None,
+            Call::Start { name, task } => {
+                let name = self.full_name(name)?;
+                self.start(&name, &task)?;
+                Answer::Started(name.into())
+            }
+            Call::Join(name) => Answer::Return(self.join(&name)?),
+            Call::Child { name, task } => {
+                let name = self.full_name(name)?;
+                self.start(&name, &task)?;
+                Answer::Return(self.join(&name)?)
+            }
+            Call::Map { name, tasks } => {
+                let name = self.full_name(name)?;
+                let items = Vec::from_iter((0..tasks.len()).map(|item| format!("{name}/{item}")));
+                items.iter().zip(&tasks).try_for_each(|(item, task)| self.start(item, task))?;
+                Answer::ReturnAll(items.iter().map(|item| self.join(item)).collect::<Option<_>>()?)
+            }
+            Call::First { name, candidates, .. } => {
+                let name = self.full_name(name)?;
+                for (key, task) in &candidates {
+                    task.iter().try_for_each(|task| self.start(&format!("{name}/{key}"), task))?;
+                }
+                let race = self.settled(&name)?;
+                let winner = candidates.iter().find(|(key, _)| *key.as_bytes() == *race.value);
+                Answer::Return(match winner {
+                    Some((key, Some(_))) => self.join(&format!("{name}/{key}"))?,
+                    Some((key, None)) => self.settled(&format!("{name}/{key}"))?,
+                    None => race,
+                })
+            }
+            Call::Undo { name, task } => {
+                let name = self.full_name(name)?;
+                let entry = self.settled(&name)?;
+                self.undos.push((name.into(), xxh3_64(&task.payload)));
+                Answer::Return(entry)
+            }
             Call::Step(name) => {
                 self.step = self.full_name(name)?;
                 Answer::RunStep(self.step.as_str().into())
@@ -84,9 +179,7 @@ impl Oracle<'_> {
             }
             Call::Sleep { name, .. } | Call::Event { name, .. } => {
                 let name = self.full_name(name)?;
-                let end = self.run.recorded(&name).filter(|it| it.state != EntryState::Pending);
-                self.next = end.is_none().then(|| Next::Wait(name.into()));
-                Answer::Return(end?.clone())
+                Answer::Return(self.settled(&name)?)
             }
             Call::Changed(name) => {
                 let name = self.full_name(format!("{name}#changed").into())?;

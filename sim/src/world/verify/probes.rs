@@ -1,6 +1,7 @@
 //! Counts the ledger's observations as coverage probes.
 
 use dtask_core::id::Token;
+use dtask_core::journal::EntryKind;
 use dtask_core::spec::AttemptOutcome;
 use dtask_core::state::view::TaskStatus;
 
@@ -17,6 +18,8 @@ impl World {
             LedgerEvent::Nothing
             | LedgerEvent::Repeated
             | LedgerEvent::Conflict
+            | LedgerEvent::EndingFinished { .. }
+            | LedgerEvent::JournalReused { .. }
             | LedgerEvent::Stored { .. } => {
                 return;
             }
@@ -94,6 +97,10 @@ impl World {
             LedgerEvent::EventDelivered => Probe::EventDelivered,
             LedgerEvent::EarlyEventTaken => Probe::EarlyEventTaken,
             LedgerEvent::EventNotAwaited => Probe::EventNotAwaited,
+            LedgerEvent::RaceWon(EntryKind::Child) => Probe::RaceWonByChild,
+            LedgerEvent::RaceWon(_) => Probe::RaceWonByEvent,
+            LedgerEvent::SuccessReplaced => Probe::SuccessReplaced,
+            LedgerEvent::CompensationFailed => Probe::CompensationFailed,
             LedgerEvent::Triggered => Probe::Triggered,
             LedgerEvent::Backfilled => Probe::Backfilled,
             LedgerEvent::Rerun { from_history: false } => Probe::RanAgain,

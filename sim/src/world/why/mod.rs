@@ -144,6 +144,7 @@ impl World {
         );
         for span in spans.iter().filter(|span| span.code != Code::Unknown) {
             let (serial, span) = self.step_of(run.token, span).unwrap_or((serial, span.clone()));
+            let (serial, span) = self.child_of(serial, span);
             let (span, wrong) = (&span, self.wrong_detail(serial, &span));
             hold!("S82", wrong.is_none(), "{id}: {wrong:?} in {answer:?}; {}", rows.evidence());
             if self.may_end_unaudited(span.code, span.to) {
@@ -179,6 +180,19 @@ impl World {
         Some((self.chain.ledger().find(step)?.0, own))
     }
 
+    /// The same for the child or compensation, at any depth, that a durable run's span is about.
+    fn child_of(&self, serial: u64, span: Span) -> (u64, Span) {
+        let is_child = ["child ", "compensation "].iter().any(|it| span.message.starts_with(it));
+        let child = span.tasks.first().and_then(|id| self.chain.ledger().find(id));
+        match span.message.split_once(": ").zip(child).filter(|_| is_child) {
+            Some(((_, own), child)) => {
+                let (message, tasks) = (own.into(), span.tasks[1..].to_vec());
+                self.child_of(child.0, Span { message, tasks, ..span })
+            }
+            None => (serial, span),
+        }
+    }
+
     /// Whether `code` is a kind of pause that was audited at level 1, by `at`. Only the simulator
     /// mixes requests with and without a caller, and level 1 audits only the former.
     fn may_end_unaudited(&self, code: Code, at: Timestamp) -> bool {
@@ -209,6 +223,8 @@ impl World {
                         | WaitCode::Sleep
                         | WaitCode::Event
                         | WaitCode::Diverged
+                        | WaitCode::Children
+                        | WaitCode::Compensating
                 )
         );
         // A short state can fall between two samples. The leader records a line's reason only if it
@@ -319,6 +335,8 @@ const fn probe_of(code: Code) -> Option<Probe> {
         Code::Wait(WaitCode::PausedTask) => Some(Probe::WhyPausedTask),
         Code::Wait(WaitCode::PreviousRun) => Some(Probe::WhyPreviousRun),
         Code::Wait(WaitCode::Sleep | WaitCode::Event) => Some(Probe::WhySuspended),
+        Code::Wait(WaitCode::Children) => Some(Probe::WhyChildren),
+        Code::Wait(WaitCode::Compensating) => Some(Probe::WhyCompensating),
         Code::Wait(WaitCode::Backoff) => Some(Probe::WhyBackoff),
         _ => None,
     }

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use dtask_core::journal::EntryKind;
 use dtask_core::limits;
 use dtask_core::spec::{Quotas, QuotasUpdate};
 use dtask_core::state::{Applied, Changes, Command, Refusal, State};
@@ -74,7 +75,8 @@ impl Ledger {
     ) -> Result<bool, Violation> {
         let is_full = answer == Applied::Refused(Refusal::Full);
         let is_finished = |serial| self.record(serial).is_some_and(|task| task.done.is_some());
-        let is_accepted = matches!(answer, Applied::Created { .. } | Applied::Fired { .. });
+        let is_accepted = matches!(answer, Applied::Created { .. } | Applied::Fired { .. })
+            || matches!((command, answer), (Command::Write(_), Applied::Done));
         let adds_task = match command {
             Command::Create(create) => {
                 if let (true, Ok(profile)) = (is_accepted, entry.bytes.profile(create.profile)) {
@@ -86,6 +88,9 @@ impl Ledger {
             Command::Trigger { target, .. } => is_finished(target.serial.0),
             Command::Rerun { archived, .. } => is_finished(archived.serial.0),
             Command::Revive { .. } => true,
+            Command::Write(write) => {
+                write.changes.entries.iter().any(|it| it.kind == EntryKind::Child)
+            }
             _ => false,
         };
         let limit = self.defaults.settings.quotas.live_tasks_max;

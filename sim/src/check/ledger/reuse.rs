@@ -1,0 +1,134 @@
+//! S125: checks the entries that a manual retry reuses against the run that it repeats (P19.8).
+
+use dtask_core::journal::{EntryKind, EntryState, JournalEntry};
+use dtask_core::state::{JournalAction, JournalChange};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::journals::is_inside;
+use super::{Ledger, LedgerEvent, LedgerRecord};
+use crate::check::{Verdict, Violation, hold};
+
+/// Whether the loop entry `marker` stands for the entry `name`, which it has replaced.
+fn replaces(marker: &str, name: &str) -> bool {
+    let iteration = |name: &str| name.split('/').next()?.parse::<u64>().ok();
+    match marker.rsplit_once('/').and_then(|(scope, own)| Some((scope, iteration(own)?))) {
+        Some((scope, next)) => {
+            is_inside(name, scope) && iteration(&name[scope.len() + 1..]) < Some(next)
+        }
+        None => is_inside(name, marker),
+    }
+}
+
+impl LedgerRecord {
+    /// The first of the runs whose entries this one reuses.
+    pub const fn origin(&self) -> Option<u64> {
+        self.flow.family.origin
+    }
+
+    /// Whether a retry may start with the entry in `row`. It is recorded and was not compensated, and
+    /// only a child without a success changes its state.
+    fn can_pass_on(&self, row: &JournalChange, entry: &JournalEntry) -> bool {
+        let Some(old) = self.recorded(&row.name).filter(|old| old.kind == entry.kind) else {
+            return false;
+        };
+        match (entry.kind, entry.state) {
+            (EntryKind::Undo, _) => {
+                self.flow.family.undos.contains(&(row.name.clone(), row.value.clone()))
+                    && self.compensations().iter().all(|(name, _)| *name != row.name)
+            }
+            _ if old == entry => entry.state != EntryState::Pending,
+            (EntryKind::Child, EntryState::Reset) => old.state != EntryState::Succeeded,
+            (EntryKind::Child, EntryState::Cancelled) => {
+                old.state != EntryState::Succeeded && self.race_of(&row.name).is_some()
+            }
+            _ => false,
+        }
+    }
+}
+
+impl Ledger {
+    /// Gives the new `run` the entries that its rows show, if the run `old` can pass them on.
+    pub(super) fn s125_reused_entries_are_true(
+        &mut self,
+        run: u64,
+        old: u64,
+        copy: &[u8],
+    ) -> Verdict {
+        while let Some(row) = self.journals.next().filter(|row| row.action != JournalAction::Copied)
+        {
+            let (Some(kind), Some(state)) = (row.kind, row.action.state()) else {
+                self.forget(run, &row.name, None);
+                continue;
+            };
+            let entry = JournalEntry::new(&*row.name, kind, state, row.value.clone());
+            let old = &self.records[&old];
+            if !old.can_pass_on(&row, &entry) {
+                return Err(Violation::new("S125", format!("a retry reuses {row:?} of {old:?}")));
+            }
+            self.put_entry(run, entry, None);
+        }
+        self.expect_row(run, None, JournalAction::Copied, ("", None));
+
+        // The oracle also needs the entries that the reused loops have forgotten.
+        let (from, new) = (self.records[&old].flow.clone(), self.journal(run));
+        let loops = new.entries.values().filter(|entry| entry.kind == EntryKind::Loop);
+        let loops = Vec::from_iter(loops.map(|entry| entry.name.clone()));
+        let mut forgotten = from.journal.entries;
+        forgotten.retain(|name, _| loops.iter().any(|marker| replaces(marker, name)));
+        new.entries.append(&mut forgotten);
+        new.order = from.journal.order;
+        new.order.retain(|name| new.entries.contains_key(name));
+        let family = self.family(run);
+        (family.children, family.origin) = (from.family.children, from.family.origin.or(Some(old)));
+        self.journals.observed.push(LedgerEvent::JournalReused { run, old, copy: xxh3_64(copy) });
+        Ok(())
+    }
+
+    /// S125: a retry of the run `old` reuses the successes before the call `from`, and nothing from
+    /// there on. `new` is absent if it starts empty.
+    pub fn s125_successes_are_reused(
+        &self,
+        old: u64,
+        new: Option<u64>,
+        from: Option<&str>,
+    ) -> Verdict {
+        let (old, new) = (&self.records[&old], new.map(|run| &self.records[&run]));
+        let is_reused = |name: &str| new.is_some_and(|new| new.recorded(name).is_some());
+        if from.is_none() && !old.compensations().is_empty() {
+            hold!("S125", new.is_none(), "a retry of the compensated {old:?} has {new:?}");
+            return Ok(());
+        }
+        let has_succeeded =
+            |name: &str| old.recorded(name).is_some_and(|it| it.state == EntryState::Succeeded);
+        let mut is_asked = false;
+        for name in &old.flow.journal.order {
+            let entry = &old.flow.journal.entries[name];
+            let is_from = from.is_some_and(|from| **name == *from || is_inside(name, from));
+            is_asked |= is_from;
+            // A race repeats as a whole, unless it is before `from` and its winner has succeeded.
+            let race = Some(entry).filter(|it| it.kind == EntryKind::First).or(old.race_of(name));
+            let may_repeat = race.is_some_and(|race| {
+                from.is_some_and(|from| is_inside(from, &race.name))
+                    || !has_succeeded(&format!(
+                        "{}/{}",
+                        race.name,
+                        String::from_utf8_lossy(&race.value)
+                    ))
+            });
+            let is_right = match is_asked {
+                true => !is_reused(name) || from == Some(name) && entry.kind == EntryKind::Loop,
+                false => {
+                    new.is_some_and(|new| new.recorded(name) == Some(entry))
+                        || may_repeat
+                        || !has_succeeded(name)
+                }
+            };
+            hold!(
+                "S125",
+                is_right,
+                "a retry from {from:?} is wrong about {name}: {old:?} gives {new:?}"
+            );
+        }
+        Ok(())
+    }
+}
