@@ -238,3 +238,34 @@ fn saga_is_explained_and_restored(mut old: Cluster, url: &str) -> Result<()> {
     ensure!(code == 4 && text.contains("saga~undo."), "{text}");
     Ok(())
 }
+
+#[test]
+fn retry_that_a_restore_drops_continues_from_history_when_it_is_retried_again() -> Result<()> {
+    let mut old = start(Cluster::new(1)?)?;
+    submit(&old, "order", "step charge; flow event paid; step pack; flow event sent")?;
+    until(&old, "order", "/wait/code", "event")?;
+    ok(&old, "task cancel order")?;
+    let backup = old.folder().join("all.dtask").display().to_string();
+    for line in [&format!("cluster backup {backup}"), "task retry order", "task send order paid"] {
+        ok(&old, line)?;
+    }
+    until(&old, "order", "/wait/message", "the event sent")?;
+    // This read waits until history has stored all changes.
+    ok(&old, "task steps order")?;
+    old.kill_all();
+
+    let mut new = Cluster::new(1)?;
+    let (data, url) = (new.data(1), format!("sqlite:{}", old.history().display()));
+    let text =
+        ok(&new, &format!("cluster restore {backup} --data {} --history {url}", data.display()))?;
+    ensure!(text.contains("run 2 cannot be continued"), "{text}");
+    new.set_history_url(url);
+    let new = start(new)?;
+    ok(&new, "cluster resume")?;
+    let payload = serde_json::json!({"argv": ["sh", old.folder().join("order.sh")]});
+    ok(&new, &format!("task retry order --from sent --payload {payload}"))?;
+    until(&new, "order", "/wait/message", "the event sent")?;
+    let steps = std::fs::read_to_string(old.folder().join("steps"))?;
+    ensure!(steps == "charge\npack\n", "{steps}");
+    Ok(())
+}
