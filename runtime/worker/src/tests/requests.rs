@@ -6,6 +6,7 @@ use axum::Router;
 use axum::extract::{Path, RawQuery};
 use axum::routing::any;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use dtask_core::journal::{EntryKind, EntryState, JournalEntry};
 use dtask_core::worker::{HandlerExit, HandlerSignal};
 use hyper::{HeaderMap, Method, StatusCode};
 use ring::hmac;
@@ -61,6 +62,27 @@ async fn body_follows_the_payload_and_can_include_upstreams() {
         assert_eq!(got["request"], sent);
         assert_eq!(got["idempotency-key"], "report-7:3:load@1700000000000000");
     }
+}
+
+#[tokio::test]
+async fn signature_of_a_durable_request_covers_its_journal() {
+    let host = server().await;
+    let entry = JournalEntry::new("a", EntryKind::Step, EntryState::Succeeded, "7".into());
+    let payload = json!({"url": format!("{host}/echo"), "upstreams": true});
+    let task = Assignment { journal: Some(vec![entry]), ..request(&payload) };
+    let requests = to(&[&host]).signed(&BASE64_STANDARD.encode([7; 32])).expect("a secret");
+    let got = echoed(&begin(requests, task).end().await.0);
+    let header = |name: &str| got[name].as_str().expect(name);
+    let body = json!({
+        "run": "report-7:3@1700000000000000",
+        "body": null,
+        "journal": {"a": {"state": "succeeded", "value": 7}},
+        "upstreams": {},
+    });
+    assert_eq!(header("request"), format!("POST {body}"));
+    let signed = format!("{}.{}.{body}", header("webhook-id"), header("webhook-timestamp"));
+    let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &[7; 32]), signed.as_bytes());
+    assert_eq!(header("webhook-signature"), format!("v1,{}", BASE64_STANDARD.encode(tag)));
 }
 
 #[tokio::test]

@@ -44,6 +44,8 @@ pub(super) fn worker_headers(
         set(&name.replace('_', "-"), value.as_encoded_bytes());
     }
     let Assignment { task_id, run, step, scheduled_for, .. } = assignment;
+    // The requests of a durable run differ in their journals, and only an identical one is a repeat.
+    let step = if assignment.journal.is_some() { &short_hash(body) } else { &**step };
     // The fire time distinguishes this task from an earlier one with the same id.
     let (colon, due) = (if step.is_empty() { "" } else { ":" }, scheduled_for.as_micros());
     let key = format!("{task_id}:{run}{colon}{step}@{due}");
@@ -51,8 +53,7 @@ pub(super) fn worker_headers(
     set("idempotency-key", key.as_bytes());
     if !keys.is_empty() {
         // The key is hashed because a dot in an id would make the signed text ambiguous.
-        let hash = digest::digest(&digest::SHA256, key.as_bytes());
-        let id = format!("msg_{}", BASE64_URL_SAFE_NO_PAD.encode(&hash.as_ref()[..18]));
+        let id = format!("msg_{}", short_hash(key.as_bytes()));
         let second = (when::now().as_micros() / 1_000_000).to_string();
         set("webhook-signature", signature(keys, &id, &second, body).as_bytes());
         set("webhook-id", id.as_bytes());
@@ -65,6 +66,10 @@ pub(super) fn worker_headers(
         }
     }
     headers
+}
+
+fn short_hash(data: &[u8]) -> String {
+    BASE64_URL_SAFE_NO_PAD.encode(&digest::digest(&digest::SHA256, data).as_ref()[..18])
 }
 
 fn signature(keys: &[hmac::Key], id: &str, second: &str, body: &[u8]) -> String {

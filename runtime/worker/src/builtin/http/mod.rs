@@ -2,6 +2,7 @@
 //! file follows redirects and converts the response into the attempt's result.
 
 mod allow;
+mod durable;
 mod headers;
 mod resolve;
 pub(super) mod retry_after;
@@ -15,6 +16,7 @@ use dtask_client::api::http::{EXAMPLE, HttpPayload, UrlSource, parse, parse_url}
 use dtask_client::cause::cause;
 use dtask_core::frame::Assignment;
 use dtask_core::limits;
+use dtask_core::spec::child::{is_child_id, is_compensation_id};
 use dtask_core::spec::secret::URL_PREFIX;
 use dtask_core::worker::HandlerExit;
 use hyper::header::{CONTENT_TYPE, HeaderValue, LOCATION};
@@ -31,6 +33,7 @@ pub(super) use runner::HttpRunner;
 use super::outcome::result_of;
 use super::secrets::{SecretMask, Secrets};
 use crate::runner::AttemptLog;
+use durable::HttpFlow;
 use resolve::ResolvedRequest;
 use send::HttpResponse;
 
@@ -64,30 +67,40 @@ impl HttpSettings {
         })
     }
 
-    /// Makes the attempt's request. Returns promptly when `stop` is cancelled.
-    async fn run(
+    /// Makes a request, and returns how the attempt ends, or `None` if a durable task repeats the
+    /// request. Returns promptly when `stop` is cancelled.
+    async fn request(
         &self,
         assignment: &Assignment,
+        flow: Option<&mut HttpFlow>,
         secrets: &Secrets,
         log: &AttemptLog,
         stop: &CancellationToken,
-    ) -> HandlerExit {
+    ) -> Option<HandlerExit> {
         let payload = match parse(&assignment.payload) {
             Ok(payload) => payload,
             Err(wrong) => {
                 let error =
                     format!("invalid payload for an http task: {wrong}; expected {EXAMPLE}");
-                return HandlerExit::failure(error, false);
+                return Some(HandlerExit::failure(error, false));
             }
         };
-        let (call, mask) = match resolve::secrets(payload, secrets) {
+        let (mut call, mask) = match resolve::secrets(payload, secrets) {
             Ok(resolved) => resolved,
-            Err(unavailable) => return unavailable.into(),
+            Err(unavailable) => return Some(unavailable.into()),
         };
-        let ending = self.exchange(assignment, call, &mask, log, stop).await;
-        let error = mask.text(&ending.error).into();
+        if let Some(flow) = &flow {
+            if let Err(wrong) = flow.wrap(assignment, &mut call.payload) {
+                let error = format!("invalid payload for a durable http task: {wrong}");
+                return Some(HandlerExit::failure(error, false));
+            }
+        } else if call.payload.upstreams {
+            call.payload.body = with_upstreams(&call.payload.body, &assignment.upstreams);
+        }
+        let ending = self.exchange(assignment, call, flow, &mask, log, stop).await;
+        let ending = ending.map(|it| HandlerExit { error: mask.text(&it.error).into(), ..it });
         log.write(mask.note()).await;
-        HandlerExit { error, ..ending }
+        ending
     }
 
     /// Sends the request, and follows redirects.
@@ -95,13 +108,11 @@ impl HttpSettings {
         &self,
         assignment: &Assignment,
         ResolvedRequest { payload: mut call, mut url }: ResolvedRequest,
+        mut flow: Option<&mut HttpFlow>,
         mask: &SecretMask,
         log: &AttemptLog,
         stop: &CancellationToken,
-    ) -> HandlerExit {
-        if call.upstreams {
-            call.body = with_upstreams(&call.body, &assignment.upstreams);
-        }
+    ) -> Option<HandlerExit> {
         let (first_origin, mut keys) = (url.origin(), &self.keys[..]);
         for _ in 0..=REDIRECTS_MAX {
             // Errors reach logs and notifications, and the path of a webhook is often its secret.
@@ -115,7 +126,7 @@ impl HttpSettings {
                      this worker; check the path too"
                 );
                 // A notification cannot choose its queue, and another worker may allow its URL.
-                return HandlerExit::failure(error, is_notification(assignment));
+                return Some(HandlerExit::failure(error, is_notification(assignment)));
             }
             if url.origin() != first_origin {
                 // This also holds after a redirect back, because the other origin chose that URL.
@@ -127,21 +138,20 @@ impl HttpSettings {
                 Some(Ok(response)) => response,
                 Some(Err(error)) => {
                     let error = format!("no response from {host}: {}", cause(&*error));
-                    return HandlerExit::failure(error, true);
+                    return Some(HandlerExit::failure(error, true));
                 }
-                None => {
-                    return HandlerExit::failure(
-                        "the request was aborted because the attempt was stopped",
-                        true,
-                    );
-                }
+                None => return Some(aborted()),
             };
             let status = response.head.status;
             let summary = format!("{host} returned {status}");
             log.write(format!("{}: {summary}\n", call.method).into()).await;
+            if let Some(flow) = flow.as_mut().filter(|_| status == StatusCode::ACCEPTED) {
+                let committed = stop.run_until_cancelled(flow.commit(response, mask, log)).await;
+                return committed.unwrap_or_else(|| Some(aborted()));
+            }
             let expected = &call.expect_status;
             if expected.contains(&status.as_u16()) || expected.is_empty() && status.is_success() {
-                return success(response, &summary, mask, log, stop).await;
+                return Some(success(response, &summary, mask, log, stop).await);
             }
             let followed = match status.as_u16() {
                 301..=303 => call.method.is_safe(),
@@ -150,25 +160,25 @@ impl HttpSettings {
             let Some(location) = response.head.headers.get(LOCATION).filter(|_| followed) else {
                 let ending = failure(&response, &call.method, assignment.attempt > 1, summary);
                 log_error_body(response, mask, log, stop).await;
-                return ending;
+                return Some(ending);
             };
             if let Err(wrong) = apply_redirect(&mut call, &mut url, status, location) {
-                return HandlerExit::failure(
-                    format!("cannot follow a redirect: its Location {wrong}"),
-                    false,
-                );
+                let error = format!("cannot follow a redirect: its Location {wrong}");
+                return Some(HandlerExit::failure(error, false));
             }
         }
-        HandlerExit::failure(
-            format!("more than {REDIRECTS_MAX} redirects; use the final URL in the task"),
-            false,
-        )
+        let error = format!("more than {REDIRECTS_MAX} redirects; use the final URL in the task");
+        Some(HandlerExit::failure(error, false))
     }
 }
 
-/// Only the ids of steps and notifications contain a `~`.
-fn is_notification(assignment: &Assignment) -> bool {
-    assignment.step.is_empty() && assignment.task_id.contains('~')
+fn aborted() -> HandlerExit {
+    HandlerExit::failure("the request was aborted because the attempt was stopped", true)
+}
+
+/// Only the ids of steps, children, compensations and notifications contain a `~`.
+fn is_notification(Assignment { task_id: id, step, .. }: &Assignment) -> bool {
+    step.is_empty() && id.contains('~') && !is_child_id(id) && !is_compensation_id(id)
 }
 
 /// Reads the result after a success status. The server has done the work, so the attempt succeeds

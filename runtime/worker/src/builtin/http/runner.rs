@@ -6,10 +6,13 @@
 use std::sync::Arc;
 
 use dtask_core::frame::Assignment;
+use dtask_core::journal::WriteResult;
 use dtask_core::worker::HandlerSignal;
+use tokio::sync::mpsc;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::HttpSettings;
+use super::durable::HttpFlow;
 use crate::builtin::secrets::Secrets;
 use crate::runner::{AttemptControl, AttemptEvents, Runner, RunnerStart};
 
@@ -22,13 +25,28 @@ impl HttpRunner {
 }
 
 impl Runner for HttpRunner {
-    fn begin(&self, assignment: Box<Assignment>, events: AttemptEvents) -> RunnerStart {
+    fn is_durable(&self) -> bool {
+        true
+    }
+
+    fn begin(&self, mut assignment: Box<Assignment>, events: AttemptEvents) -> RunnerStart {
         let (shared, stop) = (self.0.clone(), CancellationToken::new());
-        let control = HttpControl(Some(stop.clone().drop_guard()));
+        let durable = assignment.journal.as_mut().map(|journal| {
+            let (sender, written) = mpsc::unbounded_channel();
+            (HttpFlow::new(std::mem::take(journal), written), sender)
+        });
+        let (mut flow, written) = durable.unzip();
+        let control = HttpControl { stop: Some(stop.clone().drop_guard()), written };
         tokio::spawn(async move {
             events.started().await;
             let (requests, secrets) = &*shared;
-            let ending = requests.run(&assignment, secrets, events.log(), &stop).await;
+            let ending = loop {
+                let sent =
+                    requests.request(&assignment, flow.as_mut(), secrets, events.log(), &stop);
+                if let Some(ending) = sent.await {
+                    break ending;
+                }
+            };
             events.ended(ending).await;
         });
         RunnerStart::Running(Box::new(control))
@@ -36,10 +54,18 @@ impl Runner for HttpRunner {
 }
 
 /// Cancels the attempt on any signal, and when it is dropped.
-struct HttpControl(Option<DropGuard>);
+struct HttpControl {
+    stop: Option<DropGuard>,
+    written: Option<mpsc::UnboundedSender<WriteResult>>,
+}
 
 impl AttemptControl for HttpControl {
     fn signal(&mut self, _: HandlerSignal) {
-        drop(self.0.take());
+        drop(self.stop.take());
+    }
+
+    fn written(&mut self, result: WriteResult) {
+        // One write is in flight at a time. An error means that the attempt has finished.
+        let _ = self.written.as_ref().map(|written| written.send(result));
     }
 }

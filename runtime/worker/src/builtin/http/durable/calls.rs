@@ -1,0 +1,155 @@
+//! Parses the calls in a 202 response. An error starts with the path of the invalid field.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use dtask_client::api::{ApiError, json};
+use dtask_core::spec::text::parse_duration_ms;
+use dtask_core::worker::flow::{Call, ChildCall};
+use prost::Message as _;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::value::RawValue;
+
+use crate::builtin::flow::children::without_secrets;
+use crate::builtin::secrets::SecretMask;
+
+/// The fields that say what a call is. The value of each is the call's name.
+const KINDS: [&str; 9] =
+    ["step", "sleep", "event", "call", "start", "join", "map", "first", "undo"];
+
+pub(super) struct ListedCall {
+    pub(super) call: Call,
+    /// For a step that is not recorded yet: whether it has failed, and its result or error.
+    pub(super) step_end: Option<(bool, Bytes)>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Response {
+    calls: Vec<BTreeMap<String, Box<RawValue>>>,
+}
+
+#[derive(Deserialize)]
+struct Value(#[serde(with = "dtask_proto::json::value")] Bytes);
+
+/// The fields of one call that have not been read yet.
+struct Fields<'a> {
+    unread: BTreeMap<String, Box<RawValue>>,
+    mask: &'a SecretMask,
+}
+
+pub(super) fn parse(body: &[u8], mask: &SecretMask) -> Result<Vec<ListedCall>, String> {
+    let response: Response = json::read(body).map_err(|error| {
+        let wrong = error.0.detail.replace("the request body", "it");
+        format!(r#"{wrong}; expected {{"calls":[…]}}"#)
+    })?;
+    let mut names = BTreeSet::new();
+    let call = |(index, unread)| {
+        Fields { unread, mask }.call(&mut names).map_err(|wrong| format!("calls[{index}]{wrong}"))
+    };
+    response.calls.into_iter().enumerate().map(call).collect()
+}
+
+impl Fields<'_> {
+    /// `names` has the names of the earlier calls.
+    fn call(mut self, names: &mut BTreeSet<Box<str>>) -> Result<ListedCall, String> {
+        let kind = KINDS.into_iter().find(|kind| self.unread.contains_key(*kind));
+        let kind = kind.ok_or_else(|| format!(": needs one of the fields {}", KINDS.join(", ")))?;
+        let name: Box<str> = self.required(kind)?;
+        // The service finds an outcome by its name, so it would mistake a repeat for the first use.
+        if kind != "join" && !names.insert(name.clone()) {
+            return Err(format!(".{kind}: an earlier call is named {name:?}; add a number to it"));
+        }
+        let mut step_end = None;
+        let call = match kind {
+            "step" => {
+                let (failed, value) =
+                    match (self.optional::<String>("error")?, self.optional("value")?) {
+                        (Some(_), Some(_)) => {
+                            return Err(".error: a step with a value has no error".into());
+                        }
+                        (Some(error), None) => (true, error.into()),
+                        (None, value) => (false, value.map(|Value(it)| it).unwrap_or_default()),
+                    };
+                step_end = Some((failed, self.mask.all(value)));
+                Call::Step(name)
+            }
+            "sleep" => Call::Sleep { name, ms: self.duration("for")?.ok_or(".for: is required")? },
+            "event" => Call::Event { name, timeout_ms: self.duration("timeout")? },
+            "call" => Call::Child { task: self.task(&name)?, name },
+            "start" => Call::Start { task: self.task(&name)?, name },
+            "join" => Call::Join(name),
+            "undo" => Call::Undo { task: self.task(&name)?, name },
+            "map" => {
+                let ChildCall { spec, payload } = self.task(&name)?;
+                if !payload.is_empty() {
+                    return Err(".task.payload: a map takes its payloads from `payloads`".into());
+                }
+                let items =
+                    self.required::<Vec<Value>>("payloads")?.into_iter().map(|Value(payload)| {
+                        self.checked("payloads", &name, ChildCall { spec: spec.clone(), payload })
+                    });
+                Call::Map { tasks: items.collect::<Result<_, _>>()?, name }
+            }
+            _ => {
+                let events: Vec<Box<str>> = self.optional("events")?.unwrap_or_default();
+                let tasks: BTreeMap<Box<str>, Box<RawValue>> =
+                    self.optional("tasks")?.unwrap_or_default();
+                let mut candidates = Vec::from_iter(events.into_iter().map(|key| (key, None)));
+                for (key, task) in tasks {
+                    let task = self.child(&format!("tasks.{key}"), &name, &task)?;
+                    candidates.push((key, Some(task)));
+                }
+                Call::First { name, candidates, timeout_ms: self.duration("timeout")? }
+            }
+        };
+        match self.unread.keys().next() {
+            Some(field) => Err(format!(".{field:.100}: is not a field of `{kind}`")),
+            None => Ok(ListedCall { call, step_end }),
+        }
+    }
+
+    /// A null field is absent.
+    fn optional<T: DeserializeOwned>(&mut self, field: &str) -> Result<Option<T>, String> {
+        let Some(text) = self.unread.remove(field) else { return Ok(None) };
+        json::read(text.get().as_bytes()).map_err(|error| invalid(field, &error))
+    }
+
+    fn required<T: DeserializeOwned>(&mut self, field: &str) -> Result<T, String> {
+        self.optional(field)?.ok_or_else(|| format!(".{field}: is required"))
+    }
+
+    fn duration(&mut self, field: &str) -> Result<Option<u64>, String> {
+        let parsed = self.optional::<String>(field)?.map(|text| parse_duration_ms(field, &text));
+        parsed.transpose().map_err(|error| format!(".{error}"))
+    }
+
+    fn task(&mut self, name: &str) -> Result<ChildCall, String> {
+        let task: Box<RawValue> = self.required("task")?;
+        self.child("task", name, &task)
+    }
+
+    /// Reads a task as the HTTP API does. The node validates it.
+    fn child(&self, field: &str, name: &str, task: &RawValue) -> Result<ChildCall, String> {
+        let mut spec =
+            json::read_task(task.get().as_bytes()).map_err(|error| invalid(field, &error))?;
+        let payload = std::mem::take(&mut spec.payload);
+        self.checked(field, name, ChildCall { spec: spec.encode_to_vec().into(), payload })
+    }
+
+    fn checked(&self, field: &str, name: &str, task: ChildCall) -> Result<ChildCall, String> {
+        without_secrets(name, task, self.mask)
+            .map_err(|error| format!(".{field}: {}", error.message))
+    }
+}
+
+/// Puts an error from reading the value of `field` below that field's path.
+fn invalid(field: &str, error: &ApiError) -> String {
+    let Some(wrong) = error.0.errors.first() else {
+        return format!(".{field}: {}", error.0.detail);
+    };
+    let below = if wrong.field == "body" { String::new() } else { format!(".{}", wrong.field) };
+    let separator = if wrong.hint.is_empty() { "" } else { "; " };
+    format!(".{field}{below}: {}{separator}{}", wrong.detail, wrong.hint)
+}

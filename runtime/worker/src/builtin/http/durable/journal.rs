@@ -1,0 +1,85 @@
+//! The journal as a service sees it: one outcome for each call, with maps and races folded.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use dtask_core::journal::{EntryKind, EntryState, JournalEntry, child_failure};
+use serde::Serialize;
+
+type Journal = BTreeMap<Box<str>, JournalEntry>;
+
+#[derive(Default, Serialize)]
+pub(super) struct Outcome {
+    state: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value: Option<Value>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    error: Option<String>,
+    /// The winner of a race.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key: Option<String>,
+}
+
+#[derive(Serialize)]
+#[serde(untagged)]
+enum Value {
+    One(#[serde(with = "dtask_proto::json::value")] Bytes),
+    List(Vec<Self>),
+}
+
+/// A reset child is left out, so that the service starts it again.
+pub(super) fn outcomes(journal: &Journal) -> BTreeMap<&str, Outcome> {
+    let calls =
+        journal.values().filter(|it| !it.name.contains('/') && it.state != EntryState::Reset);
+    let outcome = |entry: &JournalEntry| match (entry.kind, entry.state) {
+        (EntryKind::Map, _) => map(journal, entry),
+        (EntryKind::First, EntryState::Succeeded) => {
+            let key = String::from_utf8_lossy(&entry.value).into_owned();
+            let winner = journal.get(&*format!("{}/{key}", entry.name));
+            winner.map(|winner| Outcome { key: Some(key), ..single(winner) })
+        }
+        _ => Some(single(entry)),
+    };
+    calls.map(|it| (&*it.name, outcome(it).unwrap_or_else(|| only("pending")))).collect()
+}
+
+/// `None` until all items have been written and have finished.
+fn map(journal: &Journal, marker: &JournalEntry) -> Option<Outcome> {
+    // The fingerprint starts with the number of items.
+    let count: usize = std::str::from_utf8(&marker.value).ok()?.split(':').next()?.parse().ok()?;
+    let item = |index| {
+        let item = journal.get(&*format!("{}/{index}", marker.name));
+        item.filter(|it| !matches!(it.state, EntryState::Pending | EntryState::Reset))
+    };
+    let items: Vec<_> = (0..count).map(item).collect::<Option<_>>()?;
+    Some(match items.iter().find(|it| it.state != EntryState::Succeeded) {
+        Some(first) => single(first),
+        None => {
+            let values = items.iter().map(|it| Value::One(it.value.clone())).collect();
+            Outcome { value: Some(Value::List(values)), ..only("succeeded") }
+        }
+    })
+}
+
+fn single(entry: &JournalEntry) -> Outcome {
+    let error = || match entry.kind {
+        EntryKind::Child => Some(child_failure(&entry.value).1.to_owned()),
+        _ => Some(String::from_utf8_lossy(&entry.value).into_owned()),
+    };
+    match entry.state {
+        EntryState::Succeeded => {
+            let value =
+                if entry.kind == EntryKind::Undo { Bytes::new() } else { entry.value.clone() };
+            Outcome { value: Some(Value::One(value)), ..only("succeeded") }
+        }
+        EntryState::Failed => Outcome { error: error(), ..only("failed") },
+        EntryState::Cancelled => Outcome { error: error(), ..only("cancelled") },
+        EntryState::TimedOut => only("timed_out"),
+        // The service lists an oversized child as a wait, and the replay then fails the attempt.
+        EntryState::Pending | EntryState::Oversized | EntryState::Reset => only("pending"),
+    }
+}
+
+fn only(state: &'static str) -> Outcome {
+    Outcome { state, ..Outcome::default() }
+}
