@@ -2,5 +2,10 @@
 #![cfg(not(madsim))]
 
 mod api;
+mod children;
+mod http;
 mod operating;
+mod retries;
+mod script_cluster;
 mod scripts;
+mod tokens;

@@ -64,8 +64,8 @@ pub(crate) enum ChildCommand {
     /// Wait for the first of several events and child tasks, and cancel the others
     ///
     /// Prints a line with the winner's key, and then its value or result. Exits with status 1 if
-    /// the first task to finish has failed or was cancelled, and with status 7 if --timeout expires.
-    /// If the script then exits with that status, the run fails without a retry.
+    /// the first task to finish has failed or was cancelled, and with status 7 if --timeout
+    /// expires. If the script then exits with that status, the run fails without a retry.
     #[command(after_help = "Examples:
   answer=$(dtask flow first review --event approve --event reject --timeout 1d)
   dtask flow first fetch --event abort eu -- ./fetch.sh eu ';' us -- ./fetch.sh us")]

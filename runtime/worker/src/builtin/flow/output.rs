@@ -71,7 +71,8 @@ pub(super) fn winner(entry: &JournalEntry) -> Vec<u8> {
     [key.as_bytes(), b"\n", &value(entry)].concat()
 }
 
-/// What a map prints: one line for each item. Exactly the lines that start with `"` are JSON strings.
+/// What a map prints: one line for each item. Exactly the lines that start with `"` are JSON
+/// strings.
 pub(super) fn lines(items: &[JournalEntry]) -> Vec<u8> {
     let is_break = |byte: &u8| matches!(byte, b'\n' | b'\r' | 0);
     let mut lines = Vec::new();
@@ -101,8 +102,8 @@ pub(super) fn next_state(mut stdout: Bytes) -> Result<Bytes, Halt> {
         return Ok(stdout);
     }
     let error = format!(
-        "the state of a loop exceeds {STATE_BYTES_MAX} bytes or contains a NUL byte; print only the \
-         next state to stdout, and everything else to stderr"
+        "the state of a loop exceeds {STATE_BYTES_MAX} bytes or contains a NUL byte; print only \
+         the next state to stdout, and everything else to stderr"
     );
     Err(fail(error, false))
 }

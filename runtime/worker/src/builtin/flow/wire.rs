@@ -27,8 +27,8 @@ const PART_BYTES_MAX: usize = 128 << 20;
 pub enum Request {
     /// Starts a call. `depth` counts the `dtask flow loop` processes among the caller's ancestors.
     Begin { depth: usize, operation: Operation },
-    /// The body of a step or an iteration has exited with `code`, which is -N for signal N. The data
-    /// is its stdout after a success, and otherwise the end of its stderr.
+    /// The body of a step or an iteration has exited with `code`, which is -N for signal N. The
+    /// data is its stdout after a success, and otherwise the end of its stderr.
     Exited { code: i32, record_failure: bool },
     /// Fails the attempt. The data is the error.
     Abort { retryable: bool },
@@ -94,8 +94,8 @@ pub struct Task {
 #[derive(Debug, Deserialize, Serialize)]
 pub enum TaskInput {
     Payload(Vec<u8>),
-    /// The payload of an `exec` task. `directory` replaces its `cwd`, and is derived from the script's
-    /// current directory.
+    /// The payload of an `exec` task. `directory` replaces its `cwd`, and is derived from the
+    /// script's current directory.
     Command {
         payload: Map<String, Value>,
         directory: Option<String>,
