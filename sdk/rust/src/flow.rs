@@ -98,7 +98,8 @@ impl Flow {
     }
 
     /// Returns the value of the oldest event with this name, and waits like [`Flow::sleep`] if
-    /// there is none. [`Client::send_event`](crate::Client::send_event) sends one.
+    /// there is none. [`Client::send_event`](crate::Client::send_event) sends one. Text that
+    /// is not JSON is read as a string.
     ///
     /// # Errors
     /// A [timeout](Failure::is_timeout), or a failure if the event's value is not a `T`. That event
@@ -109,7 +110,7 @@ impl Flow {
         timeout: Option<Duration>,
     ) -> Result<T, Failure> {
         let call = Call::Event { name: name.into(), timeout_ms: timeout.map(millis) };
-        self.result(entry_of(self.ask(name, call).await), json::read).await
+        self.result(entry_of(self.ask(name, call).await), json::read_or_text).await
     }
 
     /// Guards a change to the function's calls. Returns false in a run that has passed this point

@@ -6,7 +6,7 @@ use std::io;
 
 use bytes::Bytes;
 use serde::Serialize;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::ser::{Formatter, Serializer};
 
 use self::finite::Finite;
@@ -73,6 +73,14 @@ pub(crate) fn write(payload: &impl Serialize) -> Result<Bytes, Error> {
 /// Deserializes a payload, a result or a checkpoint. Empty data counts as `null`.
 pub(crate) fn read<T: DeserializeOwned>(json: &[u8]) -> serde_json::Result<T> {
     serde_json::from_slice(if json.is_empty() { b"null" } else { json })
+}
+
+/// Like [`read`], but text that is not JSON counts as a string, such as the output of a command.
+pub(crate) fn read_or_text<T: DeserializeOwned>(bytes: &[u8]) -> serde_json::Result<T> {
+    read(bytes).or_else(|error| match str::from_utf8(bytes) {
+        Ok(text) if read::<IgnoredAny>(bytes).is_err() => serde_json::from_value(text.into()),
+        _ => Err(error),
+    })
 }
 
 /// Like [`read`], with an error that names the value as `what`.

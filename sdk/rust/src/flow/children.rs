@@ -54,13 +54,14 @@ impl Flow {
         Child { name, result: PhantomData }
     }
 
-    /// Returns the result of a child, and waits like [`Flow::sleep`] until it has one.
+    /// Returns the result of a child, and waits like [`Flow::sleep`] until it has one. Text that is
+    /// not JSON, such as the output of a command, is read as a string.
     ///
     /// # Errors
     /// A failure with the child's id and error, if it was cancelled or failed after its retries.
     pub async fn join<R: DeserializeOwned>(&mut self, child: &Child<R>) -> Result<R, Failure> {
         let answer = self.ask(&child.name, flow::Call::Join(child.name.clone())).await;
-        self.result(entry_of(answer), json::read).await
+        self.result(entry_of(answer), json::read_or_text).await
     }
 
     /// Runs up to 100,000 children, waits for all of them, and returns their results in order.
@@ -81,7 +82,7 @@ impl Flow {
         let Answer::ReturnAll(entries) = answer else { unreachable!("the map returned no list") };
         let mut results = Vec::with_capacity(entries.len());
         for entry in entries {
-            results.push(self.result(entry, json::read).await?);
+            results.push(self.result(entry, json::read_or_text).await?);
         }
         Ok(results)
     }
@@ -158,7 +159,7 @@ impl<W: 'static> Race<W> {
         convert: impl FnOnce(T) -> W + Send + 'static,
     ) -> Self {
         self.candidates.push((key.into(), task));
-        self.readers.push((key.into(), Box::new(|value| json::read(value).map(convert))));
+        self.readers.push((key.into(), Box::new(|value| json::read_or_text(value).map(convert))));
         self
     }
 }

@@ -5,6 +5,8 @@ use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use dtask_core::client::ResendPolicy;
+use dtask_proto::v1;
 use futures_util::FutureExt as _;
 use tokio::sync::Notify;
 
@@ -233,6 +235,38 @@ async fn event_of_another_type_can_be_skipped() -> Result<(), Error> {
     kit.client().send_event("main0", "limit", &"seven").await?;
     kit.client().send_event("main0", "limit", &7).await?;
     assert_eq!(finish(&kit, 0).await?, "false, 7");
+    Ok(())
+}
+
+#[tokio::test]
+async fn text_that_is_not_json_is_read_as_a_string() -> Result<(), Error> {
+    let (worker, _) = worker(async |_, mut flow: Flow, _| {
+        let command = || Task::<_, String>::new("halve").with(2);
+        let mut texts = flow.map("map", [command()]).await?;
+        texts.push(flow.call("call", command()).await?);
+        texts.push(flow.event("by", None).await?);
+        texts.push(flow.first("race", Race::new().event("by", |it: String| it)).await?);
+        // JSON of another type and invalid UTF-8 are not text.
+        for _ in 0..2 {
+            texts.push(flow.event("by", None).await.unwrap_or_else(|_| "invalid".to_owned()));
+        }
+        Ok(texts.join(" "))
+    });
+    let worker = worker.middleware(|context, next| async move {
+        let output = next.run().await?;
+        Ok(if context.task_id() == "main0" { output } else { Output { json: "3 files".into() } })
+    });
+    let kit = Scheduler::start(NEW_YEAR, worker).await?;
+    kit.client().submit(MAIN.with(0).id("main0")).await?;
+    for value in [&b"ada"[..], b"[bob", b"7", b"\xff"] {
+        let (id, name) = ("main0".to_owned(), "by".to_owned());
+        let event = v1::SendEventRequest { id, name, value: value.into(), ..Default::default() };
+        let client = kit.client();
+        client
+            .call(ResendPolicy::Once, async |mut to| to.tasks.send_event(event.clone()).await)
+            .await?;
+    }
+    assert_eq!(finish(&kit, 0).await?, "3 files 3 files ada [bob invalid invalid");
     Ok(())
 }
 
