@@ -193,6 +193,31 @@ test('a map with other inputs diverges', async () => {
   await client.cancel(job.id);
 });
 
+test('a map with another task type diverges', async () => {
+  const job = await start(async (flow) =>
+    flow.map('all', flow.context.attempt === 1 ? 'double' : 'other', [1]),
+  );
+  await scheduler.skip(0);
+  assert.match(
+    (await client.get(job.id)).wait?.message ?? 'it has finished',
+    /map `all` with other inputs or/,
+  );
+  await client.cancel(job.id);
+});
+
+test('a race that is too large for one write fails the run before it is sent', async () => {
+  const text = 'x'.repeat(900_000);
+  for (const candidate of [{ input: text }, { input: '', tags: { text } }]) {
+    const tasks = Object.fromEntries([...'abcde'].map((key) => [key, { type: note, ...candidate }]));
+    await assert.rejects(
+      resultOf((flow) => flow.first('a', { tasks })),
+      {
+        detail: /_TOO_LARGE: the (inputs|options) of the tasks of `a` have 4500\d+ bytes/,
+      },
+    );
+  }
+});
+
 test('bad arguments cannot be caught, fail the run with advice and create no child', async (t) => {
   configure({ exactValues: true });
   t.after(() => configure({ exactValues: false }));

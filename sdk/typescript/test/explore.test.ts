@@ -4,7 +4,7 @@ import { once } from 'node:events';
 import { createServer } from 'node:http2';
 import type { AddressInfo } from 'node:net';
 import { test } from 'node:test';
-import { Client, Fail, TimedOut, durable, task, type Flow } from 'dtask';
+import { Again, Client, Fail, TimedOut, durable, task, type Flow } from 'dtask';
 import { check, explore, startScheduler, type Scenario } from 'dtask/testing';
 import { z } from 'zod';
 
@@ -97,6 +97,85 @@ test('explore says what it lacks, and ends a function that never ends', async ()
     /waited for the event aproval/,
   );
   await assert.rejects(explore(ship, 'a'), /pass the result of durable/);
+});
+
+test('explore reports a compensation that fails when its step never happened', async () => {
+  let isCharged = false;
+  const strict = task('strict', () => {
+    if (!isCharged) throw new Fail('no such charge');
+  });
+  const pay = durable('pay', async (_: void, flow) => {
+    await flow.undo('refund', strict, undefined);
+    await flow.step('charge', () => (isCharged = true));
+  });
+  const report = await explore(pay, undefined, { tasks: [strict], afterEach: () => (isCharged = false) });
+  assert.throws(
+    report.assert,
+    /1 of 7 scenarios .*\n.*\n.*cancel after `refund`: .*compensation failed: refund/,
+  );
+});
+
+test('explore gives up on a step that never returns', async () => {
+  const blocked = durable('blocked', (_: void, flow) => flow.step('wait', () => new Promise(() => {})));
+  await assert.rejects(
+    explore(blocked, undefined, { timeout: '500ms' }),
+    /the scenario with no fault has not finished within 500 ms/,
+  );
+});
+
+test("explore leaves out the task's notifications, unique key and dependencies", async () => {
+  // The node would refuse this URL.
+  const declared = { notify: { failure: 'no URL' }, unique: 'a', uniqueFor: '1d', afterTask: ['absent'] };
+  const single = durable('single', (_: void, flow) => flow.step('a', () => 1), {
+    ...declared,
+    onUpstreamFailure: 'run',
+  });
+  (await explore(single, undefined)).assert();
+});
+
+test('check replays past a child that a retry has reset', async (t) => {
+  const version = (name: string) =>
+    durable('order', async (_: void, flow) => {
+      await flow.start('child', 'unserved', 1);
+      await flow.step(name, () => {});
+      await flow.event('never');
+    });
+  const scheduler = await startScheduler({
+    clock: '2080-01-01T00:00:00Z',
+    tasks: [version('old')],
+    // This keeps the retried run from starting its child again.
+    middleware: [{ execute: ({ run }, next) => (run > 1 ? Promise.reject(new Again('1d')) : next()) }],
+  });
+  t.after(() => scheduler.stop());
+  t.after(() => (process.exitCode = 0));
+  const client = new Client(scheduler);
+  const { id } = await client.submit(version('old'), undefined);
+  for (const action of ['cancel', 'retry'] as const) {
+    await scheduler.skip(0);
+    await client[action](id);
+  }
+  await scheduler.skip(0);
+  const checked = (name: string) => check({ tasks: [version(name)], client, print: () => {} });
+  assert.deepEqual(await checked('old'), { runs: 1, problems: [] });
+  assert.match((await checked('new')).problems[0]?.error ?? 'it passed', /DIVERGED: .* new step `new`/);
+});
+
+test('check reports a run whose type has become a plain task', async (t) => {
+  const scheduler = await startScheduler();
+  t.after(() => scheduler.stop());
+  t.after(() => (process.exitCode = 0));
+  const client = new Client(scheduler);
+  await client.submit(
+    durable<void>('order', () => {}),
+    undefined,
+  );
+  await client.submit(ship, 'a');
+  const plain = task('order', () => assert.fail('it must not run'));
+  for (const others of [[durable('other', () => {})], []]) {
+    const { runs, problems } = await check({ tasks: [plain, ship, ...others], client, print: () => {} });
+    assert.equal(runs, 1);
+    assert.match(problems[0]!.error, /the task is durable, but order is a plain function/);
+  }
 });
 
 test('check replays runs, schedules and durable children, and changes nothing', async (t) => {

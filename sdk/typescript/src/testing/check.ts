@@ -10,7 +10,7 @@ import { pages } from '../pages.js';
 import type { Runnable } from '../task.js';
 import { TaskService as service, message } from '../wire/schema.js';
 import type { AttemptAssignment, JournalEntry, Run, Task, TaskStatus } from '../wire/schema.js';
-import { Writes } from '../worker/writes.js';
+import { Writes, type Write } from '../worker/writes.js';
 import { nextToken, runAssignment } from './attempt.js';
 
 const ASSIGNMENT = message<AttemptAssignment>('AttemptAssignment');
@@ -22,7 +22,7 @@ const REPLAY_MAX = 60_000;
 const pageSize = 1_000;
 
 export interface CheckOptions {
-  /** The tasks of the new code, as for a `Worker`. Only the runs of its durable functions are checked. */
+  /** The tasks of the new code, as for a `Worker`. Only durable runs of these types are checked. */
   tasks: Runnable[];
   /** It needs only a `read` token. Default: the client that the environment describes. */
   client?: Client;
@@ -47,13 +47,13 @@ export interface Checked {
  */
 export async function check(options: CheckOptions): Promise<Checked> {
   checkOptions('check', options, CHECK);
-  const functions = options?.tasks?.filter((it) => it.durable) ?? [];
-  if (functions.length === 0)
-    throw new TypeError('check: tasks has no durable function; pass the tasks of your worker');
-  const { client = sharedClient(), middleware = [], print = console.log } = options;
+  const noFunction = 'check: tasks has no durable function; pass the tasks of your worker';
+  if (!options?.tasks) throw new TypeError(noFunction);
+  const { tasks, client = sharedClient(), middleware = [], print = console.log } = options;
   const calls = callsOf(client);
   const checked: Checked = { runs: 0, problems: [] };
-  for (const code of functions) {
+  // A type that is plain in the new code may have durable runs.
+  for (const code of tasks) {
     for await (const [task, run] of unfinishedRuns(calls, code.type)) {
       const entries = await journalOf(calls, task.id, run.run);
       if (!entries) continue;
@@ -65,6 +65,7 @@ export async function check(options: CheckOptions): Promise<Checked> {
     }
   }
   const { runs, problems } = checked;
+  if (runs === 0 && !tasks.some((it) => it.durable)) throw new TypeError(noFunction);
   print(`checked ${runs} unfinished ${runs === 1 ? 'run' : 'runs'}; ${problems.length} would not continue`);
   if (problems.length > 0) process.exitCode = 1;
   return checked;
@@ -150,8 +151,18 @@ async function replay(
       hasEnded = true;
     }
   };
-  const writes = Object.assign(new Writes(() => {}), { send: halt });
-  const { report } = await runAssignment({ ...code, durable }, assignment, { middleware }, writes);
+  // A child that a retry has reset is written again while later entries are still unread.
+  const reset = new Set(
+    assignment.journal?.entries.filter((it) => it.state === 'reset').map((it) => it.name),
+  );
+  const send = async ({ entries }: Write) => (reset.has(entries?.[0]?.name ?? '') ? { waits: [] } : halt());
+  const writes = Object.assign(new Writes(() => {}), { send });
+  const { report } = await runAssignment(
+    { ...code, durable: code.durable && durable },
+    assignment,
+    { middleware },
+    writes,
+  );
   // A function may fail by its own choice once it has read its whole journal.
   const isProblem = report.diverged || (report.outcome !== 'interrupted' && !hasEnded);
   return isProblem ? splitError(report.error || 'middleware did not call the function').error : undefined;

@@ -6,6 +6,8 @@ import type { Json } from '../json.js';
 import type { Middleware } from '../middleware.js';
 import { checkOptions, type Known } from '../options.js';
 import type { Context, Runnable, Task } from '../task.js';
+import { clearTimeout, setTimeout } from '../timers.js';
+import { millis, type Duration } from '../times.js';
 import { TaskSpec, type JournalWritten } from '../wire/schema.js';
 import { Diverged } from '../worker/replay.js';
 import { Worker, writesOf } from '../worker/worker.js';
@@ -18,6 +20,8 @@ const WORK_MAX = 10_000;
 const SKIPS = [0, ...Array.from({ length: 9 }, (_, power) => 4_000 * 8 ** power), '3650d'];
 /** A child that no worker runs, so that a race can time out. */
 const NEVER = TaskSpec.encode({ type: 'dtask-explore-never' });
+/** Options of the task that would reach outside a scenario, or keep it from running. */
+const DROPPED = ['notify', 'unique', 'uniqueFor', 'afterTask', 'onUpstreamFailure'];
 /** The parts of task ids and idempotency keys that differ between scenarios. */
 const VARYING = /explore-\d+(~\w+\.\d+)?|@\d{16,}/g;
 /** Makes `inspect` write a whole value. Unlike JSON, it also writes a `bigint`. */
@@ -32,6 +36,8 @@ export interface ExploreOptions<Output = unknown> {
   afterEach?: (scenario: Scenario<Output>) => unknown;
   /** `explore` rejects if it needs more. A record needs 3 scenarios, and a timeout needs 1. Default: 200. */
   maxScenarios?: number;
+  /** `explore` rejects if a scenario takes longer in real time. Default: `60s`. */
+  timeout?: Duration;
   /** Wraps each attempt, inside the middleware of `use`. */
   middleware?: Middleware[];
   /** See `SchedulerOptions`. */
@@ -43,6 +49,7 @@ const EXPLORE: Known<ExploreOptions> = {
   events: true,
   afterEach: true,
   maxScenarios: true,
+  timeout: true,
   middleware: '[tracing()]',
   binary: true,
 };
@@ -59,8 +66,10 @@ export interface Scenario<Output = unknown> {
   error: string;
   /** The steps whose body completed more than once. Their effects must be idempotent. */
   repeated: string[];
-  /** The compensations that ran, in their order. `error` names those that failed. */
+  /** The compensations that ran, in their order. */
   compensations: string[];
+  /** Those of them that did not succeed. */
+  failedCompensations: string[];
 }
 
 export interface Exploration<Output = unknown> {
@@ -70,7 +79,7 @@ export interface Exploration<Output = unknown> {
   divergences: Scenario<Output>[];
   /** The other scenarios in which a crash changed the status, the result or the compensations. */
   differences: Scenario<Output>[];
-  /** Throws if there is a divergence or a difference, or if the first scenario has another status. */
+  /** Throws for a divergence, a difference, a failed compensation, or another status of the first scenario. */
   assert(status?: Scenario['status']): void;
 }
 
@@ -90,6 +99,9 @@ export async function explore<Input, Output, Parsed = Input>(
     throw new TypeError('explore: pass the result of durable(); test other tasks with run()');
   const { events = [], afterEach, maxScenarios = 200, middleware = [], binary } = options;
   const tasks = [task, ...(options.tasks ?? []).filter((it) => it !== task)];
+  const timeout = millis(options.timeout ?? '60s');
+  const policies = Object.fromEntries(Object.entries(task.policies).filter(([it]) => !DROPPED.includes(it)));
+  const isolated: typeof task = Object.create(task, { policies: { value: policies } });
   const given = Array.isArray(events) ? events : Object.entries(events);
   const scheduler = await startScheduler({ clock: new Date(), ...(binary && { binary }) });
   const client = new Client(scheduler);
@@ -116,8 +128,8 @@ export async function explore<Input, Output, Parsed = Input>(
       const id = `explore-${trials.length}`;
       const trial = new Trial(client, id, fault, { tasks, events: [...given], maxScenarios });
       trials.push(trial);
-      await client.submit(task, input, { id, retain: 'forever' });
-      const scenario = (await trial.finish(scheduler)) as Scenario<Json<Output>>;
+      await client.submit(isolated, input, { id, retain: 'forever' });
+      const scenario = (await trial.finish(scheduler, timeout)) as Scenario<Json<Output>>;
       if (fault.fault === 'none') {
         if (scenario.status === 'stuck')
           throw new Error(
@@ -154,6 +166,9 @@ class Trial {
   readonly #steps: string[] = [];
   /** Once this is set, every attempt fails permanently, which ends the run. */
   #fatal: Error | undefined;
+  #expire!: (error: Error) => void;
+  /** Rejects when the scenario has run out of real time. */
+  readonly #expired = new Promise<never>((_, reject) => (this.#expire = reject));
 
   constructor(
     readonly client: Client,
@@ -166,7 +181,8 @@ class Trial {
     if (taskId === this.id) this.#token = fencingToken;
     this.#count();
     try {
-      return await next();
+      // A worker exits its process if it has to stop an attempt that does not end.
+      return await Promise.race([next(), this.#expired]);
     } catch (error) {
       if (error instanceof Diverged) this.#fatal ??= error;
       throw error;
@@ -214,8 +230,22 @@ class Trial {
     throw new Again(0);
   }
 
+  /** The clock advances only while no attempt runs, so the limit is in real milliseconds. */
+  async finish(scheduler: Scheduler, timeout: number): Promise<Scenario> {
+    const expire = () => {
+      this.#fatal = new Error(
+        `explore: the scenario with ${faultText(this.fault)} has not finished within ${timeout} ms; ` +
+          'replace a step or child that blocks or never ends with a fake, or raise timeout',
+      );
+      this.#expire(this.#fatal);
+    };
+    // Node's timers reach no further than 24 days.
+    const timer = setTimeout(expire, Math.min(timeout, 2 ** 31 - 1));
+    return Promise.race([this.#advance(scheduler), this.#expired]).finally(() => clearTimeout(timer));
+  }
+
   /** Advances the clock until the run has finished, and cancels it if it never does. */
-  async finish(scheduler: Scheduler): Promise<Scenario> {
+  async #advance(scheduler: Scheduler): Promise<Scenario> {
     const { client, id } = this;
     let task = await client.get(id);
     for (const duration of SKIPS) {
@@ -225,8 +255,11 @@ class Trial {
     }
     if (this.#fatal && !(this.#fatal instanceof Diverged)) throw this.#fatal;
     const compensations = [];
+    const failedCompensations = [];
     for await (const { name, kind, action } of client.journal(id)) {
-      if (kind === 'compensation' && action === 'waiting') compensations.push(name);
+      if (kind !== 'compensation') continue;
+      if (action === 'waiting') compensations.push(name);
+      if (action === 'failed' || action === 'cancelled') failedCompensations.push(name);
     }
     const status = this.#fatal ? 'diverged' : task.finishedAt ? (task.status as Scenario['status']) : 'stuck';
     const scenario = {
@@ -236,6 +269,7 @@ class Trial {
       error: this.#fatal?.message ?? task.wait?.message ?? task.lastRun?.reason ?? '',
       repeated: this.#steps.filter((name, at) => this.#steps.indexOf(name) !== at),
       compensations,
+      failedCompensations,
     };
     if (!task.finishedAt) {
       this.#fatal = new Error('the scenario has ended');
@@ -266,18 +300,23 @@ function report<Output>(scenarios: Exploration<Output>['scenarios']): Exploratio
     (it) => it.fault.startsWith('crash') && it.status !== 'diverged' && outcome(it) !== outcome(first),
   );
   const assert = (status = 'succeeded') => {
-    const faulty = new Set([...divergences, ...differences]);
+    const uncompensated = scenarios.filter((it) => it.failedCompensations.length > 0);
+    const faulty = new Set([...divergences, ...differences, ...uncompensated]);
     if (faulty.size === 0 && first.status === status) return;
     const summary =
       faulty.size > 0
-        ? `${faulty.size} of ${scenarios.length} scenarios diverged or differ`
+        ? `${faulty.size} of ${scenarios.length} scenarios diverged, differ or have a failed compensation`
         : `expected the status ${status}`;
     throw new Error([`explore: ${summary}`, ...[...new Set([first, ...faulty])].map(describe)].join('\n  '));
   };
   return { scenarios, divergences, differences, assert };
 }
 
-function describe({ fault, at, status, result, error }: Scenario): string {
+function faultText({ fault, at }: Fault): string {
+  return fault === 'none' ? 'no fault' : `${fault} \`${at}\``;
+}
+
+function describe({ status, result, error, ...fault }: Scenario): string {
   const outcome = status === 'succeeded' ? inspect(result, { depth: 5, breakLength: Infinity }) : error;
-  return `${fault === 'none' ? 'no fault' : `${fault} \`${at}\``}: ${status}${outcome && `: ${outcome}`}`;
+  return `${faultText(fault)}: ${status}${outcome && `: ${outcome}`}`;
 }

@@ -28,10 +28,11 @@ import type { Ending } from './invoke.js';
 import type { Scope } from './scope.js';
 import { describeThrown } from './thrown.js';
 import { ERROR_MAX } from './timings.js';
-import type { Write, Writes } from './writes.js';
+import type { Writes } from './writes.js';
 
 const NAME_BYTES_MAX = 100;
 const FULL_NAME_BYTES_MAX = 512;
+/** The limit for the values of one write, and separately for its tasks. */
 const VALUE_BYTES_MAX = 4 << 20;
 const WAIT_MAX = 3_650 * 86_400_000;
 const MAP_ITEMS_MAX = 100_000;
@@ -48,6 +49,9 @@ export class Diverged extends Error {}
 
 /** The arguments that describe one child or compensation. */
 type ChildArguments = [type: ChildType, input: unknown, options?: ChildOptions | undefined];
+
+/** The content of one write. */
+type Changes = { forget?: string | undefined; entries: JournalEntry[]; tasks?: Buffer[] };
 
 /** The function outside its loops, or one iteration of a loop. */
 class Level {
@@ -309,12 +313,12 @@ export class Replay {
     const hash = createHash('sha256');
     const items = await this.#paced([...list], (input, at) => {
       const payload = this.#orFail(() => task.payload(`${name}/${at}`, input));
-      hash.update(`${payload.length}:`).update(payload);
+      hash.update(`${task.type.length}:${task.type}${payload.length}:`).update(payload);
       return { name: `${name}/${at}`, input, payload, entry: this.#take(`${name}/${at}`, 'child') };
     });
     const value = Buffer.from(`${items.length}:${hash.digest('hex').slice(0, 32)}`);
     if (recorded && !value.equals(recorded.value))
-      throw this.#diverge(`reached the map \`${name}\` with other inputs than the recorded ones`);
+      throw this.#diverge(`reached the map \`${name}\` with other inputs or another task type than before`);
     const missing = items.filter(({ entry }) => !entry);
     if (missing.length > 0) this.#checkAllRead(`reached a new child of the map \`${name}\``);
     const entries = await this.#paced(missing, (it) => this.#newChild(it.name, task, it.input, it.payload));
@@ -528,27 +532,42 @@ export class Replay {
 
   /** Commits an entry, after forgetting those inside the loop `forget`. Returns the entry as it is recorded. */
   async #write(entry: JournalEntry, forget?: string): Promise<JournalEntry> {
-    const { name, kind, value } = entry;
     this.#checkOpen();
-    this.#checkAllRead(`reached the new ${kind} \`${name}\``);
-    if (value.length > VALUE_BYTES_MAX) {
-      throw this.#fail(
-        `RESULT_TOO_LARGE: the result of \`${name}\` has ${value.length} bytes, but the limit is ` +
-          `${VALUE_BYTES_MAX}; store it elsewhere and return a reference to it`,
-      );
-    }
+    this.#checkAllRead(`reached the new ${entry.kind} \`${entry.name}\``);
     return (await this.#commit({ forget, entries: [entry] }))[0] ?? entry;
   }
 
   /** Returns the current state of each wait that the write has added. */
-  async #commit(changes: Pick<Write, 'forget' | 'entries' | 'tasks'>): Promise<JournalEntry[]> {
+  async #commit(changes: Changes): Promise<JournalEntry[]> {
     this.#checkOpen();
+    this.#checkSize(changes);
     const { error, notRetryable, waits } = await this.#writes
       .send({ token: this.#scope.attempt.token, sequence: ++this.#sequence, ...changes })
       // The test kit ends an attempt by rejecting its write.
       .catch((error: unknown) => Promise.reject(this.#halt(error)));
     if (error) throw this.#fail(error, notRetryable);
     return waits;
+  }
+
+  /** The leader cannot refuse a write that exceeds a frame: it would break the session each time it is sent. */
+  #checkSize({ entries, tasks = [] }: Changes): void {
+    const { name, kind } = entries[0]!;
+    const check = (parts: Uint8Array[], what: string, advice: string) => {
+      const bytes = parts.reduce((sum, { length }) => sum + length, 0);
+      if (bytes <= VALUE_BYTES_MAX) return;
+      throw this.#fail(
+        `RESULT_TOO_LARGE: ${what} ${bytes} bytes, but the limit is ${VALUE_BYTES_MAX}; ${advice}`,
+      );
+    };
+    const values = entries.map(({ value }) => value);
+    if (kind === 'first')
+      check(
+        values,
+        `the inputs of the tasks of \`${name}\` have`,
+        'store them elsewhere and pass references',
+      );
+    else check(values, `the result of \`${name}\` has`, 'store it elsewhere and return a reference to it');
+    check(tasks, `the options of the tasks of \`${name}\` have`, 'use smaller ones');
   }
 
   #checkOpen(): void {
