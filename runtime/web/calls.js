@@ -15,7 +15,7 @@
  */
 
 /** Changes that say nothing new about a call. */
-const OTHER = ['buffered', 'forgotten', 'suspended', 'diverged', 'ending'];
+const OTHER = ['buffered', 'forgotten', 'suspended', 'diverged', 'ending', 'restored'];
 
 /**
  * The calls in the order in which they were made. A step is recorded when it ends, so it is timed from the

@@ -232,7 +232,7 @@ fn sdk() -> Result<()> {
         check(Command::new(script))?;
     }
     let mut own = Command::new("sdk/conformance/run");
-    own.args(["--only", "notes", "--only", "durable", "--"]);
+    own.args(["--only", "notes", "--only", "durable", "--only", "6", "--"]);
     own.arg(absolute("sdk/conformance/dtask-work")?);
     own.env("DTASK_BIN", absolute("target/release/dtask")?);
     std::thread::scope(|scope| {

@@ -14,7 +14,7 @@ use crate::state::index::table::id_hash;
 use crate::state::rows::record::{Phase, Record, flag};
 use crate::state::rows::run_conditions::{Dependency, RunConditions};
 use crate::state::tables::RecordTotals;
-use crate::state::view::{RunCause, TaskStatus};
+use crate::state::view::RunCause;
 
 /// Returns early with a formatted finding unless the condition holds.
 macro_rules! demand {
@@ -104,12 +104,6 @@ impl State {
         let id = self.records.get(slot).filter(is_task).map_or("", |it| it.body.id());
         (child::is_child_id(id) || child::is_compensation_id(id))
             && self.records.conditions(slot).is_none_or(|it| it.head.parent.is_none())
-    }
-
-    /// Whether a run was cancelled, or is ending without success.
-    pub(super) fn is_aborting(&self, slot: Slot) -> bool {
-        self.records.get(slot).is_some_and(|run| run.has(flag::CANCEL))
-            || self.records.ending(slot).is_some_and(|it| it.status != TaskStatus::Succeeded)
     }
 
     fn verify_record(

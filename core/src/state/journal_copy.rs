@@ -25,6 +25,15 @@ pub enum CopyError {
          an earlier one"
     )]
     Compensated(Box<str>),
+    #[error(
+        "a later run may have run the compensation `{0}`; retry the latest run, or retry from that \
+         name or an earlier one"
+    )]
+    Superseded(Box<str>),
+    #[error("the compensation `{0}` has failed, so a retry could repeat work that was not undone")]
+    NotUndone(Box<str>),
+    #[error("the run continued after a restore, so history has two versions of its journal")]
+    Restored,
     #[error("the journal in history is incomplete or too large; retry with --all-steps")]
     Invalid,
 }
@@ -45,6 +54,11 @@ pub struct JournalCopy {
     /// The position and the name of the latest write.
     last_write: (u64, Box<str>),
     compensated: BTreeSet<Box<str>>,
+    failed_compensation: Option<Box<str>>,
+    /// The rows so far end in the middle of those that the run has copied.
+    is_copying: bool,
+    is_restored: bool,
+    has_written_since_restore: bool,
 }
 
 #[derive(Debug)]
@@ -69,7 +83,16 @@ impl JournalCopy {
 
     pub fn add(&mut self, row: &JournalChange) {
         self.position += 1;
+        let is_entry = row.action.state().is_some();
+        self.is_copying = row.action != JournalAction::Copied
+            && if self.position == 1 { is_entry && row.token.is_none() } else { self.is_copying };
+        self.is_restored |= row.action == JournalAction::Restored;
+        self.has_written_since_restore |= self.is_restored && is_entry && row.token.is_some();
         match (row.kind, row.action.state()) {
+            (Some(EntryKind::Compensation), Some(EntryState::Failed | EntryState::Cancelled)) => {
+                self.compensated.insert(row.name.clone());
+                self.failed_compensation = Some(row.name.clone());
+            }
             (Some(EntryKind::Compensation), _) => drop(self.compensated.insert(row.name.clone())),
             (Some(kind), Some(state)) => {
                 self.add_entry(JournalEntry::new(&*row.name, kind, state, row.value.clone()));
@@ -122,23 +145,31 @@ impl JournalCopy {
     }
 
     /// Encodes the entries that the retry reuses. The result is empty if there are none. Upholds
-    /// S125: a success is reused unless it is compensated, or at or after `from`.
-    pub fn finish(mut self) -> Result<Bytes, CopyError> {
+    /// S125: a success is reused unless it is compensated, or at or after `from`. `is_latest` says that
+    /// the task has no later run, which could share this run's compensations.
+    pub fn finish(mut self, is_latest: bool) -> Result<Bytes, CopyError> {
         if let Some(from) = self.from.as_ref().filter(|_| !self.has_reached_from) {
             return Err(CopyError::UnknownCall(from.clone()));
-        } else if self.is_from_inherited {
+        } else if self.is_from_inherited || self.is_copying {
             return Err(CopyError::Invalid);
+        } else if self.has_written_since_restore {
+            return Err(CopyError::Restored);
         }
         let mut rows = core::mem::take(&mut self.forgotten);
         for recorded in self.entries.values() {
             rows.extend(self.reused(recorded).map(|it| (recorded.added, CopiedRow::Entry(it))));
         }
-        let undone = rows.values().find_map(|row| match row {
-            CopiedRow::Entry(entry) if entry.kind == EntryKind::Undo => {
-                self.compensated.get(&entry.name)
-            }
+        let mut undos = rows.values().filter_map(|row| match row {
+            CopiedRow::Entry(entry) if entry.kind == EntryKind::Undo => Some(&entry.name),
             CopiedRow::Entry(_) | CopiedRow::Forget(_) => None,
         });
+        let oldest = undos.clone().next();
+        let undone = undos.find(|name| self.compensated.contains(*name));
+        if let Some(name) = oldest.filter(|_| !is_latest && undone.is_none()) {
+            return Err(CopyError::Superseded(name.clone()));
+        } else if let Some(name) = self.failed_compensation.filter(|_| self.from.is_none()) {
+            return Err(CopyError::NotUndone(name));
+        }
         match (undone.filter(|_| !Bug::RetryReusesUndoneStep.is_on()), self.from) {
             (Some(name), Some(_)) => Err(CopyError::Compensated(name.clone())),
             (Some(_), None) => Ok(Bytes::new()),

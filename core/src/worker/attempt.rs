@@ -336,7 +336,8 @@ impl FinishedAttempt {
             retry_after_ms: None,
             retry_exactly: false,
             progress: None,
-            not_started: true,
+            // A lost attempt may have started in the process that died.
+            not_started: outcome != AttemptOutcome::Lost,
             suspension: None,
         };
         Self { report, first_heartbeat, sent: false, written: 0 }

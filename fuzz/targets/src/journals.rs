@@ -109,7 +109,7 @@ fn task(u: &mut Unstructured<'_>) -> Result<Bytes> {
 pub(crate) fn reused(u: &mut Unstructured<'_>, state: &State) -> Result<Bytes> {
     let mut copy = JournalCopy::new(u.ratio(1, 3)?.then_some(*u.choose(&NAMES)?));
     state.journal_changes_after(0).for_each(|(_, row)| copy.add(row));
-    let encoded = copy.finish().unwrap_or_default();
+    let encoded = copy.finish(true).unwrap_or_default();
     Ok(encoded.slice(..encoded.len().saturating_sub(u.ratio(1, 8)?.into())))
 }
 

@@ -418,7 +418,7 @@ pub trait HistoryRead: Send + Sync + 'static {
         Box::pin(async { Ok(Vec::new()) })
     }
     /// The row that started the child or compensation `id` at `at`, if a limited search finds it.
-    fn journal_creation(&self, _id: Box<str>, _at: Timestamp) -> QueryFuture<'_, Vec<JournalRow>> {
+    fn journal_creation(&self, _id: String, _at: Timestamp) -> QueryFuture<'_, Vec<JournalRow>> {
         Box::pin(async { Ok(Vec::new()) })
     }
     /// Whether the database has lost changes during the run of `query`, whose task was created at

@@ -361,7 +361,7 @@ impl<S: ReadBackend> HistoryRead for HistoryReader<S> {
         )
     }
 
-    fn journal_creation(&self, id: Box<str>, at: Timestamp) -> QueryFuture<'_, Vec<JournalRow>> {
+    fn journal_creation(&self, id: String, at: Timestamp) -> QueryFuture<'_, Vec<JournalRow>> {
         Box::pin(async move {
             let root = child::root_of(&id);
             let (first, last) = (format!("{root}~"), format!("{root}~~"));

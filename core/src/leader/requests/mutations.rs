@@ -411,6 +411,9 @@ fn check_grant_level(grant: &TokenGrant, state: &State) -> Result<(), Rejection>
     if !grant.former.is_empty() {
         require_level("rotating a token", LEVEL_3, state)?;
     }
+    if grant.children {
+        require_level("a token that allows children", LEVEL_3, state)?;
+    }
     if grant.role == Role::Metrics {
         require_level("the metrics role", LEVEL_2, state)?;
     }

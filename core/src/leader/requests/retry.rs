@@ -91,8 +91,8 @@ pub(super) fn inputs_to_keep(
         OwnPayload::Unrecorded if is_unfinished && state.level() >= LEVEL_2 => return Ok(None),
         OwnPayload::Unrecorded => {
             return Err(unknown(format!(
-                "run {run} was started manually before feature level 2, so it is not known \
-                 whether it had a custom payload; pass --payload, retry an earlier run with \
+                "run {run} was started manually before feature level 2 or a restore, so it is not \
+                 known whether it had a custom payload; pass --payload, retry an earlier run with \
                  --run, or use `dtask task trigger` to run with the task's payload"
             )));
         }

@@ -86,11 +86,14 @@ impl State {
         if is_unfinished { Err(Refusal::Running) } else { Ok(Applied::Done) }
     }
 
-    /// Whether a task has an open attempt, or a durable run that is between two of its steps.
+    /// Whether a task has an open attempt, or a durable run that is between two of its steps. A retry
+    /// that has reused entries is such a run.
     fn has_running(&self, slot: Slot) -> bool {
         self.records.unfinished_slots(slot).into_iter().any(|slot| {
             self.records.require(slot).is_some_and(|run| {
-                run.phase == Phase::Running || run.is_retry() && self.records.is_durable(slot)
+                run.phase == Phase::Running
+                    || run.is_retry() && self.records.is_durable(slot)
+                    || self.records.journal(slot).is_some_and(|it| it.len() > 0)
             })
         })
     }

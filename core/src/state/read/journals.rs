@@ -13,7 +13,7 @@ use crate::spec::steps::StepTask;
 use crate::spec::{Conditions, Profile, child};
 use crate::state::rows::appended::AppendedRow;
 use crate::state::rows::journal::{Awaited, Ending, Journal};
-use crate::state::rows::record::Record;
+use crate::state::rows::record::{Record, flag};
 use crate::state::tables::Records;
 use crate::state::view::{TaskStatus, WaitCode, WaitView};
 use crate::state::{JournalChange, State};
@@ -103,6 +103,12 @@ impl State {
             self.record(parent).map(|_| parent)
         };
         core::iter::successors(Some(run), parent).take(limits::CHILD_DEPTH_MAX + 1)
+    }
+
+    /// Whether a run was cancelled, or is ending without success.
+    pub(in crate::state) fn is_aborting(&self, slot: Slot) -> bool {
+        self.records.get(slot).is_some_and(|run| run.has(flag::CANCEL))
+            || self.records.ending(slot).is_some_and(|it| it.status != TaskStatus::Succeeded)
     }
 
     /// The work of freeing a run's journal, counted in records (P1.5).
@@ -199,11 +205,11 @@ impl State {
         }
         let task = ending.compensation.and_then(|task| self.id_of(task));
         let running = task.map_or_else(String::new, |task| format!(" in task {task}"));
-        let left = journal.undos().len();
-        (
-            WaitCode::Compensating,
-            format!("{ended}; compensating{running}, with {left} more to follow"),
-        )
+        let left = match journal.undos().len() {
+            0 => String::new(),
+            left => format!(", with {left} more to follow"),
+        };
+        (WaitCode::Compensating, format!("{ended}; compensating{running}{left}"))
     }
 
     fn describe_children(&self, journal: &Journal, first: (&str, RecordRef)) -> String {

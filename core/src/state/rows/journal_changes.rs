@@ -56,10 +56,12 @@ pub enum JournalAction {
     Copied,
     /// The run will get the status in the value, after its children and compensations.
     Ending,
+    /// A restore has reset the journal to a backup's, so some earlier rows no longer apply.
+    Restored,
 }
 
 impl JournalAction {
-    pub const ALL: [Self; 13] = [
+    pub const ALL: [Self; 14] = [
         Self::Waiting,
         Self::Succeeded,
         Self::Failed,
@@ -73,6 +75,7 @@ impl JournalAction {
         Self::Reset,
         Self::Copied,
         Self::Ending,
+        Self::Restored,
     ];
 
     /// The name in the API and in history.
@@ -91,6 +94,7 @@ impl JournalAction {
             Self::Reset => "reset",
             Self::Copied => "copied",
             Self::Ending => "ending",
+            Self::Restored => "restored",
         }
     }
 

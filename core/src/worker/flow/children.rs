@@ -23,6 +23,8 @@ const MAP_WRITE_BYTES: usize = 1 << 20;
 pub struct ChildCall {
     /// Its definition without the payload, as in [`JournalChanges::tasks`].
     pub spec: Bytes,
+    /// The type in `spec`, for the fingerprint of a map.
+    pub kind: Box<str>,
     pub payload: Bytes,
 }
 
@@ -77,7 +79,9 @@ impl Replay {
                 "the map `{name}` has {count} items, but the limit is {max}; give each child several items"
             )));
         }
-        let hash = tasks.iter().fold(0, |hash, task| xxh3_64_with_seed(&task.payload, hash));
+        let hash = tasks.iter().fold(0, |hash, task| {
+            xxh3_64_with_seed(&task.payload, xxh3_64_with_seed(task.kind.as_bytes(), hash))
+        });
         let marker = succeeded(&*name, EntryKind::Map, format!("{count}:{hash:016x}").into());
         let mut writes = Vec::new();
         match self.take(&name, EntryKind::Map)? {

@@ -181,6 +181,7 @@ impl Line<'_> {
             _ if first.kind == "map" => self.summary(now),
             _ if first.kind == "undo" => ("registered", None, format!("{} {value}", first.r#type)),
             "copied" => (state, None, "the lines above are from the run that was retried".into()),
+            "restored" => (state, None, "a restore has undone some of the lines above".into()),
             "abandoned" => (state, None, String::new()),
             "waiting" if now.is_none() => ("abandoned", None, String::new()),
             "waiting" => {

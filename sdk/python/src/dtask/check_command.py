@@ -34,7 +34,7 @@ HELP = (
 )
 _UNFINISHED = status_numbers(["waiting", "ready", "running"])
 _PAGE_SIZE = 1_000
-_ACTIONS_WITHOUT_ENTRY = ("buffered", "suspended", "diverged", "copied")
+_ACTIONS_WITHOUT_ENTRY = ("buffered", "suspended", "diverged", "copied", "restored")
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:

@@ -109,6 +109,10 @@ impl LedgerRecord {
         self.flow.journal.entries.get(name)
     }
 
+    pub(super) fn has_entries(&self) -> bool {
+        !self.flow.journal.kept.is_empty()
+    }
+
     /// Whether the latest attempt ended at a wait, which may be over by now.
     pub const fn was_suspended(&self) -> bool {
         self.flow.journal.awaits.is_some()

@@ -125,11 +125,13 @@ impl Ledger {
         match command {
             Command::Cancel { .. } => reasons.must(Refusal::Terminal, is_done),
             Command::Delete { cancel, .. } | Command::DeleteArchived { cancel, .. } => {
-                // A durable run counts as running from its first attempt on.
+                // A durable run counts as running from its first attempt or entry on.
                 let is_running = |run: &u64| {
                     let run = &self.records[run];
                     let is_durable = run.profile.conditions().needs.durable;
-                    run.open.is_some() || is_durable && run.began.is_some() && run.done.is_none()
+                    run.open.is_some()
+                        || (is_durable && run.began.is_some() || run.has_entries())
+                            && run.done.is_none()
                 };
                 reasons.must(Refusal::NotFound, is_done && task.deleted);
                 reasons.must(

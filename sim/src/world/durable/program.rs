@@ -304,6 +304,7 @@ impl Interpreter<'_> {
         let ancestors = char::from(GENERATION).to_string().repeat(self.generation + 1);
         let task = |spec: &Bytes, item: u64| ChildCall {
             spec: spec.clone(),
+            kind: Box::default(),
             payload: format!("{ancestors}{} {item}", mix(sum ^ xxh3_64(spec))).into(),
         };
         let answer = match op {

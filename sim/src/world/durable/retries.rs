@@ -1,7 +1,10 @@
 //! Draws manual retries that reuse a journal, as the API layer builds them from history (P19.8).
 
 use dtask_core::api::{Mutation, Request};
-use dtask_core::state::{CopyError, JournalCopy, RerunKind, RunInput};
+use dtask_core::id::RunNumber;
+use dtask_core::state::{
+    CopyError, JournalAction, JournalChange, JournalCopy, OwnPayload, RerunKind, RunInput,
+};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::check::{Verdict, Violation};
@@ -21,28 +24,37 @@ impl World {
             return None;
         };
         let (history, rng) = (&self.history, &mut self.functions.rng);
-        let task = &history.task(id).filter(|_| history.gaps().next().is_none())?.view;
-        let mut runs = Vec::from_iter(history.runs_of(id, task.serial));
-        runs.retain(|run| {
-            run.view.status.is_terminal()
-                && run.view.attempts > 0
-                && run.number <= history.through()
-        });
-        let run = *runs.get(runs.len().checked_sub(if rng.chance(1, 6) { 2 } else { 1 })?)?;
-        let rows = history.journal().map(|(_, row)| row);
-        let rows = Vec::from_iter(
-            rows.filter(|row| (row.incarnation, row.run) == (task.serial, run.view.run)),
-        );
+        let ledger = self.chain.ledger();
+        let task = &history.task(id).filter(|row| row.number <= history.through())?.view;
+        let number = RunNumber(task.runs_count.saturating_sub(pick(rng, &[0, 0, 0, 1])).max(1));
+        // A one-off task's first run has no row of its own.
+        let row =
+            history.run((id, task.serial, number)).filter(|row| row.number <= history.through());
+        let run =
+            row.map(|row| &row.view).or(task.last_run.as_ref().filter(|run| run.run == number))?;
+        let is_own =
+            |(_, row): &(u64, &JournalChange)| (row.incarnation, row.run) == (task.serial, number);
+        let (first, _) = ledger.journal_rows().find(is_own)?;
+        if !run.status.is_terminal() || history.gaps().any(|gap| gap.to >= first) {
+            return None;
+        }
+        let rows = Vec::from_iter(history.journal().filter(is_own).map(|(_, row)| row));
         let calls =
             Vec::from_iter(rows.iter().filter(|row| row.kind.is_some()).map(|row| &*row.name));
         let from = (!calls.is_empty() && rng.chance(1, 2)).then(|| pick(rng, &calls));
         let mut copy = JournalCopy::new(from);
         rows.iter().for_each(|row| copy.add(row));
-        let ledger = self.chain.ledger();
-        let (_, old) = ledger.run_and_serial(task.serial, run.view.run.0)?;
+        let (_, old) = ledger.run_and_serial(task.serial, number.0)?;
         let record = ledger.record(old)?;
-        let journal = match copy.finish() {
+        let journal = match copy.finish(number.0 == task.runs_count) {
             Ok(journal) => journal,
+            Err(CopyError::Superseded(_)) if number.0 < task.runs_count => return None,
+            Err(CopyError::NotUndone(_)) if !record.compensations().is_empty() => return None,
+            Err(CopyError::Restored)
+                if rows.iter().any(|row| row.action == JournalAction::Restored) =>
+            {
+                return None;
+            }
             Err(CopyError::Compensated(_)) if !record.compensations().is_empty() => return None,
             Err(CopyError::Invalid) if record.origin().is_some() && from.is_some() => return None,
             // A row can also name a buffered event.
@@ -57,9 +69,13 @@ impl World {
             false => Ok(()),
         };
         self.functions.retries.insert((old, xxh3_64(&journal)), from.map(Into::into));
-        let is_latest = run.view.run.0 == task.runs_count && rng.chance(1, 2);
-        *kind = if is_latest { RerunKind::RetryLatest } else { RerunKind::Retry(run.view.run) };
-        let input = RunInput::of(task.serial, &run.view, run.payload.clone());
+        let is_latest = number.0 == task.runs_count && rng.chance(1, 2);
+        *kind = if is_latest { RerunKind::RetryLatest } else { RerunKind::Retry(number) };
+        let input = RunInput::of(
+            task.serial,
+            run,
+            row.map_or(OwnPayload::Unrecorded, |row| row.payload.clone()),
+        );
         (*payload, *stored_run) =
             (None, Some(Box::new(RunInput { journal: Some(journal), ..input })));
         verdict.map_err(|violation| self.violate(violation)).ok().map(|()| request)

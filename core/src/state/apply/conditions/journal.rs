@@ -341,7 +341,7 @@ impl State {
     }
 
     /// A change of this run's journal, without an entry.
-    pub(super) fn journal_change(
+    pub(in crate::state::apply) fn journal_change(
         &self,
         slot: Slot,
         action: JournalAction,
@@ -364,7 +364,7 @@ impl State {
         }
     }
 
-    pub(super) fn append_change(&mut self, change: JournalChange) {
+    pub(in crate::state::apply) fn append_change(&mut self, change: JournalChange) {
         self.append_row(AppendedRow::Journal(Box::new(change)));
     }
 }

@@ -116,9 +116,9 @@ impl State {
         })
     }
 
-    /// Whether a one-off task, or the run that repeats it, was asked to stop.
+    /// Whether a one-off task, or the run that repeats it, was asked to stop or is compensating.
     fn is_stopping(&self, task: Slot) -> bool {
         let mut all = self.records.unfinished_slots(task).into_iter().chain([task]);
-        all.any(|slot| self.records.require(slot).is_some_and(|it| it.has(flag::CANCEL)))
+        all.any(|slot| self.is_aborting(slot))
     }
 }

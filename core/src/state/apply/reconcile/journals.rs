@@ -278,6 +278,7 @@ impl State {
             }
         }
         if is_held {
+            self.append_change(self.journal_change(slot, JournalAction::Restored, None));
             let cause = format!("the journal of run {number} changed after the backup");
             let effects = later.effects(self.records.journal(slot), lost);
             if let Some(warning) = self.hold_run(run, is_manual, &format!("{cause}; {effects}")) {

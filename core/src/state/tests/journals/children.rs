@@ -256,3 +256,13 @@ fn child_is_in_the_namespace_of_its_parent_and_cannot_leave_it() {
         Err("queue: bank/mail is not in the task's namespace".into())
     );
 }
+
+#[test]
+fn task_that_is_compensating_does_not_answer_for_its_unique_key() {
+    let unique = durable(|it| it.unique = Some("k".into()));
+    let mut run = Run::with(&unique);
+    run.spawn(vec![task_entry("refund", Undo)]);
+    run.fail();
+    let answer = run.rig.run_with(&unique, &[Command::Create(create("b"))])[0];
+    assert_eq!(answer, Applied::Refused(Refusal::UniqueKeyHeld));
+}

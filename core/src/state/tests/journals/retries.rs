@@ -6,17 +6,16 @@ use super::children::task_entry;
 use super::*;
 use crate::journal::EntryKind::{Child, First, Map, Undo};
 use crate::journal::EntryState::Failed;
-use crate::state::{CopyError, JournalCopy, OriginalRun, Rerun, RerunKind};
+use crate::state::{CopyError, JournalChange, JournalCopy, OriginalRun, Rerun, RerunKind};
 
 impl Run {
-    /// Retries the latest run and starts it. Returns each entry of its journal as `NAME:STATE`.
-    fn retry(&mut self, from: Option<&str>) -> Result<String, CopyError> {
+    fn queue_retry(&mut self, from: Option<&str>) -> Result<(), CopyError> {
         let target = self.rig.state.find("a").expect("it is in memory");
         let run = RunNumber(self.rig.state.task_brief(target).expect("it exists").runs_count);
         let mut copy = JournalCopy::new(from);
         let rows = self.rig.state.journal_changes_after(0).filter(|(_, row)| row.run == run);
         rows.for_each(|(_, row)| copy.add(row));
-        let (journal, scheduled_for) = (&copy.finish()?, self.rig.at);
+        let (journal, scheduled_for) = (&copy.finish(true)?, self.rig.at);
         let original =
             Some(OriginalRun { run, scheduled_for, payload: None, revision: 1, journal });
         let rerun = Rerun { kind: RerunKind::RetryLatest, original, ..Rerun::default() };
@@ -26,6 +25,12 @@ impl Run {
             panic!("the retry was refused");
         };
         self.task = new;
+        Ok(())
+    }
+
+    /// Retries the latest run and starts it. Returns each entry of its journal as `NAME:STATE`.
+    fn retry(&mut self, from: Option<&str>) -> Result<String, CopyError> {
+        self.queue_retry(from)?;
         self.resume();
         let entries = self.journal().into_iter().map(|it| format!("{}:{:?}", it.name, it.state));
         Ok(Vec::from_iter(entries).join(" "))
@@ -113,4 +118,47 @@ fn fork_inside_a_finished_loop_keeps_its_state_and_earlier_compensations() {
         run.fail();
         run.spawned("l/1/refund");
     }
+}
+
+#[test]
+fn journal_is_refused_if_it_is_cut_short_restored_or_shares_compensations() {
+    let mut run = Run::new();
+    run.spawn(vec![task_entry("refund", Undo)]);
+    run.add(result("charge", Step, ""));
+    let rows = Vec::from_iter(run.rig.state.journal_changes_after(0).map(|(_, row)| row.clone()));
+    let finish = |rows: &[&JournalChange], is_latest| {
+        let mut copy = JournalCopy::new(None);
+        rows.iter().for_each(|row| copy.add(row));
+        copy.finish(is_latest).map(drop)
+    };
+    let (undo, step) = (&rows[0], &rows[1]);
+    let marker = |action| JournalChange { action, kind: None, token: None, ..step.clone() };
+    assert_eq!(finish(&[step], false), Ok(()));
+    assert_eq!(finish(&[undo, step], false), Err(CopyError::Superseded("refund".into())));
+    let (restored, copied) = (&marker(JournalAction::Restored), &marker(JournalAction::Copied));
+    assert_eq!(finish(&[undo, step, restored], true), Ok(()));
+    assert_eq!(finish(&[undo, restored, step], true), Err(CopyError::Restored));
+    let inherited = &JournalChange { token: None, ..undo.clone() };
+    assert_eq!(finish(&[inherited, copied, step], true), Ok(()));
+    assert_eq!(finish(&[inherited], true), Err(CopyError::Invalid));
+}
+
+#[test]
+fn work_whose_compensation_failed_is_not_repeated_by_default() {
+    let mut run = Run::new();
+    run.spawn(vec![task_entry("refund", Undo)]);
+    run.fail();
+    run.complete(run.spawned("refund"), AttemptOutcome::Failed, "");
+    assert_eq!(run.retry(None), Err(CopyError::NotUndone("refund".into())));
+}
+
+#[test]
+fn queued_retry_with_reused_entries_is_deleted_only_with_cancel() {
+    let mut run = Run::new();
+    run.add(result("charge", Step, ""));
+    run.fail();
+    run.queue_retry(None).expect("it has a journal");
+    let target = run.rig.state.find("a").expect("it is in memory");
+    let delete = Command::Delete { target, cancel: false };
+    assert_eq!(run.rig.one(delete), Applied::Refused(Refusal::Running));
 }

@@ -256,7 +256,7 @@ impl Source for Rows<'_> {
 
     async fn creation(&self) -> Result<Option<JournalRow>, ApiError> {
         let (id, at) = (self.live.task.id.clone(), self.live.task.created_at);
-        Ok(self.read(|history| history.journal_creation(id, at)).await?.pop())
+        Ok(self.read(|history| history.journal_creation(id.into(), at)).await?.pop())
     }
 
     async fn waits(&self, line: &str, window: Window) -> Result<Vec<WaitRow>, ApiError> {

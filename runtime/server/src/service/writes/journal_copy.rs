@@ -44,9 +44,11 @@ impl Api {
         if self.may_have_expired(task, view).await? {
             return Err(incomplete(run, "is older than its retention"));
         }
-        let journal = copy.finish().map_err(|error| match error {
+        let journal = copy.finish(run.0 == task.runs_count).map_err(|error| match error {
             CopyError::Invalid => incomplete(run, "is too large or damaged"),
-            CopyError::UnknownCall(_) | CopyError::Compensated(_) => {
+            CopyError::Restored => incomplete(run, "has two versions, because of a restore"),
+            CopyError::NotUndone(_) => ApiError::invalid("all_steps", error.to_string(), ALL_STEPS),
+            CopyError::UnknownCall(_) | CopyError::Compensated(_) | CopyError::Superseded(_) => {
                 ApiError::invalid("from_step", error.to_string(), ALL_STEPS)
             }
         })?;

@@ -36,8 +36,12 @@ impl Parent {
         task: Task,
         mask: &SecretMask,
     ) -> Result<ChildCall, JournalError> {
-        let spec = self.spec(&task)?;
-        without_secrets(name, ChildCall { spec, payload: self.payload(&task.input, None) }, mask)
+        let (spec, kind) = self.spec(&task)?;
+        without_secrets(
+            name,
+            ChildCall { spec, kind, payload: self.payload(&task.input, None) },
+            mask,
+        )
     }
 
     /// The children of a map: `task` once for each line.
@@ -48,7 +52,7 @@ impl Parent {
         lines: Vec<String>,
         mask: &SecretMask,
     ) -> Result<Vec<ChildCall>, JournalError> {
-        let (spec, mut bytes) = (self.spec(&task)?, 0);
+        let ((spec, kind), mut bytes) = (self.spec(&task)?, 0);
         let item = |line| {
             let payload = self.payload(&task.input, Some(line));
             bytes += payload.len();
@@ -58,18 +62,23 @@ impl Parent {
                      bytes together; move the command into a script"
                 )));
             }
-            without_secrets(name, ChildCall { spec: spec.clone(), payload }, mask)
+            without_secrets(
+                name,
+                ChildCall { spec: spec.clone(), kind: kind.clone(), payload },
+                mask,
+            )
         };
         lines.into_iter().map(item).collect()
     }
 
-    fn spec(&self, task: &Task) -> Result<Bytes, JournalError> {
+    /// The encoded definition of a task, and its type.
+    fn spec(&self, task: &Task) -> Result<(Bytes, Box<str>), JournalError> {
         let mut spec =
             v1::TaskSpec::decode(&task.spec[..]).map_err(|_| JournalError::malformed())?;
         if spec.queue.is_empty() && matches!(task.input, TaskInput::Command { .. }) {
             spec.queue.clone_from(&self.queue);
         }
-        Ok(spec.encode_to_vec().into())
+        Ok((spec.encode_to_vec().into(), spec.r#type.into()))
     }
 
     /// The `line` of a map becomes the payload, or the last argument of a command.

@@ -82,13 +82,17 @@ impl Fields<'_> {
             "join" => Call::Join(name),
             "undo" => Call::Undo { task: self.task(&name)?, name },
             "map" => {
-                let ChildCall { spec, payload } = self.task(&name)?;
+                let ChildCall { spec, kind, payload } = self.task(&name)?;
                 if !payload.is_empty() {
                     return Err(".task.payload: a map takes its payloads from `payloads`".into());
                 }
                 let items =
                     self.required::<Vec<Value>>("payloads")?.into_iter().map(|Value(payload)| {
-                        self.checked("payloads", &name, ChildCall { spec: spec.clone(), payload })
+                        self.checked(
+                            "payloads",
+                            &name,
+                            ChildCall { spec: spec.clone(), kind: kind.clone(), payload },
+                        )
                     });
                 Call::Map { tasks: items.collect::<Result<_, _>>()?, name }
             }
@@ -135,7 +139,11 @@ impl Fields<'_> {
         let mut spec =
             json::read_task(task.get().as_bytes()).map_err(|error| invalid(field, &error))?;
         let payload = std::mem::take(&mut spec.payload);
-        self.checked(field, name, ChildCall { spec: spec.encode_to_vec().into(), payload })
+        self.checked(
+            field,
+            name,
+            ChildCall { spec: spec.encode_to_vec().into(), kind: spec.r#type.into(), payload },
+        )
     }
 
     fn checked(&self, field: &str, name: &str, task: ChildCall) -> Result<ChildCall, String> {
