@@ -125,7 +125,7 @@ def recorded_maps(marker: Entry, empty_marker: Entry) -> list[Replay]:
         Replay("more items", [map_of(COUNT + 1)], DIVERGES, done_except()),
         Replay("fewer items in a half-started map", [map_of(5)], DIVERGES, [marker, *done[:5]]),
         Replay("items in a map that was empty", plain, DIVERGES, [empty_marker]),
-        Replay("the type is not in the fingerprint", [map_of(COUNT, type="post")], returns(results), done_except()),
+        Replay("another type", despite(map_of(COUNT, type="post")), DIVERGES, done_except()),
     ]
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import asyncio
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -16,6 +17,8 @@ import pytest
 import dtask
 from dtask import check_command
 from dtask.testing import Scheduler
+from dtask.v1 import types_pb2 as t
+from dtask.v1 import worker_pb2 as w
 
 effects: list[str] = []
 SCHEDULED = ["schedule run 1", "schedule run 2"]
@@ -135,3 +138,19 @@ def test_command_exits_with_status_1(scheduler: Scheduler, tmp_path: Path) -> No
     ended = subprocess.run(line, cwd=tmp_path, text=True, capture_output=True, timeout=60)
     assert ended.returncode == 1, ended.stderr
     assert "order run 1 (order): the function is no longer durable\n" in ended.stdout
+
+
+@pytest.mark.parametrize(("recorded", "problem"), [("charge", ""), ("pay", "DIVERGED: the code reached the new step")])
+def test_replay_continues_after_a_reset_child(recorded: str, problem: str) -> None:
+    @dtask.App().durable
+    async def retried(flow: dtask.Flow) -> None:
+        child = await flow.start("ship", dtask.call("ship"))
+        await flow.step("charge", int)
+        await flow.join(child)
+
+    entries = [
+        w.JournalEntry(name="ship", kind=w.ENTRY_KIND_CHILD, state=w.ENTRY_STATE_RESET),
+        w.JournalEntry(name=recorded, kind=w.ENTRY_KIND_STEP, state=w.ENTRY_STATE_SUCCEEDED, value=b"0"),
+    ]
+    found = asyncio.run(check_command._replay(retried.signature, t.Task(), t.Run(), entries))
+    assert found.partition(" `")[0] == problem

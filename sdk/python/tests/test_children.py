@@ -79,6 +79,16 @@ def hooked() -> None:
     pass
 
 
+@app.task
+def members() -> dict[str, set[str]]:
+    return {"team": {"ada", "grace"}}
+
+
+@app.durable
+async def invite(flow: dtask.Flow, names: set[str]) -> None:
+    ran.extend(names)
+
+
 @pytest.fixture(scope="module")
 def scheduler() -> Iterator[Scheduler]:
     with Scheduler(clock=datetime(2026, 1, 1, tzinfo=timezone.utc)) as scheduler, scheduler.working(app):
@@ -172,15 +182,63 @@ def test_map_waits_for_all_children_and_raises_the_first_failure(
     assert ran[-1] == "late"
 
 
-def test_map_with_other_items_diverges(start: Start, scheduler: Scheduler, client: dtask.Client) -> None:
-    items = ["a"]
-    job = start(lambda flow: flow.map("all", [slow.call(it) for it in items]))
-    items[0] = "b"
+@pytest.mark.parametrize("other", [slow.call("b"), work.call("a")], ids=["payload", "type"])
+def test_map_with_other_items_diverges(
+    start: Start, scheduler: Scheduler, client: dtask.Client, other: dtask.Call[str]
+) -> None:
+    items = [slow.call("a")]
+    job = start(lambda flow: flow.map("all", items))
+    items[0] = other
     scheduler.skip("1h")
     assert client.get(job.id).message.wait.code == t.WAIT_CODE_DIVERGED
-    items[0] = "a"
+    items[0] = slow.options(priority=9).call("a")
     scheduler.skip("5m")
     assert job.result(30) == ["a"]
+
+
+def test_options_that_change_between_calls_reach_each_child(start: Start, client: dtask.Client) -> None:
+    def calls() -> Iterator[dtask.Call[Label]]:
+        tags = {}
+        for zone in "ab":
+            tags["zone"] = zone
+            yield ship.options(tags=tags).call(1)
+
+    async def program(flow: dtask.Flow) -> None:
+        for call in calls():
+            await flow.start("one", call)
+        await flow.map("all", calls())
+
+    job = start(program)
+    job.result(30)
+    assert [child(client, job, it).message.tags["zone"] for it in ("one", "one#2", "all/0", "all/1")] == [*"abab"]
+
+
+@pytest.mark.parametrize(
+    "program",
+    [
+        lambda flow: flow.call("a", members.call()),
+        lambda flow: flow.map("a", [members.call()]),
+        lambda flow: flow.first("a", tasks={"b": members.call()}),
+        lambda flow: flow.first("a", events={"go": frozenset[str]}),
+        lambda flow: flow.event("go", type=set[str]),
+    ],
+)
+def test_recorded_value_cannot_arrive_as_a_set(
+    start: Start, scheduler: Scheduler, client: dtask.Client, program: Program
+) -> None:
+    job = start(program)
+    job.send("go", ["ada", "grace"])
+    scheduler.skip("1s")
+    task = client.get(job.id)
+    client.cancel(job.id)
+    assert task.message.wait.code == t.WAIT_CODE_DIVERGED
+    assert any("contains a set" in it.error for it in client.journal(job.id))
+
+
+def test_argument_cannot_arrive_as_a_set(start: Start) -> None:
+    with pytest.raises(dtask.TaskFailed, match="names: it contains a set"):
+        start(lambda flow: flow.call("a", invite.options(retries=0).call({"ada"}))).result(30)
+    assert ran == []
 
 
 def test_first_returns_the_winner_and_cancels_the_others(

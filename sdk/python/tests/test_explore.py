@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import itertools
+import subprocess
+import sys
 from datetime import date
 
 import pytest
@@ -75,8 +77,8 @@ async def foreign(flow: dtask.Flow) -> None:
 
 
 def test_each_crash_cancel_and_timeout_is_a_scenario() -> None:
-    def charged_once(_: Scenario[list[date]]) -> None:
-        assert len(set(charges)) == 1
+    def charged_once(scenario: Scenario[list[date]]) -> None:
+        assert len(set(charges)) == (scenario.name != "cancel at `refund`")
 
     report = explore(order, {"items": [1]}, events={"approval": True}, before=charges.clear, after=charged_once)
     report.check()
@@ -91,6 +93,7 @@ def test_each_crash_cancel_and_timeout_is_a_scenario() -> None:
         "no fault": ("succeeded", (), ()),
         "crash before `charge`": ("succeeded", ("charge",), ()),
         "timeout of `approval`": ("failed", (), ("refund",)),
+        "cancel at `refund`": ("cancelled", (), ("refund",)),
         "cancel at `approval`": ("cancelled", (), ("refund",)),
         "cancel at `ship`": ("cancelled", (), ("refund",)),
     }
@@ -105,6 +108,7 @@ def test_repeated_effect_and_strict_compensation_are_problems() -> None:
 
     report = explore(careless, before=charges.clear, after=charged_at_most_once)
     assert report.problems == [
+        "cancel at `refund`: the compensation `refund` failed: nothing to refund",
         "cancel at `pause`: the compensation `refund` failed: nothing to refund",
         "crash before `charge`: the run returned 2, but without a fault it returned 1",
         "crash before `charge`: an assertion of `after` failed: charged twice",
@@ -151,3 +155,28 @@ def test_wrong_uses_are_explained() -> None:
         explore(ship, {"item": 1})
     with capture(app), pytest.raises(ExploreError, match="outside dtask.testing.inline and capture"):
         explore(review)
+
+
+STUCK = """
+import threading, dtask, dtask.testing
+app = dtask.App()
+
+@app.durable
+async def blocked(flow: dtask.Flow) -> None:
+    await flow.step("wait", threading.Event().wait)
+
+@app.durable
+async def spin(flow: dtask.Flow) -> None:
+    await flow.loop("forever", 0, lambda _: flow.step("nothing", int))
+
+@app.durable
+async def parent(flow: dtask.Flow) -> None:
+    await flow.call("spin", spin.call())
+"""
+
+
+@pytest.mark.parametrize("function", ["blocked", "parent"])
+def test_timeout_ends_a_scenario_that_never_rests(function: str) -> None:
+    script = f"{STUCK}dtask.testing.explore({function}, timeout=1)"
+    ended = subprocess.run([sys.executable, "-c", script], text=True, capture_output=True, timeout=30)
+    assert ended.returncode == 1 and "ExploreError: the scenario with no fault has not finished" in ended.stderr

@@ -6,6 +6,7 @@ import sys
 from dataclasses import dataclass
 from datetime import datetime, timedelta, timezone
 from decimal import Decimal
+from ipaddress import IPv4Address
 from typing import Annotated, Any, Generic, Literal, TypeVar
 from uuid import UUID, uuid4
 
@@ -210,3 +211,32 @@ def test_model_that_would_arrive_as_another_class_is_refused() -> None:
         feed.call([Dog(name="a")])
     with pytest.raises(TypeError, match="dog: Puppy would arrive as Dog"):
         walk.call(Puppy(name="a", age=1))
+
+
+def test_sets_in_a_model_have_the_same_order_in_every_process() -> None:
+    class Team(BaseModel, frozen=True):
+        names: frozenset[str]
+
+    @dataclass(frozen=True)
+    class Site:
+        hosts: set[IPv4Address]
+
+    class Company(BaseModel, extra="allow"):
+        teams: set[Team] | None = Field(alias="Teams")
+        sites: dict[str, list[Site]]
+        ranked: set[str]
+
+        @field_serializer("ranked", when_used="json")
+        def descending(self, ranked: set[str]) -> list[str]:
+            return sorted(ranked, reverse=True)
+
+    names, hosts = [*"abcdefghij"], [f"10.0.0.{it}" for it in range(10)]
+    teams = {Team(names=names), Team(names=names[1:])}
+    company = Company(Teams=teams, sites={"a": [Site({*map(IPv4Address, hosts)})]}, ranked=names, more={*names})
+    assert json.loads(values.to_json(company)) == {
+        "Teams": [{"names": names}, {"names": names[1:]}],
+        "sites": {"a": [{"hosts": hosts}]},
+        "ranked": names[::-1],
+        "more": names,
+    }
+    assert {type(it) for it in (company.teams, company.more, company.sites["a"][0].hosts)} == {set}

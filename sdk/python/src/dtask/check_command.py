@@ -149,7 +149,13 @@ async def _replay(signature: Signature, task: t.Task, run: t.Run, entries: list[
     assignment.queue, assignment.timezone = task.queue, task.timezone if task.cron_expr else ""
     assignment.tags.update(task.tags)
     context = Context.of(assignment, time.time_ns() // 1000, lambda _: None)
-    replay = Replay(0, entries, _stop)
+    reset = {it.name for it in entries if it.state == w.ENTRY_STATE_RESET}
+
+    async def commit(write: w.JournalWrite) -> w.JournalWritten:
+        # A child that a retry has reset is written again while later entries are still unread.
+        return w.JournalWritten() if write.entries[0].name in reset else await _stop()
+
+    replay = Replay(0, entries, commit)
     context._flow = _ReadOnlyFlow(context, replay, signature._values, Executor())
     current.set(context)
     try:

@@ -7,14 +7,16 @@ here ends the attempt. An error that the function may catch is returned instead.
 from __future__ import annotations
 
 import asyncio
+import copy
 import hashlib
-from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Iterable, Mapping, MutableSequence, MutableSet, Sequence
+from dataclasses import replace
 from itertools import islice
 from typing import Any, Generic, TypeVar
 
 from dtask import hooks
 from dtask.errors import TaskFailed, TimedOut, task_failure
-from dtask.flow_values import read_event, unreadable
+from dtask.flow_values import read_event, unreadable, without_sets
 from dtask.replay import Replay, ReplayError, Scope, check_full_name, check_name, diverged, pending, succeeded, wait_ms
 from dtask.spec import Call, fields
 from dtask.times import Duration
@@ -53,8 +55,8 @@ class Child(Generic[R]):
 class Children:
     def __init__(self, replay: Replay) -> None:
         self._replay = replay
-        self._encoded: tuple[object, bytes] = None, b""
-        """The latest task that was encoded. The items of a map usually differ only in their payloads."""
+        self._encoded = b""
+        """The latest task that was encoded. The items of a map usually share it, which saves memory."""
 
     async def start(self, name: str, call: Call[T]) -> Child[T]:
         name = self._replay.full_name(name)
@@ -175,12 +177,13 @@ class Children:
                 f"PAYLOAD_TOO_LARGE: the arguments of `{name}` have {size} bytes, but the limit is "
                 f"{PAYLOAD_BYTES_MAX}; store them elsewhere and pass a reference"
             )
-        if (key := (call.type, call.options, call.when, call.durable, call.app)) != self._encoded[0]:
-            try:
-                self._encoded = key, _spec(call).SerializeToString(deterministic=True)
-            except (TypeError, ValueError) as error:
-                raise ReplayError(f"the task of `{name}` is invalid: {error}") from None
-        return self._encoded[1]
+        try:
+            encoded = _spec(call).SerializeToString(deterministic=True)
+        except (TypeError, ValueError) as error:
+            raise ReplayError(f"the task of `{name}` is invalid: {error}") from None
+        if encoded != self._encoded:
+            self._encoded = encoded
+        return self._encoded
 
 
 def _spec(call: Call[Any]) -> t.TaskSpec:
@@ -218,12 +221,23 @@ async def _collect(name: str, given: Iterable[Call[Any]]) -> tuple[list[Call[Any
     digest = hashlib.sha256()
     async for call in _in_turns(islice(given, MAP_ITEMS_MAX + 1)):
         _check_call(f"{name}/{len(calls)}", call)
-        digest.update(len(call.payload).to_bytes(8, "big") + call.payload)
-        calls.append(call)
+        for part in (call.type.encode(errors="replace"), call.payload):
+            digest.update(len(part).to_bytes(8, "big") + part)
+        calls.append(_snapshot(call))
     if len(calls) > MAP_ITEMS_MAX:
         raise ReplayError(f"the map `{name}` has more than {MAP_ITEMS_MAX} items; give each child several of them")
     check_full_name(f"{name}/{max(len(calls) - 1, 0)}")
     return calls, f"{len(calls)}:{digest.hexdigest()[:16]}".encode()
+
+
+def _snapshot(call: Call[T]) -> Call[T]:
+    """A generator may change the dict or list of an option before it yields its next call."""
+    copies: Any = {
+        name: dict(it) if isinstance(it, Mapping) else copy.copy(it)
+        for name, it in call.options.items()
+        if isinstance(it, (Mapping, MutableSequence, MutableSet))
+    }
+    return replace(call, options=call.options | copies) if copies else call
 
 
 def _candidates(
@@ -261,6 +275,7 @@ def _result(entry: w.JournalEntry, reader: Reader) -> Any:
             "store results elsewhere and return references to them"
         )
     try:
-        return reader(from_result(entry.value))
+        value = reader(from_result(entry.value))
     except Exception as error:
         raise unreadable(entry, error) from None
+    return without_sets(entry, value)

@@ -10,10 +10,10 @@ from typing import Any
 from dtask.context import Context
 from dtask.errors import Suspended
 from dtask.flow import Flow
-from dtask.flow_values import FlowValues
+from dtask.flow_values import SET_REFUSED, FlowValues, has_set
 from dtask.outcome import Outcome
 from dtask.replay import Commit, Replay, ReplayError
-from dtask.task import Ending, Signature
+from dtask.task import Ending, PayloadMismatch, Signature
 from dtask.v1 import worker_pb2 as w
 
 
@@ -32,6 +32,13 @@ class DurableSignature(Signature):
     @cached_property
     def _values(self) -> FlowValues:
         return FlowValues(self.function, self.exact)
+
+    def decode(self, body: bytes) -> dict[str, Any]:
+        arguments = super().decode(body)
+        for name, value in arguments.items():
+            if has_set(value):
+                raise PayloadMismatch(f"invalid payload for {self.function.__qualname__}: {name}: {SET_REFUSED}")
+        return arguments
 
     def attach(self, context: Context, journal: Iterable[w.JournalEntry], commit: Commit, threads: Executor) -> None:
         """Gives the context of an attempt its Flow."""

@@ -21,6 +21,10 @@ from dtask.values.codecs import Scope
 from dtask.values.guard import Guard
 
 R = TypeVar("R", covariant=True)
+T = TypeVar("T")
+
+# Calls in a `for` over a set would meet each other's results in a replay.
+SET_REFUSED = "it contains a set, whose order can differ in a replay; use a sorted list"
 
 
 @dataclass(frozen=True)
@@ -80,31 +84,43 @@ def encode(name: str, guard: Guard, value: object) -> bytes:
         encoded = guard.encode(value)
     except Exception as error:
         raise ReplayError(f"cannot record `{name}`: {error}") from None
-    # Steps in a `for` over a set would meet each other's results in a replay.
-    if _has_set(value):
-        detail = "it contains a set, whose order can differ in a replay; use a sorted list"
-        raise ReplayError(f"cannot record `{name}`: {detail}")
+    if has_set(value):
+        raise ReplayError(f"cannot record `{name}`: {SET_REFUSED}")
     return encoded
 
 
-def _has_set(value: object) -> bool:
-    """Searches a value that can be encoded, and so has no cycle."""
-    if value is None or isinstance(value, (str, bytes, int, float)):
-        return False
-    if isinstance(value, (set, frozenset)):
-        return True
-    if isinstance(value, (list, tuple, deque, dict)):
-        return any(map(_has_set, value.values() if isinstance(value, dict) else value))
-    names = getattr(value, "__dataclass_fields__", None) or getattr(type(value), "model_fields", ())
-    return any(_has_set(getattr(value, name, None)) for name in names)
+def without_sets(entry: w.JournalEntry, value: T) -> T:
+    """Returns the decoded value of an entry. Only an annotation can make it a set, so a deploy can correct that."""
+    if has_set(value):
+        raise unreadable(entry, ValueError(SET_REFUSED))
+    return value
+
+
+def has_set(value: object) -> bool:
+    """Searches a value at any depth. A validator or `__post_init__` may have given it a cycle."""
+    unsearched: list[Any] = [value]
+    seen: dict[int, object] = {}
+    while unsearched:
+        if (part := unsearched.pop()) is None or isinstance(part, (str, bytes, int, float)) or id(part) in seen:
+            continue
+        if isinstance(part, (set, frozenset)):
+            return True
+        seen[id(part)] = part
+        if isinstance(part, (list, tuple, deque, dict)):
+            unsearched += [*part, *part.values()] if isinstance(part, dict) else part
+        else:
+            names = getattr(part, "__dataclass_fields__", None) or getattr(type(part), "model_fields", ())
+            unsearched += [getattr(part, name, None) for name in names]
+    return False
 
 
 def decode(entry: w.JournalEntry, guard: Callable[[], Guard]) -> Any:
     """The value was checked when it was recorded, so an error means that an annotation has changed since."""
     try:
-        return guard().read(from_json(entry.value))
+        value = guard().read(from_json(entry.value))
     except Exception as error:
         raise unreadable(entry, error) from None
+    return without_sets(entry, value)
 
 
 def unreadable(entry: w.JournalEntry, error: Exception) -> ReplayError:
@@ -114,7 +130,7 @@ def unreadable(entry: w.JournalEntry, error: Exception) -> ReplayError:
 def read_event(entry: w.JournalEntry, guard: Guard) -> Any:
     """A sender's mistake is the same in every replay, so this returns it as an error that the function may catch."""
     try:
-        return guard.read(from_result(entry.value))
+        return without_sets(entry, guard.read(from_result(entry.value)))
     except ValueError as error:
         return EventMismatch(f"the value of the event `{entry.name}` does not fit its type: {error}")
 

@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import copy
 import inspect
 import json
+import operator
+from collections import deque
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from functools import lru_cache
 from typing import Any
 
 import pydantic
 
-from dtask.values.forms import Reader, WrongValue
+from dtask.values.forms import JSON_SCALARS, Reader, WrongValue, in_order
 
 # Pydantic 2.11 added `by_name`, with which a model accepts its field names as well as their aliases.
 _BY_NAME: dict[str, Any] = (
@@ -31,6 +35,9 @@ def plain(value: Any) -> Any:
         raise TypeError(
             f"{field} has exclude=True, so its value would not arrive; remove exclude, or pass the value separately"
         )
+    # A serializer of the model may leave out a cycle.
+    with suppress(RecursionError):
+        value = _with_ordered_sets(value)
     dumped = adapter.dump_python(value, mode="json", by_alias=by_alias, round_trip=True)
     if _MASK in repr(dumped) and _masked(adapter.dump_python(value, by_alias=by_alias, round_trip=True), dumped):
         raise TypeError(
@@ -59,6 +66,50 @@ def dataclass_builder(kind: type[Any]) -> Callable[..., Any]:
     aliases = {name: it.validation_alias or it.alias for name, it in kind.__pydantic_fields__.items()}
     names = {name: alias for name, alias in aliases.items() if isinstance(alias, str)}
     return lambda **fields: kind(**{names.get(name, name): value for name, value in fields.items()})
+
+
+class _OrderedSet(set[Any]):
+    """Pydantic and a model's own serializers write its items in an order that is the same in every process."""
+
+    def __iter__(self) -> Iterator[Any]:
+        return _ordered(set.__iter__(self))
+
+
+class _OrderedFrozenSet(frozenset[Any]):
+    def __iter__(self) -> Iterator[Any]:
+        return _ordered(frozenset.__iter__(self))
+
+
+def _ordered(items: Iterator[Any]) -> Iterator[Any]:
+    found = list(items)
+    try:
+        return iter(in_order(found))
+    except ValueError:
+        # Only Pydantic knows the form of these items, such as IP addresses.
+        return iter(sorted(found, key=repr))
+
+
+def _with_ordered_sets(value: Any) -> Any:
+    """Replaces each set at any depth, and copies only what contains one."""
+    kind: Any = type(value)
+    if kind in JSON_SCALARS:
+        return value
+    if kind in (set, frozenset):
+        return (_OrderedSet if kind is set else _OrderedFrozenSet)(map(_with_ordered_sets, value))
+    if kind in (list, tuple, deque) or (isinstance(value, tuple) and hasattr(kind, "_make")):
+        items = [*map(_with_ordered_sets, value)]
+        return value if all(map(operator.is_, items, value)) else getattr(kind, "_make", kind)(items)
+    if isinstance(value, pydantic.BaseModel):
+        names = [*(name for name, it in kind.model_fields.items() if not it.exclude), "__pydantic_extra__"]
+    else:
+        names = getattr(kind, "__dataclass_fields__", [])
+    parts = value if isinstance(value, dict) else {name: getattr(value, name, None) for name in names}
+    if changed := {key: new for key, old in parts.items() if (new := _with_ordered_sets(old)) is not old}:
+        value = copy.copy(value)
+        assign = kind.__setitem__ if isinstance(value, dict) else object.__setattr__
+        for key, new in changed.items():
+            assign(value, key, new)
+    return value
 
 
 def _lost_fields(value: Any) -> Iterator[str]:

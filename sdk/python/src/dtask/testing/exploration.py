@@ -50,9 +50,7 @@ class Scenario(Generic[R]):
 
     @property
     def name(self) -> str:
-        return {"none": "no fault", "cancel": f"cancel at `{self.at}`", "timeout": f"timeout of `{self.at}`"}.get(
-            self.fault, f"{self.fault} `{self.at}`"
-        )
+        return str(Fault(self.fault, self.at))
 
     def __str__(self) -> str:
         lists = {"ran again": self.repeated_steps, "compensations": self.compensations}
@@ -100,7 +98,7 @@ def explore(
     timeout: Duration = 60,
 ) -> Exploration[R]:
     """Runs a durable function without a fault, and then with a crash before and after each record that this run made,
-    a cancel at each of its waits, and each of its timeouts expiring. Call `check()` on the report to fail a test.
+    a cancel at each wait and after each `undo`, and each timeout expiring. Call `check()` on the report to fail a test.
 
     Each of the `events`, given as names and values, is sent once, when a run waits for its name. It wins a race against
     tasks. Children and compensations run as tasks of the function's app, or of `apps`, which take precedence.
@@ -166,10 +164,10 @@ def _probed(function: TaskFunction[..., Any, Any], others: Iterable[App]) -> App
 def _run(scheduler: Scheduler, client: Client, call: Call[R], trial: Trial, real_seconds: float) -> Scenario[R]:
     job = client.submit(call, id=trial.id, retain="forever")
     until, waits = time.monotonic() + real_seconds, ""
-    if (task := _advance(scheduler, client, job.id, until)).status not in ENDED:
+    if (task := _advance(scheduler, client, trial, until)).status not in ENDED:
         waits = task.waits or "waiting"
         trial.cancel()
-        if (task := _advance(scheduler, client, job.id, until)).status not in ENDED:
+        if (task := _advance(scheduler, client, trial, until)).status not in ENDED:
             raise ExploreError(f"a run has not finished after it was cancelled ({task.waits})")
     if trial.error is not None:
         raise trial.error
@@ -186,14 +184,16 @@ def _run(scheduler: Scheduler, client: Client, call: Call[R], trial: Trial, real
     return Scenario(*trial.fault, task.status, value, error, "", steps, ran, failed)
 
 
-def _advance(scheduler: Scheduler, client: Client, id: str, until: float) -> Task:
+def _advance(scheduler: Scheduler, client: Client, trial: Trial, until: float) -> Task:
     """Moves the clock until the task has finished, or is taken to wait forever."""
     for span in _SPANS:
-        scheduler.skip(span)
-        if (task := client.get(id)).status in ENDED:
+        if not scheduler._skip(span, until):
+            raise trial.error or ExploreError(
+                f"the scenario with {trial.fault} has not finished within its timeout; "
+                "replace a step or child that blocks or never ends with a fake, or raise timeout="
+            )
+        if (task := client.get(trial.id)).status in ENDED:
             break
-        if time.monotonic() > until:
-            raise ExploreError(f"a scenario has not finished within its timeout ({task.waits}); raise timeout=")
     return task
 
 

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import threading
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable
-from concurrent.futures import Executor
+from concurrent.futures import Executor, Future
 from contextlib import suppress
 from functools import partial
 from typing import Any, Literal, NamedTuple
@@ -30,6 +31,10 @@ class Fault(NamedTuple):
     kind: Kind
     at: str = ""
     """The full name of a wait, or of the first entry of a write."""
+
+    def __str__(self) -> str:
+        words = {"cancel": "cancel at", "timeout": "timeout of"}.get(self.kind, self.kind)
+        return "no fault" if self.kind == "none" else f"{words} `{self.at}`"
 
 
 class Trial:
@@ -81,6 +86,10 @@ class Trial:
         answer = await commit(write)
         if self._injects(id, "crash after", first.name):
             raise ReplayError("dtask.testing.explore simulated a crash", retryable=True)
+        if first.kind == w.ENTRY_KIND_UNDO and self._injects(id, "cancel", first.name):
+            self.cancel()
+            # The work that the compensation undoes must not start before the cancel arrives.
+            raise ReplayError("dtask.testing.explore cancelled the run", retryable=True)
         return answer
 
     def _choose_event(self, id: str, write: w.JournalWrite) -> bool:
@@ -114,6 +123,23 @@ def too_many(limit: int) -> str:
     return f"the function has more than {limit} scenarios; use arguments that make fewer calls, or raise max_scenarios"
 
 
+class _DaemonThreads(Executor):
+    """Runs steps in threads that neither the worker nor the interpreter waits for, because one may never return."""
+
+    def submit(self, function: Callable[..., Any], /, *arguments: Any, **named: Any) -> Future[Any]:
+        future: Future[Any] = Future()
+        future.set_running_or_notify_cancel()
+
+        def run() -> None:
+            try:
+                future.set_result(function(*arguments, **named))
+            except BaseException as error:
+                future.set_exception(error)
+
+        threading.Thread(target=run, name="dtask-step", daemon=True).start()
+        return future
+
+
 class Probe(DurableSignature):
     """A durable function whose attempts pass through the current trial."""
 
@@ -131,7 +157,7 @@ class Probe(DurableSignature):
                 return await super()._run_body(name, function, arguments, named)
 
         replay = Replay(context.token, journal, partial(trial.commit, context.task_id, commit))
-        context._flow = CountingFlow(context, replay, self._values, threads)
+        context._flow = CountingFlow(context, replay, self._values, _DaemonThreads())
 
     async def await_(self, context: Context) -> Ending:
         ending = await super().await_(context)

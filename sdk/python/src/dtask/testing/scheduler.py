@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import http.client
 import json
+import math
 import os
 import re
 import shutil
@@ -16,7 +17,7 @@ import threading
 import time
 import uuid
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from datetime import datetime
 from pathlib import Path
 from types import TracebackType
@@ -45,6 +46,8 @@ class Scheduler:
         self._binary = os.path.abspath(found)
         self._folder = tempfile.mkdtemp(prefix="dtask-test-")
         self._process: subprocess.Popen[bytes] | None = None
+        self._is_stuck = False
+        """A skip was given up, because an attempt did not end."""
         self.address, self.http = (f"127.0.0.1:{port}" for port in _free_ports(2))
         interception.test_servers.add(self.address)
 
@@ -76,7 +79,13 @@ class Scheduler:
         name = f"test-{uuid.uuid4().hex[:8]}"
         worker = Worker(app, server=self.address, name=name, drain_timeout=1, processes=0)
         loop = asyncio.new_event_loop()
-        thread = threading.Thread(target=loop.run_until_complete, args=[worker.serve()], daemon=True)
+        serving = loop.create_task(worker.serve())
+
+        def serve() -> None:
+            with suppress(asyncio.CancelledError):
+                loop.run_until_complete(serving)
+
+        thread = threading.Thread(target=serve, daemon=True)
         thread.start()
         try:
             until = time.monotonic() + START_SECONDS
@@ -86,9 +95,11 @@ class Scheduler:
                 time.sleep(0.02)
             yield
         finally:
-            loop.call_soon_threadsafe(worker.drain)
-            thread.join()
-            loop.close()
+            # A drain would wait forever for a handler that cannot be stopped.
+            loop.call_soon_threadsafe(serving.cancel if self._is_stuck else worker.drain)
+            thread.join(START_SECONDS if self._is_stuck else None)
+            if not thread.is_alive():
+                loop.close()
 
     def _workers(self) -> list[str]:
         with closing(http.client.HTTPConnection(self.http, timeout=START_SECONDS)) as node:
@@ -97,6 +108,10 @@ class Scheduler:
 
     def skip(self, to: Duration | datetime) -> None:
         """Moves the calendar by a duration or to a moment. What falls due on the way has run when this returns."""
+        self._skip(to, math.inf)
+
+    def _skip(self, to: Duration | datetime, until: float) -> bool:
+        """Returns False if the monotonic time `until` passes first. The scheduler can then only be closed."""
         process = self._process
         if not (self._clock and process and process.stdin):
             raise RuntimeError("skip() requires a running scheduler that was created with Scheduler(clock=...)")
@@ -109,10 +124,14 @@ class Scheduler:
             while not (answer := re.search(rb"^clock (.*)\n", said := said + log.read(), re.M)):
                 if process.poll() is not None:
                     raise RuntimeError(f"the scheduler exited:\n{self.log.read_text()}")
+                if time.monotonic() > until:
+                    self._is_stuck = True
+                    return False
                 time.sleep(0.005)
         if answer[1].startswith(b"error"):
             raise ValueError(answer[0].decode().strip())
         self._clock = answer[1].decode()
+        return True
 
     @property
     def log(self) -> Path:
