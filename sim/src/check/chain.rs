@@ -368,8 +368,8 @@ impl CommittedLog {
                     "{} (serial {serial}) runs token {token}, which the state does not hold",
                     record.id
                 ),
-                // Its runs are still stopping, and another task has taken its id.
-                None if record.deleted
+                // Its runs are still stopping or ending, and another task has taken its id.
+                None if ledger.record(ledger.task_of(serial)).is_some_and(|task| task.deleted)
                     && ledger.find(&record.id).is_some_and(|it| it.0 > serial) => {}
                 None if record.done.is_none() => {
                     let view = state.find(&record.id).and_then(|it| state.task_view(it));

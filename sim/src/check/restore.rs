@@ -12,7 +12,7 @@ use dtask_core::frame::Assignment;
 use dtask_core::id::RunNumber;
 use dtask_core::member::LEVEL_3;
 use dtask_core::spec::AttemptOutcome;
-use dtask_core::state::view::{RunCause, TaskView};
+use dtask_core::state::view::{RunCause, TaskView, WaitCode};
 use dtask_core::state::{AuditAction, ReconcileReport, State};
 use dtask_core::time::Timestamp;
 
@@ -59,6 +59,12 @@ fn tasks(state: &State) -> Vec<TaskView> {
 /// Whether a restore cancels the task, because the backup's feature level has no durable tasks.
 fn is_unsupported(task: &TaskView, restored: &State) -> bool {
     task.profile.conditions().needs.durable && restored.level() < LEVEL_3
+}
+
+fn is_ending(task: &TaskView) -> bool {
+    task.wait
+        .as_ref()
+        .is_some_and(|it| matches!(it.code, WaitCode::Children | WaitCode::Compensating))
 }
 
 impl RestoreBaseline {
@@ -116,6 +122,8 @@ impl RestoreBaseline {
             let held = restored.find(id).and_then(|task| restored.task_view(task));
             let same = match is_unsupported(known, restored) {
                 true => held.as_ref().is_none_or(|held| !held.profile.conditions().needs.durable),
+                // The restore can finish the ending of a deleted task.
+                false if held.is_none() => restored.is_deleted(id) && is_ending(known),
                 false => held.as_ref().is_some_and(|held| spec(held) == spec(known)),
             };
             hold!("S45", same, "the restored cluster has {held:?} for {known:?}");

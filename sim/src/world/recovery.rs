@@ -222,12 +222,17 @@ impl World {
         if report.finished.min(report.accepted).min(report.changed) > 0 {
             self.probes.hit(Probe::Recalled);
         }
-        baseline.s45_nothing_known_is_lost(&state)?;
-        baseline.s45_every_field_is_restored(
-            [&original, self.chain.state(), &state],
-            &report.warnings,
-            !self.evicts_ids_early(),
-        )?;
+        let with_warnings = |Violation { id, detail }| {
+            Violation::new(id, format!("{detail}\n  warnings: {:?}", report.warnings))
+        };
+        baseline.s45_nothing_known_is_lost(&state).map_err(with_warnings)?;
+        baseline
+            .s45_every_field_is_restored(
+                [&original, self.chain.state(), &state],
+                &report.warnings,
+                !self.evicts_ids_early(),
+            )
+            .map_err(with_warnings)?;
 
         let ended_ids_max = self.config.ended_ids_max;
         let log = (is_current

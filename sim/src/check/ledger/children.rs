@@ -65,6 +65,11 @@ impl LedgerRecord {
         self.flow.family.children.get(name).copied()
     }
 
+    /// The run that created this task, and the name of the entry.
+    pub fn parent(&self) -> Option<(u64, &str)> {
+        self.flow.family.parent.as_ref().map(|(run, name)| (*run, &**name))
+    }
+
     /// The names and serials of the compensations that have started, in that order.
     pub fn compensations(&self) -> &[(Box<str>, u64)] {
         &self.flow.family.compensations
@@ -208,6 +213,7 @@ impl Ledger {
             run.flow.family.ending = Some((end, at));
             run.flow.outcome.result.take_if(|_| end != FinalStatus::Succeeded);
             run.flow.journal.on_ending();
+            (run.not_before, run.due_by) = (run.not_before.min(at), run.due_by.min(at));
         });
         self.alerts.on_ending();
         self.expect_row(serial, None, JournalAction::Ending, ("", None)).value =

@@ -8,6 +8,7 @@ use dtask_core::spec::StopReason;
 use dtask_core::state::{Applied, Changes, RequestId};
 use dtask_core::time::Timestamp;
 
+use super::children::own_reason;
 use super::steps::PassedOutcome;
 use super::{
     EntryContext, FinalStatus, Ledger, LedgerEvent, LedgerRecord, RecordKind, RequestContent,
@@ -28,7 +29,7 @@ impl Ledger {
         let has_error = matches!(end, FinalStatus::Failed | FinalStatus::Skipped)
             && record.flow.outcome.good == Some(false)
             && self.level >= LEVEL_3;
-        record.flow.outcome.error = has_error.then(|| record.visible.reason.clone());
+        record.flow.outcome.error = has_error.then(|| own_reason(&record.visible.reason).into());
         let outcome = record.flow.outcome.clone();
         self.notify_parent(serial);
         self.expect_hooks(serial);

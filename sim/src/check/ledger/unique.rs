@@ -85,7 +85,8 @@ impl Ledger {
             return self.claimant(&key).map(Holder::Finished);
         };
         let mut records = self.unfinished_runs(serial).into_iter().chain([serial]);
-        let is_stopping = records.any(|it| self.records[&it].cancelled);
+        let is_stopping =
+            records.any(|it| self.records[&it].cancelled || self.records[&it].is_unwinding());
         Some(if is_stopping { Holder::Stopping(serial) } else { Holder::Unfinished(serial) })
     }
 

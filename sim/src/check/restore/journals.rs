@@ -21,6 +21,11 @@ fn journal_of(state: &State, task: &TaskView, run: RunNumber) -> Option<Vec<Jour
     state.journal_of(state.live_run(task, run)?)
 }
 
+/// Whether a row belongs to the ending of its run.
+fn ends(row: &JournalChange) -> bool {
+    row.kind == Some(EntryKind::Compensation) || row.action == Ending
+}
+
 /// Whether a row settles a child or a race that is pending in `journal`.
 fn settles_child(row: &JournalChange, journal: &[JournalEntry]) -> bool {
     let scope = row.name.rsplit_once('/').map(|(scope, _)| scope);
@@ -63,29 +68,43 @@ impl Comparison<'_> {
         self.later_rows(task).next().is_some()
     }
 
+    /// Whether a run has failed or was cancelled, before or by the restore, and is still ending.
+    fn is_unwinding(&self, task: &TaskView, run: RunNumber) -> bool {
+        let unstored = [self.backup, self.restored].map(|state| state.journal_changes_after(0));
+        self.history.journal().chain(unstored.into_iter().flatten()).any(|(_, row)| {
+            (row.incarnation, row.run) == (task.serial, run)
+                && ends(row)
+                && row.value != "succeeded"
+        })
+    }
+
     /// S45: an unfinished child is stopping, or a restored run waits for it.
     pub(super) fn no_orphans(&self) -> Verdict {
-        let all = tasks(self.restored);
-        let mut awaited = Vec::new();
-        // A deleted parent that is still ending has no view.
-        for task in
-            all.iter().filter(|task| task.profile.conditions().needs.durable || task.revision > 1)
+        let (restored, mut awaited) = (self.restored, BTreeSet::new());
+        restored.walk_tasks(0, 1 << 24, |task| {
+            let runs = restored.run_views(task).into_iter();
+            let journals =
+                runs.filter_map(|run| restored.journal_of(restored.live_run(task, run.run)?));
+            let pending = journals.flatten().filter(|it| it.state == EntryState::Pending);
+            let root = child::root_of(restored.id_of(task).unwrap_or_default());
+            awaited.extend(pending.map(|it| format!("{root}~{}", it.name)));
+            true
+        });
+        // A deleted parent whose id another task has taken cannot be read.
+        let hidden = restored.durable_runs().filter(|run| {
+            restored.find(&run.task_id).is_none_or(|it| it.serial.0 != run.incarnation)
+        });
+        let hidden = Vec::from_iter(hidden.map(|run| run.task_id));
+        for task in tasks(restored)
+            .iter()
+            .filter(|it| child::is_child_id(&it.id) && !it.status.is_terminal())
         {
-            let runs = (1..=task.runs_count)
-                .filter_map(|run| journal_of(self.restored, task, RunNumber(run)));
-            let pending = runs.flatten().filter(|it| it.state == EntryState::Pending);
-            awaited.extend(pending.map(|it| format!("{}~{}", child::root_of(&task.id), it.name)));
-        }
-        for task in all.iter().filter(|it| child::is_child_id(&it.id) && !it.status.is_terminal()) {
-            let attempts =
-                self.restored.find(&task.id).map(|it| self.restored.attempt_briefs(it, |_| false));
+            let attempts = restored.find(&task.id).map(|it| restored.attempt_briefs(it, |_| false));
             let is_stopping = attempts.iter().flatten().any(|it| it.stop_requested)
-                || task.wait.as_ref().is_some_and(|it| it.message.starts_with("the run "));
-            hold!(
-                "S45",
-                is_stopping || awaited.iter().any(|it| **it == *task.name),
-                "no run waits for {task:?}"
-            );
+                || self.is_unwinding(task, RunNumber(1));
+            let is_awaited = awaited.contains(&*task.name)
+                || hidden.iter().any(|id| child::root_of(id) == child::root_of(&task.id));
+            hold!("S45", is_stopping || is_awaited, "no run waits for {task:?}");
         }
         Ok(())
     }
@@ -93,8 +112,6 @@ impl Comparison<'_> {
     pub(super) fn journals(&self, known: &TaskView) -> Verdict {
         let (backup, restored, id) = (self.backup, self.restored, &known.id);
         let old = |run| journal_of(backup, known, run).unwrap_or_default();
-        let ends =
-            |row: &JournalChange| row.kind == Some(EntryKind::Compensation) || row.action == Ending;
         let later =
             self.later_rows(known).filter(|row| !ends(row) && !settles_child(row, &old(row.run)));
         let task = restored.find(id);
@@ -119,11 +136,14 @@ impl Comparison<'_> {
             let open = attempts.iter().find(|it| it.run == run.run && it.outcome.is_none());
             let is_held = open.map_or(is_paused && is_warned, |open| open.stop_requested);
             // The function of a run that has failed or was cancelled never runs again.
-            let is_unwinding = self
-                .later_rows(known)
-                .any(|row| row.run == run.run && ends(row) && row.value != "succeeded");
+            let is_unwinding = self.is_unwinding(known, run.run);
             let is_held = is_held || is_unwinding && open.is_none();
-            hold!("S45", is_held || !changed.contains(&run.run), "{id} repeats steps in {run:?}");
+            hold!(
+                "S45",
+                is_held || !changed.contains(&run.run),
+                "{id} repeats {:?} in {run:?}",
+                Vec::from_iter(self.later_rows(known))
+            );
             let [old, new] = [backup, restored].map(|state| journal_of(state, known, run.run));
             // The restore stops a run whose task is no longer durable.
             if open.is_some_and(|open| open.stop_requested) {

@@ -65,7 +65,7 @@ impl OwedReport {
             retry_after_ms: None,
             retry_exactly: false,
             progress: None,
-            not_started: true,
+            not_started: cause.outcome().0 != AttemptOutcome::Lost,
             suspension: None,
         };
         Self { fields, error: Box::default(), explanation: Some("worker") }

@@ -20,7 +20,7 @@ key <- key=a×{..128}
 owner <- owner=a×{..128}
 payload <- payload=a×{..1048576} | broadcast=&payload=a×{..16384}
 broadcast <- broadcast=&type=steps
-durable <- durable=&broadcast= | durable=&at_most_once= | durable=&type=http
+durable <- durable=&broadcast= | durable=&at_most_once=
 priority <- priority={..9}
 timeout 3650d <- timeout={1..315360000000}
 max_retries <- max_retries={..10000}

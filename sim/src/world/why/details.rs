@@ -27,8 +27,14 @@ fn between<'a>(text: &'a str, prefix: &str, suffix: &str) -> Option<&'a str> {
 }
 
 impl World {
-    /// A part of a span's text that was not true of the run with this serial.
-    pub(super) fn wrong_detail(&self, serial: u64, span: &Span) -> Option<String> {
+    /// A part of a span's text that was not true of the run with this serial. It may name a
+    /// leader or a holder from `since` on.
+    pub(super) fn wrong_detail(
+        &self,
+        serial: u64,
+        span: &Span,
+        since: Timestamp,
+    ) -> Option<String> {
         let run = self.chain.ledger().record(serial)?;
         let (Code::Wait(code), text) = (span.code, &span.message) else {
             return (!self.is_attempt(serial, run, span)).then(|| span.message.clone());
@@ -46,7 +52,7 @@ impl World {
             | WaitCode::KeyLimit
             | WaitCode::NoWorkerForType
             | WaitCode::NoWorkerForLabels => {
-                let wrong = places.map(|it| self.wrong_in_line(serial, it, text, span));
+                let wrong = places.map(|it| self.wrong_in_line(serial, it, text, span, since));
                 return wrong.min().flatten();
             }
             WaitCode::PausedCluster => self.is_pause(AuditAction::PauseCluster, "", span),
@@ -58,7 +64,7 @@ impl World {
             WaitCode::NoLeader => self.chain.ledger().wait_entries().any(|(_, it)| {
                 let WaitEvent::Leader { node, .. } = it.event else { return false };
                 let names = [format!("node {node} took"), format!("node {node}, could")];
-                it.at > span.from && names.iter().any(|name| text.contains(name))
+                it.at > since && names.iter().any(|name| text.contains(name))
             }),
             WaitCode::Dependency
             | WaitCode::PreviousRun
@@ -157,6 +163,7 @@ impl World {
         profile: &Profile,
         text: &str,
         span: &Span,
+        since: Timestamp,
     ) -> Option<String> {
         let mut named: BTreeSet<&str> = BTreeSet::new();
         for clause in text.split("; ") {
@@ -168,7 +175,8 @@ impl World {
             for holder in holders.split_terminator(", ") {
                 let parsed =
                     holder.rsplit_once(' ').and_then(|(id, n)| Some((id, n.parse::<u32>().ok()?)));
-                match parsed.filter(|(id, slots)| self.is_holder(profile, id, *slots, span)) {
+                match parsed.filter(|(id, slots)| self.is_holder(profile, id, *slots, span, since))
+                {
                     Some((id, _)) => named.insert(id),
                     None => return Some(holder.into()),
                 };
@@ -263,7 +271,14 @@ impl World {
 
     /// Whether a task held `slots` of what the span waited for: at some time in the span exactly,
     /// and throughout it within the tolerance.
-    fn is_holder(&self, profile: &Profile, id: &str, slots: u32, span: &Span) -> bool {
+    fn is_holder(
+        &self,
+        profile: &Profile,
+        id: &str,
+        slots: u32,
+        span: &Span,
+        since: Timestamp,
+    ) -> bool {
         let (ledger, facts) = (self.chain.ledger(), &self.reasons.facts);
         let held = facts.attempts_of(id).filter_map(|(token, closed_at)| {
             let attempt = ledger.attempt(token)?;
@@ -285,13 +300,13 @@ impl World {
         let holds = |at: &Timestamp| {
             held.iter().filter(|it| it.0.contains(at)).map(|it| it.1).sum::<u32>() >= slots
         };
-        let starts = held.iter().map(|it| *it.0.start()).chain([span.from]).filter(holds);
+        let starts = held.iter().map(|it| *it.0.start()).chain([since, span.from]).filter(holds);
         let ends = held.iter().map(|it| it.0.end().plus_micros(1)).filter(|at| !holds(at));
         let ends: BTreeSet<Timestamp> = ends.collect();
         let periods =
             starts.map(|at| at..ends.range(at..).next().copied().unwrap_or(Timestamp::MAX));
         let periods: Vec<_> = periods.collect();
-        periods.iter().any(|it| it.start <= span.to && span.from < it.end)
+        periods.iter().any(|it| it.start <= span.to && since < it.end)
             && self.reasons.first_untrue(periods.into_iter(), span.from..span.to).is_none()
     }
 }

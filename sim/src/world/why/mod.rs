@@ -1,6 +1,7 @@
 //! S82: checks the answers of `dtask why` against the ledger and the sampled true reasons. It asks
 //! about unfinished runs while a seed runs, and about finished runs and past times at its end.
 
+mod children;
 mod complete;
 mod details;
 pub(super) mod examples;
@@ -21,8 +22,8 @@ use dtask_core::time::Timestamp;
 use dtask_explain::why::{Answer, Code, Finding, SPANS_MAX, Select, Span};
 
 use self::rows::TaskRows;
-use self::truth::PastRule;
 pub(super) use self::truth::TrueReasons;
+use self::truth::{PastRule, TOLERANCE_MICROS};
 use super::World;
 use super::trace::Probe;
 use crate::check::{Verdict, Violation, hold};
@@ -92,6 +93,7 @@ impl World {
             rows.task.id
         );
         self.check_spans(&rows, &answer, tally)?;
+        self.check_origin(&rows, &answer)?;
         self.check_completeness(&rows, &answer)?;
         let waits = answer.spans.iter().filter(|span| span.code != Code::Running);
         let micros = |span: &Span| span.to.since(span.from).as_micros();
@@ -144,8 +146,10 @@ impl World {
         );
         for span in spans.iter().filter(|span| span.code != Code::Unknown) {
             let (serial, span) = self.step_of(run.token, span).unwrap_or((serial, span.clone()));
-            let (serial, span) = self.child_of(serial, span);
-            let (span, wrong) = (&span, self.wrong_detail(serial, &span));
+            let (own, (serial, span)) = (serial, self.descendant_of(serial, span)?);
+            // A child's span is cut to its parent's wait, and its text can be about the rest.
+            let since = span.from.plus_micros(if serial == own { 0 } else { -TOLERANCE_MICROS });
+            let (span, wrong) = (&span, self.wrong_detail(serial, &span, since));
             hold!("S82", wrong.is_none(), "{id}: {wrong:?} in {answer:?}; {}", rows.evidence());
             if self.may_end_unaudited(span.code, span.to) {
                 continue;
@@ -178,19 +182,6 @@ impl World {
         let message = span.message.strip_prefix(&format!("step {name}: "))?.into();
         let own = Span { message, tasks: tasks.to_vec(), ..span.clone() };
         Some((self.chain.ledger().find(step)?.0, own))
-    }
-
-    /// The same for the child or compensation, at any depth, that a durable run's span is about.
-    fn child_of(&self, serial: u64, span: Span) -> (u64, Span) {
-        let is_child = ["child ", "compensation "].iter().any(|it| span.message.starts_with(it));
-        let child = span.tasks.first().and_then(|id| self.chain.ledger().find(id));
-        match span.message.split_once(": ").zip(child).filter(|_| is_child) {
-            Some(((_, own), child)) => {
-                let (message, tasks) = (own.into(), span.tasks[1..].to_vec());
-                self.child_of(child.0, Span { message, tasks, ..span })
-            }
-            None => (serial, span),
-        }
     }
 
     /// Whether `code` is a kind of pause that was audited at level 1, by `at`. Only the simulator

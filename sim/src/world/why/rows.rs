@@ -12,7 +12,7 @@ use dtask_core::id::RunNumber;
 use dtask_core::spec::steps;
 use dtask_core::state::outbox::{AttemptRow, AuditRow, JournalRow, RunRow, WaitRow};
 use dtask_core::state::view::{AttemptView, RunView, TaskView};
-use dtask_core::state::{AuditAction, OwnPayload, WaitEvent};
+use dtask_core::state::{AuditAction, JournalAction, OwnPayload, WaitEvent};
 use dtask_core::time::Timestamp;
 use dtask_explain::why::{Answer, GAPS_MAX, Question, Select, Source, Window, explain, timezone};
 
@@ -195,6 +195,13 @@ impl Source for TaskRows<'_> {
         let own = all.filter(|(_, row)| (row.incarnation, row.run) == (self.task.serial, run));
         let rows = BTreeMap::from_iter(own).into_iter().take(limit as usize);
         Ok(rows.map(|(number, change)| JournalRow { number, change: change.clone() }).collect())
+    }
+
+    async fn creation(&self) -> Result<Option<JournalRow>, Infallible> {
+        let mut all = self.history.journal().chain(self.log.state().journal_changes_after(0));
+        let row =
+            all.find(|(_, row)| row.action == JournalAction::Waiting && row.value == *self.task.id);
+        Ok(row.map(|(number, change)| JournalRow { number, change: change.clone() }))
     }
 
     async fn waits(&self, line: &str, window: Window) -> Result<Vec<WaitRow>, Infallible> {
