@@ -125,6 +125,14 @@ impl JournalCopy {
         }
         let from = self.from.as_deref();
         self.has_reached_from = from.is_some_and(|from| *name == *from || is_below(&name, from));
+        // The rows that a run has copied show a race as decided before its candidates.
+        if self.has_reached_from
+            && let Some((scope, _)) = name.rsplit_once('/')
+            && let Some(race) = self.entries.get_mut(scope)
+            && race.entry.kind == EntryKind::First
+        {
+            (race.entry.state, race.entry.value) = (EntryState::Pending, Bytes::new());
+        }
         // A retry from `month/3` needs the state with which that iteration starts.
         let is_state = entry.kind == EntryKind::Loop && name.matches('/').count() % 2 == 1;
         if !self.has_reached_from || is_state && from == Some(&name) {

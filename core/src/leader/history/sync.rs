@@ -195,6 +195,7 @@ impl HistorySync {
         self.dropping = state.outbox_bytes() > terms.outbox_bytes_max / 100 * percent;
         if !self.dropping
             || self.stored_through > state.stored()
+            || state.changes() == state.stored()
             || Bug::HistoryBacklogUnbounded.is_on()
         {
             return;

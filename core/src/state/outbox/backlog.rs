@@ -1,6 +1,7 @@
 //! Measures the memory that is held only until history stores it (P9.5): finished records, closed
 //! attempts, appended rows and the outbox itself. All nodes compute the same values.
 
+use crate::id::Slot;
 use crate::state::State;
 
 /// The overhead of a finished record, a closed attempt or an appended row beyond its variable parts.
@@ -19,6 +20,13 @@ impl State {
         let rows =
             records.finished + (self.attempts.closed_len() + self.appended.entries().len()) as u64;
         let bytes = records.finished_bytes + self.attempts.bytes() + self.appended.bytes();
-        bytes + rows * ROW_BYTES + references * REFERENCE_BYTES
+        let kept = self.records.all_conditions().kept_attempt_bytes();
+        (bytes + rows * ROW_BYTES + references * REFERENCE_BYTES).saturating_sub(kept)
+    }
+
+    /// The memory of a run's last attempt, if that is closed and has not been freed.
+    pub(in crate::state) fn last_attempt_bytes(&self, slot: Slot) -> u64 {
+        let last = self.records.get(slot).and_then(|run| self.attempts.get(run.last_token));
+        last.and_then(|it| it.result.as_ref()).map_or(0, |result| ROW_BYTES + result.bytes())
     }
 }

@@ -64,6 +64,9 @@ pub(crate) struct Ending {
     pub(crate) cancelled: Box<str>,
     /// The compensation in progress.
     pub(crate) compensation: Option<RecordRef>,
+    /// The memory of the run's last attempt, which stays until the run finishes. It counts as part of
+    /// the journal instead of the history backlog, because storing it does not free it.
+    pub(crate) attempt_bytes: u64,
 }
 
 /// A compensation that has not started.
@@ -190,10 +193,15 @@ impl Journal {
         (self.events.len(), self.totals.event_bytes)
     }
 
-    /// The approximate memory of the entries and events.
+    /// See [`Ending::attempt_bytes`].
+    pub(crate) fn attempt_bytes(&self) -> u64 {
+        self.head.ending.as_ref().map_or(0, |ending| ending.attempt_bytes)
+    }
+
+    /// The approximate memory of the entries, the events and the attempt that an ending keeps.
     pub(crate) fn cost(&self) -> usize {
         let rows = self.len() + self.undos.len() + self.events.len();
-        self.bytes() + self.totals.event_bytes + ROW_COST * rows
+        self.bytes() + self.totals.event_bytes + ROW_COST * rows + self.attempt_bytes() as usize
     }
 
     pub(crate) fn waits(&self) -> &[Wait] {
@@ -317,8 +325,9 @@ impl Journal {
     }
 
     /// Starts or changes the ending of the run, after which nothing can settle its waits.
-    pub(crate) fn end(&mut self, status: TaskStatus) {
-        let ending = Ending { status, cancelled: Box::default(), compensation: None };
+    pub(crate) fn end(&mut self, status: TaskStatus, attempt_bytes: u64) {
+        let ending =
+            Ending { status, cancelled: Box::default(), compensation: None, attempt_bytes };
         self.head = JournalHead { ending: Some(Box::new(ending)), ..JournalHead::default() };
         self.waits.clear();
     }

@@ -103,6 +103,8 @@ pub(crate) struct RunConditionsTable {
     result_bytes: usize,
     /// The memory of all journals. Derived.
     journals_cost: u64,
+    /// The part of it that is the last attempts of runs that are ending. Derived.
+    kept_attempt_bytes: u64,
     /// The runs whose journals an operator should know about. Derived.
     troubled_journals: BTreeSet<Slot>,
 }
@@ -307,6 +309,10 @@ impl RunConditionsTable {
         self.journals_cost
     }
 
+    pub(crate) const fn kept_attempt_bytes(&self) -> u64 {
+        self.kept_attempt_bytes
+    }
+
     pub(crate) fn troubled_journals(&self) -> impl Iterator<Item = Slot> {
         self.troubled_journals.iter().copied()
     }
@@ -319,7 +325,9 @@ impl RunConditionsTable {
     ) -> Option<T> {
         let journal = self.by_slot.get_mut(&slot)?.journal.get_or_insert_default();
         self.journals_cost -= journal.cost() as u64;
+        self.kept_attempt_bytes -= journal.attempt_bytes();
         let result = change(journal);
+        self.kept_attempt_bytes += journal.attempt_bytes();
         self.journals_cost += journal.cost() as u64;
         match journal.is_troubled() {
             true => self.troubled_journals.insert(slot),
@@ -369,6 +377,7 @@ impl RunConditionsTable {
         }
         if let Some(journal) = removed.journal {
             self.journals_cost -= journal.cost() as u64;
+            self.kept_attempt_bytes -= journal.attempt_bytes();
             self.troubled_journals.remove(&slot);
         }
     }
@@ -400,6 +409,7 @@ impl RunConditionsTable {
             && self.all().all(|(slot, _)| self.get(slot).is_some())
             && journals().all(|(_, journal)| journal.is_consistent())
             && self.journals_cost == journals().map(|(_, it)| it.cost() as u64).sum::<u64>()
+            && self.kept_attempt_bytes == journals().map(|(_, it)| it.attempt_bytes()).sum::<u64>()
             && troubled.eq(self.troubled_journals())
     }
 }

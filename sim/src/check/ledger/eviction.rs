@@ -55,6 +55,8 @@ impl Ledger {
         let detail = || format!("{found:?} tasks and records for {tasks} tasks and {runs} runs");
         hold!("S68", found.0 >= tasks && found.1 >= tasks + runs, "memory has only {}", detail());
         hold!("L17", found == (tasks, tasks + runs), "memory still has {}", detail());
+        let backlog = state.outbox_bytes();
+        hold!("L17", backlog == 0, "history has every change, but its backlog has {backlog} bytes");
         let held = state.held_bytes();
         hold!("L17", held <= needed as u64, "{held} bytes are held, but {needed} are needed");
         Ok(())

@@ -91,7 +91,7 @@ impl Ledger {
         let others = self.overlapping_runs(task).filter(|(serial, _)| *serial != new);
         let others: Vec<(u64, bool, bool)> =
             others.map(|(serial, run)| (serial, run.began.is_some(), run.is_manual)).collect();
-        for (run, begun, by_hand) in others {
+        for (run, begun, by_hand) in others.into_iter().rev() {
             if let (true, Some(why)) = (begun, stop) {
                 self.stop(run, why);
             } else if !begun && !by_hand {

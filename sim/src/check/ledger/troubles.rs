@@ -168,7 +168,9 @@ impl Ledger {
             hold!("S46", is_right, "{it:?} does not add up");
             for task in it.tasks.iter().filter(|task| !unsure.contains(&(it.kind, &*task.id))) {
                 let times = expected.entry((it.kind, &*task.id)).or_default();
-                let place = times.iter().position(|since| since.is_none_or(|at| at == task.since));
+                // A deleted schedule that is still stopping can share its id with a new one.
+                let find = |wanted| times.iter().position(|since| *since == wanted);
+                let place = find(Some(task.since)).or_else(|| find(None));
                 hold!("S46", place.is_some(), "at {now}, {} has {times:?}: {it:?}", task.id);
                 place.map(|place| times.swap_remove(place));
             }

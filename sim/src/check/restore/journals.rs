@@ -29,11 +29,12 @@ fn ends(row: &JournalChange) -> bool {
 /// Whether a row settles a child or a race that is pending in `journal`.
 fn settles_child(row: &JournalChange, journal: &[JournalEntry]) -> bool {
     let scope = row.name.rsplit_once('/').map(|(scope, _)| scope);
-    journal.iter().filter(|it| it.state == EntryState::Pending).any(|it| match it.kind {
-        EntryKind::Child => it.name == row.name,
-        EntryKind::First => it.name == row.name || scope == Some(&it.name),
-        _ => false,
-    })
+    row.action != Buffered
+        && journal.iter().filter(|it| it.state == EntryState::Pending).any(|it| match it.kind {
+            EntryKind::Child => it.name == row.name,
+            EntryKind::First => it.name == row.name || scope == Some(&it.name),
+            _ => false,
+        })
 }
 
 /// S45: no compensation starts in both the old and the restored cluster.
@@ -152,9 +153,9 @@ impl Comparison<'_> {
             // The restore advances time, which can end a wait.
             let is_kept = old.iter().flatten().all(|old| {
                 let mut same = new.iter().flatten().filter(|new| new.name == old.name);
-                let mut rows = self
-                    .later_rows(known)
-                    .filter(|row| (row.run, &row.name) == (run.run, &old.name));
+                let mut rows = self.later_rows(known).filter(|row| {
+                    row.action != Buffered && (row.run, &row.name) == (run.run, &old.name)
+                });
                 match (old.state, old.kind, rows.next()) {
                     (EntryState::Pending, EntryKind::Child, Some(row)) => same
                         .any(|new| Some(new.state) == row.action.state() && new.value == row.value),

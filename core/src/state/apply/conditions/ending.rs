@@ -38,7 +38,8 @@ impl State {
         let is_stopped =
             is_success && self.records.require(slot).is_some_and(|it| it.has(flag::CANCEL));
         let status = if is_stopped { TaskStatus::Cancelled } else { status };
-        self.edit(slot).journal(|journal| journal.end(status));
+        let attempt_bytes = self.last_attempt_bytes(slot);
+        self.edit(slot).journal(|journal| journal.end(status, attempt_bytes));
         self.edit(slot).set_phase(Phase::Held);
         let row = self.journal_change(slot, JournalAction::Ending, None);
         self.append_change(JournalChange { value: status.name().into(), ..row });
@@ -50,7 +51,7 @@ impl State {
     /// Upholds S123: a compensation leaves the stack as it starts, and only when nothing else runs.
     pub(super) fn advance_ending(&mut self, slot: Slot, changes: &mut Changes) {
         let Some(journal) = self.records.journal(slot) else { return };
-        let Some(Ending { status, cancelled, compensation }) = journal.head.ending.as_deref()
+        let Some(Ending { status, cancelled, compensation, .. }) = journal.head.ending.as_deref()
         else {
             return;
         };

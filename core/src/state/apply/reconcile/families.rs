@@ -112,6 +112,7 @@ impl State {
     pub(super) fn restore_journal(&mut self, slot: Slot, backup: &Journal) -> Option<()> {
         let run = self.records.require(slot)?;
         let (phase, has_result) = (run.phase, self.attempts.get(run.last_token).is_some());
+        let attempt_bytes = self.last_attempt_bytes(slot);
         self.edit(slot).journal(|journal| {
             journal.clone_from(backup);
             // A recreated run has lost the result of its function, which a replay returns again.
@@ -121,6 +122,7 @@ impl State {
             });
             if let Some(ending) = ending {
                 (ending.cancelled, ending.compensation) = (Box::default(), None);
+                ending.attempt_bytes = attempt_bytes;
             }
         });
         if self.records.ending(slot).is_some() && phase != Phase::Held {

@@ -34,6 +34,7 @@ impl Journal {
             out.put_u8(ENDINGS.iter().take_while(|it| **it != ending.status).count() as u8);
             out.put_text(&ending.cancelled);
             out.put_option(ending.compensation, put_reference);
+            out.put_u32(ending.attempt_bytes as u32);
         });
         out.put_list(&self.waits, |out, wait| {
             out.put_text(&wait.name);
@@ -82,6 +83,7 @@ impl Journal {
                     status,
                     cancelled,
                     compensation: from.option(read_reference)?,
+                    attempt_bytes: from.u32()?.into(),
                 }))
             })?,
         };

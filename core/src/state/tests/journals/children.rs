@@ -266,3 +266,16 @@ fn task_that_is_compensating_does_not_answer_for_its_unique_key() {
     let answer = run.rig.run_with(&unique, &[Command::Create(create("b"))])[0];
     assert_eq!(answer, Applied::Refused(Refusal::UniqueKeyHeld));
 }
+
+#[test]
+fn attempt_that_an_ending_keeps_is_not_part_of_the_history_backlog() {
+    let mut run = Run::new();
+    let child = run.spawn(vec![task_entry("c", Child)])[0];
+    let ended = close(run.token, AttemptOutcome::Succeeded);
+    run.rig.one(Command::Close(Close { output: &[b'x'; 1_000], ..ended }));
+    run.rig.store_all();
+    run.rig.restart();
+    assert_eq!(run.rig.state.outbox_bytes(), 0);
+    run.complete(child, AttemptOutcome::Succeeded, "");
+    assert!(run.rig.state.outbox_bytes() > 1_000);
+}

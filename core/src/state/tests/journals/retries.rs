@@ -162,3 +162,39 @@ fn queued_retry_with_reused_entries_is_deleted_only_with_cancel() {
     let delete = Command::Delete { target, cancel: false };
     assert_eq!(run.rig.one(delete), Applied::Refused(Refusal::Running));
 }
+
+#[test]
+fn retry_from_a_candidate_repeats_a_race_that_the_run_has_reused() {
+    let mut run = Run::new();
+    let race = JournalEntry::new("r", First, Pending, Bytes::new());
+    let winner = run.spawn(vec![race, task_entry("r/a", Child), task_entry("r/b", Child)])[0];
+    run.complete(winner, AttemptOutcome::Succeeded, "");
+    run.fail();
+    assert_eq!(run.retry(None).as_deref(), Ok("r:Succeeded r/a:Succeeded r/b:Cancelled"));
+    run.fail();
+    assert_eq!(run.retry(Some("r/b")).as_deref(), Ok(""));
+}
+
+#[test]
+fn retry_from_a_later_call_keeps_the_success_of_a_child_that_was_reset() {
+    let mut run = Run::new();
+    run.spawn(vec![task_entry("c", Child)]);
+    run.add(result("later", Step, ""));
+    run.fail();
+    assert_eq!(run.retry(None).as_deref(), Ok("c:Reset later:Succeeded"));
+    let child = run.spawn(vec![task_entry("c", Child)])[0];
+    run.complete(child, AttemptOutcome::Succeeded, "");
+    run.fail();
+    assert_eq!(run.retry(Some("later")).as_deref(), Ok("c:Succeeded"));
+}
+
+#[test]
+fn retry_cannot_start_in_an_iteration_that_an_earlier_run_has_finished() {
+    let mut run = Run::new();
+    run.spawn(vec![task_entry("l/1/refund", Undo)]);
+    assert_eq!(run.change(Some("l"), vec![result("l", Loop, "")]), Applied::Done);
+    run.rig.end(run.token, AttemptOutcome::Succeeded);
+    assert_eq!(run.retry(None).as_deref(), Ok("l:Succeeded"));
+    run.rig.end(run.token, AttemptOutcome::Succeeded);
+    assert_eq!(run.retry(Some("l/1/refund")), Err(CopyError::Invalid));
+}
