@@ -68,12 +68,12 @@ export const exact = (text) =>
     typeof value === 'number' && LONG.test(said?.source) ? Json.rawJSON(said.source) : value,
   );
 
-/** Only payloads, results and progress data keep them so. @param {any} value @returns {any} */
+/** Only payloads, results, progress data and journal values stay exact. @param {any} value @returns {any} */
 function rounded(value) {
   if (Json.isRawJSON?.(value)) return Number(value.rawJSON);
   if (value && typeof value === 'object')
     for (const key in value)
-      if (!['payload', 'output', 'data'].includes(key)) value[key] = rounded(value[key]);
+      if (!['payload', 'output', 'data', 'value'].includes(key)) value[key] = rounded(value[key]);
   return value;
 }
 

@@ -19,6 +19,8 @@ const PAGES = 10;
 /** The latest calls that are drawn, and the children of a map, unless you ask for more. */
 const ROWS = 100;
 const ITEMS = 5;
+/** More base64 than a row can show. */
+const VALUE_CHARS = 1200;
 const COLUMNS = ['Call', 'Status', 'Kind', '>Duration', '?Timeline', 'Result', '?Actions'];
 
 /** @param {At} at @param {Run} run @param {number} page */
@@ -40,6 +42,13 @@ export function journalCalls(at, run) {
   return { [callName(at, run, next)]: `/v1/tasks/${part(at.params.id)}/journal${query(fields)}` };
 }
 
+/** A value that is not JSON, such as a command's output, arrives as base64. @param {any} value */
+function valueText(value) {
+  if (typeof value?.base64 !== 'string') return value === null ? '' : JSON.stringify(value);
+  const start = atob(value.base64.slice(0, VALUE_CHARS));
+  return new TextDecoder().decode(Uint8Array.from(start, (c) => c.charCodeAt(0)));
+}
+
 /** @param {Call} call @param {At} at */
 function result({ kind, status, last, items }, at) {
   if (items.length) {
@@ -48,7 +57,7 @@ function result({ kind, status, last, items }, at) {
   }
   if (status === 'waiting') return last.due_at ? html`until ${when(last.due_at, at)}` : nothing;
   if (kind === 'undo') return line(last.type);
-  return line(last.error || (last.value === null || kind === 'map' ? '' : JSON.stringify(last.value)));
+  return line(last.error || (kind === 'map' ? '' : valueText(last.value)));
 }
 
 /** @param {Task} task @param {Run} run @param {string[]} awaited @param {At} at */

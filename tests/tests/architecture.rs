@@ -59,7 +59,7 @@ const STATE: Layers = Layers {
     modules: &[
         ("rows", &[]),
         ("command", &["rows"]),
-        ("journal_copy", &["rows"]),
+        ("journal_copy", &[]),
         ("digest", &["rows"]),
         ("index", &["digest", "rows"]),
         ("outbox", &["index", "rows"]),

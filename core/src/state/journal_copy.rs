@@ -32,6 +32,8 @@ pub enum CopyError {
     Superseded(Box<str>),
     #[error("the compensation `{0}` has failed, so a retry could repeat work that was not undone")]
     NotUndone(Box<str>),
+    #[error("`{0}` is an item of a map, and items have no order; name the map itself")]
+    MapItem(Box<str>),
     #[error("the run continued after a restore, so history has two versions of its journal")]
     Restored,
     #[error("the journal in history is incomplete or too large; retry with --all-steps")]
@@ -158,6 +160,8 @@ impl JournalCopy {
     pub fn finish(mut self, is_latest: bool) -> Result<Bytes, CopyError> {
         if let Some(from) = self.from.as_ref().filter(|_| !self.has_reached_from) {
             return Err(CopyError::UnknownCall(from.clone()));
+        } else if let Some(from) = self.from.as_ref().filter(|from| self.is_map_item(from)) {
+            return Err(CopyError::MapItem(from.clone()));
         } else if self.is_from_inherited || self.is_copying {
             return Err(CopyError::Invalid);
         } else if self.has_written_since_restore {
@@ -220,6 +224,11 @@ impl JournalCopy {
             EntryState::Pending | EntryState::Reset => true,
             _ => changed > position || self.call_of(&entry.name) == self.call_of(name),
         }
+    }
+
+    fn is_map_item(&self, name: &str) -> bool {
+        let scope = name.rsplit_once('/').and_then(|(scope, _)| self.entries.get(scope));
+        scope.is_some_and(|it| it.entry.kind == EntryKind::Map)
     }
 
     /// The name of the map or race that an entry belongs to, or else its own.

@@ -85,6 +85,13 @@ impl World {
             let task = tasks.iter().find(is_live).or(tasks.first())?.clone();
             return self.draw_operation(who, Operation::Event, task);
         }
+        if self.config.profile == FaultProfile::Durable
+            && self.clients[who].rng.chance(1, 4)
+            && let Some(task) = self.draw_known(who, false)
+            && let Some(retry) = self.draw_operation(who, Operation::Retry, task)
+        {
+            return Some(retry);
+        }
         let (now, weights) = (self.workload_now(), self.config.load.weights);
         let (may_submit, may_schedule) = (self.may_submit(0), self.may_schedule());
         let rng = &mut self.clients[who].rng;

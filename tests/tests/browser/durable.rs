@@ -27,19 +27,16 @@ pub(super) fn journal(ui: &UiFixture) -> Result<()> {
     ui.browser.run("document.querySelector('.journal [name=value]').value = 'Zoë 0'")?;
     ui.browser.click(".journal button", "Send event")?;
     ui.browser.click("dialog button", "Send event")?;
-    ui.browser.click(".journal tr:last-child button", "Retry from here")?;
+    ui.browser.click(".journal tbody tr:last-child button", "Retry from here")?;
     ui.shows("Retry run 1 of order from deploy?")?;
     ui.browser.click("dialog button", "Retry")?;
     ui.shows("event, reused")?;
     ui.browser.until(
         "the repeated step with the event's value",
-        "const last = document.querySelector('.journal tr:last-child').innerText;
+        "const last = document.querySelector('.journal tbody tr:last-child').innerText;
          return last.includes('Retry from here') && !last.includes('reused')",
     )?;
-    let steps = Command::new(binary("dtask"))
-        .args(["task", "steps", "order", "--server", &ui.cluster.servers()])
-        .output()?;
-    ensure!(String::from_utf8_lossy(&steps.stdout).contains("for Zoë 0"), "{steps:?}");
+    ui.shows("for Zoë 0")?;
     ui.browser.click(".journal .item a", "ship/0")?;
     ui.shows("Child in")?;
     ui.check_no_errors("a durable run")

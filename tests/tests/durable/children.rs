@@ -190,3 +190,14 @@ fn invalid_child_fails_the_run_whatever_the_script_does_next() -> Result<()> {
     }
     Ok(())
 }
+
+#[test]
+fn failure_that_is_piped_into_a_map_fails_the_run() -> Result<()> {
+    let scripts = Scripts::start(1)?;
+    let script =
+        "dtask flow step list --record-failure -- false | dtask flow map each -- true; step end";
+    scripts.submit("pipe", "", script)?;
+    scripts.fails("pipe", "the map `each` after it got no input")?;
+    ensure!(scripts.trace("pipe").is_empty());
+    Ok(())
+}

@@ -156,8 +156,11 @@ fn cancelled_run_compensates_and_its_retry_starts_again() -> Result<()> {
     ensure!(effects(&cluster)? == "plan charge");
 
     prints(&cluster, "task retry order --from charge", 2, "`refund` has run")?;
+    prints(&cluster, "task retry order", 2, "`refund` has failed")?;
+    run(&cluster, &format!("task retry {refund}"), 0)?;
+    run(&cluster, &format!("task wait {refund}"), 1)?;
     for (line, note, repeated) in [
-        ("task retry order", "reuses no results", "plan charge"),
+        ("task retry order --all-steps", "", "plan charge"),
         ("task retry order --from refund", "reuses 1 recorded call, up to `plan`", "charge"),
     ] {
         let (_, output) =
@@ -168,5 +171,7 @@ fn cancelled_run_compensates_and_its_retry_starts_again() -> Result<()> {
         run(&cluster, "task wait order", 0)?;
         ensure!(effects(&cluster)? == repeated);
     }
+    prints(&cluster, &format!("task retry {refund}"), 2, "may have run again")?;
+    ensure!(json(&cluster, "task retry --type exec --status failed --yes")?["done"] == 0);
     Ok(())
 }

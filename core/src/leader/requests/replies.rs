@@ -158,7 +158,8 @@ pub(in crate::leader) fn refused(
             detail: "the task has several unfinished runs; give the number of one".into(),
         },
         Refusal::NoUnfinishedRun => Rejection::NotWaiting {
-            detail: "the run has finished or does not exist yet; see `dtask task runs`".into(),
+            detail: "the run has finished, is ending or does not exist yet; see `dtask task runs`"
+                .into(),
         },
         Refusal::NotWaiting => Rejection::NotWaiting {
             detail: "the run is not waiting for this event; its wait may have timed out".into(),

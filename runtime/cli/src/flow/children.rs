@@ -49,9 +49,10 @@ pub(crate) enum ChildCommand {
     /// Run a child task for each line of standard input, and print their results in order
     ///
     /// Each line becomes the last argument of the command, and no shell interprets it. With --type,
-    /// it is the payload. Empty lines are skipped. The input can have 100,000 lines and 16 MiB, and
-    /// must be the same in every replay, so pipe it from a step. The tasks are otherwise as for
-    /// `dtask flow call`.
+    /// it is the payload. Lines end with LF or CRLF, and empty ones are skipped. The input can have
+    /// 100,000 lines and 16 MiB, and must be the same in every replay, so pipe it from a step. Empty
+    /// input right after a failed call fails the run. The tasks and their results are otherwise as
+    /// for `dtask flow call`.
     ///
     /// Each result is printed as one line, which is empty for an empty result. Text that has
     /// several lines or starts with a double quote is printed as a JSON string.

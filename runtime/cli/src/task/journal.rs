@@ -72,6 +72,8 @@ pub(super) async fn note_reused(client: &Client, task: &v1::Task) {
     let reused = journal.changes[..copied.unwrap_or(0)].iter().filter(|change| {
         !["reset", "forgotten"].contains(&&*change.action) && change.kind != "map"
     });
+    let failure =
+        reused.clone().rfind(|change| !["succeeded", "cancelled"].contains(&&*change.action));
     let (run, names) = (journal.run, Vec::from_iter(reused.map(|change| &change.name)));
     out::note(&match names.last() {
         Some(last) => {
@@ -82,6 +84,12 @@ pub(super) async fn note_reused(client: &Client, task: &v1::Task) {
              a compensation has run"
         ),
     });
+    if let Some(v1::JournalChange { name, .. }) = failure {
+        out::note(&format!(
+            "that includes the failure of `{name}`, because a later call was recorded; to run it \
+             again, retry with --from"
+        ));
+    }
 }
 
 /// All pages of a journal as one.

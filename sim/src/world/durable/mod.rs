@@ -305,11 +305,10 @@ impl World {
         self.steer(&ledger.id_of(child.unwrap_or(run)), operation, delay);
     }
 
-    /// Often retries a run that is about to finish.
+    /// Retries a run that is about to finish, which succeeds if history has its end by then.
     fn steer_retry(&mut self, run: u64) {
-        if self.functions.rng.chance(1, 2) {
-            self.follow_soon(&self.chain.ledger().id_of(run), Operation::Retry);
-        }
+        let delay = self.functions.rng.range(100_000, 4_000_000);
+        self.steer(&self.chain.ledger().id_of(run), Operation::Retry, delay);
     }
 
     fn end_handler(&mut self, who: usize, token: Token, exit: HandlerExit) {

@@ -48,6 +48,7 @@ impl World {
         let record = ledger.record(old)?;
         let journal = match copy.finish(number.0 == task.runs_count) {
             Ok(journal) => journal,
+            Err(CopyError::MapItem(name)) if name.contains('/') => return None,
             Err(CopyError::Superseded(_)) if number.0 < task.runs_count => return None,
             Err(CopyError::NotUndone(_)) if !record.compensations().is_empty() => return None,
             Err(CopyError::Restored)

@@ -62,6 +62,7 @@ fn map_repeats_its_failures_even_if_they_came_before_its_last_write() {
     let late = run.spawn(vec![task_entry("m/1", Child), task_entry("m/2", Child)])[0];
     run.complete(late, AttemptOutcome::Succeeded, "");
     run.fail();
+    assert_eq!(run.retry(Some("m/1")), Err(CopyError::MapItem("m/1".into())));
     assert_eq!(run.retry(None).as_deref(), Ok("m:Succeeded m/1:Succeeded"));
 }
 

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use dtask_client::api::{ApiError, Reason};
 use dtask_core::api::{ArchivedTask, Mutation, Request};
-use dtask_core::spec::steps;
+use dtask_core::spec::{child, steps};
 use dtask_core::state::RerunKind;
 use dtask_proto::v1::{self, Act};
 use futures_util::future::join_all;
@@ -113,7 +113,8 @@ fn mutation(
         && !is_schedule(task)
         && task.r#type != steps::KIND
         && task.after_task.is_empty()
-        && !task.durable;
+        && !task.durable
+        && !child::is_compensation_id(&task.id);
     match request.act() {
         Act::Delete => Some(Mutation::Delete { id, cancel: request.cancel, past }),
         Act::Retry if is_plain => Some(Mutation::Trigger {

@@ -5,13 +5,15 @@ use bytes::Bytes;
 use dtask_client::api::{ApiError, Reason, when};
 use dtask_core::api::Request;
 use dtask_core::id::RunNumber;
+use dtask_core::spec::child;
 use dtask_core::spec::conditions::KEEP_FOREVER;
 use dtask_core::state::view::{RunView, TaskStatus, TaskView};
 use dtask_core::state::{CopyError, JournalCopy, OwnPayload, RunInput, SettingsRow};
 use dtask_history::read::{HistoryRead, JournalQuery};
 use tonic::Code;
 
-use crate::service::Api;
+use super::steps::optional;
+use crate::service::{Api, NotServed};
 
 const PAGE_ROWS: u32 = 2_000;
 const ALL_STEPS: &str = "to run every step again, retry the task with `--all-steps` or `all_steps`";
@@ -48,7 +50,10 @@ impl Api {
             CopyError::Invalid => incomplete(run, "is too large or damaged"),
             CopyError::Restored => incomplete(run, "has two versions, because of a restore"),
             CopyError::NotUndone(_) => ApiError::invalid("all_steps", error.to_string(), ALL_STEPS),
-            CopyError::UnknownCall(_) | CopyError::Compensated(_) | CopyError::Superseded(_) => {
+            CopyError::UnknownCall(_)
+            | CopyError::MapItem(_)
+            | CopyError::Compensated(_)
+            | CopyError::Superseded(_) => {
                 ApiError::invalid("from_step", error.to_string(), ALL_STEPS)
             }
         })?;
@@ -57,6 +62,35 @@ impl Api {
             return Err(needs_choice(detail));
         }
         Ok(RunInput { journal: Some(journal), ..RunInput::of(task.serial, view, payload) })
+    }
+
+    /// Refuses to repeat a compensation once its task has run again, because it could undo that work.
+    pub(super) async fn check_compensation_is_current(
+        &self,
+        undo: &TaskView,
+    ) -> Result<(), NotServed> {
+        if !child::is_compensation_id(&undo.id) || undo.finished_at.is_none() {
+            return Ok(());
+        }
+        let Some(root) = optional(self.read_task(child::root_of(&undo.id), false).await)? else {
+            return Ok(());
+        };
+        // No attempt of a run starts after one of its own compensations.
+        let started = root.last_run.as_ref().and_then(|run| run.started_at);
+        let is_latest = root.runs_count == 1 || started.is_some_and(|at| at <= undo.created_at);
+        if is_latest && root.created_at <= undo.created_at {
+            return Ok(());
+        }
+        let detail = format!(
+            "{} may have run again since this compensation, which could undo that work",
+            root.id
+        );
+        Err(ApiError::invalid(
+            "id",
+            detail,
+            "if it is still needed, submit its type and payload as a new task",
+        )
+        .into())
     }
 
     async fn read_journal(

@@ -107,6 +107,9 @@ impl Api {
             self.check_run_payload(id, payload).await?;
         }
         let task = optional(self.read_task(id, false).await)?;
+        if let Some(task) = &task {
+            Box::pin(self.check_compensation_is_current(task)).await?;
+        }
         let (mut stored_run, mut no_journal) = (None, None);
         if let Some(task) = &task
             && own.reuses_journal(task)?

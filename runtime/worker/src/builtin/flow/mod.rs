@@ -237,7 +237,13 @@ impl Flow {
         if loops.count() != depth {
             return Err(overlap());
         }
-        self.last_failure = None;
+        // Without `pipefail`, a shell ignores the failure of the call that was to supply the items.
+        if let (Some(CallFailure { error, .. }), Operation::Map { name, lines, .. }) =
+            (self.last_failure.take(), &operation)
+            && lines.is_empty()
+        {
+            return Err(fail(format!("{error}; the map `{name}` after it got no input"), false));
+        }
         let mut roles = self.callers.iter_mut().rev().map(|caller| &mut caller.role);
         if let Some(own) = roles.next() {
             let is_race = matches!(operation, Operation::First { .. });
