@@ -46,7 +46,8 @@ export function journalCalls(at, run) {
 function valueText(value) {
   if (typeof value?.base64 !== 'string') return value === null ? '' : JSON.stringify(value);
   const start = atob(value.base64.slice(0, VALUE_CHARS));
-  return new TextDecoder().decode(Uint8Array.from(start, (c) => c.charCodeAt(0)));
+  const text = new TextDecoder().decode(Uint8Array.from(start, (c) => c.charCodeAt(0)));
+  return text.trimEnd().replaceAll('\n', ' ↵ ');
 }
 
 /** @param {Call} call @param {At} at */
