@@ -114,6 +114,10 @@ impl World {
         match odd.kind {
             // A dead node cannot be asked for its clock or its disk.
             DegradationKind::Clock | DegradationKind::Disk if !is_up(&who) => {}
+            // Of 2 clocks, either can be the wrong one.
+            DegradationKind::Clock if living <= 2 => {
+                arguable.extend(members().map(Diagnosis::Clock))
+            }
             DegradationKind::Clock => certain.push(Diagnosis::Clock(who)),
             DegradationKind::Disk => certain.push(Diagnosis::Disk),
             DegradationKind::State | DegradationKind::Split => {
