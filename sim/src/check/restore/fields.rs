@@ -7,7 +7,7 @@ use dtask_core::id::RunNumber;
 use dtask_core::limits;
 use dtask_core::member::{LEVEL_2, LEVEL_3};
 use dtask_core::state::outbox::AttemptRow;
-use dtask_core::state::view::WaitCode::{Backoff, Event, KeyLimit, NotDue, Sleep};
+use dtask_core::state::view::WaitCode::{Backoff, Children, Event, KeyLimit, NotDue, Sleep};
 use dtask_core::state::view::{AttemptView, TaskStatus, TaskView};
 use dtask_core::state::{AuditAction, QueueView, State};
 use dtask_core::time::Timestamp;
@@ -163,7 +163,8 @@ impl Comparison<'_> {
         // A key's rate limit is not the task's own time, and a pause takes the task out of its queue.
         let has_left_key = is_held && wait.as_ref().is_some_and(|wait| wait.code == KeyLimit);
         // A pause hides a suspension, and a row can show one that the backup's journal lacks.
-        let is_suspended = wait.as_ref().is_some_and(|wait| matches!(wait.code, Sleep | Event));
+        let is_suspended =
+            wait.as_ref().is_some_and(|wait| matches!(wait.code, Sleep | Event | Children));
         let may_differ = has_left_key || is_suspended && (is_held || source == Source::History);
         if until.is_some() && is_waiting && !may_differ {
             let restored = view.wait.as_ref().and_then(|wait| wait.until);
