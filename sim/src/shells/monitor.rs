@@ -297,6 +297,11 @@ impl Monitor {
                 | LedgerEvent::EventDelivered
                 | LedgerEvent::EarlyEventTaken
                 | LedgerEvent::EventNotAwaited
+                | LedgerEvent::RaceWon(_)
+                | LedgerEvent::SuccessReplaced
+                | LedgerEvent::CompensationFailed
+                | LedgerEvent::EndingFinished { .. }
+                | LedgerEvent::JournalReused { .. }
                 | LedgerEvent::LimitReached
                 | LedgerEvent::StaleRow
                 | LedgerEvent::RequestRepeated

@@ -37,6 +37,7 @@ pub(super) fn journal(ui: &UiFixture) -> Result<()> {
          return last.includes('Retry from here') && !last.includes('reused')",
     )?;
     ui.shows("for Zoë 0")?;
+    ui.go("/tasks/order/runs/1")?;
     ui.browser.click(".journal .item a", "ship/0")?;
     ui.shows("Child in")?;
     ui.check_no_errors("a durable run")

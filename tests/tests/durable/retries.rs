@@ -172,6 +172,6 @@ fn cancelled_run_compensates_and_its_retry_starts_again() -> Result<()> {
         ensure!(effects(&cluster)? == repeated);
     }
     prints(&cluster, &format!("task retry {refund}"), 2, "may have run again")?;
-    ensure!(json(&cluster, "task retry --type exec --status failed --yes")?["done"] == 0);
+    prints(&cluster, "task retry --type exec --status failed --yes", 4, "may have run again")?;
     Ok(())
 }

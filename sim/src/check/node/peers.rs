@@ -124,6 +124,8 @@ pub(super) struct Peers {
     pub(super) began: Option<Instant>,
     /// The earliest and the latest time for the next vitals.
     due: Option<(Instant, Instant)>,
+    /// When the node looks at its members again, after it last sent vitals.
+    voters_until: Option<Instant>,
     links: PeerAddresses,
     /// The microseconds by which the node's clock was proven to be behind in its latest turn.
     pub(super) clock_error: i64,
@@ -228,6 +230,10 @@ impl Peers {
         if told.is_empty() {
             if members.ids().all(|id| id == own) {
                 self.due = Some((now.mono, now.mono + INTERVAL));
+                // A node that is alone sends nothing, but still notices that its voters are gone.
+                if self.voters_until.is_some_and(|until| now.mono >= until) {
+                    self.voters.clear();
+                }
             }
             let is_late = self.due.is_none_or(|(_, latest)| now.mono >= latest);
             hold!("L16", !is_late, "node {own} sends no vitals, which are due at {:?}", self.due);
@@ -238,7 +244,7 @@ impl Peers {
         let is_starting = self.began.is_none_or(|began| now.mono.since(began) < millis(2_000))
             && self.offsets(now).count() < self.voters.len();
         let next = now.mono + if is_starting { millis(100) } else { INTERVAL };
-        self.due = Some((next, next));
+        (self.due, self.voters_until) = (Some((next, next)), Some(next));
         self.voters = members.voters().filter(|id| *id != own).collect();
         self.began = self.began.or((!self.voters.is_empty()).then_some(now.mono));
 
