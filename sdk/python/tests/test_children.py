@@ -324,7 +324,7 @@ def test_compensations_run_newest_first_after_the_children_are_cancelled(
     assert (client.get(job.id).status, ran) == (status, ["child"] if end == "success" else ["undo 2", "undo 1"])
 
 
-def test_failed_compensation_is_named_and_a_retry_starts_empty(
+def test_failed_compensation_is_named_and_its_retry_needs_all_steps(
     start: Start, scheduler: Scheduler, client: dtask.Client
 ) -> None:
     async def program(flow: dtask.Flow) -> None:
@@ -338,7 +338,9 @@ def test_failed_compensation_is_named_and_a_retry_starts_empty(
     with pytest.raises(dtask.TaskFailed, match="compensation failed: refund.*no ship"):
         job.result(30)
     broken.clear()
-    client.retry(job.id)
+    with pytest.raises(dtask.Invalid, match="`refund` has failed"):
+        client.retry(job.id)
+    client.retry(job.id, all_steps=True)
     client.result(job.id, 30)
     assert ran == ["charge", "ship", "refund", "refund", "release", "charge", "ship"]
 
