@@ -18,6 +18,8 @@ QUICKSTART = ROOT / "docs/quickstart.md"
 NOT_SDK_CODE = {"console", "json", "mermaid", "sh", "sql", "text", "toml", "yaml"}
 # The migration guides also show the code of the system that the reader is leaving.
 OTHER_SYSTEM = re.compile(r'^from celery import |from "bullmq";$', re.M)
+# An HTTP service uses no SDK. tests/tests/durable/http.rs runs it.
+HTTP_SERVICE = "# service.py"
 FENCED = re.compile(r"^ *(`{3,}|~{3,})(.*?)\n(.*?)^ *\1$", re.M | re.S)
 
 
@@ -40,7 +42,7 @@ def code_blocks(page: Path) -> dict[str, list[str]]:
     """The SDK code of a page, by language."""
     found: dict[str, list[str]] = {}
     for _, language, code in FENCED.findall(page.read_text()):
-        if language in NOT_SDK_CODE or OTHER_SYSTEM.search(code):
+        if language in NOT_SDK_CODE or OTHER_SYSTEM.search(code) or code.startswith(HTTP_SERVICE):
             continue
         if language not in LANGUAGES:
             raise SystemExit(f"{page}: cannot run a block labeled {language!r}; use one of {', '.join(LANGUAGES)}")
