@@ -228,8 +228,12 @@ impl Comparison<'_> {
             let runs = self.restored.run_views(task);
             let open = self.restored.attempt_briefs(task, |_| false);
             let stops = |run| open.iter().any(|it| it.run == run && it.stop_requested);
+            // A run that is ending gets no attempt, and only waits for its children to stop.
+            let wait = self.restored.task_brief(task).and_then(|it| it.wait);
+            let is_ending =
+                wait.is_some_and(|it| it.code == Children && it.message.starts_with("the run "));
             let has_ended = self.restored.due_time(task, Timestamp::MAX).is_none()
-                && runs.iter().all(|run| run.status.is_terminal() || stops(run.run));
+                && runs.iter().all(|run| run.status.is_terminal() || stops(run.run) || is_ending);
             // A workflow that the restore advances creates its steps again.
             let is_new = self.backup.find(id) != Some(task);
             hold!(

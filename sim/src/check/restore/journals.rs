@@ -66,7 +66,9 @@ impl Comparison<'_> {
 
     /// Whether the restore may have moved a task on because of its children, its ending or its parent.
     pub(super) fn has_family_changed(&self, task: &TaskView) -> bool {
-        self.later_rows(task).next().is_some()
+        let is_about_child =
+            |kind| matches!(kind, Some(EntryKind::Child | EntryKind::First | EntryKind::Undo));
+        self.later_rows(task).any(|row| ends(row) || is_about_child(row.kind))
     }
 
     /// Whether a run has failed or was cancelled, before or by the restore, and is still ending.
