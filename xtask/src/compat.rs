@@ -12,8 +12,8 @@ use anyhow::{Context as _, Result};
 use crate::stages::check;
 
 /// The commit of each release, and whether it has SDKs.
-pub(crate) const RELEASES: [(&str, bool); 3] =
-    [("a33e213", false), ("e756e8d6", true), ("dc315614", true)];
+pub(crate) const RELEASES: [(&str, bool); 4] =
+    [("a33e213", false), ("e756e8d6", true), ("dc315614", true), ("807a88ed", true)];
 
 /// Prepares the releases, and passes `words` on to `dtask-compat`.
 pub(crate) fn run(words: &[&str]) -> Result<()> {
