@@ -1,7 +1,7 @@
 //! Manual retries that keep their run's inputs, revived schedules, and both while the feature level is held.
 
 use dtask_client::net::Channel;
-use dtask_core::member::{LEVEL_1, LEVEL_3};
+use dtask_core::member::{FeatureLevels, LEVEL_1};
 use dtask_proto::v1;
 use dtask_proto::v1::task_service_client::TaskServiceClient;
 
@@ -10,6 +10,7 @@ use super::reruns::{ended, reason, retry, stored};
 
 type Tasks = TaskServiceClient<Channel>;
 
+const NEWEST_LEVEL: u32 = FeatureLevels::SUPPORTED.max;
 /// 2020-01-01T00:00:00 in Tokyo, in microseconds since the Unix epoch.
 const NEW_YEAR_2020: i64 = 1_577_804_400_000_000;
 
@@ -77,7 +78,7 @@ fn resume(id: &str) -> v1::ResumeTaskRequest {
 async fn retry_keeps_the_fire_time_and_own_payload_or_is_refused() {
     let cluster = TestCluster::start(1, None);
     let _worker = cluster.worker();
-    let mut client = at_level(&cluster, LEVEL_3).await;
+    let mut client = at_level(&cluster, NEWEST_LEVEL).await;
     submit(&mut client, yearly("refund")).await;
     backfill_2020(&mut client, "refund").await;
     let first = result(&cluster, &mut client, "refund", 1).await;
@@ -113,7 +114,7 @@ async fn retry_keeps_the_fire_time_and_own_payload_or_is_refused() {
 async fn steps_get_the_fire_time_and_zone_of_their_run() {
     let cluster = TestCluster::start(1, None);
     let _worker = cluster.worker();
-    let mut client = at_level(&cluster, LEVEL_3).await;
+    let mut client = at_level(&cluster, NEWEST_LEVEL).await;
     let step = v1::Step { name: "load".into(), r#type: "clock".into(), ..Default::default() };
     let spec = v1::TaskSpec {
         r#type: String::new(),
@@ -141,7 +142,7 @@ async fn steps_get_the_fire_time_and_zone_of_their_run() {
 async fn retry_does_not_mistake_a_skipped_run_for_the_failed_one() {
     let cluster = TestCluster::start(1, None);
     let _worker = cluster.worker();
-    let mut client = at_level(&cluster, LEVEL_3).await;
+    let mut client = at_level(&cluster, NEWEST_LEVEL).await;
     let slow = v1::TaskSpec {
         every: Some(1_000),
         timeout: Some(3_500),
@@ -162,7 +163,7 @@ async fn retry_does_not_mistake_a_skipped_run_for_the_failed_one() {
 async fn cancelled_schedule_is_revived_with_its_history() {
     let cluster = TestCluster::start(1, None);
     let _worker = cluster.worker();
-    let mut client = at_level(&cluster, LEVEL_3).await;
+    let mut client = at_level(&cluster, NEWEST_LEVEL).await;
     let accepted = submit(&mut client, yearly("report")).await;
     backfill_2020(&mut client, "report").await;
     let first = result(&cluster, &mut client, "report", 1).await;
@@ -210,7 +211,7 @@ async fn held_level_refuses_new_features_until_it_is_released() {
     cluster.stop(0).await;
     cluster.max_level = None;
     cluster.restart(0);
-    let mut client = at_level(&cluster, LEVEL_3).await;
+    let mut client = at_level(&cluster, NEWEST_LEVEL).await;
     with_retries(async || client.resume_task(resume("report")).await).await.expect("level 2");
     let refused = client.retry_task(retry("report", Some(2), "")).await.expect_err("not on record");
     assert_eq!(reason(&refused), "RUN_INPUT_UNKNOWN");
@@ -221,6 +222,6 @@ async fn held_level_refuses_new_features_until_it_is_released() {
     cluster.stop(0).await;
     cluster.max_level = Some(LEVEL_1);
     cluster.restart(0);
-    submit(&mut at_level(&cluster, LEVEL_3).await, task("later", "noop")).await;
+    submit(&mut at_level(&cluster, NEWEST_LEVEL).await, task("later", "noop")).await;
     cluster.stop_all().await;
 }
