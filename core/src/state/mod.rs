@@ -34,8 +34,8 @@ use crate::member::FeatureLevels;
 
 pub use crate::grant::NO_ACTOR;
 pub use apply::{
-    Applied, ApplyError, Changes, DurableRun, Finished, HistoryPosition, ReconcileReport,
-    Reconciler, Refusal, UncommittedTail,
+    Applied, ApplyError, AttemptRange, AuditedChange, ChangedTasks, Changes, DurableRun, Finished,
+    HistoryPosition, ReconcileReport, Reconciler, Refusal, RestoreSource, UncommittedTail,
 };
 pub use command::{
     ArchivedTaskRef, Backfill, CalendarStep, Close, Command, Create, Fire, LimitsPatch,

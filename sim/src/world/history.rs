@@ -2,7 +2,12 @@
 //! compare-and-set. It can be backed up, restored and lost. `database` models the connections to
 //! it.
 
+mod restore_source;
+#[cfg(test)]
+mod tests;
+
 use std::collections::BTreeMap;
+use std::task::{Context, Poll, Waker};
 
 use dtask_core::id::{ClusterId, RunNumber, Token};
 use dtask_core::state::outbox::{AttemptRow, HistoryBatch, HistoryGap, RunRow, TaskRow};
@@ -240,6 +245,14 @@ impl HistoryDb {
     /// All attempt rows, ordered by fencing token.
     pub fn attempts(&self) -> impl Iterator<Item = &AttemptRow> {
         self.now.attempts.values()
+    }
+}
+
+/// The result of a function that reads the simulated database, which never has to wait.
+pub fn ready<T>(query: impl Future<Output = T>) -> T {
+    match std::pin::pin!(query).poll(&mut Context::from_waker(Waker::noop())) {
+        Poll::Ready(result) => result,
+        Poll::Pending => unreachable!("the simulated database answers at once"),
     }
 }
 

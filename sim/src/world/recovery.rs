@@ -1,27 +1,22 @@
 //! Disaster recovery (P14): recovers one node after the loss of a majority, or restores a backup,
 //! with or without the history database. It works on copies of the disk and the database, so a seed
-//! has many restores while the old cluster keeps running. The steps mirror the server's restore.
+//! has many restores while the old cluster keeps running. It runs the same merge as the server.
 //!
 //! Most restored clusters run for 3 s. In some seeds, one becomes a *shadow*: it stays alive beside
 //! the old cluster and receives a copy of every client request.
-
-use std::collections::BTreeSet;
 
 use dtask_core::id::NodeId;
 use dtask_core::log::{BackupHeader, Persist};
 use dtask_core::node::Backup;
 use dtask_core::rng::Rng;
-use dtask_core::state::outbox::{HistoryBatch, JournalRow};
-use dtask_core::state::view::AttemptView;
-use dtask_core::state::{
-    DurableRun, HistoryPosition, ReconcileReport, Reconciler, RestoreError, State,
-};
+use dtask_core::state::outbox::HistoryBatch;
+use dtask_core::state::{ReconcileReport, Reconciler, RestoreError, State};
 use dtask_core::time::Timestamp;
 
 use super::World;
 use super::call::ClientCall;
 use super::config::log_uniform;
-use super::history::HistoryDb;
+use super::history::{HistoryDb, ready};
 use super::restored::files::{ANY_LEVEL, broken, decode_snapshot, encode_snapshot, read_disk};
 use super::restored::{ContinuedLog, Restored, RestoredCluster, TURNS_PER_SECOND};
 use super::trace::Probe;
@@ -143,22 +138,13 @@ impl World {
             self.probes.hit(Probe::TailRecovered);
         }
         let history = self.surviving_history();
-        let rows = history.iter().flat_map(HistoryDb::newest_tasks);
-        let mut newer = rows.filter(|row| tail.after().is_some_and(|after| row.number > after));
-        let task = newer.find(|row| tail.is_contradicted_by(row, &backup.state));
-        let mut attempts = history.iter().flat_map(HistoryDb::attempts).map(|row| &row.view);
-        let attempt = attempts.find(|it| tail.is_contradicted_by_attempt(it.token, it.opened_at));
-        if task.is_some() || attempt.is_some() {
-            hold!(
-                "S45",
-                has_stale_tail,
-                "entries through {index} were committed, but are dropped because of {task:?} or \
-                 {attempt:?}"
-            );
+        if let Some(history) = &history
+            && ready(tail.is_contradicted(history, &backup.state)).map_err(broken)?
+        {
+            hold!("S45", has_stale_tail, "committed entries through {index} are dropped: {tail:?}");
             self.probes.hit(Probe::TailBelied);
             backup.state = without_tail()?.state;
         }
-        drop((newer, attempts));
         self.start_restored_cluster(backup, committed, history)
     }
 
@@ -292,61 +278,19 @@ fn after_restore(Violation { id, detail }: Violation) -> Violation {
     Violation::new(id, format!("in a restored cluster: {detail}"))
 }
 
-/// Restores `state` at the time `now`. If a cluster has used `history`, this reads its rows in the
-/// same way as the server does. Also returns the recovery point.
+/// Restores `state` at the time `now`, with the rows of `history` if a cluster has used it. Also
+/// returns the recovery point.
 fn reconcile(
     mut state: State,
     history: &HistoryDb,
     now: Timestamp,
 ) -> Result<(State, ReconcileReport, Timestamp), RestoreError> {
-    let Some((_, epoch)) = history.claim() else {
+    let Some(position) = history.position() else {
         let point = state.at();
         state.restore(now, "restored")?;
         return Ok((state, ReconcileReport::default(), point));
     };
-    let token = history.attempts().last().map_or(0, |row| row.view.token.0);
-    let mut recall = Reconciler::begin(
-        state,
-        HistoryPosition { epoch, through: history.through(), token },
-        now,
-    )?;
-    let after = recall.after();
-    for entry in history.audit_entries_after(after) {
-        recall.add_audit_entry(entry.at, entry.action, &entry.target, &entry.detail);
-    }
-    for mut row in history.newest_tasks().filter(|row| row.number > after).cloned() {
-        let (mut runs, mut attempts) = (Vec::new(), Vec::new());
-        if let Some(first) = recall.first_run(&row.view) {
-            let own = history.runs_of(&row.view.id, row.view.serial);
-            runs.extend(own.filter(|run| run.view.run >= first).cloned());
-            let own = || history.attempts().filter(|it| it.incarnation == row.view.serial);
-            for (run, count) in recall.unfinished_runs(&row.view, &runs) {
-                let is_earlier = run.0 < row.view.runs_count;
-                let is_read = |it: &AttemptView| {
-                    it.attempt <= count || is_earlier && it.token >= recall.first_token()
-                };
-                attempts.extend(own().filter(|it| it.run == run && is_read(&it.view)).cloned());
-            }
-        }
-        // The real table has no column for this token.
-        row.view.last_run.iter_mut().for_each(|run| run.token = None);
-        recall.add_task(row, &runs, &attempts)?;
-    }
-    for row in recall.wanted().iter().filter_map(|id| history.task(id)) {
-        recall.add_lookup(&row.view);
-    }
-    for (id, serial) in recall.take_expected(usize::MAX) {
-        if history.task(&id).is_none_or(|row| row.view.serial < serial) {
-            recall.add_missing(&id);
-        }
-    }
-    let runs = BTreeSet::from_iter(recall.durable_runs());
-    for (number, change) in history.journal().filter(|(number, _)| *number > after) {
-        let (task_id, incarnation) = (change.task_id.clone(), change.incarnation);
-        if runs.contains(&DurableRun { task_id, incarnation, run: change.run }) {
-            recall.add_journal_row(&JournalRow { number, change: change.clone() });
-        }
-    }
+    let recall = ready(Reconciler::read(history, position, state, now))?;
     let point = recall.recovery_point();
     recall.finish("restored").map(|(state, report)| (state, report, point))
 }

@@ -28,7 +28,10 @@ mod stop;
 
 pub use changes::{ApplyError, Changes, Finished};
 pub use outcome::{Applied, Refusal};
-pub use reconcile::{DurableRun, HistoryPosition, ReconcileReport, Reconciler, UncommittedTail};
+pub use reconcile::{
+    AttemptRange, AuditedChange, ChangedTasks, DurableRun, HistoryPosition, ReconcileReport,
+    Reconciler, RestoreSource, UncommittedTail,
+};
 
 use alloc::vec::Vec;
 

@@ -142,9 +142,10 @@ fn run_finished_in_history_stays_finished_at_any_change_number() {
     }
     let mut batch = successor.state.history_batch(0, 100).expect("there are changes");
     let found = HistoryPosition { epoch: 5, through: 50, token: 9 };
+    let after = deposed.state.changes();
     let mut recall =
         Reconciler::begin(deposed.state, found, deposed.at + DAY).expect("valid position");
-    assert!(batch.runs[0].number <= recall.after() && batch.tasks[0].number > recall.after());
+    assert!(batch.runs[0].number <= after && batch.tasks[0].number > after);
     recall.add_task(batch.tasks.remove(0), &batch.runs, &batch.attempts).expect("valid row");
     let state = recall.finish("").expect("valid state").0;
     let task = state.find("r").expect("task restored");

@@ -8,7 +8,7 @@ use std::time::Duration;
 use dtask_client::ClientConfig;
 use dtask_core::consensus::SnapshotMeta;
 use dtask_core::id::{ClusterId, NodeId};
-use dtask_core::state::{State, UncommittedTail};
+use dtask_core::state::{Reconciler, State, UncommittedTail};
 use dtask_core::time::Timestamp;
 use dtask_history::restore_source::SurvivingHistory;
 use dtask_proto::v1;
@@ -146,12 +146,13 @@ async fn create_cluster(
                 ));
             }
             if let Some(tail) = &tail
-                && survivor.contradicts(tail, &state).await.map_err(wrong)?
+                && tail.is_contradicted(&survivor, &state).await.map_err(wrong)?
             {
                 state = backup::read_committed(data)?.1.state;
                 point.backup_at = state.at();
             }
-            let recall = survivor.reconcile(seen, state, now).await.map_err(wrong)?;
+            let position = survivor.position(seen).await.map_err(wrong)?;
+            let recall = Reconciler::read(&survivor, position, state, now).await.map_err(wrong)?;
             point.at = recall.recovery_point();
             let (whole, told) =
                 recall.finish(&point.note()).map_err(|error| wrong(error.into()))?;

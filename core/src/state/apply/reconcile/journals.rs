@@ -66,7 +66,7 @@ pub(super) struct Names {
 
 impl Reconciler {
     /// After all tasks are added, returns the runs whose rows [`Self::add_journal_row`] needs.
-    pub fn durable_runs(&self) -> Vec<DurableRun> {
+    pub(crate) fn durable_runs(&self) -> Vec<DurableRun> {
         self.state.durable_runs().chain(self.planned_durable_runs().map(|(run, _)| run)).collect()
     }
 
@@ -104,7 +104,7 @@ impl Reconciler {
     }
 
     /// Adds a row of `dtask_journal` with its value, oldest first for each run.
-    pub fn add_journal_row(&mut self, JournalRow { number, change }: &JournalRow) {
+    pub(crate) fn add_journal_row(&mut self, JournalRow { number, change }: &JournalRow) {
         let changes_entry =
             !matches!(change.action, JournalAction::Suspended | JournalAction::Diverged);
         if *number <= self.after || !changes_entry {

@@ -20,7 +20,7 @@ use crate::stored_text;
 impl Reconciler {
     /// After all newer rows are added, returns up to `max` more ids of tasks that should have a
     /// row, with their incarnations. Pass each that has none to [`Self::add_missing`].
-    pub fn take_expected(&mut self, max: usize) -> BTreeMap<Box<str>, u64> {
+    pub(crate) fn take_expected(&mut self, max: usize) -> BTreeMap<Box<str>, u64> {
         let state = &self.state;
         let tasks = core::iter::from_fn(|| self.expected.pop());
         let held = tasks.filter_map(|task| state.record(task)).filter(|it| !it.is_done());
@@ -28,7 +28,7 @@ impl Reconciler {
     }
 
     /// Notes that history has no row of an expected task, or only one of an earlier incarnation.
-    pub fn add_missing(&mut self, id: &str) {
+    pub(crate) fn add_missing(&mut self, id: &str) {
         self.missing.extend(self.state.find(id));
     }
 }

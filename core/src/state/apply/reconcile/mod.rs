@@ -1,5 +1,5 @@
 //! Reconciles a restored backup with a history database that outlived its cluster (P14.4). This
-//! runs offline, before any node starts.
+//! runs offline, before any node starts. `source` reads the rows.
 //!
 //! A task whose row is newer than the backup is removed (`evict`) and, unless the row shows it as
 //! finished, rebuilt from the row (`recreate`). Nothing is replayed, and no finished task is
@@ -18,6 +18,8 @@ mod missing_rows;
 mod plan;
 mod recreate;
 mod relink;
+mod revocations;
+mod source;
 mod tail;
 
 use alloc::boxed::Box;
@@ -31,6 +33,7 @@ pub use self::journals::DurableRun;
 use self::journals::LaterChanges;
 use self::plan::{TaskPlan, TaskRows};
 use self::relink::DependencyLinks;
+pub use self::source::{AttemptRange, AuditedChange, ChangedTasks, RestoreSource};
 pub use self::tail::UncommittedTail;
 use crate::id::{RecordRef, RunNumber, Slot, Token};
 use crate::limits;
@@ -115,7 +118,7 @@ pub struct Reconciler {
 impl Reconciler {
     /// Starts from the state of a backup at time `now`. Fails if the clock is earlier than the
     /// backup, or if the database's numbers are out of range.
-    pub fn begin(
+    pub(crate) fn begin(
         mut state: State,
         position: HistoryPosition,
         now: Timestamp,
@@ -172,24 +175,14 @@ impl Reconciler {
         })
     }
 
-    /// Rows with a higher change number are newer than the backup.
-    pub const fn after(&self) -> u64 {
-        self.after
-    }
-
     /// The time after which changes are lost: that of the backup, or of the newest change added so
     /// far. Rows ahead of the cursor do not count, because changes before them are missing.
     pub const fn recovery_point(&self) -> Timestamp {
         self.recovery_point
     }
 
-    /// No attempt that started after the backup has a lower fencing token.
-    pub const fn first_token(&self) -> Token {
-        self.first_token
-    }
-
     /// The first run whose row [`Self::add_task`] needs, if any.
-    pub fn first_run(&self, view: &TaskView) -> Option<RunNumber> {
+    pub(crate) fn first_run(&self, view: &TaskView) -> Option<RunNumber> {
         let begun = view.last_run.as_ref().is_some_and(|run| run.attempts > 0);
         if view.status.is_terminal() || !(begun || plan::has_runs(view)) {
             return None;
@@ -201,14 +194,18 @@ impl Reconciler {
 
     /// The runs whose attempts [`Self::add_task`] needs, each with its known number of attempts. A
     /// run other than the latest can have more, from [`Self::first_token`] on.
-    pub fn unfinished_runs(&self, view: &TaskView, runs: &[RunRow]) -> Vec<(RunNumber, u16)> {
+    pub(crate) fn unfinished_runs(
+        &self,
+        view: &TaskView,
+        runs: &[RunRow],
+    ) -> Vec<(RunNumber, u16)> {
         let known = self.known_runs(view, runs).into_values();
         known.filter(|run| !run.status.is_terminal()).map(|run| (run.run, run.attempts)).collect()
     }
 
     /// Adds a row of `tasks` with its runs and attempts. Call it once for each id. Fails if the row
     /// has values that no node writes.
-    pub fn add_task(
+    pub(crate) fn add_task(
         &mut self,
         mut row: TaskRow,
         runs: &[RunRow],
@@ -260,7 +257,7 @@ impl Reconciler {
 
     /// After all newer rows are added, returns the ids to pass to [`Self::add_lookup`], however old
     /// their rows are. Unfinished runs depend on them.
-    pub fn wanted(&self) -> BTreeSet<Box<str>> {
+    pub(crate) fn wanted(&self) -> BTreeSet<Box<str>> {
         let state = &self.state;
         let held = state.records.slab().slots().filter_map(|slot| {
             let task = state.records.get(slot).filter(|it| !it.is_done())?.reference(slot);
@@ -272,7 +269,7 @@ impl Reconciler {
     }
 
     /// Adds the row of a wanted task, with its latest execution id.
-    pub fn add_lookup(&mut self, row: &TaskView) {
+    pub(crate) fn add_lookup(&mut self, row: &TaskView) {
         if self.state.find(&row.id).is_none() {
             self.links.note(row);
         }
@@ -280,7 +277,7 @@ impl Reconciler {
 
     /// Replays an audit entry from after the backup. Call it in order, oldest first, and before
     /// [`Self::add_task`].
-    pub fn add_audit_entry(
+    pub(crate) fn add_audit_entry(
         &mut self,
         at: Timestamp,
         verb: AuditAction,
@@ -353,7 +350,7 @@ impl Reconciler {
         }
     }
 
-    pub fn warn(&mut self, line: String) {
+    pub(crate) fn warn(&mut self, line: String) {
         self.report.warnings.push(line);
     }
 

@@ -46,7 +46,7 @@ impl UncommittedTail {
     }
 
     /// The last committed change number, or `None` if the tail has no changes.
-    pub fn after(&self) -> Option<u64> {
+    pub(crate) fn after(&self) -> Option<u64> {
         let (committed, last) = self.0.first().zip(self.0.last())?;
         (last.change > committed.change).then_some(committed.change)
     }
@@ -55,7 +55,7 @@ impl UncommittedTail {
     ///
     /// The timestamp must match that exact entry: a successor with a slow clock reuses the
     /// timestamp of its last entry, which may also be in the tail.
-    pub fn is_contradicted_by(
+    pub(crate) fn is_contradicted_by(
         &self,
         TaskRow { number, view, deleted }: &TaskRow,
         state: &State,
@@ -72,18 +72,18 @@ impl UncommittedTail {
     }
 
     /// The same check for an audit entry, which may have changed no task. Upholds S22.
-    pub fn is_contradicted_by_audit(&self, number: u64, at: Timestamp) -> bool {
+    pub(crate) fn is_contradicted_by_audit(&self, number: u64, at: Timestamp) -> bool {
         self.timestamp(|mark| mark.change < number).is_some_and(|own| own != at)
     }
 
     /// The fencing tokens that the tail has issued.
-    pub fn tokens(&self) -> Range<Token> {
+    pub(crate) fn tokens(&self) -> Range<Token> {
         let next = |mark: Option<&Watermark>| Token(mark.map_or(0, |it| it.next_token));
         next(self.0.first())..next(self.0.last())
     }
 
     /// The same check for an attempt, whose task's row may have changed again since.
-    pub fn is_contradicted_by_attempt(&self, token: Token, opened_at: Timestamp) -> bool {
+    pub(crate) fn is_contradicted_by_attempt(&self, token: Token, opened_at: Timestamp) -> bool {
         self.timestamp(|mark| mark.next_token <= token.0).is_some_and(|own| own != opened_at)
     }
 

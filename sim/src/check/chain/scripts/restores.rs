@@ -10,24 +10,13 @@ use dtask_core::state::{HistoryPosition, Reconciler};
 
 use super::super::variants::{close, text};
 use super::*;
-use crate::world::history::HistoryDb;
+use crate::world::history::{HistoryDb, ready};
 
 /// Restores a backup with the rows of `db`, and returns its warnings. Returns `None` if it fails.
 fn restore(it: &mut Bench, db: &HistoryDb, token: u64, now: Timestamp) -> Option<Vec<String>> {
     let position = HistoryPosition { epoch: 1, through: db.through(), token };
     let backup = std::mem::replace(&mut it.state, State::new(IndexKey::default()));
-    let mut restore = Reconciler::begin(backup, position, now).ok()?;
-    for mut row in db.newest_tasks().cloned() {
-        let runs = Vec::from_iter(db.runs_of(&row.view.id, row.view.serial).cloned());
-        let attempts = db.attempts().filter(|it| it.incarnation == row.view.serial).cloned();
-        let attempts = Vec::from_iter(attempts);
-        // Only a lookup reads this token.
-        row.view.last_run.iter_mut().for_each(|run| run.token = None);
-        restore.add_task(row, &runs, &attempts).ok()?;
-    }
-    restore.wanted().iter().flat_map(|id| db.task(id)).for_each(|it| restore.add_lookup(&it.view));
-    let expected = restore.take_expected(usize::MAX);
-    expected.keys().filter(|id| db.task(id).is_none()).for_each(|id| restore.add_missing(id));
+    let restore = ready(Reconciler::read(db, position, backup, now)).ok()?;
     let (state, report) = restore.finish("").ok()?;
     it.state = state;
     Some(report.warnings)
