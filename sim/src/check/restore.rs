@@ -73,6 +73,14 @@ fn is_ending(task: &TaskView) -> bool {
         .is_some_and(|it| matches!(it.code, WaitCode::Children | WaitCode::Compensating))
 }
 
+/// Whether the task's only open attempts are those of workflows that wait for their steps to stop.
+fn is_stopping_steps(backup: &State, id: &str) -> bool {
+    let mut open =
+        backup.find(id).map(|task| backup.attempt_briefs(task, |_| false)).unwrap_or_default();
+    open.retain(|attempt| attempt.outcome.is_none());
+    !open.is_empty() && open.iter().all(|it| it.worker.is_empty() && it.stop_requested)
+}
+
 impl RestoreBaseline {
     /// Merges a backup, not yet reconciled, with the rows of `history` that are newer.
     pub fn new(backup: &State, committed: u64, history: HistoryDb, last_token: u64) -> Self {
@@ -127,7 +135,7 @@ impl RestoreBaseline {
     }
 
     /// S45: every unfinished task is restored with its newest spec. S22: no revoked token is.
-    pub fn s45_nothing_known_is_lost(&self, restored: &State) -> Verdict {
+    pub fn s45_nothing_known_is_lost(&self, backup: &State, restored: &State) -> Verdict {
         let spec = |it: &TaskView| {
             (it.serial, it.revision, it.runs_count, it.payload.clone(), it.profile.clone())
         };
@@ -135,8 +143,10 @@ impl RestoreBaseline {
             let held = restored.find(id).and_then(|task| restored.task_view(task));
             let same = match is_unsupported(known, restored) {
                 true => held.as_ref().is_none_or(|held| !needs_level_3(held)),
-                // The restore can finish the ending of a deleted task.
-                false if held.is_none() => restored.is_deleted(id) && is_ending(known),
+                // The restore can finish a deleted task that only waited for its children or steps.
+                false if held.is_none() => {
+                    restored.is_deleted(id) && (is_ending(known) || is_stopping_steps(backup, id))
+                }
                 false => held.as_ref().is_some_and(|held| spec(held) == spec(known)),
             };
             hold!("S45", same, "the restored cluster has {held:?} for {known:?}");

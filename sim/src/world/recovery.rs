@@ -211,7 +211,7 @@ impl World {
         let with_warnings = |Violation { id, detail }| {
             Violation::new(id, format!("{detail}\n  warnings: {:?}", report.warnings))
         };
-        baseline.s45_nothing_known_is_lost(&state).map_err(with_warnings)?;
+        baseline.s45_nothing_known_is_lost(&original, &state).map_err(with_warnings)?;
         baseline
             .s45_every_field_is_restored(
                 [&original, self.chain.state(), &state],
