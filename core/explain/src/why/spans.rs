@@ -12,7 +12,7 @@ use dtask_core::time::Timestamp;
 use super::causes::{Causes, Wait};
 use super::journal::Suspensions;
 use super::search::{RUNS_AFTER, RUNS_BEFORE, due_time};
-use super::source::{Reader, Run, Source};
+use super::source::{LIVE, Reader, Run, Source};
 use super::{Code, SPANS_MAX, Span, words};
 
 /// The leader samples waits once a second, so a shorter one has no recorded reason.
@@ -171,7 +171,9 @@ pub(super) async fn of_run<S: Source>(
         push(&mut spans, Span { from: to, to: from, ..running(facts, attempt, from.since(to)) });
     }
     absorb_short_gaps(&mut spans);
-    for span in facts.suspensions.ending(reader, facts.end, facts.run.change) {
+    // The run's row bounds the search for gaps only if it shows the end.
+    let before = if facts.is_stale { LIVE } else { facts.run.change };
+    for span in facts.suspensions.ending(reader, facts.end, before) {
         // A short wait before the ending may have been dropped.
         let from = spans.last().map_or(facts.start, |last| last.to);
         push(&mut spans, Span { from, ..span });

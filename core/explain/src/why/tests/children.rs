@@ -139,6 +139,19 @@ fn ending_is_not_part_of_the_last_attempt() {
 }
 
 #[test]
+fn ending_is_unknown_if_a_gap_after_the_runs_row_may_hide_its_end() {
+    let mut history = History::new(durable());
+    history.attempt(Some(0), 0, 2, AttemptOutcome::Failed);
+    history.start(1, "job", Child, 1);
+    history.record(2, "", None, Ending);
+    history.run(0, None, TaskStatus::Waiting, "");
+    let last = |history: &History| history.ask(Select::Latest).spans.pop().map(|span| span.code);
+    assert_eq!(last(&history), Some(Code::Wait(WaitCode::Children)));
+    history.gap();
+    assert_eq!(last(&history), Some(Code::Unknown));
+}
+
+#[test]
 fn answer_is_partial_if_it_cannot_explain_every_child() {
     for (calls, is_partial) in [(20, false), (21, true)] {
         let mut history = History::new(durable());
