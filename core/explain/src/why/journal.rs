@@ -18,8 +18,9 @@ use super::children::Child;
 use super::source::{LIVE, Reader, Source};
 use super::{Code, Span, words};
 
-/// The most rows that are read. A wait has 3, and an answer has room for 100 waits.
-const ROWS: u32 = 600;
+/// The most rows that are read. An answer has room for 100 waits. A sleep has 3 rows, and a race
+/// between 3 events has 9.
+const ROWS: u32 = 1_000;
 /// The part of a divergence's error that a span shows.
 const ERROR_BYTES_MAX: usize = 300;
 

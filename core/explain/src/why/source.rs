@@ -45,7 +45,7 @@ pub struct ChildQuery<'a> {
 
 impl ChildQuery<'_> {
     /// Answers the query from all rows of the run, oldest first.
-    fn select(&self, mut rows: Vec<JournalRow>) -> Vec<JournalRow> {
+    pub fn select(&self, mut rows: Vec<JournalRow>) -> Vec<JournalRow> {
         rows.retain(|JournalRow { number, change }| {
             matches!(change.kind, Some(EntryKind::Child | EntryKind::Compensation))
                 && change.action != JournalAction::Suspended
@@ -86,8 +86,8 @@ pub trait Source: Sized + Send + Sync {
     ) -> impl Future<Output = Result<Vec<AttemptRow>, Self::Error>> + Send;
 
     /// The first `limit` changes to the journal of a durable run, oldest first. Values are not
-    /// needed, and neither are the entries of steps, loops, children, maps and undos. A source
-    /// without durable tasks has none.
+    /// needed. Leave out the rows of steps, loops, children, maps and undos, except suspensions, or
+    /// they use up the limit. A source without durable tasks has none.
     fn journal(
         &self,
         _run: RunNumber,

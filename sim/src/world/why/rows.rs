@@ -6,18 +6,20 @@ use std::convert::Infallible;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::task::{Context, Poll, Waker};
 
 use dtask_core::id::RunNumber;
+use dtask_core::journal::EntryKind;
 use dtask_core::spec::steps;
 use dtask_core::state::outbox::{AttemptRow, AuditRow, JournalRow, RunRow, WaitRow};
 use dtask_core::state::view::{AttemptView, RunView, TaskView};
 use dtask_core::state::{AuditAction, JournalAction, OwnPayload, WaitEvent};
 use dtask_core::time::Timestamp;
-use dtask_explain::why::{Answer, GAPS_MAX, Question, Select, Source, Window, explain, timezone};
+use dtask_explain::why::{
+    Answer, ChildQuery, GAPS_MAX, Question, Select, Source, Window, explain, timezone,
+};
 
 use crate::check::chain::CommittedLog;
-use crate::world::history::HistoryDb;
+use crate::world::history::{HistoryDb, ready};
 
 /// The rows of one task.
 pub(super) struct TaskRows<'a> {
@@ -103,29 +105,37 @@ impl<'a> TaskRows<'a> {
             timezone: &self.timezone,
         };
         self.is_cut.store(false, Relaxed);
-        finish(explain(self, &question))
+        ready(explain(self, &question)).ok()
     }
 
     /// The runs up to a number, newest first.
     pub(super) fn runs_through(&self, through: u32, limit: u32) -> Vec<RunView> {
-        let rows = finish(Source::runs(self, RunNumber(through), limit)).unwrap_or_default();
+        let rows = ready(Source::runs(self, RunNumber(through), limit)).unwrap_or_default();
         let last = self.task.last_run.clone().filter(|it| it.run.0 <= through);
         let earlier = rows.into_iter().map(|row| row.view);
         last.into_iter().chain(earlier.filter(|it| it.run.0 < self.task.runs_count)).collect()
     }
 
     pub(super) fn attempts_of(&self, run: &RunView) -> Vec<AttemptView> {
-        let rows = finish(Source::attempts(self, run, run.attempts.into())).unwrap_or_default();
+        let rows = ready(Source::attempts(self, run, run.attempts.into())).unwrap_or_default();
         rows.into_iter().map(|row| row.view).collect()
     }
 
     pub(super) fn step_ids(&self, run: RunNumber) -> Vec<Box<str>> {
-        finish(self.steps(run)).unwrap_or_default()
+        ready(self.steps(run)).unwrap_or_default()
     }
 
     pub(super) fn step_rows(&self, id: &str) -> Option<Self> {
         let rows = Self::of(self.log, self.history, self.log.ledger().find(id)?.0)?;
         Some(Self { timezone: self.timezone.clone(), is_cut: self.is_cut.clone(), ..rows })
+    }
+
+    /// All changes to a run's journal, oldest first.
+    fn whole_journal(&self, run: RunNumber) -> impl Iterator<Item = JournalRow> {
+        let all = self.history.journal().chain(self.log.state().journal_changes_after(0));
+        let own = all.filter(|(_, row)| (row.incarnation, row.run) == (self.task.serial, run));
+        let rows = BTreeMap::from_iter(own).into_iter();
+        rows.map(|(number, change)| JournalRow { number, change: change.clone() })
     }
 
     /// The indexes of the rows that a window selects, among rows with these times and kinds.
@@ -143,14 +153,6 @@ impl<'a> TaskRows<'a> {
         }
         self.is_cut.fetch_or(inside.len() == window.limit as usize, Relaxed);
         before.into_values().chain(inside).chain(after.into_values()).collect()
-    }
-}
-
-/// The result of a query, which never has to wait here.
-fn finish<T, E>(query: impl Future<Output = Result<T, E>>) -> Option<T> {
-    match std::pin::pin!(query).poll(&mut Context::from_waker(Waker::noop())) {
-        Poll::Ready(result) => result.ok(),
-        Poll::Pending => None,
     }
 }
 
@@ -191,10 +193,17 @@ impl Source for TaskRows<'_> {
     }
 
     async fn journal(&self, run: RunNumber, limit: u32) -> Result<Vec<JournalRow>, Infallible> {
-        let all = self.history.journal().chain(self.log.state().journal_changes_after(0));
-        let own = all.filter(|(_, row)| (row.incarnation, row.run) == (self.task.serial, run));
-        let rows = BTreeMap::from_iter(own).into_iter().take(limit as usize);
-        Ok(rows.map(|(number, change)| JournalRow { number, change: change.clone() }).collect())
+        use EntryKind::{Compensation, Event, First, Timer};
+        // The server's query selects the same rows.
+        let waits = self.whole_journal(run).filter(|JournalRow { change, .. }| {
+            matches!(change.kind, None | Some(Timer | Event | First | Compensation))
+                || change.action == JournalAction::Suspended
+        });
+        Ok(waits.take(limit as usize).collect())
+    }
+
+    async fn child(&self, query: ChildQuery<'_>) -> Result<Vec<JournalRow>, Infallible> {
+        Ok(query.select(self.whole_journal(query.run).collect()))
     }
 
     async fn creation(&self) -> Result<Option<JournalRow>, Infallible> {

@@ -159,6 +159,22 @@ fn wait_is_unknown_if_a_gap_may_hide_its_start_or_end() {
 }
 
 #[test]
+fn loop_whose_spans_fit_is_explained_whole_with_10_rows_per_wait() {
+    let mut history = History::new(durable());
+    for month in 0..99 {
+        let name = format!("month/{month}/pause");
+        history.suspended(month * 10, &name, Timer);
+        for _ in 0..7 {
+            history.record(month * 10 + 2, "early", Some(Event), Succeeded);
+        }
+        history.record(month * 10 + 10, &name, Some(Timer), Succeeded);
+    }
+    history.success(0, Some(990), 990, 991);
+    let answer = history.ask(Select::Latest);
+    assert_eq!((answer.partial, answer.spans.len()), (false, 199));
+}
+
+#[test]
 fn long_loop_stays_within_the_limits() {
     // With many waits that do not suspend, the journal reaches its limit before the attempts do.
     for unsuspended in [0, 20] {
