@@ -1,14 +1,21 @@
-//! The web UI's files in `runtime/web`. A release build embeds them. A debug build reads them on
-//! each request, so a reload shows your changes.
+//! The web UI's files in `runtime/web`, which every build embeds. If `DTASK_WEB_DIR` is set, a debug
+//! build reads them from there on each request, so a reload shows your changes.
 
 use std::borrow::Cow;
+use std::path::PathBuf;
+
+/// The directory that replaces the embedded files.
+pub(super) fn live_directory() -> Option<PathBuf> {
+    if cfg!(debug_assertions) { std::env::var_os("DTASK_WEB_DIR").map(PathBuf::from) } else { None }
+}
 
 /// The content of a file in [`NAMES`]. Other names give `None`, which rules out path traversal.
-#[cfg(debug_assertions)]
 pub(super) fn read(name: &str) -> Option<Cow<'static, str>> {
-    let name = NAMES.iter().find(|listed| **listed == name)?;
-    let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("web");
-    std::fs::read_to_string(folder.join(name)).ok().map(Cow::Owned)
+    let embedded = embedded(name)?;
+    match live_directory() {
+        Some(directory) => std::fs::read_to_string(directory.join(name)).ok().map(Cow::Owned),
+        None => Some(Cow::Borrowed(embedded)),
+    }
 }
 
 // `web` in this crate is a symbolic link to `runtime/web`, so that `cargo package` includes it.
@@ -21,12 +28,11 @@ macro_rules! files {
     ($($name:literal)*) => {
         pub(super) const NAMES: &[&str] = &[$($name),*];
 
-        #[cfg(not(debug_assertions))]
-        pub(super) fn read(name: &str) -> Option<Cow<'static, str>> {
-            Some(Cow::Borrowed(match name {
+        fn embedded(name: &str) -> Option<&'static str> {
+            Some(match name {
                 $($name => include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/web/", $name)),)*
                 _ => return None,
-            }))
+            })
         }
     };
 }

@@ -13,7 +13,7 @@ use axum::routing::get;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::HttpState;
-use super::files::{NAMES, PRELOADED, read};
+use super::files::{NAMES, PRELOADED, live_directory, read};
 use super::input::Path;
 use super::response::{HttpResult, not_found};
 
@@ -51,10 +51,10 @@ const IMMUTABLE: &str = "public, max-age=31536000, immutable";
 /// The page, with the placeholders `{hash}` and `<!-- modulepreload -->`.
 const INDEX: &str = "index.html";
 
-/// The hash of all served files. A debug build recomputes it on each call.
+/// The hash of all served files. It is computed once, unless the files can change.
 pub(super) fn hash() -> String {
     static ONCE: LazyLock<String> = LazyLock::new(fresh_hash);
-    if cfg!(debug_assertions) { fresh_hash() } else { ONCE.clone() }
+    if live_directory().is_some() { fresh_hash() } else { ONCE.clone() }
 }
 
 fn fresh_hash() -> String {
