@@ -194,6 +194,7 @@ impl BenchArgs {
             due_in: self.due_in,
             local: self.local.map(|nodes| self.local_config(nodes)).transpose()?,
         };
+        super::note_if_unoptimized();
         let figures = dtask_bench::run(config, out::note)
             .await
             .map_err(|error| Failure::new(code::REFUSED, format!("{error:#}")))?;

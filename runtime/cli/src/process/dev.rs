@@ -117,6 +117,7 @@ impl DevArgs {
             watchdog: Some(dtask_client::platform::own_program().map_err(startup_failure)?),
             program: std::env::args().next().unwrap_or_else(|| "dtask".to_owned()),
         };
+        super::note_if_unoptimized();
         until_signalled(|shutdown| dev::run(config, shutdown))
     }
 }

@@ -7,3 +7,12 @@ mod log_aliases;
 mod secrets;
 pub(super) mod serve;
 pub(super) mod work;
+
+/// Keeps a user from judging DTask's speed by the build of a plain `cargo run`.
+fn note_if_unoptimized() {
+    if cfg!(debug_assertions) {
+        crate::show::out::note(
+            "note: this build is not optimized; for production and benchmarks, build with `--release`",
+        );
+    }
+}
