@@ -1,6 +1,6 @@
 //! Measures the memory of a waiting task and the cost of each lifecycle step in `apply`.
 //!
-//! `cargo bench -p dtask-core --bench state` prints allocated and resident bytes, then criterion's
+//! `cargo bench -p dtask-core --features criterion --bench state` prints allocated and resident bytes, then criterion's
 //! timings. All times are process CPU time, so other load has little effect. The kernel counts it
 //! in ticks, so a single pause is accurate only to a few milliseconds.
 

@@ -18,7 +18,7 @@ QUICKSTART = ROOT / "docs/quickstart.md"
 NOT_SDK_CODE = {"console", "json", "mermaid", "sh", "sql", "text", "toml", "yaml"}
 # The migration guides also show the code of the system that the reader is leaving.
 OTHER_SYSTEM = re.compile(r'^from celery import |from "bullmq";$', re.M)
-# An HTTP service uses no SDK. tests/tests/durable/http.rs runs it.
+# An HTTP service uses no SDK. tests/processes/durable/http.rs runs it.
 HTTP_SERVICE = "# service.py"
 FENCED = re.compile(r"^ *(`{3,}|~{3,})(.*?)\n(.*?)^ *\1$", re.M | re.S)
 

@@ -1,5 +1,4 @@
-//! Runs a cluster of real scheduler and worker processes from the release build, in a temporary
-//! directory.
+//! Runs a cluster of real scheduler and worker processes in a temporary directory.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -10,8 +9,8 @@ use anyhow::{Context as _, Result, bail, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
+use crate::process::{EFFECT_HANDLER, dtask_in, free_port, spawn, with_prelude};
 pub use crate::process::{binary, dtask};
-use crate::process::{dtask_in, free_port, spawn, with_prelude};
 
 /// A cluster of `dtask serve` processes and its workers, killed when dropped.
 #[derive(Debug)]
@@ -264,7 +263,7 @@ impl Cluster {
             .args(["work", "--server", &servers, "--name", &worker.name])
             .args(["--slots", &worker.slots.to_string(), "--allow-exec", "--pass-env", "EFFECTS"])
             .arg("--handler")
-            .arg(format!("effect={}", binary("dtask-effect").display()))
+            .arg(format!("effect='{EFFECT_HANDLER}'"))
             .args(&worker.place.args)
             .env("EFFECTS", effects)
             // The shortest lease, so that lost attempts are retried soon.

@@ -35,6 +35,8 @@ pub mod sample_data;
 #[cfg(not(madsim))]
 pub mod shim;
 #[cfg(not(madsim))]
+pub mod surface;
+#[cfg(not(madsim))]
 pub mod verdict;
 #[cfg(not(madsim))]
 pub mod webhook;

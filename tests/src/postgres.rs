@@ -9,7 +9,7 @@ mod variants;
 
 use std::fs::{File, Permissions};
 use std::io::{BufRead as _, BufReader};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::os::unix::fs::{PermissionsExt as _, chown};
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
@@ -21,7 +21,7 @@ use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 
 pub use self::pooler::PgBouncer;
-use crate::process::{alive, parent, run, run_for_bytes};
+use crate::process::{alive, free_port, parent, run, run_for_bytes};
 
 /// The server's only user.
 const USER: &str = "dtask";
@@ -425,8 +425,4 @@ fn as_other_user(mut command: Command) -> Result<Command> {
         command.uid(uid).gid(gid);
     }
     Ok(command)
-}
-
-fn free_port() -> Result<u16> {
-    Ok(TcpListener::bind("127.0.0.1:0")?.local_addr()?.port())
 }

@@ -1,10 +1,11 @@
-//! Helpers that find the release binaries, start processes and allocate ports.
+//! Helpers that find the binaries under test, start processes and allocate ports.
 
 use std::fs::File;
-use std::net::TcpListener;
+use std::net::UdpSocket;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Context as _, Result, ensure};
 use rustix::process::Pid;
@@ -13,9 +14,11 @@ use crate::root;
 
 /// Node ports are below the ephemeral range. Otherwise an outgoing connection could take one while
 /// its node restarts.
-const PORTS: std::ops::Range<u16> = 20_000..32_000;
+const PORTS: Range<u16> = 20_000..32_000;
+/// Ports are reserved in blocks, because each reservation takes a file descriptor.
+const BLOCK_PORTS: u16 = 100;
 
-/// A command for the `dtask` binary that `cargo xtask test build` built.
+/// A command for the `dtask` binary under test.
 pub fn dtask() -> Command {
     Command::new(binary("dtask"))
 }
@@ -36,16 +39,28 @@ pub fn dtask_in(namespace: Option<&str>) -> Command {
     command
 }
 
-/// A binary of the release build.
+/// A binary under test. `DTASK_BIN` names `dtask`, and the others are beside it. Without that
+/// variable, they come from the same build as the running program.
 pub fn binary(name: &str) -> PathBuf {
-    let path = root().join("target/release").join(name);
-    assert!(
-        path.exists(),
-        "{} is missing: run `cargo build --release --workspace` first",
-        path.display()
-    );
+    let path = match std::env::var_os("DTASK_BIN").filter(|path| !path.is_empty()) {
+        // Cargo starts a test in its package's directory, but the user has typed a path in the root.
+        Some(dtask) if name == "dtask" => root().join(dtask),
+        Some(dtask) => root().join(dtask).with_file_name(name),
+        None => {
+            let mut directory = std::env::current_exe().expect("the program has a path");
+            directory.pop();
+            if directory.ends_with("deps") || directory.ends_with("examples") {
+                directory.pop();
+            }
+            directory.join(name)
+        }
+    };
+    assert!(path.is_file(), "{} is missing; run `cargo build`, or set DTASK_BIN", path.display());
     path
 }
+
+/// The handler that records its executions, built from `tests/shim/effect.c`.
+pub const EFFECT_HANDLER: &str = concat!(env!("OUT_DIR"), "/dtask-effect");
 
 /// Wraps `command` so that the shell command `line` runs first in the same process.
 pub(crate) fn with_prelude(line: &str, command: &Command) -> Command {
@@ -68,19 +83,34 @@ pub fn spawn(mut command: Command, log: &Path) -> Result<Child> {
         .with_context(|| format!("cannot start {command:?}"))
 }
 
-/// An unused port. This process never returns the same one twice.
+/// An unused port. No test process on this machine gets the same one while this process runs.
 pub fn free_port() -> Result<u16> {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    let len = PORTS.end - PORTS.start;
-    let begin = (std::process::id().wrapping_mul(97) % u32::from(len)) as u16;
-    for _ in 0..len {
-        let step = NEXT.fetch_add(1, Ordering::Relaxed);
-        let port = PORTS.start + begin.wrapping_add(step) % len;
-        if TcpListener::bind(("0.0.0.0", port)).is_ok() {
+    static RESERVED: Mutex<Range<u16>> = Mutex::new(0..0);
+    let mut reserved = RESERVED.lock().unwrap_or_else(PoisonError::into_inner);
+    loop {
+        if let Some(port) = reserved.find(|port| try_bind(*port).is_ok()) {
             return Ok(port);
         }
+        *reserved = reserve_block()?;
     }
-    anyhow::bail!("no free port between {} and {}", PORTS.start, PORTS.end)
+}
+
+/// Reserves a block of TCP ports. The lock is a UDP socket with the block's first number, which
+/// stays open until the process exits.
+fn reserve_block() -> Result<Range<u16>> {
+    let lock = |first| Some((first, UdpSocket::bind(("127.0.0.1", first)).ok()?));
+    let block = PORTS.step_by(BLOCK_PORTS.into()).find_map(lock);
+    let (first, socket) = block.with_context(|| format!("no free port in {PORTS:?}"))?;
+    std::mem::forget(socket);
+    Ok(first..first + BLOCK_PORTS)
+}
+
+/// Binds a port without listening. A process that another thread is starting holds a copy of the
+/// socket for a moment, and a listening copy would keep the node from binding the port.
+fn try_bind(port: u16) -> std::io::Result<()> {
+    let socket = tokio::net::TcpSocket::new_v4()?;
+    socket.set_reuseaddr(true)?;
+    socket.bind(([0, 0, 0, 0], port).into())
 }
 
 /// The parent's id from /proc/PID/stat: the second field after the name in parentheses.

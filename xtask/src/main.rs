@@ -3,6 +3,7 @@
 //! Each stage is one or more ordinary commands. xtask prints and times them, stops at the first
 //! failure and says how to repeat it.
 
+mod binaries;
 mod command;
 mod compat;
 mod fuzz;
@@ -24,8 +25,8 @@ const HELP: &str = "\
 Usage: cargo xtask <COMMAND>
 
 Commands:
-  quick                     Check formatting and lints, and run the tests that need no services
-  test [STAGE…]             Run all test stages, or only the named ones
+  quick                     Check formatting and lints, and run `cargo test`
+  test [STAGE…]             Run what `cargo test` leaves out: all stages, or the named ones
       --serial                Run one stage at a time
   stages                    List the stages of `test`
   package [KIND…]           Build all or the named packages, and SHA256SUMS. The kinds are tarball,
@@ -47,7 +48,7 @@ Commands:
   sweep                     Run consecutive simulator seeds, and list those that fail
       --seeds N               Number of seeds [default: 3000]
       --first N               First seed [default: one that no earlier sweep has used]
-  matrix [CASE…]            Inject real faults into the release binaries and print a summary
+  matrix [CASE…]            Inject real faults into real processes and print a summary
       --list                  List the cases
       --short                 Run only the cases that `test real` runs
   compat [CASE…]            Build the earlier releases and test upgrades of real clusters
@@ -61,8 +62,12 @@ Commands:
       --minutes N             Time for each target [default: 10]
       --minimise              Minimize the collected inputs into the committed corpora instead
   baseline RELEASE [DTASK]  Record a release's public API in tests/baselines, from the given
-                            `dtask` binary or from a release build of this checkout
+                            `dtask` binary or from a build of this checkout
   help                      Print this help
+
+Environment:
+  DTASK_BIN=PATH            Test this `dtask` binary instead of the build of `cargo run`
+  DTASK_LONG=1              Run the long form of every test, on a release build
 
 Examples:
   cargo xtask quick

@@ -1,15 +1,15 @@
 //! The stages of `cargo xtask test` and `cargo xtask quick`, and the commands that each one runs.
 
 use std::path::absolute;
-use std::process::Command;
 
 use anyhow::{Result, bail, ensure};
 
+use crate::binaries::{self, SIMULATOR, WORKSPACE, build, build_debug, with_dtask};
 pub(crate) use crate::command::check;
 use crate::command::{Lane, cargo, command, is_long, succeeds};
 use crate::schedule::Step::{Background, First, Foreground, Independent};
 use crate::schedule::{self, Stage};
-use crate::suites::{self, Group, WORKSPACE};
+use crate::suites::{self, Group};
 use crate::{lint, package, packages, semver};
 
 /// The flags that turn the workspace into its madsim build. A `RUSTFLAGS` variable would override
@@ -18,7 +18,10 @@ const MADSIM: &[&str] =
     &["--target-dir", "target/madsim", "--config", "build.rustflags=['--cfg','madsim']"];
 
 /// Fault-injection tests in `tests/` whose scenarios do not fit the matrix.
-const FAULT_TESTS: &[&str] = &["kill", "history_postgres", "network"];
+const FAULT_TESTS: &[&str] = &["kill::", "history_postgres::", "network::"];
+
+/// Lets Clippy see the benchmarks.
+const BENCHMARKS: &str = "--features=dtask-core/criterion";
 
 const FMT: Stage = Stage { name: "fmt", summary: "Rust formatting check", steps: &[First(fmt)] };
 const LINT: Stage = Stage {
@@ -32,16 +35,7 @@ const QUICK: &[Stage] = &[
     FMT,
     LINT,
     CLIPPY,
-    Stage {
-        name: "unit",
-        summary: "the tests that need neither PostgreSQL nor the release binaries",
-        steps: &[
-            First(|| suites::build(Group::Unit)),
-            First(suites::run_documentation),
-            Foreground(|| suites::run_timing_sensitive(false)),
-            Background(suites::run_deterministic),
-        ],
-    },
+    Stage { name: "unit", summary: "`cargo test`", steps: &[First(|| check(cargo(&["test"])))] },
 ];
 
 /// Within each lane, steps run in this order. `sdk` is last because it needs the most CPU time of
@@ -55,21 +49,20 @@ const STAGES: &[Stage] = &[
         summary: "dependency checks: licenses, banned crates and sources",
         steps: &[First(deny)],
     },
-    Stage { name: "build", summary: "release build of the binaries", steps: &[First(build_stage)] },
+    Stage { name: "build", summary: "build of the binary under test", steps: &[First(build)] },
     Stage {
         name: "unit",
-        summary: "unit, property, transcript and architecture tests",
+        summary: "the Rust tests that `cargo test` omits: PostgreSQL, fuzz corpora and the test tools",
         steps: &[
             First(|| packages::all().and_then(|()| suites::build(Group::Unit))),
-            First(suites::run_documentation),
-            Foreground(|| suites::run_timing_sensitive(true)),
+            Foreground(|| suites::run(Group::Unit, Lane::Foreground)),
             Background(suites::run_deterministic),
         ],
     },
     Stage {
         name: "world",
         summary: "simulation of the core: 100 seeds, regressions, hashes, small scopes and 1 planted bug",
-        steps: &[First(build), Background(world)],
+        steps: &[Independent(world)],
     },
     Stage {
         name: "madsim",
@@ -88,7 +81,7 @@ const STAGES: &[Stage] = &[
     },
     Stage {
         name: "real",
-        summary: "fault injection on real processes, API compatibility and browser tests",
+        summary: "real processes with PostgreSQL, a browser, network namespaces and injected faults",
         steps: &[First(prepare_real), Foreground(real)],
     },
     Stage {
@@ -101,7 +94,15 @@ const STAGES: &[Stage] = &[
         summary: "tests and examples of the Rust, Python and TypeScript SDKs",
         steps: &[First(prepare_sdk), Foreground(sdk)],
     },
+    Stage {
+        name: "programs",
+        summary: "each release's own SDK tests and README examples, on this checkout (long form)",
+        steps: &[First(prepare_sdk), Foreground(programs)],
+    },
 ];
+
+/// The stages that run only in the long form, or if they are named.
+const LONG_STAGES: &[&str] = &["programs"];
 
 /// Prints the stages, one a line.
 pub(crate) fn list() {
@@ -121,7 +122,10 @@ pub(crate) fn run(arguments: &[&str]) -> Result<()> {
         );
     }
     let mut stages = STAGES.to_vec();
-    stages.retain(|stage| wanted.is_empty() || wanted.contains(&stage.name));
+    let is_default = |name| is_long() || !LONG_STAGES.contains(&name);
+    stages.retain(|stage| {
+        (wanted.is_empty() && is_default(stage.name)) || wanted.contains(&stage.name)
+    });
     // Ask about system packages now, not after minutes of compiling.
     if stages.iter().any(|stage| ["unit", "web", "real", "sdk", "package"].contains(&stage.name)) {
         packages::all()?;
@@ -129,7 +133,7 @@ pub(crate) fn run(arguments: &[&str]) -> Result<()> {
     schedule::run(&stages, !serial.is_empty())
 }
 
-/// Runs formatting, lints and the tests that need no services.
+/// Runs formatting, lints and `cargo test`.
 pub(crate) fn quick() -> Result<()> {
     schedule::run(QUICK, false)
 }
@@ -146,15 +150,13 @@ pub(crate) fn mutants(which: &[&str]) -> Result<()> {
 /// Records the public API of a release in `tests/baselines`.
 pub(crate) fn baseline(arguments: &[&str]) -> Result<()> {
     let (release, dtask) = match *arguments {
-        [release, dtask] => (release, dtask),
-        [release] => build().map(|()| (release, "target/release/dtask"))?,
+        [release, dtask] => (release, dtask.into()),
+        [release] => (release, build().and_then(|()| binaries::dtask())?),
         _ => bail!("usage: cargo xtask baseline RELEASE [DTASK]"),
     };
     packages::all()?;
-    let mut generator = cargo(&["build", "--example", "record_baseline"]);
-    generator.args(WORKSPACE);
-    check(generator)?;
-    check(command("target/debug/examples/record_baseline", &[release, dtask]))
+    build_debug(&["--example=record_baseline"])?;
+    check(command("target/debug/examples/record_baseline", &[release, &dtask.to_string_lossy()]))
 }
 
 fn fmt() -> Result<()> {
@@ -162,9 +164,12 @@ fn fmt() -> Result<()> {
 }
 
 fn clippy(lane: Lane) -> Result<()> {
-    let mut command = cargo(&["clippy", "--all-targets"]);
-    command.args(WORKSPACE).args(["--", "-D", "warnings"]);
-    lane.check(command)?;
+    // `--all-targets` omits a target that has `test = false`.
+    for targets in ["--all-targets", "--test=*"] {
+        let mut command = cargo(&["clippy", targets, BENCHMARKS]);
+        command.args(WORKSPACE).args(["--", "-D", "warnings"]);
+        lane.check(command)?;
+    }
     // A workspace build enables every default feature, so it cannot check the SDK without them.
     let mut command = cargo(&["clippy", "--package=dtask", "--no-default-features"]);
     command.args(["--", "-D", "warnings"]);
@@ -181,31 +186,17 @@ fn deny() -> Result<()> {
 fn doc(lane: Lane) -> Result<()> {
     let mut command = cargo(&["doc", "--no-deps", "--document-private-items", "--quiet"]);
     // With Clippy's features, the dependencies are already checked.
-    command.args(WORKSPACE).env("RUSTDOCFLAGS", "-D warnings");
+    command.args(WORKSPACE).arg(BENCHMARKS).env("RUSTDOCFLAGS", "-D warnings");
     lane.check(command)
 }
 
-/// Builds every release binary that a stage starts. One command builds them all, because each
-/// package alone would enable different features and rebuild shared dependencies.
-pub(crate) fn build() -> Result<()> {
-    let mut command = cargo(&["build", "--release", "--bins"]);
-    command.args(["--package=dtask-bin", "--package=dtask-sim", "--package=dtask-tests"]);
-    check(command)
-}
-
-fn build_stage() -> Result<()> {
-    build()?;
-    let bytes = std::fs::metadata("target/release/dtask")?.len();
-    println!("Size of target/release/dtask: {} KiB", bytes / 1024);
-    Ok(())
-}
-
 fn world(lane: Lane) -> Result<()> {
-    let simulate = |words: &[&str]| lane.check(command("target/release/dtask-sim", words));
+    binaries::build_simulator(lane)?;
+    let simulate = |words: &[&str]| lane.check(command(SIMULATOR, words));
     simulate(&["canary"])?;
     simulate(&["regressions"])?;
     simulate(&["scopes"])?;
-    let golden = "target/release/dtask-sim hashes --seeds 20 | diff sim/seeds/golden.txt -";
+    let golden = &format!("{SIMULATOR} hashes --seeds 20 | diff sim/seeds/golden.txt -");
     lane.check(command("sh", &["-c", golden]))?;
     simulate(&["run", "--seeds", if is_long() { "200" } else { "100" }])
 }
@@ -222,24 +213,27 @@ fn prepare_sdk() -> Result<()> {
     suites::build_sdk_examples()
 }
 
-/// Builds and installs each SDK as a user would, tests it against the release binary, and tests
+/// Builds and installs each SDK as a user would, tests it against a real scheduler, and tests
 /// each worker against a misbehaving leader. Then runs the examples with the installed SDKs.
 fn sdk() -> Result<()> {
     if is_long() {
         semver::run()?;
     }
     for script in ["sdk/rust/check", "sdk/python/check", "sdk/typescript/check"] {
-        check(Command::new(script))?;
+        check(with_dtask(script, &[])?)?;
     }
-    let mut own = Command::new("sdk/conformance/run");
+    let mut own = with_dtask("sdk/conformance/run", &[])?;
     own.args(["--only", "notes", "--only", "durable", "--only", "6", "--"]);
     own.arg(absolute("sdk/conformance/dtask-work")?);
-    own.env("DTASK_BIN", absolute("target/release/dtask")?);
     std::thread::scope(|scope| {
         let own = scope.spawn(|| check(own));
-        check(Command::new("sdk/examples/check"))?;
+        check(with_dtask("sdk/examples/check", &[])?)?;
         own.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     })
+}
+
+fn programs() -> Result<()> {
+    check(with_dtask("tests/releases/programs/run", &[])?)
 }
 
 /// Installs the tools that check the web UI, including axe-core for the browser test.
@@ -259,17 +253,19 @@ fn npm(words: &[&str]) -> Result<()> {
 pub(crate) fn screens(words: &[&str]) -> Result<()> {
     packages::all()?;
     build()?;
-    check(command("target/release/dtask-screens", words))
+    build_debug(&["--bin=dtask-screens"])?;
+    check(with_dtask("target/debug/dtask-screens", words)?)
 }
 
 fn prepare_real() -> Result<()> {
     web_tools()?;
     build()?;
+    build_debug(&["--bin=dtask-matrix"])?;
     suites::build(Group::Real)
 }
 
 fn real() -> Result<()> {
-    suites::run_real()?;
+    suites::run(Group::Real, Lane::Foreground)?;
     faults(&["--short"])
 }
 
@@ -277,16 +273,18 @@ fn real() -> Result<()> {
 /// fault tests.
 pub(crate) fn matrix(words: &[&str]) -> Result<()> {
     build()?;
+    build_debug(&["--bin=dtask-matrix"])?;
     faults(words)?;
     if !words.is_empty() {
         return Ok(());
     }
     let mut tests = cargo(&["test"]);
-    tests.args(WORKSPACE).args(FAULT_TESTS.iter().flat_map(|test| ["--test", test]));
-    tests.args(["--", "--nocapture", "--test-threads", "1"]).env("DTASK_LONG", "1");
+    tests.args(WORKSPACE).args(["--test=processes", "--test=services"]);
+    tests.args(["--", "--nocapture", "--test-threads", "1"]).args(FAULT_TESTS);
+    tests.env("DTASK_LONG", "1").env("DTASK_BIN", binaries::dtask()?);
     check(tests)
 }
 
 fn faults(words: &[&str]) -> Result<()> {
-    check(command("target/release/dtask-matrix", words))
+    check(with_dtask("target/debug/dtask-matrix", words)?)
 }

@@ -1,8 +1,7 @@
-//! Builds and runs the workspace's Rust test executables.
+//! Builds and runs the Rust tests that `cargo test` leaves out. The long form runs all of them.
 //!
-//! Every build here selects the whole workspace with the same features, so `quick` and all stages
-//! share one set of artifacts. The executables are then started without Cargo, which lets two groups
-//! of them run at the same time without waiting for Cargo's lock.
+//! The executables are started without Cargo, which lets two groups of them run at the same time
+//! without waiting for Cargo's lock.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -12,22 +11,19 @@ use std::time::Instant;
 use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;
 
-use crate::command::{Lane, cargo, check, is_long, output};
-
-/// The packages and features of every debug build and of Clippy.
-pub(crate) const WORKSPACE: &[&str] =
-    &["--workspace", "--features", "dtask-tests/real,dtask-history/real,dtask/opentelemetry-tests"];
+use crate::binaries::{WORKSPACE, build_debug, with_dtask};
+use crate::command::{Lane, cargo, is_long, output};
 
 /// Packages whose tests never depend on the wall clock.
 const DETERMINISTIC: &[&str] =
     &["dtask-core", "dtask-explain", "dtask-proto", "dtask-sim", "dtask-fuzz"];
 
-/// The test targets that simulate whole clusters, which takes minutes without optimization.
-/// They run only in the long form. The stage `world` runs seeds in a release build.
-const LONG_SIMULATIONS: &[&str] = &["determinism", "forecast", "seeds", "simulation", "why"];
+/// The targets in `tests/` that start real processes.
+const REAL: &[&str] = &["processes", "services", "long"];
 
-/// The slow targets on real processes that run only in the long form. Their features seldom change.
-const LONG_REAL: &[&str] = &["addresses", "history_lost", "output", "overload", "scale", "week"];
+/// The targets that run only in the long form. All but `long` simulate whole clusters, which takes
+/// minutes without optimization. The stage `world` runs seeds in an optimized build instead.
+const LONG: &[&str] = &["determinism", "forecast", "long", "seeds", "why"];
 
 /// Optimizes the simulated crates in the long form. In a short run, compiling them that way takes
 /// longer than it saves.
@@ -37,48 +33,29 @@ const OPTIMIZED: &[&str] = &[
     "--config=profile.dev.package.dtask-sim.opt-level=1",
 ];
 
-/// The targets on real processes whose tests mostly wait, and how many tests run at a time. The
-/// other targets have tight deadlines, keep the CPU busy or use fixed ports.
-const SIDE_BY_SIDE: &[(&str, &str)] = &[
-    ("access", "3"),
-    ("backup", "3"),
-    ("calendars", "3"),
-    ("daily", "3"),
-    ("durable", "3"),
-    ("explain", "3"),
-    ("history_lost", "3"),
-    ("history_postgres", "3"),
-    ("members", "3"),
-    ("output", "3"),
-    ("overload", "3"),
-    ("postgres", "3"),
-    ("releases", "3"),
-    ("sso", "3"),
-    ("watchdog", "8"),
-    ("week", "3"),
+/// Targets by name, each with the arguments that select some of its tests.
+type Selections = &'static [(&'static str, &'static [&'static str])];
+
+/// The tests that the features in [`WORKSPACE`] add to targets that `cargo test` runs.
+const ADDED: Selections = &[("dtask", &["tests::telemetry::"]), ("processes", &["::services::"])];
+
+/// The worker's tests, which run again on the portable implementation of
+/// `runtime/client/src/platform`.
+const PORTABLE: Selections = &[
+    ("dtask_client", &["platform::"]),
+    ("dtask_worker", &["tests::processes", "tests::leftovers"]),
+    ("processes", &["watchdog::", "--skip", "absence_of_all_schedulers"]),
 ];
 
-/// Skips the integration tests of `dtask-history` that start a PostgreSQL server.
-const SKIP_POSTGRES: &[&str] = &["--skip", "postgres", "--skip", "tls::"];
-
-/// The worker's tests, which run a second time on the portable implementation of
-/// `runtime/client/src/platform`: the package, the kind or name of the target, and the test filter.
-const PORTABLE: &[(&str, &str, &[&str])] = &[
-    ("dtask-client", "lib", &["platform::"]),
-    ("dtask-worker", "lib", &["tests::processes", "tests::leftovers"]),
-    ("dtask-tests", "watchdog", &["--test-threads", "8", "--skip", "absence_of_all_schedulers"]),
-];
-
-/// A set of test executables that are built together.
+/// A set of test executables that are built and run together.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Group {
-    /// Tests that do not need the release binaries.
-    Unit,
-    /// The integration tests of the [`DETERMINISTIC`] packages. Only the background lane runs them,
-    /// so it also builds them.
+    /// The tests of the [`DETERMINISTIC`] packages.
     Deterministic,
-    /// Tests that start the release binaries: the targets that require the feature `real`.
+    /// The [`REAL`] targets.
     Real,
+    /// All other tests.
+    Unit,
 }
 
 /// A target in the output of `cargo metadata`.
@@ -88,8 +65,17 @@ struct Target {
     name: String,
     /// `lib`, `bin`, `test`, `example` and so on.
     kind: String,
-    /// The group that runs the target's tests, if it has any.
-    group: Option<Group>,
+    has_tests: bool,
+    /// A bare `cargo test` runs its tests.
+    is_in_cargo_test: bool,
+}
+
+/// One start of a test executable.
+#[derive(Debug, PartialEq, Eq)]
+struct Pass {
+    /// Selects the tests. If it is empty, all of them run.
+    filter: &'static [&'static str],
+    is_portable: bool,
 }
 
 /// A test executable that has been built.
@@ -105,84 +91,30 @@ pub(crate) fn build(group: Group) -> Result<()> {
 
 /// Builds the examples of the Rust SDK, which `sdk/rust/check` runs.
 pub(crate) fn build_sdk_examples() -> Result<()> {
-    let mut command = cargo(&["build"]);
-    command.args(WORKSPACE);
-    for target in targets()?.iter().filter(|it| it.package == "dtask" && it.kind == "example") {
-        command.args(["--example", &target.name]);
-    }
-    check(command)
+    let targets = targets()?;
+    let examples = targets.iter().filter(|it| it.package == "dtask" && it.kind == "example");
+    build_debug(&examples.flat_map(|it| ["--example", &it.name]).collect::<Vec<_>>())
 }
 
-/// Runs the unit tests that do not depend on the wall clock.
+/// Builds and runs the tests that do not depend on the wall clock.
 pub(crate) fn run_deterministic(lane: Lane) -> Result<()> {
     lane.check(build_command(Group::Deterministic)?)?;
-    let libraries = suites(Group::Unit)?.iter().filter(|suite| suite.is_deterministic());
-    let suites = libraries.chain(suites(Group::Deterministic)?);
-    run(suites, lane, &[], |_| vec!["--quiet"])
+    run(Group::Deterministic, lane)
 }
 
-/// Runs the documentation tests. Only Cargo can run them, so they do not belong to a group.
-pub(crate) fn run_documentation() -> Result<()> {
-    let mut documentation = cargo(&["test", "--doc", "--quiet", "--no-fail-fast"]);
-    documentation.args(WORKSPACE);
-    check(documentation)
-}
-
-/// Runs the other unit tests, with or without those that start PostgreSQL.
-pub(crate) fn run_timing_sensitive(with_postgres: bool) -> Result<()> {
-    let suites = suites(Group::Unit)?.iter().filter(|suite| !suite.is_deterministic());
-    run(suites, Lane::Foreground, &[], |target| {
-        let skip = !with_postgres && target.package == "dtask-history" && target.kind == "test";
-        let mut arguments = vec!["--quiet"];
-        if skip {
-            arguments.extend(SKIP_POSTGRES);
-        }
-        arguments
-    })?;
-    run_portable(Group::Unit)
-}
-
-/// Runs the tests on real processes. They run one at a time, except those in [`SIDE_BY_SIDE`].
-pub(crate) fn run_real() -> Result<()> {
-    let arguments = |target: &Target| match SIDE_BY_SIDE.iter().find(|it| it.0 == target.name) {
-        Some(&(_, threads)) => vec!["--test-threads", threads],
-        None => vec!["--nocapture", "--test-threads", "1"],
-    };
-    run(suites(Group::Real)?.iter(), Lane::Foreground, &[], arguments)?;
-    run_portable(Group::Real)
-}
-
-/// Runs the group's tests that are listed in [`PORTABLE`].
-fn run_portable(group: Group) -> Result<()> {
-    let filter = |target: &Target| {
-        let name = if target.kind == "lib" { &target.kind } else { &target.name };
-        let entry = PORTABLE.iter().find(|it| it.0 == target.package && it.1 == name);
-        entry.map(|(_, _, filter)| [&["--quiet"], *filter].concat())
-    };
-    println!("Running the worker's tests with DTASK_PLATFORM=portable");
-    let suites = suites(group)?.iter().filter(|suite| filter(&suite.target).is_some());
-    let environment = [("DTASK_PLATFORM", "portable")];
-    run(suites, Lane::Foreground, &environment, |target| filter(target).unwrap_or_default())
-}
-
-/// Runs every suite, even after one has failed.
-fn run<'a>(
-    suites: impl Iterator<Item = &'a Suite>,
-    lane: Lane,
-    environment: &[(&str, &str)],
-    arguments: impl Fn(&Target) -> Vec<&'static str>,
-) -> Result<()> {
+/// Runs every suite of a group, even after one has failed.
+pub(crate) fn run(group: Group, lane: Lane) -> Result<()> {
     let (mut failed, mut summary) = (Vec::new(), String::new());
-    for Suite { target, executable } in suites {
-        let directory = target.manifest.parent().context("a manifest has no directory")?;
-        let mut command = Command::new(executable);
-        command.args(arguments(target)).current_dir(directory).env("CARGO_MANIFEST_DIR", directory);
-        command.envs(environment.iter().copied());
-        let start = Instant::now();
-        if let Err(error) = lane.check(command) {
-            failed.push(format!("{target}: {error:#}"));
+    for suite in suites(group)? {
+        for pass in suite.target.passes(is_long()) {
+            let platform = if pass.is_portable { " (DTASK_PLATFORM=portable)" } else { "" };
+            let name = format!("{} -- {}{platform}", suite.target, pass.filter.join(" "));
+            let start = Instant::now();
+            if let Err(error) = suite.run(&pass, lane) {
+                failed.push(format!("{name}: {error:#}"));
+            }
+            summary += &format!("{:6} s  {name}\n", start.elapsed().as_secs());
         }
-        summary += &format!("{:6} s  {target}\n", start.elapsed().as_secs());
     }
     print!("{summary}");
     ensure!(!summary.is_empty(), "Cargo reported no test executables");
@@ -192,14 +124,8 @@ fn run<'a>(
 
 /// The executables of a group. The first call builds them.
 fn suites(group: Group) -> Result<&'static [Suite]> {
-    static UNIT: OnceLock<Vec<Suite>> = OnceLock::new();
-    static INTEGRATION: OnceLock<Vec<Suite>> = OnceLock::new();
-    static REAL: OnceLock<Vec<Suite>> = OnceLock::new();
-    let built = match group {
-        Group::Unit => &UNIT,
-        Group::Deterministic => &INTEGRATION,
-        Group::Real => &REAL,
-    };
+    static BUILT: [OnceLock<Vec<Suite>>; 3] = [const { OnceLock::new() }; 3];
+    let built = &BUILT[group as usize];
     if let Some(suites) = built.get() {
         return Ok(suites);
     }
@@ -235,7 +161,8 @@ fn compile(group: Group) -> Result<Vec<Suite>> {
 }
 
 fn group_targets(group: Group) -> Result<Vec<Target>> {
-    Ok(targets()?.into_iter().filter(|target| target.group == Some(group)).collect())
+    let is_wanted = |it: &Target| it.group() == group && !it.passes(is_long()).is_empty();
+    Ok(targets()?.into_iter().filter(is_wanted).collect())
 }
 
 fn targets() -> Result<Vec<Target>> {
@@ -245,28 +172,16 @@ fn targets() -> Result<Vec<Target>> {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let mut targets = Vec::new();
     for package in list(&metadata["packages"]) {
+        let is_default = list(&metadata["workspace_default_members"]).contains(&package["id"]);
         for target in list(&package["targets"]) {
-            let is_real = list(&target["required-features"]).iter().any(|it| it == "real");
-            let is_deterministic = DETERMINISTIC.iter().any(|name| package["name"] == *name);
-            let long = match package["name"].as_str() {
-                Some("dtask-sim" | "dtask-bin") => LONG_SIMULATIONS,
-                Some("dtask-tests") => LONG_REAL,
-                _ => &[],
-            };
-            let is_left_out = long.iter().any(|name| target["name"] == *name) && !is_long();
-            let group = if is_real {
-                Group::Real
-            } else if is_deterministic && target["kind"][0] == "test" {
-                Group::Deterministic
-            } else {
-                Group::Unit
-            };
+            let needs_services = list(&target["required-features"]).contains(&"services".into());
             targets.push(Target {
                 package: text(&package["name"]),
                 manifest: text(&package["manifest_path"]).into(),
                 name: text(&target["name"]),
                 kind: text(&target["kind"][0]),
-                group: (target["test"] == true && !is_left_out).then_some(group),
+                has_tests: target["test"] == true || target["kind"][0] == "test",
+                is_in_cargo_test: is_default && target["test"] == true && !needs_services,
             });
         }
     }
@@ -274,6 +189,27 @@ fn targets() -> Result<Vec<Target>> {
 }
 
 impl Target {
+    fn group(&self) -> Group {
+        if DETERMINISTIC.contains(&self.package.as_str()) {
+            Group::Deterministic
+        } else if REAL.contains(&self.name.as_str()) {
+            Group::Real
+        } else {
+            Group::Unit
+        }
+    }
+
+    fn passes(&self, is_long: bool) -> Vec<Pass> {
+        if !self.has_tests || (!is_long && LONG.contains(&self.name.as_str())) {
+            return Vec::new();
+        }
+        let find = |list: Selections| list.iter().find(|it| it.0 == self.name).map(|it| it.1);
+        let native = if self.is_in_cargo_test && !is_long { find(ADDED) } else { Some(&[][..]) };
+        let native = native.map(|filter| Pass { filter, is_portable: false });
+        let portable = find(PORTABLE).map(|filter| Pass { filter, is_portable: true });
+        native.into_iter().chain(portable).collect()
+    }
+
     /// The path of this target's test executable, if a message of Cargo announces it.
     fn executable_in(&self, message: &Value) -> Option<PathBuf> {
         let is_own = message["profile"]["test"] == true
@@ -295,7 +231,50 @@ impl std::fmt::Display for Target {
 }
 
 impl Suite {
-    fn is_deterministic(&self) -> bool {
-        DETERMINISTIC.contains(&self.target.package.as_str())
+    fn run(&self, pass: &Pass, lane: Lane) -> Result<()> {
+        let directory = self.target.manifest.parent().context("a manifest has no directory")?;
+        if !pass.filter.is_empty() {
+            let listed = Command::new(&self.executable).arg("--list").args(pass.filter).output()?;
+            let has_tests = String::from_utf8_lossy(&listed.stdout).contains(": test");
+            ensure!(has_tests, "the filter selects no test; correct it in xtask/src/suites.rs");
+        }
+        let mut command = with_dtask(&self.executable.to_string_lossy(), pass.filter)?;
+        command.current_dir(directory).env("CARGO_MANIFEST_DIR", directory);
+        command.envs(pass.is_portable.then_some(("DTASK_PLATFORM", "portable")));
+        match self.target.group() {
+            // The long forms keep the CPU busy and measure times.
+            Group::Real if is_long() => command.args(["--test-threads=1", "--nocapture"]),
+            Group::Real => &mut command,
+            Group::Deterministic | Group::Unit => command.arg("--quiet"),
+        };
+        lane.check(command)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_target_runs_whole_in_exactly_one_command() {
+        let whole = Pass { filter: &[], is_portable: false };
+        for target in targets().expect("Cargo lists them").iter().filter(|it| it.has_tests) {
+            let places = [
+                target.is_in_cargo_test,
+                target.passes(false).contains(&whole),
+                LONG.contains(&target.name.as_str()),
+            ];
+            assert_eq!(places.iter().filter(|it| **it).count(), 1, "{target}: {places:?}");
+            assert!(target.passes(true).contains(&whole), "the long form omits {target}");
+        }
+    }
+
+    #[test]
+    fn each_listed_name_is_one_target() {
+        let targets = targets().expect("Cargo lists them");
+        for name in ADDED.iter().chain(PORTABLE).map(|it| &it.0).chain(REAL).chain(LONG) {
+            let found = targets.iter().filter(|it| it.has_tests && it.name == *name);
+            assert_eq!(found.count(), 1, "{name}");
+        }
     }
 }

@@ -4,8 +4,8 @@ use std::time::SystemTime;
 
 use anyhow::{Context as _, Result, bail};
 
-use crate::command::{check, command, output};
-use crate::stages;
+use crate::binaries::{SIMULATOR, build_simulator};
+use crate::command::{Lane, check, command, output};
 
 const SEEDS: u64 = 3_000;
 
@@ -30,9 +30,9 @@ pub(crate) fn run(mut words: &[&str]) -> Result<()> {
     let commit = output(command("git", &["describe", "--always", "--dirty", "--exclude=*"]));
     let commit = commit.unwrap_or_else(|_| "unknown".into());
     let range = format!("seeds {first} to {last} on commit {}", commit.trim());
-    stages::build()?;
+    build_simulator(Lane::Foreground)?;
     println!("Running {range}");
-    let mut simulator = command("target/release/dtask-sim", &["run", "--keep-going"]);
+    let mut simulator = command(SIMULATOR, &["run", "--keep-going"]);
     simulator.arg(format!("--first={first}")).arg(format!("--seeds={seeds}"));
     check(simulator).with_context(|| format!("not all {range} passed"))?;
     println!("All {range} passed");

@@ -22,7 +22,7 @@ use sqlx::{Connection as _, Row as _};
 use crate::contract::{Backend, CLUSTER, Database, check_stats_backfill, count, inserts};
 use crate::rows::{attempt, one_shot};
 
-crate::contract_tests!(PostgresDatabase);
+crate::cases::contract_tests!(PostgresDatabase);
 
 /// Settings that change how the server reads SQL, writes values or handles errors. DTask must not
 /// depend on their defaults, so the databases of these tests have other values.

@@ -13,7 +13,7 @@ use sqlx::{AssertSqlSafe, Connection as _, Row as _};
 use crate::contract::{Backend, CLUSTER, Database, check_stats_backfill, count, inserts};
 use crate::rows::{one_shot, recurring};
 
-crate::contract_tests!(SqliteFile);
+crate::cases::contract_tests!(SqliteFile);
 
 struct SqliteFile {
     _dir: tempfile::TempDir,

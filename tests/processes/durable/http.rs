@@ -1,0 +1,235 @@
+//! Tests of durable `http` tasks.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::net::{TcpListener, TcpStream};
+use std::sync::mpsc::{self, Receiver, Sender};
+
+use anyhow::{Context as _, Result, ensure};
+use serde_json::{Value, json};
+
+use crate::durable::script_cluster::{PATIENCE, SECRET, Scripts};
+
+/// A cluster whose worker may call a scripted service. The task's body is a list of responses, each
+/// a status and a body, and the attempts of a task get them in turn.
+struct Service {
+    scripts: Scripts,
+    url: String,
+    requests: Receiver<Request>,
+}
+
+struct Request {
+    key: String,
+    body: Value,
+}
+
+impl Service {
+    fn start() -> Result<Self> {
+        let listener = TcpListener::bind("127.0.0.1:0")?;
+        let url = format!("http://{}/allowed", listener.local_addr()?);
+        let (sender, requests) = mpsc::channel();
+        std::thread::spawn(move || {
+            let mut turns = BTreeMap::new();
+            for stream in listener.incoming().flatten() {
+                respond(stream, &mut turns, &sender).expect("the worker sends a valid request");
+            }
+        });
+        Ok(Self { scripts: Scripts::start_with(2, &format!("--allow-http {url}"))?, url, requests })
+    }
+
+    fn submit(&self, id: &str, responses: Value) -> Result<()> {
+        let secret_headers = json!({"Authorization": "PASSWORD"});
+        let payload = json!({"url": self.url, "body": responses, "secret_headers": secret_headers});
+        submit(&self.scripts, id, "--durable", &payload)
+    }
+}
+
+fn submit(scripts: &Scripts, id: &str, options: &str, payload: &Value) -> Result<()> {
+    let file = scripts.0.folder().join("payload.json");
+    std::fs::write(&file, payload.to_string())?;
+    let shared = format!("--backoff-base 10ms --payload @{}", file.display());
+    scripts.cli(&format!("submit http --id {id} {shared} {options}")).map(drop)
+}
+
+fn respond(
+    stream: TcpStream,
+    turns: &mut BTreeMap<String, usize>,
+    requests: &Sender<Request>,
+) -> Result<()> {
+    let (mut reader, mut headers) = (BufReader::new(stream), BTreeMap::new());
+    for line in reader.by_ref().lines().skip(1) {
+        let line = line?;
+        let Some((name, value)) = line.split_once(": ") else { break };
+        headers.insert(name.to_owned(), value.to_owned());
+    }
+    let mut body = vec![0; headers["content-length"].parse()?];
+    reader.read_exact(&mut body)?;
+    let body: Value = serde_json::from_slice(&body)?;
+    let turn = turns.entry(headers["dtask-task-id"].clone()).or_default();
+    let responses = body.get("body").unwrap_or(&body).as_array().context("no responses")?;
+    let response = &responses[(*turn).min(responses.len() - 1)];
+    let text = response[1]
+        .to_string()
+        .replace("AUTHORIZATION", headers.get("authorization").map_or("", |it| it));
+    let response = format!("HTTP/1.1 {} X\r\nconnection: close\r\n\r\n{text}", response[0]);
+    *turn += 1;
+    // The test may have ended.
+    let _ = requests.send(Request { key: headers["idempotency-key"].clone(), body });
+    Ok(reader.get_mut().write_all(response.as_bytes())?)
+}
+
+fn accepted(calls: &[Value]) -> Value {
+    json!([202, {"calls": calls}])
+}
+
+fn exec(argv: &[&str]) -> Value {
+    json!({"type": "exec", "payload": {"argv": argv}, "max_retries": 0})
+}
+
+#[test]
+fn requests_carry_each_outcome_and_repeat_a_key_only_with_the_same_journal() -> Result<()> {
+    let service = Service::start()?;
+    let calls = [
+        json!({"step": "login", "value": {"token": "AUTHORIZATION"}}),
+        json!({"step": "check", "error": "declined"}),
+        json!({"start": "hello", "task": exec(&["echo", "hi"])}),
+        json!({"call": "bad", "task": exec(&["false"])}),
+        json!({"join": "hello"}),
+        json!({"sleep": "nap", "for": "1ms"}),
+        json!({"event": "never", "timeout": "1ms"}),
+        json!({"first": "race", "tasks": {"a": exec(&["echo", "7"])}, "events": ["stop"]}),
+        json!({"map": "none", "task": {"type": "exec"}, "payloads": []}),
+        json!({"undo": "refund", "task": exec(&["true"])}),
+    ];
+    // Whether a wait takes one request or two depends on timing, so each response has a new step.
+    let mut responses = vec![accepted(&calls[..1]), json!([503, "busy"])];
+    let steps = Vec::from_iter((0..8).map(|number| json!({"step": format!("step-{number}")})));
+    responses
+        .extend((1..=steps.len()).map(|count| accepted(&[&calls[..], &steps[..count]].concat())));
+    responses.push(json!([200, "done"]));
+    service.submit("all", responses.into())?;
+    service.scripts.until("all", "succeeded")?;
+
+    let requests = Vec::from_iter(service.requests.try_iter());
+    let keys = BTreeSet::from_iter(requests.iter().map(|it| &it.key));
+    ensure!(requests[1].key == requests[2].key && keys.len() == requests.len() - 1, "{keys:?}");
+    ensure!(requests[0].body["journal"] == json!({}) && requests[0].key.starts_with("all:1:"));
+    let journal = &requests.last().context("no request")?.body["journal"];
+    let expected = json!({
+        "login": {"state": "succeeded", "value": {"token": "***"}},
+        "check": {"state": "failed", "error": "declined"},
+        "hello": {"state": "succeeded", "value": "hi"},
+        "bad": {"state": "failed", "error": "exit code 1"},
+        "nap": {"state": "succeeded", "value": null},
+        "never": {"state": "timed_out"},
+        "race": {"state": "succeeded", "key": "a", "value": 7},
+        "none": {"state": "succeeded", "value": []},
+        "refund": {"state": "succeeded", "value": null},
+    });
+    for (name, outcome) in expected.as_object().context("an object")? {
+        ensure!(journal[name] == *outcome, "{name}: {journal:#}");
+    }
+    Ok(())
+}
+
+#[test]
+fn malformed_or_unchanging_202_fails_without_a_retry() -> Result<()> {
+    let service = Service::start()?;
+    let step = json!({"step": "a"});
+    let one = |call: Value| accepted(&[call]);
+    let cases = [
+        (json!([202, "queued"]), "invalid 202 response"),
+        (one(step.clone()), "no new call and no pending wait"),
+        (one(json!({"stp": "a"})), "calls[0]: needs one of the fields step, "),
+        (one(json!({"step": "a", "valu": 1})), "calls[0].valu: is not a field of `step`"),
+        (accepted(&[step.clone(), step]), "calls[1].step: an earlier call is named \"a\""),
+        (one(json!({"sleep": "a", "for": 5})), "calls[0].for: expected a string"),
+        (one(json!({"sleep": "a/b", "for": "1s"})), "the name \"a/b\" is invalid"),
+        (one(json!({"call": "a", "task": {"typ": "t"}})), "calls[0].task.typ: unknown field"),
+        (one(json!({"call": "a", "task": {"type": "t", "id": "x"}})), "cannot have `id`"),
+        (one(json!({"call": "a", "task": exec(&["echo", "AUTHORIZATION"])})), "value of a secret"),
+    ];
+    for (number, (response, _)) in cases.iter().enumerate() {
+        service.submit(&format!("case{number}"), json!([response]))?;
+    }
+    for (number, (_, error)) in cases.iter().enumerate() {
+        let last = service.scripts.fails(&format!("case{number}"), error)?;
+        ensure!(last["attempt"] == 1 && !last.to_string().contains(SECRET), "{last}");
+    }
+    submit(&service.scripts, "get", "--durable", &json!({"url": service.url, "method": "GET"}))?;
+    service.scripts.fails("get", "a GET cannot carry the journal").map(drop)
+}
+
+#[test]
+fn response_that_skips_a_recorded_call_diverges() -> Result<()> {
+    let service = Service::start()?;
+    let recorded = accepted(&[json!({"step": "old"})]);
+    for (id, calls) in [("renamed", &[json!({"step": "new"})][..]), ("removed", &[])] {
+        service.submit(id, json!([recorded, accepted(calls)]))?;
+        // The requests of later attempts show what the first has committed.
+        let is_repeated = |_: &_| Ok((service.scripts.attempts(id)?.len() > 2).then_some(()));
+        service.scripts.0.until("the attempt is repeated", PATIENCE, is_repeated)?;
+        service.scripts.until(id, "diverged")?;
+    }
+    ensure!(service.requests.try_iter().all(|it| it.body["journal"].get("new").is_none()));
+    Ok(())
+}
+
+#[test]
+fn plain_task_succeeds_with_202_and_a_child_is_not_a_notification() -> Result<()> {
+    let service = Service::start()?;
+    submit(&service.scripts, "plain", "", &json!({"url": service.url, "body": [[202, "queued"]]}))?;
+    ensure!(service.scripts.result("plain")? == "queued");
+
+    // A notification would be retried on a worker that does not allow its URL.
+    let payload = json!({"url": service.url.replace("allowed", "other")});
+    let call = format!("dtask flow call hook --type http --backoff-base 1h --payload '{payload}'");
+    service.scripts.submit("parent", "", &call)?;
+    service.scripts.fails("parent", "URL_NOT_ALLOWED").map(drop)
+}
+
+#[cfg(feature = "services")]
+mod services {
+    use dtask_tests::process::{free_port, spawn};
+    use dtask_tests::{root, text};
+    use std::process::{Child, Command};
+
+    use super::*;
+
+    struct Example(Child);
+
+    impl Drop for Example {
+        fn drop(&mut self) {
+            let _ = (self.0.kill(), self.0.wait());
+        }
+    }
+
+    #[test]
+    fn example_in_the_guide_completes_an_order() -> Result<()> {
+        let port = free_port()?;
+        let url = format!("http://127.0.0.1:{port}");
+        let scripts = Scripts::start_with(1, &format!("--allow-http {url}"))?;
+        let page = text(&root().join("docs/guides/handlers.md")).1;
+        let program =
+            page.split("```").find_map(|block| block.strip_prefix("python\n# service.py PORT"));
+        let mut python = Command::new("python3");
+        python.args(["-c", program.context("the guide has no example")?, &port.to_string()]);
+        let _example = Example(spawn(python, &scripts.0.folder().join("service.log"))?);
+        scripts.0.until("the service listens", PATIENCE, |_| {
+            Ok(TcpStream::connect(("127.0.0.1", port)).ok())
+        })?;
+
+        submit(
+            &scripts,
+            "order",
+            "--durable",
+            &json!({"url": url, "body": {"items": ["pen", "ink"]}}),
+        )?;
+        scripts.until("order", "event")?;
+        scripts.cli("task send order approval \"ada\"")?;
+        let result = scripts.result("order")?;
+        let labels = ["shipped pen", "shipped ink"];
+        ensure!(result == json!({"cents": 900, "approver": "ada", "labels": labels}), "{result}");
+        Ok(())
+    }
+}

@@ -1,0 +1,27 @@
+//! Tests on real processes with SQLite. They need only Rust, a C compiler and a shell, and no root.
+//!
+//! They run side by side, so each has its own ports and directories. A variant that needs more, such
+//! as PostgreSQL, goes into a submodule named `services` behind the feature of that name.
+
+mod apply;
+mod backup;
+mod calendars;
+mod daily;
+mod deleted_ids;
+mod durable;
+mod explain;
+mod incident;
+mod kill;
+mod members;
+mod public_api;
+mod releases;
+mod request;
+mod secrets;
+mod service;
+mod settings;
+mod signals;
+mod sso;
+mod threats;
+mod tour;
+mod watchdog;
+mod wrong_input;

@@ -1,0 +1,9 @@
+//! Checks of the source tree, the dependencies and the docs. They start no node.
+
+mod architecture;
+mod builds;
+mod dependencies;
+mod docs;
+mod interface;
+mod rules;
+mod tidy;
