@@ -36,6 +36,8 @@ static DURATIONS: LazyLock<Vec<&str>> = LazyLock::new(|| {
 /// cannot be a list.
 const BARE: [&str; 1] = ["Runs"];
 
+const CODEC: &str = "crate::codec::ProtoCodec";
+
 fn main() -> Fallible<()> {
     let out = PathBuf::from(env::var("OUT_DIR")?);
     let mut files: Vec<PathBuf> = std::fs::read_dir("dtask/v1")?
@@ -71,10 +73,35 @@ fn main() -> Fallible<()> {
     } else {
         tonic_prost_build::configure()
             .build_transport(false)
-            .codec_path("crate::codec::ProtoCodec")
+            .codec_path(CODEC)
             .compile_fds_with_config(set, config)?;
+        let file = out.join("dtask.v1.rs");
+        std::fs::write(&file, with_unary_calls_as_bytes(std::fs::read_to_string(&file)?))?;
     }
     Ok(())
+}
+
+/// Changes each generated unary call, and the codec that is declared before it, to use
+/// `src/unary.rs`. If another version of tonic generates other text, its code stays as it is, and
+/// the compiler warns that the module is unused.
+fn with_unary_calls_as_bytes(mut source: String) -> String {
+    let calls = [
+        ("grpc.unary(method, req)", "grpc.unary(crate::unary::BytesHandler::new(method), req)"),
+        (
+            "self.inner.unary(req, path, codec).await",
+            "crate::unary::decode_response(\
+             self.inner.unary(crate::unary::encode_request(req), path, codec).await?)",
+        ),
+    ];
+    for (generated, replacement) in calls {
+        let change = |part: &str| {
+            let (before, between) = part.strip_suffix(generated)?.rsplit_once(CODEC)?;
+            Some(format!("{before}crate::unary::BytesCodec{between}{replacement}"))
+        };
+        let parts = source.split_inclusive(generated);
+        source = parts.map(|part| change(part).unwrap_or_else(|| part.to_owned())).collect();
+    }
+    source
 }
 
 /// Generates `Rpc`, an enum of all RPCs, so that exhaustive matches fail to compile when one is

@@ -6,7 +6,7 @@
 use std::any::TypeId;
 use std::marker::PhantomData;
 
-use bytes::{Buf as _, BufMut as _};
+use bytes::{Buf as _, BufMut as _, Bytes};
 use prost::Message;
 use prost::encoding::{DecodeContext, decode_key, decode_varint, skip_field};
 use tonic::Status;
@@ -17,7 +17,7 @@ use crate::{PARTS_MAX, v1};
 /// The largest hello or heartbeat of a worker, well above what its names and fencing tokens need.
 const TOKENS_BYTES_MAX: usize = 2 << 20;
 
-/// A codec that encodes `S` and decodes `R`.
+/// The codec of a streaming RPC, which encodes `S` and decodes `R`.
 #[derive(Default)]
 pub(crate) struct ProtoCodec<S, R>(PhantomData<(S, R)>);
 
@@ -57,14 +57,17 @@ impl<M: Message + Default + 'static> Decoder for MessageCodec<M> {
     type Error = Status;
 
     fn decode(&mut self, frame: &mut DecodeBuf<'_>) -> Result<Option<M>, Status> {
-        let bytes = frame.copy_to_bytes(frame.remaining());
-        check_parts(TypeId::of::<M>(), &bytes)?;
-        M::decode(bytes).map(Some).map_err(decode_error)
+        decode(frame.copy_to_bytes(frame.remaining())).map(Some)
     }
 
     fn buffer_settings(&self) -> BufferSettings {
         buffers()
     }
+}
+
+pub(crate) fn decode<M: Message + Default + 'static>(bytes: Bytes) -> Result<M, Status> {
+    check_parts(TypeId::of::<M>(), &bytes)?;
+    M::decode(bytes).map_err(decode_error)
 }
 
 /// Rejects a message with too many elements before decoding allocates memory for them.
@@ -136,7 +139,7 @@ fn fields(mut rest: &[u8]) -> impl Iterator<Item = (u32, &[u8])> {
 
 /// Starts small, because each RPC has its own buffer and most messages are short. A stream yields
 /// every 32 KiB, like tonic's default.
-fn buffers() -> BufferSettings {
+pub(crate) fn buffers() -> BufferSettings {
     BufferSettings::new(256, 32 << 10)
 }
 

@@ -23,6 +23,8 @@ pub mod fields;
 pub mod json;
 #[cfg(feature = "json")]
 pub mod schema;
+#[cfg(all(feature = "grpc", not(madsim)))]
+mod unary;
 
 /// The encoded `FileDescriptorSet` of the schema, for gRPC reflection.
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));

@@ -129,21 +129,17 @@ impl LeaderPool {
         kind: ForwardKind,
         result: Result<Response<T>, Status>,
     ) -> Result<T, ApiError> {
-        let status = match result {
-            Ok(response) => return Ok(response.into_inner()),
-            Err(status) => status,
-        };
-        if let Some(api_error) = ApiError::from_status(&status) {
-            return Err(api_error);
+        result.map(Response::into_inner).map_err(|status| self.map_error(address, kind, &status))
+    }
+
+    fn map_error(&self, address: &str, kind: ForwardKind, status: &Status) -> ApiError {
+        if let Some(api_error) = ApiError::from_status(status) {
+            return api_error;
         }
         if status.code() == Code::Unimplemented {
             let detail = "the leader runs an older version of DTask that lacks this operation; \
                           finish upgrading the cluster";
-            return Err(ApiError::new(
-                Code::FailedPrecondition,
-                Reason::FeatureLevelTooLow,
-                detail,
-            ));
+            return ApiError::new(Code::FailedPrecondition, Reason::FeatureLevelTooLow, detail);
         }
         // This is a transport error, so a write may have reached the log.
         self.channels.lock().unwrap_or_else(PoisonError::into_inner).remove(address);
@@ -153,8 +149,8 @@ impl LeaderPool {
             "lost the connection while forwarding a request to the leader"
         );
         match kind {
-            ForwardKind::Read => Err(ApiError::no_leader()),
-            ForwardKind::Write => Err(ApiError::outcome_unknown()),
+            ForwardKind::Read => ApiError::no_leader(),
+            ForwardKind::Write => ApiError::outcome_unknown(),
         }
     }
 
