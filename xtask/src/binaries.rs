@@ -13,7 +13,7 @@ pub(crate) const WORKSPACE: &[&str] =
     &["--workspace", "--features", "dtask-bin/services,dtask/opentelemetry-tests"];
 
 /// Where [`build_simulator`] puts the simulator.
-pub(crate) const SIMULATOR: &str = "target/simulator/dtask-sim";
+pub(crate) const SIMULATOR: &str = "target/release/dtask-sim";
 
 fn given() -> Option<PathBuf> {
     std::env::var_os("DTASK_BIN").filter(|path| !path.is_empty()).map(PathBuf::from)
@@ -44,7 +44,7 @@ pub(crate) fn build_debug(targets: &[&str]) -> Result<()> {
 }
 
 pub(crate) fn build_simulator(lane: Lane) -> Result<()> {
-    lane.check(cargo(&["build", "--profile=simulator", "--package=dtask-sim"]))
+    lane.check(cargo(&["build", "--release", "--package=dtask-sim"]))
 }
 
 /// A command that finds the binary under test in `DTASK_BIN`.
