@@ -28,6 +28,8 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
+          # The compatibility tests build the SDKs of earlier releases.
+          fetch-depth: 0
       - uses: ./.github/actions/debian
       - run: .ci/run
 

@@ -11,7 +11,7 @@ const HELP: &str = "\
 Usage: dtask-matrix [--short | --list | CASE…]
 
 Runs every case of the matrix of real faults, those of the short form, or the named ones, on the
-release binaries. docs/internals/fault-injection.md says what each one shows.";
+binaries. docs/internals/fault-injection.md says what each one shows.";
 
 fn main() -> ExitCode {
     let words: Vec<String> = std::env::args().skip(1).collect();
