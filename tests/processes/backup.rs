@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use dtask_tests::cluster::Cluster;
 use dtask_tests::effects::{self, never_two_at_once};
-use dtask_tests::process::{dtask, run_cli};
+use dtask_tests::process::run_cli;
 
 /// Waits until `runs` runs of a task have finished.
 fn until_ran(cluster: &Cluster, task: &str, runs: usize) -> Result<()> {
@@ -134,6 +134,7 @@ fn cluster_is_recovered_from_its_last_node() -> Result<()> {
 #[cfg(feature = "services")]
 mod services {
     use dtask_tests::postgres::{Postgres, ShutdownMode};
+    use dtask_tests::process::dtask;
     use serde_json::{Value, json};
 
     use super::*;

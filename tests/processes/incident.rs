@@ -287,6 +287,7 @@ fn erase(incident: &Incident) -> Result<()> {
 
 #[test]
 fn commands_repair_it_on_sqlite() -> Result<()> {
+    dtask_tests::exclusive::run_alone();
     // This is more than one page of a search, and of the failed attempts that `errors` reads.
     repair_with_commands(&Incident::begin(1, None, 1_020)?)
 }

@@ -28,6 +28,7 @@ fn effect_task(id: String) -> TaskSpec {
 
 #[test]
 fn an_acknowledged_task_survives_leaders_killed_in_a_loop() -> Result<()> {
+    dtask_tests::exclusive::run_alone();
     let mut cluster = cluster_of_three_and_two_workers()?;
     let runtime = tokio::runtime::Runtime::new()?;
     let stop = Arc::new(AtomicBool::new(false));
@@ -160,6 +161,7 @@ fn output_and_exit_code_survive_a_killed_leader() -> Result<()> {
 
 #[test]
 fn a_node_whose_log_is_behind_the_snapshot_catches_up() -> Result<()> {
+    dtask_tests::exclusive::run_alone();
     let mut cluster = cluster_of_three_and_two_workers()?;
     let leader = cluster.leader()?;
     let behind = (1..=3).find(|id| *id != leader).context("a follower")?;

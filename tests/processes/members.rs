@@ -89,6 +89,7 @@ fn a_machine_joins_and_the_leader_leaves() -> Result<()> {
         cluster.options(id).args = vec!["--cluster-key".to_owned(), key.clone()];
     }
     (1..=3).try_for_each(|id| cluster.start_with_peers(id, &[1, 2, 3]))?;
+    cluster.wait_until_listening(1)?;
     let ask =
         |words: &[&str]| run_cli(&cluster.servers(), &[&["--cluster-key", &key], words].concat());
     let (code, said) = ask(&["cluster", "add"])?;

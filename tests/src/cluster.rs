@@ -1,5 +1,7 @@
 //! Runs a cluster of real scheduler and worker processes in a temporary directory.
 
+mod logs;
+
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus};
@@ -9,7 +11,9 @@ use anyhow::{Context as _, Result, bail, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-use crate::process::{EFFECT_HANDLER, dtask_in, free_port, spawn, with_prelude};
+use crate::process::{
+    EFFECT_HANDLER, alive, dtask_in, free_port, pause_polling, spawn, with_prelude,
+};
 pub use crate::process::{binary, dtask};
 
 /// A cluster of `dtask serve` processes and its workers, killed when dropped.
@@ -232,8 +236,19 @@ impl Cluster {
         Ok(())
     }
 
+    /// Starts every node, and waits until they listen.
     pub fn start_all(&mut self) -> Result<()> {
-        self.ids().try_for_each(|id| self.start(id))
+        self.ids().try_for_each(|id| self.start(id))?;
+        self.ids().try_for_each(|id| self.wait_until_listening(id))
+    }
+
+    /// Waits until node `id` accepts connections or has exited. Until then, a command fails at once.
+    pub fn wait_until_listening(&self, id: usize) -> Result<()> {
+        let pid = self.nodes[id - 1].child.as_ref().map(Pid::from_child);
+        self.until(&format!("node {id} listens"), Duration::from_secs(60), |cluster| {
+            let listens = cluster.latest_log(id).contains("node started");
+            Ok((listens || !pid.is_some_and(alive)).then_some(()))
+        })
     }
 
     /// Starts a worker whose `effect` handler records its executions in `effects.txt`.
@@ -424,46 +439,16 @@ impl Cluster {
         within: Duration,
         mut ready: impl FnMut(&Self) -> Result<Option<T>>,
     ) -> Result<T> {
-        let deadline = Instant::now() + within;
+        let start = Instant::now();
         loop {
             if let Some(value) = ready(self)? {
                 return Ok(value);
             }
-            if Instant::now() > deadline {
+            if start.elapsed() > within {
                 bail!("not within {within:?}: {what}\n{}", self.logs());
             }
-            std::thread::sleep(Duration::from_millis(20));
+            pause_polling(start.elapsed());
         }
-    }
-
-    /// The logs of all starts of node `id`.
-    pub fn log_of(&self, id: usize) -> String {
-        (0..self.nodes[id - 1].starts)
-            .map(|life| self.folder().join(format!("node{id}.{life}.log")))
-            .map(|path| std::fs::read_to_string(path).unwrap_or_default())
-            .collect()
-    }
-
-    /// The log of the latest start of node `id`.
-    pub fn latest_log(&self, id: usize) -> String {
-        let life = self.nodes[id - 1].starts.saturating_sub(1);
-        let path = self.folder().join(format!("node{id}.{life}.log"));
-        std::fs::read_to_string(path).unwrap_or_default()
-    }
-
-    pub fn logs(&self) -> String {
-        let mut text = String::new();
-        let mut paths: Vec<_> = std::fs::read_dir(self.folder())
-            .map(|entries| entries.flatten().map(|entry| entry.path()).collect())
-            .unwrap_or_default();
-        paths.sort();
-        for path in paths.iter().filter(|path| path.extension().is_some_and(|e| e == "log")) {
-            let log = std::fs::read_to_string(path).unwrap_or_default();
-            let lines: Vec<_> = log.lines().collect();
-            let tail = &lines[lines.len().saturating_sub(12)..];
-            text += &format!("--- {}\n{}\n", path.display(), tail.join("\n"));
-        }
-        text
     }
 }
 

@@ -13,6 +13,8 @@ pub mod commit_proxy;
 pub mod disk;
 pub mod effects;
 #[cfg(not(madsim))]
+pub mod exclusive;
+#[cfg(not(madsim))]
 pub mod http;
 #[cfg(not(madsim))]
 pub mod load;

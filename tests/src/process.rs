@@ -6,11 +6,12 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use rustix::process::Pid;
 
-use crate::root;
+use crate::{exclusive, root};
 
 /// Node ports are below the ephemeral range. Otherwise an outgoing connection could take one while
 /// its node restarts.
@@ -42,6 +43,7 @@ pub fn dtask_in(namespace: Option<&str>) -> Command {
 /// A binary under test. `DTASK_BIN` names `dtask`, and the others are beside it. Without that
 /// variable, they come from the same build as the running program.
 pub fn binary(name: &str) -> PathBuf {
+    exclusive::share();
     let path = match std::env::var_os("DTASK_BIN").filter(|path| !path.is_empty()) {
         // Cargo starts a test in its package's directory, but the user has typed a path in the root.
         Some(dtask) if name == "dtask" => root().join(dtask),
@@ -61,6 +63,12 @@ pub fn binary(name: &str) -> PathBuf {
 
 /// The handler that records its executions, built from `tests/shim/effect.c`.
 pub const EFFECT_HANDLER: &str = concat!(env!("OUT_DIR"), "/dtask-effect");
+
+/// Pauses between two checks of a condition. The pause grows with the wait, so that tests that wait
+/// leave the CPU to the others.
+pub fn pause_polling(waited: Duration) {
+    std::thread::sleep((waited / 10).clamp(Duration::from_millis(20), Duration::from_millis(250)));
+}
 
 /// Wraps `command` so that the shell command `line` runs first in the same process.
 pub(crate) fn with_prelude(line: &str, command: &Command) -> Command {
@@ -86,6 +94,7 @@ pub fn spawn(mut command: Command, log: &Path) -> Result<Child> {
 /// An unused port. No test process on this machine gets the same one while this process runs.
 pub fn free_port() -> Result<u16> {
     static RESERVED: Mutex<Range<u16>> = Mutex::new(0..0);
+    exclusive::share();
     let mut reserved = RESERVED.lock().unwrap_or_else(PoisonError::into_inner);
     loop {
         if let Some(port) = reserved.find(|port| try_bind(*port).is_ok()) {

@@ -56,7 +56,7 @@ fn closed_and_moved_runs_are_explained_forecast_replayed_and_restored() -> Resul
         let is = |path, pointer, wanted: Value| {
             cluster.http(1, path).is_ok_and(|it| it.pointer(pointer) == Some(&wanted))
         };
-        let is_ready = is("/v1/cluster", "/level", 3.into())
+        let is_ready = is("/v1/cluster", "/level", dtask_tests::LEVEL.into())
             && is("/v1/workers", "/workers/0/connected", true.into());
         Ok(is_ready.then_some(()))
     })?;

@@ -203,11 +203,14 @@ fn queue_concurrency_limit_is_enforced() -> Result<()> {
     ok(&cluster, &["run", "--", "true"])?;
     ok(&cluster, &["queue", "limit", "reports", "--concurrency", "1"])?;
     let ids = ["a", "b", "c", "d"];
+    let gate = cluster.folder().join("gate");
+    let script = format!("until [ -e '{}' ]; do sleep 0.1; done; sleep 0.3", gate.display());
     for id in ids {
-        ok(&cluster, &["submit", "--id", id, "--queue", "reports", "--", "sleep", "0.3"])?;
+        ok(&cluster, &["submit", "--id", id, "--queue", "reports", "--", "sh", "-c", &script])?;
     }
     let listed = ok(&cluster, &["queue", "list"])?;
     ensure!(listed.contains("1 of 1"), "{listed}");
+    std::fs::write(gate, "")?;
     for id in ids {
         ok(&cluster, &["task", "wait", id])?;
     }

@@ -129,6 +129,7 @@ fn dependencies_labels_and_deadlines_are_enforced() -> Result<()> {
 /// measure the delay that a heartbeat would see.
 #[test]
 fn many_workflows_finish_without_a_leader_change() -> Result<()> {
+    dtask_tests::exclusive::run_alone();
     let graphs = if std::env::var_os("DTASK_LONG").is_some() { 1_000 } else { 20 };
     let mut cluster = cluster(3)?;
     let args = ["--noop", "nothing"].map(Into::into).into();

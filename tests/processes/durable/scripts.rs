@@ -123,7 +123,7 @@ fn failed_call_ends_the_attempt_whatever_the_script_does_next() -> Result<()> {
     let cases: [(&str, &str, Option<i32>, usize); 13] = [
         (&step("echo oops >&2; exit 3"), "the step `a` failed: exit code 3: oops", Some(3), 2),
         (&step("exit 64"), "the step `a` failed: exit code 64", Some(64), 1),
-        (&step("kill -HUP $$"), "the step `a` failed: killed by signal 1", None, 2),
+        (&step("kill -ALRM $$"), "the step `a` failed: killed by signal 14", None, 2),
         ("dtask flow step a -- ./missing", "cannot start \"./missing\"", Some(127), 2),
         (&(step("kill -9 $PPID") + "; step b"), "`dtask flow` process was killed", None, 2),
         (&step("yes"), "RESULT_TOO_LARGE", None, 1),

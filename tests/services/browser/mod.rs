@@ -104,6 +104,7 @@ impl UiFixture {
 /// take to run.
 #[test]
 fn web_ui_scenarios() -> Result<()> {
+    dtask_tests::exclusive::run_alone();
     let ui = UiFixture::open()?;
     for (name, story) in [
         ("how soon data stands there", load_times as fn(&UiFixture) -> Result<()>),

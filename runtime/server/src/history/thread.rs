@@ -114,8 +114,14 @@ fn spawn(work: impl Future<Output = ()> + Send + 'static) -> std::io::Result<()>
 
 /// P9.5: history must not delay any run, so this thread yields under CPU contention. The outbox
 /// buffers its backlog, and refuses new tasks before it is full.
+///
+/// An unoptimized thread needs about 10 times the CPU time. If it also yielded, reads on a busy
+/// machine would stop waiting for it.
 #[cfg(not(madsim))]
 fn lower_priority() {
+    if cfg!(debug_assertions) {
+        return;
+    }
     if let Err(error) = dtask_client::platform::set_thread_nice(NICE) {
         tracing::debug!(%error, "cannot lower the priority of the history thread");
     }
