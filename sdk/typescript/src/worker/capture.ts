@@ -47,10 +47,26 @@ let isPrinting = false;
 export class Capture {
   readonly console: boolean;
   readonly errors: boolean | 'all';
+  /** Writes to the worker's log, as long as `explainDefault` has something to explain. */
+  #notify: ((line: string) => void) | undefined;
 
-  constructor({ captureConsole = true, catchUnhandled = 'all' }: CaptureOptions) {
+  constructor(options: CaptureOptions, notify?: (line: string) => void) {
+    const { captureConsole = true, catchUnhandled = 'all' } = options;
     this.console = captureConsole;
     this.errors = catchUnhandled;
+    if (options.catchUnhandled === undefined) this.#notify = notify;
+  }
+
+  /** Names the option once, because a program for release 0.2.0 expects an uncaught exception to end it. */
+  explainDefault(): void {
+    const notify = this.#notify;
+    this.#notify = undefined;
+    owners.run(undefined, () =>
+      notify?.(
+        'the worker continues after an uncaught exception in a handler; ' +
+          'to end the process instead, set the worker option catchUnhandled: true',
+      ),
+    );
   }
 
   open(): void {
@@ -114,7 +130,10 @@ function intercept(error: unknown, origin: NodeJS.UncaughtExceptionOrigin): void
   if (!owner?.capture.errors || !opened.has(owner.capture)) return;
   if (origin === 'uncaughtException' && owner.capture.errors !== 'all') return;
   if (process.listenerCount('uncaughtException') > 0 || process.hasUncaughtExceptionCaptureCallback()) return;
-  process.once('uncaughtException', () => owner.unhandled(error, origin));
+  process.once('uncaughtException', () => {
+    owner.unhandled(error, origin);
+    if (origin === 'uncaughtException') owner.capture.explainDefault();
+  });
 }
 
 function hookConsole(): (() => void)[] {

@@ -98,7 +98,7 @@ export class Worker {
     this.#settings = settingsOf(options);
     this.#calls = new Calls(cluster);
     this.#middleware = checkMiddleware(options.middleware);
-    this.#capture = new Capture(options);
+    this.#capture = new Capture(options, this.#settings.notify);
     this.#tasks = new Map(options.tasks.map((task) => [task.type, task]));
     if (this.#tasks.size < options.tasks.length)
       throw new TypeError('two entries in `tasks` have the same type; give each a unique type');
