@@ -5,7 +5,7 @@ import sys
 from pathlib import Path
 
 from commands import ROOT, isolated, set_up
-from suite import Results, Suite, nonempty_files
+from suite import Results, Suite, nonempty_files, time_limit
 
 
 @functools.cache
@@ -28,5 +28,5 @@ class PythonSuite(Suite):
     def run(self, part: str, log: Path, test: str = "") -> Results:
         report = log.with_suffix(".xml")
         pytest = ["python", "-m", "pytest", "-p", "no:cacheprovider", "--tb=short", f"--junitxml={report}"]
-        succeeded = isolated([*pytest, f"tests/{part}", "-k", test], self.folder, log)
-        return Results.from_junit(report).with_exit(succeeded)
+        succeeded = isolated([*pytest, f"tests/{part}", "-k", test], self.folder, log, seconds=time_limit(test))
+        return Results.from_junit(report, test or part).with_exit(succeeded)

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from commands import HERE, TIME_LIMIT, isolated, set_up, with_server
 from differences import Difference
-from suite import Results, Suite
+from suite import Results, Suite, time_limit
 
 BUILD = ["cargo", "build", "--lib", "--features", "dtask/opentelemetry-tests"]
 # The old code can use only these crates. DTask's crates other than the SDK are private.
@@ -21,8 +21,6 @@ CRATES = [
     *["dtask", "bytes", "futures_util", "serde", "serde_json", "tokio", "uuid"],
     *["opentelemetry", "opentelemetry_sdk", "tracing", "tracing_opentelemetry", "tracing_subscriber"],
 ]
-# A test that waits for the test kit's clock by mistake never ends.
-ONE_TEST_TIME_LIMIT = 30
 SHOP = './shop work & ./shop > printed; grep -x "a.png at 400" printed'
 
 
@@ -71,8 +69,7 @@ class RustSuite(Suite):
             shutil.copy(HERE / "rust_root.rs", self.folder / "src/lib.rs")
             if not self._compile(log, "src/lib.rs", "--test", '--cfg=feature="opentelemetry-tests"', "-o", "tests"):
                 return Results(failed=[f"compiling {test or part}"])
-            limit = ONE_TEST_TIME_LIMIT if test else TIME_LIMIT
-            results = self._run_tests(["./tests", "--test-threads=1", test], log, limit)
+            results = self._run_tests(["./tests", "--test-threads=1", test], log, time_limit(test))
             (self.folder / "tests").unlink()
             return results
         main = f"examples/{part}" if part.endswith(".rs") else f"examples/{part}/main.rs"

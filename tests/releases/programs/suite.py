@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import ClassVar
 from xml.etree import ElementTree
 
+from commands import TIME_LIMIT
 from differences import Difference
 
 
@@ -22,11 +23,11 @@ class Results:
         return Results(passed=[name]) if succeeded else Results(failed=[name])
 
     @staticmethod
-    def from_junit(report: Path) -> "Results":
+    def from_junit(report: Path, subject: str) -> "Results":
         try:
             cases = ElementTree.parse(report).iter("testcase")
         except (OSError, ElementTree.ParseError):
-            return Results(failed=["the test runner wrote no report"])
+            return Results(failed=[f"{subject} did not finish"])
         results = Results()
         for case in cases:
             name, tags = case.attrib["name"], {child.tag for child in case}
@@ -77,6 +78,11 @@ class Suite(ABC):
     @abstractmethod
     def run(self, part: str, log: Path, test: str = "") -> Results:
         """Runs the tests of a part whose names contain `test`."""
+
+
+def time_limit(test: str) -> int:
+    """The seconds that a run may take. A single test is run to see it fail, which some tests do by hanging."""
+    return 60 if test else TIME_LIMIT
 
 
 def nonempty_files(folder: Path, *patterns: str) -> list[str]:

@@ -1,10 +1,9 @@
 """A release's TypeScript tests of the installed package, one of which runs the examples of the SDK's README."""
 
-import re
 from pathlib import Path
 
 from commands import ROOT, isolated, set_up
-from suite import Results, Suite, nonempty_files
+from suite import Results, Suite, nonempty_files, time_limit
 
 
 class TypeScriptSuite(Suite):
@@ -26,17 +25,16 @@ class TypeScriptSuite(Suite):
         return nonempty_files(self.folder, "test/*.test.ts", "test/*.check.ts")
 
     def run(self, part: str, log: Path, test: str = "") -> Results:
+        """Runs the whole file whatever `test` is, because a test can depend on the earlier ones."""
         report, script = log.with_suffix(".xml"), f"dist/{Path(part).stem}.js"
         node = ["node", "--test", "--test-reporter=spec", "--test-reporter-destination=stdout"]
-        node += ["--test-reporter=junit", f"--test-reporter-destination={report}", "--test-timeout=300000"]
-        if test:
-            node.append(f"--test-name-pattern={re.escape(test)}")
+        node += ["--test-reporter=junit", f"--test-reporter-destination={report}"]
         variables = {
             "DTASK_PROTO": str(self.tree / "proto"),
             "DTASK_SLOW_LINK": str(self.tree / "sdk/conformance/slow_link.py"),
         }
-        succeeded = isolated([*node, script], self.folder / "test", log, variables)
-        results = Results.from_junit(report).with_exit(succeeded)
+        succeeded = isolated([*node, script], self.folder / "test", log, variables, time_limit(test))
+        results = Results.from_junit(report, test or part).with_exit(succeeded)
         # Node.js counts a file without tests as one passed test that has the file's name.
         results.passed = [name for name in results.passed if not name.endswith(script)]
         return results
