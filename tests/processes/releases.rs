@@ -3,7 +3,9 @@
 use anyhow::Result;
 use dtask_tests::process::binary;
 use dtask_tests::releases::fixture::committed;
-use dtask_tests::releases::{A33E213, DC315614, E756E8D6, Layout, RELEASES, verify};
+use dtask_tests::releases::{
+    A33E213, DC315614, E756E8D6, Layout, RELEASES, V0_3_0, sessions, verify,
+};
 
 /// Upgrades all layouts of a release in parallel, since each mostly waits for elections.
 fn upgrade_all_layouts(release: &str) -> Result<()> {
@@ -42,6 +44,52 @@ fn data_of_dc315614_opens() -> Result<()> {
 fn backup_of_dc315614_is_restored() -> Result<()> {
     let layout = Layout::ClusterSqlite;
     verify::backup(layout, &committed(DC315614, layout), &binary("dtask"))
+}
+
+#[test]
+fn dev_directory_of_807a88ed_continues_its_work() -> Result<()> {
+    let layout = Layout::Dev;
+    verify::upgrade(V0_3_0, layout, &committed(V0_3_0, layout), &binary("dtask"))
+}
+
+#[test]
+fn cluster_of_807a88ed_continues_its_work() -> Result<()> {
+    let layout = Layout::ClusterSqlite;
+    verify::upgrade(V0_3_0, layout, &committed(V0_3_0, layout), &binary("dtask"))
+}
+
+#[test]
+fn node_of_807a88ed_continues_its_work_on_postgres() -> Result<()> {
+    let layout = Layout::SinglePostgres;
+    verify::upgrade(V0_3_0, layout, &committed(V0_3_0, layout), &binary("dtask"))
+}
+
+#[test]
+fn backup_of_807a88ed_is_restored_without_history() -> Result<()> {
+    let layout = Layout::ClusterSqlite;
+    verify::backup(layout, &committed(V0_3_0, layout), &binary("dtask"))
+}
+
+#[test]
+fn backup_of_807a88ed_continues_its_work() -> Result<()> {
+    let layout = Layout::ClusterSqlite;
+    verify::restored_work(layout, &committed(V0_3_0, layout), &binary("dtask"))
+}
+
+#[test]
+fn backup_of_807a88ed_continues_its_work_on_postgres() -> Result<()> {
+    let layout = Layout::SinglePostgres;
+    verify::restored_work(layout, &committed(V0_3_0, layout), &binary("dtask"))
+}
+
+#[test]
+fn sessions_of_807a88ed_survive_an_upgrade() -> Result<()> {
+    sessions::upgrade(&sessions::committed(V0_3_0), &binary("dtask"))
+}
+
+#[test]
+fn sessions_of_807a88ed_end_at_a_restore() -> Result<()> {
+    sessions::restore(&sessions::committed(V0_3_0), &binary("dtask"))
 }
 
 #[test]

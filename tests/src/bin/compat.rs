@@ -6,7 +6,9 @@
 use std::path::Path;
 
 use anyhow::{Result, bail, ensure};
-use dtask_tests::releases::{A33E213, DC315614, E756E8D6, Layout, RELEASES, fixture, live, verify};
+use dtask_tests::releases::{
+    A33E213, DC315614, E756E8D6, Layout, RELEASES, V0_3_0, fixture, live, sessions, verify,
+};
 
 type Case<'a> = (String, Box<dyn Fn() -> Result<()> + 'a>);
 
@@ -44,9 +46,13 @@ fn cases<'a>(releases: &'a Path, new: &'a Path, archive: &'a Path) -> Vec<Case<'
         live::mixed_cluster_is_refused(&archive, &old(A33E213), new)
     };
     cases.push((format!("{A33E213}-mixed-cluster"), Box::new(mixed)));
-    for (release, name, level) in
-        [(E756E8D6, "rolling", 1), (DC315614, "level-1-rolling", 1), (DC315614, "rolling", 2)]
-    {
+    for (release, name, level) in [
+        (E756E8D6, "rolling", 1),
+        (DC315614, "level-1-rolling", 1),
+        (DC315614, "rolling", 2),
+        (V0_3_0, "level-2-rolling", 2),
+        (V0_3_0, "rolling", 3),
+    ] {
         for layout in [Layout::ClusterSqlite, Layout::ClusterPostgres] {
             let case = move || live::rolling_upgrade(releases, release, level, layout, new);
             cases.push((format!("{release}-{name}-{}", layout.name()), Box::new(case)));
@@ -80,9 +86,15 @@ fn run(cases: &[Case<'_>], wanted: &[&str]) -> Result<()> {
 fn write_fixtures(releases: &Path, wanted: &[&str]) -> Result<()> {
     for release in wanted {
         ensure!(RELEASES.contains(release), "`{release}` is not one of the releases {RELEASES:?}");
+        let dtask = releases.join(release).join("dtask");
+        if *release == V0_3_0 {
+            let archive = sessions::committed(release);
+            sessions::generate(&dtask, &archive)?;
+            println!("wrote {}", archive.display());
+        }
         for layout in Layout::COMMITTED {
             let archive = fixture::committed(release, layout);
-            fixture::generate(release, &releases.join(release).join("dtask"), layout, &archive)?;
+            fixture::generate(release, &dtask, layout, &archive)?;
             println!("wrote {}", archive.display());
         }
     }

@@ -10,10 +10,13 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
 use crate::cluster::have_converged;
+use crate::postgres::Postgres;
 use crate::process::{free_port, run, spawn};
 
 /// How long any condition may take. Debug builds on a busy machine are slow.
 const PATIENCE: Duration = Duration::from_secs(150);
+const POLL_MIN: Duration = Duration::from_millis(20);
+const POLL_MAX: Duration = Duration::from_millis(250);
 
 /// The kind of installation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,6 +34,8 @@ pub enum Layout {
 impl Layout {
     /// The layouts that have a committed archive for each release.
     pub const COMMITTED: [Self; 3] = [Self::Dev, Self::SinglePostgres, Self::ClusterSqlite];
+    /// The single node that a restore creates. [`Deployment::history`] selects its database.
+    pub(super) const RESTORED: Self = Self::SinglePostgres;
 
     /// The layout's name in file names and test cases.
     pub const fn name(self) -> &'static str {
@@ -59,6 +64,8 @@ pub(super) struct Deployment {
     pub(super) layout: Layout,
     /// The value of `--history` for nodes that start from now on.
     pub(super) history: String,
+    /// Further variables for processes that start from now on.
+    pub(super) environment: Vec<(String, String)>,
     folder: tempfile::TempDir,
     /// The gRPC and the HTTP address of each node.
     addresses: Vec<(String, String)>,
@@ -72,7 +79,8 @@ impl Deployment {
         let addresses = addresses.collect::<Result<_>>()?;
         let folder = tempfile::tempdir()?;
         let history = format!("sqlite:{}", folder.path().join("data/history.db").display());
-        Ok(Self { layout, history, folder, addresses, processes: BTreeMap::new() })
+        let (environment, processes) = (Vec::new(), BTreeMap::new());
+        Ok(Self { layout, history, environment, folder, addresses, processes })
     }
 
     /// A path in the deployment's directory. All stored data is below `data`.
@@ -88,15 +96,35 @@ impl Deployment {
         1..=self.layout.nodes()
     }
 
+    pub(super) fn grpc(&self, id: usize) -> &str {
+        &self.addresses[id - 1].0
+    }
+
+    pub(super) fn http(&self, id: usize) -> &str {
+        &self.addresses[id - 1].1
+    }
+
     /// The value of `--server`.
     pub(super) fn servers(&self) -> String {
         self.addresses.iter().map(|(grpc, _)| grpc.as_str()).collect::<Vec<_>>().join(",")
+    }
+
+    /// Starts PostgreSQL as the history database of the nodes that start from now on.
+    pub(super) fn start_postgres(&mut self) -> Result<Postgres> {
+        let postgres = Postgres::start()?;
+        // With SCRAM, a debug build on a busy machine hashes the password for longer than a query
+        // waits for its connection.
+        postgres.install("pg_hba.conf", b"local all all password\nhost all all all password\n")?;
+        postgres.psql("dtask", "SELECT pg_reload_conf()")?;
+        self.history = postgres.url();
+        Ok(postgres)
     }
 
     /// Starts a process. Its output goes to `NAME.log`, which replaces that of an earlier start.
     pub(super) fn spawn(&mut self, name: &str, mut command: Command) -> Result<()> {
         ensure!(!self.processes.contains_key(name), "{name} is already running");
         command.env("DTASK_SERVER", self.servers()).current_dir(self.folder.path());
+        command.envs(self.environment.iter().cloned());
         let child = spawn(command, &self.path(&format!("{name}.log")))?;
         self.processes.insert(name.to_owned(), child);
         Ok(())
@@ -125,11 +153,25 @@ impl Deployment {
         self.leader().map(drop)
     }
 
+    /// Replaces the directory of node 1 by a restore of `backup` and the history database.
+    pub(super) fn restore(&self, dtask: &Path, backup: &str) -> Result<()> {
+        std::fs::remove_dir_all(self.data(1))?;
+        let mut command = self.command(dtask);
+        command.args(["cluster", "restore", backup, "--history", &self.history]);
+        command.arg("--data").arg(self.data(1));
+        run(command).map(drop)
+    }
+
     /// Starts a worker that runs commands from the comma-separated `queues`.
     pub(super) fn start_worker(&mut self, name: &str, dtask: &Path, queues: &str) -> Result<()> {
         let mut command = Command::new(dtask);
         command.args(["work", "--name", name, "--queue", queues, "--allow-exec"]);
         command.args(["--handler", "copy=cat", "--drain-timeout", "1ms"]);
+        command.args(["--handler", "record=sh data/flows.sh hook", "--slots", "8"]);
+        // Scripts must get `dtask flow` from the worker's binary, even if another one is installed.
+        let path = std::env::var_os("PATH").unwrap_or_default();
+        let own = dtask.parent().map(Path::to_owned).into_iter();
+        command.env("PATH", std::env::join_paths(own.chain(std::env::split_paths(&path)))?);
         self.spawn(name, command)
     }
 
@@ -162,6 +204,7 @@ impl Deployment {
     pub(super) fn command(&self, dtask: &Path) -> Command {
         let mut command = Command::new(dtask);
         command.env("DTASK_SERVER", self.servers()).current_dir(self.folder.path());
+        command.envs(self.environment.iter().cloned());
         command.stdin(Stdio::null());
         command
     }
@@ -183,14 +226,14 @@ impl Deployment {
         let config = ureq::Agent::config_builder().http_status_as_error(false);
         let agent: ureq::Agent =
             config.timeout_global(Some(Duration::from_secs(20))).build().into();
-        let mut answer = agent.get(format!("http://{}{path}", self.addresses[id - 1].1)).call()?;
+        let mut answer = agent.get(format!("http://{}{path}", self.http(id))).call()?;
         Ok((answer.body_mut().read_to_string()?, answer.status().as_u16()))
     }
 
     /// Submits the task `uncommitted` to a leader without a quorum, which cannot accept it.
     pub(super) fn append_uncommitted(&self, leader: usize) -> Result<()> {
         let config = ureq::Agent::config_builder().timeout_global(Some(Duration::from_millis(400)));
-        let url = format!("http://{}/v1/tasks", self.addresses[leader - 1].1);
+        let url = format!("http://{}/v1/tasks", self.http(leader));
         let task = serde_json::json!({ "id": "uncommitted", "type": "copy" });
         let answer = ureq::Agent::from(config.build()).post(url).send_json(task);
         ensure!(answer.is_err(), "a leader without a quorum accepted a task");
@@ -202,6 +245,17 @@ impl Deployment {
         let (body, status) = self.request(id, path)?;
         ensure!(status == 200, "GET {path} answered {status}: {body}");
         Ok(serde_json::from_str(&body)?)
+    }
+
+    /// Returns the JSON of `GET path` at the leader.
+    pub(super) fn get(&self, path: &str) -> Result<Value> {
+        self.json(self.leader()?, path)
+    }
+
+    /// Returns the list `field` of `GET path` at the leader.
+    pub(super) fn list(&self, path: &str, field: &str) -> Result<Vec<Value>> {
+        let page = self.get(path)?;
+        page[field].as_array().cloned().with_context(|| format!("{path} has no {field}: {page}"))
     }
 
     /// What each running node reports about the cluster.
@@ -216,6 +270,10 @@ impl Deployment {
             let views = self.views()?;
             let leader = views[0]["leader"].as_u64().context("there is no leader")?;
             ensure!(views.iter().all(|view| view["leader"] == leader), "nodes disagree");
+            if self.layout.nodes() == 1 {
+                // A restored node has a new node id.
+                return Ok(1);
+            }
             ensure!(self.processes.contains_key(&format!("node{leader}")), "it was stopped");
             Ok(leader as usize)
         })
@@ -235,14 +293,15 @@ impl Deployment {
 
     /// Polls until `check` succeeds. Fails with its last error and the end of each log.
     pub(super) fn until<T>(&self, what: &str, mut check: impl FnMut() -> Result<T>) -> Result<T> {
-        let deadline = Instant::now() + PATIENCE;
+        let start = Instant::now();
         loop {
             match check() {
                 Ok(value) => return Ok(value),
-                Err(error) if Instant::now() > deadline => {
+                Err(error) if start.elapsed() > PATIENCE => {
                     bail!("timed out waiting until {what}: {error:#}\n{}", self.logs());
                 }
-                Err(_) => std::thread::sleep(Duration::from_millis(20)),
+                // Frequent requests would slow down the nodes of a debug build.
+                Err(_) => std::thread::sleep((start.elapsed() / 4).clamp(POLL_MIN, POLL_MAX)),
             }
         }
     }

@@ -11,13 +11,13 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
 use dtask_core::log::KEPT_DIRECTORY;
-use dtask_core::member::LEVEL_2;
+use dtask_core::member::{LEVEL_2, LEVEL_3};
 use rustix::process::Signal;
 use serde_json::{Map, Value};
 
+use super::clock::Clock;
 use super::deployment::Deployment;
-use super::{A33E213, DC315614, Layout};
-use crate::postgres::Postgres;
+use super::{A33E213, Layout, level_3, level_of};
 use crate::process::run;
 
 /// The recorded answers: a JSON object from the path of a `GET` request to its body.
@@ -42,21 +42,31 @@ pub fn committed(release: &str, layout: Layout) -> PathBuf {
 /// Runs the workload with `dtask`, the binary of `release`, and writes the result to `archive`.
 pub fn generate(release: &str, dtask: &Path, layout: Layout, archive: &Path) -> Result<()> {
     let mut site = Deployment::new(layout)?;
-    let postgres = layout.has_postgres().then(Postgres::start).transpose()?;
-    if let Some(postgres) = &postgres {
-        site.history = postgres.url();
-    }
+    let postgres = layout.has_postgres().then(|| site.start_postgres()).transpose()?;
+    let level = level_of(release);
+    let clock =
+        (level >= LEVEL_3).then(|| Clock::install(&mut site, level_3::START)).transpose()?;
     site.start_all(dtask, &[])?;
-    if release == DC315614 {
-        site.until_level(LEVEL_2)?;
+    if level >= LEVEL_2 {
+        site.until_level(level)?;
+    }
+    if let Some(clock) = &clock {
+        level_3::write(&mut site, dtask, clock)?;
     }
     site.start_worker("worker", dtask, "work")?;
     finished_work(&site, dtask)?;
     if release != A33E213 {
         features_of_e756e8d6(&site, dtask)?;
     }
-    if release == DC315614 {
+    if level >= LEVEL_2 {
         features_of_dc315614(&site, dtask)?;
+    }
+    if level >= LEVEL_3 {
+        // These would change the recorded answers after 3000 days.
+        site.cli(dtask, "cluster settings --retain forever")?;
+        site.cli(dtask, "task pause backoff manual")?;
+        // An attempt that is open in the archive would block the schedule until its lease expires.
+        site.cli(dtask, "task update tick --queue pending")?;
     }
     interrupt_repeatedly(&mut site, dtask)?;
     site.converge()?;
@@ -74,6 +84,9 @@ pub fn generate(release: &str, dtask: &Path, layout: Layout, archive: &Path) -> 
         site.start_all(dtask, &[])?;
     }
     unfinished_work(&site, dtask, release)?;
+    if level >= LEVEL_3 {
+        level_3::write_unstored(&site, dtask)?;
+    }
     if layout.nodes() > 1 {
         take_snapshot(&mut site, dtask, 1)?;
         ensure!(!has_snapshot(&site.data(3))?, "node 3 must keep its whole log");
@@ -88,7 +101,7 @@ pub fn generate(release: &str, dtask: &Path, layout: Layout, archive: &Path) -> 
     }
     site.kill(leader)?;
     site.stop("worker", Signal::KILL)?;
-    if release == DC315614 && layout != Layout::Dev {
+    if level >= LEVEL_2 && layout != Layout::Dev {
         let kept = fs::read_dir(site.data(1).join(KEPT_DIRECTORY)).context("no kept log")?;
         ensure!(kept.count() > 0, "node 1 must have a kept log");
     }
@@ -105,15 +118,24 @@ pub fn generate(release: &str, dtask: &Path, layout: Layout, archive: &Path) -> 
     site.start_all(dtask, &[])?;
     site.converge()?;
     let mut answers = answers(&site)?;
-    if release == DC315614 {
-        for path in ["/v1/cluster/settings", "/v1/audit?page_size=100"] {
-            answers[path] = site.json(site.leader()?, path)?;
-        }
+    let audit = format!("/v1/audit?page_size=100&to={}", level_3::END);
+    let paths: &[&str] = match level {
+        ..LEVEL_2 => &[],
+        LEVEL_2 => &["/v1/cluster/settings", "/v1/audit?page_size=100"],
+        _ => &["/v1/cluster/settings", &audit, "/v1/calendars/bank"],
+    };
+    for path in paths {
+        answers[path] = site.get(path)?;
     }
     fs::write(copy.join(ANSWERS), serde_json::to_vec_pretty(&answers)?)?;
+    pack(&copy, archive)
+}
+
+/// Writes the directory `data` in `folder` to `archive`.
+pub(super) fn pack(folder: &Path, archive: &Path) -> Result<()> {
     fs::create_dir_all(archive.parent().context("the archive has no directory")?)?;
     let mut tar = Command::new("tar");
-    tar.arg("-czf").arg(archive).arg("-C").arg(&copy).arg("data");
+    tar.arg("-czf").arg(archive).arg("-C").arg(folder).arg("data");
     run(tar).map(drop)
 }
 
@@ -275,18 +297,21 @@ fn has_snapshot(data: &Path) -> Result<bool> {
     Ok(files.any(|file| file.path().extension().is_some_and(|suffix| suffix == "bin")))
 }
 
-/// Reads every task with its runs, executions and logs.
+/// Reads every task with its runs, executions, logs and journal.
 fn answers(site: &Deployment) -> Result<Value> {
     let (leader, mut answers) = (site.leader()?, Map::new());
     let tasks = site.json(leader, "/v1/tasks?page_size=100")?;
     for task in tasks["tasks"].as_array().context("a list of tasks")? {
         let id = task["id"].as_str().context("an id")?;
         // Whether the uncommitted entry survives depends on which node wins the election.
-        if id == "uncommitted" {
+        if id == "uncommitted" || level_3::OVERDUE.contains(&id) {
             continue;
         }
         let runs = format!("/v1/tasks/{id}/runs?page_size=500");
         let mut paths = vec![format!("/v1/tasks/{id}"), runs];
+        if task["durable"] == true {
+            paths.push(format!("/v1/tasks/{id}/journal?page_size=500"));
+        }
         let executions = site.json(leader, &format!("/v1/tasks/{id}/executions?page_size=500"))?;
         for execution in executions["executions"].as_array().context("a list of executions")? {
             paths.push(format!("/v1/executions/{}", execution["id"]));

@@ -4,14 +4,13 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result, ensure};
 use dtask_core::effect::DIVERGED;
-use dtask_core::member::{LEVEL_1, LEVEL_2};
+use dtask_core::member::LEVEL_3;
 use rustix::process::Signal;
 
 use super::deployment::Deployment;
 use super::verify::{files, unpack};
-use super::{E756E8D6, Layout, load};
+use super::{Layout, level_of, load};
 use crate::LEVEL;
-use crate::postgres::Postgres;
 
 /// The nodes of one step of an upgrade, and the feature level that they must then have.
 struct Step<'a> {
@@ -42,19 +41,16 @@ pub fn rolling_upgrade(
     new: &Path,
 ) -> Result<()> {
     let old = &releases.join(release).join("dtask");
-    let old_max = if release == E756E8D6 { LEVEL_1 } else { LEVEL_2 };
     let mut site = Deployment::new(layout)?;
-    let postgres = layout.has_postgres().then(Postgres::start).transpose()?;
-    if let Some(postgres) = &postgres {
-        site.history = postgres.url();
-    }
-    let max_level = (level < old_max).then_some(level);
+    let _postgres = layout.has_postgres().then(|| site.start_postgres()).transpose()?;
+    let max_level = (level < level_of(release)).then_some(level);
     let before = Step { name: "roll back", dtask: old, max_level, level };
     let held = Step { name: "upgrade and hold", dtask: new, max_level: Some(level), level };
     let risen = Step { name: "upgrade and rise", dtask: new, max_level: None, level: LEVEL };
     site.ids().try_for_each(|id| before.start(&mut site, id))?;
     site.until_level(level)?;
     load::start(&mut site, &releases.join(release))?;
+    let mut flows = (level >= LEVEL_3).then(|| load::Flows::start(&site, old)).transpose()?;
     for step in [held, before, risen] {
         println!("  {}", step.name);
         for id in site.ids() {
@@ -64,9 +60,15 @@ pub fn rolling_upgrade(
             );
             restart(&mut site, id, &step).with_context(|| format!("{}: node {id}", step.name))?;
             load::other_features(&site, old)?;
+            if let Some(flows) = &mut flows {
+                flows.advance(&site, old)?;
+            }
         }
         site.until_level(step.level)?;
         load::progress(&site)?;
+    }
+    if let Some(flows) = &flows {
+        flows.finish_latest(&site, old)?;
     }
     println!("  {} tasks were accepted, and each ran once", load::finish(&mut site)?);
     for line in ["cluster status", "task list", "task get cli-1", "task executions cli-1"] {

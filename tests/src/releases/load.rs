@@ -31,7 +31,7 @@ done"#;
 /// Starts the clients and workers. `release` is the directory that `cargo xtask compat` prepared.
 pub(super) fn start(site: &mut Deployment, release: &Path) -> Result<()> {
     let (dtask, scripts) = (release.join("dtask"), crate::root().join("tests/releases"));
-    site.start_worker("cli-worker", &dtask, "cli")?;
+    site.start_worker("cli-worker", &dtask, "cli,ordered")?;
     let mut cli = Command::new("sh");
     cli.args(["-c", CLI_CLIENT]).arg(&dtask);
     site.spawn("cli", cli)?;
@@ -68,6 +68,69 @@ pub(super) fn other_features(site: &Deployment, dtask: &Path) -> Result<()> {
         site.cli(dtask, line)?;
     }
     Ok(())
+}
+
+/// A durable script that waits for an event. Its steps and children append to `executed`.
+const FLOW: &str = r#"set -e
+record='echo "${DTASK_TASK_ID%%~*}-$0" >> executed'
+dtask flow undo undo -- true
+dtask flow step before -- sh -c "$record" before
+dtask flow sleep nap 1ms
+dtask flow first race --event go --event stop
+echo item | dtask flow map items -- sh -c "$record"
+dtask flow step after -- sh -c "$record" after"#;
+
+/// Load at feature level 3. During each restart, a durable run with a hook and a unique and ordered
+/// key is unfinished, and a calendar skips the fire times of a schedule.
+pub(super) struct Flows {
+    latest: usize,
+}
+
+impl Flows {
+    pub(super) fn start(site: &Deployment, dtask: &Path) -> Result<Self> {
+        let window = "{from: 2026-01-01T00:00:00Z, until: 2099-01-01T00:00:00Z}";
+        fs::write(site.path("freeze.yaml"), format!("calendar: freeze\nwindows: [{window}]\n"))?;
+        site.cli(dtask, "apply -f freeze.yaml")?;
+        site.cli(dtask, "submit --queue cli --cron *+*+*+*+*+* --calendar freeze -- touch thawed")?;
+        site.cli(dtask, "queue limit ordered --ordered")?;
+        let flows = Self { latest: 1 };
+        flows.submit_latest(site, dtask)?;
+        Ok(flows)
+    }
+
+    /// Completes the unfinished run, and starts the next one.
+    pub(super) fn advance(&mut self, site: &Deployment, dtask: &Path) -> Result<()> {
+        self.finish_latest(site, dtask)?;
+        self.latest += 1;
+        self.submit_latest(site, dtask)
+    }
+
+    fn submit_latest(&self, site: &Deployment, dtask: &Path) -> Result<()> {
+        let (id, submit) = (format!("flow-{}", self.latest), "submit --queue ordered --key a");
+        let options = "--durable --unique flow --on-finish copy";
+        site.cli(dtask, &format!("{submit} --id {id} {options} -- {FLOW}"))?;
+        let next = format!("{submit} --id {id}-next -- echo {id}-next >> executed");
+        site.cli(dtask, &next).map(drop)
+    }
+
+    /// Completes the unfinished run, and checks its effects and their order.
+    pub(super) fn finish_latest(&self, site: &Deployment, dtask: &Path) -> Result<()> {
+        let id = format!("flow-{}", self.latest);
+        let holder = site.cli(dtask, "submit --queue ordered --unique flow -- true")?;
+        ensure!(holder.trim() == id, "{holder} took the unique key of {id}");
+        site.cli(dtask, &format!("task send {id} go"))?;
+        site.until_run(&format!("{id}-next"), 1, "succeeded")?;
+        let (executed, prefix) = (fs::read_to_string(site.path("executed"))?, format!("{id}-"));
+        let effects = Vec::from_iter(executed.lines().filter_map(|it| it.strip_prefix(&prefix)));
+        ensure!(effects == ["before", "item", "after", "next"], "{id} had the effects {effects:?}");
+        ensure!(!site.path("thawed").exists(), "a schedule ran while its calendar was closed");
+        site.until("the hook of each run has succeeded", || {
+            ensure!(
+                site.list("/v1/tasks?type=copy&status=succeeded", "tasks")?.len() == self.latest
+            );
+            Ok(())
+        })
+    }
 }
 
 /// Waits until more tasks of each client have run.

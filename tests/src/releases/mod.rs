@@ -4,11 +4,16 @@
 //! current binary. CI verifies the archives in `tests/releases`. `cargo xtask compat` verifies
 //! newly written data and also runs the upgrades of [`live`].
 
+mod clock;
 mod deployment;
 pub mod fixture;
+mod level_3;
 pub mod live;
 mod load;
+pub mod sessions;
 pub mod verify;
+
+use dtask_core::member::{LEVEL_1, LEVEL_2, LEVEL_3};
 
 pub use deployment::Layout;
 
@@ -18,5 +23,18 @@ pub const A33E213: &str = "a33e213";
 pub const E756E8D6: &str = "e756e8d6";
 /// Release 0.2.0. It supports the feature levels 1 and 2.
 pub const DC315614: &str = "dc315614";
+/// Release 0.3.0. It supports the feature levels 1 to 3.
+pub const V0_3_0: &str = "807a88ed";
 /// All earlier releases, oldest first.
-pub const RELEASES: [&str; 3] = [A33E213, E756E8D6, DC315614];
+pub const RELEASES: [&str; 4] = [A33E213, E756E8D6, DC315614, V0_3_0];
+
+/// The highest feature level of a release, or 0 for the one that had no levels.
+fn level_of(release: &str) -> u32 {
+    match release {
+        A33E213 => 0,
+        E756E8D6 => LEVEL_1,
+        DC315614 => LEVEL_2,
+        V0_3_0 => LEVEL_3,
+        _ => panic!("`{release}` is not one of the releases {RELEASES:?}"),
+    }
+}

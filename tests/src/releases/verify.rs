@@ -6,11 +6,12 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
+use dtask_core::member::{LEVEL_2, LEVEL_3};
 use serde_json::{Map, Value};
 
 use super::deployment::Deployment;
 use super::fixture::{ANSWERS, BACKUP, DUMP, LATER, TRACE_ID};
-use super::{A33E213, DC315614, Layout};
+use super::{A33E213, Layout, level_3, level_of};
 use crate::LEVEL;
 use crate::postgres::Postgres;
 use crate::process::run;
@@ -27,11 +28,7 @@ const PROGRESS: [&str; 6] =
 /// and keep the replicas identical.
 pub fn upgrade(release: &str, layout: Layout, archive: &Path, dtask: &Path) -> Result<()> {
     let mut site = unpack(layout, archive)?;
-    let postgres = layout.has_postgres().then(Postgres::start).transpose()?;
-    if let Some(postgres) = &postgres {
-        postgres.restore("dtask", &site.path(DUMP))?;
-        site.history = postgres.url();
-    }
+    let _postgres = layout.has_postgres().then(|| load_dump(&mut site)).transpose()?;
     site.start_all(dtask, &[])?;
     site.converge()?;
     for id in site.ids() {
@@ -46,7 +43,11 @@ pub fn upgrade(release: &str, layout: Layout, archive: &Path, dtask: &Path) -> R
     site.start_all(dtask, &[])?;
     ensure!(!site.log("node1").contains(CONVERTED), "the directory was converted twice");
     run_pending_work(&mut site, release, dtask)?;
-    if release == DC315614 {
+    if level_of(release) >= LEVEL_3 {
+        level_3::finish(&mut site, dtask)?;
+        level_3::finish_unstored(&site, dtask)?;
+    }
+    if level_of(release) >= LEVEL_2 {
         features_of_dc315614(&site, dtask)?;
     }
     site.converge()?;
@@ -120,6 +121,18 @@ pub fn backup(layout: Layout, archive: &Path, dtask: &Path) -> Result<()> {
     start_restored(&old.path(BACKUP), dtask)
 }
 
+/// Restores the backup in an archive of level 3 with its history database, and completes its work.
+pub fn restored_work(layout: Layout, archive: &Path, dtask: &Path) -> Result<()> {
+    let mut site = unpack(Layout::RESTORED, archive)?;
+    let _postgres = layout.has_postgres().then(|| load_dump(&mut site)).transpose()?;
+    site.restore(dtask, BACKUP)?;
+    site.start_all(dtask, &[])?;
+    site.until_level(LEVEL)?;
+    site.converge()?;
+    site.cli(dtask, "cluster resume")?;
+    level_3::finish(&mut site, dtask)
+}
+
 /// Checks that a node does not convert a damaged snapshot, and leaves its directory unchanged.
 pub fn damaged_snapshot(archive: &Path, dtask: &Path) -> Result<()> {
     let mut site = unpack(Layout::ClusterSqlite, archive)?;
@@ -165,6 +178,13 @@ pub(super) fn unpack(layout: Layout, archive: &Path) -> Result<Deployment> {
     Ok(site)
 }
 
+/// Starts PostgreSQL with the archive's history database, and makes the nodes use it.
+fn load_dump(site: &mut Deployment) -> Result<Postgres> {
+    let postgres = site.start_postgres()?;
+    postgres.restore("dtask", &site.path(DUMP))?;
+    Ok(postgres)
+}
+
 pub(super) fn files(directory: &Path) -> Result<BTreeMap<PathBuf, Vec<u8>>> {
     let mut found = BTreeMap::new();
     for file in fs::read_dir(directory)? {
@@ -179,7 +199,7 @@ pub(super) fn files(directory: &Path) -> Result<BTreeMap<PathBuf, Vec<u8>>> {
 }
 
 fn start_restored(backup: &Path, dtask: &Path) -> Result<()> {
-    let mut site = Deployment::new(Layout::SinglePostgres)?;
+    let mut site = Deployment::new(Layout::RESTORED)?;
     site.history = "none".to_owned();
     fs::copy(backup, site.path("backup.dtask"))?;
     site.cli(dtask, "cluster restore backup.dtask --data data/node1 --history none")?;
