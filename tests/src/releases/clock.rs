@@ -31,6 +31,10 @@ impl Clock {
 
 /// How far `time` is ahead of the real clock.
 pub(super) fn seconds_until(time: &str) -> Result<i64> {
-    let now = i64::try_from(std::time::UNIX_EPOCH.elapsed()?.as_secs())?;
-    Ok(time.parse::<Timestamp>()?.as_second() - now)
+    Ok(time.parse::<Timestamp>()?.as_second() - unix_seconds()?)
+}
+
+/// Reads the real clock.
+pub(super) fn unix_seconds() -> Result<i64> {
+    Ok(i64::try_from(std::time::UNIX_EPOCH.elapsed()?.as_secs())?)
 }

@@ -62,7 +62,7 @@ pub fn generate(release: &str, dtask: &Path, layout: Layout, archive: &Path) -> 
         features_of_dc315614(&site, dtask)?;
     }
     if level >= LEVEL_3 {
-        // These would change the recorded answers after 3000 days.
+        // Otherwise runs would be deleted or started after 3000 days.
         site.cli(dtask, "cluster settings --retain forever")?;
         site.cli(dtask, "task pause backoff manual")?;
         // An attempt that is open in the archive would block the schedule until its lease expires.

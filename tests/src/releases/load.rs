@@ -10,6 +10,7 @@ use std::process::Command;
 
 use anyhow::{Result, ensure};
 
+use super::clock::unix_seconds;
 use super::deployment::Deployment;
 
 /// The clients' process names, which are also the prefixes of their task ids.
@@ -88,7 +89,8 @@ pub(super) struct Flows {
 
 impl Flows {
     pub(super) fn start(site: &Deployment, dtask: &Path) -> Result<Self> {
-        let window = "{from: 2026-01-01T00:00:00Z, until: 2099-01-01T00:00:00Z}";
+        let tomorrow = jiff::Timestamp::from_second(unix_seconds()? + 86_400)?;
+        let window = format!("{{from: 2026-01-01T00:00:00Z, until: {tomorrow}}}");
         fs::write(site.path("freeze.yaml"), format!("calendar: freeze\nwindows: [{window}]\n"))?;
         site.cli(dtask, "apply -f freeze.yaml")?;
         site.cli(dtask, "submit --queue cli --cron *+*+*+*+*+* --calendar freeze -- touch thawed")?;

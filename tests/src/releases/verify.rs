@@ -9,6 +9,7 @@ use anyhow::{Context as _, Result, ensure};
 use dtask_core::member::{LEVEL_2, LEVEL_3};
 use serde_json::{Map, Value};
 
+use super::clock::seconds_until;
 use super::deployment::Deployment;
 use super::fixture::{ANSWERS, BACKUP, DUMP, LATER, TRACE_ID};
 use super::{A33E213, Layout, level_3, level_of};
@@ -211,8 +212,12 @@ fn start_restored(backup: &Path, dtask: &Path) -> Result<()> {
 
 /// Every field that the old release answered must have the same value now.
 fn compare_answers(site: &Deployment) -> Result<()> {
-    let answers: Map<String, Value> = serde_json::from_slice(&fs::read(site.path(ANSWERS))?)?;
+    let mut answers: Map<String, Value> = serde_json::from_slice(&fs::read(site.path(ANSWERS))?)?;
     ensure!(answers.len() > 50, "the archive records only {} answers", answers.len());
+    // This task changes when its backoff of at least 1500 days ends.
+    if seconds_until("2030-01-01T00:00:00Z")? < 0 {
+        answers.retain(|path, _| !path.starts_with("/v1/tasks/backoff"));
+    }
     let leader = site.leader()?;
     for (path, old) in &answers {
         if let Some(old) = old.as_str() {
