@@ -7,26 +7,24 @@ use dtask_tests::releases::{
     A33E213, DC315614, E756E8D6, Layout, RELEASES, V0_3_0, sessions, verify,
 };
 
-/// Upgrades all layouts of a release in parallel, since each mostly waits for elections.
-fn upgrade_all_layouts(release: &str) -> Result<()> {
-    let upgrade = |layout: Layout| {
-        verify::upgrade(release, layout, &committed(release, layout), &binary("dtask"))
-            .map_err(|error| error.context(layout.name()))
-    };
-    std::thread::scope(|scope| {
-        let threads = Layout::COMMITTED.map(|layout| scope.spawn(move || upgrade(layout)));
-        threads.into_iter().try_for_each(|thread| thread.join().expect("no panic"))
-    })
+fn upgrade(release: &str, layout: Layout) -> Result<()> {
+    verify::upgrade(release, layout, &committed(release, layout), &binary("dtask"))
+        .map_err(|error| error.context(format!("{} of {release}", layout.name())))
+}
+
+fn upgrade_on_sqlite(release: &str) -> Result<()> {
+    upgrade(release, Layout::Dev)?;
+    upgrade(release, Layout::ClusterSqlite)
 }
 
 #[test]
 fn data_of_a33e213_is_converted() -> Result<()> {
-    upgrade_all_layouts(A33E213)
+    upgrade_on_sqlite(A33E213)
 }
 
 #[test]
 fn data_of_e756e8d6_opens() -> Result<()> {
-    upgrade_all_layouts(E756E8D6)
+    upgrade_on_sqlite(E756E8D6)
 }
 
 #[test]
@@ -37,7 +35,7 @@ fn backup_of_e756e8d6_is_restored() -> Result<()> {
 
 #[test]
 fn data_of_dc315614_opens() -> Result<()> {
-    upgrade_all_layouts(DC315614)
+    upgrade_on_sqlite(DC315614)
 }
 
 #[test]
@@ -48,20 +46,12 @@ fn backup_of_dc315614_is_restored() -> Result<()> {
 
 #[test]
 fn dev_directory_of_807a88ed_continues_its_work() -> Result<()> {
-    let layout = Layout::Dev;
-    verify::upgrade(V0_3_0, layout, &committed(V0_3_0, layout), &binary("dtask"))
+    upgrade(V0_3_0, Layout::Dev)
 }
 
 #[test]
 fn cluster_of_807a88ed_continues_its_work() -> Result<()> {
-    let layout = Layout::ClusterSqlite;
-    verify::upgrade(V0_3_0, layout, &committed(V0_3_0, layout), &binary("dtask"))
-}
-
-#[test]
-fn node_of_807a88ed_continues_its_work_on_postgres() -> Result<()> {
-    let layout = Layout::SinglePostgres;
-    verify::upgrade(V0_3_0, layout, &committed(V0_3_0, layout), &binary("dtask"))
+    upgrade(V0_3_0, Layout::ClusterSqlite)
 }
 
 #[test]
@@ -73,12 +63,6 @@ fn backup_of_807a88ed_is_restored_without_history() -> Result<()> {
 #[test]
 fn backup_of_807a88ed_continues_its_work() -> Result<()> {
     let layout = Layout::ClusterSqlite;
-    verify::restored_work(layout, &committed(V0_3_0, layout), &binary("dtask"))
-}
-
-#[test]
-fn backup_of_807a88ed_continues_its_work_on_postgres() -> Result<()> {
-    let layout = Layout::SinglePostgres;
     verify::restored_work(layout, &committed(V0_3_0, layout), &binary("dtask"))
 }
 
@@ -107,4 +91,27 @@ fn damaged_snapshot_of_a33e213_is_not_converted() -> Result<()> {
 #[test]
 fn interrupted_conversion_is_finished_at_the_next_start() -> Result<()> {
     verify::interrupted_conversion(&committed(A33E213, Layout::ClusterSqlite), &binary("dtask"))
+}
+
+#[cfg(feature = "services")]
+mod services {
+    use super::*;
+
+    #[test]
+    fn data_of_releases_before_807a88ed_opens_on_postgres() -> Result<()> {
+        [A33E213, E756E8D6, DC315614]
+            .into_iter()
+            .try_for_each(|release| upgrade(release, Layout::SinglePostgres))
+    }
+
+    #[test]
+    fn node_of_807a88ed_continues_its_work_on_postgres() -> Result<()> {
+        upgrade(V0_3_0, Layout::SinglePostgres)
+    }
+
+    #[test]
+    fn backup_of_807a88ed_continues_its_work_on_postgres() -> Result<()> {
+        let layout = Layout::SinglePostgres;
+        verify::restored_work(layout, &committed(V0_3_0, layout), &binary("dtask"))
+    }
 }

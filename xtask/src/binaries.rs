@@ -5,7 +5,7 @@ use std::process::Command;
 
 use anyhow::{Result, ensure};
 
-use crate::command::{Lane, cargo, check, command, is_long};
+use crate::command::{cargo, check, command};
 
 /// The packages and features of every debug build and of Clippy. They reuse the libraries that
 /// `cargo run` and `cargo test` have built, which `tests/source/builds.rs` checks.
@@ -19,32 +19,36 @@ fn given() -> Option<PathBuf> {
     std::env::var_os("DTASK_BIN").filter(|path| !path.is_empty()).map(PathBuf::from)
 }
 
-/// The `dtask` binary under test: `DTASK_BIN`, the release build in the long form, or else the
-/// build of `cargo run`.
+/// The `dtask` binary under test: `DTASK_BIN`, or else the release build. The stages check rates
+/// and response times that an unoptimized node does not reach.
 pub(crate) fn dtask() -> Result<PathBuf> {
-    let built = if is_long() { "target/release/dtask" } else { "target/debug/dtask" };
-    Ok(absolute(given().unwrap_or_else(|| built.into()))?)
+    Ok(absolute(given().unwrap_or_else(|| "target/release/dtask".into()))?)
 }
 
-/// Builds the binary under test, unless `DTASK_BIN` names it.
+/// Builds the binaries under test, unless `DTASK_BIN` names them. The simulator is built with them,
+/// because it keeps a second core busy while the server compiles.
 pub(crate) fn build() -> Result<()> {
-    match given() {
-        Some(path) => {
-            ensure!(path.is_file(), "DTASK_BIN is {}, which is not a file", path.display());
-            Ok(())
-        }
-        None if is_long() => check(cargo(&["build", "--release"])),
-        None => build_debug(&["--bin=dtask"]),
-    }
+    let Some(path) = given() else {
+        return build_release(&["dtask", "dtask-scheduler", "dtask-worker", "dtask-sim"]);
+    };
+    ensure!(path.is_file(), "DTASK_BIN is {}, which is not a file", path.display());
+    Ok(())
+}
+
+pub(crate) fn build_simulator() -> Result<()> {
+    build_release(&["dtask-sim"])
+}
+
+/// With `--workspace`, the libraries have the same features as in `cargo build --release`.
+fn build_release(binaries: &[&str]) -> Result<()> {
+    let mut command = cargo(&["build", "--release", "--workspace"]);
+    command.args(binaries.iter().flat_map(|name| ["--bin", name]));
+    check(command)
 }
 
 /// Builds targets of any package, such as `--bin=dtask-matrix`, into `target/debug`.
 pub(crate) fn build_debug(targets: &[&str]) -> Result<()> {
     check(cargo(&[&["build"], WORKSPACE, targets].concat()))
-}
-
-pub(crate) fn build_simulator(lane: Lane) -> Result<()> {
-    lane.check(cargo(&["build", "--release", "--package=dtask-sim"]))
 }
 
 /// A command that finds the binary under test in `DTASK_BIN`.

@@ -9,6 +9,7 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result};
 
+use crate::binaries;
 use crate::stages::check;
 
 /// The commit of each release, and whether it has SDKs.
@@ -28,9 +29,10 @@ pub(crate) fn run(words: &[&str]) -> Result<()> {
             }
         }
     }
-    check(command("cargo", &["build", "--workspace", "--bin", "dtask", "--bin", "dtask-compat"]))?;
+    binaries::build()?;
+    binaries::build_debug(&["--bin=dtask-compat"])?;
     let mut scenarios = Command::new("target/debug/dtask-compat");
-    scenarios.arg(cache).arg("target/debug/dtask").args(words);
+    scenarios.arg(cache).arg(binaries::dtask()?).args(words);
     check(scenarios)
 }
 

@@ -62,12 +62,12 @@ Commands:
       --minutes N             Time for each target [default: 10]
       --minimise              Minimize the collected inputs into the committed corpora instead
   baseline RELEASE [DTASK]  Record a release's public API in tests/baselines, from the given
-                            `dtask` binary or from a build of this checkout
+                            `dtask` binary or from a release build of this checkout
   help                      Print this help
 
 Environment:
-  DTASK_BIN=PATH            Test this `dtask` binary instead of the build of `cargo run`
-  DTASK_LONG=1              Run the long form of every test, on a release build
+  DTASK_BIN=PATH            Test this `dtask` binary instead of building one
+  DTASK_LONG=1              Run the long form of every test
 
 Examples:
   cargo xtask quick

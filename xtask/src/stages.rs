@@ -49,12 +49,13 @@ const STAGES: &[Stage] = &[
         summary: "dependency checks: licenses, banned crates and sources",
         steps: &[First(deny)],
     },
-    Stage { name: "build", summary: "build of the binary under test", steps: &[First(build)] },
+    Stage { name: "build", summary: "release build of the binaries", steps: &[First(build)] },
     Stage {
         name: "unit",
         summary: "the Rust tests that `cargo test` omits: PostgreSQL, fuzz corpora and the test tools",
         steps: &[
             First(|| packages::all().and_then(|()| suites::build(Group::Unit))),
+            First(|| if is_long() { check(cargo(&["test", "--doc"])) } else { Ok(()) }),
             Foreground(|| suites::run(Group::Unit, Lane::Foreground)),
             Background(suites::run_deterministic),
         ],
@@ -62,7 +63,7 @@ const STAGES: &[Stage] = &[
     Stage {
         name: "world",
         summary: "simulation of the core: 100 seeds, regressions, hashes, small scopes and 1 planted bug",
-        steps: &[Independent(world)],
+        steps: &[First(binaries::build_simulator), Background(world)],
     },
     Stage {
         name: "madsim",
@@ -191,7 +192,6 @@ fn doc(lane: Lane) -> Result<()> {
 }
 
 fn world(lane: Lane) -> Result<()> {
-    binaries::build_simulator(lane)?;
     let simulate = |words: &[&str]| lane.check(command(SIMULATOR, words));
     simulate(&["canary"])?;
     simulate(&["regressions"])?;

@@ -44,7 +44,9 @@ impl Site {
         cluster.start_all()?;
         cluster.leader()?;
         cluster.until("the cluster is at the newest level", PATIENCE, |cluster| {
-            Ok((cluster.http(1, "/v1/cluster")?["level"].as_u64() >= Some(3)).then_some(()))
+            Ok((cluster.http(1, "/v1/cluster")?["level"].as_u64()
+                == Some(dtask_tests::LEVEL.into()))
+            .then_some(()))
         })?;
         fs::create_dir(cluster.folder().join("in"))?;
         Ok(Self { server: cluster.servers(), cluster })

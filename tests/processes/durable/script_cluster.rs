@@ -41,7 +41,9 @@ impl Scripts {
         cluster.start_worker_at("w1", slots, options)?;
         cluster.leader()?;
         cluster.until("the cluster is at the newest level", PATIENCE, |cluster| {
-            Ok((cluster.http(1, "/v1/cluster")?["level"].as_u64() >= Some(3)).then_some(()))
+            Ok((cluster.http(1, "/v1/cluster")?["level"].as_u64()
+                == Some(dtask_tests::LEVEL.into()))
+            .then_some(()))
         })?;
         Ok(Self(cluster))
     }

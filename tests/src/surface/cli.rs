@@ -62,15 +62,16 @@ pub(super) fn read(surface: &mut Surface, name: &str, program: &[&Path]) -> Resu
 /// Adds the flags of `other` that the command `words` accepts although its help does not list them.
 fn add_unlisted(help: &mut Help, words: &[&Path], other: &Help) -> Result<()> {
     // The parser stops at an unknown flag, before it reaches `--help`.
-    let accepts = |arguments: &[&str], flag: &str| -> Result<bool> {
+    let accepts = |arguments: &[&str], flags: &[&str]| -> Result<bool> {
         let mut command = isolated(words[0]);
-        command.args(&words[1..]).args(arguments).args([flag, "--help"]);
+        command.args(&words[1..]).args(arguments).args(flags).arg("--help");
         Ok(command.output()?.status.success())
     };
     // An argument that may begin with a hyphen would take any flag, so it gets a value first.
-    let unknown = "--no-such-flag=1";
+    let unknown = &["--no-such-flag=1"];
     let arguments: &[&str] = if accepts(&[], unknown)? { &["1"] } else { &[] };
     ensure!(!accepts(arguments, unknown)?, "{words:?} accepts any flag before --help");
+    let mut unlisted = Vec::new();
     for (name, details) in &other.parameters {
         if !name.starts_with("--") || help.parameters.contains_key(name) {
             continue;
@@ -79,7 +80,12 @@ fn add_unlisted(help: &mut Help, words: &[&Path], other: &Help) -> Result<()> {
         let value = choice.unwrap_or(if name == "--config" { "/dev/null" } else { "1" });
         let flag =
             if details.contains("switch") { name.clone() } else { format!("{name}={value}") };
-        if accepts(arguments, &flag)? {
+        unlisted.push((flag, name, details));
+    }
+    // Most commands accept all of them, which one process can show.
+    let accepts_all = accepts(arguments, &Vec::from_iter(unlisted.iter().map(|it| &*it.0)))?;
+    for (flag, name, details) in unlisted {
+        if accepts_all || accepts(arguments, &[&flag])? {
             help.parameters.insert(name.clone(), details.clone());
         }
     }

@@ -130,10 +130,7 @@ pub(crate) fn run(arguments: &[&str]) -> Result<()> {
 
 /// The test stage: packages the binary under test, and installs each package.
 pub(crate) fn stage() -> Result<()> {
-    // Like a release, the packages have no symbols. Those would take long to compress.
-    let stripped = "target/dtask-stripped";
-    check(command("strip", &["-o", stripped, &crate::binaries::dtask()?.to_string_lossy()]))?;
-    let job = Job::new(Path::new("target/dist-test"), Some(stripped))?;
+    let job = Job::new(Path::new("target/dist-test"), crate::binaries::dtask()?.to_str())?;
     job.build(&["tarball", "deb", "image", "binary-wheel", "python", "npm"])?;
     check::installed(&job)?;
     sdk::check_quick(&job)?;

@@ -319,7 +319,10 @@ async fn a_process_that_left_the_group_with_the_pipe_does_not_hang_the_attempt()
     );
     assert!(begin.elapsed() < Duration::from_secs(20), "{:?}", begin.elapsed());
     let left = wait_for_file(&pid).await;
-    std::process::Command::new("kill").arg(left.trim()).status().expect("kill runs");
+    std::process::Command::new("sh")
+        .args(["-c", "kill $0", left.trim()])
+        .status()
+        .expect("kill runs");
 }
 
 #[tokio::test]

@@ -13,20 +13,21 @@ use crate::check::{Verdict, Violation, hold};
 use crate::world::disk::Disk;
 use crate::world::log_thread::{GROUP, find_log, perform, perform_some};
 
-/// Clusters of log format 1, feature level 1 and feature level 2. Node 1 has the whole log.
-const ARCHIVES: [&[u8]; 3] = [
+/// Clusters of log format 1 and of feature levels 1 to 3. Node 1 has the whole log.
+const ARCHIVES: [&[u8]; 4] = [
     include_bytes!("../../../../tests/releases/a33e213/cluster-sqlite.tar.gz"),
     include_bytes!("../../../../tests/releases/e756e8d6/cluster-sqlite.tar.gz"),
     include_bytes!("../../../../tests/releases/dc315614/cluster-sqlite.tar.gz"),
+    include_bytes!("../../../../tests/releases/807a88ed/cluster-sqlite.tar.gz"),
 ];
 const GZIP_HEADER_BYTES: usize = 10;
 
 type Files<'a> = BTreeMap<DataFile, &'a [u8]>;
 
-/// In a third of the seeds, replays a log against the snapshots of all nodes. A log of format 1 is
+/// In 5 of 12 seeds, replays a log against the snapshots of all nodes. A log of format 1 is
 /// then converted, with power losses, and must still have the same entries and state.
 pub(super) fn s80_released_directory_opens(rng: &mut Rng) -> Verdict {
-    let Some(&release) = [0, 0, 1, 2].get(rng.below(12) as usize) else { return Ok(()) };
+    let Some(&release) = [0, 0, 1, 2, 3].get(rng.below(12) as usize) else { return Ok(()) };
     let tar = miniz_oxide::inflate::decompress_to_vec(&ARCHIVES[release][GZIP_HEADER_BYTES..]);
     let (tar, mut files, mut disk) = (tar.map_err(failed)?, Files::new(), Disk::default());
     let (mut rest, text) = (&tar[..], |it| str::from_utf8(it).unwrap_or("").trim_end_matches('\0'));

@@ -125,7 +125,7 @@ fn unoptimized(project: &Path, arguments: &[&str]) -> Result<Command> {
     let mut build = cargo(arguments);
     build.current_dir(project).env("CARGO_TARGET_DIR", absolute(TARGET)?);
     build.env("CARGO_INCREMENTAL", "0").env("CARGO_PROFILE_DEV_DEBUG", "false");
-    // Like a release build, this embeds the web UI instead of reading it from the sources.
+    // This compiles the code that a release build has.
     build.env("CARGO_PROFILE_DEV_DEBUG_ASSERTIONS", "false");
     if arguments.first() == Some(&"install") {
         // `cargo install --git` applies the workspace's profile, which optimizes some packages.

@@ -153,7 +153,7 @@ impl Reconciler {
             }
         }
         let mut next = Some(Box::default());
-        while let Some(id) = next {
+        while let Some(id) = next.take() {
             let page = source.tasks(&id, after).await?;
             for row in page.rows {
                 merge.read_task(source, row).await?;
@@ -241,7 +241,7 @@ impl UncommittedTail {
         let runs = Vec::from_iter(state.durable_runs());
         source.journals(&runs, after, |row| compare(row.number, row.change.at)).await?;
         let mut next = Some(Box::default());
-        while let Some(id) = next.filter(|_| !differs) {
+        while let Some(id) = next.take().filter(|_| !differs) {
             let page = source.tasks(&id, after).await?;
             differs = page.rows.iter().any(|row| self.is_contradicted_by(row, state));
             next = page.next;
