@@ -15,12 +15,20 @@ use tonic::{Request, Response, Status};
 
 use crate::codec::{buffers, decode};
 
-/// A codec for messages that are already encoded.
+/// Encodes a message when tonic is ready to send it. Until then, a response shares its payload with
+/// the node's state, so a client that does not read causes no copy that its quota has not counted.
+type Outgoing = Box<dyn FnOnce() -> Vec<u8> + Send + Sync>;
+
+fn outgoing(message: impl Message + 'static) -> Outgoing {
+    Box::new(move || message.encode_to_vec())
+}
+
+/// The codec of every unary RPC.
 #[derive(Default)]
 pub(crate) struct BytesCodec;
 
 impl Codec for BytesCodec {
-    type Encode = Vec<u8>;
+    type Encode = Outgoing;
     type Decode = Bytes;
     type Encoder = Self;
     type Decoder = Self;
@@ -35,11 +43,11 @@ impl Codec for BytesCodec {
 }
 
 impl Encoder for BytesCodec {
-    type Item = Vec<u8>;
+    type Item = Outgoing;
     type Error = Status;
 
-    fn encode(&mut self, message: Vec<u8>, frame: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        frame.put_slice(&message);
+    fn encode(&mut self, message: Outgoing, frame: &mut EncodeBuf<'_>) -> Result<(), Status> {
+        frame.put_slice(&message());
         Ok(())
     }
 
@@ -61,8 +69,8 @@ impl Decoder for BytesCodec {
     }
 }
 
-pub(crate) fn encode_request(request: Request<impl Message>) -> Request<Vec<u8>> {
-    request.map(|message| message.encode_to_vec())
+pub(crate) fn encode_request(request: Request<impl Message + 'static>) -> Request<Outgoing> {
+    request.map(outgoing)
 }
 
 pub(crate) fn decode_response<M: Message + Default + 'static>(
@@ -72,7 +80,7 @@ pub(crate) fn decode_response<M: Message + Default + 'static>(
     Ok(Response::from_parts(metadata, decode(bytes)?, extensions))
 }
 
-type Call = BoxFuture<Response<Vec<u8>>, Status>;
+type Call = BoxFuture<Response<Outgoing>, Status>;
 
 /// The server's handler of any unary RPC.
 pub(crate) struct BytesHandler(Box<dyn FnMut(Request<Bytes>) -> Call + Send>);
@@ -81,7 +89,7 @@ impl BytesHandler {
     pub(crate) fn new<M, S>(mut handler: S) -> Self
     where
         M: Message + Default + 'static,
-        S: UnaryService<M, Response: Message, Future: Send + 'static> + Send + 'static,
+        S: UnaryService<M, Response: Message + 'static, Future: Send + 'static> + Send + 'static,
     {
         Self(Box::new(move |request| {
             let (metadata, extensions, bytes) = request.into_parts();
@@ -89,13 +97,13 @@ impl BytesHandler {
                 Ok(message) => handler.call(Request::from_parts(metadata, extensions, message)),
                 Err(status) => return Box::pin(ready(Err(status))),
             };
-            Box::pin(async { Ok(call.await?.map(|message| message.encode_to_vec())) })
+            Box::pin(async { Ok(call.await?.map(outgoing)) })
         }))
     }
 }
 
 impl UnaryService<Bytes> for BytesHandler {
-    type Response = Vec<u8>;
+    type Response = Outgoing;
     type Future = Call;
 
     fn call(&mut self, request: Request<Bytes>) -> Call {

@@ -244,7 +244,8 @@ impl Suite {
         match self.target.group() {
             // The long forms keep the CPU busy and measure times.
             Group::Real if is_long() => command.args(["--test-threads=1", "--nocapture"]),
-            Group::Real => &mut command,
+            // Each of these can have a browser or a database beside its nodes.
+            Group::Real => command.arg("--test-threads=3"),
             Group::Deterministic | Group::Unit => command.arg("--quiet"),
         };
         lane.check(command)
