@@ -44,7 +44,7 @@ pub(super) fn write(site: &mut Deployment, dtask: &Path, clock: &Clock) -> Resul
     durable::write_without_worker(site, dtask)
 }
 
-/// Completes the work of [`write`], and checks its effects.
+/// Completes the work of [`write()`], and checks its effects.
 pub(super) fn finish(site: &mut Deployment, dtask: &Path) -> Result<()> {
     fs::write(site.path("upgraded"), "")?;
     site.start_worker(WORKER, dtask, "flows,ordered,held,calendars")?;
