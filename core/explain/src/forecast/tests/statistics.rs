@@ -7,13 +7,15 @@ use dtask_core::rng::Rng;
 use super::super::{engine::Engine, setup};
 use super::*;
 
-const RUNS: u32 = 50_000;
+const RUNS: usize = 50_000;
+/// How many of the runs the forecast repeats, unless `DTASK_LONG` is set.
+const FORECAST_RUNS: usize = 2_500;
 const MEAN_SECONDS: f64 = 10.0;
 
 /// The quantiles of an exponential distribution in random order. Their mean is exact, which halves
 /// the variance of the mean wait.
 fn exponentials(rng: &mut Rng, mean_seconds: f64) -> Vec<Duration> {
-    let seconds = |n| -mean_seconds * ((f64::from(n) + 0.5) / f64::from(RUNS)).ln();
+    let seconds = |n| -mean_seconds * ((n as f64 + 0.5) / RUNS as f64).ln();
     let mut all: Vec<_> =
         (0..RUNS).map(|n| Duration::from_micros((seconds(n) * 1e6) as u64)).collect();
     all.sort_by_cached_key(|_| rng.next_u64());
@@ -27,30 +29,36 @@ fn erlang_c_wait(servers: u32, load: f64) -> f64 {
     servers * blocking / (servers - load * (1.0 - blocking)) / (servers - load)
 }
 
+/// The exact waits of the arrivals match the formula, and the forecast matches the exact waits.
 #[test]
 fn poisson_arrivals_wait_as_long_as_erlang_c_predicts() {
     assert!((erlang_c_wait(1, 0.5) - 1.0).abs() < 1e-9, "the formula fits an M/M/1 queue");
+    let runs = if std::env::var_os("DTASK_LONG").is_some() { RUNS } else { FORECAST_RUNS };
     for (workers, slots, load) in [(1, 1, 0.5), (2, 2, 2.8)] {
         let (mut rng, mut now) = (Rng::new(7), FROM);
         let mut model = with_arrivals(model(slots, []), &[], 0);
         model.workers = vec![model.workers[0].clone(); workers];
-        // The exact waits of these arrivals, if each takes the slot that is free first.
-        let (mut free_at, mut exact) = (vec![FROM; workers * slots as usize], Duration::ZERO);
+        // The total wait after each arrival, if each takes the slot that is free first.
+        let mut waits = vec![Duration::ZERO];
+        let mut free_at = vec![FROM; workers * slots as usize];
         let gaps = exponentials(&mut rng, MEAN_SECONDS / load);
         for (gap, duration) in gaps.into_iter().zip(exponentials(&mut rng, MEAN_SECONDS)) {
             now = now + gap;
             let attempts = vec![Sample { duration, outcome: Outcome::Succeeded }];
             model.arrivals.push(Arrival { at: now, attempts, ..Arrival::default() });
             free_at.sort();
-            exact += free_at[0].since(now);
+            waits.push(waits[waits.len() - 1] + free_at[0].since(now));
             free_at[0] = free_at[0].max(now) + duration;
         }
-        let job = &trial(&model, now.since(FROM).as_secs() + HOUR).tasks["job"];
-        assert_eq!((job.succeeded, job.total_wait), (u64::from(RUNS), exact));
-        let mean = job.total_wait.as_secs_f64() / f64::from(RUNS);
+        let mean = waits[RUNS].as_secs_f64() / RUNS as f64;
         let expected = MEAN_SECONDS * erlang_c_wait(workers as u32 * slots, load);
         std::println!("mean wait {mean:.3} s, Erlang C {expected:.3} s");
         assert!((mean / expected - 1.0).abs() < 0.05, "{mean} s instead of {expected} s");
+
+        model.arrivals.truncate(runs);
+        let seconds = model.arrivals[runs - 1].at.since(FROM).as_secs() + HOUR;
+        let job = &trial(&model, seconds).tasks["job"];
+        assert_eq!((job.succeeded, job.total_wait), (runs as u64, waits[runs]));
     }
 }
 
