@@ -112,6 +112,7 @@ fn queue_pages_show_statistics_and_edit_limits() -> Result<()> {
     fixture.browser.navigate("about:blank")?;
     fixture.browser.console_errors()?;
     list_shows_matching_workers_and_limits(&fixture).context("the list")?;
+    long_waits_do_not_widen_the_list(&fixture)?;
     chart_shows_values_on_keyboard_focus(&fixture).context("the chart")?;
     let complaints = fixture.browser.console_errors()?;
     ensure!(complaints.is_empty(), "the browser reported errors: {complaints:#?}");
@@ -160,6 +161,20 @@ fn list_shows_matching_workers_and_limits(fixture: &Fixture) -> Result<()> {
     for name in ["fax", "gpu"] {
         fixture.shows(&format!("{} .queue-workers", row(name)), "No matching worker")?;
     }
+    Ok(())
+}
+
+/// Real waits of this length would take minutes, so the test replaces a cell's text for a moment.
+fn long_waits_do_not_widen_the_list(fixture: &Fixture) -> Result<()> {
+    let script =
+        "const value = document.querySelector('[data-name^=\"Wait p50\"] div > span:last-child');
+        const shown = [...value.childNodes];
+        value.replaceChildren('1 min 40 s / 9 min 50 s');
+        const width = document.documentElement.scrollWidth;
+        value.replaceChildren(...shown);
+        return width";
+    let width = fixture.browser.run(script)?;
+    ensure!(width.as_u64().is_some_and(|it| it <= 1280), "the page is {width} px wide");
     Ok(())
 }
 
