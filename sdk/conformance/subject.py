@@ -4,6 +4,7 @@ import asyncio
 import os
 import secrets
 import signal
+import sys
 import time
 from collections.abc import Mapping
 from pathlib import Path
@@ -12,6 +13,9 @@ from . import namespace
 from .leader import NAME_PREFIX, Failed
 
 SLOTS = 4
+# Linux shares the CPU equally among sessions. With a session each, the workers would starve their leader and any test
+# that runs beside them. Python 3.10 has no other way to give a process a group of its own.
+OWN_GROUP = {"process_group": 0} if sys.version_info >= (3, 11) else {"start_new_session": True}
 
 
 class Subject:
@@ -38,7 +42,7 @@ class Subject:
         with self.log.open("ab") as log:
             self.process = await asyncio.create_subprocess_exec(
                 *self.launcher, *self.command, env=environment, stdin=asyncio.subprocess.DEVNULL, stdout=log,
-                stderr=log, start_new_session=True,
+                stderr=log, **OWN_GROUP,
             )
 
     def signal(self, number: int) -> None:
