@@ -91,7 +91,8 @@ enum Command {
         #[arg(long, value_parser = mutants::parse)]
         bug: Option<Bug>,
     },
-    /// Print the trace hash of each seed, one per line: `profile seed hash`.
+    /// Print the trace hash of each seed, one per line: `profile seed hash`. Report a violation
+    /// on stderr, with the exit status of `run`.
     Hashes {
         /// First seed.
         #[arg(long, default_value_t = 0)]
@@ -162,10 +163,7 @@ impl Cli {
                 let chosen = if only.is_empty() { scopes::ALL.iter().collect() } else { only };
                 if scopes::run(&chosen, bound) { 0 } else { EXIT_SAFETY }
             }
-            Command::Hashes { first, seeds } => {
-                print!("{}", hashes(first, seeds));
-                0
-            }
+            Command::Hashes { first, seeds } => hashes(first, seeds),
             Command::Canary => canary(),
             Command::Regressions => {
                 let failure = failing_regression();
@@ -266,14 +264,15 @@ fn run_many(plan: &RunPlan, probes: bool) -> i32 {
     }
 }
 
-/// Returns one line for each seed: `profile seed hash`.
-pub fn hashes(first: u64, seeds: u64) -> String {
-    let mut text = String::new();
-    run(&RunPlan { stop_at_failure: false, ..plan(first, seeds, None) }, |config, outcome| {
-        let (profile, seed) = (config.profile, config.seed);
-        text.push_str(&format!("{profile} {seed} {:016x}\n", outcome.hash));
+fn hashes(first: u64, seeds: u64) -> i32 {
+    let plan = RunPlan { stop_at_failure: false, ..plan(first, seeds, None) };
+    let summary = run(&plan, |config, outcome| {
+        println!("{} {} {:016x}", config.profile, config.seed, outcome.hash);
+        if outcome.failure.is_some() {
+            eprintln!("{}", report(config, outcome));
+        }
     });
-    text
+    summary.exit_code()
 }
 
 /// The number of seeds within which a host that skips fsync must be detected.
