@@ -73,7 +73,7 @@ fn core_uses_the_glossary() {
 fn documents_that_are_named_exist() {
     let mut wrong = Vec::new();
     for (name, source) in sources() {
-        for (index, line) in source.lines().enumerate() {
+        for (index, line) in source.lines().enumerate().filter(|(_, line)| line.contains(".md")) {
             let words = line.split(|c: char| !c.is_ascii_alphanumeric() && !"/-_.".contains(c));
             for word in words.map(|word| word.trim_matches(['.', '/'])) {
                 // A Markdown link belongs to the generated CLI reference, and is relative to it.
