@@ -41,7 +41,8 @@ test('access files open a closed cluster, as far as their roles reach', { timeou
     const client = new Client({ access: ci });
     const worker = new Worker({ access: w7, tasks: [double] });
     const working = worker.run();
-    assert.equal(await (await client.submit(double, 21)).result({ timeout: '20s' }), 42);
+    const first = await client.submit(double, 21);
+    assert.equal(await first.result({ timeout: '20s' }), 42);
     const { tokens } = JSON.parse(dtask('token', 'list', '-o', 'json', ...admin));
     for (const token of tokens) assert.ok(token.trusted_all_at && !token.trusted_some_at, token.name);
 
@@ -61,6 +62,8 @@ test('access files open a closed cluster, as far as their roles reach', { timeou
 
     // One token's quota covers the streams of many processes: their results need no further call.
     const clients = Array.from({ length: 40 }, () => new Client({ access: ci }));
+    // An idle stream closes after 2 s, and 40 TLS handshakes can occupy an unoptimized node for longer.
+    await Promise.all(clients.map((it) => it.get(first.id)));
     const handles = await Promise.all(clients.map((it, at) => it.submit(double, at)));
     await Promise.all(clients.map((it, at) => it.wait(handles[at]!.id)));
     scheduler.kill('SIGSTOP');

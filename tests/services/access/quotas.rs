@@ -74,10 +74,15 @@ fn team_that_fills_its_namespace(secured: &SecuredCluster, bearer: &str) -> Resu
     let file = secured.cluster.folder().join("many.json");
     let tasks: Vec<_> =
         (0..5_400).map(|n| json!({"type": format!("t{n}"), "queue": "q"})).collect();
-    std::fs::write(&file, json!({ "tasks": tasks }).to_string())?;
-    let (_, text) =
-        secured.http(2, &[bearer], &format!("POST /v1/tasks/batch @{}", file.display()))?;
-    let refused = text.matches("the namespace has used its memory quota of 512 MiB").count();
+    let mut refused = 0;
+    // An unoptimized leader would take so long for a single batch that it would be replaced.
+    let size = if std::env::var_os("DTASK_LONG").is_some() { tasks.len() } else { 450 };
+    for batch in tasks.chunks(size) {
+        std::fs::write(&file, json!({ "tasks": batch }).to_string())?;
+        let (_, text) =
+            secured.http(2, &[bearer], &format!("POST /v1/tasks/batch @{}", file.display()))?;
+        refused += text.matches("the namespace has used its memory quota of 512 MiB").count();
+    }
     ensure!((100..400).contains(&refused), "{refused} are refused");
     secured.cluster.until("the doctor names it", Duration::from_secs(30), |_| {
         let text = secured.run_cli(&secured.node_options, &["cluster", "doctor"])?.stdout;
