@@ -22,8 +22,9 @@ fn crates(options: &[&str]) -> BTreeSet<String> {
     lines.map(|line| line.trim_end_matches(" (*)").to_owned()).collect()
 }
 
-fn assert_reuses_the_build_of_cargo_run(options: &[&str]) {
-    let (run, test) = (crates(&["--edges", "no-dev"]), crates(options));
+/// Checks that the tests with `options` reuse a build that has `base` and no dev-dependencies.
+fn assert_reuses(base: &[&str], options: &[&str]) {
+    let (run, test) = (crates(&[base, &["--edges", "no-dev"]].concat()), crates(options));
     assert!(run.iter().any(|line| line.starts_with("dtask-server ")), "{run:?}");
     let describe = |line: &String| {
         let name = line.split('[').next().unwrap_or_default();
@@ -41,12 +42,18 @@ fn assert_reuses_the_build_of_cargo_run(options: &[&str]) {
 
 #[test]
 fn cargo_test_reuses_the_build_of_cargo_run() {
-    assert_reuses_the_build_of_cargo_run(&[]);
+    assert_reuses(&[], &[]);
 }
 
 #[test]
 fn xtask_reuses_the_build_of_cargo_run() {
-    assert_reuses_the_build_of_cargo_run(&["--workspace", "--features=dtask/opentelemetry-tests"]);
+    assert_reuses(&[], &["--workspace", "--features=dtask/opentelemetry-tests"]);
+}
+
+#[test]
+fn rustdoc_and_clippy_check_the_same_crates() {
+    let options = ["--workspace", "--features=dtask/opentelemetry-tests,dtask-core/criterion"];
+    assert_reuses(&options, &options);
 }
 
 #[test]

@@ -79,6 +79,14 @@ pub(crate) fn output(mut command: Command) -> Result<String> {
 pub(crate) fn command(program: &str, arguments: &[&str]) -> Command {
     let mut command = Command::new(program);
     command.args(arguments);
+    // `cargo run` sets these for xtask itself. The build script of `ring` watches them, so a child
+    // that starts Cargo would rebuild `ring` and everything that depends on it.
+    for (name, _) in std::env::vars_os() {
+        let text = name.to_string_lossy();
+        if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
+            command.env_remove(&name);
+        }
+    }
     command
 }
 
@@ -86,14 +94,6 @@ pub(crate) fn command(program: &str, arguments: &[&str]) -> Command {
 pub(crate) fn cargo(arguments: &[&str]) -> Command {
     let mut cargo = command("cargo", arguments);
     cargo.env_remove("RUSTFLAGS");
-    // `cargo run` sets these for xtask itself. The build script of `ring` watches them, so passing
-    // them on would rebuild `ring` and everything that depends on it.
-    for (name, _) in std::env::vars_os() {
-        let text = name.to_string_lossy();
-        if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
-            cargo.env_remove(&name);
-        }
-    }
     cargo
 }
 
@@ -121,6 +121,12 @@ mod tests {
         let mut shell = command("sh", &["-c", r#"test "$(nice) $(pwd) $COLOR" = "19 / blue""#]);
         shell.current_dir("/").env("COLOR", "blue");
         Lane::Background.check(shell).expect("the shell sees all three");
+    }
+
+    #[test]
+    fn command_does_not_inherit_the_package_variables_of_xtask() {
+        let unset = r#"test -z "$CARGO_MANIFEST_DIR$CARGO_PKG_NAME""#;
+        check(command("sh", &["-c", unset])).expect("both are removed");
     }
 
     #[test]

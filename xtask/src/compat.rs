@@ -29,10 +29,10 @@ pub(crate) fn run(words: &[&str]) -> Result<()> {
             }
         }
     }
-    binaries::build()?;
+    let dtask = binaries::release()?;
     binaries::build_debug(&["--bin=dtask-compat"])?;
     let mut scenarios = Command::new("target/debug/dtask-compat");
-    scenarios.arg(cache).arg(binaries::dtask()?).args(words);
+    scenarios.arg(cache).arg(dtask).args(words);
     check(scenarios)
 }
 

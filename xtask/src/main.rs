@@ -67,7 +67,7 @@ Commands:
 
 Environment:
   DTASK_BIN=PATH            Test this `dtask` binary instead of building one
-  DTASK_LONG=1              Run the long form of every test
+  DTASK_LONG=1              Run the long form of every test, on a release build
 
 Examples:
   cargo xtask quick

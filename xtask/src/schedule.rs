@@ -31,8 +31,8 @@ pub(crate) enum Step {
     Foreground(fn() -> Result<()>),
     /// Gives the same result however slowly it runs. It must run its commands in the given lane.
     Background(fn(Lane) -> Result<()>),
-    /// A background step that needs no other step, and builds in a directory of its own. These have
-    /// a lane that starts at once, and uses the time in which the builds keep only one core busy.
+    /// A background step that needs no other step, and builds outside `target/debug`. These have a
+    /// lane that starts at once, and uses the time in which the other steps leave a core idle.
     Independent(fn(Lane) -> Result<()>),
 }
 

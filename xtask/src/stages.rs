@@ -1,6 +1,7 @@
 //! The stages of `cargo xtask test` and `cargo xtask quick`, and the commands that each one runs.
 
-use std::path::absolute;
+use std::path::{Path, absolute};
+use std::process::Command;
 
 use anyhow::{Result, bail, ensure};
 
@@ -49,7 +50,7 @@ const STAGES: &[Stage] = &[
         summary: "dependency checks: licenses, banned crates and sources",
         steps: &[First(deny)],
     },
-    Stage { name: "build", summary: "release build of the binaries", steps: &[First(build)] },
+    Stage { name: "build", summary: "build of the binaries under test", steps: &[First(build)] },
     Stage {
         name: "unit",
         summary: "the Rust tests that `cargo test` omits: PostgreSQL, fuzz corpora and the test tools",
@@ -63,7 +64,7 @@ const STAGES: &[Stage] = &[
     Stage {
         name: "world",
         summary: "simulation of the core: 100 seeds, regressions, hashes, small scopes and 1 planted bug",
-        steps: &[First(binaries::build_simulator), Background(world)],
+        steps: &[Independent(world)],
     },
     Stage {
         name: "madsim",
@@ -152,7 +153,7 @@ pub(crate) fn mutants(which: &[&str]) -> Result<()> {
 pub(crate) fn baseline(arguments: &[&str]) -> Result<()> {
     let (release, dtask) = match *arguments {
         [release, dtask] => (release, dtask.into()),
-        [release] => (release, build().and_then(|()| binaries::dtask())?),
+        [release] => (release, binaries::release()?),
         _ => bail!("usage: cargo xtask baseline RELEASE [DTASK]"),
     };
     packages::all()?;
@@ -164,17 +165,21 @@ fn fmt() -> Result<()> {
     check(cargo(&["fmt", "--all", "--", "--check"]))
 }
 
+/// A Cargo command that checks the workspace's crates with Clippy, as `cargo clippy` does. `doc` needs
+/// the same checks, and Cargo reuses them only if both stages name the same compiler.
+fn with_clippy(arguments: &[&str]) -> Command {
+    let mut command = cargo(arguments);
+    command.env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver").env("CLIPPY_ARGS", "-Dwarnings");
+    command
+}
+
 fn clippy(lane: Lane) -> Result<()> {
     // `--all-targets` omits a target that has `test = false`.
     for targets in ["--all-targets", "--test=*"] {
-        let mut command = cargo(&["clippy", targets, BENCHMARKS]);
-        command.args(WORKSPACE).args(["--", "-D", "warnings"]);
-        lane.check(command)?;
+        lane.check(with_clippy(&[&["check", targets, BENCHMARKS], WORKSPACE].concat()))?;
     }
     // A workspace build enables every default feature, so it cannot check the SDK without them.
-    let mut command = cargo(&["clippy", "--package=dtask", "--no-default-features"]);
-    command.args(["--", "-D", "warnings"]);
-    lane.check(command)
+    lane.check(with_clippy(&["check", "--package=dtask", "--no-default-features"]))
 }
 
 fn deny() -> Result<()> {
@@ -185,20 +190,22 @@ fn deny() -> Result<()> {
 }
 
 fn doc(lane: Lane) -> Result<()> {
-    let mut command = cargo(&["doc", "--no-deps", "--document-private-items", "--quiet"]);
-    // With Clippy's features, the dependencies are already checked.
+    let mut command = with_clippy(&["doc", "--no-deps", "--document-private-items", "--quiet"]);
     command.args(WORKSPACE).arg(BENCHMARKS).env("RUSTDOCFLAGS", "-D warnings");
     lane.check(command)
 }
 
 fn world(lane: Lane) -> Result<()> {
+    binaries::build_simulator(lane)?;
     let simulate = |words: &[&str]| lane.check(command(SIMULATOR, words));
     simulate(&["canary"])?;
     simulate(&["regressions"])?;
     simulate(&["scopes"])?;
-    let golden = &format!("{SIMULATOR} hashes --seeds 20 | diff sim/seeds/golden.txt -");
-    lane.check(command("sh", &["-c", golden]))?;
-    simulate(&["run", "--seeds", if is_long() { "200" } else { "100" }])
+    // `hashes` also checks the invariants, so `run` continues after its seeds.
+    let hashes = format!("{SIMULATOR} hashes --seeds 20 > target/hashes.txt");
+    lane.check(command("sh", &["-c", &hashes]))?;
+    lane.check(command("diff", &["sim/seeds/golden.txt", "target/hashes.txt"]))?;
+    simulate(&["run", "--first", "20", "--seeds", if is_long() { "180" } else { "80" }])
 }
 
 fn madsim(lane: Lane) -> Result<()> {
@@ -266,25 +273,27 @@ fn prepare_real() -> Result<()> {
 
 fn real() -> Result<()> {
     suites::run(Group::Real, Lane::Foreground)?;
-    faults(&["--short"])
+    faults(&binaries::dtask()?, &["--short"])
 }
 
 /// Runs the named cases of the fault matrix. Without arguments, runs all cases and the standalone
 /// fault tests.
 pub(crate) fn matrix(words: &[&str]) -> Result<()> {
-    build()?;
+    let dtask = binaries::release()?;
     build_debug(&["--bin=dtask-matrix"])?;
-    faults(words)?;
+    faults(&dtask, words)?;
     if !words.is_empty() {
         return Ok(());
     }
     let mut tests = cargo(&["test"]);
     tests.args(WORKSPACE).args(["--test=processes", "--test=services"]);
     tests.args(["--", "--nocapture", "--test-threads", "1"]).args(FAULT_TESTS);
-    tests.env("DTASK_LONG", "1").env("DTASK_BIN", binaries::dtask()?);
+    tests.env("DTASK_LONG", "1").env("DTASK_BIN", dtask);
     check(tests)
 }
 
-fn faults(words: &[&str]) -> Result<()> {
-    check(with_dtask("target/debug/dtask-matrix", words)?)
+fn faults(dtask: &Path, words: &[&str]) -> Result<()> {
+    let mut matrix = command("target/debug/dtask-matrix", words);
+    matrix.env("DTASK_BIN", dtask);
+    check(matrix)
 }

@@ -5,7 +5,7 @@ use std::time::SystemTime;
 use anyhow::{Context as _, Result, bail};
 
 use crate::binaries::{SIMULATOR, build_simulator};
-use crate::command::{check, command, output};
+use crate::command::{Lane, check, command, output};
 
 const SEEDS: u64 = 3_000;
 
@@ -30,7 +30,7 @@ pub(crate) fn run(mut words: &[&str]) -> Result<()> {
     let commit = output(command("git", &["describe", "--always", "--dirty", "--exclude=*"]));
     let commit = commit.unwrap_or_else(|_| "unknown".into());
     let range = format!("seeds {first} to {last} on commit {}", commit.trim());
-    build_simulator()?;
+    build_simulator(Lane::Foreground)?;
     println!("Running {range}");
     let mut simulator = command(SIMULATOR, &["run", "--keep-going"]);
     simulator.arg(format!("--first={first}")).arg(format!("--seeds={seeds}"));

@@ -130,7 +130,10 @@ pub(crate) fn run(arguments: &[&str]) -> Result<()> {
 
 /// The test stage: packages the binary under test, and installs each package.
 pub(crate) fn stage() -> Result<()> {
-    let job = Job::new(Path::new("target/dist-test"), crate::binaries::dtask()?.to_str())?;
+    // Like a release, the packages have no symbols. Those would take long to compress.
+    let stripped = "target/dtask-stripped";
+    check(command("strip", &["-o", stripped, &crate::binaries::dtask()?.to_string_lossy()]))?;
+    let job = Job::new(Path::new("target/dist-test"), Some(stripped))?;
     job.build(&["tarball", "deb", "image", "binary-wheel", "python", "npm"])?;
     check::installed(&job)?;
     sdk::check_quick(&job)?;
@@ -140,8 +143,7 @@ pub(crate) fn stage() -> Result<()> {
 /// Builds the image, and rehearses the Compose file and the Kubernetes manifests with it.
 pub(crate) fn rehearse() -> Result<()> {
     crate::packages::all()?;
-    crate::binaries::build()?;
-    let binary = crate::binaries::dtask()?;
+    let binary = crate::binaries::release()?;
     let job = Job::new(&target_directory().join("dist-test"), binary.to_str())?;
     job.build(&["image"])?;
     check(command("tests/rehearsal/run", &[&image::archive(&job)?.to_string_lossy()]))
