@@ -140,6 +140,7 @@ fn success(token: Token) -> AttemptReport {
         saved: None,
         retry_after_ms: None,
         retry_exactly: false,
+        error_class: Default::default(),
         progress: None,
         not_started: false,
         suspension: None,

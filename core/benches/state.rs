@@ -171,6 +171,7 @@ fn close(slot: Slot, token: Token) -> Close<'static> {
         tail: b"",
         again_after_ms: None,
         retry_exactly: false,
+        error_class: "",
         progress: None,
         suspension: None,
     }

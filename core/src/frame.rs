@@ -11,6 +11,7 @@ use crate::id::{InstanceId, NodeId, RunNumber, SessionId, Token};
 use crate::journal::{JournalEntry, JournalWrite, JournalWritten, Suspension};
 use crate::limits;
 use crate::spec::TraceContext;
+use crate::spec::error_class;
 use crate::spec::task::defaults;
 use crate::spec::{AttemptOutcome, StopReason};
 use crate::time::Timestamp;
@@ -133,6 +134,8 @@ pub struct AttemptReport {
     /// The handler's return value.
     pub output: Bytes,
     pub error: Box<str>,
+    /// Only with `Failed`: the [class](error_class) of `error`.
+    pub error_class: Box<str>,
     /// The retained end of the live output (see [`tail`](crate::tail)).
     pub tail: Bytes,
     /// Only with `Interrupted`: the handler asks to run again after this delay.
@@ -158,6 +161,7 @@ impl AttemptReport {
         if self.output.len() > limits::RESULT_BYTES_MAX {
             self.outcome = AttemptOutcome::Failed;
             self.retryable = false;
+            self.error_class = Box::default();
             self.output = Bytes::new();
             self.error = alloc::format!(
                 "RESULT_TOO_LARGE: the result exceeds {} bytes; store it elsewhere and return a \
@@ -169,6 +173,7 @@ impl AttemptReport {
         let dropped = self.saved.take_if(|saved| saved.len() > limits::SAVED_BYTES_MAX).is_some();
         if dropped && self.outcome != AttemptOutcome::Succeeded {
             self.outcome = AttemptOutcome::Failed;
+            self.error_class = Box::default();
             self.retryable = false;
             self.error = alloc::format!(
                 "SAVED_TOO_LARGE: the saved data exceeds {} bytes; store it elsewhere and save a \
@@ -190,6 +195,10 @@ impl AttemptReport {
         let requested = self.retry_after_ms.filter(|_| self.outcome == AttemptOutcome::Failed);
         self.retry_after_ms = requested.map(|ms| ms.min(limits::DURATION_MS_MAX));
         self.retry_exactly &= self.retry_after_ms.is_some();
+        self.error_class = match self.outcome == AttemptOutcome::Failed {
+            true => error_class::bounded(&self.error_class).into(),
+            false => Box::default(),
+        };
         if self.error.len() > limits::ERROR_BYTES_MAX {
             let cut = self.error.floor_char_boundary(limits::ERROR_BYTES_MAX);
             self.error = self.error[..cut].into();
@@ -315,6 +324,8 @@ pub struct Assignment {
     pub trace: TraceContext,
     /// The run's journal. `None` unless the task is durable.
     pub journal: Option<Vec<JournalEntry>>,
+    /// The cluster stores the classes of this attempt's errors.
+    pub stores_error_class: bool,
 }
 
 impl Assignment {

@@ -69,6 +69,8 @@ pub struct JournalEntry {
     pub after_ms: Option<u64>,
     /// Only in the write of a child or an undo: its position in [`JournalChanges::tasks`].
     pub task: u32,
+    /// For a failure, the class of its error if that is known. Level 4.
+    pub error_class: Box<str>,
 }
 
 /// An atomic change to a journal.
@@ -168,11 +170,24 @@ impl JournalEntry {
         state: EntryState,
         value: Bytes,
     ) -> Self {
-        Self { name: name.into(), kind, state, value, after_ms: None, task: 0 }
+        Self {
+            name: name.into(),
+            kind,
+            state,
+            value,
+            after_ms: None,
+            task: 0,
+            error_class: Box::default(),
+        }
+    }
+
+    #[must_use]
+    pub fn with_error_class(self, class: &str) -> Self {
+        Self { error_class: class.into(), ..self }
     }
 
     pub fn size_bytes(&self) -> usize {
-        entry_bytes(&self.name, &self.value)
+        entry_bytes(&self.name, &self.value) + self.error_class.len()
     }
 
     /// Whether this is a pending entry without a task.
@@ -189,6 +204,7 @@ impl JournalEntry {
         let is_wait = self.is_wait() && self.value.is_empty();
         let is_result = |state| self.state == state && self.after_ms.is_none();
         match self.kind {
+            _ if self.state != EntryState::Failed && !self.error_class.is_empty() => false,
             EntryKind::Timer => is_wait && self.after_ms.is_some(),
             EntryKind::Event | EntryKind::First => is_wait,
             EntryKind::Child => is_result(EntryState::Pending),

@@ -348,7 +348,12 @@ fn responses_match_their_golden_files() {
     );
     golden(
         "WaitTaskResponse",
-        &WaitTaskResponse { done: true, task: Some(task()), execution: None },
+        &WaitTaskResponse {
+            done: true,
+            task: Some(task()),
+            execution: None,
+            error_class: Default::default(),
+        },
     );
     let refused = RefusedTask { id: "report".into(), error: Some(error()) };
     golden("RefusedTask", &refused);

@@ -170,6 +170,7 @@ impl Workload {
             saved: None,
             retry_after_ms: None,
             retry_exactly: false,
+            error_class: Default::default(),
             progress: None,
             not_started: false,
             suspension: None,

@@ -315,6 +315,7 @@ fn assignment(task: &str, run: u32, token: Token) -> Assignment {
         tags: Vec::new(),
         trace: dtask_core::spec::TraceContext::default(),
         journal: None,
+        stores_error_class: true,
     }
 }
 

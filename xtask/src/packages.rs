@@ -35,6 +35,8 @@ pub(crate) fn all() -> Result<()> {
     let services = [
         ("postgresql", has_postgresql()),
         ("pgbouncer", ["pgbouncer", "/usr/sbin/pgbouncer"].iter().any(has_version)),
+        ("nginx-light", ["nginx", "/usr/sbin/nginx"].iter().any(|it| succeeds(it, &["-v"]))),
+        ("haproxy", ["haproxy", "/usr/sbin/haproxy"].iter().any(|it| succeeds(it, &["-v"]))),
         (PROMETHEUS, ["promtool", PROMTOOL].iter().any(has_version)),
         ("iproute2", succeeds("ip", &["-Version"])),
         ("curl", succeeds("curl", &["--version"])),

@@ -84,5 +84,7 @@ pub enum Limit {
     LiveTasks,
     /// The namespace's own entry in the setting `namespace_quotas`.
     OwnQuota,
+    /// The task that holds the unique key is being stopped.
+    UniqueKey,
     Other,
 }

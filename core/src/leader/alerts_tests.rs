@@ -38,6 +38,7 @@ fn report(token: Token, outcome: AttemptOutcome) -> Command<'static> {
         tail: b"",
         again_after_ms: None,
         retry_exactly: false,
+        error_class: "",
         progress: None,
         suspension: None,
     })

@@ -11,6 +11,7 @@ use crate::journal::Suspension;
 use crate::limits;
 use crate::member::LEVEL_3;
 use crate::spec::Profile;
+use crate::spec::error_class;
 use crate::spec::upstream::archived_upstreams_bytes;
 use crate::state::command::entry::EntryBuilder;
 use crate::state::{ArchivedTaskRef, Backfill, Command, Create, PrincipalRef, Rerun, Update};
@@ -227,7 +228,8 @@ fn command_size(command: &Command<'_>) -> usize {
                 Some(Suspension::Diverged) => 16,
                 None => 0,
             };
-            NUMBERS + close.output.len() + close.error.len() + close.tail.len() + details + awaits
+            let error = close.error.len() + error_class::encoded_bytes(close.error_class);
+            NUMBERS + close.output.len() + error + close.tail.len() + details + awaits
         }
         Command::RegisterInstance { name, .. } => NUMBERS + name.len(),
         Command::SetAddresses { grpc, http, .. } => NUMBERS + grpc.len() + http.len(),
@@ -270,7 +272,11 @@ fn command_size(command: &Command<'_>) -> usize {
         }
         Command::Save { data, .. } => NUMBERS + data.len(),
         Command::Write(write) => {
-            NUMBERS + write.changes.size_bytes() + 5 * write.changes.entries.len()
+            let classes = write.changes.entries.iter().filter(|it| !it.error_class.is_empty());
+            NUMBERS
+                + write.changes.size_bytes()
+                + 5 * write.changes.entries.len()
+                + 2 * classes.count()
         }
         Command::SendEvent(event) => {
             let key = event.key.map_or(0, |key| key.request.len());

@@ -14,6 +14,7 @@ pub mod defaults;
 pub mod details;
 pub mod draft;
 pub mod error;
+pub mod error_class;
 pub mod hooks;
 pub mod keywords;
 mod names;

@@ -4,6 +4,7 @@ use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+use super::error_class;
 use super::text::as_plain_text;
 use crate::cursor::{Cursor, DecodeError, Put};
 use crate::id::Token;
@@ -43,6 +44,8 @@ pub struct UpstreamResult {
     /// The output of a success or, from level 3, the error of a failure, if it is passed by value.
     /// All dependents share the allocation.
     pub output: Option<Arc<str>>,
+    /// The class of a failure's error, if that is known. It is short, and no budget counts it. Level 4.
+    pub error_class: Option<Arc<str>>,
 }
 
 /// The results of dependencies that have left memory, read from the history database, by task id.
@@ -78,7 +81,7 @@ impl UpstreamOutcome {
 
 impl UpstreamResult {
     pub const fn bare(outcome: UpstreamOutcome) -> Self {
-        Self { outcome, execution: None, output: None }
+        Self { outcome, execution: None, output: None, error_class: None }
     }
 
     /// The output is kept only if the outcome is a success and the output is small and valid text.
@@ -86,7 +89,12 @@ impl UpstreamResult {
         let small = result.filter(|it| {
             outcome == UpstreamOutcome::Succeeded && it.len() <= limits::UPSTREAM_RESULT_BYTES_MAX
         });
-        Self { outcome, execution, output: small.and_then(as_plain_text).map(Into::into) }
+        let output = small.and_then(as_plain_text).map(Into::into);
+        Self { outcome, execution, output, error_class: None }
+    }
+
+    pub fn error_class(&self) -> &str {
+        self.error_class.as_deref().unwrap_or_default()
     }
 
     pub fn bytes(&self) -> usize {
@@ -97,13 +105,13 @@ impl UpstreamResult {
     #[must_use]
     pub fn within(&self, budget: &mut usize) -> Self {
         let output = self.output.as_ref().filter(|output| output.len() <= *budget).cloned();
-        let kept = Self { output, ..*self };
+        let kept = Self { output, error_class: self.error_class.clone(), ..*self };
         *budget -= kept.bytes();
         kept
     }
 
     pub(crate) fn put(out: &mut Vec<u8>, upstream: &Self) {
-        out.put_u8(upstream.outcome as u8);
+        error_class::put_with_tag(out, upstream.outcome as u8, upstream.error_class());
         out.put_option(upstream.execution, |out, token| out.put_u64(token.0));
         out.put_option(upstream.output.as_deref().map(str::as_bytes), Vec::put_bytes);
     }
@@ -112,8 +120,11 @@ impl UpstreamResult {
         let text = |from: &mut Cursor<'_>| {
             core::str::from_utf8(from.bytes()?).map(Arc::from).map_err(|_| DecodeError::Text)
         };
+        let (outcome, class) =
+            error_class::read_with_tag(from, |tag| tag.one_of("a fate", &UpstreamOutcome::ALL))?;
         Ok(Self {
-            outcome: from.one_of("a fate", &UpstreamOutcome::ALL)?,
+            outcome,
+            error_class: (!class.is_empty()).then(|| class.into()),
             execution: from.option(Cursor::u64)?.map(Token),
             output: from.option(text)?,
         })

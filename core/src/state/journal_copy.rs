@@ -8,12 +8,13 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::rows::journal::read_kind;
+use super::rows::journal::{read_kind, read_state};
 use super::{JournalAction, JournalChange};
 use crate::cursor::{Cursor, DecodeError, Put};
 use crate::journal::{self, EntryKind, EntryState, JournalEntry, is_below};
 use crate::limits;
 use crate::seeded_bugs::Bug;
+use crate::spec::error_class;
 
 /// Why a journal cannot be reused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -97,7 +98,7 @@ impl JournalCopy {
             }
             (Some(EntryKind::Compensation), _) => drop(self.compensated.insert(row.name.clone())),
             (Some(kind), Some(state)) => {
-                self.add_entry(JournalEntry::new(&*row.name, kind, state, row.value.clone()));
+                self.add_entry(row.entry(kind, state));
             }
             _ if row.action == JournalAction::Forgotten && !self.has_reached_from => {
                 self.forget(&row.name)
@@ -197,7 +198,7 @@ impl JournalCopy {
     fn reused(&self, recorded: &Recorded) -> Option<JournalEntry> {
         let entry = &recorded.entry;
         let call = self.entries.get(self.call_of(&entry.name)).unwrap_or(recorded);
-        let replaced = |state| JournalEntry { state, value: Bytes::new(), ..entry.clone() };
+        let replaced = |state| JournalEntry::new(&*entry.name, entry.kind, state, Bytes::new());
         if call.entry.kind == EntryKind::First {
             // A race is reused or repeated as a whole.
             let key = core::str::from_utf8(&call.entry.value).unwrap_or_default();
@@ -250,11 +251,17 @@ fn encode(rows: &BTreeMap<u64, CopiedRow>) -> Vec<u8> {
         out.put_text(name);
         out.put_option(entry, |out, entry| {
             out.put_u8(entry.kind as u8);
-            out.put_u8(entry.state as u8);
+            error_class::put_with_tag(out, entry.state as u8, &entry.error_class);
             out.put_bytes(&entry.value);
         });
     }
     out
+}
+
+/// Whether a copy needs feature level 4.
+pub(crate) fn copy_has_error_class(copy: &[u8]) -> bool {
+    let has_class = |row: &_| matches!(row, CopiedRow::Entry(it) if !it.error_class.is_empty());
+    read(copy).is_ok_and(|rows| rows.iter().any(has_class))
 }
 
 /// Decodes a copy, and checks that it is within the limits of a journal.
@@ -264,9 +271,9 @@ pub(crate) fn read(copy: &[u8]) -> Result<Vec<CopiedRow>, DecodeError> {
     for _ in 0..from.u32()? {
         let name: Box<str> = from.text()?.into();
         let entry = from.option(|from| {
-            let (kind, state) =
-                (read_kind(from)?, from.one_of("an entry's state", &EntryState::ALL)?);
-            Ok(JournalEntry::new(&*name, kind, state, Bytes::copy_from_slice(from.bytes()?)))
+            let (kind, (state, class)) = (read_kind(from)?, read_state(from)?);
+            Ok(JournalEntry::new(&*name, kind, state, Bytes::copy_from_slice(from.bytes()?))
+                .with_error_class(class))
         })?;
         bytes += entry.as_ref().map_or(name.len(), JournalEntry::size_bytes);
         undos += usize::from(entry.as_ref().is_some_and(|it| it.kind == EntryKind::Undo));

@@ -393,6 +393,8 @@ pub struct AttemptView {
     pub progress: Option<Box<ProgressView>>,
     /// The exact delay before the retry, if the handler chose one. Level 3.
     pub retry_delay_ms: Option<u64>,
+    /// The class of a failed attempt's error, or empty if it is unknown.
+    pub error_class: Box<str>,
 }
 
 /// Progress that has reached the leader.

@@ -247,6 +247,7 @@ impl RunningAttempt {
             retryable: exit.retryable,
             output: exit.output,
             error: exit.error,
+            error_class: exit.error_class,
             tail: self.live.tail(),
             again_after_ms: exit.again_after.map(millis),
             saved: None,
@@ -335,6 +336,7 @@ impl FinishedAttempt {
             saved: None,
             retry_after_ms: None,
             retry_exactly: false,
+            error_class: Default::default(),
             progress: None,
             // A lost attempt may have started in the process that died.
             not_started: outcome != AttemptOutcome::Lost,

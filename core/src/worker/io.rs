@@ -93,6 +93,8 @@ pub struct HandlerExit {
     pub output: Bytes,
     /// The error message, or empty.
     pub error: Box<str>,
+    /// The class of `error`, or empty if the handler has none.
+    pub error_class: Box<str>,
     /// The handler asks to run again after this delay without using an attempt. Ignored on success.
     pub again_after: Option<Duration>,
     /// With a retryable failure: the minimum delay before the retry, which uses up an attempt.
@@ -121,6 +123,7 @@ impl HandlerExit {
             again_after: None,
             retry_after: None,
             retry_exactly: false,
+            error_class: Default::default(),
             conclusive: false,
             suspension: None,
         }

@@ -100,6 +100,7 @@ impl<'a> CommandLine<'a> {
             again_after_ms: None,
             retry_after_ms: self.millis("retry_after"),
             retry_exactly: false,
+            error_class: Default::default(),
             progress: None,
             not_started: self.pair("started") == Some("no"),
             saved: None,

@@ -287,6 +287,7 @@ fn close<'a>(u: &mut Unstructured<'_>, state: &State, text: &'a [u8]) -> Result<
         tail: &text[..u.choose_index(text.len())?],
         again_after_ms: None,
         retry_exactly: false,
+        error_class: "",
         progress: None,
         suspension: None,
     })

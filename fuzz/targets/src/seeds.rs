@@ -142,6 +142,7 @@ fn commands() -> Vec<Command<'static>> {
             tail: b"line\n",
             again_after_ms: None,
             retry_exactly: false,
+            error_class: "",
             progress: None,
             suspension: None,
         }),
@@ -313,6 +314,7 @@ fn frames() -> Vec<Seed> {
         again_after_ms: None,
         retry_after_ms: None,
         retry_exactly: false,
+        error_class: Default::default(),
         progress: None,
         not_started: false,
         saved: None,
@@ -346,6 +348,7 @@ fn frames() -> Vec<Seed> {
         tags: Vec::new(),
         trace: dtask_core::spec::TraceContext::default(),
         journal: Some(write().changes.entries),
+        stores_error_class: true,
     };
     let leader = [
         LeaderFrame::Welcome {

@@ -302,6 +302,7 @@ impl SessionHarness {
             again_after_ms: None,
             retry_after_ms: None,
             retry_exactly: false,
+            error_class: Default::default(),
             progress: None,
             not_started: false,
             saved: None,

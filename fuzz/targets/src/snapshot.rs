@@ -103,6 +103,7 @@ fn check_usable(mut state: State) {
             tail: b"",
             again_after_ms: None,
             retry_exactly: false,
+            error_class: "",
             progress: None,
             suspension: None,
         }));

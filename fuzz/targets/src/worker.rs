@@ -352,6 +352,7 @@ impl WorkerFuzzer {
                 tags: Vec::new(),
                 trace: dtask_core::spec::TraceContext::default(),
                 journal: u.ratio(1, 4)?.then(Vec::new),
+                stores_error_class: true,
             });
         }
         Ok(list)

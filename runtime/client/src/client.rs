@@ -126,7 +126,9 @@ impl ClusterClient {
         if verdict == TryResult::Replied {
             return Err(Error::Refused(cause));
         }
-        tokio::time::sleep(Duration::from_millis(100)).await;
+        let asked =
+            if let TryResult::Busy { retry_after_ms } = verdict { retry_after_ms } else { 0 };
+        tokio::time::sleep(Duration::from_millis(asked.clamp(100, 5_000))).await;
         Ok(())
     }
 

@@ -40,6 +40,7 @@ async fn main() {
                 audit_entries: Vec::new(),
                 waits: Vec::new(),
                 journal: Vec::new(),
+                level: 4,
             };
             let (start, cpu_start) = (Instant::now(), cpu_time());
             writer.store(&batch).await.expect("stored");
@@ -164,6 +165,7 @@ fn attempt(number: u64, ordered: bool) -> AttemptRow {
             finished_at: Some(at),
             progress: None,
             retry_delay_ms: None,
+            error_class: Default::default(),
         },
     }
 }

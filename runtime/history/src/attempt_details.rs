@@ -1,4 +1,5 @@
-//! The JSON in `execution_logs.details`: an attempt's last progress and its chosen retry delay.
+//! The JSON in `execution_logs.details`: an attempt's last progress, its chosen retry delay and the
+//! class of its error.
 
 use std::fmt::Write as _;
 
@@ -14,6 +15,8 @@ struct Details {
     /// Milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     retry_delay: Option<u64>,
+    #[serde(default, skip_serializing_if = "str::is_empty")]
+    error_class: Box<str>,
 }
 
 #[derive(Deserialize, Serialize)]
@@ -29,14 +32,18 @@ struct StoredProgress {
 /// The column's value, or `None` if the attempt has no details. It is ASCII, so that a note cannot
 /// make a database with another encoding reject the attempt's result.
 pub(super) fn write(view: &AttemptView) -> Option<String> {
-    if view.progress.is_none() && view.retry_delay_ms.is_none() {
+    if view.progress.is_none() && view.retry_delay_ms.is_none() && view.error_class.is_empty() {
         return None;
     }
     let progress = view.progress.as_deref().map(|ProgressView { value, at }| {
         let Progress { percent, note, data } = value.clone();
         StoredProgress { percent, note, data, at: at.as_micros() }
     });
-    let details = Details { progress, retry_delay: view.retry_delay_ms };
+    let details = Details {
+        progress,
+        retry_delay: view.retry_delay_ms,
+        error_class: view.error_class.clone(),
+    };
     let mut ascii = String::new();
     for unit in serde_json::to_string(&details).ok()?.encode_utf16() {
         match u8::try_from(unit) {
@@ -49,8 +56,8 @@ pub(super) fn write(view: &AttemptView) -> Option<String> {
 
 /// Sets the fields of `view` that the column holds.
 pub(super) fn read(json: &str, view: &mut AttemptView) -> serde_json::Result<()> {
-    let Details { progress, retry_delay } = serde_json::from_str(json)?;
-    view.retry_delay_ms = retry_delay;
+    let Details { progress, retry_delay, error_class } = serde_json::from_str(json)?;
+    (view.retry_delay_ms, view.error_class) = (retry_delay, error_class);
     view.progress = progress.map(|StoredProgress { percent, note, data, at }| {
         let value = Progress { percent, note, data };
         Box::new(ProgressView { value, at: Timestamp::from_micros(at) })

@@ -2,10 +2,15 @@
 //!
 //! A bulk action has one row in `dtask_bulk_actions`. Its one-off tasks are in `dtask_bulk_tasks`,
 //! so that they do not bury the other entries. All other entries are in `dtask_audit`.
+//!
+//! Users' queries expect every changed task in `dtask_audit`, so that table also gets a copy of each
+//! row of `dtask_bulk_tasks`. Our own queries leave the copies out. Nodes of 0.3.0 would not, so the
+//! copies are written only from feature level 4.
 
 use std::collections::BTreeMap;
 
-use dtask_core::state::outbox::AuditRow;
+use dtask_core::member::LEVEL_4;
+use dtask_core::state::outbox::{AuditRow, HistoryBatch};
 use dtask_core::time::Timestamp;
 
 use super::keywords::actor;
@@ -63,9 +68,46 @@ pub(super) fn count_bulk_actions(rows: &[AuditRow]) -> Vec<Sql> {
     statements.collect()
 }
 
+/// Copies the rows of `dtask_bulk_tasks` that meet a condition, which the caller appends.
+const COPY: &str = "INSERT INTO dtask_audit (at, change, actor, act, target, detail, bulk_id) \
+                    SELECT at, change, actor, act, target, detail, bulk_id \
+                    FROM dtask_bulk_tasks WHERE";
+
+/// The statement that copies a batch's rows of `dtask_bulk_tasks`, after they have been written.
+pub(super) fn copy_batch(batch: &HistoryBatch) -> Option<Sql> {
+    let rows = by_table(&batch.audit_entries).1;
+    let (at, change) = rows
+        .iter()
+        .map(|row| (row.entry.at, row.number))
+        .min()
+        .filter(|_| batch.level >= LEVEL_4)?;
+    let mut sql = Sql::new(format!("{COPY} (at, change) >= ("));
+    sql.bind(SqlValue::Time(at)).push(format_args!(", {}) ON CONFLICT DO NOTHING", signed(change)));
+    Some(sql)
+}
+
+/// Copies a slice of the rows from feature level 3, and returns whether more are due. The newest go
+/// first, so the oldest copy shows how far this has come.
+pub(super) async fn copy_earlier(database: &mut impl SweepBackend) -> Result<bool, String> {
+    const OLDEST: &str = "FROM dtask_audit WHERE bulk_id IS NOT NULL ORDER BY at, change LIMIT 1";
+    let missing = match database.number(format!("SELECT (SELECT change {OLDEST})")).await? {
+        Some(_) => format!("(at, change) < ((SELECT at {OLDEST}), (SELECT change {OLDEST}))"),
+        None => "true".into(),
+    };
+    let sql = format!(
+        "{COPY} {missing} ORDER BY at DESC, change DESC LIMIT {SLICE} ON CONFLICT DO NOTHING"
+    );
+    Ok(database.delete(sql).await? >= SLICE)
+}
+
+/// The start of a condition on `dtask_audit` that leaves out the copies, if the table can have any.
+pub(super) const fn without_copies(has_copies: bool) -> &'static str {
+    if has_copies { "bulk_id IS NULL AND " } else { "" }
+}
+
 /// A page of `dtask_audit`. `is_migrated` says whether it has the columns `before` and `after`.
-pub(super) fn page(query: &AuditQuery, is_migrated: bool) -> Sql {
-    page_of(&format!("{} FROM dtask_audit", AUDIT.readable(is_migrated)), query)
+pub(super) fn page(query: &AuditQuery, is_migrated: bool, has_copies: bool) -> Sql {
+    page_of(&format!("{} FROM dtask_audit", AUDIT.readable(is_migrated)), query, has_copies)
 }
 
 /// A page of the bulk actions or, for a target, of its parts in them.
@@ -81,12 +123,12 @@ pub(super) fn bulk_page(query: &AuditQuery) -> Sql {
                     LEFT JOIN dtask_bulk_actions b ON b.id = t.bulk_id AND b.act = t.act"
         }
     };
-    page_of(&format!("* FROM (SELECT {entries}) AS entries"), query)
+    page_of(&format!("* FROM (SELECT {entries}) AS entries"), query, false)
 }
 
-fn page_of(selection: &str, query: &AuditQuery) -> Sql {
-    let mut sql = Sql::new(format!("SELECT {selection}"));
-    sql.push(" WHERE at >= ").bind(SqlValue::Time(query.from.unwrap_or_default()));
+fn page_of(selection: &str, query: &AuditQuery, has_copies: bool) -> Sql {
+    let mut sql = Sql::new(format!("SELECT {selection} WHERE {}", without_copies(has_copies)));
+    sql.push("at >= ").bind(SqlValue::Time(query.from.unwrap_or_default()));
     if let Some(to) = query.to {
         sql.push(" AND at < ").bind(SqlValue::Time(to));
     }
@@ -119,7 +161,9 @@ fn expired(before: &str) -> [(&'static str, String); 3] {
 pub(super) fn count_expired<D: SweepBackend>(before: Timestamp) -> Sql {
     let [own, bulk, _] = expired(&D::time_literal(before))
         .map(|(table, old)| format!("SELECT count(*) FROM {table} WHERE {old}"));
-    Sql::new(format!("SELECT ({own}) + ({bulk} AND {LISTED}) AS count"))
+    let is_copy = "EXISTS (SELECT 1 FROM dtask_bulk_tasks t \
+                   WHERE t.at = dtask_audit.at AND t.change = dtask_audit.change)";
+    Sql::new(format!("SELECT ({own} AND NOT {is_copy}) + ({bulk} AND {LISTED}) AS count"))
 }
 
 /// Deletes a slice of the audit and wait entries from before a time. Returns whether more are due.

@@ -30,10 +30,14 @@ pub(super) fn bind<'r>(row: &mut impl BindRow<'r>, JournalRow { number, change }
         None => row.nulls(1),
     };
     row.text(change.action.name()).maybe_time(change.due).bytes(&change.value);
+    match &*change.error_class {
+        "" => row.nulls(1),
+        class => row.text(class),
+    };
 }
 
-pub(super) fn page(query: &JournalQuery) -> Sql {
-    let columns = if query.with_values { JOURNAL.to_string() } else { JOURNAL.brief() };
+pub(super) fn page(query: &JournalQuery, has_classes: bool) -> Sql {
+    let columns = JOURNAL.readable(has_classes) + if query.with_values { ", value" } else { "" };
     let mut sql = Sql::new(format!("SELECT {columns} FROM dtask_journal WHERE task_id = "));
     sql.text(query.task_id.clone());
     for number in [query.incarnation, query.run.0.into(), query.after] {
@@ -76,7 +80,7 @@ pub(super) fn gap(query: &JournalQuery, created_at: Timestamp) -> Sql {
 pub(super) fn waits(query: &JournalQuery) -> Sql {
     let JournalQuery { task_id, incarnation, run, after, limit, .. } = query;
     let mut sql =
-        Sql::new(format!("SELECT {} FROM dtask_journal WHERE task_id = ", JOURNAL.brief()));
+        Sql::new(format!("SELECT {} FROM dtask_journal WHERE task_id = ", JOURNAL.readable(false)));
     sql.text(task_id.clone()).push(format_args!(
         " AND incarnation = {incarnation} AND run = {run} AND change > {after} \
          AND (kind IS NULL OR kind IN ('timer', 'event', 'first', 'compensation') \
@@ -96,7 +100,7 @@ pub(super) fn child(query: &JournalChildQuery) -> Sql {
             signed(*before)
         ));
     };
-    let mut sql = Sql::new(format!("SELECT {JOURNAL}"));
+    let mut sql = Sql::new(format!("SELECT {}", JOURNAL.common()));
     children(&mut sql);
     children(sql.push(" AND name = (SELECT name"));
     if !scope.is_empty() {
@@ -119,9 +123,9 @@ pub(super) fn child(query: &JournalChildQuery) -> Sql {
 /// Selects the rows that started tasks at `at`, among the newest rows of the tasks in `parents`.
 pub(super) fn creations(parents: RangeInclusive<&str>, at: Timestamp) -> Sql {
     let mut sql = Sql::new(format!(
-        "SELECT {JOURNAL} FROM (SELECT {}, CASE WHEN action = 'waiting' THEN value END AS value \
+        "SELECT * FROM (SELECT {}, CASE WHEN action = 'waiting' THEN value END AS value \
          FROM dtask_journal WHERE task_id BETWEEN ",
-        JOURNAL.brief()
+        JOURNAL.readable(false)
     ));
     sql.text(*parents.start()).push(" AND ").text(*parents.end()).push(format_args!(
         " ORDER BY task_id DESC, incarnation DESC, run DESC, change DESC LIMIT {CREATION_SCAN}) \
@@ -144,6 +148,7 @@ pub(super) fn decode(row: &dyn Columns, with_value: bool) -> Result<JournalRow> 
         kind: row.text("kind")?.map(|kind| rows::keyword(kind, "kind", &kinds)).transpose()?,
         action: rows::keyword(&rows::text(row, "action")?, "action", &actions)?,
         due: row.time("due_at")?,
+        error_class: rows::if_selected(row.text("error_class"))?.unwrap_or_default().into(),
         value: if with_value { row.bytes("value")?.into() } else { Bytes::new() },
     };
     Ok(JournalRow { number: rows::number(row, "change")?, change })

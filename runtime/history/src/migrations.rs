@@ -38,6 +38,9 @@ const POSTGRES_FILES: &[MigrationFile] = files!("postgres":
     "0017_wait_counts"
     "0018_bulk_and_erasures"
     "0019_journal"
+    "0020_journal_error_class"
+    "0021_bulk_tasks_in_audit"
+    "0022_indexes_of_audit"
 );
 
 const SQLITE_FILES: &[MigrationFile] = files!("sqlite":
@@ -64,6 +67,8 @@ const SQLITE_FILES: &[MigrationFile] = files!("sqlite":
     "0021_wait_counts"
     "0022_bulk_and_erasures"
     "0023_journal"
+    "0024_journal_error_class"
+    "0025_bulk_tasks_in_audit"
 );
 
 pub static POSTGRES: LazyLock<Migrator> = LazyLock::new(|| migrator(POSTGRES_FILES));

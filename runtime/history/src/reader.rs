@@ -209,7 +209,11 @@ impl<S: ReadBackend> HistoryRead for HistoryReader<S> {
     }
 
     fn latest_attempts(&self, task_ids: Vec<Box<str>>) -> QueryFuture<'_, Vec<AttemptRow>> {
-        self.all(lookups::latest_attempts(&task_ids, S::FILTER_STRATEGY), rows::attempt_brief)
+        Box::pin(async move {
+            let query =
+                lookups::latest_attempts(&task_ids, S::FILTER_STRATEGY, self.has_details().await?);
+            self.all(query, rows::attempt_brief).await
+        })
     }
 
     fn tasks(&self, query: TaskQuery) -> QueryFuture<'_, Vec<TaskView>> {
@@ -262,7 +266,7 @@ impl<S: ReadBackend> HistoryRead for HistoryReader<S> {
 
     fn audit(&self, query: AuditQuery) -> QueryFuture<'_, Vec<AuditRow>> {
         Box::pin(async move {
-            let own = audit::page(&query, self.has_waits().await?);
+            let own = audit::page(&query, self.has_waits().await?, self.has_audit_copies().await?);
             let bulk = self.has_bulk().await?.then(|| audit::bulk_page(&query));
             let mut rows =
                 self.all_of([own].into_iter().chain(bulk).collect(), rows::audit_entry).await?;
@@ -316,7 +320,15 @@ impl<S: ReadBackend> HistoryRead for HistoryReader<S> {
                 return Ok(Vec::new());
             }
             let is_migrated = self.has_waits().await?;
-            let query = timeline::audit(&target, &actions, window, is_migrated, S::FILTER_STRATEGY);
+            let has_copies = self.has_audit_copies().await?;
+            let query = timeline::audit(
+                &target,
+                &actions,
+                window,
+                is_migrated,
+                has_copies,
+                S::FILTER_STRATEGY,
+            );
             let in_bulk = (actions.contains(&AuditAction::Pause) && self.has_bulk().await?)
                 .then(|| timeline::bulk_audit(&target, &actions, window, S::FILTER_STRATEGY));
             let queries = [query].into_iter().chain(in_bulk).collect();
@@ -341,8 +353,8 @@ impl<S: ReadBackend> HistoryRead for HistoryReader<S> {
             if !self.has_journal().await? {
                 return Ok(Vec::new());
             }
-            self.all(journal::page(&query), move |row| journal::decode(row, query.with_values))
-                .await
+            let page = journal::page(&query, self.has_journal_classes().await?);
+            self.all(page, move |row| journal::decode(row, query.with_values)).await
         })
     }
 

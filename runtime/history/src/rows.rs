@@ -145,6 +145,7 @@ pub(super) fn attempt_brief(row: &dyn Columns) -> Result<AttemptRow> {
             finished_at: row.time("finished_at")?,
             progress: None,
             retry_delay_ms: None,
+            error_class: Default::default(),
         },
     };
     if let Some(json) = if_selected(row.text("details"))? {
@@ -298,7 +299,7 @@ pub(super) fn typed_audit_entry(row: &dyn Columns) -> Result<outbox::AuditRow> {
 }
 
 /// Treats a column as NULL if the query left it out because the database is not migrated yet.
-fn if_selected<T>(value: Result<Option<T>>) -> Result<Option<T>> {
+pub(super) fn if_selected<T>(value: Result<Option<T>>) -> Result<Option<T>> {
     match value {
         Err(Error::ColumnNotFound(_)) => Ok(None),
         value => value,

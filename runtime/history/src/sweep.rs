@@ -33,6 +33,7 @@ pub(super) trait SweepBackend {
 pub(super) async fn clean(database: &mut impl SweepBackend, work: Cleanup) -> Result<bool, String> {
     match work {
         Cleanup::Erasures => super::erase::slice(database).await,
+        Cleanup::AuditCopies => super::audit::copy_earlier(database).await,
         Cleanup::Audit { before } => super::audit::sweep(database, before).await,
     }
 }

@@ -218,6 +218,7 @@ pub(super) static JOURNAL: TableSchema = TableSchema {
         column("action", Text),
         column("due_at", Time),
         column("value", Bytes),
+        rare("error_class", Text),
     ],
     newer: "false",
 };

@@ -24,6 +24,7 @@ pub(super) fn audit(
     actions: &[AuditAction],
     window: TimeWindow,
     is_migrated: bool,
+    has_copies: bool,
     strategy: FilterStrategy,
 ) -> Sql {
     let names: Vec<_> = actions.iter().map(|action| action.name()).collect();
@@ -33,7 +34,7 @@ pub(super) fn audit(
     let hint = if is_hinted { " INDEXED BY dtask_audit_by_act" } else { "" };
     around("act", &names, window, |sql| {
         sql.push(format_args!("SELECT {columns} FROM dtask_audit{hint} WHERE target = "));
-        sql.text(target).push(" AND ");
+        sql.text(target).push(" AND ").push(super::audit::without_copies(has_copies));
     })
 }
 
@@ -170,7 +171,14 @@ mod tests {
 
         let search = "SEARCH dtask_audit USING INDEX dtask_audit_by_act";
         assert_eq!(
-            sqlite_plan(&audit("t", &[AuditAction::Pause], window, true, FilterStrategy::Spans)),
+            sqlite_plan(&audit(
+                "t",
+                &[AuditAction::Pause],
+                window,
+                true,
+                true,
+                FilterStrategy::Spans
+            )),
             ranges.map(|it| format!("{search} (target=? AND {})", it.replace("line", "act")))
         );
 

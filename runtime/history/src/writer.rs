@@ -38,13 +38,15 @@ pub struct DefaultSweep {
     pub after: String,
 }
 
-/// Work that deletes data between batches.
+/// Work that is done between batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cleanup {
     /// Erases the data of the tasks that clients have asked to erase.
     Erasures,
     /// Deletes the audit and wait entries from before a time.
     Audit { before: Timestamp },
+    /// Copies the tasks of earlier bulk actions to `dtask_audit`. It needs feature level 4.
+    AuditCopies,
 }
 
 #[derive(Debug, thiserror::Error)]

@@ -32,6 +32,7 @@ export default {
         <a href=${runPath(row.task_id, row.run)}>run ${row.run}</a> of ${taskLink(taskOf(row))}
         ${row.type ? html`· type <bdi>${plain(row.type)}</bdi>` : nothing}
         ${row.queue ? html`· queue ${queueLink(row.queue)}` : nothing}
+        ${row.error_class ? html`· error class <bdi>${plain(row.error_class)}</bdi>` : nothing}
       </p>
       ${course(row, at)} ${row.error ? html`<p class="error">${plain(row.error)}</p>` : nothing}
       ${others.length > 1 ? attempts(others, row.id, at) : nothing} ${log(row)}${facts(row, at)}`;

@@ -82,6 +82,8 @@ pub(super) fn check_progress_data(json: &str) -> Result<(), String> {
 #[error("{message}")]
 pub struct TaskError {
     pub message: String,
+    /// The name of the error's type, or empty.
+    pub class: &'static str,
     pub retryable: bool,
     /// If set, this is not a failure: the function asks to be run again after this delay.
     pub again_after: Option<Duration>,
@@ -91,7 +93,13 @@ pub struct TaskError {
 
 impl TaskError {
     pub fn retry(message: impl Into<String>) -> Self {
-        Self { message: message.into(), retryable: true, again_after: None, retry_after: None }
+        Self {
+            message: message.into(),
+            class: "",
+            retryable: true,
+            again_after: None,
+            retry_after: None,
+        }
     }
 
     /// A failure that uses up a retry, which waits exactly `wait` instead of the task's backoff.
@@ -111,9 +119,15 @@ impl TaskError {
 }
 
 impl From<TaskError> for HandlerExit {
-    fn from(TaskError { message, retryable, again_after, retry_after }: TaskError) -> Self {
+    fn from(TaskError { message, class, retryable, again_after, retry_after }: TaskError) -> Self {
         let retry_exactly = retry_after.is_some();
-        Self { again_after, retry_after, retry_exactly, ..Self::failure(message, retryable) }
+        Self {
+            again_after,
+            retry_after,
+            retry_exactly,
+            error_class: class.into(),
+            ..Self::failure(message, retryable)
+        }
     }
 }
 

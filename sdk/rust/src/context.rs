@@ -225,9 +225,21 @@ impl Context {
     /// # Errors
     /// A non-retryable failure if there is no such dependency.
     pub fn upstream_error(&self, name: &str) -> Result<Option<String>, Failure> {
+        self.upstream_text(name, "error")
+    }
+
+    /// Returns the [class](crate::Error::error_class) of [`Context::upstream_error`], if it is known.
+    ///
+    /// # Errors
+    /// A non-retryable failure if there is no such dependency.
+    pub fn upstream_error_class(&self, name: &str) -> Result<Option<String>, Failure> {
+        self.upstream_text(name, "error_class")
+    }
+
+    fn upstream_text(&self, name: &str, field: &str) -> Result<Option<String>, Failure> {
         let upstream = find(&self.handle.assignment.upstreams, name)
             .map_err(|why| Failure::for_good(format!("cannot read upstream {name}: {why}")))?;
-        Ok(upstream["error"].as_str().filter(|error| !error.is_empty()).map(str::to_owned))
+        Ok(upstream[field].as_str().filter(|text| !text.is_empty()).map(str::to_owned))
     }
 
     /// Like [`Context::upstream`], but for a workflow or a broadcast this returns what

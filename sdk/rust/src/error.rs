@@ -22,6 +22,7 @@ pub struct Error {
     fields: Box<[InvalidField]>,
     retry_after: Option<Duration>,
     batch: Option<Arc<[Result<Accepted, Error>]>>,
+    error_class: Option<Box<str>>,
 }
 
 /// The category of an [`Error`].
@@ -71,7 +72,14 @@ pub struct InvalidField {
 impl Error {
     pub(crate) fn new(reason: &str, message: impl fmt::Display) -> Self {
         let (reason, message) = (reason.to_owned(), message.to_string());
-        Self { reason, message, fields: Box::default(), retry_after: None, batch: None }
+        Self {
+            reason,
+            message,
+            fields: Box::default(),
+            retry_after: None,
+            batch: None,
+            error_class: None,
+        }
     }
 
     /// Creates the error with which submit middleware rejects a task. Its reason is `REJECTED`.
@@ -167,6 +175,17 @@ impl Error {
         self.retry_after
     }
 
+    /// For `TASK_FAILED`, returns the class of the handler's error with its module, such as
+    /// `socket.gaierror` from Python, or the [`Failure::error_type`] of a Rust handler. It is `None`
+    /// if the worker reported none, and below feature level 4.
+    pub fn error_class(&self) -> Option<&str> {
+        self.error_class.as_deref()
+    }
+
+    pub(crate) fn with_error_class(self, class: &str) -> Self {
+        Self { error_class: (!class.is_empty()).then(|| class.into()), ..self }
+    }
+
     /// For an error from [`Client::submit_many`](crate::Client::submit_many), returns the outcome
     /// of each task in order. Tasks beyond the end of the slice were not sent.
     pub fn batch(&self) -> &[Result<Accepted, Self>] {
@@ -203,33 +222,30 @@ impl std::error::Error for Error {}
 #[derive(Debug)]
 pub struct Failure {
     pub(crate) error: TaskError,
-    error_type: &'static str,
 }
 
 impl Failure {
     /// Creates a non-retryable failure with the message `why`. The run fails even if it has retries
     /// left.
     pub fn for_good(why: impl fmt::Display) -> Self {
-        Self { error: TaskError::fatal(why.to_string()), error_type: error_type_of(&why) }
+        Self::of_type(error_type_of(&why), TaskError::fatal(why.to_string()))
     }
 
     /// Creates a failure with the message `why`, whose retry waits exactly `wait` instead of the
     /// task's backoff. It uses up a retry, and fails the run if none is left.
     pub fn retry_after(wait: Duration, why: impl fmt::Display) -> Self {
-        Self {
-            error: TaskError::retry_after(why.to_string(), wait),
-            error_type: error_type_of(&why),
-        }
+        Self::of_type(error_type_of(&why), TaskError::retry_after(why.to_string(), wait))
     }
 
     /// Ends this attempt and requests a new one after `wait`, without using up a retry. The run
     /// keeps its saved checkpoint.
     pub fn again_after(wait: Duration) -> Self {
-        Self { error: TaskError::again_after(wait), error_type: PLAIN }
+        Self::of_type(PLAIN, TaskError::again_after(wait))
     }
 
-    pub(crate) const fn of_type(error_type: &'static str, error: TaskError) -> Self {
-        Self { error, error_type }
+    pub(crate) const fn of_type(error_type: &'static str, mut error: TaskError) -> Self {
+        error.class = error_type;
+        Self { error }
     }
 
     /// Returns the message that is stored as the attempt's error. It includes the error's sources.
@@ -242,12 +258,12 @@ impl Failure {
     /// between compiler versions. The calls of a [`Flow`](crate::Flow) return `dtask::StepFailed`,
     /// `dtask::TaskFailed` and `dtask::TimedOut`.
     pub const fn error_type(&self) -> &'static str {
-        self.error_type
+        self.error.class
     }
 
     /// Returns true if a wait of a [`Flow`](crate::Flow) has timed out.
     pub fn is_timeout(&self) -> bool {
-        self.error_type == TIMED_OUT
+        self.error.class == TIMED_OUT
     }
 
     /// Returns false if the failure ends the run even if it has retries left.
@@ -274,7 +290,7 @@ impl<E: Into<Box<dyn std::error::Error>>> From<E> for Failure {
         let error = error.into();
         let causes = std::iter::successors(Some(&*error), |&error| error.source());
         let message = causes.map(ToString::to_string).collect::<Vec<_>>().join(": ");
-        Self { error: TaskError::retry(message), error_type }
+        Self::of_type(error_type, TaskError::retry(message))
     }
 }
 

@@ -5,6 +5,7 @@ mod finite;
 use std::io;
 
 use bytes::Bytes;
+use dtask_core::limits::{MESSAGE_BYTES_MAX, PAYLOAD_BYTES_MAX};
 use serde::Serialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::ser::{Formatter, Serializer};
@@ -90,4 +91,22 @@ pub(crate) fn parse<T: DeserializeOwned>(
 ) -> Result<T, Error> {
     read(json)
         .map_err(|error| Error::new("JSON_INVALID", format!("cannot deserialize {what}: {error}")))
+}
+
+/// Refuses a value that no request can carry, with the reason that a node gives for smaller ones.
+pub(crate) fn check_size(bytes: usize) -> Result<(), Error> {
+    // The margin is for the request's other fields.
+    if bytes < MESSAGE_BYTES_MAX - PAYLOAD_BYTES_MAX {
+        return Ok(());
+    }
+    let message = format!(
+        "the value has {bytes} bytes, but a payload can have at most {PAYLOAD_BYTES_MAX}; store it \
+         elsewhere and pass a reference to it"
+    );
+    Err(Error::new("PAYLOAD_TOO_LARGE", message))
+}
+
+/// Like [`write()`], for the value of a request that is sent at once.
+pub(crate) fn write_for_request(value: &impl Serialize) -> Result<Bytes, Error> {
+    write(value).and_then(|json| check_size(json.len()).map(|()| json))
 }

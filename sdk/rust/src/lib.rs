@@ -28,6 +28,7 @@ pub mod testing;
 #[cfg(all(test, feature = "testing"))]
 mod tests;
 mod time;
+mod warnings;
 mod worker;
 mod workflow;
 

@@ -31,6 +31,8 @@ pub struct Outcome {
     pub reason: String,
     /// The error of the last attempt. May be empty.
     pub error: String,
+    /// The class of that error. See [`Error::error_class`].
+    pub error_class: Option<String>,
     /// The number of attempts.
     pub attempts: u32,
     /// The id of the last attempt, if there was one.

@@ -4,10 +4,12 @@ mod applications;
 mod connections;
 mod dependencies;
 mod durable;
+mod error_classes;
 mod middleware;
 mod operations;
 mod options;
 mod resends;
+mod submits;
 #[cfg(feature = "opentelemetry-tests")]
 mod telemetry;
 mod values;

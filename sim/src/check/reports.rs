@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use dtask_core::frame::{AttemptReport, WorkerFrame};
 use dtask_core::id::{InstanceId, Token};
 use dtask_core::journal::{JournalWrite, Suspension};
-use dtask_core::member::{LEVEL_2, LEVEL_3};
+use dtask_core::member::{LEVEL_2, LEVEL_3, LEVEL_4};
 use dtask_core::spec::AttemptOutcome;
 use dtask_core::state::{Applied, Close, Command, ProgressRef};
 use xxhash_rust::xxh3::xxh3_64;
@@ -23,8 +23,8 @@ pub struct WorkerMessages {
     reports: BTreeMap<Token, Vec<(AttemptReport, u32)>>,
     /// The hashes of the checkpoints that were sent.
     checkpoints: BTreeSet<(Token, u64)>,
-    /// The latest journal write with each sequence number.
-    writes: BTreeMap<(Token, u64), JournalWrite>,
+    /// The latest journal write with each sequence number, and the lowest level that it met.
+    writes: BTreeMap<(Token, u64), (JournalWrite, u32)>,
     /// The hash of the latest `Save` command of each open attempt.
     last_saved: BTreeMap<Token, u64>,
 }
@@ -40,7 +40,11 @@ impl WorkerMessages {
                 self.checkpoints.insert((*token, xxh3_64(data)));
             }
             WorkerFrame::Writes(writes) => {
-                self.writes.extend(writes.iter().map(|it| ((it.token, it.sequence), it.clone())));
+                for write in writes {
+                    let key = (write.token, write.sequence);
+                    let level = self.writes.get(&key).map_or(level, |earlier| earlier.1.min(level));
+                    self.writes.insert(key, (write.clone(), level));
+                }
             }
             WorkerFrame::Reports(reports) => {
                 for report in reports {
@@ -82,7 +86,12 @@ impl WorkerMessages {
             }
             Command::Write(write) => {
                 let sent = self.writes.get(&(write.token, write.sequence));
-                hold!("S65", sent == Some(write), "{command:?}, but the worker sent {sent:?}");
+                let is_sent = sent.is_some_and(|(sent, level)| {
+                    let mut older = sent.clone();
+                    older.changes.entries.iter_mut().for_each(|it| it.error_class = Box::default());
+                    *sent == **write || *level < LEVEL_4 && older == **write
+                });
+                hold!("S65", is_sent, "{command:?}, but the worker sent {sent:?}");
             }
             Command::Close(close) if matches!(answer, Applied::Closed { .. }) => {
                 let reports = self.reports.remove(&close.token).unwrap_or_default();
@@ -135,6 +144,7 @@ fn is_close_of(report: &AttemptReport, level: u32, close: &Close<'_>, ledger: &L
         again_after_ms,
         retry_after_ms,
         retry_exactly,
+        error_class,
         not_started,
         suspension,
         saved: _,
@@ -162,6 +172,8 @@ fn is_close_of(report: &AttemptReport, level: u32, close: &Close<'_>, ledger: &L
         tail,
         again_after_ms: again_after_ms.or(retry_after_ms.filter(|_| !is_dropped)),
         retry_exactly: *retry_exactly && (level >= LEVEL_3 || close.retry_exactly),
+        // The level can rise between the report and its command.
+        error_class: if level < LEVEL_4 && close.error_class.is_empty() { "" } else { error_class },
         // S115 checks it.
         progress: close.progress,
         suspension: suspension.as_ref().map(Suspension::as_ref),

@@ -229,7 +229,10 @@ cover! {
         StepTask { priority, profile, payload, reused_result: taken_over } => [priority, profile, payload, taken_over],
     }
     // `fate` is exempt: it is read from history, not drawn.
-    UpstreamResult { UpstreamResult { outcome: _, execution, output } => [execution, output], }
+    // Only `apply` gives a result a class.
+    UpstreamResult {
+        UpstreamResult { outcome: _, execution, output, error_class: _ } => [execution, output],
+    }
     Schedule { Schedule::Now, Schedule::At(at) => [at], Schedule::Recurring(rule) => [rule], }
     Recurrence {
         Recurrence { rule, misfire, catch_up_ms, overlap, details }

@@ -49,6 +49,15 @@ pub(super) fn error_of(token: Token) -> (u64, String) {
     (cause, text)
 }
 
+/// The class of an attempt's error. Some handlers have none, and some have one that is cut short.
+pub(super) fn class_of(token: Token) -> Box<str> {
+    match token.0 % 7 {
+        0 | 1 => Box::default(),
+        2 => format!("Long{token}{}", "é".repeat(130)).into(),
+        _ => format!("shop.Error{token}").into(),
+    }
+}
+
 impl World {
     /// S46: two errors in history have the same pattern exactly if they have the same cause.
     pub(super) fn s46_errors_are_grouped_by_cause(&self) -> Verdict {

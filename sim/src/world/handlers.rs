@@ -94,6 +94,7 @@ impl World {
                 again_after,
                 retry_after,
                 retry_exactly: token.0 % 8 == 1,
+                error_class: super::errors::class_of(token),
                 output: if polls { result_of(token) } else { Bytes::new() },
                 ..HandlerExit::failure(super::errors::error_of(token).1, rng.chance(7, 8))
             }

@@ -349,6 +349,7 @@ pub(super) fn report(given: &Assignment) -> AttemptReport {
         again_after_ms: None,
         retry_after_ms: None,
         retry_exactly: false,
+        error_class: Default::default(),
         progress: None,
         not_started: false,
         saved: None,

@@ -94,6 +94,7 @@ fn default_reports_an_existing_task_outside_its_namespace_with_link_and_log() {
         tail: b"<!here> ```\n",
         again_after_ms: None,
         retry_exactly: false,
+        error_class: "",
         progress: None,
         suspension: None,
     }));

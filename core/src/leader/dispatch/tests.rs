@@ -149,6 +149,7 @@ impl DispatchFixture {
             tail: b"",
             again_after_ms: None,
             retry_exactly: false,
+            error_class: "",
             progress: None,
             suspension: None,
         };

@@ -73,6 +73,7 @@ fn finish_attempt(state: &mut State) {
         tail: b"",
         again_after_ms: None,
         retry_exactly: false,
+        error_class: "",
         progress: None,
         suspension: None,
     };

@@ -56,7 +56,7 @@ pub(in crate::leader) fn accepted(
         Applied::Refused(Refusal::UniqueKeyHeld) => {
             let what = "the task that holds this unique key is being stopped; submit again once it \
                         has finished";
-            Err(Rejection::full(what, 500))
+            Err(Rejection::Full { limit: Limit::UniqueKey, what: what.into(), retry_after_ms: 500 })
         }
         Applied::Refused(Refusal::UniqueKeysFull) => Err(unique_keys_full(state)),
         Applied::Refused(Refusal::KeyRatesFull) => Err(key_rates_full(state)),

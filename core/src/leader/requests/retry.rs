@@ -6,8 +6,9 @@ use super::replies::require_level;
 use crate::api::{Mutation, Rejection};
 use crate::id::RunNumber;
 use crate::limits;
-use crate::member::{LEVEL_2, LEVEL_3};
+use crate::member::{LEVEL_2, LEVEL_3, LEVEL_4};
 use crate::spec::{child, steps};
+use crate::state::copy_has_error_class;
 use crate::state::view::{TaskStatus, TaskView};
 use crate::state::{OriginalRun, OwnPayload, RequestId, RerunKind, RunInput, State};
 
@@ -77,6 +78,10 @@ pub(super) fn inputs_to_keep(
     };
     if let Some(stored) = stored_run.as_deref().filter(|it| it.journal.is_some()) {
         require_level("a retry that reuses a journal", LEVEL_3, state)?;
+        // After the restore of an older backup, history can have rows of a higher level.
+        if state.level() < LEVEL_4 && stored.journal.as_deref().is_some_and(copy_has_error_class) {
+            require_level("a retry that reuses the class of an error", LEVEL_4, state)?;
+        }
         if (stored.serial, stored.run) != (task.serial, run) {
             return Err(unknown("the task ran again while its journal was read; try again".into()));
         }

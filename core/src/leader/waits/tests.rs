@@ -93,6 +93,7 @@ fn finish(rig: &mut LeaderFixture, token: Option<Token>) {
         tail: &[],
         again_after_ms: None,
         retry_exactly: false,
+        error_class: "",
         progress: None,
         suspension: None,
     }));

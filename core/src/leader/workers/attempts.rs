@@ -115,6 +115,7 @@ impl Workers {
                         tail: &[],
                         again_after_ms: None,
                         retry_exactly: false,
+                        error_class: "",
                         progress: self.leases.final_progress(token, state),
                         suspension: None,
                     };

@@ -11,7 +11,7 @@ use crate::id::{SessionId, Token};
 use crate::journal::Suspension;
 use crate::leader::draft::Drafts;
 use crate::leader::origin::Origin;
-use crate::member::{LEVEL_2, LEVEL_3};
+use crate::member::{LEVEL_2, LEVEL_3, LEVEL_4};
 use crate::spec::AttemptOutcome;
 use crate::state::{Close, Command, State};
 use crate::time::Timestamp;
@@ -60,6 +60,7 @@ impl Reports {
                 retryable: report.retryable,
                 output: &report.output,
                 error: &report.error,
+                error_class: if state.level() >= LEVEL_4 { &report.error_class } else { "" },
                 tail: &report.tail,
                 again_after_ms: report.again_after_ms.or(retry_after_ms),
                 retry_exactly: report.retry_exactly && state.level() >= LEVEL_3,

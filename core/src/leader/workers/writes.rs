@@ -14,7 +14,7 @@ use crate::journal::{JournalError, JournalWrite, JournalWritten, WriteResult};
 use crate::leader::draft::Drafts;
 use crate::leader::origin::Origin;
 use crate::limits;
-use crate::member::LEVEL_3;
+use crate::member::{LEVEL_3, LEVEL_4};
 use crate::state::{Applied, Command, Refusal, State};
 use crate::time::Timestamp;
 
@@ -40,7 +40,10 @@ pub(super) struct Writes {
 
 impl Writes {
     pub(super) fn plan(&mut self, at: Timestamp, state: &State, drafts: &mut Drafts) {
-        for (token, (session, write)) in core::mem::take(&mut self.received) {
+        for (token, (session, mut write)) in core::mem::take(&mut self.received) {
+            if state.level() < LEVEL_4 {
+                write.changes.entries.iter_mut().for_each(|it| it.error_class = Box::default());
+            }
             let JournalWrite { sequence, changes, .. } = &write;
             let pending = changes.entries.iter().filter(|it| it.is_wait());
             let waits = pending.map(|entry| entry.name.clone()).collect();

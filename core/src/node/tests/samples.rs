@@ -72,6 +72,7 @@ fn fail(sole: &mut TestNode, token: Token) {
         saved: None,
         retry_after_ms: None,
         retry_exactly: false,
+        error_class: Default::default(),
         progress: None,
         not_started: false,
         suspension: None,

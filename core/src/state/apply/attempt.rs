@@ -189,6 +189,7 @@ impl State {
         ending.add_details(AttemptDetails {
             progress: close.reported.progress.map(ProgressRef::bounded),
             retry_delay_ms: exact_delay_ms(close.reported),
+            error_class: close.error_class,
         });
         let change = self.outbox.push(ChangeRef::Attempt { token });
         self.attempts.edit(token, &mut self.walk, |attempt| {
@@ -370,6 +371,7 @@ struct BoundedClose<'a> {
     outcome: AttemptOutcome,
     retryable: bool,
     error: &'a str,
+    error_class: &'a str,
     output: &'a [u8],
     tail: &'a [u8],
 }
@@ -392,6 +394,7 @@ fn bounded<'a>(close: &'a Close<'a>) -> BoundedClose<'a> {
             outcome: AttemptOutcome::Failed,
             retryable: false,
             error: stored_text::RESULT_TOO_LARGE,
+            error_class: "",
             output: &[],
             tail,
         };
@@ -401,6 +404,7 @@ fn bounded<'a>(close: &'a Close<'a>) -> BoundedClose<'a> {
         outcome: close.outcome,
         retryable: close.retryable,
         error: &close.error[..close.error.floor_char_boundary(limits::ERROR_BYTES_MAX)],
+        error_class: if close.outcome == AttemptOutcome::Failed { close.error_class } else { "" },
         output: close.output,
         tail,
     }

@@ -8,6 +8,7 @@ use super::limits::put_limits;
 use crate::cursor::Put;
 use crate::id::{InstanceId, RecordRef};
 use crate::spec::codec::put_recurrence;
+use crate::spec::error_class;
 use crate::spec::upstream::put_archived_upstreams;
 use crate::state::rows::codec::{put_backfill, put_lease, put_run};
 use crate::state::rows::grants::{put_bulk, put_grant};
@@ -352,7 +353,7 @@ fn put_close(out: &mut Vec<u8>, close: &Close<'_>) {
     out.put_u8(command::CLOSE);
     out.put_u32(close.slot.0);
     out.put_u64(close.token.0);
-    out.put_u8(close.outcome as u8);
+    error_class::put_with_tag(out, close.outcome as u8, close.error_class);
     out.put_option(close.started_at, Vec::put_time);
     out.put_option(close.finished_at, Vec::put_time);
     out.put_option(close.exit_code, Vec::put_i32);

@@ -12,6 +12,7 @@ use crate::spec::SettingsUpdate;
 use crate::spec::TraceContext;
 use crate::spec::calendar::Position;
 use crate::spec::codec::{read_outcome, read_recurrence};
+use crate::spec::error_class;
 use crate::spec::upstream::read_archived_upstreams;
 use crate::state::ProgressRef;
 use crate::state::rows::codec::{read_backfill, read_lease, read_run, read_status};
@@ -299,10 +300,12 @@ fn read_rerun<'a>(from: &mut Cursor<'a>) -> Result<Rerun<'a>, DecodeError> {
 }
 
 fn read_close<'a>(from: &mut Cursor<'a>) -> Result<Close<'a>, DecodeError> {
+    let (slot, token) = (Slot(from.u32()?), Token(from.u64()?));
+    let (outcome, error_class) = error_class::read_with_tag(from, read_outcome)?;
     let mut close = Close {
-        slot: Slot(from.u32()?),
-        token: Token(from.u64()?),
-        outcome: read_outcome(from)?,
+        slot,
+        token,
+        outcome,
         started_at: from.option(Cursor::time)?,
         finished_at: from.option(Cursor::time)?,
         exit_code: from.option(Cursor::i32)?,
@@ -312,6 +315,7 @@ fn read_close<'a>(from: &mut Cursor<'a>) -> Result<Close<'a>, DecodeError> {
         tail: from.bytes()?,
         again_after_ms: None,
         retry_exactly: false,
+        error_class,
         progress: None,
         suspension: None,
     };

@@ -1,12 +1,15 @@
 //! The feature level that each command needs.
 
 use super::{Command, Create, Rerun, Start};
-use crate::member::{LEVEL_1, LEVEL_2, LEVEL_3};
+use crate::member::{LEVEL_1, LEVEL_2, LEVEL_3, LEVEL_4};
 use crate::spec::Recurrence;
 
 impl Command<'_> {
     /// The lowest feature level at which every node can decode this command.
     pub fn level(&self) -> u32 {
+        if self.has_error_class() {
+            return LEVEL_4;
+        }
         if let Self::Rerun { archived, .. }
         | Self::DeleteArchived { archived, .. }
         | Self::Revive { archived, .. } = self
@@ -59,6 +62,14 @@ impl Command<'_> {
                 | Self::Rerun { rerun: Rerun { original: Some(_), .. }, .. }
         );
         if is_new || !trace.is_empty() { LEVEL_2 } else { LEVEL_1 }
+    }
+
+    fn has_error_class(&self) -> bool {
+        match self {
+            Self::Close(close) => !close.error_class.is_empty(),
+            Self::Write(write) => write.changes.entries.iter().any(|it| !it.error_class.is_empty()),
+            _ => false,
+        }
     }
 
     fn uses_calendars(&self) -> bool {

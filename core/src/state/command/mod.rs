@@ -410,6 +410,8 @@ pub struct Close<'a> {
     /// The handler's result, as opaque bytes.
     pub output: &'a [u8],
     pub error: &'a str,
+    /// With `Failed`: the class of `error`, or empty. Level 4.
+    pub error_class: &'a str,
     /// The end of the handler's log output.
     pub tail: &'a [u8],
     /// With `Interrupted`: the handler asks to run again after this delay. With `Failed`, from level 2

@@ -202,6 +202,7 @@ fn command(m: &CommandParts, profile: u16) -> Command<'_> {
             tail: m.other.as_bytes(),
             again_after_ms: m.exit.map(|_| m.numbers[0]),
             retry_exactly: false,
+            error_class: "",
             progress: None,
             suspension: None,
         }),

@@ -30,8 +30,13 @@ impl State {
         if after < self.stored() || after >= last {
             return None;
         }
-        let mut batch =
-            HistoryBatch { epoch: self.meta.epoch, after, through: after, ..Default::default() };
+        let mut batch = HistoryBatch {
+            epoch: self.meta.epoch,
+            level: self.meta.level,
+            after,
+            through: after,
+            ..Default::default()
+        };
         // Most changes are one-off tasks and their attempts, in equal numbers. Rows are large, and
         // growing these vectors would take half of this function's time.
         let expected = max.min((last - after) as usize) / 2 + 1;
@@ -114,6 +119,7 @@ impl State {
         });
         let last = next.is_none();
         let batch = HistoryBatch {
+            level: self.meta.level,
             epoch: self.meta.epoch,
             after,
             through: if last { to } else { after },
@@ -266,6 +272,7 @@ impl State {
             finished_at: ending.finished_at,
             progress: None,
             retry_delay_ms: None,
+            error_class: Default::default(),
         };
         let (incarnation, queue) = (record.serial, Box::default());
         Some(AttemptRow { number, task_id, incarnation, run, queue, view })

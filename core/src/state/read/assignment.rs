@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use crate::frame::Assignment;
 use crate::id::{RecordRef, RunNumber, Token};
-use crate::member::LEVEL_2;
+use crate::member::{LEVEL_2, LEVEL_4};
 use crate::namespace;
 use crate::spec::task::defaults;
 use crate::spec::{RecurrenceRule, TraceContext, steps};
@@ -64,6 +64,7 @@ impl State {
             tags: tagged.about.tags.clone(),
             trace: TraceContext::from_stored(traced.body.trace()),
             journal: self.journal_of(run),
+            stores_error_class: self.meta.level >= LEVEL_4,
         })
     }
 

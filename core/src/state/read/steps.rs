@@ -8,6 +8,7 @@ use alloc::vec::Vec;
 use crate::id::{RecordRef, Slot, Token};
 use crate::namespace;
 use crate::seeded_bugs::Bug;
+use crate::spec::error_class;
 use crate::spec::steps::{self, StepRow};
 use crate::spec::text::JsonString;
 use crate::spec::{Profile, ReasonCode};
@@ -177,5 +178,7 @@ fn upstream_json(part: &Dependency, cause: &Dependency) -> Option<String> {
         None => ("output", end.output.as_deref()),
     };
     let output = text.map(|it| format!(r#","{field}":{}"#, JsonString(it))).unwrap_or_default();
-    Some(format!(r#"{name}:{{"status":"{status}"{execution}{output}}}"#))
+    let failure = cause.outcome.as_ref().filter(|_| !end.outcome.is_success());
+    let class = error_class::json_member(failure.map_or("", |it| it.error_class()));
+    Some(format!(r#"{name}:{{"status":"{status}"{execution}{output}{class}}}"#))
 }

@@ -457,6 +457,7 @@ impl State {
             finished_at: ending.and_then(|ending| ending.finished_at),
             progress: details.progress.map(|progress| progress.to_view().into()),
             retry_delay_ms: details.retry_delay_ms,
+            error_class: details.error_class.into(),
         })
     }
 }

@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 use crate::cursor::{Cursor, DecodeError, Put};
 use crate::frame::Progress;
 use crate::limits;
+use crate::spec::error_class;
 use crate::state::view::ProgressView;
 use crate::time::Timestamp;
 
@@ -61,21 +62,28 @@ pub(crate) struct AttemptDetails<'a> {
     pub(crate) progress: Option<ProgressRef<'a>>,
     /// The exact delay before the retry that the handler chose.
     pub(crate) retry_delay_ms: Option<u64>,
+    /// The class of a failed attempt's error, or empty. Level 4.
+    pub(crate) error_class: &'a str,
 }
 
 impl<'a> AttemptDetails<'a> {
     pub(crate) const fn is_empty(&self) -> bool {
-        self.progress.is_none() && self.retry_delay_ms.is_none()
+        self.progress.is_none() && self.retry_delay_ms.is_none() && self.error_class.is_empty()
     }
 
     pub(crate) fn put(self, out: &mut Vec<u8>) {
         out.put_option(self.progress, ProgressRef::put);
         out.put_option(self.retry_delay_ms, Vec::put_u64);
+        if !self.error_class.is_empty() {
+            out.put_text(self.error_class);
+        }
     }
 
     pub(crate) fn read(from: &mut Cursor<'a>) -> Result<Self, DecodeError> {
         let progress = from.option(ProgressRef::read)?;
-        let details = Self { progress, retry_delay_ms: from.option(Cursor::u64)? };
+        let retry_delay_ms = from.option(Cursor::u64)?;
+        let error_class = from.trailing(error_class::read)?.unwrap_or_default();
+        let details = Self { progress, retry_delay_ms, error_class };
         if details.is_empty() || progress.is_some_and(|it| it != it.bounded()) {
             return Err(DecodeError::Range("an attempt's details"));
         }

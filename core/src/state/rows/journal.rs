@@ -12,10 +12,11 @@ use core::ops::{Bound, Range};
 use bytes::Bytes;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 
-pub(crate) use self::codec::{put_reference, read_kind, read_reference};
+pub(crate) use self::codec::{put_reference, read_kind, read_reference, read_state};
 use crate::id::RecordRef;
 use crate::journal::{EntryKind, EntryState, JournalEntry, entry_bytes, event_of, is_below};
 use crate::limits;
+use crate::spec::error_class;
 use crate::state::view::TaskStatus;
 use crate::time::Timestamp;
 
@@ -98,7 +99,9 @@ pub(crate) struct Wait {
 struct Settled {
     kind: EntryKind,
     state: EntryState,
-    value: Box<[u8]>,
+    class_bytes: u8,
+    /// The class of the entry's error and then its value, so that other entries need no space for one.
+    packed: Box<[u8]>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -152,13 +155,26 @@ impl Undo {
 }
 
 impl Settled {
+    fn new(kind: EntryKind, state: EntryState, class: &str, value: &[u8]) -> Self {
+        let class = error_class::bounded(class).as_bytes();
+        Self { kind, state, class_bytes: class.len() as u8, packed: [class, value].concat().into() }
+    }
+
+    fn class_and_value(&self) -> (&str, &[u8]) {
+        let (class, value) = self.packed.split_at(self.class_bytes.into());
+        (core::str::from_utf8(class).unwrap_or_default(), value)
+    }
+
     fn totals(&self, name: &str) -> Totals {
-        let sum = hash((self.kind as u64) << 56 | (self.state as u64) << 48, name, &self.value);
-        Totals { sum, bytes: entry_bytes(name, &self.value), event_bytes: 0 }
+        let tag = (self.kind as u64) << 56 | (self.state as u64) << 48;
+        let sum = hash(tag | u64::from(self.class_bytes) << 40, name, &self.packed);
+        Totals { sum, bytes: entry_bytes(name, &self.packed), event_bytes: 0 }
     }
 
     fn entry(&self, name: &str) -> JournalEntry {
-        JournalEntry::new(name, self.kind, self.state, Bytes::copy_from_slice(&self.value))
+        let (class, value) = self.class_and_value();
+        JournalEntry::new(name, self.kind, self.state, Bytes::copy_from_slice(value))
+            .with_error_class(class)
     }
 }
 
@@ -256,7 +272,7 @@ impl Journal {
     /// The name and size of each entry below `scope`, except pending children.
     pub(crate) fn below(&self, scope: &str) -> impl Iterator<Item = (&str, usize)> {
         let settled = self.settled.range::<Box<str>, _>(names_below(scope));
-        let settled = settled.map(|(name, it)| (name, &*it.value));
+        let settled = settled.map(|(name, it)| (name, &*it.packed));
         let waits = self.waits.iter().filter(move |wait| is_below(&wait.name, scope));
         let all = settled.chain(waits.map(|wait| (&wait.name, &[][..])));
         all.map(|(name, value)| (&**name, entry_bytes(name, value)))
@@ -339,8 +355,7 @@ impl Journal {
         if let Some(task) = self.children.remove(&entry.name) {
             self.totals.subtract(child_totals(&entry.name, task));
         }
-        let settled =
-            Settled { kind: entry.kind, state: entry.state, value: (*entry.value).into() };
+        let settled = Settled::new(entry.kind, entry.state, &entry.error_class, &entry.value);
         self.totals.add(settled.totals(&entry.name));
         if let Some(replaced) = self.settled.insert(entry.name.clone(), settled) {
             self.totals.subtract(replaced.totals(&entry.name));

@@ -9,7 +9,8 @@ use bytes::Bytes;
 use super::journal::read_kind;
 use crate::cursor::{Cursor, DecodeError, Put};
 use crate::id::{RunNumber, Token};
-use crate::journal::{EntryKind, EntryState};
+use crate::journal::{EntryKind, EntryState, JournalEntry};
+use crate::spec::error_class;
 use crate::time::Timestamp;
 
 /// One change to the journal of a durable run. Level 3.
@@ -31,6 +32,8 @@ pub struct JournalChange {
     /// The entry's value, or the error for `Diverged`. For a waiting child or compensation, its
     /// task's id. For an undo, its [task](crate::spec::child::read).
     pub value: Bytes,
+    /// For [`JournalAction::Failed`], the class of the error if that is known. Level 4.
+    pub error_class: Box<str>,
 }
 
 /// The position of a variant is stored.
@@ -120,7 +123,13 @@ impl JournalAction {
 impl JournalChange {
     /// The size of the variable parts.
     pub fn bytes(&self) -> usize {
-        self.task_id.len() + self.name.len() + self.value.len()
+        self.task_id.len() + self.name.len() + self.value.len() + self.error_class.len()
+    }
+
+    /// The entry that this change has put into `state`.
+    pub fn entry(&self, kind: EntryKind, state: EntryState) -> JournalEntry {
+        JournalEntry::new(&*self.name, kind, state, self.value.clone())
+            .with_error_class(&self.error_class)
     }
 
     pub(crate) fn put(&self, out: &mut Vec<u8>) {
@@ -131,23 +140,32 @@ impl JournalChange {
         out.put_option(self.token.map(|token| token.0), Vec::put_u64);
         out.put_text(&self.name);
         out.put_option(self.kind.map(|kind| kind as u8), Vec::put_u8);
-        out.put_u8(self.action as u8);
+        error_class::put_with_tag(out, self.action as u8, &self.error_class);
         out.put_option(self.due, Vec::put_time);
         out.put_bytes(&self.value);
     }
 
     pub(crate) fn read(from: &mut Cursor<'_>) -> Result<Self, DecodeError> {
+        let (at, task_id, incarnation) = (from.time()?, from.text()?.into(), from.u64()?);
+        let (run, token) = (RunNumber(from.u32()?), from.option(Cursor::u64)?.map(Token));
+        let (name, kind) = (from.text()?.into(), from.option(read_kind)?);
+        let (action, class) = error_class::read_with_tag(from, |tag| {
+            tag.one_of("a journal action", &JournalAction::ALL)
+        })?;
+        let (due, value) = (from.option(Cursor::time)?, Bytes::copy_from_slice(from.bytes()?));
+        let error_class = class.into();
         Ok(Self {
-            at: from.time()?,
-            task_id: from.text()?.into(),
-            incarnation: from.u64()?,
-            run: RunNumber(from.u32()?),
-            token: from.option(Cursor::u64)?.map(Token),
-            name: from.text()?.into(),
-            kind: from.option(read_kind)?,
-            action: from.one_of("a journal action", &JournalAction::ALL)?,
-            due: from.option(Cursor::time)?,
-            value: Bytes::copy_from_slice(from.bytes()?),
+            at,
+            task_id,
+            incarnation,
+            run,
+            token,
+            name,
+            kind,
+            action,
+            due,
+            value,
+            error_class,
         })
     }
 }

@@ -1,6 +1,7 @@
 //! Tests of durable runs: journal writes, waits, events, retries and limits.
 
 mod children;
+mod error_classes;
 mod retries;
 
 use alloc::boxed::Box;

@@ -232,6 +232,7 @@ fn close(token: Token, outcome: AttemptOutcome) -> Close<'static> {
         tail: b"",
         again_after_ms: None,
         retry_exactly: false,
+        error_class: "",
         progress: None,
         suspension: None,
     }

@@ -12,6 +12,7 @@ use crate::journal::{
     JournalWritten, Suspension,
 };
 use crate::limits;
+use crate::spec::error_class;
 
 pub(super) fn encode_write(write: JournalWrite) -> pb::JournalWrite {
     pb::JournalWrite {
@@ -74,14 +75,16 @@ pub(super) fn decode_suspension(awaits: &[String], diverged: bool) -> Option<Sus
 
 pub(super) fn encode_entries(entries: Vec<JournalEntry>) -> Vec<pb::JournalEntry> {
     // The numbers of both protobuf enums are the positions of our variants, plus 1.
-    let encode = |JournalEntry { name, kind, state, value, after_ms, task }| pb::JournalEntry {
-        name: name.into(),
-        kind: kind as i32 + 1,
-        state: state as i32 + 1,
-        value,
-        after_ms,
-        task,
-    };
+    let encode =
+        |JournalEntry { name, kind, state, value, after_ms, task, error_class }| pb::JournalEntry {
+            name: name.into(),
+            kind: kind as i32 + 1,
+            state: state as i32 + 1,
+            value,
+            after_ms,
+            task,
+            error_class: error_class.into(),
+        };
     entries.into_iter().map(encode).collect()
 }
 
@@ -93,10 +96,20 @@ pub(super) fn decode_entries(
         position.and_then(|it| all.get(it).copied()).ok_or(FrameError::Invalid { field })
     }
     check_len("entries", entries.len(), limits::JOURNAL_ENTRIES_MAX)?;
-    let decode = |pb::JournalEntry { name, kind, state, value, after_ms, task }| {
+    let decode = |pb::JournalEntry { name, kind, state, value, after_ms, task, error_class }| {
         let kind = variant("kind", &EntryKind::ALL, kind)?;
         let state = variant("state", &EntryState::ALL, state)?;
-        Ok(JournalEntry { name: name.into(), kind, state, value, after_ms, task })
+        let class =
+            if state == EntryState::Failed { error_class::bounded(&error_class) } else { "" };
+        Ok(JournalEntry {
+            name: name.into(),
+            kind,
+            state,
+            value,
+            after_ms,
+            task,
+            error_class: class.into(),
+        })
     };
     entries.into_iter().map(decode).collect()
 }

@@ -198,6 +198,7 @@ fn assignment(token: u64) -> Assignment {
         tags: Vec::new(),
         trace: crate::spec::TraceContext::default(),
         journal: None,
+        stores_error_class: true,
     }
 }
 

@@ -264,6 +264,7 @@ pub(crate) fn execution(execution: &v1::Execution) -> String {
         ("exit code", execution.exit_code.map(|code| code.to_string())),
         ("signal", execution.signal.map(|signal| signal.to_string())),
         ("error", Some(execution.error.clone()).filter(|text| !text.is_empty())),
+        ("error class", Some(execution.error_class.clone()).filter(|text| !text.is_empty())),
         ("output", Some(payload(&execution.output)).filter(|text| !text.is_empty())),
         ("scheduled for", Some(format_time(Some(execution.scheduled_for)))),
         ("assigned", Some(format_time(Some(execution.opened_at)))),

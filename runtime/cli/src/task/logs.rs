@@ -155,7 +155,7 @@ async fn read(
         offset: cursor.offset,
         follow,
     };
-    // The response headers arrive only with the first chunk, which can take a long time.
+    // A node of 0.3.0 or older sends its headers only with the first chunk.
     let wait = if follow { FOLLOW_TIMEOUT } else { Duration::ZERO };
     let mut chunks = client
         .call_with_wait(wait, ResendPolicy::Read, async |mut to| {

@@ -84,9 +84,14 @@ impl PostgresReader {
             ExplainQuery::Opened(token) => queries::opened(token),
             ExplainQuery::Hours(query) => overviews::hours(&query, true),
             ExplainQuery::Waits(line, window) => timeline::waits(&line, window),
-            ExplainQuery::AuditAround(target, action, window) => {
-                timeline::audit(&target, &[action], window, true, PostgresBackend::FILTER_STRATEGY)
-            }
+            ExplainQuery::AuditAround(target, action, window) => timeline::audit(
+                &target,
+                &[action],
+                window,
+                true,
+                true,
+                PostgresBackend::FILTER_STRATEGY,
+            ),
             ExplainQuery::RunAttempts(id, incarnation, run, latest) => timeline::run_attempts(
                 (&id, incarnation, run),
                 Some(latest),

@@ -89,7 +89,11 @@ async fn move_cursor(db: &mut PgSession, batch: &HistoryBatch) -> Result<bool> {
 async fn write_rows(db: &mut PgSession, plan: &WritePlan<'_>) -> Result<()> {
     plan.write(db).await?;
     let entries = &plan.batch.audit_entries;
-    for sql in audit::count_bulk_actions(entries).into_iter().chain(erase::requests(entries)) {
+    for sql in audit::count_bulk_actions(entries)
+        .into_iter()
+        .chain(audit::copy_batch(plan.batch))
+        .chain(erase::requests(entries))
+    {
         execute(db, sql).await?;
     }
     stats::add_batch(db, plan.batch).await

@@ -8,7 +8,7 @@ use crate::read::HistoryUnavailable;
 use crate::spans::FilterStrategy;
 use crate::sql::Sql;
 use crate::stats::{MINUTES, WAIT_COUNTS};
-use crate::tables::{BULK_TASKS, JOURNAL, WAITS};
+use crate::tables::{ATTEMPTS, AUDIT, BULK_TASKS, JOURNAL, WAITS};
 
 /// The parts of the schema that are known to exist.
 #[derive(Debug, Default)]
@@ -20,6 +20,8 @@ pub(super) struct KnownSchema {
     wait_counts: AtomicBool,
     bulk: AtomicBool,
     journal: AtomicBool,
+    journal_classes: AtomicBool,
+    audit_copies: AtomicBool,
 }
 
 type Checked = Result<bool, HistoryUnavailable>;
@@ -53,7 +55,25 @@ impl<S: ReadBackend> HistoryReader<S> {
 
     /// Whether `execution_logs` has the column `details`.
     pub(super) async fn has_details(&self) -> Checked {
-        self.has_row(|| details(S::FILTER_STRATEGY), &self.shared.schema.details).await
+        self.has_column(ATTEMPTS.name, "details", &self.shared.schema.details).await
+    }
+
+    pub(super) async fn has_journal_classes(&self) -> Checked {
+        self.has_column(JOURNAL.name, "error_class", &self.shared.schema.journal_classes).await
+    }
+
+    /// Whether `dtask_audit` can have copies of the rows of `dtask_bulk_tasks`.
+    pub(super) async fn has_audit_copies(&self) -> Checked {
+        self.has_column(AUDIT.name, "bulk_id", &self.shared.schema.audit_copies).await
+    }
+
+    async fn has_column(
+        &self,
+        table: &'static str,
+        name: &'static str,
+        known: &AtomicBool,
+    ) -> Checked {
+        self.has_row(|| column(table, name, S::FILTER_STRATEGY), known).await
     }
 
     async fn has_table(&self, name: &'static str, known: &AtomicBool) -> Checked {
@@ -76,14 +96,13 @@ fn table(name: &'static str, strategy: FilterStrategy) -> Sql {
     })
 }
 
-fn details(strategy: FilterStrategy) -> Sql {
+fn column(table: &'static str, name: &'static str, strategy: FilterStrategy) -> Sql {
     Sql::new(match strategy {
-        FilterStrategy::Indexes => {
-            "SELECT 1 FROM pg_attribute \
-             WHERE attrelid = to_regclass('execution_logs') AND attname = 'details'"
-        }
+        FilterStrategy::Indexes => format!(
+            "SELECT 1 FROM pg_attribute WHERE attrelid = to_regclass('{table}') AND attname = '{name}'"
+        ),
         FilterStrategy::Spans => {
-            "SELECT 1 FROM pragma_table_info('execution_logs') WHERE name = 'details'"
+            format!("SELECT 1 FROM pragma_table_info('{table}') WHERE name = '{name}'")
         }
     })
 }

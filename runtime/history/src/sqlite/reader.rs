@@ -231,7 +231,7 @@ mod tests {
     async fn lookups_by_id_use_indexes() {
         use crate::lookups::{latest_attempts, small_tasks};
         let (mut db, strategy) = (empty().await, FilterStrategy::Spans);
-        for query in [latest_attempts(&[], strategy), small_tasks(&[], 0, strategy)] {
+        for query in [latest_attempts(&[], strategy, true), small_tasks(&[], 0, strategy)] {
             let plan = plan(&mut db, query).await;
             let slow = ["SCAN tasks", "SCAN execution_logs", "TEMP B-TREE"];
             assert!(!slow.iter().any(|step| plan.contains(step)), "{plan}");

@@ -165,6 +165,7 @@ fn write_rows(connection: &Connection, batch: &HistoryBatch) -> rusqlite::Result
     statements::audit_entries(connection, &batch.audit_entries)?;
     for sql in audit::count_bulk_actions(&batch.audit_entries)
         .into_iter()
+        .chain(audit::copy_batch(batch))
         .chain(erase::requests(&batch.audit_entries))
     {
         execute(connection, sql)?;

@@ -53,6 +53,7 @@ macro_rules! contract_tests {
             default_retention_spares_own_retentions_and_earlier_history
             failures_are_kept_longer_and_the_preview_is_exact
             bulk_action_is_one_record_that_each_task_shows
+            audit_table_has_each_task_of_a_bulk_action
             audit_retention_spares_tokens_and_pauses_that_last
             erasing_removes_every_copy_and_nothing_else
             wait_rows_round_trip_and_are_stored_once

@@ -105,6 +105,7 @@ impl<B: Backend> Database<B> {
             audit_entries: Vec::new(),
             waits: Vec::new(),
             journal: Vec::new(),
+            level: 4,
         }
     }
 

@@ -2,6 +2,7 @@
 
 use dtask_client::api::error::ELECTION_RETRY_MS;
 use dtask_client::api::{ApiError, Reason};
+use dtask_core::api::Limit;
 use dtask_core::api::Rejection;
 use tonic::Code;
 
@@ -118,9 +119,17 @@ pub fn rejected(rejection: Rejection) -> ApiError {
                  was restored from an older backup, or was unavailable for too long); the task was \
                  not changed. Submit a new task instead",
         ),
-        Rejection::Full { what, retry_after_ms, .. } => {
-            ApiError::new(Code::ResourceExhausted, Reason::QueueFull, what)
-                .retry_after_ms(i64::try_from(retry_after_ms).unwrap_or(i64::MAX))
+        Rejection::Full { what, retry_after_ms, limit } => {
+            let mut error = ApiError::new(Code::ResourceExhausted, Reason::QueueFull, what);
+            if limit == Limit::UniqueKey {
+                let (field, detail) = ("unique".into(), "is still held".into());
+                error.0.errors.push(dtask_proto::v1::FieldError {
+                    field,
+                    detail,
+                    hint: String::new(),
+                });
+            }
+            error.retry_after_ms(i64::try_from(retry_after_ms).unwrap_or(i64::MAX))
         }
         Rejection::Unavailable { reason } => {
             ApiError::new(Code::Unavailable, Reason::Unavailable, reason)

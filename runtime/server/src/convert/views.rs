@@ -248,6 +248,7 @@ pub fn execution(task_id: &str, view: AttemptView) -> v1::Execution {
         status: execution_status(view.outcome).into(),
         output: view.output,
         error: display_text(view.error),
+        error_class: view.error_class.into(),
         exit_code: view.exit_code.filter(|code| *code >= 0),
         signal: view.exit_code.filter(|code| *code < 0).map(i32::saturating_abs),
         scheduled_for: view.scheduled_for.as_micros(),

@@ -2,16 +2,24 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use dtask_client::api::ApiError;
 use dtask_proto::v1;
 use dtask_proto::v1::task_service_server::TaskService;
-use futures_util::{Stream, stream};
+use futures_util::future::BoxFuture;
+use futures_util::{FutureExt as _, Stream, StreamExt as _, TryFutureExt as _, stream};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{GrpcResult, api, submit_stream, unary};
 use crate::edge::listener;
 use crate::service::Service;
+
+/// How long the headers of a log wait for an error such as `NOT_FOUND`, so that it fails the call
+/// instead of the stream.
+const HEADERS_DELAY_MAX: Duration = Duration::from_millis(250);
+
+type LogChunks = Pin<Box<dyn Stream<Item = Result<v1::LogChunk, Status>> + Send>>;
 
 #[derive(Clone)]
 pub struct TaskGrpc(pub Arc<Service>);
@@ -42,18 +50,23 @@ impl TaskService for TaskGrpc {
         Ok(Response::new(Box::pin(responses)))
     }
 
-    type StreamLogsStream = Pin<Box<dyn Stream<Item = Result<v1::LogChunk, Status>> + Send>>;
+    type StreamLogsStream = LogChunks;
 
     async fn stream_logs(
         &self,
         request: Request<v1::StreamLogsRequest>,
     ) -> GrpcResult<Self::StreamLogsStream> {
-        let reader = api(&self.0, &request)?.logs(request.into_inner()).await?;
-        let chunks = stream::unfold(reader, |mut reader| async move {
-            let chunk = reader.next().await?;
-            Some((chunk.map_err(ApiError::into_status), reader))
-        });
-        Ok(Response::new(Box::pin(chunks)))
+        let (api, request) = (api(&self.0, &request)?, request.into_inner());
+        let follow = request.follow;
+        let open = async move {
+            let reader = api.logs(request).await?;
+            let chunks = stream::unfold(reader, |mut reader| async move {
+                let chunk = reader.next().await?;
+                Some((chunk.map_err(ApiError::into_status), reader))
+            });
+            Ok(chunks.boxed())
+        };
+        if follow { with_early_headers(open.boxed()).await } else { open.await.map(Response::new) }
     }
 
     type WatchEventsStream =
@@ -79,16 +92,31 @@ impl TaskService for TaskGrpc {
         request: Request<Streaming<v1::AttachLogsRequest>>,
     ) -> GrpcResult<Self::AttachLogsStream> {
         let release = listener::request_releaser(&request);
-        let reader = api(&self.0, &request)?.attach(request.into_inner()).await?;
-        let chunks = stream::unfold(reader, move |mut reader| {
-            let release = release.clone();
-            async move {
-                let chunk = reader.next().await?;
-                // The reader's acknowledgements are consumed at once, so they hold no memory.
-                release(usize::MAX);
-                Some((chunk.map_err(ApiError::into_status), reader))
-            }
-        });
-        Ok(Response::new(Box::pin(chunks)))
+        let api = api(&self.0, &request)?;
+        let open = async move {
+            let reader = api.attach(request.into_inner()).await?;
+            let chunks = stream::unfold(reader, move |mut reader| {
+                let release = release.clone();
+                async move {
+                    let chunk = reader.next().await?;
+                    // The reader's acknowledgements are consumed at once, so they hold no memory.
+                    release(usize::MAX);
+                    Some((chunk.map_err(ApiError::into_status), reader))
+                }
+            });
+            Ok(chunks.boxed())
+        };
+        with_early_headers(open.boxed()).await
+    }
+}
+
+/// Responds without waiting for `open`, which lasts until the task has output. A proxy that gets no
+/// headers reports the node as down, whereas clients resume a quiet stream that a proxy has ended.
+async fn with_early_headers(
+    mut open: BoxFuture<'static, Result<LogChunks, Status>>,
+) -> GrpcResult<LogChunks> {
+    match tokio::time::timeout(HEADERS_DELAY_MAX, &mut open).await {
+        Ok(chunks) => chunks.map(Response::new),
+        Err(_) => Ok(Response::new(open.try_flatten_stream().boxed())),
     }
 }

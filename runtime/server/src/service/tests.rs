@@ -92,6 +92,7 @@ fn attempt(outcome: Option<AttemptOutcome>) -> AttemptRow {
         finished_at: None,
         progress: None,
         retry_delay_ms: None,
+        error_class: Default::default(),
         stop_requested: false,
     };
     AttemptRow {

@@ -96,6 +96,7 @@ pub(super) fn ending(code: i32, output: Bytes, delays: RequestedDelays) -> Handl
         exit_code: Some(code),
         output,
         error: error.into(),
+        error_class: Box::default(),
         again_after,
         retry_after: delays.retry_after,
         retry_exactly: delays.retry_after.is_some(),

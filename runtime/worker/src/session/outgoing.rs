@@ -161,6 +161,7 @@ mod tests {
             saved: None,
             retry_after_ms: None,
             retry_exactly: false,
+            error_class: Default::default(),
             progress: None,
             not_started: false,
             suspension: None,

@@ -31,6 +31,7 @@ fn assignment(token: u64, kind: &str, payload: impl Into<Bytes>) -> Assignment {
         tags: Vec::new(),
         trace: dtask_core::spec::TraceContext::default(),
         journal: None,
+        stores_error_class: true,
     }
 }
 

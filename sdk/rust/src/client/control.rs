@@ -62,7 +62,7 @@ impl Client {
         id: &str,
         payload: &impl Serialize,
     ) -> Result<TaskInfo, Error> {
-        self.send_trigger(id, json::write(payload)?).await
+        self.send_trigger(id, json::write_for_request(payload)?).await
     }
 
     /// Repeats a finished run of a task with that run's payload. `None` selects the latest run.
@@ -86,7 +86,7 @@ impl Client {
         run: Option<u32>,
         payload: &impl Serialize,
     ) -> Result<(), Error> {
-        let payload = json::write(payload)?;
+        let payload = json::write_for_request(payload)?;
         self.repeat_run(id, run, v1::RetryTaskRequest { payload, ..Default::default() }).await
     }
 
@@ -127,7 +127,7 @@ impl Client {
         name: &str,
         value: &impl Serialize,
     ) -> Result<(), Error> {
-        let (id, name, value) = (id.to_owned(), name.to_owned(), json::write(value)?);
+        let (id, name, value) = (id.to_owned(), name.to_owned(), json::write_for_request(value)?);
         let request = v1::SendEventRequest {
             id,
             name,

@@ -64,18 +64,31 @@ impl Client {
     /// - `NOT_FOUND` if the task does not exist.
     /// - `HISTORY_UNAVAILABLE` if the result cannot be read from the history database.
     pub async fn result<R: DeserializeOwned>(&self, id: &str) -> Result<R, Error> {
+        parse(&self.raw_result(id).await?, format_args!("the result of task {id}"))
+    }
+
+    /// Like [`Client::result`], but returns the result without reading it as JSON. Use it for the
+    /// output of a command, in which `1.10` is not a number. Invalid UTF-8 is replaced.
+    ///
+    /// # Errors
+    /// The same as for [`Client::result`], except `JSON_INVALID`.
+    pub async fn result_text(&self, id: &str) -> Result<String, Error> {
+        Ok(String::from_utf8_lossy(&self.raw_result(id).await?).into_owned())
+    }
+
+    async fn raw_result(&self, id: &str) -> Result<Bytes, Error> {
         #[cfg(feature = "testing")]
         if let Some(backend) = &self.offline {
-            return parse(&backend.result(id)?, format_args!("the result of task {id}"));
+            return backend.result(id);
         }
-        let (task, attempt) = self.wait_for(id, None, true).await?;
-        let run = succeeded_run(&task)?;
-        let attempt = match attempt {
+        let (task, ended) = self.wait_for(id, None, true).await?;
+        let run = succeeded_run(&task, &ended)?;
+        let attempt = match ended.execution {
             Some(attempt) => attempt,
             // Nodes of earlier releases never include it.
             None => self.last_attempt(id, Some(run)).await?,
         };
-        parse(&attempt.output, format_args!("the result of task {id}"))
+        Ok(attempt.output)
     }
 
     /// Waits for the latest run of a workflow to finish, and returns the result of its final step.
@@ -91,8 +104,8 @@ impl Client {
         if self.offline.is_some() {
             return self.result(id).await;
         }
-        let (task, _) = self.wait_for(id, None, false).await?;
-        let steps = self.steps(id, Some(succeeded_run(&task)?)).await?;
+        let (task, ended) = self.wait_for(id, None, true).await?;
+        let steps = self.steps(id, Some(succeeded_run(&task, &ended)?)).await?;
         self.result_of_steps(id, &task, steps).await
     }
 
@@ -196,7 +209,7 @@ impl Client {
         id: &str,
         run: Option<u32>,
         include_execution: bool,
-    ) -> Result<(v1::Task, Option<v1::Execution>), Error> {
+    ) -> Result<(v1::Task, v1::WaitTaskResponse), Error> {
         let timeout = Some(WAIT.as_millis() as i64);
         loop {
             let request =
@@ -204,9 +217,9 @@ impl Client {
             let response = self.call_with_wait(WAIT, ResendPolicy::Read, async |mut to| {
                 to.tasks.wait_task(request.clone()).await
             });
-            let response = response.await?;
-            if let Some(task) = response.task.filter(|_| response.done) {
-                return Ok((task, response.execution));
+            let mut response = response.await?;
+            if let Some(task) = response.task.take().filter(|_| response.done) {
+                return Ok((task, response));
             }
         }
     }
@@ -243,7 +256,7 @@ impl Client {
 }
 
 /// Returns the number of the task's latest run, or an error if that run did not succeed.
-fn succeeded_run(task: &v1::Task) -> Result<u32, Error> {
+fn succeeded_run(task: &v1::Task, ended: &v1::WaitTaskResponse) -> Result<u32, Error> {
     let without_run = v1::Run { status: task.status, ..Default::default() };
     let run = task.last_run.as_ref().unwrap_or(&without_run);
     let (reason, outcome) = match run.status() {
@@ -253,5 +266,6 @@ fn succeeded_run(task: &v1::Task) -> Result<u32, Error> {
         _ => ("TASK_FAILED", "failed"),
     };
     let why = if run.reason.is_empty() { String::new() } else { format!(": {}", run.reason) };
-    Err(Error::new(reason, format!("task {} {outcome}{why}", task.id)))
+    Err(Error::new(reason, format!("task {} {outcome}{why}", task.id))
+        .with_error_class(&ended.error_class))
 }

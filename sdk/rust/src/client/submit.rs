@@ -10,7 +10,7 @@ use prost::Message as _;
 use serde::de::DeserializeOwned;
 
 use crate::middleware::{NewTask, NextSubmit, Submission};
-use crate::{Accepted, Call, Client, Error, Progress, schedule};
+use crate::{Accepted, Call, Client, Error, Progress, json, schedule, warnings};
 
 /// Limits of one request of a batch. They leave a margin below the cluster's limits.
 const REQUEST_TASKS_MAX: usize = 5_000;
@@ -110,6 +110,7 @@ impl Client {
                 accepted.len()
             )));
         }
+        accepted.iter().for_each(warnings::check_accepted);
         Ok(accepted)
     }
 
@@ -150,6 +151,8 @@ impl Client {
         spec: v1::TaskSpec,
         delay: Option<Duration>,
     ) -> Result<v1::SubmitTaskResponse, Error> {
+        json::check_size(spec.encoded_len())?;
+        warnings::check_spec(&spec, self.cluster.config().has_namespace());
         let delay = delay.map(|span| i64::try_from(span.as_millis()).unwrap_or(i64::MAX));
         let created = self.call(ResendPolicy::SameId, async |mut to| {
             let (task, retry) = (Some(Box::new(spec.clone())), to.is_resend);
@@ -163,6 +166,14 @@ impl Client {
         &self,
         tasks: Vec<v1::TaskSpec>,
     ) -> Result<Vec<Result<Accepted, Error>>, Error> {
+        // A task of this size has a request of its own.
+        if let [only] = &tasks[..]
+            && let Err(error) = json::check_size(only.encoded_len())
+        {
+            return Ok(vec![Err(error)]);
+        }
+        let has_namespace = self.cluster.config().has_namespace();
+        tasks.iter().for_each(|spec| warnings::check_spec(spec, has_namespace));
         let response = self.call(ResendPolicy::SameId, async |mut to| {
             let (tasks, retry) = (tasks.clone(), to.is_resend);
             let request = v1::SubmitTasksRequest { tasks, retry, ..Default::default() };
@@ -172,7 +183,17 @@ impl Client {
             Some(response) => Ok(accepted(response)),
             None => Err(Error::refused(level::explain(result.error.unwrap_or_default().into()))),
         };
-        Ok(response.await?.results.into_iter().map(outcome).collect())
+        let mut results = Vec::from_iter(response.await?.results.into_iter().map(outcome));
+        for (result, spec) in results.iter_mut().zip(tasks) {
+            // A single submit waits for the key. A task with a concurrency key could lose its order.
+            if is_key_held(result) && spec.key.is_empty() {
+                *result = self.create(spec, None).await.map(accepted);
+                if result.is_err() {
+                    break;
+                }
+            }
+        }
+        Ok(results)
     }
 
     fn handle<R>(&self, accepted: Accepted, has_steps: bool) -> Submitted<R> {
@@ -226,6 +247,13 @@ fn all_accepted(results: Vec<Result<Accepted, Error>>) -> Result<Vec<Accepted>, 
         Some((index, error)) => Err(in_batch(index, error.clone()).with_batch(results)),
         None => results.into_iter().collect(),
     }
+}
+
+/// Whether a task was refused because the holder of its unique key is being stopped.
+fn is_key_held(result: &Result<Accepted, Error>) -> bool {
+    result.as_ref().is_err_and(|it| {
+        it.reason() == "QUEUE_FULL" && it.fields().iter().any(|it| it.field == "unique")
+    })
 }
 
 fn in_batch(index: usize, error: Error) -> Error {

@@ -85,7 +85,9 @@ impl ErasedHandler {
                 let payload = read(context.payload()).map_err(|error| {
                     json_failure(TaskError::retry, "deserialize the payload", &error)
                 })?;
-                let result = function(payload, context).await?;
+                let result = crate::warnings::ATTEMPT
+                    .scope(context.clone(), function(payload, context))
+                    .await?;
                 Output::new(&result)
             })
         }))

@@ -31,6 +31,7 @@ pub(super) struct Finished {
     outcome: UpstreamOutcome,
     /// The result of a success, or else the error.
     text: String,
+    error_class: Option<&'static str>,
     attempts: u16,
 }
 
@@ -117,6 +118,7 @@ impl Runner {
         let outcome = json!({
             "task_id": task.id, "type": profile.kind, "queue": profile.queue, "run": 1,
             "status": status.to_string(), "reason": reason, "error": error,
+            "error_class": ended.error_class.filter(|_| ended.attempts > 0),
             "attempts": ended.attempts, "execution_id": null,
             "tags": BTreeMap::from_iter(profile.about.tags.iter().cloned()),
             "payload": String::from_utf8_lossy(payload), "result": result,
@@ -141,6 +143,7 @@ impl Runner {
     /// Runs attempts until one succeeds or no retry is left.
     async fn attempts(&self, mut next: Assignment, mut retries: u32) -> Finished {
         let (handler, mut agains) = (&self.handlers[&*next.kind], 0);
+        let mut error_class = None;
         let (outcome, text) = loop {
             next.attempt += 1;
             next.token = Token(self.last_token.fetch_add(1, Ordering::Relaxed) + 1);
@@ -156,7 +159,10 @@ impl Runner {
                 }
                 Err(failure) if failure.requested_delay().is_some() => agains += 1,
                 Err(failure) if failure.is_retryable() && retries > 0 => retries -= 1,
-                Err(failure) => break (UpstreamOutcome::Failed, failure.to_string()),
+                Err(failure) => {
+                    error_class = Some(failure.error_type());
+                    break (UpstreamOutcome::Failed, failure.to_string());
+                }
             }
             if agains == AGAIN_MAX {
                 let why = format!(
@@ -165,7 +171,7 @@ impl Runner {
                 break (UpstreamOutcome::Failed, why);
             }
         };
-        Finished { outcome, text, attempts: next.attempt }
+        Finished { outcome, text, error_class, attempts: next.attempt }
     }
 }
 
@@ -174,7 +180,8 @@ impl Finished {
         match self.status() {
             Status::Succeeded => Ok(self.text.clone().into()),
             Status::Failed => {
-                Err(Error::new("TASK_FAILED", format!("task {id} failed: {}", self.text)))
+                Err(Error::new("TASK_FAILED", format!("task {id} failed: {}", self.text))
+                    .with_error_class(self.error_class.unwrap_or_default()))
             }
             _ => Err(Error::new("TASK_SKIPPED", format!("task {id} was skipped"))),
         }
@@ -204,6 +211,7 @@ fn without_running(rule: OnFailure, before: &Upstreams) -> Option<Finished> {
     Some(Finished {
         outcome,
         text: cause.map(|(_, it)| it.text.clone()).unwrap_or_default(),
+        error_class: cause.and_then(|(_, it)| it.error_class),
         attempts: 0,
     })
 }
@@ -220,7 +228,7 @@ fn workflow_end(done: &Upstreams, finals: &[StepInfo]) -> Finished {
         [(_, only)] => only.text.clone(),
         _ => format!("{{{}}}", Vec::from_iter(results.iter().map(member)).join(",")),
     };
-    Finished { outcome: UpstreamOutcome::Succeeded, text, attempts: 1 }
+    Finished { outcome: UpstreamOutcome::Succeeded, text, error_class: None, attempts: 1 }
 }
 
 /// An assignment of `task`, or of one of its steps, before its first attempt.
@@ -232,7 +240,8 @@ fn assignment(
 ) -> Assignment {
     let upstream = |(name, it): &(String, Finished)| {
         let field = if it.outcome == UpstreamOutcome::Succeeded { "output" } else { "error" };
-        (name.clone(), json!({"status": it.status().to_string(), field: it.text}))
+        let status = it.status().to_string();
+        (name.clone(), json!({"status": status, field: it.text, "error_class": it.error_class}))
     };
     Assignment {
         task_id: task.id.clone(),

@@ -251,6 +251,7 @@ pub(super) fn close<'a>(token: Token, edit: impl FnOnce(&mut state::Close<'a>)) 
         tail: &[],
         again_after_ms: None,
         retry_exactly: false,
+        error_class: "",
         progress: None,
         suspension: None,
     };

@@ -45,13 +45,15 @@ impl Figures {
                         || mentions(what, &format!("limit of {live_tasks_max}"))
                 }
                 Limit::OwnQuota => what.contains("setting namespace_quotas."),
-                Limit::HistoryBacklog | Limit::Other => !what.contains("setting namespace_quotas."),
+                Limit::HistoryBacklog | Limit::UniqueKey | Limit::Other => {
+                    !what.contains("setting namespace_quotas.")
+                }
             };
             // Commits end an overload. The other limits last until tasks finish or are stored.
             let delays = match limit {
                 Limit::Other if what.contains("overloaded") => 100..=100,
                 Limit::Other if what.contains("snapshot") => 200..=200,
-                Limit::Other if what.contains("is being stopped") => 500..=500,
+                Limit::UniqueKey => 500..=500,
                 Limit::Other => 1_000..=10_000,
                 Limit::HistoryBacklog | Limit::LiveTasks => 1_000..=1_000,
                 Limit::OwnQuota => 10_000..=10_000,

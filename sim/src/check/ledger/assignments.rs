@@ -2,7 +2,7 @@
 //! metrics record about it (S62).
 
 use dtask_core::frame::Assignment;
-use dtask_core::member::LEVEL_2;
+use dtask_core::member::{LEVEL_2, LEVEL_4};
 use dtask_core::spec::RecurrenceRule;
 use dtask_core::state::view::RunCause;
 use dtask_core::state::{AttemptEvent, AttemptSample};
@@ -59,8 +59,16 @@ impl Ledger {
             saved: _,
             // Checked by S118 below.
             journal: _,
+            stores_error_class,
         } = given;
         let Some(known) = self.attempt(*token) else { return Ok(()) };
+        let levels = [known.level, self.level].map(|level| level >= LEVEL_4);
+        crate::check::hold!(
+            "S130",
+            levels.contains(stores_error_class),
+            "{given:?} at level {}",
+            self.level
+        );
         let run = &self.records[&known.serial];
         let Some((revision, expected_payload)) = run.began else { return Ok(()) };
         let payload_hash = xxh3_64(payload);

@@ -115,8 +115,10 @@ impl Ledger {
             bytes: close.output.len()
                 + close.tail.len()
                 + close.error.len()
+                + if close.error_class.is_empty() { 0 } else { 6 + close.error_class.len() }
                 + close.progress.map_or(0, |_| PROGRESS_BYTES_MAX),
             error: close.error.into(),
+            error_class: close.error_class.into(),
             exit_code: close.exit_code,
             started_at: close.started_at,
             finished_at: if is_lost { Some(entry.at) } else { close.finished_at },

@@ -175,12 +175,16 @@ impl Ledger {
             (TaskStatus::Failed, _) => (EntryState::Failed, failure()),
             _ => (EntryState::Cancelled, failure()),
         };
+        let class = self.error_class_of(task).unwrap_or_default();
         let family = self.family(run);
         if family.compensation.take().is_none() {
             self.expire_due_waits(run);
             self.family(run).pending.remove(&name);
-            return self
-                .settle(run, JournalEntry::new(name, EntryKind::Child, state, value.into()));
+            return self.settle(
+                run,
+                JournalEntry::new(name, EntryKind::Child, state, value.into())
+                    .with_error_class(&class),
+            );
         }
         let is_failure = state != EntryState::Succeeded;
         match family.failed.len() {
@@ -192,6 +196,7 @@ impl Ledger {
         }
         let action = super::journal_rows::action_of(state);
         let row = self.expect_row(run, None, action, (&name, Some(EntryKind::Compensation)));
+        row.error_class = class;
         row.value = if is_failure { value.into() } else { Bytes::new() };
     }
 

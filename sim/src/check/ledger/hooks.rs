@@ -96,6 +96,7 @@ impl Ledger {
         // A string has no unescaped quotes, so it cannot contain these separators.
         let (head, rest) = told.split_once(r#","error":"#)?;
         let (error, rest) = rest.split_once(r#","attempts":"#)?;
+        let (error, class) = error.split_once(r#","error_class":"#).unwrap_or((error, ""));
         let (middle, rest) = rest.split_once(r#","payload":"#)?;
         let (payload, result) = rest.strip_suffix('}')?.split_once(r#","result":"#)?;
         let (payload, as_of) = payload.split_once(r#","payload_as_of":"#).unwrap_or((payload, ""));
@@ -132,8 +133,10 @@ impl Ledger {
         };
         // A run that finishes between attempts may have let its last attempt go.
         let may_lack_error = !["error", "timeout", "lost", "outcome_unknown"].contains(&reason);
-        let has_error =
-            error.starts_with(&reason_as_json(true_error)) || may_lack_error && error == r#""""#;
+        let true_class = attempt.and_then(|it| it.result.as_ref()).map_or("", |it| &it.error_class);
+        let has_class = is_workflow || class.trim_matches('"') == true_class;
+        let has_error = error.starts_with(&reason_as_json(true_error)) && has_class
+            || may_lack_error && error == r#""""#;
 
         let is_omitted = |value: &str| value == "null" && self.may_be_over_quota(&profile.queue);
         let has_payload = match payload.strip_prefix('"').and_then(|it| it.strip_suffix('"')) {

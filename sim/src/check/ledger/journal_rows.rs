@@ -93,6 +93,7 @@ impl Ledger {
             kind,
             action,
             due: None,
+            error_class: Box::default(),
             value: Bytes::new(),
         });
         &mut self.journals.expected[last]

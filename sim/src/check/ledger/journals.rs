@@ -172,10 +172,10 @@ impl Ledger {
 
     /// Adds an entry to a run's journal, or settles the pending one with its name.
     pub(super) fn put_entry(&mut self, run: u64, entry: JournalEntry, token: Option<Token>) {
-        let JournalEntry { name, kind, state, mut value, after_ms, .. } = entry;
+        let JournalEntry { name, kind, state, mut value, after_ms, error_class, .. } = entry;
         let due = after_ms.map(|ms| self.at + Duration::from_millis(ms));
         let row = self.expect_row(run, token, action_of(state), (&name, Some(kind)));
-        (row.due, row.value) = (due, value.clone());
+        (row.due, row.value, row.error_class) = (due, value.clone(), error_class.clone());
         let is_pending = state == EntryState::Pending;
         // Only the row has the task of an undo, and the id of a pending child.
         if kind == EntryKind::Undo {
@@ -187,7 +187,7 @@ impl Ledger {
         journal.interruptions = 0;
         journal.waits.retain(|(own, _)| *own != name);
         journal.waits.extend((is_pending && kind != EntryKind::Child).then(|| (name.clone(), due)));
-        let entry = JournalEntry::new(&*name, kind, state, value);
+        let entry = JournalEntry::new(&*name, kind, state, value).with_error_class(&error_class);
         if journal.entries.insert(name.clone(), entry).is_none() {
             journal.order.push(name.clone());
             journal.kept.push(name);

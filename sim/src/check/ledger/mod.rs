@@ -18,6 +18,7 @@ mod debounce;
 mod derived;
 mod details;
 mod edits;
+mod error_classes;
 mod eviction;
 mod fires;
 mod hooks;

@@ -40,6 +40,7 @@ pub(super) struct AttemptResult {
     /// The most bytes that its texts and its progress take in memory.
     pub bytes: usize,
     pub error: Box<str>,
+    pub error_class: Box<str>,
     pub exit_code: Option<i32>,
     pub started_at: Option<Timestamp>,
     pub finished_at: Option<Timestamp>,

@@ -60,7 +60,8 @@ impl Ledger {
                 self.forget(run, &row.name, None);
                 continue;
             };
-            let entry = JournalEntry::new(&*row.name, kind, state, row.value.clone());
+            let entry = JournalEntry::new(&*row.name, kind, state, row.value.clone())
+                .with_error_class(&row.error_class);
             let old = &self.records[&old];
             if !old.can_pass_on(&row, &entry) {
                 return Err(Violation::new("S125", format!("a retry reuses {row:?} of {old:?}")));

@@ -47,6 +47,8 @@ pub(super) struct PassedOutcome {
     pub(super) result: Option<(Token, Vec<u8>)>,
     /// The error that handlers are told from level 3 on, if the ledger knows it.
     pub(super) error: Option<Box<str>>,
+    /// The class of that error, if the ledger knows it.
+    pub(super) error_class: Option<Box<str>>,
 }
 
 /// The progress of one step.
@@ -336,8 +338,8 @@ impl Ledger {
             _ => (TaskStatus::Skipped, None),
         };
         let cause = cause.filter(|_| !runs(step.on_failure, all_good));
-        let error = cause.and_then(|cause| self.step_outcome(graph, cause).error);
-        PassedOutcome { good: None, status: Some(status), result, error }
+        let cause = cause.map(|cause| self.step_outcome(graph, cause)).unwrap_or_default();
+        PassedOutcome { good: None, status: Some(status), result, ..cause }
     }
 
     /// S36: the result of a finished workflow lists each step with its status and its task.
@@ -401,7 +403,7 @@ impl Ledger {
         let count = told.matches(r#":{"status":""#).count();
         let is_right = count == upstreams.len() || !is_complete && count < upstreams.len();
         hold!("S38", is_right, "{id} is given {told} for {upstreams:?}");
-        for (name, PassedOutcome { status, result, error, .. }) in upstreams {
+        for (name, PassedOutcome { status, result, error, error_class, .. }) in upstreams {
             let Some(status) = status else { continue };
             let result = result.map(|(token, output)| {
                 format!(r#","execution":{token},"output":"{}""#, String::from_utf8_lossy(&output))
@@ -413,7 +415,10 @@ impl Ledger {
                 let rest = rest.trim_start_matches(|it: char| it.is_ascii_digit());
                 match (&error, rest.strip_prefix(r#","error":"#)) {
                     (Some(error), given) => {
+                        let own = given.and_then(|it| it.split(r#""}"#).next()).unwrap_or_default();
+                        let class = own.split_once(r#","error_class":""#).map_or("", |it| it.1);
                         given.is_some_and(|it| it.starts_with(&reason_as_json(error)))
+                            && error_class.as_deref().is_none_or(|it| it == class)
                     }
                     (None, Some(_)) => status != TaskStatus::Succeeded,
                     (None, None) => status == TaskStatus::Succeeded || rest.starts_with('}'),

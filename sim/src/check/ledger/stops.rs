@@ -30,6 +30,9 @@ impl Ledger {
             && record.flow.outcome.good == Some(false)
             && self.level >= LEVEL_3;
         record.flow.outcome.error = has_error.then(|| own_reason(&record.visible.reason).into());
+        let error_class = has_error.then(|| self.error_class_of(&self.records[&serial])).flatten();
+        let Some(record) = self.records.get_mut(&serial) else { return };
+        record.flow.outcome.error_class = error_class;
         let outcome = record.flow.outcome.clone();
         self.notify_parent(serial);
         self.expect_hooks(serial);

@@ -312,6 +312,7 @@ impl Ledger {
             finished_at,
             progress,
             retry_delay_ms,
+            error_class,
         } = view;
         let Some(known) = self.attempt(*token) else {
             return Err(Violation::new("S8", format!("token {token} was never opened")));
@@ -349,6 +350,7 @@ impl Ledger {
             format_args!("attempt {token} of {}", record.id),
             text_hashes == text_hashes.map(|_| result.text_hashes),
             error == &result.error,
+            error_class == &result.error_class,
             exit_code == &result.exit_code,
             started_at == &result.started_at,
             finished_at == &result.finished_at,

@@ -400,6 +400,7 @@ fn same_attempt(id: &str, known: &AttemptView, restored: &AttemptView, may_stop:
         finished_at: _,
         progress: _,
         retry_delay_ms: _,
+        error_class: _,
     } = known;
     same!(id, restored, token, run, attempt, worker, outcome, scheduled_for, ready_at, opened_at);
     if *stop_requested || !may_stop {

@@ -64,6 +64,7 @@ impl OwedReport {
             saved: None,
             retry_after_ms: None,
             retry_exactly: false,
+            error_class: Default::default(),
             progress: None,
             not_started: cause.outcome().0 != AttemptOutcome::Lost,
             suspension: None,
@@ -115,6 +116,10 @@ impl OwedReport {
             outcome,
             started_at: Some(started_at),
             exit_code: exit.exit_code,
+            error_class: match outcome == AttemptOutcome::Failed && too_large.is_none() {
+                true => exit.error_class[..exit.error_class.floor_char_boundary(255)].into(),
+                false => Box::default(),
+            },
             retryable,
             output: if is_interrupted { Bytes::new() } else { output },
             again_after_ms: exit.again_after.filter(|_| is_interrupted).map(millis),

@@ -138,7 +138,13 @@ impl World {
             let acts = matches!(answer, Answer::RunStep(_) | Answer::Write(_));
             hold!("S118", !(is_broken && acts), "the changed code of {token} is told {answer:?}");
             match answer {
-                Answer::Write(changes) => {
+                Answer::Write(mut changes) => {
+                    // The Python and TypeScript workers record the class of a step's error.
+                    for entry in
+                        changes.entries.iter_mut().filter(|it| it.state == EntryState::Failed)
+                    {
+                        entry.error_class = format!("shop.Step{token}").into();
+                    }
                     let run = function.run;
                     self.steer_at_wait(token, &changes.entries);
                     if !changes.tasks.is_empty() {

@@ -171,7 +171,10 @@ impl Oracle<'_> {
             }
             Call::EndStep { failed, value } => {
                 let entry = step_entry(&self.step, failed, value);
-                if self.run.recorded(&self.step) != Some(&entry) {
+                // The program does not choose the class. S65 and S119 check it.
+                let recorded =
+                    self.run.recorded(&self.step).map(|it| it.clone().with_error_class(""));
+                if recorded.as_ref() != Some(&entry) {
                     self.next = Some(Next::Step(entry));
                     return None;
                 }

@@ -100,6 +100,7 @@ pub(super) fn report(token: Token, outcome: AttemptOutcome) -> AttemptReport {
         saved: None,
         retry_after_ms: None,
         retry_exactly: false,
+        error_class: Default::default(),
         progress: None,
         not_started: false,
         suspension: None,

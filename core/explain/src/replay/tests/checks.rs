@@ -152,6 +152,7 @@ fn trace_contains_no_free_text() {
         tail: bytes,
         again_after_ms: None,
         retry_exactly: false,
+        error_class: "",
         progress: None,
         suspension: None,
     };

@@ -42,6 +42,7 @@ impl History {
             action,
             due: None,
             value: Bytes::new(),
+            error_class: Default::default(),
         };
         let number = self.change();
         self.journal.push(JournalRow { number, change });

@@ -210,6 +210,7 @@ impl History {
             finished_at: Some(at(end)),
             progress: None,
             retry_delay_ms: None,
+            error_class: Default::default(),
         };
         let (task_id, incarnation, queue) = (self.task.id.clone(), 7, "reports".into());
         self.attempts.push(AttemptRow { number, task_id, incarnation, run, queue, view });

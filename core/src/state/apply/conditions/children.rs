@@ -86,19 +86,18 @@ impl State {
             self.records.conditions(slot)?.head.parent.as_deref()?.clone();
         let (task, parent) = (self.records.reference(slot), run.slot);
         self.record(run)?;
-        let (state, value) = self.child_outcome(slot, status)?;
+        let outcome = self.child_outcome(slot, &name, status)?;
         if self.records.ending(parent).is_some_and(|it| it.compensation == Some(task)) {
             self.end_compensation(
                 parent,
-                JournalEntry::new(name, EntryKind::Compensation, state, value),
+                JournalEntry { kind: EntryKind::Compensation, ..outcome },
             );
             return Some(());
         }
         self.records.journal(parent)?.children().get(&name).filter(|it| **it == task)?;
         // A race whose time has passed has no winner, even if its alarm has not run yet (P19.3).
         self.end_due_waits(parent, changes);
-        let entry =
-            self.within_journal(parent, JournalEntry::new(name, EntryKind::Child, state, value));
+        let entry = self.within_journal(parent, outcome);
         self.settle_entry(parent, &entry, changes);
         if self.records.ending(parent).is_none() {
             self.release_suspended(parent, changes);
@@ -110,24 +109,36 @@ impl State {
         Some(())
     }
 
-    fn child_outcome(&self, slot: Slot, status: TaskStatus) -> Option<(EntryState, Bytes)> {
+    fn child_outcome(&self, slot: Slot, name: &str, status: TaskStatus) -> Option<JournalEntry> {
         let task = self.records.require(slot)?;
+        let last = self.attempts.get(task.last_token).and_then(|it| it.result.as_deref());
+        let entry = |state, value| JournalEntry::new(name, EntryKind::Child, state, value);
         if status == TaskStatus::Succeeded {
-            let last = self.attempts.get(task.last_token).and_then(|it| it.result.as_deref());
             let result = last.assume("a run that has just succeeded has its attempt")?.output();
-            return Some((EntryState::Succeeded, Bytes::copy_from_slice(result)));
+            return Some(entry(EntryState::Succeeded, Bytes::copy_from_slice(result)));
         }
         let is_failed = status == TaskStatus::Failed;
         let state = if is_failed { EntryState::Failed } else { EntryState::Cancelled };
-        Some((state, format!("{}\n{}", task.body.id(), self.run_view(slot)?.reason).into()))
+        // A reason such as a deadline replaces the last attempt's error.
+        let has_reason = self.records.conditions(slot)?.head.finish_reason.is_some();
+        let class =
+            last.filter(|_| is_failed && !has_reason).map_or("", |it| it.details().error_class);
+        let value = format!("{}\n{}", task.body.id(), self.run_view(slot)?.reason);
+        Some(entry(state, value.into()).with_error_class(class))
     }
 
     /// Cuts a child's error short, or drops its result, if its parent's journal has no room for it.
-    fn within_journal(&self, slot: Slot, entry: JournalEntry) -> JournalEntry {
+    fn within_journal(&self, slot: Slot, mut entry: JournalEntry) -> JournalEntry {
         let used = self.records.journal(slot).map_or(0, |journal| journal.bytes());
         let mut room = limits::JOURNAL_BYTES_MAX.saturating_sub(used);
         if self.check_journal_memory(slot, 2 * limits::JOURNALS_BYTES_MAX).is_err() {
             room = room.min(SMALL_VALUE_BYTES);
+        }
+        // The class may take room from the error, but not from the child's id.
+        let id_bytes = || crate::journal::child_failure(&entry.value).0.len();
+        match room.checked_sub(entry.error_class.len()) {
+            Some(left) if left == room || left > id_bytes() => room = left,
+            Some(_) | None => entry.error_class = Box::default(),
         }
         if entry.value.len() <= room {
             entry

@@ -93,7 +93,7 @@ impl State {
     }
 
     pub(in crate::state::apply) fn end_compensation(&mut self, slot: Slot, outcome: JournalEntry) {
-        let JournalEntry { name, kind, state, value, .. } = outcome;
+        let JournalEntry { name, kind, state, value, error_class, .. } = self.at_own_level(outcome);
         self.edit_ending(slot, |ending| ending.compensation = None);
         if state != EntryState::Succeeded {
             self.edit(slot).conditions_head(|head| {
@@ -109,7 +109,7 @@ impl State {
         // The task's own execution has its result.
         let value = if state == EntryState::Succeeded { Bytes::new() } else { value };
         let row = self.journal_change(slot, JournalAction::of(state), None);
-        self.append_change(JournalChange { name, kind: Some(kind), value, ..row });
+        self.append_change(JournalChange { name, kind: Some(kind), value, error_class, ..row });
         self.alarm_now(slot);
     }
 

@@ -7,6 +7,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use crate::id::Slot;
+use crate::spec::error_class;
 use crate::spec::steps::{self, StepTask};
 use crate::spec::task::defaults;
 use crate::spec::text::{JsonString, as_plain_text};
@@ -71,6 +72,7 @@ impl State {
         });
         let has_succeeded = run.status == TaskStatus::Succeeded;
         let error = ending.filter(|_| !has_succeeded).map_or("", |ending| ending.error());
+        let class = error_class::json_member(ending.map_or("", |it| it.details().error_class));
         let result = ending.filter(|_| has_succeeded).map_or(&[][..], |ending| ending.output());
         let payload = if *own.kind == *steps::KIND { &[] } else { self.records.payload_of(slot) };
         // P12.10: a namespace at its hard limit gets its hooks, but without these copies.
@@ -100,7 +102,7 @@ impl State {
             [task, &own.kind, queue, reason, error].map(JsonString);
         let (number, status, attempts) = (run.run, run.status.name(), run.attempts);
         format!(r#"{{"task_id":{task},{space}"type":{kind},"queue":{queue},"run":{number},"#)
-            + &format!(r#""status":"{status}","reason":{reason},"error":{error},"#)
+            + &format!(r#""status":"{status}","reason":{reason},"error":{error}{class},"#)
             + &format!(r#""attempts":{attempts},"execution_id":{execution},"tags":{{{tags}}},"#)
             + &format!(r#""payload":{payload}{as_of},"result":{result}}}"#)
     }

@@ -15,6 +15,7 @@ use crate::journal::{
     entry_bytes, event_of, is_below,
 };
 use crate::limits;
+use crate::member::LEVEL_4;
 use crate::seeded_bugs::Bug;
 use crate::spec::steps::StepTask;
 use crate::spec::{AttemptOutcome, child};
@@ -301,18 +302,25 @@ impl State {
 
     /// Stores a settled entry, and its row for history. The value of an undo is its encoded task.
     fn record_entry(&mut self, slot: Slot, entry: &JournalEntry, token: Option<Token>) {
-        let JournalEntry { name, kind, state, value, .. } = entry.clone();
+        let entry = self.at_own_level(entry.clone());
+        let (kind, state) = (entry.kind, entry.state);
         self.edit(slot).journal(|journal| {
             if kind == EntryKind::Undo {
-                journal.push_undo(Undo { name: name.clone(), task: (*value).into() });
-                journal.settle(&JournalEntry::new(&*name, kind, state, Bytes::new()));
+                journal.push_undo(Undo { name: entry.name.clone(), task: (*entry.value).into() });
+                journal.settle(&JournalEntry::new(&*entry.name, kind, state, Bytes::new()));
             } else {
-                journal.settle(entry);
+                journal.settle(&entry);
             }
             journal.head.interruptions = 0;
         });
         let row = self.journal_change(slot, JournalAction::of(state), token);
-        self.append_change(JournalChange { name, kind: Some(kind), value, ..row });
+        let JournalEntry { name, value, error_class, .. } = entry;
+        self.append_change(JournalChange { name, kind: Some(kind), value, error_class, ..row });
+    }
+
+    /// A restore can take an entry from history that was written at a higher feature level.
+    pub(super) fn at_own_level(&self, entry: JournalEntry) -> JournalEntry {
+        if self.meta.level >= LEVEL_4 { entry } else { entry.with_error_class("") }
     }
 
     /// Gives a run that has made progress all its retries again (P19.5).
@@ -351,6 +359,7 @@ impl State {
         let task = parent.unwrap_or_else(|| self.records.reference(slot));
         let run = parent.and_then(|_| self.records.require(slot));
         JournalChange {
+            error_class: Box::default(),
             at: self.meta.at,
             task_id: self.id_of(task).unwrap_or_default().into(),
             incarnation: task.serial.0,
@@ -393,7 +402,7 @@ fn check_write(
             None => {}
         }
         let value = if entry.has_task() { &[] } else { &*entry.value };
-        (len, bytes) = (len + 1, bytes + entry_bytes(&entry.name, value));
+        (len, bytes) = (len + 1, bytes + entry_bytes(&entry.name, value) + entry.error_class.len());
         waits += usize::from(entry.is_wait());
         if let Some(task) = tasks.get(entry.task as usize).filter(|_| entry.kind == EntryKind::Undo)
         {

@@ -193,6 +193,7 @@ impl State {
                 (AttemptOutcome::Failed, format!("step {}: {why}", step.name))
             }
         };
+        let error_class = bad.and_then(|step| step.outcome.as_ref()?.error_class.clone());
         let (output, tail) = self.graph(slot, token);
         let close = Close {
             slot,
@@ -207,6 +208,7 @@ impl State {
             tail: tail.as_bytes(),
             again_after_ms: None,
             retry_exactly: false,
+            error_class: error_class.as_deref().unwrap_or_default(),
             progress: None,
             suspension: None,
         };

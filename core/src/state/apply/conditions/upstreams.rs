@@ -182,6 +182,8 @@ impl State {
         if fate == UpstreamOutcome::Failed && self.meta.level >= LEVEL_3 {
             let error = reason.map(FinishReason::code).or(ending.map(|ending| ending.error()));
             result.output = error.filter(|error| !error.is_empty()).map(Into::into);
+            let class = ending.filter(|_| reason.is_none()).map(|it| it.details().error_class);
+            result.error_class = class.filter(|class| !class.is_empty()).map(Into::into);
         }
         Some(result)
     }

@@ -61,7 +61,7 @@ impl Family {
                 self.started.insert(name.clone(), String::from_utf8_lossy(value).into());
             }
             (Some(kind @ EntryKind::Compensation), Some(state)) => {
-                let outcome = JournalEntry::new(&**name, kind, state, value.clone());
+                let outcome = row.entry(kind, state);
                 self.ended.insert(name.clone(), outcome);
             }
             (Some(EntryKind::Undo), _) => {
@@ -72,7 +72,7 @@ impl Family {
                 if state != EntryState::Pending
                     && (is_in_race || self.children.contains_key(name)) =>
             {
-                self.outcomes.push(JournalEntry::new(&**name, kind, state, value.clone()));
+                self.outcomes.push(row.entry(kind, state));
             }
             _ if row.action == JournalAction::Ending => {
                 let mut statuses = [TaskStatus::Failed, TaskStatus::Cancelled].into_iter();

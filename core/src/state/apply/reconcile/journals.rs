@@ -333,6 +333,7 @@ impl State {
             tail: &[],
             again_after_ms: None,
             retry_exactly: false,
+            error_class: "",
             progress: None,
             suspension: None,
         };

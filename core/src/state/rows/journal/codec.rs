@@ -8,6 +8,7 @@ use crate::cursor::{Cursor, DecodeError, Put};
 use crate::id::{RecordRef, Serial, Slot};
 use crate::journal::{EntryKind, EntryState};
 use crate::limits;
+use crate::spec::error_class;
 use crate::state::view::TaskStatus;
 
 /// The statuses with which a run can be ending. The position is stored.
@@ -47,10 +48,11 @@ impl Journal {
     pub(crate) fn put(&self, out: &mut Vec<u8>) {
         self.put_head(out);
         out.put_u32(self.settled.len() as u32);
-        for (name, Settled { kind, state, value }) in &self.settled {
+        for (name, settled) in &self.settled {
             out.put_text(name);
-            out.put_u8(*kind as u8);
-            out.put_u8(*state as u8);
+            let (class, value) = settled.class_and_value();
+            out.put_u8(settled.kind as u8);
+            error_class::put_with_tag(out, settled.state as u8, class);
             out.put_bytes(value);
         }
         out.put_u32(self.children.len() as u32);
@@ -95,8 +97,8 @@ impl Journal {
         let mut journal = Self { head, waits, ..Self::default() };
         for _ in 0..from.u32()? {
             let (name, kind) = (from.text()?.into(), read_kind(from)?);
-            let state = from.one_of("an entry's state", &EntryState::ALL)?;
-            journal.settled.insert(name, Settled { kind, state, value: from.bytes()?.into() });
+            let (state, class) = read_state(from)?;
+            journal.settled.insert(name, Settled::new(kind, state, class, from.bytes()?));
         }
         for _ in 0..from.u32()? {
             journal.children.insert(from.text()?.into(), read_reference(from)?);
@@ -115,6 +117,11 @@ impl Journal {
 
 pub(crate) fn read_kind(from: &mut Cursor<'_>) -> Result<EntryKind, DecodeError> {
     from.one_of("an entry's kind", &EntryKind::ALL)
+}
+
+/// Reads an entry's state and the class of its error.
+pub(crate) fn read_state<'a>(from: &mut Cursor<'a>) -> Result<(EntryState, &'a str), DecodeError> {
+    error_class::read_with_tag(from, |tag| tag.one_of("an entry's state", &EntryState::ALL))
 }
 
 pub(crate) fn put_reference(out: &mut Vec<u8>, record: RecordRef) {

@@ -29,7 +29,7 @@ impl Run {
     }
 
     /// Retries the latest run and starts it. Returns each entry of its journal as `NAME:STATE`.
-    fn retry(&mut self, from: Option<&str>) -> Result<String, CopyError> {
+    pub(super) fn retry(&mut self, from: Option<&str>) -> Result<String, CopyError> {
         self.queue_retry(from)?;
         self.resume();
         let entries = self.journal().into_iter().map(|it| format!("{}:{:?}", it.name, it.state));

@@ -76,3 +76,36 @@ pub(crate) async fn audit_retention_spares_tokens_and_pauses_that_last<B: Backen
     assert_eq!(listed(&reader, None).await, left);
     assert_eq!(listed(&reader, Some("b")).await, [""; 0]);
 }
+
+pub(crate) async fn audit_table_has_each_task_of_a_bulk_action<B: Backend>() {
+    const PAUSED: &str =
+        "SELECT count(*), count(DISTINCT target) FROM dtask_audit WHERE act = 'pause'";
+    let mut db = Database::<B>::fresh().await;
+    let audit_entries = (1..=4_100).map(|n| in_bulk(n, Pause, &format!("t{n}"))).collect();
+    db.writer
+        .store(&HistoryBatch { level: 3, audit_entries, ..db.batch(0, 4_100) })
+        .await
+        .expect("stored");
+    assert_eq!(db.backend.numbers(PAUSED).await, [0, 0]);
+    assert!(db.writer.clean(Cleanup::AuditCopies).await.expect("copied"));
+    let audit_entries = vec![in_bulk(4_101, Pause, "a"), in_bulk(4_102, Pause, "nightly")];
+    db.writer
+        .store(&HistoryBatch { level: 4, audit_entries, ..db.batch(4_100, 4_102) })
+        .await
+        .expect("stored");
+    assert_eq!(db.backend.numbers(PAUSED).await, [2_002, 2_002]);
+    while db.writer.clean(Cleanup::AuditCopies).await.expect("copied") {}
+    assert_eq!(db.backend.numbers(PAUSED).await, [4_102, 4_102]);
+
+    let reader = db.reader();
+    assert_eq!(listed(&reader, None).await, ["pause nightly 0", "pause  4102"]);
+    assert_eq!(listed(&reader, Some("a")).await, ["pause a 4102"]);
+    assert_eq!(
+        reader.audit_around("a", &[Pause], window(0, 5_000, 9)).await.map(|it| it.len()),
+        Ok(1)
+    );
+    assert_eq!(reader.count_expired_audit(at(5_000)).await, Ok(2));
+    while db.writer.clean(Cleanup::Audit { before: at(5_000) }).await.expect("swept") {}
+    assert!(!db.writer.clean(Cleanup::AuditCopies).await.expect("copied"));
+    assert_eq!(db.backend.numbers(PAUSED).await, [0, 0]);
+}

@@ -12,6 +12,7 @@ use super::*;
 /// A step of a run of the task that [`one_shot`] makes from `task`.
 fn step(number: u64, task: u64, run: u32) -> JournalRow {
     let change = JournalChange {
+        error_class: Box::default(),
         at: at(1),
         task_id: format!("task-{task:06}").into(),
         incarnation: task,
@@ -56,6 +57,7 @@ pub(crate) async fn journal_rows_round_trip_in_pages_of_one_run<B: Backend>() {
     }
     (own[0].change.due, own[0].change.token) = (Some(at(9)), None);
     own[0].change.value.clear();
+    own[2].change.error_class = "shop.Declined".into();
     own[3].change.value = vec![1; JOURNAL_PAGE_BYTES].into();
     let mut others = vec![step(9, 1, 2), step(10, 2, 1), step(11, 1, 1)];
     others[2].change.incarnation = 5;

@@ -1,5 +1,6 @@
 //! Tests of whole clusters in one process over loopback, and of the host's event loop.
 
+mod audit_table;
 mod bulk;
 mod cluster;
 mod dev;

@@ -108,12 +108,12 @@ impl TestCluster {
         std::fs::write(self.folder.path().join("history.db"), [7; 8_192]).expect("it writes");
     }
 
-    /// Runs an SQL statement directly on the history database.
-    pub(super) fn change_history(&self, statement: &str) {
+    /// Runs an SQL statement directly on the history database, and counts the changed rows.
+    pub(super) fn change_history(&self, statement: &str) -> usize {
         let database = rusqlite::Connection::open(self.folder.path().join("history.db"));
         let database = database.expect("it is there");
         database.busy_timeout(TIMEOUT).expect("it waits for the nodes");
-        database.execute(statement, []).expect("it is legal");
+        database.execute(statement, []).expect("it is legal")
     }
 
     pub(super) async fn stop_all(mut self) {

@@ -102,3 +102,22 @@ async fn below_level_3_progress_ends_with_its_attempt_and_the_backoff_applies() 
     assert_eq!(get("/v1/tasks/a").await["wait"]["code"], "backoff");
     cluster.stop_all().await;
 }
+
+#[tokio::test]
+async fn followed_log_has_its_headers_before_the_task_starts() {
+    let cluster = TestCluster::start(1, None);
+    let mut client = cluster.tasks(cluster.leader().await).await;
+    submit(&mut client, task("late", "hello")).await;
+    let request =
+        v1::StreamLogsRequest { task_id: "late".into(), follow: true, ..Default::default() };
+    let headers =
+        tokio::time::timeout(std::time::Duration::from_secs(30), client.stream_logs(request));
+    let mut chunks = headers.await.expect("the headers come").expect("it exists").into_inner();
+    let _worker = cluster.worker();
+    let mut text = Vec::new();
+    while let Some(chunk) = chunks.message().await.expect("the log is whole") {
+        text.extend_from_slice(&chunk.data);
+    }
+    assert_eq!(text, b"hello from the handler\n");
+    cluster.stop_all().await;
+}

@@ -124,7 +124,9 @@ impl Criteria {
                 || task.status() == TaskStatus::Failed
                     && ReasonCode::parse(reason).is_some()
                     && is_in_group(reason))
-            && (has_text(reason) || failure.is_some_and(|it| has_text(&failure_text(it))))
+            && (has_text(reason)
+                || failure
+                    .is_some_and(|it| has_text(&failure_text(it)) || has_text(&it.error_class)))
     }
 
     /// A payload that is not JSON has no fields.

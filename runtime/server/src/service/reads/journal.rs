@@ -88,6 +88,7 @@ fn view(JournalRow { change, .. }: JournalRow) -> v1::JournalChange {
     let mut view = v1::JournalChange {
         at: change.at.as_micros(),
         name: change.name.into(),
+        error_class: change.error_class.into(),
         kind: change.kind.map_or("", |kind| kind.name()).to_owned(),
         action: change.action.name().to_owned(),
         due_at: change.due.map(|due| due.as_micros()),

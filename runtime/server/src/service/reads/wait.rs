@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use dtask_client::api::ApiError;
+use dtask_client::api::{ApiError, Reason};
 use dtask_core::api::{Rejection, Request};
 use dtask_core::id::RunNumber;
 use dtask_core::spec::AttemptOutcome;
+use dtask_core::spec::ReasonCode;
 use dtask_core::state::view::{AttemptView, RunView, TaskStatus, TaskView};
 use dtask_proto::v1;
 
@@ -44,7 +45,8 @@ impl Api {
                     Some(token) => self.full_attempt(&id, token).await.unwrap_or(None),
                     None => None,
                 };
-                Ok(finished(&request, *view, attempt))
+                let error_class = self.error_class(&request, &view).await?;
+                Ok(v1::WaitTaskResponse { error_class, ..finished(&request, *view, attempt) })
             }
             Ok(Ok(None)) => {
                 let (view, attempt) = self.stored_task(&id, request.include_execution).await?;
@@ -52,7 +54,8 @@ impl Api {
                 if !view.status.is_terminal() {
                     return Err(rejected(Rejection::InGap));
                 }
-                Ok(finished(&request, view, attempt))
+                let error_class = self.error_class(&request, &view).await?;
+                Ok(v1::WaitTaskResponse { error_class, ..finished(&request, view, attempt) })
             }
             Ok(Err(NotServed::Refused(error))) => Err(error),
             Ok(Err(NotServed::Forward(leader))) => {
@@ -61,7 +64,43 @@ impl Api {
             Err(_) => {
                 let task = v1::GetTaskRequest { id: id.into(), stale: false };
                 let task = self.call::<op::GetTask>(task).await?;
-                Ok(v1::WaitTaskResponse { done: false, task: Some(task), execution: None })
+                Ok(v1::WaitTaskResponse { done: false, task: Some(task), ..Default::default() })
+            }
+        }
+    }
+
+    /// The class of the error with which the awaited run has failed, if it is known.
+    async fn error_class(
+        &self,
+        request: &v1::WaitTaskRequest,
+        task: &TaskView,
+    ) -> Result<String, ApiError> {
+        let Some(last) = task.last_run.as_ref() else { return Ok(String::new()) };
+        let earlier = request.run.filter(|number| *number != last.run.0);
+        if !request.include_execution || earlier.is_none() && last.status != TaskStatus::Failed {
+            return Ok(String::new());
+        }
+        let read = async {
+            let run = match earlier {
+                Some(number) => self.run(&task.id, number, false).await?,
+                None => views::run(&task.id, last.clone()),
+            };
+            if run.status() != v1::TaskStatus::Failed {
+                return Ok(None);
+            }
+            // A reason such as a deadline replaces the attempt's error.
+            let is_cause = |it: &AttemptView| {
+                ReasonCode::parse(&run.reason).is_none() || *run.reason == *it.error
+            };
+            Ok::<_, ApiError>(
+                self.latest_attempt(&task.id, Some(RunNumber(run.run))).await?.filter(is_cause),
+            )
+        };
+        match Box::pin(read).await {
+            Err(error) if error.is(Reason::NoLeader) || error.is(Reason::Unavailable) => Err(error),
+            // Without the history database, the caller must still learn that the run has failed.
+            attempt => {
+                Ok(attempt.ok().flatten().map(|it| it.error_class.into()).unwrap_or_default())
             }
         }
     }
@@ -91,5 +130,10 @@ fn finished(
             queue: task.profile.queue.to_string(),
             ..views::execution(&task.id, it)
         });
-    v1::WaitTaskResponse { done: true, task: Some(views::task(task)), execution }
+    v1::WaitTaskResponse {
+        done: true,
+        task: Some(views::task(task)),
+        execution,
+        ..Default::default()
+    }
 }

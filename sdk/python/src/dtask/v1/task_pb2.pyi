@@ -368,7 +368,7 @@ class ListJournalResponse(_message.Message):
     def __init__(self, changes: _Optional[_Iterable[_Union[JournalChange, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., partial: _Optional[bool] = ..., run: _Optional[int] = ...) -> None: ...
 
 class JournalChange(_message.Message):
-    __slots__ = ("at", "name", "kind", "action", "value", "error", "due_at", "execution_id", "child_id", "type")
+    __slots__ = ("at", "name", "kind", "action", "value", "error", "due_at", "execution_id", "child_id", "type", "error_class")
     AT_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     KIND_FIELD_NUMBER: _ClassVar[int]
@@ -379,6 +379,7 @@ class JournalChange(_message.Message):
     EXECUTION_ID_FIELD_NUMBER: _ClassVar[int]
     CHILD_ID_FIELD_NUMBER: _ClassVar[int]
     TYPE_FIELD_NUMBER: _ClassVar[int]
+    ERROR_CLASS_FIELD_NUMBER: _ClassVar[int]
     at: int
     name: str
     kind: str
@@ -389,7 +390,8 @@ class JournalChange(_message.Message):
     execution_id: int
     child_id: str
     type: str
-    def __init__(self, at: _Optional[int] = ..., name: _Optional[str] = ..., kind: _Optional[str] = ..., action: _Optional[str] = ..., value: _Optional[bytes] = ..., error: _Optional[str] = ..., due_at: _Optional[int] = ..., execution_id: _Optional[int] = ..., child_id: _Optional[str] = ..., type: _Optional[str] = ...) -> None: ...
+    error_class: str
+    def __init__(self, at: _Optional[int] = ..., name: _Optional[str] = ..., kind: _Optional[str] = ..., action: _Optional[str] = ..., value: _Optional[bytes] = ..., error: _Optional[str] = ..., due_at: _Optional[int] = ..., execution_id: _Optional[int] = ..., child_id: _Optional[str] = ..., type: _Optional[str] = ..., error_class: _Optional[str] = ...) -> None: ...
 
 class GetGraphRequest(_message.Message):
     __slots__ = ("id", "run")
@@ -500,14 +502,16 @@ class WaitTaskRequest(_message.Message):
     def __init__(self, id: _Optional[str] = ..., run: _Optional[int] = ..., timeout: _Optional[int] = ..., include_execution: _Optional[bool] = ...) -> None: ...
 
 class WaitTaskResponse(_message.Message):
-    __slots__ = ("done", "task", "execution")
+    __slots__ = ("done", "task", "execution", "error_class")
     DONE_FIELD_NUMBER: _ClassVar[int]
     TASK_FIELD_NUMBER: _ClassVar[int]
     EXECUTION_FIELD_NUMBER: _ClassVar[int]
+    ERROR_CLASS_FIELD_NUMBER: _ClassVar[int]
     done: bool
     task: _types_pb2.Task
     execution: _types_pb2.Execution
-    def __init__(self, done: _Optional[bool] = ..., task: _Optional[_Union[_types_pb2.Task, _Mapping]] = ..., execution: _Optional[_Union[_types_pb2.Execution, _Mapping]] = ...) -> None: ...
+    error_class: str
+    def __init__(self, done: _Optional[bool] = ..., task: _Optional[_Union[_types_pb2.Task, _Mapping]] = ..., execution: _Optional[_Union[_types_pb2.Execution, _Mapping]] = ..., error_class: _Optional[str] = ...) -> None: ...
 
 class ListRunsRequest(_message.Message):
     __slots__ = ("task_id", "page_size", "page_token", "stale", "order_by", "to")

@@ -691,7 +691,7 @@ class Run(_message.Message):
     def __init__(self, task_id: _Optional[str] = ..., run: _Optional[int] = ..., cause: _Optional[_Union[RunCause, str]] = ..., scheduled_for: _Optional[int] = ..., status: _Optional[_Union[TaskStatus, str]] = ..., reason: _Optional[str] = ..., attempts: _Optional[int] = ..., retry_of: _Optional[int] = ..., execution_id: _Optional[int] = ..., started_at: _Optional[int] = ..., finished_at: _Optional[int] = ..., task_name: _Optional[str] = ..., type: _Optional[str] = ..., queue: _Optional[str] = ...) -> None: ...
 
 class Execution(_message.Message):
-    __slots__ = ("id", "task_id", "run", "attempt", "worker_id", "status", "output", "error", "exit_code", "scheduled_for", "opened_at", "started_at", "finished_at", "signal", "task_name", "type", "queue", "progress")
+    __slots__ = ("id", "task_id", "run", "attempt", "worker_id", "status", "output", "error", "exit_code", "scheduled_for", "opened_at", "started_at", "finished_at", "signal", "task_name", "type", "queue", "progress", "error_class")
     ID_FIELD_NUMBER: _ClassVar[int]
     TASK_ID_FIELD_NUMBER: _ClassVar[int]
     RUN_FIELD_NUMBER: _ClassVar[int]
@@ -710,6 +710,7 @@ class Execution(_message.Message):
     TYPE_FIELD_NUMBER: _ClassVar[int]
     QUEUE_FIELD_NUMBER: _ClassVar[int]
     PROGRESS_FIELD_NUMBER: _ClassVar[int]
+    ERROR_CLASS_FIELD_NUMBER: _ClassVar[int]
     id: int
     task_id: str
     run: int
@@ -728,7 +729,8 @@ class Execution(_message.Message):
     type: str
     queue: str
     progress: Progress
-    def __init__(self, id: _Optional[int] = ..., task_id: _Optional[str] = ..., run: _Optional[int] = ..., attempt: _Optional[int] = ..., worker_id: _Optional[str] = ..., status: _Optional[_Union[ExecutionStatus, str]] = ..., output: _Optional[bytes] = ..., error: _Optional[str] = ..., exit_code: _Optional[int] = ..., scheduled_for: _Optional[int] = ..., opened_at: _Optional[int] = ..., started_at: _Optional[int] = ..., finished_at: _Optional[int] = ..., signal: _Optional[int] = ..., task_name: _Optional[str] = ..., type: _Optional[str] = ..., queue: _Optional[str] = ..., progress: _Optional[_Union[Progress, _Mapping]] = ...) -> None: ...
+    error_class: str
+    def __init__(self, id: _Optional[int] = ..., task_id: _Optional[str] = ..., run: _Optional[int] = ..., attempt: _Optional[int] = ..., worker_id: _Optional[str] = ..., status: _Optional[_Union[ExecutionStatus, str]] = ..., output: _Optional[bytes] = ..., error: _Optional[str] = ..., exit_code: _Optional[int] = ..., scheduled_for: _Optional[int] = ..., opened_at: _Optional[int] = ..., started_at: _Optional[int] = ..., finished_at: _Optional[int] = ..., signal: _Optional[int] = ..., task_name: _Optional[str] = ..., type: _Optional[str] = ..., queue: _Optional[str] = ..., progress: _Optional[_Union[Progress, _Mapping]] = ..., error_class: _Optional[str] = ...) -> None: ...
 
 class Progress(_message.Message):
     __slots__ = ("percent", "note", "at", "data")

@@ -154,7 +154,7 @@ class WorkerReports(_message.Message):
     def __init__(self, reports: _Optional[_Iterable[_Union[AttemptReport, _Mapping]]] = ...) -> None: ...
 
 class AttemptReport(_message.Message):
-    __slots__ = ("token", "outcome", "started_at_us", "finished_at_us", "exit_code", "not_retryable", "output", "error", "tail", "again_after_ms", "saved", "retry_after_ms", "not_started", "retry_exactly", "progress", "awaits", "diverged")
+    __slots__ = ("token", "outcome", "started_at_us", "finished_at_us", "exit_code", "not_retryable", "output", "error", "tail", "again_after_ms", "saved", "retry_after_ms", "not_started", "retry_exactly", "progress", "awaits", "diverged", "error_class")
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     OUTCOME_FIELD_NUMBER: _ClassVar[int]
     STARTED_AT_US_FIELD_NUMBER: _ClassVar[int]
@@ -172,6 +172,7 @@ class AttemptReport(_message.Message):
     PROGRESS_FIELD_NUMBER: _ClassVar[int]
     AWAITS_FIELD_NUMBER: _ClassVar[int]
     DIVERGED_FIELD_NUMBER: _ClassVar[int]
+    ERROR_CLASS_FIELD_NUMBER: _ClassVar[int]
     token: int
     outcome: AttemptOutcome
     started_at_us: int
@@ -189,7 +190,8 @@ class AttemptReport(_message.Message):
     progress: AttemptProgress
     awaits: _containers.RepeatedScalarFieldContainer[str]
     diverged: bool
-    def __init__(self, token: _Optional[int] = ..., outcome: _Optional[_Union[AttemptOutcome, str]] = ..., started_at_us: _Optional[int] = ..., finished_at_us: _Optional[int] = ..., exit_code: _Optional[int] = ..., not_retryable: _Optional[bool] = ..., output: _Optional[bytes] = ..., error: _Optional[str] = ..., tail: _Optional[bytes] = ..., again_after_ms: _Optional[int] = ..., saved: _Optional[bytes] = ..., retry_after_ms: _Optional[int] = ..., not_started: _Optional[bool] = ..., retry_exactly: _Optional[bool] = ..., progress: _Optional[_Union[AttemptProgress, _Mapping]] = ..., awaits: _Optional[_Iterable[str]] = ..., diverged: _Optional[bool] = ...) -> None: ...
+    error_class: str
+    def __init__(self, token: _Optional[int] = ..., outcome: _Optional[_Union[AttemptOutcome, str]] = ..., started_at_us: _Optional[int] = ..., finished_at_us: _Optional[int] = ..., exit_code: _Optional[int] = ..., not_retryable: _Optional[bool] = ..., output: _Optional[bytes] = ..., error: _Optional[str] = ..., tail: _Optional[bytes] = ..., again_after_ms: _Optional[int] = ..., saved: _Optional[bytes] = ..., retry_after_ms: _Optional[int] = ..., not_started: _Optional[bool] = ..., retry_exactly: _Optional[bool] = ..., progress: _Optional[_Union[AttemptProgress, _Mapping]] = ..., awaits: _Optional[_Iterable[str]] = ..., diverged: _Optional[bool] = ..., error_class: _Optional[str] = ...) -> None: ...
 
 class WorkerWrites(_message.Message):
     __slots__ = ("writes",)
@@ -212,20 +214,22 @@ class JournalWrite(_message.Message):
     def __init__(self, token: _Optional[int] = ..., sequence: _Optional[int] = ..., forget: _Optional[str] = ..., entries: _Optional[_Iterable[_Union[JournalEntry, _Mapping]]] = ..., tasks: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
 class JournalEntry(_message.Message):
-    __slots__ = ("name", "kind", "state", "value", "after_ms", "task")
+    __slots__ = ("name", "kind", "state", "value", "after_ms", "task", "error_class")
     NAME_FIELD_NUMBER: _ClassVar[int]
     KIND_FIELD_NUMBER: _ClassVar[int]
     STATE_FIELD_NUMBER: _ClassVar[int]
     VALUE_FIELD_NUMBER: _ClassVar[int]
     AFTER_MS_FIELD_NUMBER: _ClassVar[int]
     TASK_FIELD_NUMBER: _ClassVar[int]
+    ERROR_CLASS_FIELD_NUMBER: _ClassVar[int]
     name: str
     kind: EntryKind
     state: EntryState
     value: bytes
     after_ms: int
     task: int
-    def __init__(self, name: _Optional[str] = ..., kind: _Optional[_Union[EntryKind, str]] = ..., state: _Optional[_Union[EntryState, str]] = ..., value: _Optional[bytes] = ..., after_ms: _Optional[int] = ..., task: _Optional[int] = ...) -> None: ...
+    error_class: str
+    def __init__(self, name: _Optional[str] = ..., kind: _Optional[_Union[EntryKind, str]] = ..., state: _Optional[_Union[EntryState, str]] = ..., value: _Optional[bytes] = ..., after_ms: _Optional[int] = ..., task: _Optional[int] = ..., error_class: _Optional[str] = ...) -> None: ...
 
 class WorkerSave(_message.Message):
     __slots__ = ("token", "data")
@@ -334,7 +338,7 @@ class SessionOpen(_message.Message):
     def __init__(self, assignments: _Optional[_Iterable[_Union[AttemptAssignment, _Mapping]]] = ...) -> None: ...
 
 class AttemptAssignment(_message.Message):
-    __slots__ = ("token", "task_id", "task_name", "run", "attempt", "kind", "payload", "scheduled_for_us", "run_timeout_ms", "step", "upstreams", "saved", "timezone", "tags", "traceparent", "tracestate", "queue", "journal")
+    __slots__ = ("token", "task_id", "task_name", "run", "attempt", "kind", "payload", "scheduled_for_us", "run_timeout_ms", "step", "upstreams", "saved", "timezone", "tags", "traceparent", "tracestate", "queue", "journal", "stores_error_class")
     class TagsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -360,6 +364,7 @@ class AttemptAssignment(_message.Message):
     TRACESTATE_FIELD_NUMBER: _ClassVar[int]
     QUEUE_FIELD_NUMBER: _ClassVar[int]
     JOURNAL_FIELD_NUMBER: _ClassVar[int]
+    STORES_ERROR_CLASS_FIELD_NUMBER: _ClassVar[int]
     token: int
     task_id: str
     task_name: str
@@ -378,7 +383,8 @@ class AttemptAssignment(_message.Message):
     tracestate: str
     queue: str
     journal: RunJournal
-    def __init__(self, token: _Optional[int] = ..., task_id: _Optional[str] = ..., task_name: _Optional[str] = ..., run: _Optional[int] = ..., attempt: _Optional[int] = ..., kind: _Optional[str] = ..., payload: _Optional[bytes] = ..., scheduled_for_us: _Optional[int] = ..., run_timeout_ms: _Optional[int] = ..., step: _Optional[str] = ..., upstreams: _Optional[bytes] = ..., saved: _Optional[bytes] = ..., timezone: _Optional[str] = ..., tags: _Optional[_Mapping[str, str]] = ..., traceparent: _Optional[str] = ..., tracestate: _Optional[str] = ..., queue: _Optional[str] = ..., journal: _Optional[_Union[RunJournal, _Mapping]] = ...) -> None: ...
+    stores_error_class: bool
+    def __init__(self, token: _Optional[int] = ..., task_id: _Optional[str] = ..., task_name: _Optional[str] = ..., run: _Optional[int] = ..., attempt: _Optional[int] = ..., kind: _Optional[str] = ..., payload: _Optional[bytes] = ..., scheduled_for_us: _Optional[int] = ..., run_timeout_ms: _Optional[int] = ..., step: _Optional[str] = ..., upstreams: _Optional[bytes] = ..., saved: _Optional[bytes] = ..., timezone: _Optional[str] = ..., tags: _Optional[_Mapping[str, str]] = ..., traceparent: _Optional[str] = ..., tracestate: _Optional[str] = ..., queue: _Optional[str] = ..., journal: _Optional[_Union[RunJournal, _Mapping]] = ..., stores_error_class: _Optional[bool] = ...) -> None: ...
 
 class RunJournal(_message.Message):
     __slots__ = ("entries",)
