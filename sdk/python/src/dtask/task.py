@@ -39,6 +39,8 @@ class Ending(NamedTuple):
     awaits: str = ""
     """The full name of the journal entry that a durable run waits for."""
     diverged: bool = False
+    error_class: str = ""
+    """The class of the exception that failed the attempt, with its module."""
 
 
 class PayloadMismatch(Exception):
