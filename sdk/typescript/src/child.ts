@@ -1,5 +1,6 @@
 // Children and compensations of a durable function: their types, and their form in a journal write.
 import { inspect } from 'node:util';
+import { warnIfDeclared } from './declared.js';
 import type { OutputOf } from './drafts.js';
 import { checkInput } from './input.js';
 import type { Json } from './json.js';
@@ -80,6 +81,7 @@ export class ChildTask {
   /** The encoded `TaskSpec`, without a payload. */
   spec(): Buffer {
     checkOptions(this.#call, this.#options, CHILD, NOT_FOR_CHILDREN);
+    if (!this.#task) warnIfDeclared(this.type, { name: null, ...this.#options });
     // As for a workflow step, a declared display name applies only when the task is submitted by itself.
     const given = { ...this.#task?.policies, name: null, ...defined(this.#options) };
     const policies = Object.fromEntries(Object.entries(given).filter((it) => (it[1] ?? null) !== null));

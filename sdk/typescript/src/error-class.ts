@@ -1,17 +1,29 @@
-// The class of a handler's error travels at the end of the error's text, which is all that the cluster stores.
-// The client removes it again, so a program gets the message as it was thrown.
+// The class of a handler's error. A cluster stores it in a field of its own from feature level 4. Below that
+// level, it travels at the end of the error's text, and the client removes it again.
 
 const NAME = /^[\w$.]{1,64}$/;
 const SUFFIX = / \(error class: ([\w$.]{1,64})\)$/;
 /** The cluster keeps 4 KiB of an error, and the suffix must be within them. */
 const MESSAGE_BYTES_MAX = 4_000;
+/** The classes that workers report for an error without a class of its own. */
+const PLAIN = new Set(['Error', 'Fail', 'dtask.Fail', 'dtask::Failure']);
 
-export function joinError(message: string, errorClass: string | undefined): string {
-  if (!errorClass || !NAME.test(errorClass)) return message;
-  return `${Buffer.from(message).subarray(0, MESSAGE_BYTES_MAX).toString()} (error class: ${errorClass})`;
+export function isPlainClass(errorClass: string): boolean {
+  return PLAIN.has(errorClass);
 }
 
-export function splitError(text: string): { error: string; errorClass?: string } {
+/** The text to store for an error. A long message is cut at the same place with and without the suffix. */
+export function joinError(message: string, errorClass: string | undefined, needsSuffix = true): string {
+  if (!errorClass || isPlainClass(errorClass) || !NAME.test(errorClass)) return message;
+  const cut = Buffer.from(message).subarray(0, MESSAGE_BYTES_MAX).toString();
+  return needsSuffix ? `${cut} (error class: ${errorClass})` : cut;
+}
+
+/** Reads a stored error. The text names the class only if the field `stored` is empty. */
+export function splitError(text: string, stored?: string): { error: string; errorClass?: string } {
+  if (stored && isPlainClass(stored)) return { error: text };
   const found = SUFFIX.exec(text);
-  return found ? { error: text.slice(0, found.index), errorClass: found[1]! } : { error: text };
+  const errorClass = stored || found?.[1];
+  if (!errorClass) return { error: text };
+  return { error: found?.[1] === errorClass ? text.slice(0, found.index) : text, errorClass };
 }

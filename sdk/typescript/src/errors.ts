@@ -1,4 +1,5 @@
 // What can go wrong when the cluster is asked, and whose move it is.
+import { brand, isInstance } from './classes.js';
 import { splitError } from './error-class.js';
 import { CODES, type CallError } from './grpc.js';
 import { millis, type Duration } from './times.js';
@@ -87,7 +88,7 @@ export class TaskFailed extends Error {
   override readonly name = 'TaskFailed';
   /** The error of its last attempt, or why it was skipped. */
   readonly detail: string;
-  /** The class of the error that a TypeScript handler threw, unless that is `Error` or `Fail` itself. */
+  /** The class of the error that the handler threw, unless that is a plain `Error` or `Fail`. */
   readonly errorClass: string | undefined;
 
   constructor(
@@ -96,8 +97,9 @@ export class TaskFailed extends Error {
     /** How it ended. */
     readonly status: 'failed' | 'cancelled' | 'skipped',
     detail: string,
+    storedClass?: string,
   ) {
-    const { error, errorClass } = splitError(detail);
+    const { error, errorClass } = splitError(detail, storedClass);
     super(`task ${taskId}, run ${run}: ${status}${error && `: ${error}`}`);
     this.detail = error;
     this.errorClass = errorClass;
@@ -140,15 +142,17 @@ export class Retry extends Error {
   /** In milliseconds. */
   readonly after: number;
 
-  /** The message of `cause`, if there is one, becomes the attempt's error. */
+  /** The message and the class of `cause`, if there is one, become the attempt's error. */
   constructor(after: Duration, options?: { cause?: unknown }) {
     super(
-      options?.cause instanceof Error ? options.cause.message : `requested a retry after ${after}`,
+      isInstance(options?.cause, Error) ? options.cause.message : `requested a retry after ${after}`,
       options,
     );
     this.after = delayOf(after);
   }
 }
+
+brand({ DTaskError, TaskFailed, ChildFailed, WaitTimeout, Fail, TimedOut, Again, Retry });
 
 function delayOf(after: Duration): number {
   const delay = Math.max(0, millis(after));
@@ -200,7 +204,12 @@ export function refusalOf(error: CallError): DTaskError | undefined {
 }
 
 function refusalIn(bytes: Uint8Array | undefined): Refusal | undefined {
-  if (!(bytes instanceof Uint8Array)) return undefined;
-  const detail = Status.decode(bytes).details.find((it) => it.typeUrl.endsWith('/dtask.v1.Error'));
-  return detail && Refusal.decode(detail.value);
+  if (!bytes) return undefined;
+  try {
+    const detail = Status.decode(bytes).details.find((it) => it.typeUrl.endsWith('/dtask.v1.Error'));
+    return detail && Refusal.decode(detail.value);
+  } catch {
+    // A proxy may send details in another format.
+    return undefined;
+  }
 }

@@ -81,7 +81,8 @@ export async function* readJournal(
     const page = await calls.ask(service.listJournal, request, { signal });
     return { ...page, items: page.changes };
   });
-  for await (const { at, name, kind, action, value, error, dueAt, executionId, childId, type } of changes) {
+  for await (const change of changes) {
+    const { at, name, kind, action, value, error, errorClass, dueAt, executionId, childId, type } = change;
     yield {
       at: date(at),
       name,
@@ -92,7 +93,7 @@ export async function* readJournal(
         kind === 'first' && value.length > 0
           ? Buffer.from(value).toString()
           : valueOf(value, { type: '', name: 'journal' }),
-      ...splitError(error),
+      ...splitError(error, errorClass),
       ...(dueAt !== undefined && { dueAt: date(dueAt) }),
       ...(childId && { childId }),
       ...(type && { type }),

@@ -39,6 +39,7 @@ export interface HookPayload extends Pick<
   'namespace' | 'type' | 'queue' | 'run' | 'status' | 'reason' | 'error' | 'attempts' | 'tags'
 > {
   task_id: string;
+  error_class?: string;
   execution_id: number | null;
   payload: string | null;
   result: string | null;
@@ -58,7 +59,13 @@ export async function outcomeOf(
   options: CallOptions,
 ): Promise<Outcome> {
   const { task_id: taskId, execution_id: id, type, queue, run, status, reason, attempts, tags } = given;
-  const ending = { status, reason, ...splitError(given.error), attempts, execution: id ?? undefined };
+  const ending = {
+    status,
+    reason,
+    ...splitError(given.error, given.error_class),
+    attempts,
+    execution: id ?? undefined,
+  };
   const { namespace } = given;
   const outcome = { taskId, ...(namespace && { namespace }), type, queue, run, ...ending, tags };
   const define = async (name: string, text: string | null, fetch: () => Promise<Uint8Array>) => {

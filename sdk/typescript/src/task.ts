@@ -1,8 +1,10 @@
 // A task type as a function: whoever has it can run it, submit it and schedule it.
 import type { StandardSchemaV1 } from '@standard-schema/spec';
 import type { CallOptions } from './calls.js';
+import { brand } from './classes.js';
 import type { Client, ScheduleOptions, SubmitOptions } from './client.js';
 import { sharedClient } from './client.js';
+import { declare } from './declared.js';
 import type { DurableRun } from './durable.js';
 import { hookFields } from './hooks.js';
 import { checkSchema } from './input.js';
@@ -93,6 +95,8 @@ export class Stopped extends Error {
     super(`stopped: ${reason}`);
   }
 }
+
+brand({ Stopped });
 
 /** The function of a task. `Fail` fails for good; after any other error the attempt is repeated. */
 export type Run<Input, Output> = (input: Input, context: Context) => Output | Promise<Output>;
@@ -187,5 +191,6 @@ export function task(
       throw new TypeError(`task ${type}: ${name} must list error classes, such as [TypeError]`);
     }
   }
+  declare({ type, policies });
   return new Task(type, run, policies, client, schema, { retryOn, noRetryOn });
 }

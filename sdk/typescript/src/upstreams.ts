@@ -11,7 +11,7 @@ import { valueOf } from './views.js';
 import { TaskService as service } from './wire/schema.js';
 
 /** An upstream as an assignment has it. `output` is missing if it is too large. */
-type Passed = Pick<Upstream, 'status' | 'execution' | 'error'> & { output?: string };
+type Passed = Pick<Upstream, 'status' | 'execution' | 'error'> & { output?: string; error_class?: string };
 
 /** Reads the upstreams of an assignment for a task of this type. */
 export function upstreamsOf(bytes: Uint8Array, type: string): Record<string, Upstream> {
@@ -19,7 +19,8 @@ export function upstreamsOf(bytes: Uint8Array, type: string): Record<string, Ups
   return Object.fromEntries(Object.entries(passed).map(([name, it]) => [name, upstream(name, it, type)]));
 }
 
-function upstream(name: string, { status, execution, output, error }: Passed, type: string): Upstream {
+function upstream(name: string, passed: Passed, type: string): Upstream {
+  const { status, execution, output, error } = passed;
   const read = (text: string) => valueOf(Buffer.from(text), { type, name: pathText('upstreams', [name]) });
   const result = async (client: Client, options: CallOptions = {}): Promise<unknown> => {
     if (!(client instanceof Client)) throw new TypeError('result: pass a Client, as in result(new Client())');
@@ -37,7 +38,7 @@ function upstream(name: string, { status, execution, output, error }: Passed, ty
   const data = {
     status,
     execution,
-    ...(error !== undefined && splitError(error)),
+    ...(error !== undefined && splitError(error, passed.error_class)),
     get value() {
       if (output !== undefined) return read(output);
       if (status !== 'succeeded') return undefined;

@@ -2,6 +2,7 @@
 // warning by default, and with an error if `exactValues` is on. The bytes are always those of `JSON.stringify`.
 import { types } from 'node:util';
 import { changesOf, isPlain, obstacleOf, type Change } from './changes.js';
+import { brand } from './classes.js';
 import { largeIntegers, type LargeInteger } from './integers.js';
 import { checkOptions, type Known } from './options.js';
 import { pathText, withPart } from './paths.js';
@@ -45,6 +46,8 @@ export class ValueRefused extends TypeError {
     return this.#value;
   }
 }
+
+brand({ ValueRefused });
 
 const CONFIGURATION: Known<Configuration> = { exactValues: true };
 /** Task types may be generated, so only this many warnings are remembered. The oldest is forgotten first. */

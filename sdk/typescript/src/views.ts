@@ -153,7 +153,7 @@ export function executionInfo(execution: wire.Execution): Execution {
     worker: execution.workerId,
     status: execution.status as ExecutionStatus,
     output: resultOf(execution.output),
-    ...splitError(execution.error),
+    ...splitError(execution.error, execution.errorClass),
     ...(execution.progress && { progress: progressInfo(execution.progress) }),
     ...dates({ startedAt: execution.startedAt, finishedAt: execution.finishedAt }),
   };

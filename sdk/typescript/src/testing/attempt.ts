@@ -2,7 +2,7 @@
 // and the context is the real one.
 import { callsOf, sharedClient } from '../client.js';
 import { needsScheduler } from '../durable.js';
-import { joinError, splitError } from '../error-class.js';
+import { splitError } from '../error-class.js';
 import { TaskFailed } from '../errors.js';
 import { checkInput } from '../input.js';
 import type { Json } from '../json.js';
@@ -146,13 +146,14 @@ export async function attempt<Input, Output, Parsed = Input>(
     saved: encode(options.saved, { type: task.type, name: 'saved' }),
     upstreams: Buffer.from(JSON.stringify(Object.fromEntries(before))),
     journal: null,
+    storesErrorClass: true,
   };
   const { report, saved } = await runAssignment(task, assignment, options);
   const { outcome, output, error, notRetryable, tail, againAfterMs, retryAfterMs, progress } = report;
   return {
     outcome: outcome as Attempted<Output>['outcome'],
     output: output && (resultOf(output, task.type) as Json<Output>),
-    ...splitError(error ?? ''),
+    ...splitError(error ?? '', report.errorClass),
     isFinal: outcome === 'succeeded' || notRetryable === true,
     log: tail ? Buffer.from(tail).toString() : '',
     saved: decode(saved, { type: task.type, name: 'saved' }),
@@ -227,7 +228,8 @@ export async function run<Input, Output, Parsed = Input>(
         taskId,
         1,
         tried.outcome === 'cancelled' ? 'cancelled' : 'failed',
-        joinError(tried.error, tried.errorClass),
+        tried.error,
+        tried.errorClass ?? 'Error',
       );
     }
   }

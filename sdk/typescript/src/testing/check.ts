@@ -2,7 +2,6 @@
 import type { Calls } from '../calls.js';
 import { callsOf, sharedClient, type Client } from '../client.js';
 import type { DurableRun } from '../durable.js';
-import { splitError } from '../error-class.js';
 import { Again, DTaskError } from '../errors.js';
 import type { Middleware } from '../middleware.js';
 import { checkOptions, type Known } from '../options.js';
@@ -101,7 +100,7 @@ async function journalOf(calls: Calls, taskId: string, run: number): Promise<Jou
     return { ...complete(page, `the journal of task ${taskId}`), items: page.changes };
   });
   const entries = new Map<string, JournalEntry>();
-  for await (const { name, kind, action, value, error, childId } of changes) {
+  for await (const { name, kind, action, value, error, errorClass, childId } of changes) {
     if (action === 'ending') return undefined;
     if (action === 'forgotten') {
       for (const key of entries.keys()) if (key.startsWith(`${name}/`)) entries.delete(key);
@@ -109,7 +108,7 @@ async function journalOf(calls: Calls, taskId: string, run: number): Promise<Jou
       const state = action === 'waiting' ? 'pending' : action;
       const hasError = state === 'failed' || state === 'cancelled';
       const recorded = hasError ? Buffer.from(kind === 'child' ? `${childId}\n${error}` : error) : value;
-      entries.set(name, { name, kind, state, value: recorded } as JournalEntry);
+      entries.set(name, { name, kind, state, value: recorded, errorClass } as JournalEntry);
     }
   }
   return [...entries.values()];
@@ -132,7 +131,8 @@ function assignmentOf(task: Task, run: Run, entries: JournalEntry[]): AttemptAss
     scheduledForUs: run.scheduledFor,
     timezone: task.cronExpr ? task.timezone : '',
     runTimeoutMs: REPLAY_MAX,
-    journal: { entries: entries.map((entry) => ({ ...entry, task: 0 })) },
+    journal: { entries: entries.map((entry) => ({ ...entry, task: 0, errorClass: entry.errorClass ?? '' })) },
+    storesErrorClass: true,
   };
 }
 
@@ -165,5 +165,5 @@ async function replay(
   );
   // A function may fail by its own choice once it has read its whole journal.
   const isProblem = report.diverged || (report.outcome !== 'interrupted' && !hasEnded);
-  return isProblem ? splitError(report.error || 'middleware did not call the function').error : undefined;
+  return isProblem ? report.error || 'middleware did not call the function' : undefined;
 }

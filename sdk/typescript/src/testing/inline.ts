@@ -79,7 +79,7 @@ function install(cluster: MemoryCluster): Recording {
   };
 }
 
-function recorded({ spec, status, output, explanation }: Job): Recorded {
+function recorded({ spec, status, output, explanation, ownErrorClass }: Job): Recorded {
   const inputOf = ({ type, payload }: { type: string; payload: Uint8Array }) =>
     valueOf(payload, { type, name: 'input' });
   const options = Object.entries(FIELDS).flatMap(([option, { field, kind }]) => {
@@ -102,7 +102,7 @@ function recorded({ spec, status, output, explanation }: Job): Recorded {
     })),
     status,
     result: resultOf(output, spec.type),
-    ...splitError(explanation),
+    ...splitError(explanation, ownErrorClass),
   };
 }
 

@@ -158,7 +158,12 @@ export class MemoryCluster {
     const done = new AbortController();
     await Promise.race([job.finished, sleep(timeout, undefined, done).catch(() => {})]);
     done.abort();
-    return { done: job.isFinished, task: taskOf(job), execution: executionsOf(job).at(-1) };
+    return {
+      done: job.isFinished,
+      task: taskOf(job),
+      execution: executionsOf(job).at(-1),
+      errorClass: job.ownErrorClass,
+    };
   }
 
   #all(): Job[] {
@@ -200,6 +205,7 @@ function hooksOf(job: Job): Job[] {
     status: job.status as HookPayload['status'],
     reason: job.reason,
     error: job.reports.length > 0 ? job.error : '',
+    ...(job.ownErrorClass && { error_class: job.ownErrorClass }),
     attempts: job.reports.length,
     execution_id: job.execution ?? null,
     tags,
@@ -230,7 +236,7 @@ function taskOf({ spec, status, explanation: reason, reports, createdAt }: Job):
 }
 
 function executionsOf({ spec, reports }: Job): Draft<Execution>[] {
-  return reports.map(({ token: id, outcome: status, output, error, progress }, at) => {
-    return { id, taskId: spec.id, run: 1, attempt: at + 1, status, output, error, progress };
+  return reports.map(({ token: id, outcome: status, output, error, errorClass, progress }, at) => {
+    return { id, taskId: spec.id, run: 1, attempt: at + 1, status, output, error, errorClass, progress };
   });
 }

@@ -19,6 +19,7 @@ export class Job {
   reason = '';
   /** The error of its last attempt or, if it was skipped, of the upstream that failed. */
   error = '';
+  errorClass = '';
   readonly reports: Draft<AttemptReport>[] = [];
   readonly steps = new Map<string, Job>();
   readonly finished: Promise<void>;
@@ -46,8 +47,13 @@ export class Job {
     return this.reports.length > 0 ? this.error : this.reason;
   }
 
-  finish(status: Job['status'], reason = '', error = ''): void {
-    Object.assign(this, { status, reason, error });
+  /** The class of the error in `explanation`. */
+  get ownErrorClass(): string {
+    return this.reports.length > 0 ? this.errorClass : '';
+  }
+
+  finish(status: Job['status'], reason = '', error = '', errorClass = ''): void {
+    Object.assign(this, { status, reason, error, errorClass });
     this.#resolve();
   }
 
@@ -79,7 +85,7 @@ export class Runner {
       (it) => it.status !== 'succeeded' && it.reason !== NOT_NEEDED,
     );
     if (failed && policy !== 'run' && policy !== 'only') {
-      job.finish(policy === 'fail' ? 'failed' : 'skipped', 'upstream', failed.error);
+      job.finish(policy === 'fail' ? 'failed' : 'skipped', 'upstream', failed.error, failed.errorClass);
     } else if (!failed && policy === 'only') {
       job.finish('skipped', NOT_NEEDED);
     }
@@ -102,7 +108,12 @@ export class Runner {
         if (++agains > AGAINS_MAX)
           throw new Error(`${spec.type} keeps throwing Again; test it with attempt()`);
       } else if (report.notRetryable || attempt - agains > retries) {
-        return job.finish('failed', report.outcome === 'timed_out' ? 'timeout' : 'error', report.error);
+        return job.finish(
+          'failed',
+          report.outcome === 'timed_out' ? 'timeout' : 'error',
+          report.error,
+          report.errorClass,
+        );
       }
     }
   }
@@ -124,7 +135,7 @@ export class Runner {
     const [name, failed] = [...job.steps].find(([, step]) => step.status === 'failed') ?? [];
     const output = Buffer.from(JSON.stringify({ steps: rows }));
     job.reports.push({ token, outcome: failed ? 'failed' : 'succeeded', output });
-    if (failed) job.finish('failed', 'error', `step ${name}: ${failed.explanation}`);
+    if (failed) job.finish('failed', 'error', `step ${name}: ${failed.explanation}`, failed.ownErrorClass);
     else job.finish('succeeded');
   }
 }
@@ -134,8 +145,11 @@ function assignmentOf(
   upstreams: Map<string, Job>,
   step: string,
 ): AttemptAssignment {
-  const passed = [...upstreams].map(([name, { status, execution, output, error }]) => {
-    const ending = status === 'succeeded' ? { output: Buffer.from(output).toString() } : error && { error };
+  const passed = [...upstreams].map(([name, { status, execution, output, error, errorClass }]) => {
+    const ending =
+      status === 'succeeded'
+        ? { output: Buffer.from(output).toString() }
+        : error && { error, error_class: errorClass };
     return [name, { status, execution, ...ending }];
   });
   const { id, name, type, payload, queue, tags, traceparent, tracestate } = spec;
@@ -158,5 +172,6 @@ function assignmentOf(
     saved: new Uint8Array(),
     upstreams: Buffer.from(JSON.stringify(Object.fromEntries(passed))),
     journal: null,
+    storesErrorClass: true,
   };
 }

@@ -8,7 +8,7 @@ import { createInterface } from 'node:readline';
 import type { Middleware } from '../middleware.js';
 import { checkOptions, type Known } from '../options.js';
 import type { Runnable } from '../task.js';
-import { sleep } from '../timers.js';
+import { clearTimeout, setTimeout, sleep } from '../timers.js';
 import { date, micros, millis, type Duration, type Moment } from '../times.js';
 import { Worker } from '../worker/worker.js';
 

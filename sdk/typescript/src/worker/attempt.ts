@@ -2,6 +2,7 @@
 import { inspect } from 'node:util';
 import { joinError } from '../error-class.js';
 import { Stopped, type Context, type Upstream } from '../task.js';
+import { wallClock } from '../timers.js';
 import { upstreamsOf } from '../upstreams.js';
 import { decode } from '../values.js';
 import type { Draft } from '../wire/message.js';
@@ -27,7 +28,9 @@ const SAID = {
 export class Attempt {
   readonly output = new Output();
   readonly notes = new Notes();
-  readonly startedAtUs = Date.now() * 1_000;
+  readonly startedAtUs = wallClock() * 1_000;
+  /** The start by the application's `Date`, which a test may have replaced. */
+  readonly startedAt = Date.now();
   /** Set when the handler starts. */
   scope: Scope | undefined;
   readonly #timeoutAt: number;
@@ -114,7 +117,7 @@ export class Attempt {
 
   /** What is reported: after a request to end that request decides, whatever the function says. */
   report(ending: Ending): Draft<AttemptReport> {
-    const { errorClass, againAfter, retryAfter, awaits, diverged } = ending;
+    const { againAfter, retryAfter, awaits, diverged } = ending;
     let { output, isFinal } = ending;
     const error = diverged && this.halt ? undefined : ending.error;
     let outcome: AttemptOutcome = this.halt ?? (error === undefined ? 'succeeded' : 'failed');
@@ -125,14 +128,16 @@ export class Attempt {
       text = `RESULT_TOO_LARGE: the result exceeds ${RESULT_MAX} bytes; store it elsewhere and return a reference to it`;
       [output, isFinal] = [Buffer.alloc(0), true];
     }
+    const errorClass = outcome === 'failed' ? ending.errorClass || (isFinal ? 'Fail' : 'Error') : undefined;
     return {
       token: this.token,
       outcome,
       startedAtUs: this.startedAtUs,
-      finishedAtUs: Date.now() * 1_000,
+      finishedAtUs: wallClock() * 1_000,
       notRetryable: this.halt ? this.halt === 'cancelled' : isFinal,
       output: outcome === 'succeeded' ? output : undefined,
-      error: joinError(text.slice(0, ERROR_MAX), outcome === 'failed' ? errorClass : undefined),
+      error: joinError(text.slice(0, ERROR_MAX), errorClass, !this.assignment.storesErrorClass),
+      errorClass,
       ...(outcome === 'failed' &&
         retryAfter !== undefined && { retryAfterMs: retryAfter, retryExactly: true }),
       progress: this.notes.progress,
@@ -205,8 +210,8 @@ export class AttemptContext implements Context {
     return this.#attempt.assignment.timezone;
   }
   get deadline(): Date | undefined {
-    const { startedAtUs, assignment } = this.#attempt;
-    return assignment.runTimeoutMs > 0 ? new Date(startedAtUs / 1_000 + assignment.runTimeoutMs) : undefined;
+    const { startedAt, assignment } = this.#attempt;
+    return assignment.runTimeoutMs > 0 ? new Date(startedAt + assignment.runTimeoutMs) : undefined;
   }
   get signal(): AbortSignal {
     return this.#attempt.signal;

@@ -1,6 +1,7 @@
 // All attempts that the worker holds: those that run, and those that have ended and are not acknowledged.
 //
 // Knows nothing of connections and starts no function.
+import { wallClock } from '../timers.js';
 import type { Draft } from '../wire/message.js';
 import type {
   AttemptAssignment,
@@ -70,7 +71,7 @@ export class Attempts {
     if (declined) {
       const { outcome, why } = declined;
       const notStarted = outcome === 'interrupted';
-      const report = { token, outcome, notStarted, error: why, finishedAtUs: Date.now() * 1_000 };
+      const report = { token, outcome, notStarted, error: why, finishedAtUs: wallClock() * 1_000 };
       this.#keep({ report, namedFrom: arrival.namedFrom, isSent: false });
       return undefined;
     }

@@ -7,6 +7,7 @@ import { ChildProcess } from 'node:child_process';
 import { subscribe, unsubscribe } from 'node:diagnostics_channel';
 import { formatWithOptions, inspect, stripVTControlCharacters, type InspectOptions } from 'node:util';
 import type { Worker as Thread } from 'node:worker_threads';
+import type { Attempt } from './attempt.js';
 import { MARKER, type Children } from './children.js';
 
 /** The other methods of the console, such as `table` and `trace`, call these. */
@@ -27,6 +28,7 @@ export interface CaptureOptions {
 /** The attempt that code belongs to. */
 export interface Owner {
   readonly capture: Capture;
+  readonly attempt: Attempt;
   readonly children: Children;
   /** The number of tasks whose end the attempt is waiting for. */
   awaitedTasks: number;
@@ -94,6 +96,11 @@ export class Capture {
 /** The attempt that the caller belongs to. */
 export function currentOwner(): Owner | undefined {
   return owners.getStore();
+}
+
+/** The id of the task whose handler is calling, unless its worker captures nothing. */
+export function currentTaskId(): string | undefined {
+  return owners.getStore()?.attempt.assignment.taskId;
 }
 
 /** Awaits `wait`, and meanwhile counts the caller's attempt as waiting for another task. */

@@ -5,7 +5,7 @@ import type { Cluster } from '../access.js';
 import { ConnectTimeout, Connection } from '../connection.js';
 import { refusalOf } from '../errors.js';
 import type { Call } from '../grpc.js';
-import { sleep } from '../timers.js';
+import { clearTimeout, setImmediate, setInterval, setTimeout, sleep } from '../timers.js';
 import type { Draft } from '../wire/message.js';
 import { WorkerService, type LeaderToWorker, type WorkerHello, type WorkerToLeader } from '../wire/schema.js';
 import { now } from './clock.js';

@@ -22,7 +22,7 @@ import { nextTurn } from '../timers.js';
 import { millis, optional, type Duration } from '../times.js';
 import { encode, type Place } from '../values.js';
 import { resultOf, valueOf } from '../views.js';
-import type { JournalEntry } from '../wire/schema.js';
+import type * as wire from '../wire/schema.js';
 import { now } from './clock.js';
 import type { Ending } from './invoke.js';
 import type { Scope } from './scope.js';
@@ -46,6 +46,9 @@ const NOTHING = Buffer.alloc(0);
 
 /** The error that middleware receives when the code does not match the journal. */
 export class Diverged extends Error {}
+
+/** Only a failed entry needs an error class. */
+type JournalEntry = Omit<wire.JournalEntry, 'errorClass'> & { errorClass?: string };
 
 /** The arguments that describe one child or compensation. */
 type ChildArguments = [type: ChildType, input: unknown, options?: ChildOptions | undefined];
@@ -223,7 +226,9 @@ export class Replay {
     if (!thrown.isFinal || thrown.againAfter !== undefined) throw this.#halt(ended.reason);
     context.log(thrown.details);
     const value = Buffer.from(joinError(thrown.message.slice(0, ERROR_MAX), thrown.errorClass));
-    return read(await this.#write({ name, kind: 'step', state: 'failed', value }), place);
+    // The value keeps its suffix for workers of 0.3.0. This pass must read only what a replay will get.
+    const errorClass = this.#scope.attempt.assignment.storesErrorClass ? (thrown.errorClass ?? 'Fail') : '';
+    return read(await this.#write({ name, kind: 'step', state: 'failed', value, errorClass }), place);
   }
 
   async #wait(given: string, kind: 'timer' | 'event', duration: () => number | undefined): Promise<unknown> {
@@ -418,11 +423,11 @@ export class Replay {
   }
 
   /** Returns or throws what `Submitted.result` would for a child of this type, or suspends. */
-  #resultOf({ name, state, value }: JournalEntry, type: string): unknown {
+  #resultOf({ name, state, value, errorClass }: JournalEntry, type: string): unknown {
     if (state === 'succeeded') return resultOf(value, type);
     if (state === 'failed' || state === 'cancelled') {
       const [id = '', ...lines] = Buffer.from(value).toString().split('\n');
-      throw new ChildFailed(id, 1, state, lines.join('\n'));
+      throw new ChildFailed(id, 1, state, lines.join('\n'), errorClass);
     }
     if (state !== 'oversized') throw this.#suspend(name);
     throw this.#fail(
@@ -624,10 +629,10 @@ export class Replay {
 }
 
 /** Returns or throws what a settled entry holds. */
-function read({ name, state, value }: JournalEntry, place: Place): unknown {
+function read({ name, state, value, errorClass: stored }: JournalEntry, place: Place): unknown {
   if (state === 'timed_out') throw new TimedOut(`timed out waiting for the event \`${name}\``);
   if (state !== 'failed') return valueOf(value, place);
-  const { error, errorClass = 'Fail' } = splitError(Buffer.from(value).toString());
+  const { error, errorClass = 'Fail' } = splitError(Buffer.from(value).toString(), stored);
   throw Object.assign(new Fail(error), { name: errorClass });
 }
 

@@ -4,6 +4,7 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import type { Socket } from 'node:net';
 import { Worker as Thread } from 'node:worker_threads';
+import { setTimeout } from '../timers.js';
 import type { Draft } from '../wire/message.js';
 import { AttemptReport } from '../wire/schema.js';
 import { MARKER } from './children.js';

@@ -8,7 +8,7 @@ import { Calls } from '../calls.js';
 import { splitError } from '../error-class.js';
 import { checkMiddleware, type Middleware } from '../middleware.js';
 import type { Runnable } from '../task.js';
-import { sleep } from '../timers.js';
+import { clearTimeout, setImmediate, setTimeout, sleep } from '../timers.js';
 import type { AttemptAssignment, AttemptOutcome, LeaderToWorker, WorkerHello } from '../wire/schema.js';
 import type { Draft } from '../wire/message.js';
 import { AttemptContext, type Attempt } from './attempt.js';
@@ -255,12 +255,12 @@ export class Worker {
     if (attempt.output.isFollowed) {
       this.#link.send({ output: { token: attempt.token, offset: attempt.output.written, end: true } });
     }
-    const { outcome, error, diverged } = this.#attempts.end(attempt, ending);
+    const { outcome, error, errorClass, diverged } = this.#attempts.end(attempt, ending);
     this.#flushSoon();
     const failure = diverged ? 'cannot continue' : outcome && FAILURES[outcome];
     if (failure) {
       this.#settings.notify(
-        `${attempt.describe()} ${failure}: ${splitError(error ?? '').error}${ending.stack ? `\n${ending.stack}` : ''}`,
+        `${attempt.describe()} ${failure}: ${splitError(error ?? '', errorClass).error}${ending.stack ? `\n${ending.stack}` : ''}`,
       );
     }
   }
