@@ -5,25 +5,27 @@
 import type { Cluster } from './access.js';
 import { Unreachable, type Connection, type Limits } from './connection.js';
 import { DTaskError, errorOf, refusalOf } from './errors.js';
-import { MESSAGE_BYTES_MAX, type CallError } from './grpc.js';
+import { CODES, CallError, MESSAGE_BYTES_MAX } from './grpc.js';
 import { BYTES_PER_MS, Nodes } from './nodes.js';
 import type { Known } from './options.js';
 import { Demand, outdatePushes, type Push } from './pushed.js';
 import { SubmitStream, type Results } from './submit-stream.js';
-import { sleep } from './timers.js';
+import { performance, sleep } from './timers.js';
 import type { Draft, Method } from './wire/message.js';
 import { TaskService, type TaskSpec } from './wire/schema.js';
 
 /** How long a call may take altogether, in milliseconds: several elections. */
-const PATIENCE = 30_000;
+export const PATIENCE = 30_000;
 /** How long one node may take to answer, beyond what it was asked to wait. */
 const TRY = 10_000;
-/** Rounds over nodes that refuse connections: a second or two. */
+/** Rounds over nodes that refuse connections or reject requests: a second or two. */
 const ROUNDS_MAX = 6;
 const PAUSE_MIN = 50;
 const PAUSE_MAX = 1_000;
 /** The longest wait that a busy node may ask for. */
 const BUSY_MAX = 5_000;
+/** A call that breaks after this many milliseconds may have met a proxy's limit for silence. */
+const HELD = 500;
 
 /** Calls that change nothing. */
 const READS = /\/(Get|List|Wait|Stream)\w+$/;
@@ -60,6 +62,9 @@ export type Substitute = (method: Method<any, any>, request: Buffer) => Promise<
 /** Set by `inline` and `capture` of the testing module. */
 export const testing: { substitute?: Substitute | undefined } = {};
 
+/** Closes the connections of a client that was dropped without `close`. */
+const dropped = new FinalizationRegistry((nodes: Nodes) => nodes.close());
+
 export class Calls {
   readonly demand = new Demand();
   readonly #nodes: Nodes;
@@ -67,6 +72,7 @@ export class Calls {
 
   constructor(readonly cluster: Cluster) {
     this.#nodes = new Nodes(cluster);
+    dropped.register(this, this.#nodes);
   }
 
   /** `delay` is the time in milliseconds from which the task's `at` was computed. */
@@ -109,19 +115,16 @@ export class Calls {
     { signal, wait = 0 }: CallOptions & { wait?: number } = {},
     first?: FirstTry<Answer> | false,
   ): Promise<Answer> {
-    const until = performance.now() + PATIENCE + wait;
+    const began = performance.now();
+    const until = began + PATIENCE + wait;
+    const isWait = method.path === TaskService.waitTask.path;
     let message = method.ask.encode(ask);
     if (testing.substitute) {
       signal?.throwIfAborted();
       return method.answer.decode(await testing.substitute(method, message));
     }
-    if (message.length > MESSAGE_BYTES_MAX) {
-      const reason = method.path === TaskService.submitTasks.path ? 'BATCH_TOO_LARGE' : 'PAYLOAD_TOO_LARGE';
-      throw new DTaskError(
-        reason,
-        `the request has ${message.length} bytes, but the limit is ${MESSAGE_BYTES_MAX}`,
-      );
-    }
+    if (message.length > MESSAGE_BYTES_MAX)
+      throw tooLarge(method, message, `the limit is ${MESSAGE_BYTES_MAX}`);
     if (RERUNS.test(method.path)) outdatePushes();
     /** An earlier sending may have been done. */
     let again = false;
@@ -132,7 +135,9 @@ export class Calls {
       const server = this.#nodes.current;
       let pause = Math.min(PAUSE_MIN * 2 ** pauses, PAUSE_MAX) * (0.5 + Math.random() / 2);
       let refusal: DTaskError;
-      const use = this.#nodes.use(server, message.length);
+      const use = isWait
+        ? this.#nodes.useToWait(server, message.length)
+        : this.#nodes.use(server, message.length);
       try {
         const connection = await use.connection;
         const within = Math.min(TRY + wait + message.length / BYTES_PER_MS, until - performance.now());
@@ -144,23 +149,31 @@ export class Calls {
       } catch (error) {
         use.end(false);
         signal?.throwIfAborted();
-        if (error instanceof Unreachable) {
-          this.#nodes.avoid(server);
+        // A wait is resent without its timeout. The response shows that the node works, and the caller waits again.
+        if (isWait && performance.now() - began > HELD)
+          message = method.ask.encode(Object.assign({}, ask, { timeout: 0 }));
+        const told = error instanceof DTaskError ? error : refusalOf(error as CallError);
+        const isRejected = !told && error instanceof CallError && error.isRejected;
+        if (isRejected && error.code === CODES.OUT_OF_RANGE) {
+          refusal = tooLarge(method, message, `the server or a proxy allows fewer: ${error.details}`);
+          throw Object.assign(refusal, { cause: error, isRepeat: again });
+        }
+        if (error instanceof Unreachable || isRejected) {
+          use.avoid();
           unreached += 1;
           // A whole round is tried before the first wait: one dead node costs nothing.
           if (unreached % this.cluster.servers.length !== 0) continue;
           refusal = this.#unreachable(error);
-          if (unreached >= ROUNDS_MAX * this.cluster.servers.length) throw again ? unknown() : refusal;
+          if (unreached >= ROUNDS_MAX * this.cluster.servers.length) throw again ? unknown(refusal) : refusal;
         } else {
           unreached = 0;
-          const told = error instanceof DTaskError ? error : refusalOf(error as CallError);
           refusal = told ?? this.#unreachable(error as Error);
           refusal.isRepeat = again;
           if ((!told || told.reason === 'OUTCOME_UNKNOWN') && !READS.test(method.path)) {
             again = true;
             message = method.ask.encode(Object.assign({}, ask, { retry: true }));
           }
-          if (!told || told.reason === 'NO_LEADER') this.#nodes.avoid(server);
+          if (!told || told.reason === 'NO_LEADER') use.avoid();
           if (told && !isPassing(told)) throw told;
           if (told && (told.reason === 'UNAVAILABLE' || told.reason === 'QUEUE_FULL')) {
             pause = Math.min(told.retryAfter ?? pause, BUSY_MAX);
@@ -168,7 +181,7 @@ export class Calls {
         }
       }
       pauses += 1;
-      if (performance.now() + pause >= until) throw again ? unknown() : refusal;
+      if (performance.now() + pause >= until) throw again ? unknown(refusal) : refusal;
       await sleep(pause, undefined, signal ? { signal } : {}).catch(() => signal?.throwIfAborted());
     }
   }
@@ -183,28 +196,38 @@ export class Calls {
     { signal }: CallOptions = {},
   ): AsyncGenerator<Answer, void> {
     if (testing.substitute) return yield await this.ask(method, ask(), { signal });
-    let heard = performance.now();
+    /** The time of the first failure since a node last worked. */
+    let lostAt: number | undefined;
+    let [wasOpen, wasHeld] = [false, false];
     for (;;) {
       signal?.throwIfAborted();
       const server = this.#nodes.current;
-      let openedAt = Infinity;
+      let [sentAt, openedAt] = [Infinity, Infinity];
       const opened = () => void (openedAt = performance.now());
-      const use = this.#nodes.use(server, 0);
+      const use = this.#nodes.useToWait(server, 0);
       try {
         const connection = await use.connection;
+        // An older node sends no headers before its first message, so a proxy times out although the node works.
+        if (wasHeld && (await connection.answers({ within: TRY, signal }))) lostAt = undefined;
+        sentAt = performance.now();
         for await (const answer of connection.read(method, method.ask.encode(ask()), { signal, opened })) {
-          heard = performance.now();
+          lostAt = undefined;
           yield answer;
         }
         return;
       } catch (error) {
         signal?.throwIfAborted();
-        const told = error instanceof Unreachable ? undefined : refusalOf(error as CallError);
+        const now = performance.now();
+        wasOpen ||= openedAt < Infinity;
+        // Some proxies respond with 404 while their node restarts.
+        const isMissing = wasOpen && (error as CallError).code === CODES.UNIMPLEMENTED;
+        const told = isMissing ? undefined : refusalOf(error as CallError);
         if (told && !isPassing(told)) throw told;
+        wasHeld = !told && now - sentAt > HELD;
         // A stream that was open but quiet has not used up the time for reconnecting.
-        if (performance.now() - openedAt > PAUSE_MAX) heard = performance.now();
-        if (performance.now() - heard > PATIENCE) throw told ?? this.#unreachable(error as Error);
-        this.#nodes.avoid(server);
+        if (lostAt === undefined || now - openedAt > PAUSE_MAX) lostAt = now;
+        if (now - lostAt > PATIENCE) throw told ?? this.#unreachable(error as Error);
+        use.avoid();
       } finally {
         use.end(false);
       }
@@ -219,8 +242,25 @@ export class Calls {
   #unreachable(error: Error): DTaskError {
     const servers = this.cluster.servers.join(', ');
     const advice = `check that a scheduler is running at ${servers}; start one with \`dtask dev\`, or set DTASK_SERVER`;
-    const detail = 'details' in error ? `connection lost: ${error.details}` : error.message;
-    return new DTaskError('UNREACHABLE', detail, [], undefined, advice);
+    let refusal = new DTaskError(
+      'UNREACHABLE',
+      'details' in error ? `connection lost: ${error.details}` : error.message,
+      [],
+      undefined,
+      advice,
+    );
+    if (error instanceof CallError && error.isRejected) {
+      const reason = error.code === CODES.RESOURCE_EXHAUSTED ? 'QUEUE_FULL' : 'UNREACHABLE';
+      const check = `check the server or proxy at ${servers}`;
+      refusal = new DTaskError(
+        reason,
+        `the request was rejected with ${error.message}`,
+        [],
+        undefined,
+        check,
+      );
+    }
+    return Object.assign(refusal, { cause: error });
   }
 }
 
@@ -235,6 +275,12 @@ function isPassing({ reason, retryAfter }: DTaskError): boolean {
   return reason === 'NO_LEADER' || reason === 'UNAVAILABLE' || reason === 'QUEUE_FULL';
 }
 
-function unknown(): DTaskError {
-  return new DTaskError('OUTCOME_UNKNOWN', 'no scheduler node responded in time');
+function tooLarge({ path }: { path: string }, { length }: Buffer, limit: string): DTaskError {
+  const reason = path === TaskService.submitTasks.path ? 'BATCH_TOO_LARGE' : 'PAYLOAD_TOO_LARGE';
+  return new DTaskError(reason, `the request has ${length} bytes, but ${limit}`);
+}
+
+function unknown(cause: DTaskError): DTaskError {
+  const detail = `no scheduler node responded in time; the last error was: ${cause.detail}`;
+  return Object.assign(new DTaskError('OUTCOME_UNKNOWN', detail), { cause });
 }

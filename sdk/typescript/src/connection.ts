@@ -3,6 +3,7 @@ import http2, { type ClientHttp2Session, type OutgoingHttpHeaders } from 'node:h
 import net, { type Socket } from 'node:net';
 import tls from 'node:tls';
 import type { Access } from './access.js';
+import { addressesOf, race } from './addresses.js';
 import { CODES, Call, CallError, type Listener } from './grpc.js';
 import { hostAndPort, outageEnds } from './outage.js';
 import { clearTimeout, setImmediate, setTimeout } from './timers.js';
@@ -33,6 +34,10 @@ export interface Limits {
 }
 
 export class Connection {
+  /** The IP address and port that the server's name has led to. */
+  readonly peer: string;
+  /** The server's limit of concurrent calls. Further ones wait. */
+  streamsMax = Infinity;
   readonly #address: string;
   readonly #socket: Socket;
   readonly #session: ClientHttp2Session;
@@ -51,7 +56,25 @@ export class Connection {
     within: number,
     signal?: AbortSignal,
   ): Promise<Connection> {
-    const connection = new Connection(address, access);
+    const ips = await addressesOf(hostAndPort(address).host, within, signal).catch((cause: Error) => {
+      throw cannotConnect(address, cause);
+    });
+    const open = (ip: string, stop: AbortSignal) => Connection.#open(address, ip, access, within, stop);
+    return race(ips, open, signal).catch(({ errors }: AggregateError) => {
+      // After a timeout, a worker allows the next attempt more time.
+      const isSlow = errors.length === 0 || errors.some((it) => it instanceof ConnectTimeout);
+      throw isSlow ? new ConnectTimeout(`${address} is not responding`) : errors[0];
+    });
+  }
+
+  static async #open(
+    address: string,
+    ip: string,
+    access: Access | undefined,
+    within: number,
+    signal: AbortSignal,
+  ): Promise<Connection> {
+    const connection = new Connection(address, ip, access);
     const session = connection.#session;
     const done = new AbortController();
     let timer: NodeJS.Timeout | undefined;
@@ -60,12 +83,13 @@ export class Connection {
       const isOpen = await new Promise<boolean>((resolve, reject) => {
         const silent = `${address} is not responding`;
         session.once('remoteSettings', () => resolve(true));
-        session.once('close', () => reject(new Unreachable(`cannot connect to ${address}`)));
+        session.once('error', (cause: Error) => reject(cannotConnect(address, cause)));
+        session.once('close', () => reject(cannotConnect(address)));
         timer = setTimeout(() => setImmediate(() => reject(new ConnectTimeout(silent))), within);
         abort = () => reject(new Unreachable(silent));
         signal?.addEventListener('abort', abort);
         // After an outage, a new attempt is faster than one that waits to send its first packet again.
-        void outageEnds(address, done.signal).then((hasEnded) => {
+        void outageEnds(connection.peer, done.signal).then((hasEnded) => {
           if (hasEnded && connection.#socket.connecting) resolve(false);
         });
       });
@@ -79,17 +103,18 @@ export class Connection {
       signal?.removeEventListener('abort', abort);
     }
     connection.#socket.destroy();
-    return Connection.open(address, access, within, signal);
+    return Connection.#open(address, ip, access, within, signal);
   }
 
-  private constructor(address: string, access: Access | undefined) {
+  private constructor(address: string, ip: string, access: Access | undefined) {
     this.#address = address;
     const { host, port } = hostAndPort(address);
+    this.peer = `${ip}:${port}`;
     const servername = access?.authority ? NODE : net.isIP(host) ? undefined : host;
     const secured = { ca: access?.authority || undefined, servername };
     const socket = access
-      ? tls.connect({ host, port, ALPNProtocols: ['h2'], ...secured })
-      : net.connect({ host, port });
+      ? tls.connect({ host: ip, port, ALPNProtocols: ['h2'], ...secured })
+      : net.connect({ host: ip, port });
     this.#socket = socket.setNoDelay().on('error', () => {});
     this.#session = http2.connect(`${access ? 'https' : 'http'}://${NODE}`, {
       createConnection: () => socket,
@@ -98,6 +123,7 @@ export class Connection {
       settings: { enablePush: false },
     });
     this.#session.on('error', ({ message }: Error) => (this.#failure ??= unavailable(message)));
+    this.#session.on('remoteSettings', (it) => (this.streamsMax = it.maxConcurrentStreams ?? Infinity));
     this.#session.on('goaway', (code: number) => {
       // That is how a secured node refuses a client without TLS.
       if (code !== http2.constants.NGHTTP2_INADEQUATE_SECURITY) return;
@@ -147,7 +173,7 @@ export class Connection {
     return new Promise((resolve, reject) => {
       if (signal?.aborted) return reject(signal.reason);
       let answer: Answer | undefined;
-      const call = this.start(method.path, {
+      const listener: Listener = {
         message: (bytes) => (answer = method.answer.decode(bytes)),
         ended(error) {
           clearTimeout(timer);
@@ -156,7 +182,8 @@ export class Connection {
           else if (signal?.aborted) reject(signal.reason);
           else reject(error ?? new CallError(CODES.UNIMPLEMENTED, 'the response is empty'));
         },
-      });
+      };
+      const call = this.start(method.path, listener, { within });
       const timer = within === undefined ? undefined : setTimeout(() => call.cancel(timedOut()), within);
       const abort = () => call.cancel();
       signal?.addEventListener('abort', abort, { once: true });
@@ -209,7 +236,11 @@ export class Connection {
   }
 
   /** Begins a call, or throws `Unreachable`. */
-  start(path: string, listener: Listener, { isBackground = false } = {}): Call {
+  start(
+    path: string,
+    listener: Listener,
+    { isBackground, within }: Pick<Limits, 'within'> & { isBackground?: boolean } = {},
+  ): Call {
     if (!this.isUsable) throw new Unreachable(`the connection to ${this.#address} was closed`);
     const ended = (error: CallError | undefined): void => {
       this.#calls.delete(call);
@@ -217,8 +248,16 @@ export class Connection {
       this.#settle();
       listener.ended(error);
     };
-    const stream = this.#session.request({ ':path': path, ...this.#headers });
-    const lost = () => this.#failure ?? unavailable('the connection was closed');
+    // Whole seconds repeat, so header compression applies.
+    const timeout = within === undefined ? undefined : `${Math.max(1, Math.ceil(within / 1_000))}S`;
+    const stream = this.#session.request({ ':path': path, ...this.#headers, 'grpc-timeout': timeout });
+    const lost = () =>
+      this.#failure ??
+      unavailable(
+        this.#session.destroyed || !stream.rstCode
+          ? 'the connection was closed'
+          : `the stream was reset with HTTP/2 error ${stream.rstCode}`,
+      );
     const call = new Call(stream, { ...listener, ended }, lost);
     this.#calls.add(call);
     if (isBackground) this.#background.add(call);
@@ -253,6 +292,11 @@ export class Connection {
 
 export function timedOut(): CallError {
   return new CallError(CODES.DEADLINE_EXCEEDED, 'the node did not respond in time');
+}
+
+function cannotConnect(address: string, cause?: NodeJS.ErrnoException): Unreachable {
+  const why = cause?.code && cause.code !== 'ECONNREFUSED' ? `: ${cause.code}` : '';
+  return new Unreachable(`cannot connect to ${address}${why}`, { cause });
 }
 
 function unavailable(details: string): CallError {

@@ -13,6 +13,8 @@ export const CODES = {
   INVALID_ARGUMENT: 3,
   DEADLINE_EXCEEDED: 4,
   PERMISSION_DENIED: 7,
+  RESOURCE_EXHAUSTED: 8,
+  OUT_OF_RANGE: 11,
   UNIMPLEMENTED: 12,
   INTERNAL: 13,
   UNAVAILABLE: 14,
@@ -21,17 +23,25 @@ export const CODES = {
 
 /** For a response without a gRPC status, such as a proxy's. */
 const CODE_OF_HTTP_STATUS: Record<string, number> = {
+  400: CODES.INTERNAL,
   401: CODES.UNAUTHENTICATED,
   403: CODES.PERMISSION_DENIED,
   404: CODES.UNIMPLEMENTED,
+  413: CODES.OUT_OF_RANGE,
   429: CODES.UNAVAILABLE,
   502: CODES.UNAVAILABLE,
   503: CODES.UNAVAILABLE,
   504: CODES.UNAVAILABLE,
 };
+/** The statuses below 500 by which a proxy reports a timeout, overload or a closed connection. */
+const PASSING_HTTP_STATUSES = [408, 429, 499];
+const GRPC = 'application/grpc';
 
 /** A call that has ended with another status than OK. */
 export class CallError extends Error {
+  /** Whether the server or a proxy has rejected the request without applying it. */
+  isRejected = false;
+
   constructor(
     readonly code: number,
     readonly details: string,
@@ -64,16 +74,36 @@ export class Call {
     this.#stream = stream;
     this.#listener = listener;
     let trailers: IncomingHttpHeaders | undefined;
+    let hasResponse = false;
+    const broken = (): CallError => {
+      if (hasResponse || stream.rstCode !== constants.NGHTTP2_REFUSED_STREAM) return lost();
+      const error = new CallError(CODES.UNAVAILABLE, 'the server refused the stream (REFUSED_STREAM)');
+      return Object.assign(error, { isRejected: true });
+    };
+    const cut = () =>
+      this.#buffered > 0
+        ? new CallError(CODES.INTERNAL, 'invalid response: a message is cut short')
+        : undefined;
     stream.on('response', (headers) => {
       const http = Number(headers[':status']);
-      if (headers['grpc-status'] !== undefined) this.#finish(errorIn(headers));
-      else if (http === 200) this.#listener?.opened?.();
-      else this.cancel(new CallError(CODE_OF_HTTP_STATUS[http] ?? CODES.UNKNOWN, `HTTP status ${http}`));
+      const type = headers['content-type'] ?? GRPC;
+      hasResponse = true;
+      if (headers['grpc-status'] !== undefined) {
+        const error = errorIn(headers);
+        if (error)
+          error.isRejected = error.code === CODES.RESOURCE_EXHAUSTED || error.code === CODES.OUT_OF_RANGE;
+        return this.#finish(error);
+      }
+      if (http === 200 && type.startsWith(GRPC)) return this.#listener?.opened?.();
+      const details = `HTTP status ${http}${http === 200 ? ` with ${type} instead of gRPC` : ''}`;
+      const error = new CallError(CODE_OF_HTTP_STATUS[http] ?? CODES.UNKNOWN, details);
+      error.isRejected = http < 500 && !PASSING_HTTP_STATUSES.includes(http);
+      this.cancel(error);
     });
     stream.on('trailers', (headers: IncomingHttpHeaders) => (trailers = headers));
     stream.on('data', (chunk: Buffer) => this.#receive(chunk));
-    stream.on('end', () => this.#finish(trailers ? errorIn(trailers) : lost()));
-    stream.on('close', () => this.#listener && this.#finish((trailers && errorIn(trailers)) ?? lost()));
+    stream.on('end', () => this.#finish(trailers ? (errorIn(trailers) ?? cut()) : broken()));
+    stream.on('close', () => this.#listener && this.#finish((trailers && errorIn(trailers)) ?? broken()));
     // `close` follows.
     stream.on('error', () => {});
   }
@@ -146,5 +176,5 @@ function errorIn(trailers: IncomingHttpHeaders): CallError | undefined {
   const { 'grpc-status': code, 'grpc-message': text = '', 'grpc-status-details-bin': status } = trailers;
   if (code === '0') return undefined;
   const details = unescape(String(text));
-  return new CallError(Number(code ?? CODES.UNKNOWN), details, Buffer.from(String(status ?? ''), 'base64'));
+  return new CallError(Number(code) || CODES.UNKNOWN, details, Buffer.from(String(status ?? ''), 'base64'));
 }

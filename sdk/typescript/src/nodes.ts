@@ -6,7 +6,7 @@
 import type { Cluster } from './access.js';
 import { Connection } from './connection.js';
 import { outageEnds } from './outage.js';
-import { nextTurn, sleep } from './timers.js';
+import { clearTimeout, nextTurn, performance, setTimeout, sleep } from './timers.js';
 
 /** Milliseconds of silence before a node gets a health check, and the least time that it has to answer. */
 const QUIET = 200;
@@ -24,8 +24,20 @@ const SCALE_STEP = 4;
 const SCALE_MAX = 64;
 /** The longer time applies until there has been no failover for this long. */
 const SCALE_LIFETIME = 30_000;
+/** A connection is closed once it has been unused for one whole period of this many milliseconds. */
+const IDLE = 15_000;
+/** The fraction of a connection's streams that waits may take, so that other calls do not queue behind them. */
+const WAITS_FRACTION = 0.75;
+/** The most connections to one server: about 6,000 waits behind nginx. Further waits queue on the last one. */
+const CONNECTIONS_MAX = 64;
 
+/** One connection to a node. */
 interface Node {
+  /** The server and the number of this connection to it. */
+  readonly key: string;
+  readonly idleTimer: NodeJS.Timeout;
+  /** Whether it was used in the current period of that timer. */
+  wasUsed: boolean;
   readonly server: string;
   readonly connection: Promise<Connection>;
   /** Cancels the connection attempt and health checks. */
@@ -51,6 +63,8 @@ export interface Use {
   connection: Promise<Connection>;
   /** Must be called once, when the call has ended. */
   end(isAnswered: boolean): void;
+  /** Another node is asked next, and this one over a new connection. */
+  avoid(): void;
 }
 
 export class Nodes {
@@ -70,8 +84,8 @@ export class Nodes {
   }
 
   /** Registers a call with a request of `bytes`. The call is cancelled if the node turns out to be frozen. */
-  use(server: string, bytes: number): Use {
-    const node = this.#node(server);
+  use(server: string, bytes: number, index = 0): Use {
+    const node = this.#node(server, index);
     if (node.calls++ === 0) node.quietSince = performance.now();
     node.bytes += bytes;
     if (!node.isWatched && this.#servers.length > 1) void this.#watch(node);
@@ -84,27 +98,51 @@ export class Nodes {
       node.quietSince = performance.now();
       node.answers += 1;
     };
-    return { connection: node.connection, end };
+    const avoid = (): void => {
+      this.#close(node);
+      if (this.#servers[0] === server) this.#servers.push(this.#servers.shift()!);
+    };
+    return { connection: node.connection, end, avoid };
   }
 
-  /** Another node is asked next, and this one over a new connection. */
-  avoid(server: string): void {
-    const node = this.#nodes.get(server);
-    if (node) this.#close(node);
-    if (this.#servers[0] === server) this.#servers.push(this.#servers.shift()!);
+  /** Like `use`, for a call that stays open. It takes the first connection that has streams to spare. */
+  useToWait(server: string, bytes: number): Use {
+    let use: Use;
+    const connect = async (): Promise<Connection> => {
+      for (let index = 0; ; index++) {
+        const { calls } = this.#node(server, index);
+        use = this.use(server, bytes, index);
+        const connection = await use.connection;
+        // The first connection also carries the submit stream.
+        const spare = connection.streamsMax * WAITS_FRACTION - (index === 0 ? 2 : 0);
+        if (calls < spare || index === CONNECTIONS_MAX - 1) return connection;
+        use.end(false);
+      }
+    };
+    return { connection: connect(), end: (isAnswered) => use.end(isAnswered), avoid: () => use.avoid() };
   }
 
   close(): void {
     for (const node of this.#nodes.values()) this.#close(node);
   }
 
-  #node(server: string): Node {
-    const known = this.#nodes.get(server);
+  #node(server: string, index = 0): Node {
+    const key = index === 0 ? server : `${server} ${index}`;
+    const known = this.#nodes.get(key);
+    if (known) known.wasUsed = true;
     if (known && known.opened?.isUsable !== false) return known;
     if (known) this.#close(known);
     const closing = new AbortController();
     const connection = Connection.open(server, this.cluster.access, CONNECT_WAIT, closing.signal);
+    const closeIfIdle = (): void => {
+      if (!node.wasUsed && node.calls === 0) return this.#close(node);
+      node.wasUsed = false;
+      node.idleTimer.refresh();
+    };
     const node: Node = {
+      key,
+      idleTimer: setTimeout(closeIfIdle, IDLE).unref(),
+      wasUsed: false,
       server,
       connection,
       closing,
@@ -117,13 +155,14 @@ export class Nodes {
     };
     // The pings end a dead connection when no other node answers.
     connection.then((it) => (node.opened = it.keepAlive())).catch(() => {});
-    this.#nodes.set(server, node);
+    this.#nodes.set(key, node);
     return node;
   }
 
   /** Calls that are in flight continue. */
   #close(node: Node): void {
-    if (this.#nodes.get(node.server) === node) this.#nodes.delete(node.server);
+    if (this.#nodes.get(node.key) === node) this.#nodes.delete(node.key);
+    clearTimeout(node.idleTimer);
     node.closing.abort();
     node.connection.then((it) => it.close()).catch(() => {});
   }
@@ -160,7 +199,7 @@ export class Nodes {
           () => false,
           () => false,
         );
-      const isStale = await Promise.race([checked, outageEnds(node.server, signal)]);
+      const isStale = await Promise.race([checked, outageEnds(node.opened.peer, signal)]);
       done.abort();
       if (isStale) this.#failOver(node, this.current);
     }

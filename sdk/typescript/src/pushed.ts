@@ -1,5 +1,5 @@
 // Results that a node sends without being asked. They are a shortcut: a reader that gets none asks for it.
-import { clearTimeout, setTimeout } from './timers.js';
+import { clearTimeout, performance, setTimeout } from './timers.js';
 
 /** Milliseconds after its submit for which a reader waits for a push, which a node may drop. */
 const PUSH_WAIT = 250;

@@ -6,7 +6,7 @@ import { timedOut, type Connection, type Limits } from './connection.js';
 import { DTaskError, refusalOf } from './errors.js';
 import { CODES, CallError, type Call } from './grpc.js';
 import { Push, type Demand } from './pushed.js';
-import { clearTimeout, setImmediate, setTimeout } from './timers.js';
+import { clearTimeout, performance, setImmediate, setTimeout } from './timers.js';
 import { TaskService, type SubmitResult } from './wire/schema.js';
 
 const METHOD = TaskService.submitWithResults;
@@ -144,14 +144,17 @@ export class SubmitStream {
     const refusal = error && refusalOf(error);
     if (refusal)
       this.#pausedUntil = error.code === CODES.UNIMPLEMENTED ? Infinity : performance.now() + REFUSED_PAUSE;
+    // A proxy's limit applies to the whole stream, so it may have passed on the first of several messages.
+    const isRejected =
+      !refusal && error?.isRejected && (this.#sent.length === 1 || error.code === CODES.UNAVAILABLE);
     for (const [at, { requests, timer }] of this.#sent.splice(0).entries()) {
       clearTimeout(timer);
       // A refusal concerns the whole stream or its oldest batch. Later batches may have been accepted.
       const isRefused = refusal && refusal.reason !== 'OUTCOME_UNKNOWN' && (!wasOpen || at === 0);
       for (const { resolve, reject } of requests) {
-        if (isRefused) resolve(undefined);
+        if (isRefused || isRejected) resolve(undefined);
         else if (refusal) reject(new DTaskError('OUTCOME_UNKNOWN', refusal.detail, [], 0));
-        else reject(error ?? new CallError(CODES.UNAVAILABLE, 'the stream was closed'));
+        else reject(new CallError(CODES.UNAVAILABLE, error?.details || 'the stream was closed'));
       }
     }
   }
