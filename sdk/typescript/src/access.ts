@@ -30,6 +30,8 @@ export const CONNECT: Known<Connect> = { servers: true, access: true };
 /** The other properties of a test's `Scheduler`, which is passed as options, as in `new Client(scheduler)`. */
 export const OF_SCHEDULER = ['page', 'setCalendar', 'skip', 'stop'];
 const ACCESS: Known<Access> = { servers: '["10.0.0.1:7100"]', token: true, authority: true };
+/** gRPC's prefixes of an address. In `dns:7100`, the word is a host name. */
+const SCHEME = /^(ipv4|ipv6|dns):(?=.*:)/;
 
 /** What the options say, or else the environment. */
 export function clusterOf({ servers, access }: Connect): Cluster {
@@ -37,9 +39,11 @@ export function clusterOf({ servers, access }: Connect): Cluster {
   const opened = typeof named === 'string' ? readAccess(named) : named;
   checkOptions('access', opened, ACCESS);
   const asked = servers ?? (process.env['DTASK_SERVER'] || undefined);
-  const list =
-    typeof asked === 'string' ? asked.split(',') : (asked ?? opened?.servers ?? ['127.0.0.1:7100']);
-  const trimmed = list.map((server) => server.trim()).filter(Boolean);
+  const list = typeof asked === 'string' ? [asked] : (asked ?? opened?.servers ?? ['127.0.0.1:7100']);
+  const trimmed = list
+    .flatMap((it) => it.split(','))
+    .map((it) => it.trim().replace(SCHEME, ''))
+    .filter(Boolean);
   for (const server of trimmed) {
     const [, ipv6, port] = /^(?:\[(.+)]|[^/[\]\s]+):(\d+)$/.exec(server) ?? [];
     // In an IPv6 address without brackets, gRPC takes the port for a part of the address.

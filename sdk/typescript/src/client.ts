@@ -14,13 +14,15 @@ import { readJournal, sendEvent, type JournalChange, type SendOptions, type Send
 import type { Json } from './json.js';
 import { readLog, type LogOptions } from './logs.js';
 import { checkMiddleware, submit, withRegistered, type Middleware } from './middleware.js';
-import { checkOptions, defined, type Known } from './options.js';
+import { checkOptions, defined, refuseBareRun, type Known } from './options.js';
 import { pages } from './pages.js';
 import { Queue, queueInfo, type QueueInfo, type WorkerInfo } from './queues.js';
 import { declareSchedule } from './schedules.js';
 import { checkWhen, type When } from './spec.js';
+import { reviewSubmit, watchRefusals } from './submit-warnings.js';
 import { Submitted } from './submitted.js';
 import { POLICIES, TRACE_CONTEXT, type Policies, type TraceContext } from './task-fields.js';
+import { performance } from './timers.js';
 import { millis, optional, type Duration, type Moment } from './times.js';
 import { update, type UpdateOptions } from './update.js';
 import { encode } from './values.js';
@@ -122,7 +124,8 @@ export class Client {
       generatedId,
     };
     return submit(withRegistered(this.#middleware), request, async (options) => {
-      const { id = generatedId, in: delay, signal } = options;
+      const { id = generatedId, at, signal } = options;
+      const delay = (at ?? undefined) === undefined ? options.in : undefined;
       const place = { type: request.type, name: 'input' };
       const task = Object.assign(oneOff('submit', type, input, place, options), { id });
       const error = hasSchema(type) && (await refusal(type, input, place, task));
@@ -131,6 +134,7 @@ export class Client {
       const accepted = await this.#calls.submit(task, optional(millis, delay ?? undefined), { signal });
       // The cluster reports a resend as a repeat, but only this call can have used the id.
       accepted.created ||= accepted.id === generatedId;
+      reviewSubmit(task, accepted);
       return this.#handle<Json<Output>>(accepted, type);
     });
   }
@@ -147,8 +151,8 @@ export class Client {
     return submit(withRegistered(this.#middleware), request, async ({ signal, ...options }) => {
       checkOptions(`task ${request.type}`, options, BATCH);
       const items = inputs.map((input) => ({ type, input, options }));
-      return this.#handles(items, await sendBatch(this.#calls, items, { requestId, signal }));
-    });
+      return this.#handles<Json<Output>>(items, await sendBatch(this.#calls, items, { requestId, signal }));
+    }).then((results) => watchRefusals(request.type, results));
   }
 
   /**
@@ -174,7 +178,7 @@ export class Client {
         return { type, input, options: { ...defaults, ...defined(shared), ...defined(own), tags } };
       });
       return this.#handles(resolved, await sendBatch(this.#calls, resolved, { requestId, signal }));
-    }) as never;
+    }).then((results) => watchRefusals('submitBatch', results)) as never;
   }
 
   #handles<Output>(
@@ -230,17 +234,25 @@ export class Client {
   /** Waits for a run's end: what the function returned, or `TaskFailed`. */
   async result<Output = unknown>(id: string, options: ResultOptions = {}): Promise<Output> {
     checkOptions('result', options, RESULT);
+    const { output, type } = await this.#output(id, options);
+    return resultOf(output, type) as Output;
+  }
+
+  /** Like `result`, but does not read the text as JSON. Use it for the output of a command, such as `1.10`. */
+  async resultText(id: string, options: ResultOptions = {}): Promise<string> {
+    checkOptions('resultText', options, RESULT);
+    return Buffer.from((await this.#output(id, options)).output).toString();
+  }
+
+  async #output(id: string, options: ResultOptions): Promise<{ output: Uint8Array; type: string }> {
     const { signal } = options;
-    const [{ status, reason, run }, task, output] = await this.#ended(id, options, true);
-    if (status !== 'succeeded') {
-      throw new TaskFailed(id, run, status as TaskFailed['status'], reason);
-    }
+    const { run, task, output } = succeeded(id, await this.#ended(id, options, true));
     if (task.broadcast) throw new TypeError(noSingleResult(id));
     // Older nodes do not return the output with the wait.
-    if (output) return resultOf(output, task.type) as Output;
+    if (output) return { output, type: task.type };
     const ask = { taskId: id, run, orderBy: 'id desc', pageSize: 1, view: 'full' as const };
     const read = async () => (await this.#calls.ask(service.listExecutions, ask, { signal })).executions[0];
-    return resultOf(await outputOf(id, read), task.type) as Output;
+    return { output: await outputOf(id, read), type: task.type };
   }
 
   /**
@@ -251,8 +263,7 @@ export class Client {
   async lastResult<Output = unknown>(id: string, options: ResultOptions = {}): Promise<Output> {
     checkOptions('lastResult', options, RESULT);
     const { signal } = options;
-    const [{ status, reason, run }] = await this.#ended(id, options);
-    if (status !== 'succeeded') throw new TaskFailed(id, run, status as TaskFailed['status'], reason);
+    const { run } = succeeded(id, await this.#ended(id, options, true));
     const task = await this.#calls.ask(service.getTask, { id }, { signal });
     if (task.steps.length === 0) return this.result<Output>(id, { run, signal });
     const graph = await this.#calls.ask(service.getGraph, { id, run }, { signal });
@@ -262,7 +273,7 @@ export class Client {
   /** Waits for a run's end, however it ends. */
   async wait(id: string, options: ResultOptions = {}): Promise<RunInfo> {
     checkOptions('wait', options, RESULT);
-    const [run] = await this.#ended(id, options);
+    const { run } = await this.#ended(id, options);
     return runInfo(run);
   }
 
@@ -270,18 +281,19 @@ export class Client {
     id: string,
     { run, timeout, signal }: ResultOptions,
     includeExecution = false,
-  ): Promise<[run: StoredRun, task: StoredTask, output?: Uint8Array | undefined]> {
+  ): Promise<Ended> {
     const until = timeout === undefined ? Infinity : performance.now() + millis(timeout);
     for (;;) {
       const wait = Math.max(0, Math.min(WAIT_MAX, until - performance.now()));
       const ask = { id, run, timeout: Math.ceil(wait), includeExecution };
       const answer = this.#calls.ask(service.waitTask, ask, { signal, wait });
-      const { done, task, execution } = await waitingForTask(answer);
+      const { done, task, execution, errorClass } = await waitingForTask(answer);
       if (done && task?.lastRun) {
         if (run === undefined || task.lastRun.run === run) {
-          return [task.lastRun, task, execution?.output];
+          return { run: task.lastRun, task, output: execution?.output, errorClass };
         }
-        for await (const it of this.#runs(id, { signal })) if (it.run === run) return [it, task];
+        for await (const it of this.#runs(id, { signal }))
+          if (it.run === run) return { run: it, task, errorClass };
       }
       if (done) throw new TaskFailed(id, run ?? 0, 'cancelled', 'the task never ran');
       if (performance.now() >= until) throw new WaitTimeout(`timed out waiting for task ${id} to finish`);
@@ -308,6 +320,7 @@ export class Client {
 
   /** Ends a task, or one run of a schedule. What runs is asked to end; this does not wait for that. */
   async cancel(id: string, options: CallOptions & { run?: number } = {}): Promise<TaskInfo> {
+    refuseBareRun('cancel', arguments);
     checkOptions('cancel', options, { run: true, ...CALL });
     const { run, signal } = options;
     const ask = { id, run, requestId: randomUUID() };
@@ -339,6 +352,7 @@ export class Client {
     id: string,
     options: CallOptions & { run?: number; allSteps?: boolean; from?: string; payload?: unknown } = {},
   ): Promise<TaskInfo> {
+    refuseBareRun('retry', arguments);
     checkOptions('retry', options, { run: true, allSteps: true, from: true, payload: true, ...CALL });
     const { run, allSteps, from, signal } = options;
     if (from === '') throw new TypeError('retry: from is empty; pass the name of a call, or leave it out');
@@ -462,10 +476,24 @@ export class Client {
     return watchEvents(this.#calls, options);
   }
 
-  /** Ends its connections. A program that does not call it ends all the same. */
+  /** Closes its connections at once. Idle ones close by themselves, and never keep the process alive. */
   close(): void {
     this.#calls.close();
   }
+}
+
+/** A finished run. A node sends its output or the class of its error only on request. */
+interface Ended {
+  run: StoredRun;
+  task: StoredTask;
+  output?: Uint8Array | undefined;
+  errorClass: string;
+}
+
+/** Throws `TaskFailed` unless the run has succeeded. */
+function succeeded(id: string, { run: { status, reason, run }, task, output, errorClass }: Ended) {
+  if (status === 'succeeded') return { run, task, output };
+  throw new TaskFailed(id, run, status as TaskFailed['status'], reason, errorClass);
 }
 
 let shared: Client | undefined;

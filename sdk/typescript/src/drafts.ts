@@ -1,17 +1,25 @@
 // Builds the spec that a client sends for a task or workflow, and sends batches of them.
-import type { Accepted, CallOptions, Calls } from './calls.js';
+import { randomUUID } from 'node:crypto';
+import { PATIENCE, type Accepted, type CallOptions, type Calls } from './calls.js';
 import type { SubmitOptions } from './client.js';
-import { errorOf, type DTaskError } from './errors.js';
+import { warnIfDeclared } from './declared.js';
+import { DTaskError, errorOf } from './errors.js';
 import { hooksFor, type Hooks } from './hooks.js';
 import { checkInput } from './input.js';
 import { defined } from './options.js';
 import { checkWhen, markLevel, specOf, type When } from './spec.js';
 import type { Steps } from './steps.js';
+import { reviewSubmit } from './submit-warnings.js';
 import type { Policies } from './task-fields.js';
 import type { Task } from './task.js';
+import { performance, sleep } from './timers.js';
 import { encode, serialize, type Place } from './values.js';
+import { warnOnce } from './warn.js';
 import type { Draft } from './wire/message.js';
 import type { TaskSpec } from './wire/schema.js';
+
+/** Milliseconds between two tries of tasks that wait for their unique keys. */
+const KEY_PAUSE = 500;
 
 /** A task type: its definition, its name if the definition cannot be imported, or a workflow. */
 export type TypeOf<Input, Output> =
@@ -39,7 +47,16 @@ export function withDefaults<Options extends Policies>(
   const inherited = hooksFor(nameOf(type), hooks);
   const own = typeof type === 'string' || 'steps' in type ? undefined : type.policies;
   if (!own && Object.keys(inherited).length === 0) return options;
-  return { ...inherited, ...defined(own), ...defined(options) };
+  const dropped =
+    own?.tags && options?.tags && Object.keys(own.tags).filter((it) => !(it in Object(options.tags)));
+  if (dropped?.length) {
+    const effect = `the tags of this call replace the declared ones, and drop ${dropped.join(', ')}`;
+    const advice = 'pass them too, or pass them as undefined';
+    warnOnce('DTASK_TAGS_DROPPED', nameOf(type), `task ${nameOf(type)}: ${effect}; ${advice}`);
+  }
+  const defaults: SubmitOptions = defined(own);
+  if ((options as SubmitOptions)?.at) delete defaults.in;
+  return { ...inherited, ...defaults, ...defined(options) };
 }
 
 export function draft(
@@ -52,7 +69,8 @@ export function draft(
   // A schema may restore what JSON changes, so `refusal` reports the changes in its input.
   const payload = hasSchema(type) ? serialize(input, place) : encode(input, place);
   const spec = specOf(place.type, payload, policies, when);
-  if (typeof type !== 'string' && !('steps' in type) && type.durable) spec.durable = true;
+  if (typeof type === 'string') warnIfDeclared(type, policies);
+  else if (!('steps' in type) && type.durable) spec.durable = true;
   return markLevel(typeof type !== 'string' && 'steps' in type ? { ...spec, steps: type.steps } : spec);
 }
 
@@ -105,13 +123,47 @@ export async function sendBatch(
     : [];
   const tasks = specs.filter((_, at) => !errors[at]);
   if (tasks.length === 0 && specs.length > 0) return errors as DTaskError[];
-  const results = await calls.submitBatch(tasks, requestId, { signal });
+  const until = performance.now() + PATIENCE;
+  const results = await send(calls, tasks, requestId, { signal });
+  while (results.some(isKeyHeld) && performance.now() + KEY_PAUSE < until) {
+    // A node omits the fields of later errors. A task with a concurrency key would lose its place in the order.
+    const waiting = [...tasks.keys()].filter(
+      (at) => isFull(results[at]) && tasks[at]!.unique && !tasks[at]!.key,
+    );
+    if (waiting.length === 0) break;
+    await sleep(KEY_PAUSE, undefined, { signal }).catch(() => signal?.throwIfAborted());
+    const again = waiting.map((at) => tasks[at]!);
+    // The other tasks have been accepted, so a failure must not hide their results.
+    const later = await send(calls, again, randomUUID(), { signal }).catch((error: unknown) =>
+      error instanceof DTaskError ? again.map(() => error) : Promise.reject(error),
+    );
+    for (const [index, at] of waiting.entries()) results[at] = later[index]!;
+  }
   let answered = 0;
-  return specs.map((_, at) => {
-    if (errors[at]) return errors[at];
-    const { accepted, error } = results[answered] ?? {};
+  return specs.map((_, at) => errors[at] || results[answered++]!);
+}
+
+function isFull(result: unknown): result is DTaskError {
+  return result instanceof DTaskError && result.reason === 'QUEUE_FULL';
+}
+
+/** Whether a task was refused because the holder of its unique key is being stopped. */
+function isKeyHeld(result: unknown): boolean {
+  return isFull(result) && result.fields.some(({ field }) => field === 'unique');
+}
+
+async function send(
+  calls: Calls,
+  tasks: Draft<TaskSpec>[],
+  requestId: string,
+  options: CallOptions,
+): Promise<(Accepted | DTaskError)[]> {
+  const results = await calls.submitBatch(tasks, requestId, options);
+  return tasks.map((task, at) => {
+    const { accepted, error } = results[at] ?? {};
     // The cluster reports a resend as a repeat, but only this call can have used such an id.
-    if (accepted?.id === `${requestId}:${answered++}`) accepted.created = true;
+    if (accepted?.id === `${requestId}:${at}`) accepted.created = true;
+    if (accepted) reviewSubmit(task, accepted);
     return accepted ?? errorOf(error ?? { reason: 'INTERNAL', detail: '', errors: [] });
   });
 }

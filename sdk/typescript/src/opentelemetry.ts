@@ -13,6 +13,7 @@ import {
   type SpanContext,
   type TracerProvider,
 } from '@opentelemetry/api';
+import { isInstance } from './classes.js';
 import { Again, DTaskError } from './errors.js';
 import type { Middleware } from './middleware.js';
 import { checkOptions } from './options.js';
@@ -106,7 +107,7 @@ async function recorded<Result>(span: Span, work: () => Promise<Result>): Promis
 }
 
 function fail(span: Span, error: unknown): void {
-  const isError = error instanceof Error;
+  const isError = isInstance(error, Error);
   const message = isError ? error.message : typeof error === 'string' ? error : inspect(error);
   span.setAttribute('error.type', isError ? typeOf(error) : '_OTHER');
   span.recordException(isError ? error : message);

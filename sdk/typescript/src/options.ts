@@ -1,11 +1,20 @@
 // Checks the options of a call, for programs whose types nobody has checked. No option is dropped silently.
 import { inspect } from 'node:util';
+import { POLICIES, TRACE_CONTEXT } from './task-fields.js';
+import { warnOnce } from './warn.js';
 
 /** The name of each option of a type. The compiler checks that none is missing. */
 export type Known<Options> = Record<Options extends unknown ? keyof Options : never, Shape>;
 
 /** `true` for any value, or an example of the array or object that the option takes. */
 type Shape = true | `[${string}]` | `{${string}}`;
+
+/** The options of a submit or a wait, which programs pass on to the later calls for that task. */
+const SHARED = { id: true, at: true, in: true, follow: true, signal: true, ...POLICIES, ...TRACE_CONTEXT };
+/** Calls that neither change nor select tasks, so that an ignored option does no harm. */
+const READS = /^(result|resultText|lastResult|wait|get|progress|runs|executions|steps|output|logs|tracing)$/;
+/** Calls that change one task. */
+const CHANGES = /^(cancel|trigger|retry|pause|resume|delete)$/;
 
 /**
  * Throws if `options` has an option that `call` does not take, or one of the wrong shape. An option that is
@@ -20,6 +29,10 @@ export function checkOptions(
   if (options === undefined || options === null) return;
   // A handler's context and a Request can serve as options, because they have a signal.
   if (known['signal'] && options.constructor !== Object && Object(options).signal) return;
+  // `ids.map(client.get.bind(client))` passes an index, and a Set's `forEach` passes the id again.
+  const isForOne = typeof options !== 'object' && (READS.test(call) || CHANGES.test(call));
+  if (isForOne || (typeof options === 'number' && /^submit(Many)?$/.test(call)))
+    return warnIgnored(`${call}: the options must be an object, so the ${typeof options} is ignored`);
   if (!isRecord(options))
     throw new TypeError(`${call}: the options must be an object, got ${brief(options)}`);
   for (const name of Object.keys(options)) {
@@ -27,9 +40,7 @@ export function checkOptions(
     if (value === undefined || alsoAccepted.includes(name)) continue;
     if (!Object.hasOwn(known, name)) {
       const message = `${call}: unknown option ${name}; expected one of ${Object.keys(known).join(', ')}`;
-      // Programs pass one object to several constructors, and the options of a wait to other calls.
-      const isShared = call === 'Client' || call === 'Worker' || (name === 'timeout' && known['signal']);
-      if (!isShared) throw new TypeError(message);
+      if (!isShared(call, name, options, known)) throw new TypeError(message);
       warnIgnored(message);
       continue;
     }
@@ -42,12 +53,23 @@ export function checkOptions(
   }
 }
 
-const warned = new Set<string>();
+/** Whether the unknown option `name` belongs to an object that also serves other calls. */
+function isShared(call: string, name: string, options: object, known: object): boolean {
+  if (call === 'Client' || call === 'Worker' || (name === 'timeout' && 'signal' in known)) return true;
+  const names = Object.keys(options);
+  if (READS.test(call)) return names.some((it) => it === 'run' || it in known || it in SHARED);
+  return name in SHARED && (CHANGES.test(call) || (call === 'list' && names.some((it) => it in known)));
+}
+
+/** Refuses `cancel(id, 3)`, which means a run. As a callback of `map`, the call has a third argument. */
+export function refuseBareRun(call: string, { 1: options, length }: IArguments): void {
+  if (length === 2 && (typeof options === 'number' || (typeof options === 'string' && Number(options))))
+    throw new TypeError(`${call}: the options must be an object, got ${options}; pass { run: ${options} }`);
+}
 
 /** Warns once about an option without effect that working programs pass. */
 export function warnIgnored(message: string): void {
-  if (!warned.has(message)) process.emitWarning(message, { code: 'DTASK_OPTION_IGNORED' });
-  warned.add(message);
+  warnOnce('DTASK_OPTION_IGNORED', message, message);
 }
 
 /** A copy without the properties that are `undefined`, so that they do not override a default. */

@@ -6,6 +6,8 @@
 // same schedule at once.
 import type { CallOptions, Calls } from './calls.js';
 import { DTaskError, type Reason } from './errors.js';
+import { reviewSubmit } from './submit-warnings.js';
+import { wallClock } from './timers.js';
 import type { Draft } from './wire/message.js';
 import { TaskService as service, type Task, type TaskSpec } from './wire/schema.js';
 
@@ -19,6 +21,7 @@ export async function declareSchedule(calls: Calls, spec: Declared, options: Cal
   const isCurrent = await update(calls, spec, options).catch(ignore(...NOT_LIVE));
   if (isCurrent) return false;
   const accepted = await calls.ask(service.submitTask, { task: spec }, options).catch(ignore('ID_CONFLICT'));
+  if (accepted) reviewSubmit(spec, accepted);
   if (accepted?.created) return true;
   if (accepted && isCurrent === undefined) {
     // Without a history database, this status is all that the cluster remembers of an ended task.
@@ -38,11 +41,11 @@ async function update(calls: Calls, spec: Declared, options: CallOptions): Promi
   const task = updated ?? (await calls.ask(service.getTask, { id: spec.id }, options));
   if (!task.cronExpr && !task.every) return updated !== undefined;
   const hasEnded = task.finishedAt !== undefined;
-  if (hasEnded && spec.endsAt !== undefined && spec.endsAt <= Date.now() * 1_000) return true;
+  if (hasEnded && spec.endsAt !== undefined && spec.endsAt <= wallClock() * 1_000) return true;
   // A cancelled schedule refuses updates while its last run is still stopping.
   if (task.status === 'cancelled' || (!updated && !hasEnded)) throw cancelled(spec.id);
   // After a manual run, a cancelled schedule has the status of that run. It still ended before its time.
-  const isOpenEnded = task.maxRuns === undefined && (task.endsAt ?? Infinity) > Date.now() * 1_000;
+  const isOpenEnded = task.maxRuns === undefined && (task.endsAt ?? Infinity) > wallClock() * 1_000;
   const ranByHand = task.lastRun?.cause === 'trigger' || task.lastRun?.cause === 'retry';
   if (hasEnded && isOpenEnded && ranByHand) throw cancelled(spec.id);
   return updated !== undefined || hasSameFireTimes(task, spec);

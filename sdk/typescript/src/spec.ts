@@ -5,6 +5,7 @@ import { checkOptions, defined, warnIgnored, type Known } from './options.js';
 import { BACKOFF, CRON, FIELDS, INTERVAL, LEVEL_3, POLICIES } from './task-fields.js';
 import type { Cron, Interval, Policies } from './task-fields.js';
 import { micros, millis, type Duration, type Moment } from './times.js';
+import { wallClock } from './timers.js';
 import type { Draft } from './wire/message.js';
 import type { TaskSpec } from './wire/schema.js';
 
@@ -14,6 +15,11 @@ export type When = { at: Moment } | { in: Duration } | Interval | Cron;
 /** The options of each kind of `When`, by the option that selects it. */
 const KINDS = { at: { at: true }, in: { in: true }, every: INTERVAL, cron: CRON } as const;
 const WHEN: Known<When> = { ...KINDS.at, ...KINDS.in, ...KINDS.every, ...KINDS.cron };
+
+/** Options that never ask for other fire times than a task has without them. */
+const HARMLESS = ['timezone', 'dstGap', 'dstFold', 'misfire', 'catchUp', 'jitter', 'pauseAfterFailures'];
+/** The values, as JSON, with which other options do not either. */
+const NEUTRAL: Record<string, string> = { except: '[]', calendars: '[]', from: '"start"', maxRuns: '1' };
 
 /** Converts the values of a kind. The encoder checks those of the other kinds. */
 const CONVERT: Record<string, (value: any) => unknown> = {
@@ -36,18 +42,19 @@ export function checkWhen(call: string, when: unknown): When {
   checkOptions(call, when, WHEN);
   // A configuration file has `null` for an option that is not set.
   const given = Object.entries(when ?? {}).filter(([, value]) => value !== undefined && value !== null);
-  const names = given.map(([name]) => name);
+  const { at, in: delay } = Object.fromEntries(given) as { at?: Moment; in?: Duration };
+  const isAtOnly = at !== undefined && delay !== undefined && (delay === '' || millis(delay) === 0);
+  const names = given.map(([name]) => name).filter((name) => !(isAtOnly && name === 'in'));
   const [kind, second] = names.filter((name) => Object.hasOwn(KINDS, name)) as (keyof typeof KINDS)[];
   if (!kind) throw new TypeError(`${call}: no time is given; pass one of at, in, every or cron`);
   if (second) throw new TypeError(`${call}: ${kind} and ${second} contradict each other; pass only one`);
-  const isZoneIgnored = kind !== 'cron' && names.includes('timezone');
-  if (isZoneIgnored) warnIgnored('timezone has no effect without cron; remove it, or use cron');
-  const unused = names.find((name) => name !== 'timezone' && !Object.hasOwn(KINDS[kind], name));
-  if (unused) {
+  for (const [unused, value] of given) {
+    if (unused in KINDS || unused in KINDS[kind]) continue;
     const kinds = Object.entries(KINDS).flatMap(([name, options]) => (unused in options ? [name] : []));
-    throw new TypeError(
-      `${call}: ${unused} has no effect with ${kind}; remove it, or use ${kinds.join(' or ')}`,
-    );
+    const needed = kinds.join(' or ');
+    if (!HARMLESS.includes(unused) && NEUTRAL[unused] !== JSON.stringify(value))
+      throw new TypeError(`${call}: ${unused} has no effect with ${kind}; remove it, or use ${needed}`);
+    warnIgnored(`${unused} has no effect without ${needed}; remove it, or use ${needed}`);
   }
   return Object.fromEntries(given.filter(([name]) => name in KINDS[kind])) as When;
 }
@@ -66,7 +73,7 @@ export function specOf(type: string, payload: Buffer, policies: Policies, when?:
   if (spec.onFinish !== undefined || spec.onFailure !== undefined)
     Object.assign(spec, hookFields(`task ${type}`, policies));
   setFields(spec, policies.backoff, BACKOFF, 'backoff.');
-  if (when && 'in' in when) spec.at = (Date.now() + millis(when.in)) * 1_000;
+  if (when && 'in' in when) spec.at = (wallClock() + millis(when.in)) * 1_000;
   else setFields(spec, when, WHEN);
   return spec;
 }

@@ -1,11 +1,12 @@
 // A task that is made of others, each of which begins when those before it have ended.
 import { sharedClient, type ScheduleOptions, type SubmitOptions } from './client.js';
+import { warnIfDeclared } from './declared.js';
 import type { DTaskError } from './errors.js';
 import { checkInput } from './input.js';
-import { checkOptions, defined } from './options.js';
+import { checkOptions, defined, warnIgnored } from './options.js';
 import { specOf, type When } from './spec.js';
 import type { Submitted } from './submitted.js';
-import { POLICIES, STEP_POLICIES, type Policies, type StepPolicies } from './task-fields.js';
+import { LEVEL_3, POLICIES, STEP_POLICIES, type Policies, type StepPolicies } from './task-fields.js';
 import type { Task } from './task.js';
 import { serialize } from './values.js';
 import type { Draft } from './wire/message.js';
@@ -15,6 +16,8 @@ import type { Step } from './wire/schema.js';
 const LABELS = ['name', 'owner', 'tags'];
 /** The other options that only a whole task can have. */
 const OF_THE_WHOLE = Object.keys(POLICIES).filter((it) => !(it in STEP_POLICIES) && !LABELS.includes(it));
+/** Those that a step leaves out of its task's declaration by passing `undefined`. */
+const REMOVABLE = OF_THE_WHOLE.filter((option) => !LEVEL_3.some((it) => it === option));
 
 export interface StepOptions<Name extends string> extends StepPolicies {
   /** A step cannot have a hook. `null` leaves out the hook that its task declares. */
@@ -46,16 +49,29 @@ export class Steps<Name extends string = never> {
     const { after, ...options } = defined(given);
     const own = typeof type === 'string' ? { type, policies: {}, schema: undefined } : type;
     const policies: Policies = { ...own.policies, ...options };
+    if (typeof type === 'string') warnIfDeclared(type, options);
+    for (const [option, value] of Object.entries(given ?? {})) {
+      if (value === undefined && REMOVABLE.includes(option)) delete policies[option as keyof Policies];
+    }
+    // Beside an option of a step, a label comes from an object that also serves a submit.
+    const labels = LABELS.filter((option) => option in options);
+    const isShared = after !== undefined || Object.keys(options).some((option) => option in STEP_POLICIES);
     const whole =
       OF_THE_WHOLE.find((option) => (policies[option as keyof Policies] ?? undefined) !== undefined) ??
-      LABELS.find((option) => option in options);
+      (isShared ? undefined : labels[0]);
     if (whole === 'onFinish' || whole === 'onFailure') {
       const advice = `pass { ${whole}: null } to add(), and the hook to submit() or schedule()`;
       throw new TypeError(`step ${name}: a step cannot have a hook; ${advice}`);
     }
     if (whole)
       throw new TypeError(`step ${name}: ${whole} is not a step option; pass it to submit() or schedule()`);
-    checkOptions(`step ${name}`, given, { ...STEP_POLICIES, after: '["first"]' }, ['onFinish', 'onFailure']);
+    checkOptions(`step ${name}`, given, { ...STEP_POLICIES, after: '["first"]' }, [
+      'onFinish',
+      'onFailure',
+      ...LABELS,
+    ]);
+    for (const label of labels)
+      warnIgnored(`task ${own.type}: ${label} has no effect on a step; pass it to submit() or schedule()`);
     const place = { type: own.type, name: 'input', step: name };
     const payload = serialize(input, place);
     const step = { ...specOf(own.type, payload, policies), name, after };

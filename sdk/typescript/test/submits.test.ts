@@ -1,0 +1,225 @@
+// Calls whose meaning is clear are accepted, and a submit that may surprise its author gives a warning.
+import assert from 'node:assert/strict';
+import { execFile } from 'node:child_process';
+import { EventEmitter, once } from 'node:events';
+import { after, describe, test } from 'node:test';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { inspect, promisify } from 'node:util';
+import { Client, DTaskError, Submitted, steps, task } from 'dtask';
+import { startScheduler } from 'dtask/testing';
+import { kill, start } from './kit.js';
+import { warningsOf } from './warnings.js';
+
+const handlers = new EventEmitter();
+const echo = task('echo', (value: unknown) => value);
+const fails = task('fails', () => Promise.reject(new RangeError('no (error class: Other)')), { retries: 0 });
+const chain = task(
+  'chain',
+  async (): Promise<void> => void (await client.submit('chain', 0, { unique: 'a' })),
+);
+const scan = task('scan', async (_: void, { signal }) => {
+  handlers.emit('started');
+  await once(signal, 'abort');
+  await sleep(1_000);
+});
+const scheduler = await startScheduler({ tasks: [echo, fails, chain, scan] });
+const { servers } = scheduler;
+const client = new Client({ servers });
+after(() => scheduler.stop());
+
+/** Gets a value past the compiler, as in a JavaScript program. */
+const untyped = (value: unknown) => value as never;
+const at = new Date('2099-05-01T00:00:00Z');
+
+describe('programs of 0.2.0', () => {
+  test('one options object serves a submit and the later calls', async () => {
+    const options = untyped({ id: 'shared', queue: 'default', retries: 1, timeout: '1m' });
+    assert.equal(await (await client.submit(echo, 1, options)).result(options), 1);
+    assert.equal(await client.result('shared', untyped({ timeout: '1m', logger: console })), 1);
+    for (const call of ['wait', 'lastResult', 'get', 'delete'] as const)
+      await client[call]('shared', options);
+  });
+
+  test('a method can be the callback of map', async () => {
+    const submitted: Submitted[] = await Promise.all(
+      [1, 2].map<never>(untyped(client.submit.bind(client, 'idle'))),
+    );
+    const ids = submitted.map(({ id }) => id);
+    for (const call of ['get', 'pause', 'resume', 'cancel', 'wait', 'delete'] as const) {
+      await Promise.all(ids.map(untyped(client[call].bind(client))));
+    }
+  });
+
+  test('at wins over a delay of 0, and over a declared delay', async () => {
+    const delayed = task('delayed', (_: number) => {}, untyped({ in: '1h' }));
+    for (const [type, options] of [
+      ['idle', { at, in: 0 }],
+      ['idle', { in: '0s', at }],
+      [delayed, { at }],
+    ] as const) {
+      assert.deepEqual((await client.get((await client.submit(type, 1, options)).id)).at, at);
+    }
+  });
+
+  test('a schedule takes options that change no fire time', async () => {
+    await client.schedule('hourly', untyped({ every: '1h', except: [], dstGap: 'skip' }), 'idle', 1);
+    await client.schedule('once', untyped({ at, maxRuns: 1, catchUp: '1h' }), 'idle', 1);
+  });
+
+  test('a step takes the options of a submit, and can leave out a declared deadline', async () => {
+    const shared = { retries: 1, tags: { team: 'a' }, owner: 'a', deadline: undefined };
+    const urgent = task('urgent', () => {}, { deadline: '1h' });
+    await client.submit(steps().add('a', urgent, undefined, shared), undefined);
+  });
+
+  test('a flag can be the text true', async () => {
+    await client.delete((await client.submit('idle', 1)).id, untyped({ cancel: 'true' }));
+  });
+
+  test('an address can have a prefix of gRPC', async () => {
+    const port = servers[0].split(':')[1];
+    for (const server of [
+      `ipv4:${servers[0]}`,
+      `dns:localhost:${port}`,
+      `ipv4:${servers[0]},${servers[0]}`,
+    ]) {
+      const own = new Client({ servers: [server] });
+      await own.submit('idle', 1).finally(() => own.close());
+    }
+  });
+});
+
+/** Checks that `quiet` gives no warning, and that `surprising` gives one, however often it is called. */
+async function warnsOnce(
+  pattern: RegExp,
+  surprising: () => unknown,
+  quiet = (): unknown => 0,
+): Promise<void> {
+  assert.deepEqual(await warningsOf(quiet), []);
+  const warnings = await warningsOf(async () => [await surprising(), await surprising()]);
+  assert.equal(warnings.length, 1, warnings.join('\n'));
+  assert.match(warnings[0], pattern);
+}
+
+test('an ignored option gives a warning, unless it could select another run', async () => {
+  const { id } = await client.submit(echo, 1);
+  await warnsOnce(/wait: unknown option priority/, () => client.wait(id, untyped({ priority: 1 })));
+  await warnsOnce(/tags has no effect on a step/, () =>
+    steps().add('a', echo, 1, untyped({ retries: 1, tags: {} })),
+  );
+  await assert.rejects(client.cancel(id, untyped({ timeout: 1, runs: 3 })), /unknown option runs/);
+  await assert.rejects(client.delete(id, untyped({ run: 3 })), /unknown option run/);
+  await assert.rejects(client.retry(id, untyped(3)), /pass { run: 3 }/);
+});
+
+test('an id that selects a namespace gives a warning', async () => {
+  await warnsOnce(
+    /the queue is invoice\/mail/,
+    () => client.submit('invoice', 1, { id: 'invoice/42', queue: 'mail' }),
+    () => client.submit('invoice', 1, { id: 'invoice/41', queue: 'invoice/mail' }),
+  );
+  await warnsOnce(/b\/default/, () => client.submitBatch([{ type: 'b', input: 1, id: 'b/1' }]));
+  await warnsOnce(/c\/default/, () => client.schedule('c/1', { every: '1h' }, 'c', 1));
+});
+
+test('a submit by name warns about the declared options that it lacks', async () => {
+  const charge = task('charge', () => {}, { queue: 'bank', retries: 0 });
+  await warnsOnce(
+    /declared queue, retries/,
+    () => client.submit('charge', 1),
+    () => client.submit('charge', 1, charge.policies),
+  );
+});
+
+test('a unique key warns if it defeats a debounce or ends a chain', async () => {
+  const debounce = { key: 'k', in: '1h', overlap: 'buffer_latest' } as const;
+  await warnsOnce(
+    /keeps the first input/,
+    () => client.submit('index', 1, { ...debounce, unique: 'k' }),
+    () => client.submit('index', 1, debounce),
+  );
+  await warnsOnce(/no successor/, async () =>
+    (await client.submit(chain, undefined, { unique: 'a' })).result(),
+  );
+});
+
+test('tags that drop declared ones give a warning', async () => {
+  const tagged = task('tagged', (_: number) => {}, { tags: { team: 'a' } });
+  await warnsOnce(
+    /drop team/,
+    () => client.submit(tagged, 1, { tags: { user: 'b' } }),
+    async () => {
+      await client.submit(tagged, 1, { tags: { team: 'b' } });
+      await client.submitBatch([{ type: tagged, input: 1, tags: { user: 'b' } }]);
+    },
+  );
+});
+
+test('refusals that nobody reads give a warning, also when the process exits', async () => {
+  const refused = await client.submitMany('idle', [1], { priority: 99 });
+  assert.equal(inspect(refused), inspect([...refused]));
+  const program = `const client = new (require('dtask').Client)({ servers: '${servers}' });
+    const refuse = (type) => client.submitMany(type, [1, 2], { priority: 99 });
+    (async () => {
+      (await refuse('read')).some((it) => it instanceof Error);
+      await refuse('early');
+      setInterval(() => {}, 100);
+      await require('events').once(process, 'warning');
+      await refuse('late');
+      process.exit();
+    })();`;
+  const { stderr } = await promisify(execFile)(process.execPath, ['-e', program], { timeout: 30_000 });
+  assert.deepEqual(stderr.match(/\w+(?=: 2 of 2 tasks were refused)/g), ['early', 'late']);
+});
+
+test('a submit and a batch wait for the unique key of a task that is being stopped', async () => {
+  for (const unique of ['one', 'many']) {
+    const [{ id }] = await Promise.all([
+      client.submit(scan, undefined, { unique }),
+      once(handlers, 'started'),
+    ]);
+    await client.cancel(id);
+    const results =
+      unique === 'one'
+        ? [await client.submit(scan, undefined, { unique, at })]
+        : await client.submitBatch([
+            { type: echo, input: 1 },
+            { type: scan, input: undefined, unique, at },
+          ]);
+    for (const it of results) assert.ok(it instanceof Submitted && it.created, inspect(it));
+  }
+});
+
+test('a payload of any excessive size is PAYLOAD_TOO_LARGE', async () => {
+  for (const mebibytes of [2, 9, 17]) {
+    const error = await client.submit('idle', 'x'.repeat(mebibytes << 20)).catch((it: unknown) => it);
+    assert.equal(error instanceof DTaskError && error.reason, 'PAYLOAD_TOO_LARGE');
+  }
+});
+
+test('resultText returns the output of a command as it was printed', async (t) => {
+  const worker = start('work', '--allow-exec', '--server', servers[0]);
+  t.after(() => kill(worker));
+  for (const text of ['1.10', '1234e56', '"a"', '']) {
+    assert.equal(await client.resultText((await client.submit('exec', { argv: ['printf', text] })).id), text);
+  }
+});
+
+test('every read of a result reports the class of the error from its own field', async () => {
+  const { id } = await client.submit(fails, undefined);
+  const expected = { errorClass: 'RangeError', detail: 'no (error class: Other)' };
+  for (const read of ['result', 'lastResult', 'resultText'] as const)
+    await assert.rejects(client[read](id), expected);
+  const workflow = await client.submit(steps().add('a', fails, undefined), undefined);
+  await assert.rejects(workflow.lastResult(), { errorClass: 'RangeError' });
+});
+
+test('delays and timeouts use the real clocks', async (t) => {
+  const before = new Date();
+  t.mock.method(Date, 'now', () => 0);
+  t.mock.method(performance, 'now', () => 0);
+  const [later] = await client.submitBatch([{ type: 'idle', input: 1, in: '1h' }]);
+  assert.ok(later instanceof Submitted);
+  assert.ok((await client.get(later.id)).at! > before);
+  await assert.rejects(later.result({ timeout: 20 }), { name: 'WaitTimeout' });
+});
