@@ -123,13 +123,22 @@ function kindOf(value: unknown): string {
   if (typeof value === 'number' && !Number.isFinite(value)) return String(value);
   if (!isObject(value)) return `a ${typeof value}`;
   const prototype: object | null = Object.getPrototypeOf(value);
-  if (!prototype) return 'an object without a prototype';
   const name =
-    (Object.hasOwn(prototype, 'constructor') && prototype.constructor?.name) || 'a custom prototype';
+    (prototype && Object.hasOwn(prototype, 'constructor') && prototype.constructor?.name) ||
+    'a custom prototype';
   if (name === 'Array' && Array.isArray(value)) return 'an array';
-  if (name !== 'Object') return `an instance of ${name}`;
+  if (name !== 'Object' && !isDataOnly(value)) return `an instance of ${name}`;
   const hasOnlySymbols = Object.keys(value).length === 0 && Reflect.ownKeys({ ...value }).length > 0;
   return hasOnlySymbols ? 'an object with symbol keys' : 'a plain object';
+}
+
+/** Whether JSON keeps all that an object offers, as for a DTO without methods or an object without a prototype. */
+function isDataOnly(value: object): boolean {
+  for (let at = Object.getPrototypeOf(value); at; at = Object.getPrototypeOf(at)) {
+    if (Object.hasOwn(at, 'isPrototypeOf')) break;
+    if (Reflect.ownKeys(at).some((key) => key !== 'constructor')) return false;
+  }
+  return Reflect.ownKeys(value).length === Object.keys(value).length;
 }
 
 /** The type that a reader gets for what `toJSON` has returned, or `undefined` if JSON leaves it out. */

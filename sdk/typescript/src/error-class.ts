@@ -6,7 +6,7 @@ const SUFFIX = / \(error class: ([\w$.]{1,64})\)$/;
 /** The cluster keeps 4 KiB of an error, and the suffix must be within them. */
 const MESSAGE_BYTES_MAX = 4_000;
 /** The classes that workers report for an error without a class of its own. */
-const PLAIN = new Set(['Error', 'Fail', 'dtask.Fail', 'dtask::Failure']);
+const PLAIN = new Set(['Error', 'Fail', 'dtask.Fail', 'dtask::Failure', 'panic']);
 
 export function isPlainClass(errorClass: string): boolean {
   return PLAIN.has(errorClass);

@@ -1,7 +1,7 @@
 // The argument of a hook, which a worker reads from the payload that the cluster has written.
 import type { CallOptions, Calls } from './calls.js';
 import { splitError } from './error-class.js';
-import { valueOf } from './views.js';
+import { resultOf, valueOf } from './views.js';
 import { TaskService as service, type AttemptAssignment } from './wire/schema.js';
 
 /** How a run ended. `Input` and `Output` are the JSON forms of the task's input and result. */
@@ -70,7 +70,8 @@ export async function outcomeOf(
   const outcome = { taskId, ...(namespace && { namespace }), type, queue, run, ...ending, tags };
   const define = async (name: string, text: string | null, fetch: () => Promise<Uint8Array>) => {
     try {
-      const value = valueOf(text === null ? await fetch() : Buffer.from(text), { type, name });
+      const bytes = text === null ? await fetch() : Buffer.from(text);
+      const value = name === 'result' ? resultOf(bytes, type) : valueOf(bytes, { type, name });
       Object.assign(outcome, { [name]: value });
     } catch (cause) {
       // A hook that does not need the value must still run.

@@ -61,7 +61,8 @@ export interface Context {
   save(value: unknown): void;
   /**
    * Reports progress from 0 to 100, with up to 4 KiB of JSON in `data`. Clients see it within a second, and the
-   * last value is kept when the attempt ends. It is cheap, because only the latest value is sent.
+   * last value is kept when the attempt ends. It is cheap, because only the latest value is sent. A worker drops
+   * other data with a warning, and `attempt`, `run` and `inline` throw.
    */
   progress(percent: number, note?: string, data?: unknown): void;
 }
@@ -103,7 +104,10 @@ export type Run<Input, Output> = (input: Input, context: Context) => Output | Pr
 
 type ErrorClass = abstract new (...parameters: any[]) => unknown;
 
-/** Which of a handler's errors are retried. `Fail`, `Retry`, timeouts and lost attempts are not affected. */
+/**
+ * Which of a handler's errors are retried. The rules also apply to the members of an `AggregateError`. `Fail`,
+ * `Retry`, timeouts and lost attempts are not affected.
+ */
 export interface RetryRules {
   /** Only errors of these classes and their subclasses are retried. Default: all errors. */
   retryOn?: readonly ErrorClass[] | undefined;

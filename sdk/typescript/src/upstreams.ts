@@ -7,7 +7,7 @@ import { workflowResult, type StepRow } from './final-steps.js';
 import { checkOptions } from './options.js';
 import { partAt, pathText } from './paths.js';
 import type { Upstream } from './task.js';
-import { valueOf } from './views.js';
+import { resultOf } from './views.js';
 import { TaskService as service } from './wire/schema.js';
 
 /** An upstream as an assignment has it. `output` is missing if it is too large. */
@@ -21,7 +21,7 @@ export function upstreamsOf(bytes: Uint8Array, type: string): Record<string, Ups
 
 function upstream(name: string, passed: Passed, type: string): Upstream {
   const { status, execution, output, error } = passed;
-  const read = (text: string) => valueOf(Buffer.from(text), { type, name: pathText('upstreams', [name]) });
+  const read = (text: string) => resultOf(Buffer.from(text), type, pathText('upstreams', [name]));
   const result = async (client: Client, options: CallOptions = {}): Promise<unknown> => {
     if (!(client instanceof Client)) throw new TypeError('result: pass a Client, as in result(new Client())');
     checkOptions('result', options, CALL);

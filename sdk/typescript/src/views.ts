@@ -2,6 +2,7 @@
 import { splitError } from './error-class.js';
 import { date } from './times.js';
 import { decode, type Place } from './values.js';
+import { warnOnce } from './warn.js';
 import type * as wire from './wire/schema.js';
 
 type Word<Enum> = Exclude<Enum, 'unspecified'>;
@@ -186,9 +187,24 @@ export function valueOf(bytes: Uint8Array, place: Place): unknown {
   }
 }
 
+/** How Python and Rust write a float that JavaScript prints differently, such as `1.0` or `1e-07`. */
+const FLOAT = /^-?(\d+\.0|[1-9](\.\d*[1-9])?e[+-]?\d+)$/;
+
 /** The result of a task of this type. An execution does not name its type. */
-export function resultOf(bytes: Uint8Array, type = ''): unknown {
-  return valueOf(bytes, { type, name: 'result' });
+export function resultOf(bytes: Uint8Array, type = '', name = 'result'): unknown {
+  const value = valueOf(bytes, { type, name });
+  if (typeof value !== 'number') return value;
+  const text = Buffer.from(bytes).toString();
+  const isFloat = type !== 'exec' && FLOAT.test(text) && Number.isFinite(value);
+  // A rounded integer has a warning of its own.
+  if (text.trim() === String(value) || isFloat || /^-?\d{16,}$/.test(text.trim())) return value;
+  const problem = `${name} is ${text.trim().slice(0, 100)}, but is read as the number ${value}`;
+  warnOnce(
+    'DTASK_NUMBER_CHANGED',
+    type,
+    `${type && `task ${type}: `}${problem}; for the text, call client.resultText(id)`,
+  );
+  return value;
 }
 
 /** Those that are known, as Dates. */

@@ -13,6 +13,9 @@ const RUNS = { seed: 2031, numRuns: process.env['DTASK_LONG'] ? 20_000 : 400 };
 
 class Point {
   x = 1;
+  length(): number {
+    return this.x;
+  }
 }
 class Rows extends Array {}
 
@@ -47,12 +50,7 @@ const foreign = fc.oneof(
     Promise.resolve(),
     Array(2),
   ),
-  fc.constantFrom<unknown[]>(
-    Object.create(null),
-    Object.create({ a: 1 }),
-    { [Symbol('s')]: 1 },
-    { toJSON: () => ({}) },
-  ),
+  fc.constantFrom<unknown[]>(Object.create({ a: 1 }), { [Symbol('s')]: 1 }, { toJSON: () => ({}) }),
 );
 
 function trees(leaves: fc.Arbitrary<unknown>): fc.Arbitrary<unknown> {

@@ -173,6 +173,8 @@ export async function runAssignment(
 ): Promise<{ report: Draft<AttemptReport>; saved: Uint8Array }> {
   const { signal } = options;
   const tried = new Attempt(assignment, 0, 0, 0);
+  // `check` replays the runs of a real cluster, so it must not be stricter than their worker.
+  tried.notes.isStrict = !writes;
   const done = new AbortController();
   const late = new Promise<never>((_, reject) => {
     const stop = async (halt: Halt) => {

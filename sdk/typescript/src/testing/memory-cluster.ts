@@ -21,6 +21,8 @@ export class MemoryCluster {
   readonly #holders = new Map<string, Job>();
   /** The jobs that wait for the tasks of their `afterTask`. */
   readonly #blocked = new Set<Job>();
+  /** The first task of a new cluster has the serial number 2. */
+  #lastSerial = 1;
   readonly #depth = new AsyncLocalStorage<number>();
   /** The first problem that keeps the test from being trusted. A handler's retries could hide it. */
   fault: Error | undefined;
@@ -111,6 +113,7 @@ export class MemoryCluster {
     if (this.runner && !isSchedule(spec)) this.#checkRunnable(spec, this.runner);
     const unknown = this.runner && afterTask.find((it) => !this.jobs.has(it));
     if (unknown) throw new DTaskError('UPSTREAM_UNKNOWN', `afterTask names the unknown task ${unknown}`);
+    job.serial = ++this.#lastSerial;
     this.jobs.set(id, job);
     if (unique) this.#holders.set(key, job);
     return { id, created: true };
@@ -141,7 +144,9 @@ export class MemoryCluster {
       job.finish('failed', 'error', (error as Error).message);
       throw this.#faulty(job.error);
     }
-    for (const hook of hooksOf(job)) {
+    const hooks = hooksOf(job);
+    this.#lastSerial += job.graph().filter((step) => step.taskId).length + hooks.length;
+    for (const hook of hooks) {
       this.jobs.set(hook.spec.id, hook);
       await this.#run(hook);
     }
@@ -216,7 +221,11 @@ function hooksOf(job: Job): Job[] {
   return Object.entries(types).flatMap(([field, type]) => {
     if (!type) return [];
     const spec = { type, tags, queue: hookQueue || queue, maxRetries: hookRetries };
-    return new Job({ ...spec, id: `${id}~${field}.1`, payload: Buffer.from(JSON.stringify(outcome)) });
+    return new Job({
+      ...spec,
+      id: `${id}~${field}.${job.serial}`,
+      payload: Buffer.from(JSON.stringify(outcome)),
+    });
   });
 }
 

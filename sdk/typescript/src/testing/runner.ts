@@ -13,6 +13,8 @@ const NOT_NEEDED = 'not_needed';
 /** A task with one run. */
 export class Job {
   readonly spec: TaskSpec;
+  /** A cluster numbers all runs in the order of their creation. A hook's id ends with this number. */
+  serial = 0;
   readonly createdAt = Date.now();
   status: 'waiting' | 'running' | 'succeeded' | 'failed' | 'cancelled' | 'skipped' = 'waiting';
   /** The code that a hook gets, such as `timeout`. */

@@ -2,7 +2,7 @@
 //
 // AsyncLocalStorage follows a handler through its promises, timers and callbacks. Node's functions are
 // wrapped only while a `Capture` is open. Code outside an attempt is not affected.
-import { AsyncLocalStorage } from 'node:async_hooks';
+import { AsyncLocalStorage, AsyncResource } from 'node:async_hooks';
 import { ChildProcess } from 'node:child_process';
 import { subscribe, unsubscribe } from 'node:diagnostics_channel';
 import { formatWithOptions, inspect, stripVTControlCharacters, type InspectOptions } from 'node:util';
@@ -32,8 +32,10 @@ export interface Owner {
   readonly children: Children;
   /** The number of tasks whose end the attempt is waiting for. */
   awaitedTasks: number;
+  /** The error of the latest `process.exit` that the worker honors. It only keeps that call from returning. */
+  exit: Error | undefined;
   print(text: string): void;
-  /** Fails the attempt because it called `process.exit`. Returns the error to throw from that call. */
+  /** Handles a call of `process.exit`. Returns the error to throw from that call. */
   exited(code: unknown): Error;
   unhandled(error: unknown, origin: NodeJS.UncaughtExceptionOrigin): void;
 }
@@ -51,6 +53,8 @@ export class Capture {
   readonly errors: boolean | 'all';
   /** Writes to the worker's log, as long as `explainDefault` has something to explain. */
   #notify: ((line: string) => void) | undefined;
+  /** The async context in which the worker was started. */
+  #root: AsyncResource | undefined;
 
   constructor(options: CaptureOptions, notify?: (line: string) => void) {
     const { captureConsole = true, catchUnhandled = 'all' } = options;
@@ -72,6 +76,7 @@ export class Capture {
   }
 
   open(): void {
+    this.#root = new AsyncResource('DTaskWorker');
     if (!this.console && !this.errors) return;
     if (this.console) install(hookConsole);
     if (this.errors) install(hookErrors);
@@ -89,7 +94,9 @@ export class Capture {
 
   /** Calls `work`, and attributes it and everything that it starts to `owner`. */
   run<Result>(owner: Owner, work: () => Result): Result {
-    return opened.has(this) ? owners.run(owner, work) : work();
+    // In a shared async context, a handler's `enterWith` would reach later attempts.
+    const fresh = this.#root!.runInAsyncScope(() => new AsyncResource('DTaskAttempt'));
+    return fresh.runInAsyncScope(() => (opened.has(this) ? owners.run(owner, work) : work()));
   }
 }
 
@@ -138,6 +145,7 @@ function intercept(error: unknown, origin: NodeJS.UncaughtExceptionOrigin): void
   if (origin === 'uncaughtException' && owner.capture.errors !== 'all') return;
   if (process.listenerCount('uncaughtException') > 0 || process.hasUncaughtExceptionCaptureCallback()) return;
   process.once('uncaughtException', () => {
+    if (error !== undefined && error === owner.exit) return;
     owner.unhandled(error, origin);
     if (origin === 'uncaughtException') owner.capture.explainDefault();
   });

@@ -71,7 +71,8 @@ export async function invoke(
     isInputUnfit = false;
     return await (replay ? replay.run(task.durable!, input, context) : task.run(input, context));
   };
-  const guarded = () => (replay ? replay.untilHalt(() => scope.guard(handler)) : scope.guard(handler));
+  const guard = () => scope.guard(handler, task.retryRules);
+  const guarded = replay ? () => replay.untilHalt(guard) : guard;
   // While the latest result cannot be written, any error is final: middleware may have wrapped the original one.
   let isUnwritable = false;
   const write = <Written>(how: (value: unknown, place: Place) => Written, result: unknown): Written => {
@@ -101,6 +102,7 @@ export async function invoke(
     const { message, details, isFinal, againAfter, ...others } = describeThrown(
       error,
       isInputUnfit ? {} : task.retryRules,
+      task.type,
     );
     if (againAfter !== undefined) return { output: NOTHING, isFinal: false, againAfter };
     context.log(details);

@@ -222,12 +222,12 @@ export class Replay {
       const value = this.#orFail(() => encode(ended.value, place));
       return read(await this.#write({ name, kind: 'step', state: 'succeeded', value }), place);
     }
-    const thrown = describeThrown(ended.reason, this.#task.retryRules);
-    if (!thrown.isFinal || thrown.againAfter !== undefined) throw this.#halt(ended.reason);
+    const thrown = describeThrown(ended.reason, this.#task.retryRules, this.#task.type);
+    if (!thrown.isFinal) throw this.#halt(ended.reason);
     context.log(thrown.details);
     const value = Buffer.from(joinError(thrown.message.slice(0, ERROR_MAX), thrown.errorClass));
     // The value keeps its suffix for workers of 0.3.0. This pass must read only what a replay will get.
-    const errorClass = this.#scope.attempt.assignment.storesErrorClass ? (thrown.errorClass ?? 'Fail') : '';
+    const errorClass = this.#scope.attempt.assignment.storesErrorClass ? thrown.errorClass : '';
     return read(await this.#write({ name, kind: 'step', state: 'failed', value, errorClass }), place);
   }
 

@@ -1,10 +1,12 @@
 // The code of one attempt, and what happens when it leaves an error unhandled or calls `process.exit`.
 //
 // The attempt fails, but only after its handler has ended, because its retry must not run beside it.
+import type { RetryRules } from '../task.js';
 import { setImmediate } from '../timers.js';
 import type { Attempt } from './attempt.js';
 import { currentOwner, type Capture, type Owner } from './capture.js';
 import { Children } from './children.js';
+import { opaque } from './references.js';
 import { describeThrown } from './thrown.js';
 import { whenUnreachable } from './unreachable.js';
 
@@ -16,9 +18,11 @@ let returned: (() => void)[] = [];
 export class Scope implements Owner {
   /** The first unhandled error, which the attempt fails with. */
   failure: Error | undefined;
+  exit: Error | undefined;
   awaitedTasks = 0;
   #children: Children | undefined;
   #isEnded = false;
+  #hasReturned = false;
   /** The handler's promise, which is released when the attempt fails or is stopped. */
   #pending: Promise<unknown> | undefined;
   #reject: ((error: unknown) => void) | undefined;
@@ -30,17 +34,29 @@ export class Scope implements Owner {
     readonly written: () => void,
     /** Writes a line to the worker's log. */
     readonly notify: (line: string) => void,
+    /** Drains the worker, and then ends the process. */
+    readonly drainAndExit?: (code: unknown) => void,
   ) {
     attempt.scope = this;
   }
 
   get children(): Children {
-    return (this.#children ??= new Children(() => currentOwner() === this));
+    opaque.add(this.attempt);
+    return (this.#children ??= new Children({
+      isOwnCode: () => currentOwner() === this,
+      isStopping: () => Boolean(this.attempt.halt || this.failure),
+      notify: (line) => this.notify(`${this.attempt.describe()}: ${line}`),
+    }));
   }
 
   /** Ends the attempt's subprocesses and threads if its signal was aborted. See `Children.stop`. */
-  stopChildren(isOverdue: () => boolean): Promise<void> | undefined {
-    return this.attempt.halt || this.failure ? this.#children?.stop(isOverdue) : undefined;
+  stopChildren(roots: () => object[], isOverdue: () => boolean): Promise<void> | undefined {
+    return this.attempt.halt || this.failure ? this.#children?.stop(roots(), isOverdue) : undefined;
+  }
+
+  /** Returns whether it has killed a shared subprocess or thread, which the handler may be waiting for. */
+  killShared(): boolean {
+    return !this.#isEnded && Boolean(this.#children?.killShared());
   }
 
   /** Calls `work` as code of this attempt. */
@@ -49,25 +65,30 @@ export class Scope implements Owner {
   }
 
   /** Calls the handler. The result is its own, or the unhandled error that it has caused. */
-  guard(handler: () => Promise<unknown>): Promise<unknown> {
+  guard(handler: () => Promise<unknown>, rules?: RetryRules): Promise<unknown> {
     if (!this.capture.errors) return handler();
     if (this.failure) return Promise.reject(this.failure);
     return new Promise((resolve, reject) => {
       this.#reject = reject;
+      this.#hasReturned = false;
       const pending = (this.#pending = handler());
       // The handler may have called `process.exit` before its first `await`.
       if (this.failure || this.attempt.halt) this.abandonIfUnreachable();
       pending.then(
-        (value) => afterRejections(() => (this.failure ? reject(this.failure) : resolve(value))),
-        (error) => reject(this.#reason(error)),
+        (value) => {
+          this.#hasReturned = true;
+          afterRejections(() => (this.failure ? reject(this.failure) : resolve(value)));
+        },
+        (error) => reject(this.#reason(error, rules)),
       );
     });
   }
 
-  /** The error to fail with when the handler has thrown. `Fail` wins, because it forbids a retry. */
-  #reason(thrown: unknown): unknown {
+  /** The error to fail with when the handler has thrown. One that forbids a retry wins. */
+  #reason(thrown: unknown, rules: RetryRules | undefined): unknown {
     if (!this.failure) return thrown;
-    if (!describeThrown(thrown).isFinal) return this.failure;
+    const applicable = describeThrown(this.failure, rules).isFinal ? {} : { noRetryOn: rules?.noRetryOn };
+    if (!describeThrown(thrown, applicable).isFinal) return this.failure;
     this.print(`${describeThrown(this.failure).details}\n`);
     return thrown;
   }
@@ -98,9 +119,16 @@ export class Scope implements Owner {
   }
 
   exited(code: unknown): Error {
-    const error = new Error(
-      `the handler called process.exit(${String(code ?? '')}); return or throw instead`,
-    );
+    const call = `process.exit(${String(code ?? '')})`;
+    if ((this.#isEnded || this.#hasReturned) && this.drainAndExit) {
+      if (!this.exit)
+        this.notify(
+          `after the end of ${this.attempt.describe()}, its code called ${call}; finishing running attempts before exiting`,
+        );
+      this.drainAndExit(code);
+      return (this.exit = new Error(`${call} takes effect when the worker has drained`));
+    }
+    const error = new Error(`the handler called ${call}; return or throw instead`);
     // Turning the stack into text releases the functions on it.
     void error.stack;
     if (!this.#isEnded && !this.failure) this.#fail(error);

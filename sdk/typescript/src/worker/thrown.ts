@@ -1,11 +1,16 @@
 // Describes a thrown value. JavaScript can throw anything, including values that throw when they are read.
 import { inspect } from 'node:util';
-import { Again, ChildFailed, Fail, Retry } from '../errors.js';
+import { brandOf, isInstance } from '../classes.js';
+import { isPlainClass } from '../error-class.js';
 import type { RetryRules } from '../task.js';
+import { warnOnce } from '../warn.js';
+import { skippedRule, verdictOf } from './verdict.js';
 
 const FRAME = /\n +at .*:\d+:\d+\)?/g;
 /** The modules between the worker and a handler. Their stack frames would only lengthen the log. */
 const PLUMBING = /[\\/]dtask[\\/]dist[\\/](worker[\\/](invoke|scope|capture|replay)|middleware)\.js:/;
+/** The cluster cuts a class at a control character and at 255 bytes. A name that this matches is kept whole. */
+const STORABLE = /^([ -~]{64,255}|\P{Cc}{0,63})/u;
 
 export interface Thrown {
   /** The text that is stored as the attempt's error. */
@@ -14,8 +19,8 @@ export interface Thrown {
   details: string;
   /** The same as `details` if the value is an `Error`. */
   stack: string | undefined;
-  /** The class of an `Error`, unless that is `Error` or `Fail` itself. */
-  errorClass: string | undefined;
+  /** The class of the error, or `Error` for a value that is not one. */
+  errorClass: string;
   /** Whether the value is a `Fail` or the failure of a child, or the rules forbid a retry. */
   isFinal: boolean;
   /** The delay of an `Again`, in milliseconds. */
@@ -24,37 +29,40 @@ export interface Thrown {
   retryAfter: number | undefined;
 }
 
-/** Never throws. */
-export function describeThrown(value: unknown, rules: RetryRules = {}): Thrown {
-  const isError = tryTo(() => value instanceof Error);
-  const inspected = typeof value === 'string' && value ? value : tryTo(() => inspect(value));
-  const own = isError ? tryTo(() => String((value as Error).message || (value as Error).name)) : undefined;
-  const message = own ?? inspected ?? 'the thrown value cannot be printed';
-  const details = inspected?.replace(FRAME, (frame) => (PLUMBING.test(frame) ? '' : frame)) ?? message;
+/** Never throws. With a task's `type`, it warns about a retry rule that the value escapes. */
+export function describeThrown(value: unknown, rules: RetryRules = {}, type?: string): Thrown {
+  const { action, after, error } = tryTo(() => verdictOf(value, rules)) ?? { error: value };
+  const skipped = type && tryTo(() => skippedRule(value, rules));
+  if (skipped) warnOnce('DTASK_RULE_SKIPPED', type, `task ${type}: ${skipped}`);
+  const own = isError(error) ? tryTo(() => String(error.message || error.name)) : undefined;
+  const message = own ?? print(error) ?? 'the thrown value cannot be printed';
+  const details = print(value)?.replace(FRAME, (frame) => (PLUMBING.test(frame) ? '' : frame)) ?? message;
+  const causeClass = action === 'retry after' && tryTo(() => classOf((error as Error).cause));
+  const errorClass = causeClass && !isPlainClass(causeClass) ? causeClass : tryTo(() => classOf(error));
   return {
     message,
     details,
-    stack: isError ? details : undefined,
-    errorClass: isError ? tryTo(() => classOf(value as Error)) : undefined,
-    isFinal: tryTo(() => isFinal(value, rules)) ?? false,
-    retryAfter: tryTo(() => (value instanceof Retry ? value.after : undefined)),
-    againAfter: tryTo(() => (value instanceof Again ? value.after : undefined)),
+    stack: isError(value) ? details : undefined,
+    errorClass: errorClass?.toWellFormed().match(STORABLE)?.[0] || 'Error',
+    isFinal: action === 'fail',
+    retryAfter: action === 'retry after' ? after : undefined,
+    againAfter: action === 'again' ? after : undefined,
   };
 }
 
-function isFinal(value: unknown, { retryOn, noRetryOn }: RetryRules): boolean {
-  if (value instanceof Retry) return false;
-  if (value instanceof Fail || value instanceof ChildFailed) return true;
-  if (noRetryOn?.some((it) => value instanceof it)) return true;
-  return retryOn?.every((it) => !(value instanceof it)) ?? false;
+function isError(value: unknown): value is Error {
+  return tryTo(() => isInstance(value, Error)) ?? false;
+}
+
+function print(value: unknown): string | undefined {
+  return typeof value === 'string' && value ? value : tryTo(() => inspect(value));
 }
 
 /** A `name` that the error has set wins, because a minifier renames classes. */
-function classOf(error: Error): string | undefined {
-  if (Object.hasOwn(error, 'name') && !['Error', 'Fail'].includes(error.name)) return String(error.name);
-  return error.constructor === Error || error.constructor === Fail
-    ? undefined
-    : String(error.constructor.name);
+function classOf(error: unknown): string | undefined {
+  if (!isError(error)) return undefined;
+  if (Object.hasOwn(error, 'name') && !isPlainClass(error.name)) return String(error.name);
+  return brandOf(error.constructor) ?? String(error.constructor.name);
 }
 
 function tryTo<Result>(read: () => Result): Result | undefined {

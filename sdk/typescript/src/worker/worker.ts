@@ -6,7 +6,7 @@ import { syncBuiltinESMExports } from 'node:module';
 import { clusterOf } from '../access.js';
 import { Calls } from '../calls.js';
 import { splitError } from '../error-class.js';
-import { checkMiddleware, type Middleware } from '../middleware.js';
+import { checkMiddleware, withRegistered, type Middleware } from '../middleware.js';
 import type { Runnable } from '../task.js';
 import { clearTimeout, setImmediate, setTimeout, sleep } from '../timers.js';
 import type { AttemptAssignment, AttemptOutcome, LeaderToWorker, WorkerHello } from '../wire/schema.js';
@@ -18,6 +18,7 @@ import { now } from './clock.js';
 import { invoke } from './invoke.js';
 import { Link, type Speaker } from './link.js';
 import { settingsOf, type Settings, type WorkerOptions } from './options.js';
+import { opaque } from './references.js';
 import { Replay } from './replay.js';
 import { Scope } from './scope.js';
 import { StallDetector } from './stall.js';
@@ -63,6 +64,16 @@ interface Drain {
 /** The journal writes of a worker, into which the test kit injects faults. */
 export let writesOf: (worker: Worker) => Writes;
 
+/** The running workers of this process. */
+const workers = new Set<Worker>();
+/** The call of `process.exit` that waits for them to drain. */
+let exit: { code: unknown } | undefined;
+
+function drainAndExit(code: unknown): void {
+  exit ??= { code };
+  for (const worker of workers) worker.stop().catch(() => {});
+}
+
 export class Worker {
   readonly #settings: Settings;
   readonly #tasks: Map<string, Runnable>;
@@ -94,6 +105,7 @@ export class Worker {
   }
 
   constructor(options: WorkerOptions) {
+    opaque.add(this);
     const cluster = clusterOf(options);
     this.#settings = settingsOf(options);
     this.#calls = new Calls(cluster);
@@ -141,6 +153,7 @@ export class Worker {
       this.#beginDrain(now() + this.#settings.drainTimeout);
     };
     process.on('SIGTERM', signalled).on('SIGINT', signalled);
+    workers.add(this);
     this.#capture.open();
     // Otherwise `import { exit } from 'node:process'` would keep the function that the capture has wrapped.
     if (this.#capture.errors === 'all') syncBuiltinESMExports();
@@ -163,6 +176,13 @@ export class Worker {
       this.#calls.close();
       clearTimeout(this.#timer);
       process.off('SIGTERM', signalled).off('SIGINT', signalled);
+      workers.delete(this);
+      if (exit && workers.size === 0) {
+        const { code } = exit;
+        // A test may have replaced `process.exit`.
+        exit = undefined;
+        exitProcess(code as number | undefined);
+      }
       // A signal ends a process, also one in which something else runs; unless the program sees to that itself.
       const isOurs = process.listenerCount('SIGTERM') + process.listenerCount('SIGINT') === 0;
       if (signals > 0 && isOurs) setTimeout(() => exitProcess(), EXIT_WAIT).unref();
@@ -240,7 +260,7 @@ export class Worker {
       () => this.#sendSave(attempt),
       () => this.#sendProgressSoon(),
     );
-    const scope = new Scope(this.#capture, attempt, written, this.#settings.notify);
+    const scope = new Scope(this.#capture, attempt, written, this.#settings.notify, drainAndExit);
     const task = this.#tasks.get(attempt.assignment.kind)!;
     const replay = attempt.assignment.journal ? new Replay(task, scope, this.#writes) : undefined;
     const invoked = await invoke(task, context, scope, this.#middleware, () => this.#calls, replay);
@@ -249,7 +269,7 @@ export class Worker {
     attempt.returned(returnedAt);
     // The subprocesses must be dead before the attempt's deadline, which would end this process.
     const killAt = () => Math.min(returnedAt + STOP_GRACE, attempt.due(this.#attempts.fence)) - KILL_GRACE;
-    const stopping = scope.stopChildren(() => now() >= killAt());
+    const stopping = this.#stopChildren(attempt, () => now() >= killAt());
     if (stopping) await stopping;
     this.#sendOutput(attempt);
     if (attempt.output.isFollowed) {
@@ -263,6 +283,14 @@ export class Worker {
         `${attempt.describe()} ${failure}: ${splitError(error ?? '', errorClass).error}${ending.stack ? `\n${ending.stack}` : ''}`,
       );
     }
+  }
+
+  #stopChildren({ scope, assignment }: Attempt, isOverdue: () => boolean): Promise<void> | undefined {
+    const roots = () => {
+      const { durable, run } = this.#tasks.get(assignment.kind)!;
+      return [durable ?? run, ...withRegistered(this.#middleware)];
+    };
+    return scope?.stopChildren(roots, isOverdue);
   }
 
   /** Somebody reads an attempt's log from an offset on, or nobody any more. */
@@ -393,10 +421,13 @@ export class Worker {
   async #perish(overdue: Attempt[]): Promise<void> {
     this.#isPerishing = true;
     const stillRunning = () => overdue.filter(({ token }) => this.#attempts.running.has(token));
-    // A handler that awaits one of its subprocesses or threads ends when that is killed.
-    if (overdue.filter(({ scope }) => scope?.stopChildren(() => true)).length > 0) {
+    const settle = async () => {
       for (const end = now() + KILL_GRACE; stillRunning().length > 0 && now() < end;) await sleep(10);
-    }
+    };
+    // A handler that awaits one of its subprocesses or threads ends when that is killed.
+    const stopping = overdue.flatMap((attempt) => this.#stopChildren(attempt, () => true) ?? []);
+    if (stopping.length > 0) await Promise.all(stopping).then(settle);
+    if (overdue.filter(({ scope }) => scope?.killShared()).length > 0) await settle();
     // On a busy machine, the grace period can pass before a handler that cannot resume has been detected.
     await sweepNow();
     const dead = stillRunning();

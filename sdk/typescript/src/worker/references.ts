@@ -1,0 +1,169 @@
+// Finds the objects that a handler can still refer to in a later attempt, such as a subprocess in a module's variable.
+//
+// The garbage collector cannot tell this, because Node.js itself refers to every running subprocess and thread.
+// The search therefore follows the handler's variables, which an inspector session inside this process can read.
+// That session opens no port.
+import childProcess from 'node:child_process';
+import events from 'node:events';
+import fs from 'node:fs';
+import type { Session } from 'node:inspector';
+import { Socket } from 'node:net';
+import stream from 'node:stream';
+import timers from 'node:timers/promises';
+import { promisify, types } from 'node:util';
+import { runInThisContext } from 'node:vm';
+import threads from 'node:worker_threads';
+import { sourceOf } from '../classes.js';
+import { nextTurn } from '../timers.js';
+
+/** The search blocks the event loop. These limits keep that to a fraction of a second. */
+const INSPECTIONS_MAX = 300;
+const OBJECTS_MAX = 50_000;
+const PARTS_MAX = 1_000;
+/** The longest chain of functions. Longer ones lead to the lists that libraries keep of all their subprocesses. */
+const CALLS_MAX = 5;
+/** An object with more properties counts as a library, of which only the named functions are followed. */
+const TABLE_MAX = 32;
+/** The search ends at these objects, whose parts lead only into Node.js. */
+const LEAVES = [childProcess.ChildProcess, threads.Worker, Socket];
+/** The inspector shows neither the `this` of an arrow function nor a module that a function loads. */
+const HIDDEN = /\bthis\b|\b(import|require)\(/;
+
+/** Objects whose references do not count, such as the worker's own records. */
+export const opaque = new WeakSet<object>();
+
+export interface References {
+  found: Set<unknown>;
+  /** True if the handler refers to state that the search cannot see. */
+  isPartial: boolean;
+}
+
+const pending = new Map<unknown, Promise<References>>();
+
+/** Searches from a handler and its middleware. Attempts that are stopped together share one search. */
+export function referencesOf(roots: readonly object[]): Promise<References> {
+  const start = () => (pending.delete(roots[0]), search(roots));
+  if (!pending.has(roots[0])) pending.set(roots[0], nextTurn().then(start));
+  return pending.get(roots[0])!;
+}
+
+function search(roots: readonly object[]): References {
+  const modules = [childProcess, events, fs, stream, threads, timers];
+  const builtIn = modules.flatMap((it) => [it, ...propertiesOf(it).map(([, value]) => value)]);
+  const globals = propertiesOf(globalThis)
+    .map(([, it]) => it)
+    .filter((it) => typeof it === 'function');
+  const found = new Set<unknown>([globalThis, process, console, promisify, ...builtIn, ...globals]);
+  const queue = roots.map((value) => ({ value, calls: 0, words: new Set<string>() }));
+  let isPartial = roots.some((it) => typeof it === 'function' && HIDDEN.test(sourceOf(it)));
+  let inspector: Inspector | undefined;
+  try {
+    inspector = new Inspector();
+    for (let { value, calls, words } of queue) {
+      if (types.isProxy(value) || ArrayBuffer.isView(value) || opaque.has(value)) continue;
+      if (typeof value === 'function') {
+        if (++calls > CALLS_MAX) continue;
+        words = new Set(sourceOf(value).match(/[\p{ID_Continue}$]+/gu));
+      }
+      for (const part of partsOf(value, words, inspector)) {
+        if (Object(part) !== part || found.has(part) || found.size >= OBJECTS_MAX) continue;
+        found.add(part);
+        queue.push({ value: part as object, calls, words });
+      }
+    }
+  } catch {
+    // This runtime has no inspector, or its permissions forbid one.
+    isPartial = true;
+  } finally {
+    inspector?.close();
+  }
+  return { found, isPartial };
+}
+
+/** The values that code with these identifiers can get from `value`. */
+function partsOf(value: object, words: Set<string>, inspector: Inspector): unknown[] {
+  if (LEAVES.some((it) => value instanceof it)) return [];
+  if (Array.isArray(value)) return Array.prototype.slice.call(value, 0, PARTS_MAX);
+  if (types.isMap(value)) return value.size > PARTS_MAX ? [] : [...value].flat();
+  if (types.isSet(value)) return value.size > PARTS_MAX ? [] : [...value];
+  // A leftover timer or listener does not make a subprocess available to other tasks.
+  if (Object.hasOwn(value, '_onTimeout')) return [];
+  const properties = propertiesOf(value).filter(([key]) => key !== '_events');
+  // The source of a prototype's class includes all of its methods.
+  const isCalled = (key: string) =>
+    Object.hasOwn(value, 'constructor')
+      ? key === 'constructor'
+      : properties.length <= TABLE_MAX || words.has(key);
+  const parts = properties
+    .filter(([key, part]) => typeof part !== 'function' || isCalled(key))
+    .map(([, part]) => part);
+  const prototype: object | null = Object.getPrototypeOf(value);
+  if (typeof value === 'object' && (!prototype || !Object.getPrototypeOf(prototype))) return parts;
+  const { '[[Scopes]]': scopes, ...slots } = inspector.slotsOf(value);
+  for (const { object } of Array.from((scopes ?? []) as { object: object }[])) {
+    for (const word of words) if (Object.hasOwn(object, word)) parts.push(propertyOf(object, word));
+  }
+  return [...parts, ...Object.values(slots)];
+}
+
+function propertiesOf(value: object): [key: string, part: unknown][] {
+  const keys = Object.getOwnPropertyNames(value).slice(0, PARTS_MAX);
+  return keys.map((key) => [key, propertyOf(value, key)]);
+}
+
+/** For a getter, it returns the function. */
+function propertyOf(value: object, key: string): unknown {
+  try {
+    const property = Object.getOwnPropertyDescriptor(value, key);
+    return property?.value ?? property?.get;
+  } catch {
+    // The variable is not initialized yet.
+    return undefined;
+  }
+}
+
+/** Reads the parts of an object that reflection hides: scopes, private fields and the result of a promise. */
+class Inspector {
+  readonly #session: Session = new (require('node:inspector').Session)();
+  /** Carries values between this code and the session. */
+  readonly #box: { value?: unknown } = {};
+  readonly #boxId: string;
+  #inspections = 0;
+
+  constructor() {
+    this.#session.connect();
+    // Under Jest, `globalThis` is not the global object that the session sees.
+    const global = runInThisContext('globalThis');
+    global.dtaskBox = this.#box;
+    this.#boxId = this.#post('evaluate', { expression: 'dtaskBox' }).result.objectId;
+    delete global.dtaskBox;
+  }
+
+  slotsOf(value: object): Record<string, unknown> {
+    if (++this.#inspections > INSPECTIONS_MAX) return {};
+    this.#box.value = value;
+    const { objectId } = this.#call('function () { return this.value }').result;
+    const shown = this.#post('getProperties', { objectId, ownProperties: true });
+    const slots = [...(shown.internalProperties ?? []), ...(shown.privateProperties ?? [])].filter(
+      (it) => it.value?.objectId,
+    );
+    const ids = slots.map((it) => ({ objectId: it.value.objectId }));
+    this.#call('function (...values) { this.value = values }', ids);
+    return Object.fromEntries(slots.map(({ name }, at) => [name, (this.#box.value as unknown[])[at]]));
+  }
+
+  close(): void {
+    this.#session.disconnect();
+  }
+
+  #call(functionDeclaration: string, values: object[] = []): any {
+    return this.#post('callFunctionOn', { objectId: this.#boxId, functionDeclaration, arguments: values });
+  }
+
+  /** A session on the same thread responds before `post` returns. */
+  #post(method: string, parameters: object): any {
+    let response: unknown;
+    this.#session.post(`Runtime.${method}`, parameters, (_, result) => (response = result));
+    return response;
+  }
+}

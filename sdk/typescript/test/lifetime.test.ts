@@ -1,0 +1,137 @@
+// The state, subprocesses and threads that outlast an attempt, and the ways in which a worker ends.
+import assert from 'node:assert/strict';
+import { spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { existsSync, renameSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import { createServer } from 'node:http2';
+import type { AddressInfo } from 'node:net';
+import { join } from 'node:path';
+import { after, describe, test } from 'node:test';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { Client, Worker, task } from 'dtask';
+import { startScheduler } from 'dtask/testing';
+import { temporary } from './kit.js';
+
+const WAIT = { timeout: '60s' } as const;
+const scheduler = await startScheduler();
+const client = new Client({ servers: scheduler.servers });
+const folder = temporary();
+
+function startWorker(queue: string) {
+  const child = spawn(process.execPath, [join(import.meta.dirname, 'lifetime-worker.js'), queue], {
+    env: { ...process.env, DTASK_SERVER: scheduler.servers.join(), DTASK_QUEUE: queue },
+    stdio: ['ignore', 'ignore', 'pipe'],
+  });
+  const worker = { child, stderr: '' };
+  child.stderr.on('data', (data) => (worker.stderr += data));
+  return worker;
+}
+const workers = {
+  main: startWorker('main'),
+  bare: startWorker('bare'),
+  blocked: startWorker('blocked'),
+  recycled: startWorker('recycled'),
+};
+after(async () => {
+  for (const { child } of Object.values(workers)) child.kill('SIGKILL');
+  renameSync(folder, `${folder}-done`);
+  rmSync(`${folder}-done`, { recursive: true });
+  await scheduler.stop();
+});
+
+async function until(condition: () => unknown): Promise<void> {
+  for (const end = Date.now() + 40_000; !condition(); await sleep(20)) {
+    assert.ok(Date.now() < end, `timed out waiting for ${condition}`);
+  }
+}
+
+/** Cancels a task once its child runs. Returns the file to which the child writes. */
+async function cancelled(type: string, queue = 'main'): Promise<string> {
+  const file = join(folder, type);
+  const { id } = await client.submit(type, file, { queue });
+  await until(() => existsSync(file));
+  await client.cancel(id);
+  await client.wait(id, WAIT);
+  return file;
+}
+
+const resultOf = async (type: string, input: string, queue: string) =>
+  (await client.submit(type, input, { queue })).result(WAIT);
+
+describe('lifetimes', { concurrency: true }, () => {
+  for (const type of ['variable', 'stdin', 'private-field', 'map', 'global', 'service', 'thread']) {
+    test(`a shared helper outlasts the attempt that started it: ${type}`, async () => {
+      const file = await cancelled(type);
+      const { size } = statSync(file);
+      await until(() => statSync(file).size > size + 4);
+    });
+  }
+
+  for (const type of [
+    'local',
+    'local-thread',
+    'awaited',
+    'awaited-without-signal',
+    'unmarked-grandchild',
+    'endless-cleanup',
+  ]) {
+    test(`an attempt's own child is killed, and that is logged: ${type}`, async () => {
+      const file = await cancelled(type);
+      const { size } = statSync(file);
+      await sleep(500);
+      assert.equal(statSync(file).size, size);
+      await until(() => workers.main.stderr.includes(`(type ${type}, run 1, attempt 1): killing `));
+    });
+  }
+
+  for (const type of ['cleanup', 'cleanup-thread']) {
+    test(`work that starts after the stop request gets the grace period: ${type}`, async () => {
+      const file = await cancelled(type);
+      await until(() => existsSync(`${file}.clean`));
+    });
+  }
+
+  test('a thread that cannot be terminated does not end the worker', async () => {
+    await cancelled('blocked-thread', 'blocked');
+    assert.equal(await resultOf('bystander', folder, 'blocked'), 'finished');
+  });
+
+  for (const queue of ['main', 'bare']) {
+    test(`enterWith does not reach later attempts: ${queue}`, async () => {
+      for (const name of 'abc') assert.equal(await resultOf('tenant', name, queue), 'none');
+    });
+  }
+
+  test('process.exit after an attempt drains the worker, and exits with its status', async (t) => {
+    const { recycled } = workers;
+    const release = join(folder, 'release');
+    const bystander = await client.submit('bystander', release, { queue: 'recycled', retries: 0 });
+    await resultOf('recycle', '', 'recycled');
+    await until(() => recycled.stderr.includes('process.exit(3)') || recycled.child.exitCode);
+    writeFileSync(release, '');
+    await t.test('it exits', () => until(() => recycled.child.exitCode === 3));
+    await t.test('it drains', async () => assert.equal(await bystander.result(WAIT), 'finished'));
+  });
+
+  const options = { tasks: [task('echo', (text: string) => text)], queues: ['own'], notify: () => {} };
+
+  test('a stop before or during the start is remembered', async () => {
+    const early = new Worker({ ...options, servers: scheduler.servers });
+    await early.stop();
+    await early.run();
+    const starting = new Worker({ ...options, servers: scheduler.servers });
+    await Promise.all([starting.run(), starting.stop()]);
+  });
+
+  test('a worker tries the next node after UNAUTHENTICATED', async (t) => {
+    const lagging = createServer().on('stream', (stream) => {
+      stream.on('error', () => {});
+      stream.respond({ 'content-type': 'application/grpc', 'grpc-status': '16' }, { endStream: true });
+    });
+    await once(lagging.listen(0, '127.0.0.1'), 'listening');
+    const servers = [`127.0.0.1:${(lagging.address() as AddressInfo).port}`, ...scheduler.servers];
+    const worker = new Worker({ ...options, servers });
+    t.after(() => (lagging.close(), worker.stop()));
+    assert.equal(await Promise.race([worker.run(), resultOf('echo', 'served', 'own')]), 'served');
+  });
+});
