@@ -8,9 +8,16 @@ from __future__ import annotations
 
 import os
 import threading
-import time
 from collections.abc import Callable
 from typing import Any
+
+from dtask import clock
+
+# Proxies limit the concurrent calls of a connection: HAProxy to 100, and nginx to 128. A wait or a stream therefore
+# takes the first of a node's connections, or lanes, that has fewer calls than this. Other calls use lane 0.
+LANE_CALLS = 80
+# A node limits connections too, so the last lane takes any number of calls.
+LANES = 8
 
 # Channels that were open at a fork. Closing one, as its finalizer does, would disturb the parent's connection.
 _inherited: list[object] = []
@@ -19,9 +26,10 @@ _inherited: list[object] = []
 class Connection:
     """A gRPC channel to one node."""
 
-    def __init__(self, server: str, channel: Any) -> None:
+    def __init__(self, server: str, channel: Any, lane: int = 0) -> None:
         self.server, self.channel = server, channel
-        self.opened_at = time.monotonic()
+        self.key = server, lane
+        self.opened_at = clock.monotonic()
         self.answered_at = float("-inf")
         self.submits: Any = None
         """The latest `SubmitStream` on this connection."""
@@ -37,7 +45,7 @@ class Connection:
         return found
 
     def answered_within(self, seconds: float) -> bool:
-        return time.monotonic() - self.answered_at < seconds
+        return clock.monotonic() - self.answered_at < seconds
 
 
 def serialize(request: Any) -> bytes:
@@ -46,7 +54,7 @@ def serialize(request: Any) -> bytes:
 
 
 class Connections:
-    """Tracks each node's current connection, and the users of every connection. Threads may share it."""
+    """Tracks each node's current connections, and the users of every connection. Threads may share it."""
 
     def __init__(self, open_channel: Callable[[str], Any]) -> None:
         self._open_channel = open_channel
@@ -55,7 +63,7 @@ class Connections:
     def _reset(self) -> None:
         # A signal handler, or the finalizer of an abandoned stream, may run in a thread that holds the lock.
         self._pid, self._lock = os.getpid(), threading.RLock()
-        self._current: dict[str, Connection] = {}
+        self._current: dict[tuple[str, int], Connection] = {}
         self._users: dict[Connection, int] = {}
 
     def _locked(self) -> threading.RLock:
@@ -64,18 +72,22 @@ class Connections:
             self._reset()
         return self._lock
 
-    def acquire(self, server: str) -> Connection:
-        """Returns the node's current connection, which the caller must release."""
+    def acquire(self, server: str, is_long: bool = False) -> Connection:
+        """Returns a current connection of the node, which the caller must release."""
         with self._locked():
-            if (connection := self._current.get(server)) is None:
-                connection = self._current[server] = Connection(server, self._open_channel(server))
+            for lane in range(LANES):
+                if (connection := self._current.get((server, lane))) is None:
+                    connection = self._current[server, lane] = Connection(server, self._open_channel(server), lane)
+                if not is_long or self._users.get(connection, 0) < LANE_CALLS:
+                    break
+            assert connection is not None
             return self._use(connection)
 
     def acquire_new(self, server: str, max_age: float) -> Connection:
         """Returns a connection that was opened at most `max_age` seconds ago, which the caller must release."""
         with self._locked():
-            since = time.monotonic() - max_age
-            recent = (it for it in self._users.copy() if it.server == server and it.opened_at > since)
+            since = clock.monotonic() - max_age
+            recent = (it for it in self._users.copy() if it.key == (server, 0) and it.opened_at > since)
             return self._use(next(recent, None) or Connection(server, self._open_channel(server)))
 
     def _use(self, connection: Connection) -> Connection:
@@ -86,17 +98,17 @@ class Connections:
         """Makes an acquired connection the current one of its node."""
         with self._locked():
             if connection in self._users:
-                self._current[connection.server] = connection
+                self._current[connection.key] = connection
 
     def release(self, connection: Connection, *, failed: bool) -> list[Connection]:
         """Ends one use of a connection. Returns the connections that the caller must close."""
         with self._locked():
             if connection in self._users:
                 self._users[connection] -= 1
-            if failed and self._current.get(connection.server) is connection:
-                del self._current[connection.server]
+            if failed and self._current.get(connection.key) is connection:
+                del self._current[connection.key]
             idle = [it for it, users in self._users.copy().items() if not users]
-            return [it for it in idle if self._current.get(it.server) is not it and self._users.pop(it, None) == 0]
+            return [it for it in idle if self._current.get(it.key) is not it and self._users.pop(it, None) == 0]
 
     def close_streams(self) -> None:
         for connection in self._users.copy():

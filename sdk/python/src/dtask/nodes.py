@@ -10,12 +10,12 @@ A new connection to the same node counts as another node, because an outage can 
 
 from __future__ import annotations
 
+import asyncio
 import re
 import sys
 import threading
-import time
 import weakref
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing
 from functools import partial
 from typing import Any
@@ -23,14 +23,15 @@ from typing import Any
 import grpc
 from google.protobuf.empty_pb2 import Empty
 
-from dtask import greenlets
+from dtask import clock, greenlets
 from dtask.access import Access
 from dtask.connections import Connection, Connections
-from dtask.errors import DTaskError, FieldError, OutcomeUnknown, Unreachable, refusal
+from dtask.errors import DTaskError, OutcomeUnknown, Unreachable, refusal
 from dtask.pushed import Demand, Push
+from dtask.statuses import Silent, explain, is_broken, may_repeat, refusal_of, stream_failure
 from dtask.submit_stream import REQUEST_BYTES_MAX, Refused, SubmitStream
 from dtask.transport import BlockingTransport, Call, Transport
-from dtask.v1 import refusal_pb2, task_pb2, types_pb2
+from dtask.v1 import task_pb2
 
 # Seconds of silence before a node gets a health check, and again before the other nodes get one.
 PATIENCE = 0.25
@@ -46,13 +47,12 @@ PROBE_PERIOD, PROBE_TIMEOUT = 0.5, 4.0
 TRUSTED = 1.0
 # A client opens a stream once it has submitted so many tasks without a pause of `TRUSTED` seconds.
 BUSY_TASKS = 20
+# A stream that breaks after this many seconds had been working, even if it had nothing to send.
+ESTABLISHED = 0.5
 POLL = 0.01
 ALIVE = "/grpc.health.v1.Health/Check"
 BACKOFF_MIN, BACKOFF_MAX = 0.05, 1.0
-# A secured node closes a connection without TLS with INADEQUATE_SECURITY. gRPC reports that code only in its text.
-_TLS_REQUIRED = "GOAWAY received; Error code: 12;"
 _READS = re.compile(r"/(Get|List|Wait|Check)\w*$")
-_LOST = (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.CANCELLED)
 
 
 class Nodes:
@@ -62,7 +62,7 @@ class Nodes:
         self._servers = access.servers
         self._has_one_address = len(set(access.servers)) == 1
         self._transport = transport
-        self._connections = Connections(transport.open)
+        self._by_loop: dict[asyncio.AbstractEventLoop | None, Connections] = {}
         self._patience = patience
         self._current = 0
         self._in_flight: dict[Call, tuple[Connection, Any]] = {}
@@ -70,6 +70,21 @@ class Nodes:
         if isinstance(transport, BlockingTransport):
             # The threads of a stream would outlive a client that is dropped without `close`.
             weakref.finalize(self, self._connections.close_streams)
+
+    @property
+    def _connections(self) -> Connections:
+        """The connections of the caller's event loop. An asyncio channel works only on the loop that opened it."""
+        loop = self._transport.loop()
+        if (found := self._by_loop.get(loop)) is None:
+            self._drop_loops(lambda it: it.is_closed())
+            found = self._by_loop[loop] = Connections(self._transport.open)
+        return found
+
+    def _drop_loops(self, is_dropped: Callable[[asyncio.AbstractEventLoop], bool]) -> None:
+        """gRPC closes the channels of these loops once nothing refers to them."""
+        for loop in self._by_loop.copy():
+            if loop is not None and is_dropped(loop) and (connections := self._by_loop.pop(loop, None)):
+                connections.clear()
 
     async def call(
         self, method: str, request: Any, answer: Any, takes: float = 0.0, pushes: dict[int, Push] | None = None
@@ -80,12 +95,16 @@ class Nodes:
 
         Whoever repeats a request whose answer was lost says so in its field `retry`.
         """
-        until, wait, tries = time.monotonic() + self._patience + takes, BACKOFF_MIN, 0
+        until, wait, tries = clock.monotonic() + self._patience + takes, BACKOFF_MIN, 0
         scale, may_be_applied = 1, False
+        denials: dict[str, DTaskError] = {}
         while True:
             index = self._current % len(self._servers)
             server, successor = self._servers[index], index + 1
-            connection, failed = self._connections.acquire(server), False
+            if tries and isinstance(request, task_pb2.WaitTaskRequest):
+                # A wait that began again in full would outlast the call's deadline.
+                request.timeout = max(round((until - self._patience - clock.monotonic()) * 1000), 0)
+            connection, failed = self._connections.acquire(server, takes > 0), False
             try:
                 # Watching a call doubles its CPU time, so a busy client of one node goes without.
                 is_trusted = self._has_one_address and not takes and connection.answered_within(TRUSTED)
@@ -95,30 +114,40 @@ class Nodes:
                 elif response is None:
                     call = self._transport.begin(connection, method, request, answer, _timeout(until))
                     response = await self._watched(connection, call, request, until, scale)
-                connection.answered_at = time.monotonic()
+                connection.answered_at = clock.monotonic()
                 return response
             except grpc.RpcError as error:
                 if isinstance(error, Silent):
                     successor, scale = self._servers.index(error.successor), scale * SCALE_STEP
-                failed, refused = _is_broken(error), explain(error, server)
+                failed, refused = is_broken(error), explain(error, server)
                 if refused.reason == "OUTCOME_UNKNOWN" and hasattr(request, "retry"):
                     request.retry = True
                 may_be_applied |= refused.reason == "OUTCOME_UNKNOWN" and not _READS.search(method)
                 # A busy node can refuse a resend without having looked for the original.
-                if not (_may_repeat(refused) or (may_be_applied and refused.reason == "QUEUE_FULL")):
+                is_in_doubt = may_be_applied and refused.reason == "QUEUE_FULL"
+                if not (is_in_doubt or self._may_repeat(refused, server, denials)):
                     raise refused from None
             finally:
                 await self._release(connection, failed)
             tries += 1
             self._current = successor
             pause = max(refused.retry_after or 0, wait) if tries % len(self._servers) == 0 else 0
-            if time.monotonic() + pause >= until:
+            if clock.monotonic() + pause >= until:
+                refused = next(iter(denials.values()), refused)
                 if may_be_applied and refused.reason != "OUTCOME_UNKNOWN":
                     refused = refusal("OUTCOME_UNKNOWN", f"a response was lost, and no resend succeeded: {refused.detail}")
                 raise refused from None
             if pause:
                 await self._transport.sleep(pause)
                 wait = min(wait * 2, BACKOFF_MAX)
+
+    def _may_repeat(self, refused: DTaskError, server: str, denials: dict[str, DTaskError]) -> bool:
+        """A node that is behind may not know an access token yet, so `denials` collects the answers of all nodes."""
+        if refused.reason != "UNAUTHENTICATED":
+            denials.pop(server, None)
+            return may_repeat(refused)
+        denials[server] = refused
+        return denials.keys() != set(self._servers)
 
     async def _streamed(self, to: Connection, request: Any, until: float, pushes: dict[int, Push]) -> Any:
         """Makes the first try of a submit in the connection's stream. Returns None if that has changed nothing."""
@@ -128,12 +157,12 @@ class Nodes:
         if is_slow or len(message := request.SerializeToString()) > REQUEST_BYTES_MAX:
             return None
         # A stream needs threads, which a client that submits rarely does better without.
-        earlier = to.recent_tasks if time.monotonic() - to.submitted_at < TRUSTED else 0
-        to.recent_tasks, to.submitted_at = earlier + (len(request.tasks) if is_batch else 1), time.monotonic()
+        earlier = to.recent_tasks if clock.monotonic() - to.submitted_at < TRUSTED else 0
+        to.recent_tasks, to.submitted_at = earlier + (len(request.tasks) if is_batch else 1), clock.monotonic()
         if to.recent_tasks < BUSY_TASKS or _is_exiting() or greenlets.is_patched():
             return None
         if to.submits is None or to.submits.is_replaceable:
-            to.submits = SubmitStream(self._transport, to, self.demand, partial(_stream_failure, to.server))
+            to.submits = SubmitStream(self._transport, to, self.demand, partial(stream_failure, to.server))
         sent = to.submits.send(message, len(request.tasks) if is_batch else 0, until)
         if (results := await self._watched(to, sent, request, until, 1)) is None:
             return None
@@ -141,7 +170,7 @@ class Nodes:
         if is_batch:
             return task_pb2.SubmitTasksResponse(results=results)
         if results[0].HasField("error"):
-            raise Refused(_refusal_of(results[0].error))
+            raise Refused(refusal_of(results[0].error))
         return results[0].accepted
 
     async def _watched(self, to: Connection, call: Call, request: Any, until: float, scale: int) -> Any:
@@ -171,12 +200,12 @@ class Nodes:
             checks[self._transport.begin(connection, ALIVE, Empty(), Empty, timeout)] = connection
 
         async def survives(seconds: float) -> bool:
-            end = time.monotonic() + seconds
+            end = clock.monotonic() + seconds
             while not (await own.done(POLL) or await call.done(0)):
-                if time.monotonic() >= end:
+                if clock.monotonic() >= end:
                     return False
             if await own.done(0) and own.answered:
-                silent.answered_at = time.monotonic()
+                silent.answered_at = clock.monotonic()
             return True
 
         try:
@@ -184,10 +213,10 @@ class Nodes:
                 return None
             for other in others:
                 check(self._connections.acquire(other), _timeout(until))
-            probe_at = time.monotonic() + PATIENCE
+            probe_at = clock.monotonic() + PATIENCE
             while not await survives(0):
-                if time.monotonic() >= probe_at:
-                    probe_at = time.monotonic() + PROBE_PERIOD
+                if clock.monotonic() >= probe_at:
+                    probe_at = clock.monotonic() + PROBE_PERIOD
                     for server in candidates:
                         check(self._connections.acquire_new(server, PROBE_PERIOD / 2), PROBE_TIMEOUT)
                 for ended in [it for it in checks if await it.done(0)]:
@@ -221,28 +250,35 @@ class Nodes:
             if connection.submits is not None:
                 await connection.submits.join()
             await self._transport.close(connection.channel)
+        self._drop_loops(lambda _: True)
 
     async def stream(
         self, method: str, request: Any, answer: Any, timeout: float | None = None
     ) -> AsyncGenerator[Any, None]:
         """Reads a stream. If its node is lost, `request` goes to another node, so the caller must keep its position
         in `request`. A stream that is still open after `timeout` seconds counts as lost."""
-        until, wait = time.monotonic() + self._patience, BACKOFF_MIN
+        until, wait = clock.monotonic() + self._patience, BACKOFF_MIN
+        denials: dict[str, DTaskError] = {}
         while True:
             await self._find_node()
             server = self._servers[self._current % len(self._servers)]
-            connection, failed = self._connections.acquire(server), False
+            connection, failed = self._connections.acquire(server, is_long=True), False
+            opened_at = clock.monotonic()
             try:
                 async with aclosing(self._transport.stream(connection, method, request, answer, timeout)) as messages:
                     async for message in messages:
-                        until, wait = time.monotonic() + self._patience, BACKOFF_MIN
+                        until, wait = clock.monotonic() + self._patience, BACKOFF_MIN
+                        denials.clear()
                         yield message
                 return
             except grpc.RpcError as error:
-                failed, refused = _is_broken(error), explain(error, server)
+                failed, refused = is_broken(error), explain(error, server)
                 timed_out = timeout is not None and error.code() is grpc.StatusCode.DEADLINE_EXCEEDED
-                if not (timed_out or _may_repeat(refused)) or time.monotonic() >= until:
-                    raise refused from None
+                # A node without a leader takes some time to refuse, so a refusal proves less than a broken stream.
+                if timeout is None and clock.monotonic() - opened_at >= (ESTABLISHED if failed else self._patience):
+                    until, wait = clock.monotonic() + self._patience, BACKOFF_MIN
+                if not (timed_out or self._may_repeat(refused, server, denials)) or clock.monotonic() >= until:
+                    raise next(iter(denials.values()), refused) from None
             finally:
                 await self._release(connection, failed)
             self._current += 1
@@ -257,14 +293,6 @@ class Nodes:
             raise
         except DTaskError:
             pass  # A refusal is an answer.
-
-
-class Silent(grpc.RpcError):  # type: ignore[misc]
-    """A node that says nothing, not even that it lives."""
-
-    def __init__(self, server: str, successor: str) -> None:
-        super().__init__(server)
-        self.successor = successor
 
 
 def _can_start_thread() -> bool:
@@ -284,70 +312,4 @@ def _is_exiting() -> bool:
 
 
 def _timeout(until: float) -> float:
-    return max(until - time.monotonic(), 0.001)
-
-
-def _is_broken(error: Any) -> bool:
-    """Whether the connection failed, as opposed to the node refusing the call."""
-    if isinstance(error, Silent):
-        return True
-    if isinstance(error, Refused):
-        return error.is_broken
-    return error.code() in (*_LOST, grpc.StatusCode.DEADLINE_EXCEEDED) and _refusal_in(error) is None
-
-
-def _may_repeat(refused: DTaskError) -> bool:
-    if refused.reason == "OUTCOME_UNKNOWN":
-        # Without a time to try again a repeat is told the same.
-        return refused.retry_after is not None
-    return refused.reason in ("NO_LEADER", "UNAVAILABLE")
-
-
-def explain(error: Any, server: str) -> DTaskError:
-    """What a failed call means. A connection that broke may have carried the request, or not: it is sent again."""
-    if isinstance(error, Silent):
-        return refusal("OUTCOME_UNKNOWN", f"{server} is not responding", retry_after=0.0)
-    if isinstance(error, Refused):
-        return error.error
-    if found := _refusal_in(error):
-        return found
-    code, detail = error.code(), error.details() or ""
-    if code is grpc.StatusCode.DEADLINE_EXCEEDED:
-        return refusal("OUTCOME_UNKNOWN", f"the request to {server} timed out")
-    if code in _LOST and _TLS_REQUIRED in detail:
-        return refusal(
-            "UNAUTHENTICATED",
-            f"{server} requires authentication; set DTASK_ACCESS, or pass access=, to a file from `dtask token create`",
-        )
-    if code in _LOST:
-        return refusal("OUTCOME_UNKNOWN" if _was_sent(detail) else "UNAVAILABLE", f"{server}: {detail}", retry_after=0.0)
-    if code is grpc.StatusCode.UNAUTHENTICATED:
-        return refusal("UNAUTHENTICATED", detail)
-    return refusal(code.name, detail)
-
-
-def _stream_failure(server: str, error: Any) -> Refused:
-    return Refused(explain(error, server), is_broken=_refusal_in(error) is None)
-
-
-def _was_sent(detail: str) -> bool:
-    """gRPC says so of a connection that never stood; any other may have carried the request."""
-    return "failed to connect" not in detail.lower() and "connection refused" not in detail.lower()
-
-
-def _refusal_in(error: Any) -> DTaskError | None:
-    trailers = error.trailing_metadata() or ()
-    return next((_details(value) for name, value in trailers if name == "grpc-status-details-bin"), None)
-
-
-def _details(status: bytes) -> DTaskError | None:
-    for detail in refusal_pb2.Refusal.FromString(status).details:
-        if detail.type_url.endswith("/dtask.v1.Error"):
-            return _refusal_of(types_pb2.Error.FromString(detail.value))
-    return None
-
-
-def _refusal_of(error: types_pb2.Error) -> DTaskError:
-    fields = tuple(FieldError(one.field, one.detail, one.hint) for one in error.errors)
-    after = error.retry_after / 1000 if error.HasField("retry_after") else None
-    return refusal(error.reason, error.detail, fields, after)
+    return max(until - clock.monotonic(), 0.001)

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import time
-
+from dtask import clock
 from dtask.transport import Signal
 
 # Seconds after its submit for which a reader waits for a push, which a node may drop.
@@ -45,7 +44,7 @@ class Push:
 
     def __init__(self) -> None:
         self._epoch = _epoch
-        self._until = time.monotonic() + PUSH_WAIT
+        self._until = clock.monotonic() + PUSH_WAIT
         self._output: bytes | None = None
         self._signal: Signal | None = None
 
@@ -58,6 +57,6 @@ class Push:
     async def take(self, signal: Signal, until: float) -> bytes | None:
         """Returns the result, or None if it has to be asked for. It waits on `signal`, at most until `until`."""
         self._signal = signal
-        if self._epoch is _epoch and (left := min(until, self._until) - time.monotonic()) > 0:
+        if self._epoch is _epoch and (left := min(until, self._until) - clock.monotonic()) > 0:
             await signal.wait(left)
         return self._output if self._epoch is _epoch else None

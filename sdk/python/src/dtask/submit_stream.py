@@ -12,7 +12,6 @@ from __future__ import annotations
 import atexit
 import os
 import threading
-import time
 from collections import deque
 from collections.abc import AsyncGenerator, Callable, Iterator
 from contextlib import aclosing, suppress
@@ -20,6 +19,7 @@ from typing import Any, TypeVar
 
 import grpc
 
+from dtask import clock
 from dtask.connections import Connection
 from dtask.errors import DTaskError, refusal
 from dtask.pushed import Demand, Push
@@ -71,8 +71,8 @@ class Request:
 
     async def done(self, within: float) -> bool:
         if not self._outcome:
-            await self._signal.wait(max(min(within, self._until - time.monotonic()), 0.0))
-        if not self._outcome and time.monotonic() >= self._until:
+            await self._signal.wait(max(min(within, self._until - clock.monotonic()), 0.0))
+        if not self._outcome and clock.monotonic() >= self._until:
             self.cancel()
             self.settle(Refused(refusal("OUTCOME_UNKNOWN", "the request timed out"), is_broken=True))
         return bool(self._outcome)
@@ -97,7 +97,7 @@ class SubmitStream:
         self._answered = 0
         self._owed: dict[int, Push] = {}
         self._has_work = transport.signal()
-        self._heard_at = time.monotonic()
+        self._heard_at = clock.monotonic()
         self._is_closing = self._has_ended = False
         self._paused_until = 0.0
         self._threads: set[threading.Thread] = set()
@@ -114,7 +114,7 @@ class SubmitStream:
 
     @property
     def is_replaceable(self) -> bool:
-        return self._is_closing and time.monotonic() >= self._paused_until
+        return self._is_closing and clock.monotonic() >= self._paused_until
 
     def send(self, message: bytes, batch: int, until: float) -> Request:
         """`message` is a `SubmitTaskRequest` with only a task, or a `SubmitTasksRequest` with `batch` tasks."""
@@ -146,7 +146,7 @@ class SubmitStream:
         while not self._is_closing:
             if not (self._queued and self._answered):
                 await self._has_work.wait(IDLE)
-                if not (self._queued or self._sent) and time.monotonic() - self._heard_at >= IDLE:
+                if not (self._queued or self._sent) and clock.monotonic() - self._heard_at >= IDLE:
                     self.close()
             elif requests := self._take():
                 is_pushed = self._demand.add(requests[0].batch or len(requests))
@@ -186,7 +186,7 @@ class SubmitStream:
             self._end(failure)
 
     def _receive(self, response: w.SubmitWithResultsResponse) -> None:
-        self._heard_at = time.monotonic()
+        self._heard_at = clock.monotonic()
         for pushed in response.pushed:
             if push := self._owed.pop(pushed.incarnation, None):
                 push.settle(pushed.output if pushed.has_output else None)
@@ -208,7 +208,7 @@ class SubmitStream:
     def _end(self, failure: Refused | None) -> None:
         if failure:
             is_older = failure.error.reason == "UNIMPLEMENTED"
-            self._paused_until = float("inf") if is_older else time.monotonic() + REFUSED_PAUSE
+            self._paused_until = float("inf") if is_older else clock.monotonic() + REFUSED_PAUSE
         self._has_ended = True
         self.close()
         self._cancel()

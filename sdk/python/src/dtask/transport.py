@@ -12,16 +12,20 @@ import threading
 import time
 from collections.abc import AsyncGenerator, Callable, Coroutine, Iterator
 from contextlib import suppress
+from types import BuiltinFunctionType
 from typing import Any, Protocol, TypeVar
 
 import grpc
+import grpc._channel
 
-from dtask import greenlets
+from dtask import clock, greenlets
 from dtask.access import Access
 from dtask.connections import Connection, serialize
 
 T = TypeVar("T")
 _CALL_END_SECONDS = 0.02
+# This function is not public. It shows the time that gRPC sees, which differs if freezegun is told to ignore gRPC.
+_deadline = getattr(grpc._channel, "_deadline", lambda timeout: time.time() + timeout)
 
 
 class Call(Protocol):
@@ -54,6 +58,9 @@ Conversation = tuple[Callable[[], Any], AsyncGenerator[Any, None]]
 class Transport(Protocol):
     """Carries calls to nodes."""
 
+    def loop(self) -> asyncio.AbstractEventLoop | None:
+        """The event loop to which a channel would belong if it were opened now."""
+
     def open(self, server: str) -> Any:
         """Returns a new channel, which connects on its first call."""
 
@@ -85,6 +92,11 @@ def finish(coroutine: Coroutine[Any, Any, T]) -> T:
     raise AssertionError("a blocking transport does not suspend")
 
 
+def _real(timeout: float | None) -> float | None:
+    """Corrects a timeout for a replaced clock: gRPC adds it to `time.time()`, and compares the sum with the real time."""
+    return None if timeout is None else timeout + clock.lag(_deadline(0))
+
+
 def _silent(code: grpc.StatusCode) -> bool:
     return code in (grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.UNAVAILABLE)
 
@@ -95,6 +107,9 @@ class BlockingTransport:
     def __init__(self, access: Access) -> None:
         self._access = access
 
+    def loop(self) -> None:
+        return None
+
     def open(self, server: str) -> Any:
         return greenlets.open_channel(lambda: self._access.channel(server))
 
@@ -103,11 +118,11 @@ class BlockingTransport:
 
     def begin(self, to: Connection, method: str, request: Any, answer: Any, timeout: float) -> Call:
         call = to.unary(method, answer)
-        return _BlockingCall(call.future(request, timeout, self._access.metadata))
+        return _BlockingCall(call.future(request, _real(timeout), self._access.metadata))
 
     async def call(self, to: Connection, method: str, request: Any, answer: Any, timeout: float) -> Any:
         if not greenlets.is_patched():
-            return to.unary(method, answer)(request, timeout, self._access.metadata)
+            return to.unary(method, answer)(request, _real(timeout), self._access.metadata)
         # A direct call could not be cancelled when its greenlet is killed.
         call = self.begin(to, method, request, answer, timeout)
         try:
@@ -119,7 +134,7 @@ class BlockingTransport:
         self, to: Connection, method: str, request: Any, answer: Any, timeout: float | None
     ) -> AsyncGenerator[Any, None]:
         call = to.channel.unary_stream(method, serialize, answer.FromString)
-        stream = call(request, timeout=timeout, metadata=self._access.metadata)
+        stream = call(request, timeout=_real(timeout), metadata=self._access.metadata)
         try:
             for message in stream:
                 yield message
@@ -173,13 +188,13 @@ class _BlockingCall:
     def __init__(self, future: Any) -> None:
         self._future = future
         self.cancel = future.cancel
+        # The future's own timeouts never expire while `time.time` is frozen.
+        self._running = running = threading.Lock()
+        running.acquire()
+        future.add_done_callback(lambda _: running.release())
 
     async def done(self, within: float) -> bool:
-        try:
-            self._future.exception(within)
-        except (grpc.FutureTimeoutError, grpc.FutureCancelledError):
-            return bool(self._future.done())
-        return True
+        return self._future.done() or self._running.acquire(timeout=within)
 
     async def result(self) -> Any:
         return self._future.result()
@@ -190,10 +205,16 @@ class _BlockingCall:
 
 
 class AsyncTransport:
-    """Waits as asyncio does; belongs to one event loop."""
+    """Waits as asyncio does, on the caller's event loop."""
 
     def __init__(self, access: Access) -> None:
         self._access = access
+
+    def loop(self) -> asyncio.AbstractEventLoop | None:
+        loop = asyncio._get_running_loop()
+        if loop is not None and type(time.monotonic) is not BuiltinFunctionType:
+            clock.keep_running(loop)
+        return loop
 
     def open(self, server: str) -> Any:
         return self._access.channel(server, grpc.aio)
@@ -203,17 +224,17 @@ class AsyncTransport:
 
     def begin(self, to: Connection, method: str, request: Any, answer: Any, timeout: float) -> Call:
         call = to.unary(method, answer)
-        return _AsyncCall(call(request, timeout=timeout, metadata=self._access.metadata))
+        return _AsyncCall(call(request, timeout=_real(timeout), metadata=self._access.metadata))
 
     async def call(self, to: Connection, method: str, request: Any, answer: Any, timeout: float) -> Any:
         call = to.unary(method, answer)
-        return await call(request, timeout=timeout, metadata=self._access.metadata)
+        return await call(request, timeout=_real(timeout), metadata=self._access.metadata)
 
     async def stream(
         self, to: Connection, method: str, request: Any, answer: Any, timeout: float | None
     ) -> AsyncGenerator[Any, None]:
         call = to.channel.unary_stream(method, serialize, answer.FromString)
-        stream = call(request, timeout=timeout, metadata=self._access.metadata)
+        stream = call(request, timeout=_real(timeout), metadata=self._access.metadata)
         try:
             async for message in stream:
                 yield message

@@ -34,6 +34,8 @@ _STOPS = {
 }
 # The leader stops extending a stopped attempt's lease, but keeps the attempt open until it gets one of these outcomes.
 _STOP_OUTCOMES = (w.ATTEMPT_OUTCOME_CANCELLED, w.ATTEMPT_OUTCOME_TIMED_OUT)
+# The class of a failure without an exception, such as a crash. Without a class, clients would guess one from the text.
+_PLAIN_FAILURE = "dtask.Fail"
 RESULT_BYTES_MAX = 1 << 20
 # More than a leader has under way to one worker.
 EARLY_STOPS_MAX = 1_024
@@ -255,6 +257,7 @@ class Attempts:
         else:
             report.outcome = w.ATTEMPT_OUTCOME_FAILED
             report.error = _cut(ending.error)
+            report.error_class = _cut(ending.error_class or _PLAIN_FAILURE)
             report.not_retryable = not ending.retryable
             if ending.retry_after_ms is not None:
                 report.retry_after_ms, report.retry_exactly = ending.retry_after_ms, True

@@ -25,3 +25,10 @@ def ending_of(error: BaseException, context: Context) -> Ending:
     """The ending for an error that `Signature` does not catch, such as SystemExit."""
     forks.exit_if_child(error)
     return _failed(error, context)
+
+
+def interrupted(error: BaseException, trace: str = "") -> Ending:
+    """The ending for an error that escapes from `call`."""
+    text = f"{type(error).__name__}: {error}".removesuffix(": ")
+    error_class = f"{type(error).__module__}.{type(error).__qualname__}".removeprefix("builtins.")
+    return Ending(False, error=text, traceback=trace, error_class=error_class)

@@ -8,10 +8,10 @@ import os
 import select
 import subprocess
 import sys
-import time
 from collections.abc import Iterable
 from contextlib import suppress
 
+from dtask import clock
 from dtask.worker import init, watchdog
 
 _NOTHING_RUNS = 0.0
@@ -75,14 +75,14 @@ class Guard:
         if self._process is None or self._process.stdin is None:
             return
         self._say(watchdog.RECORD.pack(watchdog.EXITING, 0))
-        pipe, deadline = self._process.stdin.fileno(), time.monotonic() + _HAND_OVER_SECONDS
+        pipe, deadline = self._process.stdin.fileno(), clock.monotonic() + _HAND_OVER_SECONDS
         os.set_blocking(pipe, False)
         writable = select.poll()
         writable.register(pipe, select.POLLOUT)
         for report in reports:
             line = memoryview(base64.b64encode(report) + b"\n")
             while line:
-                left = deadline - time.monotonic()
+                left = deadline - clock.monotonic()
                 if left <= 0 or not writable.poll(left * 1000):
                     return
                 line = line[os.write(pipe, line) :]

@@ -10,19 +10,20 @@ from collections import deque
 from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 
-from dtask import waits
+from dtask import clock, waits
 from dtask.context import Context, current
 from dtask.durable import DurableSignature
 from dtask.replay import Commit
 from dtask.task import Ending, Signature
+from dtask.v1 import worker_pb2 as w
 from dtask.worker import failures, forks, lease, log, spawned, watchdog
-from dtask.worker.attempts import Attempt, describe
+from dtask.worker.attempts import KILL_AGAIN, Attempt, describe
 from dtask.worker.coroutine import Killable
 from dtask.worker.threads import Job, Threads
 
 # sysexits.h calls it EX_SOFTWARE.
 EXIT_STUCK = 70
-# How often a stopped attempt checks whether its calls in executors have ended.
+# How often a stopped attempt checks whether its cleanup and its calls in executors have ended.
 _POLL = 0.05
 _NO_JOURNAL = (
     "the function {!r} is durable, but the task is not; submit it through the function, "
@@ -40,6 +41,7 @@ class Handlers:
         self._tasks = tasks
         self._ended = ended
         self._loop = asyncio.get_running_loop()
+        clock.keep_running(self._loop)
         self._threads = Threads()
         self._commit = commit
         # asyncio's own executor has only a few threads. These start on demand, and the slots limit their number.
@@ -84,19 +86,21 @@ class Handlers:
 
     def ask(self, attempt: Attempt) -> None:
         if attempt.context is not None:
+            attempt.spawned.name = describe(attempt)
+            attempt.spawned.ask(_thread_of(attempt))
             attempt.context.cancel()
         if isinstance(attempt.handle, tuple):
             attempt.handle[1].cancel()
 
     def kill(self, attempt: Attempt) -> None:
-        if isinstance(attempt.handle, tuple):
-            killable, task = attempt.handle
-            killable.killed = True
-            task.cancel()
-        elif attempt.handle is not None:
-            attempt.handle.kill()
-        if attempt.spawned is not None:
-            attempt.spawned.kill()
+        if attempt.spawned is None:
+            return
+        # A `finally` block that only the kill reaches gets a grace period too, if the worker has the time.
+        is_urgent = attempt.fenced or attempt.outcome == w.ATTEMPT_OUTCOME_INTERRUPTED
+        is_final = is_urgent or attempt.kills * KILL_AGAIN > lease.STOP_GRACE
+        expired = spawned.Phase.KILLED if is_final else spawned.Phase.ASKED
+        attempt.spawned.is_fenced = attempt.fenced
+        attempt.spawned.kill(_thread_of(attempt), lambda: _kill_handler(attempt), expired)
 
     def die(self, attempt: Attempt) -> None:
         """Upholds rule 3: the next attempt of this run may start elsewhere any moment."""
@@ -112,11 +116,13 @@ class Handlers:
         try:
             ending = await killable
         except asyncio.CancelledError:
+            attempt.spawned.has_returned = True
             raise
         except BaseException as error:
             # asyncio would raise SystemExit and KeyboardInterrupt out of the event loop.
             return failures.ending_of(error, attempt.context)
         forks.exit_if_child(ending)
+        attempt.spawned.has_returned = True
         return ending
 
     def _awaited(self, attempt: Attempt, task: asyncio.Task[Ending]) -> None:
@@ -127,18 +133,30 @@ class Handlers:
             self._finish(attempt, task.result())
 
     def _finish(self, attempt: Attempt, ending: Ending) -> None:
-        """Ends the attempt of a handler that has returned. A stopped one must leave no work that overlaps its retry."""
+        """Ends the attempt of a handler that has returned. The work of a stopped one is ended first."""
         stopped = attempt.outcome is not None or attempt.returned_at >= attempt.timeout_at
         flow = attempt.context._flow
-        if (stopped or (flow and flow._has_abandoned_step)) and not attempt.spawned.stop():
-            self._loop.call_later(_POLL, self._finish, attempt, ending)
+        if stopped or (flow and flow._has_abandoned_step):
+            attempt.spawned.name = describe(attempt)
+            attempt.spawned.forget_shared()
+            self._stop_spawned(attempt, ending)
         else:
-            self._streams.leave()
-            self._ended(attempt, ending)
+            self._report(attempt, ending)
+
+    def _stop_spawned(self, attempt: Attempt, ending: Ending) -> None:
+        if attempt.spawned.stop():
+            self._report(attempt, ending)
+        else:
+            self._loop.call_later(_POLL, self._stop_spawned, attempt, ending)
+
+    def _report(self, attempt: Attempt, ending: Ending) -> None:
+        self._streams.leave()
+        self._ended(attempt, ending)
 
     def _done(self, attempt: Attempt, ending: Ending) -> None:
         """In the handler's thread; many ends wake the loop once."""
         attempt.returned_at = lease.now()
+        attempt.spawned.has_returned = True
         self._finished.append((attempt, ending))
         if not self._waking:
             self._waking = True
@@ -150,6 +168,21 @@ class Handlers:
             attempt, ending = self._finished.popleft()
             self._in_threads -= 1
             self._finish(attempt, ending)
+
+
+def _thread_of(attempt: Attempt) -> int:
+    """The thread in which the attempt's regular function is running, or 0."""
+    job = attempt.handle
+    return job.thread if isinstance(job, Job) and not job.finished else 0
+
+
+def _kill_handler(attempt: Attempt) -> None:
+    if isinstance(attempt.handle, tuple):
+        killable, task = attempt.handle
+        killable.killed = True
+        task.cancel()
+    else:
+        attempt.handle.kill()
 
 
 def _enter(attempt: Attempt) -> None:

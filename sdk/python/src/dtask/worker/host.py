@@ -6,9 +6,9 @@ import asyncio
 import logging
 import secrets
 import sys
-import time
 from collections.abc import Iterator, Mapping, Sequence
 
+from dtask import clock
 from dtask.task import Ending, Signature
 from dtask.v1 import worker_pb2 as w
 from dtask.worker import lease
@@ -19,8 +19,8 @@ from dtask.worker.handlers import Handlers
 from dtask.worker.pool.pool import Pool
 from dtask.worker.pool.settings import Settings
 from dtask.worker.pool.source import AppSource
-from dtask.worker.route import Route
-from dtask.worker.session import NotLeader, Parted, Session, Timeouts
+from dtask.worker.route import Rejections, Route
+from dtask.worker.session import NotAdmitted, NotLeader, Parted, Refused, Session, Timeouts
 from dtask.worker.stall import StallDetector
 from dtask.worker.writes import Writes
 
@@ -28,6 +28,8 @@ log = logging.getLogger("dtask.worker")
 
 # How long a drained worker waits for its last results to be acknowledged.
 FAREWELL_WAIT = 10.0
+# How long an idle worker gives nodes that reject its access token to catch up. A busy one gives them its lease.
+REJECTED_WAIT = 20.0
 REPORTS_PER_FRAME = 1_000
 # A frame of reports is cut at this size, so that heartbeats fit in between.
 REPORT_BYTES_PER_FRAME = 256 << 10
@@ -75,6 +77,7 @@ class Host:
         self._guard = Guard(config.will(self.instance, kinds))
         self._pool = Pool(*pool, self._guard, self) if pool else None
         self._route = Route(config.access.servers)
+        self._rejections = Rejections(config.access.servers)
         self._session: Session | None = None
         self._seq = 0
         self._followed: dict[int, Attempt] = {}
@@ -105,7 +108,8 @@ class Host:
         self._runner(attempt).ask(attempt)
 
     def kill(self, attempt: Attempt) -> None:
-        if attempt.kills == 2 and not attempt.fenced and self._runner(attempt) is self._handlers:
+        is_running = attempt.spawned and (attempt.returned_at == -NEVER or attempt.spawned.runs_step)
+        if attempt.kills == 2 and not attempt.fenced and is_running:
             log.warning(
                 "%s did not stop when asked: it is blocked in a call or catches dtask.Cancelled. "
                 "The worker will exit if the handler is still running when its lease expires; "
@@ -121,11 +125,11 @@ class Host:
 
     def begin(self, attempt: Attempt) -> bool:
         """Called by the pool when a waiting attempt gets a child."""
-        return self._attempts.begin(lease.now(), time.time_ns() // 1000, attempt)
+        return self._attempts.begin(lease.now(), clock.time_us(), attempt)
 
     def die(self, attempt: Attempt) -> None:
         try:
-            reports = self._attempts.exit_reports(time.time_ns() // 1000)
+            reports = self._attempts.exit_reports(clock.time_us())
             self._guard.hand_over(report.SerializeToString() for report in reports)
         finally:
             self._handlers.die(attempt)
@@ -183,7 +187,16 @@ class Host:
             session = Session(self._config.access, self._route.server(), timeouts)
             try:
                 await self._converse(session)
+            except NotAdmitted as error:
+                is_news = session.server not in self._rejections.since
+                patience = self._config.lease if self._attempts.tokens() else REJECTED_WAIT
+                if self._rejections.is_final(session.server, lease.now(), patience):
+                    raise Refused(*error.args) from None
+                if is_news:
+                    log.warning("%s rejected this worker, which keeps trying all nodes: %s", session.server, error)
+                wait = self._route.failed(session.server)
             except NotLeader as error:
+                self._rejections.accepted(session.server)
                 wait = self._route.redirected(error.leader)
             except Parted as error:
                 level = logging.WARNING if self._session is session else logging.DEBUG
@@ -212,6 +225,7 @@ class Host:
         self._guard.tell(attempts.guarded_until())
         self._session = session
         self._route.joined()
+        self._rejections.joined()
         log.info("connected to the leader at %s", session.server)
         session.wake()
         tasks = [asyncio.create_task(session.speak(self._frames)), asyncio.create_task(session.listen(self._hear))]
@@ -248,7 +262,7 @@ class Host:
         attempts.expire(now)
         kind = frame.WhichOneof("frame")
         if kind == "open":
-            now_us = time.time_ns() // 1000
+            now_us = clock.time_us()
             refusal = (_DEAD if self._heir else _LEAVING) if self.draining else None
             for assignment in frame.open.assignments:
                 attempts.open(now, now_us, assignment, session.answered, self._seq + 1, refusal)
@@ -287,7 +301,7 @@ class Host:
 
     def finish(self, attempt: Attempt, ending: Ending) -> None:
         """Called by a runner when a handler has returned or is dead."""
-        if report := self._attempts.ended(attempt, ending, time.time_ns() // 1000):
+        if report := self._attempts.ended(attempt, ending, clock.time_us()):
             _log_failure(attempt, report, ending)
         if not self._attempts.running and self._guard.told and self._guard.told < lease.now() + 2:
             self._guard.tell(NEVER)

@@ -65,3 +65,26 @@ class Route:
         server = self._servers[self._next]
         self._next = (self._next + 1) % len(self._servers)
         return server
+
+
+class Rejections:
+    """Decides when nodes that reject the access token speak for the whole cluster."""
+
+    def __init__(self, servers: Sequence[str]) -> None:
+        self._servers = servers
+        self._has_joined = False
+        self.since: dict[str, float] = {}
+        """The nodes that reject the token, each with the time of its first rejection."""
+
+    def joined(self) -> None:
+        self._has_joined = True
+        self.since.clear()
+
+    def accepted(self, server: str) -> None:
+        self.since.pop(server, None)
+
+    def is_final(self, server: str, now: float, patience: float) -> bool:
+        """Records a rejection. A token that has worked must be rejected by all nodes, and for `patience` seconds."""
+        has_lasted = now - self.since.setdefault(server, now) >= patience
+        is_unanimous = self.since.keys() >= set(self._servers)
+        return (is_unanimous and has_lasted) if self._has_joined else (is_unanimous or has_lasted)

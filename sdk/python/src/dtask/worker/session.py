@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 import grpc
 
 from dtask.access import Access
-from dtask.nodes import _TLS_REQUIRED
+from dtask.statuses import TLS_REQUIRED
 from dtask.v1 import worker_pb2 as w
 from dtask.worker import lease
 from dtask.worker.uplink import Uplink
@@ -37,6 +37,10 @@ class NotLeader(Parted):
     def __init__(self, leader: str) -> None:
         super().__init__(f"the node is not the leader{f'; the leader is {leader}' if leader else ''}")
         self.leader = leader
+
+
+class NotAdmitted(Parted):
+    """The node rejects the access token. It may be behind the other nodes, and not know the token yet."""
 
 
 class Refused(Exception):
@@ -100,8 +104,8 @@ class Session:
             frame = await asyncio.wait_for(self._call.read(), WELCOME_WAIT)
         except grpc.RpcError as error:
             if isinstance(error, grpc.aio.AioRpcError) and error.code() in _UNWELCOME:
-                raise Refused(error.details()) from None
-            if isinstance(error, grpc.aio.AioRpcError) and _TLS_REQUIRED in (error.details() or ""):
+                raise NotAdmitted(error.details()) from None
+            if isinstance(error, grpc.aio.AioRpcError) and TLS_REQUIRED in (error.details() or ""):
                 raise Refused(f"{self.server} requires authentication; set DTASK_ACCESS or pass --access FILE") from None
             raise Parted(_why(error)) from None
         except (asyncio.TimeoutError, asyncio.InvalidStateError) as error:

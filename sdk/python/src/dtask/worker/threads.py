@@ -13,6 +13,9 @@ from queue import SimpleQueue
 
 from dtask.errors import Cancelled
 from dtask.task import Ending
+from dtask.worker import failures
+
+THREAD_NAME = "dtask-handler"
 
 
 class Job:
@@ -54,7 +57,7 @@ class Threads:
             more = running > self._count
             self._count += more
         if more:
-            threading.Thread(target=self._work, name="dtask-handler", daemon=True).start()
+            threading.Thread(target=self._work, name=THREAD_NAME, daemon=True).start()
         self._jobs.put(job)
 
     def _work(self) -> None:
@@ -66,7 +69,7 @@ class Threads:
                 if not job.killing:
                     ending = job.run()
             except BaseException as error:  # Cancelled ends the handler, not the worker
-                ending = Ending(False, error=f"{type(error).__name__}: {error}".removesuffix(": "))
+                ending = failures.interrupted(error)
             job.finished = True
             if job.killing:
                 return self._leave(job, ending)

@@ -107,7 +107,7 @@ def write_stderr(message: str) -> None:
 
 
 def kill_subprocesses(parent: int, only: Iterable[int] | None = None) -> None:
-    """Kills the descendants of `parent` that are in its process group. `only` selects some of its children."""
+    """Kills the descendants of `parent` that are in its process group. `only` selects some subtrees."""
     processes = {pid: (its_parent, group) for pid, its_parent, group in _processes()}
     if parent not in processes:
         return
@@ -117,7 +117,8 @@ def kill_subprocesses(parent: int, only: Iterable[int] | None = None) -> None:
             children.setdefault(its_parent, []).append(pid)
     doomed = children.get(parent, [])
     if only is not None:
-        doomed = list(set(doomed).intersection(only))
+        # A process from multiprocessing's fork server is not a child of `parent`.
+        doomed = list({pid for pids in children.values() for pid in pids}.intersection(only))
     # Parents come first, so that a shell does not start its next command.
     for pid in doomed:
         with suppress(ProcessLookupError, PermissionError):

@@ -77,6 +77,9 @@ class Worker:
         )
         self._drain_timeout = seconds(drain_timeout or told("DTASK_DRAIN_TIMEOUT") or 30)
         self._host: Host | None = None
+        self._is_drain_pending = False
+        self._has_stopped = False
+        self._exit: SystemExit | None = None
 
     def run(self) -> None:
         """Works until SIGTERM or Ctrl-C, then finishes what runs: `drain_timeout` long, and the rest is handed back."""
@@ -84,7 +87,17 @@ class Worker:
         forks.disable_grpc_fork_support()
         # Setup code such as django.setup() must not run inside an event loop.
         self._app.load()
-        loop.run(self._app._loader.take_loop(), self._run())
+        loop.run(self._app._loader.take_loop(), self._run(), self._on_exit)
+        request, self._exit = self._exit, None
+        if request is not None:
+            raise request
+
+    def _on_exit(self, request: SystemExit) -> None:
+        log.warning("shutting down: a task or timer that a finished handler had left behind called sys.exit")
+        self._exit = self._exit or request
+        if self._host is not None:
+            self._host.exit_if_stuck = True
+        self.drain()
 
     async def _run(self) -> None:
         for number in (signal.SIGTERM, signal.SIGINT):
@@ -105,6 +118,13 @@ class Worker:
         Raises Denied when the cluster refuses it, and DTaskError when it did not take the last results. Raises
         RuntimeError when its child processes cannot start.
         """
+        self._has_stopped = False
+        try:
+            await self._serve()
+        finally:
+            self._has_stopped, self._is_drain_pending = True, False
+
+    async def _serve(self) -> None:
         refuse_nested_worker()
         forks.disable_grpc_fork_support()
         await self._app._loader.load_async()
@@ -121,6 +141,8 @@ class Worker:
         if self._pool and not all(task.is_async for task in tasks.values()):
             pool = self._pool, AppSource.of(self._app, self._app_path)
         self._host = host = Host(self._config, sorted(tasks), tasks, pool=pool)
+        if self._is_drain_pending:
+            host.drain(0)
         try:
             with captured(), forks.separated():
                 await host.run()
@@ -136,7 +158,8 @@ class Worker:
             )
 
     def drain(self, within: Duration | None = None) -> None:
-        """Takes nothing new, finishes what runs, and lets `serve` return."""
+        """Takes nothing new, finishes what runs, and lets `serve` return, even if the worker is still starting."""
+        self._is_drain_pending = not self._has_stopped
         if self._host is not None:
             self._host.drain(self._drain_timeout if within is None else seconds(within))
 
@@ -163,13 +186,20 @@ def run(worker: Worker) -> int:
     status = 0
     try:
         worker.run()
+    except SystemExit as request:
+        _limit_exit(request.code if isinstance(request.code, int) else int(request.code is not None))
+        raise
     except (DTaskError, PoolError) as error:
         print(f"error: {error}", file=sys.stderr)
         status = 4 if isinstance(error, DTaskError) else 1
+    _limit_exit(status)
+    return status
+
+
+def _limit_exit(status: int) -> None:
     deadline = threading.Timer(EXIT_WAIT, _exit_now, [status])
     deadline.daemon = True
     deadline.start()
-    return status
 
 
 def _exit_now(status: int) -> None:

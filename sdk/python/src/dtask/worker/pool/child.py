@@ -98,7 +98,7 @@ class Child:
         except BaseException as error:
             trace = traceback.format_exc() if self._interrupted else ""
             context.write(trace)
-            ending = Ending(False, error=f"{type(error).__name__}: {error}".removesuffix(": "), traceback=trace)
+            ending = failures.interrupted(error, trace)
         # The handler's own signal handler, or an alarm that it has not cancelled, would hit a later attempt.
         signal.signal(signal.SIGTERM, self._on_sigterm)
         signal.alarm(0)

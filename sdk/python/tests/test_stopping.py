@@ -1,0 +1,135 @@
+"""What ends with a stopped attempt and what outlives it. All cases are cancelled together, to share a grace period."""
+
+import os
+import signal
+from contextlib import ExitStack, contextmanager, suppress
+
+import pytest
+from test_processes import is_alive, start, wait_until
+
+import dtask
+
+COMMAND = ["-m", "dtask", "work", "stopping_tasks:app"]
+SHARED = [
+    "shared_in_cache",
+    "shared_in_class",
+    "shared_in_thread",
+    "shared_pipe",
+    "shared_by_stubborn_handler",
+    "shared_with_borrower",
+    "shared_and_supervised",
+    "uvloop-shared_and_supervised",
+]
+OWN = [
+    "own_in_cycle",
+    "own_in_executor",
+    "own_listed_and_joined",
+    *["own_listed_and_read"] * os.path.exists("/proc/self/syscall"),
+    "own_listed_and_awaited",
+    "own_read_async",
+    "own_from_fork_server",
+    "own_endless_cleanup",
+    "uvloop-own_listed_and_awaited",
+    "uvloop-own_read_async",
+]
+CLEANUP = ["cleans_up", "cleans_up_async", "cleans_up_when_killed"]
+
+
+@contextmanager
+def started(scheduler, folder, line):
+    with start(scheduler, folder, *line, DTASK_SLOTS="32") as worker:
+        try:
+            yield worker
+        finally:
+            with suppress(ProcessLookupError):
+                os.killpg(worker.process.pid, signal.SIGKILL)
+
+
+def pid_of(worker, case):
+    file = worker.folder / case
+    wait_until(lambda: file.exists() and file.read_text().endswith("\n"))
+    return int(file.read_text())
+
+
+@pytest.fixture(scope="module")
+def stopped(dtask_scheduler, tmp_path_factory):
+    """A function that waits until a case's attempt is reported, and returns its worker."""
+    with ExitStack() as stack:
+        plain, uvloop = (
+            stack.enter_context(started(dtask_scheduler, tmp_path_factory.mktemp("worker"), line))
+            for line in (COMMAND, ["-m", "stopping_tasks"])
+        )
+        cases = [*SHARED, *OWN, *CLEANUP, "blocked_thread", "cached_future"]
+        workers = {case: uvloop if case.startswith("uvloop-") else plain for case in cases}
+        plain.submit("borrower")
+        for case, worker in workers.items():
+            worker.submit(case.removeprefix("uvloop-"), id=case)
+        plain.client.submit(dtask.call("blocked_step").as_durable(), id="blocked_step", queue=plain.queue)
+        workers["blocked_step"] = plain
+        for case, worker in workers.items():
+            pid_of(worker, case)
+        for case in workers:
+            plain.client.cancel(case)
+
+        def wait(case):
+            assert plain.client.wait(case, 30).status == "cancelled"
+            return workers[case]
+
+        yield wait
+
+
+@pytest.mark.parametrize("case", SHARED)
+def test_shared_subprocess_survives(stopped, case):
+    assert is_alive(pid_of(stopped(case), case))
+
+
+@pytest.mark.parametrize("case", OWN)
+def test_own_subprocess_is_killed_and_logged(stopped, case):
+    worker = stopped(case)
+    assert any("killed subprocess" in line and f"task {case} " in line for line in worker.log.splitlines())
+    wait_until(lambda: not is_alive(pid_of(worker, case)))
+
+
+@pytest.mark.parametrize("case", CLEANUP)
+def test_cleanup_gets_the_grace_period(stopped, case):
+    folder = stopped(case).folder
+    wait_until(lambda: (folder / f"{case}.executor").exists() and (folder / f"{case}.subprocess").exists())
+
+
+def test_blocked_thread_holds_neither_attempt_nor_worker(stopped):
+    stopped("blocked_thread").submit("sets_tenant").result(30)
+
+
+def test_blocked_step_holds_its_attempt(stopped):
+    worker = stopped("blocked_thread")
+    wait_until(lambda: "(type blocked_step, run 1, attempt 1) did not stop when asked" in worker.log)
+    (worker.folder / "unblock").touch()
+    stopped("blocked_step")
+
+
+def test_surviving_work_is_logged(stopped):
+    assert "has left 1 blocked thread" in stopped("blocked_thread").log
+    assert "keeps running, because other code refers to it" in stopped("shared_in_cache").log
+
+
+def test_shared_executor_call_survives(stopped):
+    worker = stopped("cached_future")
+    (worker.folder / "loaded").touch()
+    assert worker.submit("cached_future").result(30) == "model"
+
+
+@pytest.mark.parametrize("kind", ["sets_tenant", "sets_tenant_async"])
+def test_context_variable_does_not_reach_later_attempts(stopped, kind):
+    worker = stopped("uvloop-own_read_async")
+    assert [worker.submit(kind).result(30) for _ in range(3)] == [None] * 3
+
+
+def test_exit_after_the_attempt_drains_the_worker(dtask_scheduler, tmp_path):
+    with started(dtask_scheduler, tmp_path, COMMAND) as worker:
+        bystander = worker.submit("bystander")
+        pid_of(worker, bystander.id)
+        worker.submit("recycles").result(30)
+        wait_until(lambda: "shutting down" in worker.log or worker.process.poll() is not None)
+        (tmp_path / "finish").touch()
+        assert worker.process.wait(30) == 9
+        bystander.result(30)
