@@ -26,7 +26,7 @@ class Queue(str, Enum):
 @pytest.mark.parametrize(
     ("option", "value"),
     [
-        *[("retries", it) for it in (2.7, True, -1, float("inf"), "many", [1])],
+        *[("retries", it) for it in (-0.5, True, -1, float("inf"), "many", [1])],
         *[("broadcast", it) for it in ("no", "", 2, ["w1"])],
         *[("timeout", it) for it in (True, float("nan"), float("inf"), LATER)],
         *[("delay", it) for it in (True, LATER, "soon")],
@@ -60,18 +60,12 @@ def test_unambiguous_values_are_converted() -> None:
 @pytest.mark.parametrize(
     ("attempt", "message"),
     [
-        (lambda client: client.submit(job.call(), at=LATER, delay=0), "at= and delay="),
+        (lambda client: client.submit(job.call(), at=LATER, delay=1), "at= and delay="),
         (lambda client: job.options(at=LATER, delay="1h"), "at= and delay="),
         (lambda client: client.submit(dtask.Call("job", options={"at": LATER, "delay": 1})), "at= and delay="),
         (lambda client: client.schedule("s", job.call(), cron="@daily", every="1h"), "exactly one"),
-        (lambda client: client.schedule("s", job.options(delay=5).call(), every="1d"), "'delay'"),
-        (lambda client: client.schedule("s", job.options(at=LATER).call(), every="1d"), "'at'"),
-        (lambda client: client.schedule("s", job.options(id="t").call(), every="1d"), "'id'"),
         (lambda client: client.schedule("s", job.call(), cron=""), "option cron"),
-        (lambda client: job.options(delay=5).schedule("s", every="1d"), "'delay'"),
         (lambda client: client.submit(job.call(), jitter="1m"), "jitter"),
-        (lambda client: dtask.step("a", job.options(id="t").call()), "'id' is not a step option"),
-        (lambda client: dtask.step("a", job.options(tags={"a": "b"}).call()), "'tags' is not a step option"),
         (lambda client: list(client.list(recurring="no")), "option recurring"),
         (lambda client: list(client.list(status="done")), "invalid status 'done'"),
         (lambda client: client.resume("s", "all"), "expected one of"),

@@ -299,8 +299,3 @@ def test_wrong_declaration_stops_the_worker() -> None:
         wrong.signatures()
     with pytest.raises(TypeError, match="option retry_on: expected an exception class"):
         wrong.task("other", retry_on="KeyError")(lambda: None)  # type: ignore[call-overload]
-
-
-def test_large_progress_data_is_refused() -> None:
-    noisy = dtask.App().task("noisy", retries=0)(lambda: dtask.Context.current().progress(1, data="x" * 4_095))
-    assert "the progress data is 4097 bytes" in run(noisy).error

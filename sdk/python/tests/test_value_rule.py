@@ -208,7 +208,7 @@ def test_value_arrives_unchanged(annotation, value):
     ("annotation", "value", "message"),
     [
         (Charge | Refund, Refund(1), "it: Refund would arrive as Charge"),
-        (dict[str, list[Charge]], {"a b": (Refund(1),)}, "it['a b'][0]: Refund would arrive as Charge"),
+        (dict[str, list[Charge | Refund]], {"a b": (Refund(1),)}, "it['a b'][0]: Refund would arrive as Charge"),
         (Order, Order(DAY, parts=[Order(datetime(2027, 1, 2))]), "it.parts[0].day: it does not fit its annotation"),
         (float, 2**60 + 1, "it: 1152921504606846977 would arrive as 1.15"),
         (Labelled, Labelled.SECOND, "'second'> would arrive as <Labelled.FIRST"),

@@ -32,6 +32,7 @@ from dtask.flow import Flow, idempotency_key
 from dtask.flow_values import Done
 from dtask.graph import Workflow, WorkflowStep, step, steps
 from dtask.model import JournalChange, Progress, Run, Step, Task
+from dtask.notices import UsageWarning
 from dtask.operations import BulkResult, WorkerInfo
 from dtask.outcome import Outcome
 from dtask.queues import AsyncQueue, Queue, QueueCounts
@@ -45,7 +46,7 @@ __all__ = [
     "Fail", "FieldError", "Invalid", "NotFound", "OutcomeUnknown", "Run", "Step", "Submitted", "Task", "TaskCancelled",
     "TaskFailed", "TaskFunction", "Unreachable", "Upstream", "Worker", "call", "step", "steps",
     "ScheduleChange", "Submission", "SyncFailed", "Workflow", "WorkflowStep",
-    "ResultRefused", "ValueRefused", "ValueWarning",
+    "ResultRefused", "UsageWarning", "ValueRefused", "ValueWarning",
     "AsyncQueue", "BulkResult", "Event", "Outcome", "Progress", "Queue", "QueueCounts", "Retry", "WorkerInfo",
     "Child", "Done", "Flow", "JournalChange", "Suspended", "TimedOut", "idempotency_key",
 ]  # fmt: skip

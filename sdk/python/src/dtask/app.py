@@ -9,7 +9,7 @@ from collections.abc import Callable, Coroutine, Iterable, Mapping
 from functools import cached_property, update_wrapper
 from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, Protocol, TypeVar, overload
 
-from dtask import declared, hooks, middleware
+from dtask import by_name, declared, hooks, middleware
 from dtask.access import Access
 from dtask.client import AsyncClient, Client, SubmitMiddleware
 from dtask.context import Context
@@ -17,10 +17,13 @@ from dtask.durable import DurableSignature
 from dtask.flow import Flow
 from dtask.loading import Loader
 from dtask.model import Task
-from dtask.spec import Call, Options, ScheduleOptions, override
-from dtask.task import Exceptions, Signature
+from dtask.retry_rules import Exceptions
+from dtask.spec import BY_FUNCTION, Call, Options, Origin, ScheduleOptions, override
+from dtask.spec import warn_about_namespace, warn_about_replaced
+from dtask.task import Signature
 from dtask.times import Duration
 from dtask.v1 import types_pb2 as t
+from dtask.values import forms
 from dtask.words import Submitted
 
 if TYPE_CHECKING:
@@ -75,6 +78,7 @@ class App:
         self._given = (server, access)
         self._lock = threading.Lock()
         self._client: tuple[int, Client] | None = None
+        self._async_client: tuple[int, AsyncClient] | None = None
         self._submit_middleware: list[SubmitMiddleware] = []
         self._execution_middleware: list[middleware.Middleware[Context]] = []
         self._loader = Loader(self._count_registered)
@@ -90,11 +94,20 @@ class App:
         with self._lock:
             if self._client is None or self._client[0] != os.getpid():
                 self._client = os.getpid(), Client(access=self.access, middleware=self._submit_middleware)
+                self._client[1].words._app = self
             return self._client[1]
 
     def async_client(self) -> AsyncClient:
         """A new client for the running event loop."""
-        return AsyncClient(access=self.access, middleware=self._submit_middleware)
+        client = AsyncClient(access=self.access, middleware=self._submit_middleware)
+        client._app = self
+        return client
+
+    def _shared_async_client(self) -> AsyncClient:
+        with self._lock:
+            if self._async_client is None or self._async_client[0] != os.getpid():
+                self._async_client = os.getpid(), self.async_client()
+            return self._async_client[1]
 
     @overload
     def task(self, type: str = "", **options: Unpack[_Declaration]) -> _Decorator: ...
@@ -171,6 +184,7 @@ class App:
             raise ValueError(f"schedule id {id!r} is empty or already declared; give each schedule its own id")
         if (cron is None) == (every is None):
             raise ValueError(f"schedule {id!r} requires exactly one of cron= and every=")
+        call = by_name.resolve(call, self, options)
         given = override(call.options, {"cron": cron, "every": every, **options})
         # Hooks may be registered later, so they are resolved by the sync. Any other wrong option raises now.
         call.spec_with(id, {**given, **dict.fromkeys(hooks.OPTIONS, False)})
@@ -196,6 +210,8 @@ class App:
         words = (client or self.client).words
         mode = declared.Mode(dry_run=dry_run, prune=prune, adopt=adopt, allow_empty=allow_empty)
         specs = {id: build() for id, build in self._declared.items()}
+        for id, spec in specs.items():
+            warn_about_namespace(spec, id)
         return words.block(declared.sync(words, self.name, specs, mode))
 
     def __deepcopy__(self, _memo: object) -> App:
@@ -236,6 +252,7 @@ class _Decorator:
             raise TypeError(f"the durable function {name} is a regular function; define it with `async def`")
         task: TaskFunction[..., Any, Any] = TaskFunction(app, name, function, signature, options)
         self._app.tasks[name] = task
+        by_name.register(task)
         return task
 
 
@@ -271,9 +288,12 @@ class TaskFunction(Generic[P, Returned, R]):
 
     def call(self, *arguments: P.args, **named: P.kwargs) -> Call[R]:
         """A call that is not made yet: for `client.submit`, `client.submit_many` and `client.schedule`."""
-        signature, when = self.signature, self._when or None
+        signature, when, origin, sets = self.signature, self._when or None, BY_FUNCTION, forms.sets_written
         payload, durable = signature.payload(arguments, named), signature.is_durable
-        return Call(self.type, payload, self._options, signature.result, (), when, self.app, durable=durable)
+        if sets != forms.sets_written:
+            origin = Origin(with_sets=signature._public.bind(*arguments, **named).arguments | named)
+        reader = signature.result
+        return Call(self.type, payload, self._options, reader, (), when, self.app, durable=durable, _origin=origin)
 
     def options(
         self,
@@ -286,12 +306,17 @@ class TaskFunction(Generic[P, Returned, R]):
         """The same task with other options: `resize.options(id="a", delay="5m").submit(path="a.png")`."""
         given = {name: it for name, it in {"id": id, "at": at, "delay": delay}.items() if it is not _UNCHANGED}
         when = override({name: it for name, it in self._when.items() if name not in given}, given)
+        warn_about_replaced(self.type, self._options, options)
         merged: Options = {**self._options, **options}
         return TaskFunction(self.app, self.type, self._function, self.signature, merged, when)
 
     def submit(self, *arguments: P.args, **named: P.kwargs) -> Submitted[R]:
         """Has a worker run it. `result()` of what this returns waits for the result."""
         return self.app.client.submit(self.call(*arguments, **named))
+
+    async def submit_async(self, /, *arguments: P.args, **named: P.kwargs) -> Submitted[R]:
+        """Like `submit`, without blocking the event loop. Await the returned job to get its result."""
+        return await self.app._shared_async_client().submit(self.call(*arguments, **named))
 
     def schedule(
         self,

@@ -12,9 +12,9 @@ import hashlib
 from collections.abc import AsyncIterator, Iterable, Mapping, MutableSequence, MutableSet, Sequence
 from dataclasses import replace
 from itertools import islice
-from typing import Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
-from dtask import hooks
+from dtask import by_name, hooks
 from dtask.errors import TaskFailed, TimedOut, task_failure
 from dtask.flow_values import read_event, unreadable, without_sets
 from dtask.replay import Replay, ReplayError, Scope, check_full_name, check_name, diverged, pending, succeeded, wait_ms
@@ -24,6 +24,9 @@ from dtask.v1 import types_pb2 as t
 from dtask.v1 import worker_pb2 as w
 from dtask.values import Reader, from_result
 from dtask.values.guard import Guard
+
+if TYPE_CHECKING:
+    from dtask.app import App
 
 R = TypeVar("R", covariant=True)
 T = TypeVar("T")
@@ -53,8 +56,8 @@ class Child(Generic[R]):
 
 
 class Children:
-    def __init__(self, replay: Replay) -> None:
-        self._replay = replay
+    def __init__(self, replay: Replay, app: App | None) -> None:
+        self._replay, self._app = replay, app
         self._encoded = b""
         """The latest task that was encoded. The items of a map usually share it, which saves memory."""
 
@@ -178,7 +181,7 @@ class Children:
                 f"{PAYLOAD_BYTES_MAX}; store them elsewhere and pass a reference"
             )
         try:
-            encoded = _spec(call).SerializeToString(deterministic=True)
+            encoded = _spec(by_name.resolve(call, self._app, {})).SerializeToString(deterministic=True)
         except (TypeError, ValueError) as error:
             raise ReplayError(f"the task of `{name}` is invalid: {error}") from None
         if encoded != self._encoded:
@@ -264,7 +267,7 @@ def _failure(entry: w.JournalEntry) -> TaskFailed | None:
         return None
     id, _, error = entry.value.decode(errors="replace").partition("\n")
     failure = task_failure(id or entry.name, "failed" if entry.state == w.ENTRY_STATE_FAILED else "cancelled", error)
-    failure._is_recorded = True
+    failure.error_class, failure._is_recorded = entry.error_class, True
     return failure
 
 

@@ -118,6 +118,7 @@ class Client:
     submit_many = _blocking(Words.submit_many)
     schedule = _blocking(Words.schedule)
     result = _blocking(Words.result)
+    result_text = _blocking(Words.result_text)
     wait = _blocking(Words.wait)
     get = _blocking(Words.get)
     list = _each(Words.list)

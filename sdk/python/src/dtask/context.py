@@ -12,6 +12,8 @@ from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from dtask import graph, values
 from dtask.errors import Cancelled, Fail, ValueRefused
+from dtask.notices import warn_once
+from dtask.retry_rules import RetryRules
 from dtask.times import moment
 from dtask.values.guard import Guard
 
@@ -27,6 +29,7 @@ T = TypeVar("T")
 SAVED_BYTES_MAX = 16 << 10
 NOTE_BYTES_MAX = 1_000
 PROGRESS_DATA_BYTES_MAX = 4 << 10
+_DEFAULT_RULES = RetryRules()
 
 
 @dataclass(frozen=True)
@@ -42,6 +45,8 @@ class Upstream:
     """The step name or task id."""
     error: str = ""
     """Why it did not succeed. For a skipped step, the error of the step whose failure caused the skip."""
+    error_class: str = field(default="", compare=False)
+    """The class of that error, as in `TaskFailed.error_class`."""
 
     @property
     def value(self) -> Any:
@@ -79,7 +84,7 @@ class Context:
         "task_id", "task_name", "type", "run", "attempt", "token", "body", "cancelled", "step", "last_save", "last_progress",
         "timezone", "queue", "tags", "traceparent", "tracestate",
         "_scheduled_for_us", "_started_us", "_timeout_ms", "_write", "_waiter", "_upstreams", "_saved",
-        "_saved_guard", "_error", "_progress", "_is_retried", "_flow",
+        "_saved_guard", "_error", "_progress", "_rules", "_stores_error_class", "_flow",
     )  # fmt: skip
 
     def __init__(
@@ -104,6 +109,7 @@ class Context:
         tags: Mapping[str, str] | None = None,
         traceparent: str = "",
         tracestate: str = "",
+        stores_error_class: bool = False,
     ) -> None:
         self.task_id = task_id
         self.task_name = task_name
@@ -142,7 +148,7 @@ class Context:
         self._error: BaseException | None = None
         self._progress: tuple[int, str, bytes] | None = None
         """`last_progress` and the JSON of its data."""
-        self._is_retried: Callable[[BaseException], bool] | None = None
+        self._rules, self._stores_error_class = _DEFAULT_RULES, stores_error_class
         self._flow: Flow | None = None
 
     @classmethod
@@ -168,6 +174,7 @@ class Context:
             tags=assignment.tags,
             traceparent=assignment.traceparent,
             tracestate=assignment.tracestate,
+            stores_error_class=assignment.stores_error_class,
         )
 
     @staticmethod
@@ -197,7 +204,9 @@ class Context:
         """What it waited for, by step name or task id."""
         ended = values.from_json(self._upstreams) or {}
         return {
-            name: Upstream(it["status"], it.get("execution"), it.get("output"), name, it.get("error", ""))
+            name: Upstream(
+                it["status"], it.get("execution"), it.get("output"), name, it.get("error", ""), it.get("error_class", "")
+            )
             for name, it in ended.items()
         }
 
@@ -229,10 +238,17 @@ class Context:
         self._saved = self.last_save = data
 
     def progress(self, percent: float, note: str = "", data: object = None) -> None:
-        """Reports progress from 0 to 100, with up to 4 KiB of JSON `data`. It is cheap: only the latest is sent."""
-        body = b"" if data is None else values.to_json(data, "progress data")
-        if len(body) > PROGRESS_DATA_BYTES_MAX:
-            raise ValueRefused(f"the progress data is {len(body)} bytes, but the limit is {PROGRESS_DATA_BYTES_MAX}")
+        """Reports progress from 0 to 100, with up to 4 KiB of JSON `data`. It is cheap: only the latest is sent.
+
+        Other data is dropped with a warning, because an error would make the task repeat its work.
+        """
+        try:
+            body = b"" if data is None else values.to_json(data, "progress data")
+            if (size := len(body)) > PROGRESS_DATA_BYTES_MAX:
+                raise ValueRefused(f"the progress data is {size} bytes, but the limit is {PROGRESS_DATA_BYTES_MAX}")
+        except ValueRefused as error:
+            warn_once("progress", self.type, f"{error}; the progress is reported without its data")
+            body = b""
         cut = note.encode(errors="replace")[:NOTE_BYTES_MAX].decode(errors="ignore")
         self.last_progress = (int(min(100, max(0, percent))), cut)
         self._progress = (*self.last_progress, body)

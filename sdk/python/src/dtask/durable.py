@@ -8,7 +8,7 @@ from functools import cached_property, partial
 from typing import Any
 
 from dtask.context import Context
-from dtask.errors import Suspended
+from dtask.errors import Suspended, class_name
 from dtask.flow import Flow
 from dtask.flow_values import SET_REFUSED, FlowValues, has_set
 from dtask.outcome import Outcome
@@ -42,7 +42,7 @@ class DurableSignature(Signature):
 
     def attach(self, context: Context, journal: Iterable[w.JournalEntry], commit: Commit, threads: Executor) -> None:
         """Gives the context of an attempt its Flow."""
-        context._flow = Flow(context, Replay(context.token, journal, commit), self._values, threads)
+        context._flow = Flow(context, Replay(context.token, journal, commit), self._values, threads, self._app)
 
     def _invoke(self, context: Context) -> Any:
         # The package `dtask.worker` imports this module.
@@ -62,5 +62,7 @@ class DurableSignature(Signature):
         if isinstance(halt := flow._halt, Suspended):
             return Ending(False, awaits=halt.name)
         if isinstance(halt, ReplayError):
-            return Ending(False, error=str(halt), retryable=halt.retryable, diverged=halt.diverged)
+            return Ending(
+                False, error=str(halt), retryable=halt.retryable, diverged=halt.diverged, error_class=class_name(halt)
+            )
         return ending

@@ -11,10 +11,17 @@ from dtask.times import Duration, milliseconds
 LEVEL_3_MARK = "needs_dtask_0.3.0"
 # The start of the last line of a traceback. A workflow's error first names its failed step.
 _EXCEPTION = re.compile(r"(?:step \S+: )?(?:[\w<>]+\.)*(_*[A-Z]\w*[a-z]\w*)(?:: |\n|$)")
+# TypeScript workers append this if the cluster stores no class.
+_CLASS_SUFFIX = re.compile(r" \(error class: (\S+)\)$")
+_PLAIN_CLASSES = ("dtask.Fail", "Error", "Fail", "dtask::Failure", "panic")
+_CLASS_BYTES_MAX = 255
 
 
 class Fail(Exception):
     """Raised by a handler: this attempt has failed, and another one is pointless."""
+
+    _recorded_class: str | None = None
+    """If it stands for the error of a durable function's step: the class in the journal, which can be empty."""
 
 
 class Again(Exception):
@@ -156,22 +163,37 @@ class TaskFailed(DTaskError):
     remedy = "Read the traceback with `client.logs(id)`. Run the task again with `client.retry(id)`."
     error = ""
     """The error of the last attempt, or else the reason why the run ended."""
+    error_class = ""
+    """The class of that error with its module, such as "socket.gaierror"; empty if none was stored."""
     _is_recorded = False
     """It is the failure of a durable function's child, which a retry of the attempt would only replay."""
 
     @property
     def exception(self) -> str | None:
-        """The exception's class name, such as "ValueError", which starts `error`. None if it starts otherwise.
+        """The class name without its module, such as "ValueError". None for a plain `dtask.Fail` or a timeout.
 
-        Timeouts, lost workers and `dtask.Fail` add no class name to the error. A `Fail` whose message
-        starts like one, as in "Declined: no funds", is read as that name.
+        Without an `error_class`, as from a worker of version 0.3.0, the name is guessed from `error`.
         """
-        return exception_name(self.error)
+        return exception_name(self.error, self.error_class)
 
 
-def exception_name(error: str) -> str | None:
-    found = _EXCEPTION.match(error)
-    return found[1] if found else None
+def class_name(error: BaseException) -> str:
+    """The class of an exception as the cluster stores it."""
+    if isinstance(error, Fail) and error._recorded_class is not None:
+        return error._recorded_class
+    module = type(error).__module__
+    # The children of a process pool import the main module under another name.
+    module = "dtask" if f".{module}".endswith(".dtask.errors") else "__main__" if module == "__mp_main__" else module
+    name = f"{module}.{type(error).__qualname__}".removeprefix("builtins.")
+    return name.encode(errors="replace")[:_CLASS_BYTES_MAX].decode(errors="ignore")
+
+
+def exception_name(error: str, error_class: str = "") -> str | None:
+    if not error_class:
+        found = _CLASS_SUFFIX.search(error) or _EXCEPTION.match(error)
+        return found[1] if found else None
+    without_type_arguments = re.sub(r"\b<.*", "", error_class)
+    return None if error_class in _PLAIN_CLASSES else without_type_arguments.replace("::", ".").rpartition(".")[2]
 
 
 class TaskCancelled(TaskFailed):
@@ -180,10 +202,10 @@ class TaskCancelled(TaskFailed):
     remedy = "Submit the task again if it should still run."
 
 
-def task_failure(id: str, status: str, error: str) -> TaskFailed:
+def task_failure(id: str, status: str, error: str, error_class: str = "") -> TaskFailed:
     """The error for the result of a task that has ended with this status."""
     failure = (TaskFailed if status == "failed" else TaskCancelled)(status.upper(), f"{id}: {error or status}")
-    failure.error = error
+    failure.error, failure.error_class = error, error_class
     return failure
 
 

@@ -14,14 +14,16 @@ from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, overload
 
 from dtask.children import Child, Children
 from dtask.context import Context
-from dtask.errors import Again, Fail, Retry, Suspended, TaskFailed, TimedOut
+from dtask.errors import Fail, Suspended, TaskFailed, TimedOut, class_name
 from dtask.flow_values import Done, FlowValues, decode, encode, read_event
 from dtask.replay import Replay, ReplayError, succeeded
+from dtask.retry_rules import Action, error_text, matches
 from dtask.spec import Call
 from dtask.times import Duration
 from dtask.v1 import worker_pb2 as w
 
 if TYPE_CHECKING:
+    from dtask.app import App
     from dtask.worker.coroutine import Killable
 
 P = ParamSpec("P")
@@ -55,10 +57,12 @@ class Flow:
     steps must therefore make the same calls each time. Await each call before you make the next one.
     """
 
-    def __init__(self, context: Context, replay: Replay, values: FlowValues, threads: Executor) -> None:
+    def __init__(
+        self, context: Context, replay: Replay, values: FlowValues, threads: Executor, app: App | None = None
+    ) -> None:
         self.context = context
         self._replay, self._values = replay, values
-        self._children = Children(replay)
+        self._children = Children(replay, app)
         self._in_thread: Callable[[Callable[[], Any]], Awaitable[Any]] = partial(_in_executor, threads)
         self._halt: BaseException | None = None
         """The error that ends the attempt. The first one counts."""
@@ -245,10 +249,11 @@ class Flow:
             raise ReplayError(f"cannot record `{name}`: {error}") from None
         try:
             result = await self._run_body(name, function, arguments, named)
-        except Exception as error:
-            if self.context.cancelled or (message := self._permanent(error)) is None:
+        except BaseException as error:
+            # A group that has a cancelled member is not an `Exception`.
+            is_error = isinstance(self.context._rules.decide(error).error, Exception)
+            if not is_error or self.context.cancelled or (entry := self._permanent(name, error)) is None:
                 raise
-            entry = w.JournalEntry(name=name, kind=w.ENTRY_KIND_STEP, state=w.ENTRY_STATE_FAILED, value=message)
         else:
             # A body that was asked to stop may have returned a partial result.
             if self.context.cancelled:
@@ -275,17 +280,20 @@ class Flow:
             # `reset` would raise if the garbage collector closes this coroutine in another context.
             _key.set(outer)
 
-    def _permanent(self, error: Exception) -> bytes | None:
-        """The message to record for the error of a step, or None if the step may be tried again."""
-        is_retried = self.context._is_retried
-        if isinstance(error, Fail):
-            text = str(error) or "failed permanently"
-        elif isinstance(error, (Again, Retry)) or is_retried is None or is_retried(error):
+    def _permanent(self, name: str, error: BaseException) -> w.JournalEntry | None:
+        """The entry to record for the error of a step, or None if the step may be tried again."""
+        context = self.context
+        if (decision := context._rules.decide(error)).action is not Action.FAIL:
             return None
-        else:
-            self.context.write("".join(traceback.format_exception(error)))
-            text = "".join(traceback.format_exception_only(error)).strip()
-        return text.encode(errors="replace")[:_ERROR_BYTES_MAX].decode(errors="ignore").encode()
+        context._rules.warn_about_causes(decision, context.type)
+        if not matches(error, Fail):
+            context.write("".join(traceback.format_exception(error)))
+        text = error_text(decision.error).encode(errors="replace")[:_ERROR_BYTES_MAX].decode(errors="ignore")
+        entry = w.JournalEntry(name=name, kind=w.ENTRY_KIND_STEP, state=w.ENTRY_STATE_FAILED, value=text.encode())
+        # This attempt must not see a class that a replay would lack.
+        if context._stores_error_class:
+            entry.error_class = class_name(decision.error)
+        return entry
 
     def _call(self, name: str, work: Callable[[], Awaitable[Any]]) -> Coroutine[Any, Any, Any]:
         """Starts a call before it is awaited, so that a missing `await` is an error instead of a skipped step."""
@@ -373,7 +381,11 @@ class Flow:
 
 
 def _failure(entry: w.JournalEntry) -> Fail | None:
-    return Fail(entry.value.decode(errors="replace")) if entry.state == w.ENTRY_STATE_FAILED else None
+    if entry.state != w.ENTRY_STATE_FAILED:
+        return None
+    failure = Fail(entry.value.decode(errors="replace"))
+    failure._recorded_class = entry.error_class
+    return failure
 
 
 def _regular(body: Callable[[], Any]) -> Any:

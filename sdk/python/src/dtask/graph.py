@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cache
 from typing import TYPE_CHECKING, Any
 
-from dtask import hooks, values
+from dtask import by_name, hooks, values
 from dtask.errors import Fail
 from dtask.model import Step
-from dtask.spec import Call, Options, ScheduleOptions, StepOptions, fields
+from dtask.notices import warn_once
+from dtask.spec import Call, Options, ScheduleOptions, StepOptions, fields, warn_about_replaced
 from dtask.v1 import task_pb2 as w
 from dtask.v1 import types_pb2 as t
 
@@ -78,6 +79,17 @@ class Workflow(Call[Any]):
         """Submits the workflow through the app of its steps. The options apply to the workflow as a whole."""
         return self._app().client.submit(self, id=id, at=at, delay=delay, **options)
 
+    async def submit_async(
+        self,
+        *,
+        id: str | None = None,
+        at: datetime | None = None,
+        delay: Duration | None = None,
+        **options: Unpack[Options],
+    ) -> Submitted[Any]:
+        """Like `submit`, without blocking the event loop."""
+        return await self._app()._shared_async_client().submit(self, id=id, at=at, delay=delay, **options)
+
     def schedule(
         self, id: str, *, cron: str | None = None, every: Duration | None = None, **options: Unpack[ScheduleOptions]
     ) -> Task:
@@ -122,8 +134,13 @@ def step(
         raise TypeError(f"step {name!r} is durable, and a workflow's steps cannot be; submit it as a task of its own")
     function = call.app.tasks.get(call.type) if call.app else None
     declared: Mapping[str, Any] = function._options if function else {}
-    own = {key: value for key, value in call.options.items() if key not in _LABELS or value != declared.get(key)}
-    given = {key: value for key, value in {**own, **(call.when or {}), **options}.items() if value is not None}
+    own = by_name.resolve(call, None, options).merged({})
+    for key in (*_LABELS, "id"):
+        if own.pop(key, None) not in (None, declared.get(key)):
+            problem = f"{key!r} is not a step option, so step {name!r} ignores it"
+            warn_once(f"{key} of a step", call.type, f"{problem}; pass it to submit() or schedule()")
+    warn_about_replaced(call.type, own, options)
+    given = {key: value for key, value in {**own, **options}.items() if value is not None}
     given = {key: value for key, value in given.items() if not (key in hooks.OPTIONS and value is False)}
     if hook := given.keys() & set(hooks.OPTIONS):
         raise TypeError(
@@ -157,14 +174,16 @@ def final_steps(steps: Sequence[t.Step]) -> list[str]:
     return [step.name for step in regular if step.name not in upstream]
 
 
-async def result(words: Words, states: Mapping[str, Step], workflow: Call[Any]) -> Any:
+async def result(
+    words: Words, states: Mapping[str, Step], workflow: Call[Any], read: Callable[[bytes], Any] = values.from_result
+) -> Any:
     """The result of a workflow run that has succeeded. A final step that was skipped has the result None."""
     calls = workflow.calls if isinstance(workflow, Workflow) else {}
     results: dict[str, Any] = {}
     for name in final_steps(workflow.steps):
         state, results[name] = states[name], None
         if state.status == "succeeded":
-            results[name] = await _output(words, state)
+            results[name] = read(await _output(words, state))
             # The workflow has succeeded, so a value that contradicts its annotation is returned as it is.
             with suppress(values.WrongValue):
                 results[name] = calls[name].reader(results[name]) if name in calls else results[name]
@@ -207,11 +226,11 @@ def is_step_table(output: Any, execution: int | None) -> bool:
         return False
 
 
-async def _output(words: Words, step: Step) -> Any:
+async def _output(words: Words, step: Step) -> bytes:
     # Unlike GetExecution, this request works without a history database. A step that a retry reused has no task.
     if step.task_id:
         request = w.ListExecutionsRequest(task_id=step.task_id, order_by="id desc", page_size=1, view=t.VIEW_FULL)
         for execution in (await words._call("ListExecutions", request, w.ListExecutionsResponse)).executions:
             if execution.id == step.execution:
-                return values.from_result(execution.output)
-    return await words.output(step.execution or 0)
+                return execution.output
+    return (await words._call("GetExecution", w.GetExecutionRequest(id=step.execution), t.Execution)).output

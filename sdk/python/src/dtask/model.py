@@ -106,6 +106,11 @@ class JournalChange:
         """The task id of a child or compensation that is waiting, has failed or was cancelled; otherwise empty."""
         return self.message.child_id
 
+    @property
+    def error_class(self) -> str:
+        """The class of `error`, as in `TaskFailed.error_class`."""
+        return self.message.error_class
+
     @classmethod
     def of(cls, it: task_pb2.JournalChange) -> JournalChange:
         due_at = times.moment(it.due_at) if it.HasField("due_at") else None

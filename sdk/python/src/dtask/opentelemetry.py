@@ -16,7 +16,8 @@ from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapProp
 
 from dtask.app import App
 from dtask.context import Context
-from dtask.errors import Again, DTaskError, Suspended
+from dtask.errors import DTaskError, Suspended
+from dtask.retry_rules import Action, RetryRules
 from dtask.submitting import Submission
 
 TRACESTATE_MAX = 512
@@ -94,9 +95,9 @@ def _current(span: Span) -> Iterator[None]:
     with trace.use_span(span, end_on_exit=True, record_exception=False, set_status_on_exception=False):
         try:
             yield
-        except (Again, Suspended):
-            raise
         except BaseException as error:
+            if isinstance(error, Suspended) or RetryRules().decide(error).action is Action.AGAIN:
+                raise
             kind = type(error)
             name = f"{kind.__module__}.{kind.__qualname__}".removeprefix("builtins.")
             span.set_attribute("error.type", error.reason if isinstance(error, DTaskError) else name)

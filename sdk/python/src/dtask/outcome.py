@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from dtask.words import Words
 
 _SAME_NAMES = ("task_id", "type", "status", "reason", "error", "queue", "run", "attempts", "tags")
+_OPTIONAL_NAMES = ("namespace", "error_class")
 
 
 @dataclass(frozen=True)
@@ -50,6 +51,8 @@ class Outcome:
     """The task's namespace; empty if it has none."""
     _as_of_us: int | None = field(default=None, compare=False, repr=False)
     """When the task had the arguments that were not passed, in Unix microseconds; None if it had others."""
+    error_class: str = field(default="", compare=False)
+    """The class of `error`, as in `TaskFailed.error_class`."""
 
     @classmethod
     def of(cls, payload: Any, app: App | None) -> Outcome:
@@ -60,12 +63,12 @@ class Outcome:
         except (KeyError, TypeError):
             raise ValueError("expected the outcome of a run; the task is a hook, so do not submit it") from None
         same["_as_of_us"] = payload.get("payload_as_of")
-        same["namespace"] = payload.get("namespace", "")
+        same |= {name: payload.get(name, "") for name in _OPTIONAL_NAMES}
         return cls(**same, execution=execution, payload_text=arguments, result_text=result, app=app)
 
     def _encode(self) -> bytes:
         renamed = {"execution_id": self.execution, "payload": self.payload_text, "result": self.result_text}
-        return values.to_json({name: getattr(self, name) for name in (*_SAME_NAMES, "namespace")} | renamed)
+        return values.to_json({name: getattr(self, name) for name in _SAME_NAMES + _OPTIONAL_NAMES} | renamed)
 
     @property
     def full_id(self) -> str:
@@ -75,14 +78,17 @@ class Outcome:
     @property
     def exception(self) -> str | None:
         """The class name of the exception that failed the run, as in `TaskFailed.exception`."""
-        return exception_name(self.error) if self.reason == "error" else None
+        return exception_name(self.error, self.error_class) if self.reason == "error" else None
 
     @cached_property
     def arguments(self) -> Any:
-        """The arguments by parameter name, decoded by their annotations. Plain JSON if the app lacks the task."""
+        """The arguments by parameter name, including defaults, decoded by their annotations.
+
+        An argument is plain JSON if it does not fit, or if the app lacks the task.
+        """
         body = self._fetch_payload() if self.payload_text is None else self.payload_text.encode()
         if signature := self._signature():
-            return signature.decode(body)
+            return signature.decode_leniently(body)
         return values.from_result(body) if body else {}
 
     @cached_property

@@ -7,10 +7,10 @@ that changes nothing creates no revision, so any number of processes can declare
 
 from __future__ import annotations
 
-import time
 from collections.abc import Awaitable, Callable
 from typing import Any
 
+from dtask import clock
 from dtask.errors import Conflict, DTaskError
 from dtask.v1 import task_pb2 as w
 from dtask.v1 import types_pb2 as t
@@ -71,13 +71,13 @@ async def _update(rpc: Rpc, spec: t.TaskSpec) -> t.Task | None:
         refused = True
     if not task.cron_expr and not task.every:
         return None
-    if spec.HasField("ends_at") and spec.ends_at <= time.time_ns() // 1000 and task.HasField("finished_at"):
+    if spec.HasField("ends_at") and spec.ends_at <= clock.time_us() and task.HasField("finished_at"):
         return task
     # A cancelled schedule refuses updates while its last run is still stopping.
     if task.status == t.TASK_STATUS_CANCELLED or (refused and not task.HasField("finished_at")):
         raise cancelled(spec.id)
     # After a manual run, a cancelled schedule has the status of that run. It still ended before its time.
-    has_time_left = not task.HasField("ends_at") or task.ends_at > time.time_ns() // 1000
+    has_time_left = not task.HasField("ends_at") or task.ends_at > clock.time_us()
     is_open_ended = not task.HasField("max_runs") and has_time_left
     if is_open_ended and task.HasField("finished_at") and task.last_run.cause in _MANUAL:
         raise cancelled(spec.id)

@@ -2,19 +2,23 @@
 
 from __future__ import annotations
 
+import os
 import warnings
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar
 
-from dtask import hooks, values
+from dtask import by_name, hooks, values
 from dtask.errors import LEVEL_3_MARK
+from dtask.notices import warn_once
 from dtask.option_values import converter, named
 from dtask.task_fields import FIELDS, LEVEL_3_FIELDS
 from dtask.task_fields import Options as Options
 from dtask.task_fields import ScheduleOptions as ScheduleOptions
 from dtask.task_fields import StepOptions as StepOptions
+from dtask.times import milliseconds
 from dtask.v1 import types_pb2 as t
+from dtask.values import forms
 
 if TYPE_CHECKING:
     from dtask.app import App
@@ -23,6 +27,19 @@ R = TypeVar("R")
 
 # The field that each option sets, and the function that converts its value.
 _FIELDS = {it.option: (name, converter(name, it)) for name, it in FIELDS.items() if it.option}
+
+
+class Origin(NamedTuple):
+    """How a call was made."""
+
+    is_by_name: bool = False
+    with_sets: Mapping[str, Any] | None = None
+    """The arguments by name, if they may contain a set."""
+    declared: tuple[str, ...] = ()
+    """The options that a call by name has from the declaration of its type."""
+
+
+BY_FUNCTION, _BY_NAME = Origin(), Origin(is_by_name=True)
 
 
 @dataclass(frozen=True)
@@ -39,6 +56,7 @@ class Call(Generic[R]):
     """The `id`, `at` and `delay` of its submit, if `function.options(...)` set any."""
     app: App | None = field(default=None, compare=False, repr=False)
     durable: bool = field(default=False, repr=False, kw_only=True)
+    _origin: Origin = field(default=BY_FUNCTION, compare=False, repr=False, kw_only=True)
 
     def __post_init__(self) -> None:
         # The calls of a function share this dict, and an iterator would be empty for all but the first of them.
@@ -66,6 +84,11 @@ class Call(Generic[R]):
         # The cluster refuses the other options that have no effect, but it ignores this one, and programs pass it.
         if spec.timezone and not spec.cron_expr and spec.timezone != "UTC":
             warnings.warn(f"option timezone: {spec.timezone!r} has no effect without cron=; use cron= or remove it")
+        if "unique" in given and spec.overlap == t.OVERLAP_BUFFER_LATEST:
+            problem = "`unique` keeps the first payload and start time, so the task is not debounced"
+            warn_once("debounce", self.type, f"{problem}; remove either `unique` or `overlap`")
+        if self.options:
+            warn_about_replaced(self.type, self.options, options)
         return spec
 
     def _hook_app(self) -> App | None:
@@ -82,19 +105,39 @@ def override(options: Mapping[str, Any], given: Mapping[str, Any]) -> dict[str, 
     merged = dict(options)
     if given.get("at") is not None:
         merged.pop("delay", None)
-        check_start(given)
     elif given.get("delay") is not None:
         merged.pop("at", None)
     for name, value in given.items():
         if value is not None:
             merged[name] = list(value) if isinstance(value, Iterator) else value
+    if "at" in merged:
+        check_start(merged)
     return merged
 
 
-def check_start(options: Mapping[str, Any]) -> None:
-    """Raises ValueError if the options give two start times."""
+def check_start(options: dict[str, Any]) -> None:
+    """Raises ValueError if the options give two start times. Beside `at`, a delay of 0 is removed instead."""
     if options.get("at") is not None and options.get("delay") is not None:
-        raise ValueError("the options at= and delay= contradict each other; pass only one of them")
+        if named("delay", milliseconds, options.pop("delay")):
+            raise ValueError("the options at= and delay= contradict each other; pass only one of them")
+        warn_once("delay", "", "delay=0 is ignored, because at= gives the start time; pass only one of them")
+
+
+def warn_about_replaced(type: str, earlier: Mapping[str, Any], later: Mapping[str, Any]) -> None:
+    """Warns if a dict of tags or labels replaces one that had other names. An empty one is deliberate."""
+    for option in ("tags", "require", "prefer"):
+        if option in earlier and (new := later.get(option)) and new is not (old := earlier[option]):
+            if isinstance(old, Mapping) and isinstance(new, Mapping) and (lost := [it for it in old if it not in new]):
+                warn_once(option, type, f"{option}= replaces the earlier dict and drops {lost}; repeat them to keep them")
+
+
+def warn_about_namespace(spec: t.TaskSpec, id: str) -> None:
+    """`id` is the one that the cluster has returned, which has no slash if the access token has a namespace."""
+    namespace, slash, _ = spec.id.partition("/")
+    if slash and "/" in id and not (spec.queue.startswith(namespace + slash) or os.environ.get("DTASK_NAMESPACE")):
+        queue = f"{namespace}/{spec.queue or 'default'}"
+        problem = f"the slash in the id {spec.id!r} selects the namespace {namespace!r}, so the queue is {queue!r}"
+        warn_once("namespace", spec.type, f"{problem}; use another separator, or pass queue={queue!r} if you mean that")
 
 
 def fields(options: Mapping[str, Any]) -> dict[str, Any]:
@@ -121,6 +164,14 @@ def option_name(target: str) -> str:
     return FIELDS[target].option or target
 
 
-def call(type: str, **arguments: Any) -> Call[Any]:
-    """A call of a task whose function is elsewhere, perhaps in another language."""
-    return Call(type, values.to_json(arguments) if arguments else b"")
+def call(type: str, *positional: Any, **arguments: Any) -> Call[Any]:
+    """A call of a task whose function is elsewhere, perhaps in another language.
+
+    The client of an app that declares the type adds the declared options. Otherwise the cluster's defaults apply: the
+    queue "default" and 3 retries. Positional arguments require a declaration in this process.
+    """
+    if positional:
+        return Call(type, by_name.payload(type, positional, arguments), _origin=_BY_NAME)
+    sets = forms.sets_written
+    payload = values.to_json(arguments) if arguments else b""
+    return Call(type, payload, _origin=_BY_NAME if sets == forms.sets_written else Origin(True, arguments))

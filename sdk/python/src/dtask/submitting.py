@@ -7,7 +7,7 @@ import uuid
 from collections.abc import Awaitable, Callable, Mapping
 from typing import TYPE_CHECKING, Any
 
-from dtask import middleware, values
+from dtask import clock, interception, middleware, values
 from dtask.option_values import named, text
 from dtask.spec import Call, R, check_start, fields
 from dtask.times import milliseconds
@@ -149,7 +149,9 @@ def build_spec(call: Call[Any], given: dict[str, Any]) -> t.TaskSpec:
     id, delay = pop_id(given), given.pop("delay", None)
     spec = call.spec_with(id, given)
     if delay is not None:
-        spec.at = time.time_ns() // 1_000 + named("delay", milliseconds, delay) * 1_000
+        # A test may have replaced the clock, which only a stand-in for the cluster follows.
+        now = time.time_ns() // 1_000 if interception.cluster else clock.time_us()
+        spec.at = now + named("delay", milliseconds, delay) * 1_000
     return spec
 
 

@@ -13,17 +13,16 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from dtask import middleware, values
 from dtask.context import Context
-from dtask.errors import Again, Fail, ResultRefused, Retry, TaskFailed, ValueRefused
+from dtask.errors import Fail, ResultRefused, ValueRefused, class_name
 from dtask.flow import Flow
 from dtask.outcome import Outcome
+from dtask.retry_rules import Action, Exceptions, RetryRules, causes, error_text, matches, members
 from dtask.values import forms
 from dtask.values.codecs import undefined
 from dtask.values.guard import Guard
 
 if TYPE_CHECKING:
     from dtask.app import App
-
-Exceptions = type[BaseException] | Sequence[type[BaseException]]
 
 
 class Ending(NamedTuple):
@@ -63,8 +62,7 @@ class Signature:
         no_retry_on: Exceptions | None = None,
     ) -> None:
         self._app = app
-        self._retry_on = _classes("retry_on", BaseException if retry_on is None else retry_on)
-        self._no_retry_on = _classes("no_retry_on", no_retry_on or ())
+        self._rules = RetryRules(retry_on, no_retry_on)
         self.function = function
         self.exact = exact
         self._saved_guard = lru_cache(maxsize=64)(lambda annotation: Guard(function, "saved", annotation, exact))
@@ -117,9 +115,6 @@ class Signature:
     @property
     def is_hook(self) -> bool:
         return self._outcome is not None
-
-    def _is_retried(self, error: BaseException) -> bool:
-        return isinstance(error, self._retry_on) and not isinstance(error, self._no_retry_on)
 
     def _guard(self, parameter: inspect.Parameter) -> Guard:
         annotation = self._annotations.get(parameter.name, Any)
@@ -250,6 +245,19 @@ class Signature:
             raise PayloadMismatch(f"invalid payload for {self.function.__qualname__}: the function takes no arguments")
         return {}
 
+    def decode_leniently(self, body: bytes) -> Any:
+        """The arguments in a payload, with the defaults of the others. A part that does not fit stays plain JSON."""
+        found = values.from_result(body)
+        found = {} if found is None else found
+        if type(found) is not dict:
+            return found
+        for name, value in found.items():
+            if guard := self._guards.get(name, self._more):
+                with suppress(Exception):
+                    found[name] = guard.read(value)
+        omitted = (it for it in self._public.parameters.values() if it.name not in found)
+        return found | {it.name: it.default for it in omitted if it.default is not it.empty}
+
     def _read(self, payload: Any) -> dict[str, Any]:
         payload = {} if payload is None else payload
         if type(payload) is not dict:
@@ -308,7 +316,7 @@ class Signature:
 
     def call(self, context: Context) -> Ending:
         """Runs a plain function."""
-        context._saved_guard, context._is_retried = self._saved_guard, self._is_retried
+        context._saved_guard, context._rules = self._saved_guard, self._rules
         try:
             if self.middleware:
                 return Ending(True, middleware.run_blocking(self._wrapped(context)))
@@ -318,20 +326,13 @@ class Signature:
 
     async def await_(self, context: Context) -> Ending:
         """Runs a coroutine function."""
-        context._saved_guard, context._is_retried = self._saved_guard, self._is_retried
+        context._saved_guard, context._rules = self._saved_guard, self._rules
         try:
             if self.middleware:
                 return Ending(True, await self._wrapped(context))
             return Ending(True, self._output(await self._invoke(context)))
         except Exception as error:
             return _failed(error, context)
-
-
-def _classes(option: str, given: Exceptions) -> tuple[type[BaseException], ...]:
-    classes = tuple(given) if isinstance(given, (list, tuple, set, frozenset)) else (given,)
-    if not all(isinstance(it, type) and issubclass(it, BaseException) for it in classes):
-        raise TypeError(f"option {option}: expected an exception class or a tuple of them, not {given!r}")
-    return classes
 
 
 def _names(kind: type, annotation: Any) -> bool:
@@ -345,19 +346,26 @@ def _names(kind: type, annotation: Any) -> bool:
 def _failed(error: BaseException, context: Context) -> Ending:
     """A short text that is the same each time, so that failures can be counted by it; the traceback is in the log."""
     context._error = error
-    if isinstance(error, Again):
-        return Ending(False, again_after_ms=error.after_ms)
     if isinstance(error, PayloadMismatch):
-        return Ending(False, error=str(error))
-    if isinstance(error, Retry):
-        cause = error.__cause__ or (None if error.__suppress_context__ else error.__context__)
-        ending = _described(cause or error, context)
-        context._error = cause or error
-        return ending._replace(retryable=True, retry_after_ms=error.delay_ms)
-    return _described(error, context)
+        return Ending(False, error=str(error), error_class=class_name(error))
+    action, deciding, delay_ms = decision = context._rules.decide(error)
+    if action is Action.AGAIN:
+        return Ending(False, again_after_ms=delay_ms)
+    context._rules.warn_about_causes(decision, context.type)
+    if action is Action.RETRY:
+        cause = next(causes(deciding), deciding)
+        if error is deciding:
+            error = context._error = cause
+        deciding = context._rules.decide(cause).error
+    text, trace = _described(error, deciding)
+    if not matches(error, Fail):
+        context.write(trace)
+    ending = Ending(False, error=text, traceback=trace, error_class=class_name(deciding))
+    return ending._replace(retryable=action is not Action.FAIL, retry_after_ms=delay_ms)
 
 
-def _described(error: BaseException, context: Context) -> Ending:
+def _described(error: BaseException, deciding: BaseException) -> tuple[str, str]:
+    """The text of `deciding`, which is `error` or one of its members, and the traceback of `error`."""
     try:
         frames = traceback.extract_tb(error.__traceback__)
         ours = 1 + max((place for place, frame in enumerate(frames) if frame.filename == __file__), default=-1)
@@ -366,13 +374,8 @@ def _described(error: BaseException, context: Context) -> Ending:
         # The members of an exception group and chained exceptions appear only in the full traceback.
         if error.__cause__ is None and error.__context__ is None and lines[0].startswith("Traceback"):
             lines = [lines[0], *traceback.format_list(frames[ours:]), *summary]
-        trace = "".join(lines)
-        text = str(error) if isinstance(error, Fail) else "".join(summary).strip()
+        has_siblings = error is not deciding and len(members(error)) > 1
+        more = f" (and other errors in its {type(error).__name__})" if has_siblings else ""
+        return error_text(deciding) + more, "".join(lines)
     except BaseException:
-        trace, text = "", f"{type(error).__name__}: <the exception cannot be printed>"
-    if isinstance(error, Fail):
-        return Ending(False, error=text or "failed permanently", retryable=False, traceback=trace)
-    context.write(trace)
-    is_recorded = isinstance(error, TaskFailed) and error._is_recorded
-    retryable = not is_recorded and (context._is_retried is None or context._is_retried(error))
-    return Ending(False, error=text, retryable=retryable, traceback=trace)
+        return f"{type(deciding).__name__}: <the exception cannot be printed>", ""

@@ -5,32 +5,36 @@ from __future__ import annotations
 import builtins
 import codecs
 import copy
-import time
 import uuid
 import warnings
-from collections.abc import AsyncIterator, Coroutine, Generator, Iterable, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Coroutine, Generator, Iterable, Iterator, Sequence
 from dataclasses import replace
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar
 
 from google.protobuf.message import Message
 
-from dtask import graph, interception, schedules, submitting, values, waits
-from dtask.errors import FieldError, outdated, refusal, task_failure
+from dtask import by_name, clock, graph, interception, schedules, submitting, values, waits
+from dtask.context import current
+from dtask.errors import DTaskError, FieldError, outdated, refusal, task_failure
 from dtask.middleware import Middleware
 from dtask.model import JournalChange, Progress, Run, Status, Step, Task, status_numbers
+from dtask.notices import warn_once
 from dtask.operations import Operations
 from dtask.option_values import choice, flag, named, nonempty
 from dtask.pushed import Push
+from dtask.resubmits import resubmit
 from dtask.search import Search
 from dtask.search import add as add_search
-from dtask.spec import Call, Options, R, ScheduleOptions
+from dtask.spec import Call, Options, R, ScheduleOptions, warn_about_namespace
 from dtask.times import Duration, seconds
 from dtask.v1 import task_pb2 as w
 from dtask.v1 import types_pb2 as t
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
+
+    from dtask.app import App
 
 T = TypeVar("T")
 Page = TypeVar("Page", w.ListTasksResponse, w.ListRunsResponse, w.ListJournalResponse)
@@ -84,7 +88,9 @@ class Submitted(Generic[R]):
         return self._words.result(self).__await__()
 
     def read(self, output: bytes) -> R:
-        return self._call.reader(values.from_json(output))  # type: ignore[no-any-return]
+        call = self._call
+        value = values.from_json(output) if call.app else values.from_result(output, call.type)
+        return call.reader(value)  # type: ignore[no-any-return]
 
     def __repr__(self) -> str:
         return f"<task {self.id} of type {self._call.type}>"
@@ -94,6 +100,8 @@ class Words(Operations):
     """All calls, as coroutines."""
 
     _middleware: Sequence[Middleware[Sequence[submitting.Submission]]] = ()
+    _app: App | None = None
+    """The app that made this client."""
 
     def block(self, coroutine: Coroutine[Any, Any, T]) -> T:
         """Runs a coroutine to its end, where that can be done without an event loop."""
@@ -113,24 +121,41 @@ class Words(Operations):
 
         When this returns it is on the disks of a majority. The same `id` with the same task is accepted once.
         """
+        if task._origin.is_by_name:
+            task = by_name.resolve(task, self._app, options, is_submit=True)
         return await submitting.one(self, task, {"id": id, "at": at, "delay": delay, **options})
 
     async def _send(self, task: Call[R], request: w.SubmitTaskRequest) -> Submitted[R]:
         pushes: dict[int, Push] = {}
         # Only `SubmitTask` takes a delay.
         streamed = None if request.HasField("delay") else pushes
-        answer = await self._call("SubmitTask", request, w.SubmitTaskResponse, 0.0, streamed)
-        return self._handle(task, answer, pushes)
+        try:
+            answer = await self._call("SubmitTask", request, w.SubmitTaskResponse, 0.0, streamed)
+        except DTaskError as error:
+            answer = await resubmit(self, task, request, error, clock.monotonic() + self._nodes._patience)
+        return self._handle(task, request.task, answer, pushes)
 
-    def _handle(self, task: Call[R], accepted: w.SubmitTaskResponse, pushes: dict[int, Push]) -> Submitted[R]:
+    def _handle(
+        self, task: Call[R], spec: t.TaskSpec, accepted: w.SubmitTaskResponse, pushes: dict[int, Push]
+    ) -> Submitted[R]:
         submitted = Submitted(self, accepted.id, accepted.created, task)
         submitted._push = pushes.pop(accepted.incarnation, None)
+        if "/" in submitted.id:
+            warn_about_namespace(spec, submitted.id)
+        # The id of a step, child or hook starts with that of its task. A context's id includes the namespace.
+        if not submitted.created and (context := current.get()):
+            if f"/{context.task_id.partition('~')[0]}".endswith(f"/{submitted.id}"):
+                problem = f"task {submitted.id} has submitted its own unique key or id, which creates no successor"
+                warn_once("successor", task.type, f"{problem}; raise dtask.Again, or use another key and id")
         return submitted
 
     async def submit_many(self, tasks: Iterable[Call[R]]) -> builtins.list[Submitted[R]]:
-        """Submits many tasks to run now, thousands a call. Raises the first refusal; tasks before it are accepted."""
+        """Submits many tasks to run now, thousands a call. Raises the first refusal.
+
+        The tasks before the refused one are accepted, and later ones may be. Give them ids to repeat the call safely.
+        """
         submitted: builtins.list[Submitted[R]] = []
-        for batch in _batches(tasks):
+        for batch in _batches(tasks, self._app):
             submitted += await submitting.many(self, batch)
         return submitted
 
@@ -141,13 +166,24 @@ class Words(Operations):
         pushes: dict[int, Push] = {}
         answer = await self._call("SubmitTasks", request, w.SubmitTasksResponse, 0.0, pushes)
         submitted: builtins.list[Submitted[R]] = []
-        for task, result in zip(batch, answer.results):
+        until = clock.monotonic() + self._nodes._patience
+        for task, spec, result in zip(batch, specs, answer.results):
             if result.HasField("error"):
                 wrong = tuple(FieldError(it.field, it.detail, it.hint) for it in result.error.errors)
-                raise refusal(result.error.reason, result.error.detail, wrong)
+                error = refusal(result.error.reason, result.error.detail, wrong)
+                spec.id = spec.id or f"{request.request_id}:{len(submitted)}"
+                try:
+                    # Later tasks with its concurrency key may have been accepted, so it would lose its place.
+                    if spec.key and error.reason == "QUEUE_FULL":
+                        raise error
+                    result.accepted.CopyFrom(await resubmit(self, task, w.SubmitTaskRequest(task=spec), error, until))
+                except DTaskError as final:
+                    if more := sum(it.HasField("error") for it in answer.results[len(submitted) + 1 :]):
+                        final.detail += f" (the batch has {more + 1} refused tasks)"
+                    raise
             # The cluster reports a resend as a repeat, but only this call can have used such an id.
             result.accepted.created |= result.accepted.id == f"{request.request_id}:{len(submitted)}"
-            submitted.append(self._handle(task, result.accepted, pushes))
+            submitted.append(self._handle(task, spec, result.accepted, pushes))
         return submitted
 
     async def schedule(
@@ -166,9 +202,11 @@ class Words(Operations):
         if (cron is None) == (every is None):
             raise ValueError("a schedule requires exactly one of cron= and every=; use submit() for a one-off task")
         if extra := {name for name, value in (task.when or {}).items() if (name, value) != ("id", id)}:
-            raise TypeError(f"schedule {id!r} has a call with the option {min(extra)!r}; remove that option")
-        spec = task.spec(id, cron=cron, every=every, **options)
-        return Task.of(await schedules.declare(self._call, spec))
+            warn_once("schedule", task.type, f"schedule {id!r} ignores its call's options {sorted(extra)}; remove them")
+        spec = by_name.resolve(task, self._app, options).spec(id, cron=cron, every=every, **options)
+        declared = Task.of(await schedules.declare(self._call, spec))
+        warn_about_namespace(spec, declared.id)
+        return declared
 
     async def result(self, task: Submitted[R] | str, timeout: Duration | None = None) -> R:
         """Waits until a task has finished and returns its result. Given an id, it returns plain JSON values."""
@@ -176,21 +214,31 @@ class Words(Operations):
             self._nodes.demand.on_read()
             push, task._push = task._push, None
             if push is not None:
-                until = time.monotonic() + (float("inf") if timeout is None else seconds(timeout))
+                until = clock.monotonic() + (float("inf") if timeout is None else seconds(timeout))
                 with waits.waiting():
                     output = await push.take(self._nodes._transport.signal(), until)
                 if output is not None:
                     return task.read(output)
-                timeout = None if timeout is None else max(until - time.monotonic(), 0.0)
+                timeout = None if timeout is None else max(until - clock.monotonic(), 0.0)
         if isinstance(task, str):
             stored = (await self.get(task)).message
             task = Submitted(self, task, False, Call(stored.type, steps=stored.steps))
-            task.read = values.from_result  # type: ignore[method-assign, assignment]
         elif task._call.steps and not task.created:
             # The holder of a unique key may have other steps.
             stored = (await self.get(task.id)).message
             task = Submitted(self, task.id, False, replace(task._call, steps=stored.steps))
-        answer = await self._wait(w.WaitTaskRequest(id=task.id, include_execution=not task._call.steps), timeout)
+        return await self._result(task, timeout, values.from_result if task._call.steps else task.read)
+
+    async def result_text(self, id: str, timeout: Duration | None = None) -> str:
+        """Like `result`, but returns the stored text, such as a command's output, without reading it as JSON."""
+        stored = (await self.get(id)).message
+        if stored.steps and len(graph.final_steps(stored.steps)) != 1:
+            raise TypeError(f"workflow {id} has no single final step; pass the task_id of a step from client.steps(id)")
+        task: Submitted[str] = Submitted(self, id, False, Call(stored.type, steps=stored.steps))
+        return await self._result(task, timeout, lambda output: output.decode(errors="replace")) or ""
+
+    async def _result(self, task: Submitted[R], timeout: Duration | None, read: Callable[[bytes], R]) -> R:
+        answer = await self._wait(w.WaitTaskRequest(id=task.id, include_execution=True), timeout)
         ended = Task.of(answer.task)
         run = ended.last_run
         # A schedule stays active after its run has finished.
@@ -199,35 +247,35 @@ class Words(Operations):
         if status == "succeeded" and run is not None:
             if task._call.steps:
                 states = await self.steps(task.id, run=run.number)
-                return await graph.result(self, states, task._call)  # type: ignore[no-any-return]
+                return await graph.result(self, states, task._call, read)  # type: ignore[no-any-return]
             if ended.message.broadcast:
                 raise TypeError(
                     f"task {task.id} succeeded, but it is a broadcast and has one result per worker; "
                     "use client.wait(id), then client.steps(id) and client.output(step.execution)"
                 )
             if answer.HasField("execution"):
-                return task.read(answer.execution.output)
+                return read(answer.execution.output)
             request = w.ListExecutionsRequest(
                 task_id=task.id, run=run.number, order_by="id desc", page_size=1, view=t.VIEW_FULL
             )
             found = await self._call("ListExecutions", request, w.ListExecutionsResponse)
-            return task.read(found.executions[0].output)
-        raise task_failure(task.id, status, run.reason if run is not None else "")
+            return read(found.executions[0].output)
+        raise task_failure(task.id, status, run.reason if run is not None else "", answer.error_class)
 
     async def wait(self, id: str, timeout: Duration | None = None, *, run: int | None = None) -> Task:
         """Waits until the latest run of a task, or a certain one, has ended. TimeoutError when the time is up."""
         return Task.of((await self._wait(w.WaitTaskRequest(id=id, run=run), timeout)).task)
 
     async def _wait(self, request: w.WaitTaskRequest, timeout: Duration | None) -> w.WaitTaskResponse:
-        until = time.monotonic() + (float("inf") if timeout is None else seconds(timeout))
+        until = clock.monotonic() + (float("inf") if timeout is None else seconds(timeout))
         while True:
-            left = min(max(until - time.monotonic(), 0.0), WAIT)
+            left = min(max(until - clock.monotonic(), 0.0), WAIT)
             request.timeout = round(left * 1000)
             with waits.waiting():
                 answer = await self._call("WaitTask", request, w.WaitTaskResponse, takes=left)
             if answer.done:
                 return answer
-            if time.monotonic() >= until:
+            if clock.monotonic() >= until:
                 status = Task.of(answer.task).status
                 raise TimeoutError(f"timed out waiting for task {request.id}; its status is {status}")
 
@@ -326,6 +374,8 @@ class Words(Operations):
         async for chunk in self._stream("StreamLogs", request, w.LogChunk):
             # Another node goes on here, should this one be lost.
             request.offset = chunk.offset + len(chunk.data)
+            if chunk.execution_id:
+                request.execution_id = chunk.execution_id
             if piece := text.decode(chunk.data):
                 yield piece
             if chunk.end:
@@ -402,14 +452,14 @@ class Words(Operations):
         return Task.of(await self._call(method, request, t.Task))
 
 
-def _batches(tasks: Iterable[Call[R]]) -> Iterator[list[Call[R]]]:
+def _batches(tasks: Iterable[Call[R]], app: App | None) -> Iterator[list[Call[R]]]:
     batch: list[Call[R]] = []
     size = 0
     for task in tasks:
         if batch and (len(batch) == BATCH_TASKS_MAX or size + len(task.payload) > BATCH_BYTES_MAX):
             yield batch
             batch, size = [], 0
-        batch.append(task)
+        batch.append(by_name.resolve(task, app, {}, is_submit=True) if task._origin.is_by_name else task)
         size += len(task.payload)
     if batch:
         yield batch

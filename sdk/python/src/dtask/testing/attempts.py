@@ -6,7 +6,7 @@ import asyncio
 import contextvars
 import time
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Generic, TypeVar
 
 from dtask import interception, values
@@ -58,6 +58,8 @@ class Ended(Generic[R]):
     retry_after: float | None = None
     """The delay of `dtask.Retry`, in seconds."""
     progress: Progress | None = None
+    error_class: str = field(default="", compare=False)
+    """The class of `error`, as in `TaskFailed.error_class`."""
 
 
 def run(
@@ -150,12 +152,14 @@ async def run_async(
     delay = report.retry_after_ms / 1000 if report.retry_exactly else None
     progress = Progress.of(report.progress) if report.HasField("progress") else None
     log, checkpoint = report.tail.decode(), values.from_json(kept)
-    return Ended(outcome, value, report.error, retryable, number, log, checkpoint, again, delay, progress)
+    text, error_class = report.error, report.error_class
+    return Ended(outcome, value, text, retryable, number, log, checkpoint, again, delay, progress, error_class)
 
 
 def _upstream(value: object) -> dict[str, Any]:
     it = value if isinstance(value, Upstream) else Upstream("succeeded", text=values.to_json(value).decode())
-    return {"status": it.status, "execution": it.execution, "output": it.text, "error": it.error}
+    failure = {"error": it.error, "error_class": it.error_class}
+    return {"status": it.status, "execution": it.execution, "output": it.text, **failure}
 
 
 class _Bench:

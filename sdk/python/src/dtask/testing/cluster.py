@@ -102,6 +102,12 @@ class LocalCluster:
         function = next((app.tasks[spec.type] for app in self._apps if spec.type in app.tasks), None)
         task = self._tasks[spec.id] = Recorded(spec, function)
         self.recorded.append(task)
+        # A step gets its number when it starts.
+        if spec.id.count("~") < 2:
+            task._serial = next(self._runner.serials)
+        # Version 0.3.0 gave each hook the number 1, and tests may look it up by that id.
+        if "~on_" in spec.id:
+            self._tasks.setdefault(f"{spec.id.rpartition('.')[0]}.1", task)
         return task
 
     async def _submit_batch(self, request: w.SubmitTasksRequest, blocking: bool) -> w.SubmitTasksResponse:
@@ -174,7 +180,7 @@ class LocalCluster:
             time.sleep(_POLL_SECONDS) if blocking else await asyncio.sleep(_POLL_SECONDS)
         # The status is read once, so that `done` agrees with it.
         stored = task.task()
-        return w.WaitTaskResponse(done=stored.HasField("finished_at"), task=stored)
+        return w.WaitTaskResponse(done=stored.HasField("finished_at"), task=stored, error_class=task.error_class)
 
     async def _cancel(self, task: Recorded, blocking: bool) -> t.Task:
         if task.status in ENDED:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import copy
-import time
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 from datetime import datetime, timezone
@@ -12,6 +11,7 @@ from typing import Any, Generic, TypeVar
 from dtask import interception, values
 from dtask.app import App, TaskFunction
 from dtask.client import Client
+from dtask.clock import monotonic
 from dtask.errors import TaskFailed
 from dtask.model import ENDED, Status, Task
 from dtask.spec import Call
@@ -163,7 +163,7 @@ def _probed(function: TaskFunction[..., Any, Any], others: Iterable[App]) -> App
 
 def _run(scheduler: Scheduler, client: Client, call: Call[R], trial: Trial, real_seconds: float) -> Scenario[R]:
     job = client.submit(call, id=trial.id, retain="forever")
-    until, waits = time.monotonic() + real_seconds, ""
+    until, waits = monotonic() + real_seconds, ""
     if (task := _advance(scheduler, client, trial, until)).status not in ENDED:
         waits = task.waits or "waiting"
         trial.cancel()

@@ -146,7 +146,8 @@ class Probe(DurableSignature):
     trial: Trial
 
     def __init__(self, of: Signature) -> None:
-        super().__init__(of.function, of.middleware, of.exact, retry_on=of._retry_on, no_retry_on=of._no_retry_on)
+        super().__init__(of.function, of.middleware, of.exact, app=of._app)
+        self._rules = of._rules
 
     def attach(self, context: Context, journal: Iterable[w.JournalEntry], commit: Commit, threads: Executor) -> None:
         trial = self.trial
@@ -157,7 +158,7 @@ class Probe(DurableSignature):
                 return await super()._run_body(name, function, arguments, named)
 
         replay = Replay(context.token, journal, partial(trial.commit, context.task_id, commit))
-        context._flow = CountingFlow(context, replay, self._values, _DaemonThreads())
+        context._flow = CountingFlow(context, replay, self._values, _DaemonThreads(), self._app)
 
     async def await_(self, context: Context) -> Ending:
         ending = await super().await_(context)

@@ -44,10 +44,11 @@ class Recorded:
         self.message = spec
         """The protocol's message, with every option."""
         self.function = function
+        self._serial = 0
         self.created = time.time()
         self.status: Status = "waiting"
-        self.reason = self.error = ""
-        """Both are as in `dtask.Outcome`."""
+        self.reason = self.error = self.error_class = ""
+        """These are as in `dtask.Outcome`."""
         self.exception: BaseException | None = None
         """The exception of the last attempt."""
         self.executions: list[t.Execution] = []
@@ -87,6 +88,8 @@ class Runner:
     def __init__(self, add: Callable[[t.TaskSpec], Recorded]) -> None:
         self._add = add
         self._tokens = itertools.count(1)
+        self.serials = itertools.count(2)
+        """The numbers in the ids of hooks. On a new `Scheduler`, its welcome task has taken the first."""
 
     async def run(self, task: Recorded, upstreams: Mapping[str, Recorded], blocking: bool) -> list[Recorded]:
         """Runs a task and its hooks, and returns them."""
@@ -112,8 +115,8 @@ class Runner:
             if type and (option == "on_finish" or status == "failed"):
                 run = task.reason, task.error if task.executions else "", task.queue, 1, len(task.executions)
                 content = task.execution, dict(spec.tags), spec.payload.decode(), task.output
-                payload = Outcome(task.id, task.type, status, *run, *content)._encode()
-                hook = t.TaskSpec(id=f"{task.id}~{option}.1", type=type, payload=payload, tags=spec.tags)
+                payload = Outcome(task.id, task.type, status, *run, *content, error_class=task.error_class)._encode()
+                hook = t.TaskSpec(id=f"{task.id}~{option}.{task._serial}", type=type, payload=payload, tags=spec.tags)
                 hook.queue = spec.hook_queue or task.queue
                 hook.max_retries = spec.hook_retries if spec.HasField("hook_retries") else _HOOK_RETRIES
                 hooks += await self.run(self._add(hook), {}, blocking)
@@ -130,6 +133,7 @@ class Runner:
             step = steps[name] = self._add(t.TaskSpec(**inherited | own, id=f"{workflow.id}~{token}~{name}"))
             before = {it: steps[it] for it in declared[name].after}
             if _admit(step, before, is_step=True):
+                step._serial = next(self.serials)
                 # A first step receives the workflow's upstreams, but its own policy does not apply to them.
                 await self._run_attempts(step, before or upstreams, name, blocking)
             row: dict[str, Any] = {"name": name, "after": [*declared[name].after], "execution_id": step.execution}
@@ -140,7 +144,7 @@ class Runner:
         for name, step in steps.items():
             if not _is_success(step):
                 workflow.reason, workflow.error = "error", f"step {name}: {step.error}"
-                workflow.exception, workflow.status = step.exception, "failed"
+                workflow.exception, workflow.error_class, workflow.status = step.exception, step.error_class, "failed"
                 return
         workflow.status = "succeeded"
 
@@ -178,6 +182,7 @@ class Runner:
             elif ending.succeeded or not ending.retryable or (retries := retries - 1) < 0:
                 break
         task.exception, task.error, task.reason = context._error, ending.error, "" if ending.succeeded else "error"
+        task.error_class = ending.error_class
         task.status = "succeeded" if ending.succeeded else "failed"
 
 
@@ -219,6 +224,7 @@ def _admit(task: Recorded, upstreams: Mapping[str, Recorded], *, is_step: bool) 
     failed = next((it for it in upstreams.values() if not _is_success(it)), None)
     if failed and policy in (t.ON_UPSTREAM_FAILURE_SKIP, t.ON_UPSTREAM_FAILURE_FAIL):
         task.reason, task.error = "upstream", failed.error if is_step else ""
+        task.error_class = failed.error_class if is_step else ""
         task.status = "skipped" if policy == t.ON_UPSTREAM_FAILURE_SKIP else "failed"
     elif not failed and policy == t.ON_UPSTREAM_FAILURE_ONLY:
         task.reason, task.status = "not_needed", "skipped"
@@ -232,12 +238,14 @@ def _is_success(task: Recorded) -> bool:
 
 
 def _upstream(task: Recorded) -> dict[str, Any]:
-    content = {"output": task.output} if task.status == "succeeded" else {"error": task.error}
+    failure = {"error": task.error, "error_class": task.error_class}
+    content = {"output": task.output} if task.status == "succeeded" else failure
     return {"status": task.status, "execution": task.execution, **content}
 
 
 def _execution(context: Context, ending: Ending) -> t.Execution:
     execution = t.Execution(id=context.token, task_id=context.task_id, output=ending.output, error=ending.error)
+    execution.error_class = ending.error_class
     if context._progress is not None:
         percent, note, data = context._progress
         execution.progress.CopyFrom(t.Progress(percent=percent, note=note, data=data, at=_now()))

@@ -26,6 +26,7 @@ from urllib.parse import quote
 from dtask import interception
 from dtask.app import App
 from dtask.client import Client
+from dtask.clock import monotonic
 from dtask.errors import DTaskError
 from dtask.times import Duration, milliseconds
 from dtask.worker import Worker
@@ -58,7 +59,7 @@ class Scheduler:
         line += ["--grpc", self.address, "--http", self.http, *(["--clock", self._clock] if self._clock else [])]
         with open(self.log, "ab") as log:
             self._process = subprocess.Popen(line, stdin=subprocess.PIPE, stdout=log, stderr=log, cwd=self._folder)
-        until = time.monotonic() + START_SECONDS
+        until = monotonic() + START_SECONDS
         patience = 0.2
         while True:
             with Client(self.address, patience=patience) as client:
@@ -66,7 +67,7 @@ class Scheduler:
                     next(client.list(page_size=1), None)
                     return self
                 except DTaskError as error:
-                    if self._process.poll() is not None or time.monotonic() > until:
+                    if self._process.poll() is not None or monotonic() > until:
                         said = self.log.read_text()
                         self.close()
                         raise RuntimeError(f"the scheduler did not start: {error}\n{said}") from None
@@ -89,9 +90,9 @@ class Scheduler:
         thread = threading.Thread(target=serve, daemon=True)
         thread.start()
         try:
-            until = time.monotonic() + START_SECONDS
+            until = monotonic() + START_SECONDS
             while name not in self._workers():
-                if not thread.is_alive() or time.monotonic() > until:
+                if not thread.is_alive() or monotonic() > until:
                     raise RuntimeError("the test worker did not connect to the scheduler; check the worker's log")
                 time.sleep(0.02)
             yield
@@ -133,7 +134,7 @@ class Scheduler:
             while not (answer := re.search(rb"^clock (.*)\n", said := said + log.read(), re.M)):
                 if process.poll() is not None:
                     raise RuntimeError(f"the scheduler exited:\n{self.log.read_text()}")
-                if time.monotonic() > until:
+                if monotonic() > until:
                     self._is_stuck = True
                     return False
                 time.sleep(0.005)

@@ -23,9 +23,11 @@ class Harm(enum.Enum):
     CONVERTED = enum.auto()
     """The value arrives as another representation of itself. A working program may rely on that."""
     ALTERED = enum.auto()
-    """Another value arrives."""
+    """Another value arrives, usually because a validator or `__post_init__` runs again."""
+    CORRUPTED = enum.auto()
+    """A rounded number or another member of an enum arrives."""
     SWAPPED = enum.auto()
-    """An instance of another class arrives, which no program expects."""
+    """An instance of another class arrives."""
     NARROWED = enum.auto()
     """An instance of the annotated base class arrives. Programs do that to hide fields of a result."""
     UNREADABLE = enum.auto()
@@ -36,6 +38,8 @@ class Change(NamedTuple):
     path: str
     problem: str
     harm: Harm
+    pair: tuple[Any, Any] | None = None
+    """The part that was sent and the one that would arrive, if their classes differ."""
 
 
 def changes(sent: Any, got: Any, seen: Seen, path: str = "") -> Iterator[Change]:
@@ -50,7 +54,7 @@ def changes(sent: Any, got: Any, seen: Seen, path: str = "") -> Iterator[Change]
             # Releases before 0.3.0 refused other keys, so no program relies on their conversion.
             is_old = key is None or isinstance(key, (str, int, float))
             for change in changes(key, other, seen, f"{path} (key {shown(key)})"):
-                yield change if is_old else change._replace(harm=Harm.SWAPPED)
+                yield change if is_old else change._replace(harm=Harm.SWAPPED, pair=None)
             yield from changes(sent[key], got[other], seen, path + step_to(key))
     elif isinstance(sent, (set, frozenset)) and isinstance(got, (set, frozenset, *_SEQUENCES)):
         for item, other in _pairs(in_order(sent), in_order(got)):
@@ -62,6 +66,8 @@ def changes(sent: Any, got: Any, seen: Seen, path: str = "") -> Iterator[Change]
     else:
         if same_class:
             yield from _of_one_class(sent, got, seen, path)
+        elif shared := [name for name in field_names(sent) if name in field_names(got)]:
+            yield from _attributes(sent, got, seen, shared, path)
         return
     if len(sent) != len(got):
         yield Change(path, f"{len(sent)} items would arrive as {len(got)}", Harm.ALTERED)
@@ -77,6 +83,16 @@ def _is_model(value: Any) -> bool:
     return is_pydantic(type(value)) and hasattr(type(value), "model_fields")
 
 
+def field_names(value: Any) -> list[str]:
+    """The fields that are written for a model, dataclass or NamedTuple."""
+    if _is_model(value):
+        fields = [name for name, field in type(value).model_fields.items() if not field.exclude]
+        return [*fields, *(value.__pydantic_extra__ or ())]
+    if dataclasses.is_dataclass(value):
+        return [field.name for field in dataclasses.fields(value)]
+    return [*getattr(type(value), "_fields", ())]
+
+
 def _is_own_class(value: Any) -> bool:
     is_named_tuple = isinstance(value, tuple) and hasattr(value, "_fields")
     return is_named_tuple or isinstance(value, enum.Enum) or dataclasses.is_dataclass(value) or _is_model(value)
@@ -85,16 +101,17 @@ def _is_own_class(value: Any) -> bool:
 def _conversion(sent: Any, got: Any, path: str) -> Iterator[Change]:
     problem = f"{_class(sent).__name__} would arrive as {_class(got).__name__}"
     if isinstance(sent, int) and type(got) is float and sent != got:
-        yield Change(path, f"{shown(sent)} would arrive as {got!r}; annotate it as int", Harm.ALTERED)
+        yield Change(path, f"{shown(sent)} would arrive as {got!r}; annotate it as int", Harm.CORRUPTED)
     elif _is_own_class(sent) and _is_own_class(got):
         fix = "annotate it with its own class, and give each class of a union a Literal field that tells them apart"
-        yield Change(path, f"{problem}; {fix}", Harm.NARROWED if isinstance(sent, _class(got)) else Harm.SWAPPED)
+        harm = Harm.NARROWED if isinstance(sent, _class(got)) else Harm.SWAPPED
+        yield Change(path, f"{problem}; {fix}", harm, (sent, got))
     elif got is None and isinstance(sent, float):
         yield Change(path, f"{sent} would arrive as None, because JSON cannot carry it", Harm.CONVERTED)
     # To a type checker an int is a float, and the annotation asks for one.
     elif not (type(sent) is int and type(got) is float):
         fix = f"annotate it as {_class(sent).__name__}, or convert it to {_class(got).__name__} yourself"
-        yield Change(path, f"{problem}; {fix}", Harm.CONVERTED)
+        yield Change(path, f"{problem}; {fix}", Harm.CONVERTED, (sent, got))
 
 
 def _pairs(sent: Iterable[Any], got: Iterable[Any]) -> Iterator[tuple[Any, Any]]:
@@ -121,22 +138,21 @@ def _is_hashable(value: Any) -> bool:
 
 def _of_one_class(sent: Any, got: Any, seen: Seen, path: str) -> Iterator[Change]:
     if isinstance(sent, enum.Enum):
-        yield Change(path, f"{sent!r} would arrive as {got!r}", Harm.ALTERED)
+        yield Change(path, f"{sent!r} would arrive as {got!r}", Harm.CORRUPTED)
     elif _is_model(sent):
         if (id(sent), id(got)) in seen:
             return
         seen.add((id(sent), id(got)))
-        fields = [name for name, field in type(sent).model_fields.items() if not field.exclude]
-        names = [*fields, *(sent.__pydantic_extra__ or ()), *(sent.__pydantic_private__ or ())]
+        names = [*field_names(sent), *(sent.__pydantic_private__ or ())]
         for change in _attributes(sent, got, seen, names, path):
             # A serializer of the model leaves the difference out of the JSON, so its author has chosen it.
-            chosen = change.harm is Harm.ALTERED and plain(sent) == plain(got)
+            chosen = change.harm in (Harm.ALTERED, Harm.CORRUPTED) and plain(sent) == plain(got)
             yield change._replace(harm=Harm.CONVERTED) if chosen else change
     elif dataclasses.is_dataclass(sent):
         if (id(sent), id(got)) in seen:
             return
         seen.add((id(sent), id(got)))
-        fields = [field.name for field in dataclasses.fields(sent)]
+        fields = field_names(sent)
         yield from _attributes(sent, got, seen, fields, path)
         for name, held in getattr(sent, "__dict__", {}).items():
             is_derived = name.startswith("__") or isinstance(getattr(type(sent), name, None), cached_property)
@@ -146,7 +162,8 @@ def _of_one_class(sent: Any, got: Any, seen: Seen, path: str) -> Iterator[Change
         fix = "convert it to UTC (exact_values keeps only the ZoneInfo of a datetime outside a Pydantic model)"
         yield Change(path, f"it would arrive without its time zone {_zone_name(sent)}; {fix}", Harm.CONVERTED)
     elif not _is_equal(sent, got):
-        yield Change(path, f"{shown(sent)} would arrive as {shown(got)}", Harm.ALTERED)
+        harm = Harm.CORRUPTED if isinstance(sent, datetime.timedelta) else Harm.ALTERED
+        yield Change(path, f"{shown(sent)} would arrive as {shown(got)}", harm)
 
 
 def _attributes(sent: Any, got: Any, seen: Seen, names: list[str], path: str) -> Iterator[Change]:

@@ -11,6 +11,7 @@ import sys
 import types
 import typing
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from functools import cache, partial
 from typing import Any, NamedTuple
 
@@ -22,6 +23,7 @@ _UNIONS = (typing.Union, types.UnionType)
 _MODEL_CONTAINERS = (typing.Annotated, *_UNIONS, list, tuple, set, frozenset, dict)
 _QUALIFIERS = ("Required", "NotRequired", "ReadOnly", "Final")
 _SELF = "<self>"
+MARKS: dict[type, type] = {kind: type(kind.__name__, (kind,), {}) for kind in (str, int)}
 
 
 class Scope(NamedTuple):
@@ -62,11 +64,14 @@ class Codecs:
     """Makes codecs.
 
     With `exact`, an int for a float stays an int. With `lenient`, `Any` fits values that change, and a NamedTuple
-    takes items that contradict its annotations, as it did in 0.2.0.
+    takes items that contradict its annotations, as it did in 0.2.0. With `marking`, a value that is annotated as a
+    key of `MARKS` is read as that subclass, which tells it from a value under `Any`.
     """
 
-    def __init__(self, *, exact: bool = False, lenient: bool = False) -> None:
-        self._exact, self._lenient = exact, lenient
+    def __init__(self, *, exact: bool = False, lenient: bool = False, marking: bool = False) -> None:
+        self._exact, self._lenient, self._marks = exact, lenient, MARKS if marking else {}
+        self._classes: set[Any] = set()
+        self._has_union = False
         self._any = Codec(lambda value: value, has_text_keys if lenient else is_json, JSON_SCALARS)
         self._named: dict[tuple[Any, ...], Codec] = {}
 
@@ -85,6 +90,7 @@ class Codecs:
         if isinstance(annotation, typing.TypeVar):
             allowed = annotation.__constraints__ or (annotation.__bound__ or Any,)
             return scope.variables.get(annotation) or self._variable(allowed, scope)
+        self._note(annotation)
         if _only_models(annotation):
             return _pydantic(annotation)
         origin, arguments = typing.get_origin(annotation), typing.get_args(annotation)
@@ -111,11 +117,33 @@ class Codecs:
             return self._deferred((kind, *parts), lambda: self._record(kind, parts))
         return self._class(annotation, kind, parts)
 
+    def is_other_member(self, sent: Any, got: Any) -> bool:
+        """Whether the annotation has a union, and names a class that `sent` has and `got` lacks."""
+        return self._has_union and any(it in self._classes and not isinstance(got, it) for it in type(sent).__mro__)
+
+    def _note(self, annotation: Any) -> None:
+        """Records the classes and unions of an annotation, including those that only Pydantic reads."""
+        parts = [it for it in typing.get_args(annotation) if it is not type(None)]
+        kind = typing.get_origin(annotation) or annotation
+        self._has_union |= kind in _UNIONS and len(parts) > 1
+        if type(kind).__name__ == "TypeAliasType" and kind not in self._classes:
+            self._classes.add(kind)
+            with suppress(NameError):
+                parts.append(kind.__value__)
+        elif isinstance(kind, type) and kind not in self._classes:
+            self._classes.add(kind)
+            if _only_models(kind):
+                model: Any = kind
+                parts += [it.annotation for it in model.model_fields.values()]
+                parts.append(getattr(model, "__pydantic_generic_metadata__", {}).get("origin"))
+        for part in parts:
+            self._note(part)
+
     def _class(self, annotation: Any, kind: type, parts: list[Codec]) -> Codec:
         if is_pydantic(kind) and not issubclass(kind, enum.Enum):
             if kind.__module__.startswith("pydantic") or not issubclass(kind, (Mapping, list, tuple, set, frozenset)):
                 return _pydantic(annotation)
-        if codec := scalar(kind, self._exact):
+        if codec := scalar(self._marks.get(kind, kind), self._exact):
             return codec
         if issubclass(kind, tuple) and parts and typing.get_args(annotation)[-1] is not Ellipsis:
             return containers.fixed_tuple(parts)
@@ -144,6 +172,7 @@ class Codecs:
             return containers.optional(self._union(others, scope))
         if len(members) == 1:
             return self.of(members[0], scope)
+        self._has_union = True
         name = " | ".join(one.__name__ if type(one) is type else str(one) for one in members)
         # Pydantic chooses among models, because it knows their discriminators and which one fits best.
         if len(models := tuple(filter(_only_models, members))) > 1:

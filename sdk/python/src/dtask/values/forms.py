@@ -18,11 +18,15 @@ from functools import lru_cache
 from typing import Any
 
 from dtask.errors import ValueRefused
+from dtask.notices import warn_once
 
 Reader = Callable[[Any], Any]
 
 JSON_SCALARS: frozenset[type] = frozenset({str, int, float, bool, type(None)})
 TOO_DEEP = "the value contains itself or is nested too deeply"
+
+sets_written = 0
+"""If encoding a value leaves this unchanged, the value has no set. That costs less than a search."""
 
 
 class WrongValue(ValueError):
@@ -56,12 +60,16 @@ def from_json(data: bytes) -> Any:
     return json.loads(data) if data else None
 
 
-def from_result(data: bytes) -> Any:
+def from_result(data: bytes, task_type: str = "") -> Any:
     """JSON as its value, anything else as text: what a command prints need not be JSON."""
     try:
-        return from_json(data)
+        value = from_json(data)
     except ValueError:
         return data.decode(errors="replace")
+    if type(value) in (int, float) and repr(value).encode() != data.strip():
+        problem = f"the result {shown(data.decode(errors='replace').strip())} is read as the number {value}"
+        warn_once("number", task_type, f"{problem}; if it is text, use client.result_text(id) or upstream.text")
+    return value
 
 
 def to_json(value: object, name: str = "") -> bytes:
@@ -167,6 +175,8 @@ def moving_zone(value: datetime.datetime | datetime.time) -> datetime.tzinfo | N
 
 def in_order(items: Iterable[Any]) -> list[Any]:
     """The items of a set in an order that is the same in every process, so that equal calls have equal payloads."""
+    global sets_written
+    sets_written += 1
     items = list(items)
     kinds = set(map(type, items))
     return sorted(items) if kinds in ({int}, {str}) else sorted(items, key=lambda item: text(plain(item)))

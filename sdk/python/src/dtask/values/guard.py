@@ -6,16 +6,17 @@ as a string. That is sent with one warning, unless the app has `exact_values`.
 
 from __future__ import annotations
 
+import enum
 import inspect
 import warnings
 from collections.abc import Callable
 from contextlib import suppress
-from functools import cached_property
+from functools import cache, cached_property
 from typing import Any
 
 from dtask.errors import ValueRefused, ValueWarning
-from dtask.values.changes import Change, Harm, changes
-from dtask.values.codecs import Codecs, Scope
+from dtask.values.changes import Change, Harm, changes, field_names
+from dtask.values.codecs import MARKS, Codecs, Scope
 from dtask.values.forms import TOO_DEEP, WrongValue, encode, from_json, plain
 from dtask.values.scalars import Codec
 
@@ -38,8 +39,9 @@ class Guard:
         self._exact, self._optional_reader = exact, optional_reader
         self._field = annotation, Scope.of(self._function), default
         self._has_warned = False
+        self._codecs = Codecs(exact=exact)
         try:
-            self._read, self._fits, self._kinds = Codecs(exact=exact).field(*self._field)
+            self._read, self._fits, self._kinds = self._codecs.field(*self._field)
         except TypeError as error:
             raise TypeError(self._message("", str(error), name)) from None
 
@@ -50,6 +52,10 @@ class Guard:
     @cached_property
     def _lenient(self) -> Codec:
         return Codecs(lenient=True).field(*self._field)
+
+    @cached_property
+    def _marking(self) -> Codec:
+        return Codecs(marking=True).field(*self._field)
 
     def read(self, written: Any) -> Any:
         """Turns a JSON value into the annotated type, or raises WrongValue."""
@@ -106,14 +112,44 @@ class Guard:
             wrong = error if isinstance(error, WrongValue) else WrongValue(f"{type(error).__name__}: {error}")
             harm = Harm.CONVERTED if self._optional_reader else Harm.UNREADABLE
             return Change(wrong.path, f"it does not fit its annotation: {wrong.problem}", harm)
+        if not (found := list(changes(value, got, set()))):
+            return None
+        # A timestamp or an id that a class generates differs between 2 reads.
+        generated = cache(lambda: {it.path for it in changes(got, self._read(written), set())})
         first = None
-        for change in changes(value, got, set()):
-            if change.harm is Harm.NARROWED and self._optional_reader:
-                change = change._replace(harm=Harm.CONVERTED)
-            if change.harm is not Harm.CONVERTED:
+        for change in self._without_subtypes(found, value, written):
+            if change.harm is Harm.ALTERED:
+                is_conversion = self._optional_reader or change.path in generated()
+            else:
+                is_conversion = change.harm is Harm.CONVERTED or self._is_similar_class(change)
+            if not is_conversion:
                 return change
-            first = first or change
+            first = first or change._replace(harm=Harm.CONVERTED)
         return first
+
+    def _is_similar_class(self, change: Change) -> bool:
+        """A result may lose fields, which programs use to hide them. Any other value must keep all of its fields."""
+        if change.pair is None:
+            return False
+        sent, got = change.pair
+        if self._codecs.is_other_member(sent, got):
+            return self._optional_reader and change.harm is Harm.NARROWED
+        return self._optional_reader or set(field_names(sent)) <= set(field_names(got))
+
+    def _without_subtypes(self, found: list[Change], value: Any, written: Any) -> list[Change]:
+        """Leaves out enum members and safe HTML strings, such as Django's, that are annotated as `str` or `int`."""
+        paths = {it.path for it in found if it.pair and self._is_subtype(*it.pair)}
+        if paths:
+            with suppress(Exception):
+                marked = changes(value, self._marking.read(written), set())
+                paths &= {it.path for it in marked if it.pair and type(it.pair[1]) in MARKS.values()}
+                return [it for it in found if it.path not in paths]
+        return found
+
+    def _is_subtype(self, sent: Any, got: Any) -> bool:
+        is_label = hasattr(sent, "__html__") or (isinstance(sent, enum.Enum) and not isinstance(sent, enum.Flag))
+        is_same = is_label and type(got) in MARKS and sent == got and str(sent) == str(got)
+        return is_same and not self._codecs.is_other_member(sent, got)
 
     def _warn(self, message: str) -> None:
         # The warning points to the function, because the fix is usually an annotation.

@@ -1,0 +1,116 @@
+"""Calls and values that worked in version 0.2.0 keep working."""
+
+import json
+from dataclasses import dataclass
+from datetime import datetime
+from uuid import uuid4
+
+import pydantic
+import pytest
+
+import dtask
+from dtask.testing import run
+
+pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")
+app = dtask.App()
+
+
+class UserRow(pydantic.BaseModel):
+    name: str
+    id: int
+
+
+class UserOut(pydantic.BaseModel):
+    name: str
+
+
+class Team(pydantic.BaseModel):
+    ids: set[int]
+
+
+@dataclass
+class Receipt:
+    seen_at: datetime | None = None
+
+    def __post_init__(self):
+        self.seen_at = datetime.now()
+
+
+@dataclass
+class Event:
+    user: int
+
+
+class SignedUp(Event):
+    pass
+
+
+@dataclass
+class Visit:
+    user: int
+
+
+@app.task
+def tag(ids=None, order=None) -> None: ...
+
+
+@pytest.mark.parametrize(
+    ("annotation", "value", "arrives"),
+    [
+        (UserOut, UserRow(name="a", id=1), UserOut),
+        (UserOut | Team, UserRow(name="a", id=1), UserOut),
+        (Receipt, Receipt(), Receipt),
+        (Event | None, Visit(1), Event),
+    ],
+)
+def test_result_of_a_similar_class_succeeds(annotation, value, arrives):
+    def make() -> annotation:
+        return value
+
+    assert type(run(dtask.App().task(make)).value) is arrives
+
+
+@pytest.mark.parametrize(("annotation", "value"), [(Event, SignedUp(1)), (Event, Visit(1)), (Receipt, Receipt())])
+def test_argument_that_keeps_its_fields_is_accepted(annotation, value):
+    def take(it: annotation) -> str:
+        return type(it).__name__
+
+    assert run(dtask.App().task(take), {"it": value}).value == annotation.__name__
+
+
+def test_computed_count_loses_its_fraction():
+    spec = tag.options(priority=7.5, retries=2.7, slots=1.5).call().spec("")
+    assert (spec.priority, spec.max_retries, spec.slots) == (7, 2, 1)
+
+
+def test_step_and_schedule_ignore_the_options_of_a_submit(dtask_client):
+    assert dtask.step("a", tag.options(id="a", tags={"a": "b"}, name="b", owner="c").call()).name == "a"
+    assert dtask_client.schedule("older", tag.options(id="a", delay=5).call(), every="1d").id == "older"
+
+
+@pytest.mark.parametrize("how", ["submit", "batch", "by name", "step"])
+@pytest.mark.parametrize(
+    ("ids", "written"),
+    [
+        ({8, 1}, [8, 1]),
+        ({"a": [Event({8, 1})]}, {"a": [{"user": [8, 1]}]}),
+        ({frozenset({8, 1})}, [[8, 1]]),
+        (Team(ids={8, 1}), {"ids": [8, 1]}),
+    ],
+)
+def test_id_whose_payload_has_an_unsorted_set_can_be_repeated(dtask_client, how, ids, written):
+    id = str(uuid4())
+
+    def submit(call):
+        return dtask_client.submit(dtask.steps(dtask.step("a", call)) if how == "step" else call, id=id)
+
+    def repeat(**arguments):
+        if how == "batch":
+            return dtask_client.submit_many([tag.options(id=id).call(**arguments)])[0]
+        return submit(dtask.call("tag", **arguments) if how == "by name" else tag.call(**arguments))
+
+    submit(dtask.Call("tag", json.dumps({"ids": written, "order": [8, 1]}, separators=(",", ":")).encode()))
+    assert not repeat(ids=ids, order=[8, 1]).created
+    for other in ({"ids": ids, "order": [1, 8]}, {"ids": {8, 2}, "order": [8, 1]}):
+        with pytest.raises(dtask.Conflict):
+            repeat(**other)
