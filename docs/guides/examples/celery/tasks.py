@@ -4,14 +4,16 @@ app = dtask.App(exact_values=True)  # Celery("tasks", broker=…, backend=…)
 
 
 @app.task(retries=5, retry_delay="100ms")  # bind=True, autoretry_for=(Exception,), retry_backoff=True
-def charge(cents: int, context: dtask.Context) -> int:
+def charge(cents: int) -> int:
+    context = dtask.Context.current()
     if context.attempt == 1:  # self.request.retries == 0
         raise ConnectionError("the bank is not responding")
     return cents
 
 
 @app.task()
-def total(context: dtask.Context) -> int:
+def total() -> int:
+    context = dtask.Context.current()
     return sum(charged.value for charged in context.upstreams.values())
 
 
@@ -29,4 +31,5 @@ if __name__ == "__main__":
     print(dtask.steps(*charges, last).submit().result())
 
     # beat_schedule, without a beat process of which exactly one must run
-    print(charge.schedule("subscription", {"cents": 999}, cron="0 6 1 * *").next_run_at.day)
+    if first := charge.schedule("subscription", {"cents": 999}, cron="0 6 1 * *").next_run_at:
+        print(first.day)
