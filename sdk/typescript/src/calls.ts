@@ -69,6 +69,8 @@ export class Calls {
   readonly demand = new Demand();
   readonly #nodes: Nodes;
   readonly #streams = new WeakMap<Connection, SubmitStream>();
+  /** How many calls have succeeded. */
+  #answers = 0;
 
   constructor(readonly cluster: Cluster) {
     this.#nodes = new Nodes(cluster);
@@ -130,6 +132,7 @@ export class Calls {
     let again = false;
     let pauses = 0;
     let unreached = 0;
+    let answers = this.#answers;
     for (;;) {
       signal?.throwIfAborted();
       const server = this.#nodes.current;
@@ -145,6 +148,7 @@ export class Calls {
         const streamed = first && pauses === 0 ? await first(connection, message, limits) : undefined;
         const answer = streamed ?? (await connection.ask(method, message, limits));
         use.end(true);
+        this.#answers += 1;
         return answer;
       } catch (error) {
         use.end(false);
@@ -160,9 +164,12 @@ export class Calls {
         }
         if (error instanceof Unreachable || isRejected) {
           use.avoid();
+          // A working proxy refuses the queued streams whenever it replaces a connection.
+          if (isRejected && error.code === CODES.UNAVAILABLE && answers !== this.#answers) unreached = 0;
+          answers = this.#answers;
           unreached += 1;
           // A whole round is tried before the first wait: one dead node costs nothing.
-          if (unreached % this.cluster.servers.length !== 0) continue;
+          if (unreached % this.cluster.servers.length !== 0 && performance.now() < until) continue;
           refusal = this.#unreachable(error);
           if (unreached >= ROUNDS_MAX * this.cluster.servers.length) throw again ? unknown(refusal) : refusal;
         } else {

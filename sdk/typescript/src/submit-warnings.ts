@@ -67,7 +67,12 @@ export function watchRefusals<Results extends unknown[]>(type: string, results: 
       process.emit('warning', Object.assign(new Error(message), { name: 'Warning', code: UNREAD }));
   };
   for (const [at, value] of refused) {
-    Reflect.defineProperty(results, at, { get: () => (stop(), value), set: (it) => (stop()[at] = it) });
+    Reflect.defineProperty(results, at, {
+      get: () => (stop(), value),
+      set(it) {
+        stop()[at] = it;
+      },
+    });
   }
   Reflect.defineProperty(results, inspect.custom, { value: stop, configurable: true });
   if (unread.add(warn).size === 1) process.on('exit', warnAtExit);

@@ -51,7 +51,7 @@ describe('programs of 0.2.0', () => {
   });
 
   test('at wins over a delay of 0, and over a declared delay', async () => {
-    const delayed = task('delayed', (_: number) => {}, untyped({ in: '1h' }));
+    const delayed = task('delayed', (it: number) => it, untyped({ in: '1h' }));
     for (const [type, options] of [
       ['idle', { at, in: 0 }],
       ['idle', { in: '0s', at }],
@@ -144,7 +144,7 @@ test('a unique key warns if it defeats a debounce or ends a chain', async () => 
 });
 
 test('tags that drop declared ones give a warning', async () => {
-  const tagged = task('tagged', (_: number) => {}, { tags: { team: 'a' } });
+  const tagged = task('tagged', (it: number) => it, { tags: { team: 'a' } });
   await warnsOnce(
     /drop team/,
     () => client.submit(tagged, 1, { tags: { user: 'b' } }),

@@ -78,6 +78,15 @@ describe('the transport', { concurrency: true, timeout: 100_000 }, () => {
     assert.match(String(timeouts[0]), /^\d{1,8}S$/);
   });
 
+  test('keeps repeating a refused stream while other calls succeed', async (t) => {
+    let refusals = 0;
+    const { client } = await serve(t, (stream, headers) => {
+      if (!headers[':path']!.endsWith('ListQueues') || ++refusals > 8) succeed(stream);
+      else void client.workers().then(() => refuse(stream));
+    });
+    await client.queues();
+  });
+
   test('races the addresses of a name', async (t) => {
     const { port } = await serve(t, succeed, () => sleep(700));
     const silent = net.createServer((socket) => socket.on('error', () => {}).resume());
