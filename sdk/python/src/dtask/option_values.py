@@ -55,12 +55,9 @@ def count(value: Any) -> int:
 
 def _rounded_count(option: str, value: Any) -> int:
     """A computed option can have a fraction, which is dropped."""
-    if (
-        type(value) is not int
-        and isinstance(value, (Real, Decimal))
-        and 0 < (exact := float(value)) < COUNT_MAX
-        and exact % 1
-    ):
+    if type(value) is int and 0 <= value <= COUNT_MAX:
+        return value
+    if isinstance(value, (Real, Decimal)) and 0 < (exact := float(value)) < COUNT_MAX and exact % 1:
         warn_once(f"fraction of {option}", "", f"option {option}: {value} is used as {int(exact)}; pass a whole number")
         return int(exact)
     return count(value)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import warnings
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar
 
@@ -27,6 +27,7 @@ R = TypeVar("R")
 
 # The field that each option sets, and the function that converts its value.
 _FIELDS = {it.option: (name, converter(name, it)) for name, it in FIELDS.items() if it.option}
+_LABEL_OPTIONS = frozenset({"tags", "require", "prefer"})
 
 
 class Origin(NamedTuple):
@@ -62,7 +63,7 @@ class Call(Generic[R]):
         # The calls of a function share this dict, and an iterator would be empty for all but the first of them.
         options: Any = self.options
         for name, value in options.items():
-            if isinstance(value, Iterator):
+            if hasattr(value, "__next__"):
                 options[name] = list(value)
 
     def as_durable(self) -> Call[R]:
@@ -87,7 +88,7 @@ class Call(Generic[R]):
         if "unique" in given and spec.overlap == t.OVERLAP_BUFFER_LATEST:
             problem = "`unique` keeps the first payload and start time, so the task is not debounced"
             warn_once("debounce", self.type, f"{problem}; remove either `unique` or `overlap`")
-        if self.options:
+        if not _LABEL_OPTIONS.isdisjoint(self.options):
             warn_about_replaced(self.type, self.options, options)
         return spec
 
@@ -109,7 +110,7 @@ def override(options: Mapping[str, Any], given: Mapping[str, Any]) -> dict[str, 
         merged.pop("at", None)
     for name, value in given.items():
         if value is not None:
-            merged[name] = list(value) if isinstance(value, Iterator) else value
+            merged[name] = list(value) if hasattr(value, "__next__") else value
     if "at" in merged:
         check_start(merged)
     return merged
@@ -125,7 +126,7 @@ def check_start(options: dict[str, Any]) -> None:
 
 def warn_about_replaced(type: str, earlier: Mapping[str, Any], later: Mapping[str, Any]) -> None:
     """Warns if a dict of tags or labels replaces one that had other names. An empty one is deliberate."""
-    for option in ("tags", "require", "prefer"):
+    for option in _LABEL_OPTIONS:
         if option in earlier and (new := later.get(option)) and new is not (old := earlier[option]):
             if isinstance(old, Mapping) and isinstance(new, Mapping) and (lost := [it for it in old if it not in new]):
                 warn_once(option, type, f"{option}= replaces the earlier dict and drops {lost}; repeat them to keep them")

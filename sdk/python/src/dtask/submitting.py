@@ -138,7 +138,7 @@ async def _send_in_parts(words: Words, calls: list[Call[R]], specs: list[t.TaskS
 def pop_id(given: dict[str, Any]) -> str:
     """Removes the option `id` and returns it. The result is empty if there is none."""
     id = given.pop("id", None)
-    if not isinstance(id, str | None):
+    if id is not None and not isinstance(id, str):
         raise TypeError(f"option id: expected a string, not {id!r}")
     return id or ""
 
