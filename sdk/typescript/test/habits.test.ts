@@ -26,7 +26,7 @@ const scheduler = await startScheduler({ tasks });
 const client = new Client(scheduler);
 after(() => scheduler.stop());
 
-// This test comes first, because it needs a cluster that has had no task.
+// This test comes first, because it needs a cluster whose only task is the welcome task of `dtask dev`.
 test('inline gives a hook the same id as a new cluster, and an input that does not fit', async (t) => {
   const scenario = async () => {
     await (await client.submit(steps().add('a', echo, 1), undefined)).result();
@@ -36,9 +36,11 @@ test('inline gives a hook the same id as a new cluster, and an input that does n
     }
     return hooks.splice(0);
   };
+  while ((await client.list().next()).done) await sleep(10);
   const real = await scenario();
   assert.equal(real[0]![1], 'text');
   t.after(inline({ tasks }).restore);
+  await client.submit(echo, 'welcome');
   assert.deepEqual(await scenario(), real);
 });
 

@@ -6,7 +6,8 @@ import { existsSync } from 'node:fs';
 import type { Writable } from 'node:stream';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { Worker as Thread } from 'node:worker_threads';
-import { Worker, task, type Context } from 'dtask';
+import { Client, Worker, task, type Context } from 'dtask';
+import { z } from 'zod';
 
 /** Appends to a file until its folder is removed. */
 const loop = (file: string) => `while echo . >> ${file}; do sleep 0.1; done`;
@@ -38,16 +39,19 @@ let browser: Promise<Browser> | undefined;
 const getBrowser = (file: string) => (browser ??= Promise.resolve(new Browser(file)));
 const tunnels = new Map<string, ChildProcess>();
 const globals = globalThis as { tunnel?: ChildProcess };
+// A handler's libraries have far more objects than the worker can search for its helper.
+const [schema, client] = [z.string(), new Client()];
 const tenant = new AsyncLocalStorage<string>();
 
 const handlers: Record<string, (file: string, context: Context) => unknown> = {
   variable: (file, context) => ((helper ??= start(file)).stdin!.write('x'), stopped(context)),
   stdin: (file, context) => ((input ??= start(file).stdin).write('x'), stopped(context)),
-  'private-field': (file, context) => getBrowser(file).then(() => stopped(context)),
+  'private-field': (file, context) =>
+    getBrowser(schema.parse(z.string().parse(file))).then(() => client && stopped(context)),
   map: (file, context) => (tunnels.set(file, start(file)), stopped(context)),
   global: (file, context) => ((globals.tunnel ??= start(file)), stopped(context)),
   service: new Service().run,
-  thread: (file, context) => ((pooled ??= startThread(file)), stopped(context)),
+  thread: (file, context) => ((pooled ??= startThread(file)).postMessage('x'), stopped(context)),
 
   async local(file, context) {
     const child = start(file);
@@ -66,7 +70,7 @@ const handlers: Record<string, (file: string, context: Context) => unknown> = {
 
   cleanup: (file, context) => (
     start(file),
-    stopped(context).finally(() => exec(`sleep 0.3; touch ${file}.clean`))
+    stopped(context).finally(() => exec(`sleep 1.5 && touch ${file}.clean`))
   ),
   'cleanup-thread': (file, context) => (
     start(file),

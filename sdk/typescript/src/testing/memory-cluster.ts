@@ -21,8 +21,7 @@ export class MemoryCluster {
   readonly #holders = new Map<string, Job>();
   /** The jobs that wait for the tasks of their `afterTask`. */
   readonly #blocked = new Set<Job>();
-  /** The first task of a new cluster has the serial number 2. */
-  #lastSerial = 1;
+  #lastSerial = 0;
   readonly #depth = new AsyncLocalStorage<number>();
   /** The first problem that keeps the test from being trusted. A handler's retries could hide it. */
   fault: Error | undefined;

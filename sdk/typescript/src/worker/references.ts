@@ -28,6 +28,7 @@ const TABLE_MAX = 32;
 const LEAVES = [childProcess.ChildProcess, threads.Worker, Socket];
 /** The inspector shows neither the `this` of an arrow function nor a module that a function loads. */
 const HIDDEN = /\bthis\b|\b(import|require)\(/;
+const WORD = /[\p{ID_Continue}$]+/gu;
 
 /** Objects whose references do not count, such as the worker's own records. */
 export const opaque = new WeakSet<object>();
@@ -54,21 +55,25 @@ function search(roots: readonly object[]): References {
     .map(([, it]) => it)
     .filter((it) => typeof it === 'function');
   const found = new Set<unknown>([globalThis, process, console, promisify, ...builtIn, ...globals]);
-  const queue = roots.map((value) => ({ value, calls: 0, words: new Set<string>() }));
+  // The parts of an object wait longer the more of them it has, so that a library cannot use up the limits.
+  const queues = [roots.map((value) => ({ value, calls: 0, words: new Set<string>() }))];
   let isPartial = roots.some((it) => typeof it === 'function' && HIDDEN.test(sourceOf(it)));
   let inspector: Inspector | undefined;
   try {
     inspector = new Inspector();
-    for (let { value, calls, words } of queue) {
-      if (types.isProxy(value) || ArrayBuffer.isView(value) || opaque.has(value)) continue;
-      if (typeof value === 'function') {
-        if (++calls > CALLS_MAX) continue;
-        words = new Set(sourceOf(value).match(/[\p{ID_Continue}$]+/gu));
-      }
-      for (const part of partsOf(value, words, inspector)) {
-        if (Object(part) !== part || found.has(part) || found.size >= OBJECTS_MAX) continue;
-        found.add(part);
-        queue.push({ value: part as object, calls, words });
+    for (const [rank, queue = []] of queues.entries()) {
+      for (const { value, ...caller } of queue) {
+        if (types.isProxy(value) || ArrayBuffer.isView(value) || opaque.has(value)) continue;
+        const { calls, words } =
+          typeof value === 'function'
+            ? { calls: caller.calls + 1, words: new Set(sourceOf(value).match(WORD)) }
+            : caller;
+        if (calls > CALLS_MAX || found.size >= OBJECTS_MAX) continue;
+        const parts = partsOf(value, words, inspector).filter((it) => Object(it) === it && !found.has(it));
+        for (const part of new Set(parts as object[])) {
+          found.add(part);
+          (queues[rank + Math.ceil(Math.log2(parts.length))] ??= []).push({ value: part, calls, words });
+        }
       }
     }
   } catch {
