@@ -135,6 +135,14 @@ def test_only_its_attempt_fails(subject: Subject, kind: str, arguments: dict[str
             assert "ValueError: member" in subject.log(job)
 
 
+def test_error_class_is_reported(subject: Subject) -> None:
+    classes = {"Unprintable": "containment_tasks.Unprintable", "Fail": "dtask.Fail", "GeneratorExit": "GeneratorExit"}
+    for name, error_class in classes.items():
+        with pytest.raises(dtask.TaskFailed) as caught:
+            subject.submit("throw", {"name": name}).result(30)
+        assert caught.value.error_class == error_class
+
+
 @pytest.mark.parametrize(("kind", "arguments", "result"), RESULTS, ids=names(RESULTS))
 def test_handler_works(subject: Subject, kind: str, arguments: dict[str, str], result: object) -> None:
     with subject.unaffected():

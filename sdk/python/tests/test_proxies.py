@@ -4,6 +4,7 @@ The CLI stands for the Rust client. DTASK_LONG=1 uses the proxies' default timeo
 """
 
 import asyncio
+import faulthandler
 import os
 import signal
 import subprocess
@@ -104,6 +105,9 @@ def begin_cases(stack, name, address, folder):
 
 @pytest.fixture(scope="module")
 def outcomes(tmp_path_factory):
+    if LONG:
+        # The silence alone takes most of the time that a test is allowed.
+        faulthandler.cancel_dump_traceback_later()
     with Scheduler() as node, dtask.Client(node.address) as client, ExitStack() as stack:
         client.queue("late").pause()
         folders, running, cases = {name: tmp_path_factory.mktemp(name) for name in SHORT_TIMEOUTS}, [], {}

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dtask.context import Context
-from dtask.errors import Cancelled
+from dtask.errors import Cancelled, class_name
 from dtask.task import Ending, Signature, _failed
 from dtask.worker import forks
 
@@ -30,5 +30,4 @@ def ending_of(error: BaseException, context: Context) -> Ending:
 def interrupted(error: BaseException, trace: str = "") -> Ending:
     """The ending for an error that escapes from `call`."""
     text = f"{type(error).__name__}: {error}".removesuffix(": ")
-    error_class = f"{type(error).__module__}.{type(error).__qualname__}".removeprefix("builtins.")
-    return Ending(False, error=text, traceback=trace, error_class=error_class)
+    return Ending(False, error=text, traceback=trace, error_class=class_name(error))
