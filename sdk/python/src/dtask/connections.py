@@ -75,13 +75,13 @@ class Connections:
     def acquire(self, server: str, is_long: bool = False) -> Connection:
         """Returns a current connection of the node, which the caller must release."""
         with self._locked():
-            for lane in range(LANES):
+            lane = 0
+            while True:
                 if (connection := self._current.get((server, lane))) is None:
                     connection = self._current[server, lane] = Connection(server, self._open_channel(server), lane)
-                if not is_long or self._users.get(connection, 0) < LANE_CALLS:
-                    break
-            assert connection is not None
-            return self._use(connection)
+                lane += 1
+                if not is_long or lane == LANES or self._users.get(connection, 0) < LANE_CALLS:
+                    return self._use(connection)
 
     def acquire_new(self, server: str, max_age: float) -> Connection:
         """Returns a connection that was opened at most `max_age` seconds ago, which the caller must release."""

@@ -96,7 +96,7 @@ class Nodes:
         Whoever repeats a request whose answer was lost says so in its field `retry`.
         """
         until, wait, tries = clock.monotonic() + self._patience + takes, BACKOFF_MIN, 0
-        scale, may_be_applied = 1, False
+        scale, may_be_applied, connections = 1, False, self._connections
         denials: dict[str, DTaskError] = {}
         while True:
             index = self._current % len(self._servers)
@@ -104,7 +104,7 @@ class Nodes:
             if tries and isinstance(request, task_pb2.WaitTaskRequest):
                 # A wait that began again in full would outlast the call's deadline.
                 request.timeout = max(round((until - self._patience - clock.monotonic()) * 1000), 0)
-            connection, failed = self._connections.acquire(server, takes > 0), False
+            connection, failed = connections.acquire(server, takes > 0), False
             try:
                 # Watching a call doubles its CPU time, so a busy client of one node goes without.
                 is_trusted = self._has_one_address and not takes and connection.answered_within(TRUSTED)
@@ -128,7 +128,8 @@ class Nodes:
                 if not (is_in_doubt or self._may_repeat(refused, server, denials)):
                     raise refused from None
             finally:
-                await self._release(connection, failed)
+                for unused in connections.release(connection, failed=failed):
+                    await self._transport.close(unused.channel)
             tries += 1
             self._current = successor
             pause = max(refused.retry_after or 0, wait) if tries % len(self._servers) == 0 else 0
