@@ -70,7 +70,7 @@ const handlers: Record<string, (file: string, context: Context) => unknown> = {
 
   cleanup: (file, context) => (
     start(file),
-    stopped(context).finally(() => exec(`sleep 1.5 && touch ${file}.clean`))
+    stopped(context).finally(() => exec(`sleep 0.5 && touch ${file}.clean`))
   ),
   'cleanup-thread': (file, context) => (
     start(file),

@@ -10,6 +10,7 @@ import { after, describe, test } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { Client, Worker, task } from 'dtask';
 import { startScheduler } from 'dtask/testing';
+import { build } from 'esbuild';
 import { temporary } from './kit.js';
 
 const WAIT = { timeout: '60s' } as const;
@@ -17,8 +18,20 @@ const scheduler = await startScheduler();
 const client = new Client({ servers: scheduler.servers });
 const folder = temporary();
 
-function startWorker(queue: string) {
-  const child = spawn(process.execPath, [join(import.meta.dirname, 'lifetime-worker.js'), queue], {
+const program = join(import.meta.dirname, 'lifetime-worker.js');
+const bundle = join(folder, 'bundle.mjs');
+await build({
+  entryPoints: [program],
+  outfile: bundle,
+  bundle: true,
+  minify: true,
+  platform: 'node',
+  format: 'esm',
+  banner: { js: "const require = (await import('node:module')).createRequire(import.meta.url);" },
+});
+
+function startWorker(queue: string, file = program) {
+  const child = spawn(process.execPath, [file, queue], {
     env: { ...process.env, DTASK_SERVER: scheduler.servers.join(), DTASK_QUEUE: queue },
     stdio: ['ignore', 'ignore', 'pipe'],
   });
@@ -28,6 +41,7 @@ function startWorker(queue: string) {
 }
 const workers = {
   main: startWorker('main'),
+  bundled: startWorker('bundled', bundle),
   bare: startWorker('bare'),
   blocked: startWorker('blocked'),
   recycled: startWorker('recycled'),
@@ -47,7 +61,7 @@ async function until(condition: () => unknown): Promise<void> {
 
 /** Cancels a task once its child runs. Returns the file to which the child writes. */
 async function cancelled(type: string, queue = 'main'): Promise<string> {
-  const file = join(folder, type);
+  const file = join(folder, `${queue}-${type}`);
   const { id } = await client.submit(type, file, { queue });
   await until(() => existsSync(file));
   await client.cancel(id);
@@ -90,6 +104,15 @@ describe('lifetimes', { concurrency: true }, () => {
       await until(() => existsSync(`${file}.clean`));
     });
   }
+
+  test('a minified bundle tells shared helpers from its own children', async () => {
+    for (const type of ['variable', 'private-field', 'local']) {
+      await cancelled(type, 'bundled');
+      const line = () => workers.bundled.stderr.match(`type ${type}, .*(killing|keeps running)`);
+      await until(line);
+      assert.equal(line()![1], type === 'local' ? 'killing' : 'keeps running', type);
+    }
+  });
 
   test('a thread that cannot be terminated does not end the worker', async () => {
     await cancelled('blocked-thread', 'blocked');

@@ -2,11 +2,12 @@
 //
 // The garbage collector cannot tell this, because Node.js itself refers to every running subprocess and thread.
 // The search therefore follows the handler's variables, which an inspector session inside this process can read.
-// That session opens no port.
+// That session opens no port. The search avoids getters, iterators and proxies, which are the application's code.
 import childProcess from 'node:child_process';
 import events from 'node:events';
 import fs from 'node:fs';
 import type { Session } from 'node:inspector';
+import { createRequire } from 'node:module';
 import { Socket } from 'node:net';
 import stream from 'node:stream';
 import timers from 'node:timers/promises';
@@ -14,18 +15,20 @@ import { promisify, types } from 'node:util';
 import { runInThisContext } from 'node:vm';
 import threads from 'node:worker_threads';
 import { sourceOf } from '../classes.js';
-import { nextTurn } from '../timers.js';
+import { nextTurn, performance } from '../timers.js';
 
 /** The search blocks the event loop. These limits keep that to a fraction of a second. */
+const MILLISECONDS_MAX = 400;
 const INSPECTIONS_MAX = 300;
 const OBJECTS_MAX = 50_000;
 const PARTS_MAX = 1_000;
+const TEXT_MAX = 1 << 20;
 /** The longest chain of functions. Longer ones lead to the lists that libraries keep of all their subprocesses. */
 const CALLS_MAX = 5;
 /** An object with more properties counts as a library, of which only the named functions are followed. */
 const TABLE_MAX = 32;
 /** The search ends at these objects, whose parts lead only into Node.js. */
-const LEAVES = [childProcess.ChildProcess, threads.Worker, Socket];
+const LEAVES = [childProcess.ChildProcess, threads.Worker, Socket].map((it) => it.prototype);
 /** The inspector shows neither the `this` of an arrow function nor a module that a function loads. */
 const HIDDEN = /\bthis\b|\b(import|require)\(/;
 const WORD = /[\p{ID_Continue}$]+/gu;
@@ -61,9 +64,12 @@ function search(roots: readonly object[]): References {
   let inspector: Inspector | undefined;
   try {
     inspector = new Inspector();
+    inspector.open();
+    const isLate = timeLimit();
     for (const [rank, queue = []] of queues.entries()) {
       for (const { value, ...caller } of queue) {
-        if (types.isProxy(value) || ArrayBuffer.isView(value) || opaque.has(value)) continue;
+        if (isLate()) return { found, isPartial: true };
+        if (ArrayBuffer.isView(value) || types.isStringObject(value) || opaque.has(value)) continue;
         const { calls, words } =
           typeof value === 'function'
             ? { calls: caller.calls + 1, words: new Set(sourceOf(value).match(WORD)) }
@@ -85,12 +91,23 @@ function search(roots: readonly object[]): References {
   return { found, isPartial };
 }
 
+/** Time in which this process does not run is not counted, so a busy machine finds the same objects. */
+function timeLimit(): () => boolean {
+  const [end, usage] = [performance.now() + MILLISECONDS_MAX, process.cpuUsage()];
+  return () => performance.now() > end && process.cpuUsage(usage).user > MILLISECONDS_MAX * 1_000;
+}
+
 /** The values that code with these identifiers can get from `value`. */
 function partsOf(value: object, words: Set<string>, inspector: Inspector): unknown[] {
-  if (LEAVES.some((it) => value instanceof it)) return [];
-  if (Array.isArray(value)) return Array.prototype.slice.call(value, 0, PARTS_MAX);
-  if (types.isMap(value)) return value.size > PARTS_MAX ? [] : [...value].flat();
-  if (types.isSet(value)) return value.size > PARTS_MAX ? [] : [...value];
+  const chain = chainOf(value);
+  if (chain.some(types.isProxy) || LEAVES.some((it) => chain.includes(it))) return [];
+  if (Array.isArray(value))
+    return Array.from({ length: Math.min(value.length, PARTS_MAX) }, (_, at) => propertyOf(value, at));
+  if (types.isMap(value) || types.isSet(value)) {
+    const { prototype } = types.isMap(value) ? Map : Set;
+    if (Reflect.get(prototype, 'size', value) > PARTS_MAX) return [];
+    return [...Reflect.apply(prototype.entries, value, [])].flat();
+  }
   // A leftover timer or listener does not make a subprocess available to other tasks.
   if (Object.hasOwn(value, '_onTimeout')) return [];
   const properties = propertiesOf(value).filter(([key]) => key !== '_events');
@@ -102,13 +119,39 @@ function partsOf(value: object, words: Set<string>, inspector: Inspector): unkno
   const parts = properties
     .filter(([key, part]) => typeof part !== 'function' || isCalled(key))
     .map(([, part]) => part);
-  const prototype: object | null = Object.getPrototypeOf(value);
-  if (typeof value === 'object' && (!prototype || !Object.getPrototypeOf(prototype))) return parts;
+  if (typeof value === 'object' && chain.length <= 2) return parts;
+  const shown = [value, ...properties.map(([, part]) => part)];
+  if (!hasSlots(value) || properties.length >= PARTS_MAX || !shown.every(isDescribable))
+    return [...parts, chain[1]];
   const { '[[Scopes]]': scopes, ...slots } = inspector.slotsOf(value);
   for (const { object } of Array.from((scopes ?? []) as { object: object }[])) {
-    for (const word of words) if (Object.hasOwn(object, word)) parts.push(propertyOf(object, word));
+    for (const word of words) parts.push(propertyOf(object, word));
   }
   return [...parts, ...Object.values(slots)];
+}
+
+/** An object and its prototypes, up to the first proxy. */
+function chainOf(value: object): object[] {
+  const chain = [];
+  for (let at = value; at; at = types.isProxy(at) ? null : Object.getPrototypeOf(at)) chain.push(at);
+  return chain;
+}
+
+/** Whether an object may have parts that only the inspector shows. */
+function hasSlots(value: object): boolean {
+  if (typeof value === 'function' || types.isPromise(value) || types.isWeakMap(value)) return true;
+  const classes = chainOf(value).map((it) => propertyOf(it, 'constructor'));
+  return classes.some((it) => typeof it === 'function' && sourceOf(it).includes('.#'));
+}
+
+/** The inspector describes each property that it shows. For that it copies texts, and calls some getters. */
+function isDescribable(value: unknown): boolean {
+  if (typeof value === 'string') return value.length <= TEXT_MAX;
+  if (typeof value !== 'object' || value === null || types.isProxy(value)) return true;
+  const keys = types.isNativeError(value) ? ['name', 'message'] : ['splice'];
+  return !chainOf(value).some(
+    (it) => types.isProxy(it) || keys.some((key) => Object.getOwnPropertyDescriptor(it, key)?.get),
+  );
 }
 
 function propertiesOf(value: object): [key: string, part: unknown][] {
@@ -117,7 +160,9 @@ function propertiesOf(value: object): [key: string, part: unknown][] {
 }
 
 /** For a getter, it returns the function. */
-function propertyOf(value: object, key: string): unknown {
+function propertyOf(value: object, key: string | number): unknown {
+  // Reading an error's stack calls `Error.prepareStackTrace`.
+  if (types.isProxy(value) || (key === 'stack' && types.isNativeError(value))) return undefined;
   try {
     const property = Object.getOwnPropertyDescriptor(value, key);
     return property?.value ?? property?.get;
@@ -129,13 +174,14 @@ function propertyOf(value: object, key: string): unknown {
 
 /** Reads the parts of an object that reflection hides: scopes, private fields and the result of a promise. */
 class Inspector {
-  readonly #session: Session = new (require('node:inspector').Session)();
+  // A bundler may move a plain `require` to the start, where it throws if Node.js has no inspector.
+  readonly #session: Session = new (createRequire(process.execPath)('node:inspector').Session)();
   /** Carries values between this code and the session. */
   readonly #box: { value?: unknown } = {};
-  readonly #boxId: string;
+  #boxId = '';
   #inspections = 0;
 
-  constructor() {
+  open(): void {
     this.#session.connect();
     // Under Jest, `globalThis` is not the global object that the session sees.
     const global = runInThisContext('globalThis');
