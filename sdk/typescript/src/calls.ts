@@ -18,7 +18,7 @@ import { TaskService, type TaskSpec } from './wire/schema.js';
 export const PATIENCE = 30_000;
 /** How long one node may take to answer, beyond what it was asked to wait. */
 const TRY = 10_000;
-/** Rounds over nodes that refuse connections or reject requests: a second or two. */
+/** Rounds over nodes that refuse connections: a second or two. */
 const ROUNDS_MAX = 6;
 const PAUSE_MIN = 50;
 const PAUSE_MAX = 1_000;
@@ -69,8 +69,8 @@ export class Calls {
   readonly demand = new Demand();
   readonly #nodes: Nodes;
   readonly #streams = new WeakMap<Connection, SubmitStream>();
-  /** How many calls have succeeded. */
-  #answers = 0;
+  /** Whether a node has ever responded, which shows that a rejection is not due to a wrong address. */
+  #hasReached = false;
 
   constructor(readonly cluster: Cluster) {
     this.#nodes = new Nodes(cluster);
@@ -132,7 +132,7 @@ export class Calls {
     let again = false;
     let pauses = 0;
     let unreached = 0;
-    let answers = this.#answers;
+    let rejections = 0;
     for (;;) {
       signal?.throwIfAborted();
       const server = this.#nodes.current;
@@ -148,7 +148,7 @@ export class Calls {
         const streamed = first && pauses === 0 ? await first(connection, message, limits) : undefined;
         const answer = streamed ?? (await connection.ask(method, message, limits));
         use.end(true);
-        this.#answers += 1;
+        this.#hasReached = true;
         return answer;
       } catch (error) {
         use.end(false);
@@ -157,16 +157,14 @@ export class Calls {
         if (isWait && performance.now() - began > HELD)
           message = method.ask.encode(Object.assign({}, ask, { timeout: 0 }));
         const told = error instanceof DTaskError ? error : refusalOf(error as CallError);
+        if (told) this.#hasReached = true;
         const isRejected = !told && error instanceof CallError && error.isRejected;
         if (isRejected && error.code === CODES.OUT_OF_RANGE) {
           refusal = tooLarge(method, message, `the server or a proxy allows fewer: ${error.details}`);
           throw Object.assign(refusal, { cause: error, isRepeat: again });
         }
-        if (error instanceof Unreachable || isRejected) {
+        if (error instanceof Unreachable) {
           use.avoid();
-          // A working proxy refuses the queued streams whenever it replaces a connection.
-          if (isRejected && error.code === CODES.UNAVAILABLE && answers !== this.#answers) unreached = 0;
-          answers = this.#answers;
           unreached += 1;
           // A whole round is tried before the first wait: one dead node costs nothing.
           if (unreached % this.cluster.servers.length !== 0 && performance.now() < until) continue;
@@ -182,6 +180,8 @@ export class Calls {
           }
           if (!told || told.reason === 'NO_LEADER') use.avoid();
           if (told && !isPassing(told)) throw told;
+          if (isRejected && !this.#hasReached && ++rejections >= ROUNDS_MAX + this.cluster.servers.length)
+            throw again ? unknown(refusal) : refusal;
           if (told && (told.reason === 'UNAVAILABLE' || told.reason === 'QUEUE_FULL')) {
             pause = Math.min(told.retryAfter ?? pause, BUSY_MAX);
           }
@@ -288,6 +288,9 @@ function tooLarge({ path }: { path: string }, { length }: Buffer, limit: string)
 }
 
 function unknown(cause: DTaskError): DTaskError {
-  const detail = `no scheduler node responded in time; the last error was: ${cause.detail}`;
+  const isRejected = cause.cause instanceof CallError && cause.cause.isRejected;
+  const detail = isRejected
+    ? cause.detail
+    : `no scheduler node responded in time; the last error was: ${cause.detail}`;
   return Object.assign(new DTaskError('OUTCOME_UNKNOWN', detail), { cause });
 }

@@ -39,7 +39,7 @@ const GRPC = 'application/grpc';
 
 /** A call that has ended with another status than OK. */
 export class CallError extends Error {
-  /** Whether the server or a proxy has rejected the request without applying it. */
+  /** Whether the server or a proxy has rejected the request. A proxy may have passed it on first. */
   isRejected = false;
 
   constructor(

@@ -145,14 +145,13 @@ export class SubmitStream {
     if (refusal)
       this.#pausedUntil = error.code === CODES.UNIMPLEMENTED ? Infinity : performance.now() + REFUSED_PAUSE;
     // A proxy's limit applies to the whole stream, so it may have passed on the first of several messages.
-    const isRejected =
-      !refusal && error?.isRejected && (this.#sent.length === 1 || error.code === CODES.UNAVAILABLE);
+    const isTooLarge = !refusal && !wasOpen && error?.code === CODES.OUT_OF_RANGE && this.#sent.length === 1;
     for (const [at, { requests, timer }] of this.#sent.splice(0).entries()) {
       clearTimeout(timer);
       // A refusal concerns the whole stream or its oldest batch. Later batches may have been accepted.
       const isRefused = refusal && refusal.reason !== 'OUTCOME_UNKNOWN' && (!wasOpen || at === 0);
       for (const { resolve, reject } of requests) {
-        if (isRefused || isRejected) resolve(undefined);
+        if (isRefused || isTooLarge) resolve(undefined);
         else if (refusal) reject(new DTaskError('OUTCOME_UNKNOWN', refusal.detail, [], 0));
         else reject(new CallError(CODES.UNAVAILABLE, error?.details || 'the stream was closed'));
       }

@@ -12,6 +12,8 @@ import { Client, type DTaskError } from 'dtask';
 
 type Handler = (stream: ServerHttp2Stream, headers: IncomingHttpHeaders) => void;
 const GRPC = { 'content-type': 'application/grpc' };
+/** `SubmitTaskRequest.retry`, encoded. */
+const RETRY = [15 << 3, 1];
 
 /** `admit` decides when the server begins to speak on a new connection. */
 async function serve(t: TestContext, handler: Handler, admit = async (): Promise<unknown> => 0) {
@@ -63,7 +65,9 @@ describe('the transport', { concurrency: true, timeout: 100_000 }, () => {
         handler(stream, headers);
       });
       const submit = client.submit('mail', 1);
-      await assert.rejects(submit, { reason, message });
+      const isFinal = reason === 'INTERNAL' || reason === 'PAYLOAD_TOO_LARGE';
+      await assert.rejects(submit, { reason: isFinal ? reason : 'OUTCOME_UNKNOWN', message });
+      await assert.rejects(client.queues(), { reason, message });
       await assert.rejects(submit, ({ cause }: DTaskError) => cause instanceof Error);
       assert.ok(tries < 10, `${tries} tries`);
     });
@@ -78,14 +82,20 @@ describe('the transport', { concurrency: true, timeout: 100_000 }, () => {
     assert.match(String(timeouts[0]), /^\d{1,8}S$/);
   });
 
-  test('keeps repeating a refused stream while other calls succeed', async (t) => {
-    let refusals = 0;
-    const { client } = await serve(t, (stream, headers) => {
-      if (!headers[':path']!.endsWith('ListQueues') || ++refusals > 8) succeed(stream);
-      else void client.workers().then(() => refuse(stream));
+  for (const [name, handler] of rejections.slice(2)) {
+    test(`outlasts ${name} from a server that has worked, and marks each resend`, async (t) => {
+      const requests: Buffer[] = [];
+      const { client } = await serve(t, (stream, headers) => {
+        if (!headers[':path']!.includes('Submit')) return succeed(stream);
+        stream.once('data', (bytes: Buffer) =>
+          (requests.push(bytes) > 9 ? succeed : handler)(stream, headers),
+        );
+      });
+      await client.workers();
+      await client.submit('mail', 1);
+      for (const bytes of requests.slice(1)) assert.deepEqual([...bytes.subarray(-2)], RETRY);
     });
-    await client.queues();
-  });
+  }
 
   test('races the addresses of a name', async (t) => {
     const { port } = await serve(t, succeed, () => sleep(700));
