@@ -11,6 +11,8 @@ type Shape = true | `[${string}]` | `{${string}}`;
 
 /** The options of a submit or a wait, which programs pass on to the later calls for that task. */
 const SHARED = { id: true, at: true, in: true, follow: true, signal: true, ...POLICIES, ...TRACE_CONTEXT };
+/** Remarks for the reader, which ask for no behavior. */
+const REMARKS = ['description', 'comment', 'reason'];
 /** Calls that neither change nor select tasks, so that an ignored option does no harm. */
 const READS = /^(result|resultText|lastResult|wait|get|progress|runs|executions|steps|output|logs|tracing)$/;
 /** Calls that change one task. */
@@ -57,6 +59,9 @@ export function checkOptions(
 function isShared(call: string, name: string, options: object, known: object): boolean {
   if (call === 'Client' || call === 'Worker' || (name === 'timeout' && 'signal' in known)) return true;
   const names = Object.keys(options);
+  // In a call that selects tasks, these names would be meant as filters.
+  if (REMARKS.includes(name) && (CHANGES.test(call) || call.startsWith('task '))) return true;
+  if (call === 'run' || call === 'attempt') return name in SHARED;
   if (READS.test(call)) return names.some((it) => it === 'run' || it in known || it in SHARED);
   return name in SHARED && (CHANGES.test(call) || (call === 'list' && names.some((it) => it in known)));
 }

@@ -53,12 +53,9 @@ export class Steps<Name extends string = never> {
     for (const [option, value] of Object.entries(given ?? {})) {
       if (value === undefined && REMOVABLE.includes(option)) delete policies[option as keyof Policies];
     }
-    // Beside an option of a step, a label comes from an object that also serves a submit.
-    const labels = LABELS.filter((option) => option in options);
-    const isShared = after !== undefined || Object.keys(options).some((option) => option in STEP_POLICIES);
-    const whole =
-      OF_THE_WHOLE.find((option) => (policies[option as keyof Policies] ?? undefined) !== undefined) ??
-      (isShared ? undefined : labels[0]);
+    const whole = OF_THE_WHOLE.find(
+      (option) => (policies[option as keyof Policies] ?? undefined) !== undefined,
+    );
     if (whole === 'onFinish' || whole === 'onFailure') {
       const advice = `pass { ${whole}: null } to add(), and the hook to submit() or schedule()`;
       throw new TypeError(`step ${name}: a step cannot have a hook; ${advice}`);
@@ -70,7 +67,7 @@ export class Steps<Name extends string = never> {
       'onFailure',
       ...LABELS,
     ]);
-    for (const label of labels)
+    for (const label of LABELS.filter((it) => it in options))
       warnIgnored(`task ${own.type}: ${label} has no effect on a step; pass it to submit() or schedule()`);
     const place = { type: own.type, name: 'input', step: name };
     const payload = serialize(input, place);

@@ -91,14 +91,12 @@ test('every call refuses an unknown option', async () => {
 
 test('an option that would have no effect is refused', async () => {
   const cases: [() => unknown, RegExp][] = [
-    [() => steps().add('a', echo, 1, untyped({ tags: { a: 'b' } })), /tags is not a step option/],
     [() => client.submit(steps().add('a', echo, 1), 5), /payload/],
     [() => client.list({ recurring: false, failing: true }).next(), /failing selects only schedules/],
     [() => client.submit(echo, 1, untyped({ tags: new Map([['a', 'b']]) })), /tags must be an object/],
     [() => client.submit(echo, 1, untyped({ afterTask: 'import' })), /afterTask must be an array/],
     [() => client.cancel('nightly', untyped(3)), /options must be an object, got 3/],
     [() => client.get('nightly', untyped(AbortSignal.abort())), /options must be an object/],
-    [() => startScheduler({ middleware: [tracing()] }).then((it) => it.stop()), /no effect without tasks/],
   ];
   for (const [call, message] of cases) await assert.rejects(async () => call(), message);
 });

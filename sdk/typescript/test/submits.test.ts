@@ -6,7 +6,7 @@ import { after, describe, test } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { inspect, promisify } from 'node:util';
 import { Client, DTaskError, Submitted, steps, task } from 'dtask';
-import { startScheduler } from 'dtask/testing';
+import { run, startScheduler } from 'dtask/testing';
 import { kill, start } from './kit.js';
 import { warningsOf } from './warnings.js';
 
@@ -72,6 +72,18 @@ describe('programs of 0.2.0', () => {
     await client.submit(steps().add('a', urgent, undefined, shared), undefined);
   });
 
+  test('remarks and unused options are ignored with a warning', async () => {
+    const calls = [
+      () => task('described', () => {}, untyped({ description: 'Does nothing' })),
+      async () => client.cancel((await client.submit('idle', 1)).id, untyped({ reason: 'obsolete' })),
+      () => steps().add('a', echo, 1, untyped({ name: 'First' })),
+      () => run(echo, 1, untyped({ priority: 1 })),
+      async () => (await startScheduler({ middleware: [{ execute: (_, next) => next() }] })).stop(),
+    ];
+    for (const call of calls) assert.notDeepEqual(await warningsOf(call), [], String(call));
+    await assert.rejects(client.list(untyped({ reason: 'timeout' })).next(), /unknown option reason/);
+  });
+
   test('a flag can be the text true', async () => {
     await client.delete((await client.submit('idle', 1)).id, untyped({ cancel: 'true' }));
   });
@@ -104,9 +116,7 @@ async function warnsOnce(
 test('an ignored option gives a warning, unless it could select another run', async () => {
   const { id } = await client.submit(echo, 1);
   await warnsOnce(/wait: unknown option priority/, () => client.wait(id, untyped({ priority: 1 })));
-  await warnsOnce(/tags has no effect on a step/, () =>
-    steps().add('a', echo, 1, untyped({ retries: 1, tags: {} })),
-  );
+  await warnsOnce(/tags has no effect on a step/, () => steps().add('a', echo, 1, untyped({ tags: {} })));
   await assert.rejects(client.cancel(id, untyped({ timeout: 1, runs: 3 })), /unknown option runs/);
   await assert.rejects(client.delete(id, untyped({ run: 3 })), /unknown option run/);
   await assert.rejects(client.retry(id, untyped(3)), /pass { run: 3 }/);

@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import type { Middleware } from '../middleware.js';
-import { checkOptions, type Known } from '../options.js';
+import { checkOptions, warnIgnored, type Known } from '../options.js';
 import type { Runnable } from '../task.js';
 import { clearTimeout, setTimeout, sleep } from '../timers.js';
 import { date, micros, millis, type Duration, type Moment } from '../times.js';
@@ -54,7 +54,7 @@ export async function startScheduler(given: SchedulerOptions = {}): Promise<Sche
   checkOptions('startScheduler', given, SCHEDULER);
   const { binary, nodes = 1, clock, tasks, middleware = [] } = given;
   if (middleware.length > 0 && !tasks)
-    throw new TypeError('startScheduler: middleware has no effect without tasks; pass it to your Worker');
+    warnIgnored('startScheduler: middleware has no effect without tasks; pass it to your Worker');
   const program = binary ?? (process.env['DTASK_BIN'] || 'dtask');
   const dir = await mkdtemp(join(tmpdir(), 'dtask-test-'));
   const options = ['--dir', dir, '--nodes', String(nodes), '--workers', '0'];
