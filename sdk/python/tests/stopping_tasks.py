@@ -222,6 +222,11 @@ def cleans_up_when_killed():
 
 
 @app.task
+async def is_frozen():
+    return all(it is not registry for it in gc.get_objects())
+
+
+@app.task
 def sets_tenant():
     found = tenant.get()
     tenant.set("acme")

@@ -121,6 +121,48 @@ def test_interrupted_wait_asks_only_for_the_remaining_time():
     assert timeouts[1] < timeouts[0]
 
 
+def test_resumed_log_stays_on_its_attempt():
+    def logs(request, context):
+        if not request.offset:
+            yield task_pb2.LogChunk(execution_id=7, data=b"first ").SerializeToString()
+            context.abort(grpc.StatusCode.UNAVAILABLE, "Socket closed")
+        log = b"first attempt" if request.execution_id == 7 else b"a later attempt"
+        yield task_pb2.LogChunk(offset=request.offset, data=log[request.offset :], end=True).SerializeToString()
+
+    node = Node(accepted, StreamLogs=grpc.unary_stream_rpc_method_handler(logs, task_pb2.StreamLogsRequest.FromString))
+    with dtask.Client(node.address) as client:
+        assert "".join(client.logs("id", follow=True)) == "first attempt"
+    node.stop()
+
+
+def test_task_of_a_resent_batch_is_still_a_resend_while_it_waits_for_its_key():
+    def batch(request, context):
+        if not request.retry:
+            context.abort(grpc.StatusCode.UNAVAILABLE, "Socket closed")
+        error = {"reason": "QUEUE_FULL", "errors": [{"field": "unique"}]}
+        return task_pb2.SubmitTasksResponse(results=[{"error": error}]).SerializeToString()
+
+    handler = grpc.unary_unary_rpc_method_handler(batch, task_pb2.SubmitTasksRequest.FromString)
+    node = Node(accepted, SubmitTasks=handler)
+    with dtask.Client(node.address) as client:
+        client.submit_many([CALL])
+    node.stop()
+    assert [it.retry for it in node.requests] == [True]
+
+
+@faces
+def test_proxy_that_refuses_a_resend_does_not_decide_its_outcome(submit, node):
+    def answer(request, context):
+        if len(node.requests) == 1:
+            context.abort(grpc.StatusCode.INTERNAL, "Received RST_STREAM with error code 2")
+        if len(node.requests) == 2:
+            context.abort(grpc.StatusCode.UNIMPLEMENTED, "Received http2 header with status: 404")
+        return accepted(request, context)
+
+    node.answer = answer
+    assert submit(node.address) and node.requests[-1].retry
+
+
 def test_oversized_request_is_invalid_for_every_call(dtask_client):
     text = "x" * 17_000_000
     for request in (

@@ -112,6 +112,10 @@ def test_surviving_work_is_logged(stopped):
     assert "keeps running, because other code refers to it" in stopped("shared_in_cache").log
 
 
+def test_frozen_objects_stay_frozen(stopped):
+    assert stopped("shared_in_cache").submit("is_frozen").result(30)
+
+
 def test_shared_executor_call_survives(stopped):
     worker = stopped("cached_future")
     (worker.folder / "loaded").touch()

@@ -11,7 +11,7 @@ from datetime import date, datetime, timezone
 import pytest
 
 import dtask
-from dtask.testing import Scheduler, capture, inline, run
+from dtask.testing import capture, inline, run
 
 LATER = datetime(2100, 1, 1, tzinfo=timezone.utc)
 app = dtask.App(exact_values=True)
@@ -92,11 +92,11 @@ def test_deliberate_options_do_not_warn(client, recwarn, monkeypatch):
     assert not [it for it in recwarn if issubclass(it.category, UserWarning)]
 
 
-def test_delay_of_0_yields_to_at_and_its_warning_is_never_an_error(client, caplog):
+def test_delay_of_0_overrides_at_and_its_warning_is_never_an_error(client, caplog):
     with warnings.catch_warnings():
         warnings.simplefilter("error", UserWarning)
         job = client.submit(CALL, at=LATER, delay=0)
-    assert client.get(job.id).message.at == LATER.timestamp() * 1e6 and "delay=0 is ignored" in caplog.text
+    assert "at= is ignored" in caplog.text and job.result(60) == "bank"
 
 
 def test_call_by_name_gets_the_declared_options(client):
@@ -108,6 +108,23 @@ def test_call_by_name_gets_the_declared_options(client):
         assert client.schedule("by-name", BY_NAME, every="1d").queue == "bank"
     with pytest.raises(TypeError, match="pass keyword arguments"):
         dtask.call("undeclared", 1)
+
+
+def test_options_that_a_call_by_name_gains_are_logged_once(caplog):
+    with capture(app) as tasks:
+        app.client.submit(dtask.call("crawl"), unique="own")
+        app.client.submit(dtask.Call("debit", BY_NAME.payload))
+        assert tasks[-1].queue == "default" and "by name" not in caplog.text
+        app.client.submit_many([BY_NAME, BY_NAME])
+    assert caplog.text.count("declared prefer, queue, retries, tags") == 1 and "dtask.Call(" in caplog.text
+
+
+def test_declared_schedule_gets_the_options_of_a_type_that_is_registered_later(client):
+    late = dtask.App(name="late")
+    late.declare_schedule("late", dtask.call("late"), every="1d")
+    late.task("late", queue="night")(lambda: None)
+    late.sync_schedules(client=client)
+    assert client.get("late").queue == "night"
 
 
 def test_call_by_name_repeats_an_id_that_was_submitted_without_the_declared_options(client):
@@ -161,6 +178,14 @@ def test_output_of_a_command_is_available_as_text(client):
         worker.wait()
 
 
+@pytest.mark.parametrize("text", ["1e-7", "0.00001", "1.5e21", "1.10", "1234e56", "1e00012", "1e99999"])
+def test_float_of_another_sdk_warns_only_as_the_output_of_a_command(text, recwarn):
+    assert dtask.Upstream("succeeded", text=text).value == float(text)
+    assert any(it.category is dtask.UsageWarning for it in recwarn) == (text not in ("1e-7", "0.00001", "1.5e21"))
+    with pytest.warns(dtask.UsageWarning):
+        dtask.values.from_result(text.encode(), "exec")
+
+
 @pytest.mark.parametrize("data", ["x" * 4_095, object(), float("nan")], ids=["large", "object", "nan"])
 def test_progress_drops_data_that_cannot_be_sent(data):
     noisy = dtask.App().task("noisy")(lambda: dtask.Context.current().progress(1, "note", data))
@@ -169,23 +194,26 @@ def test_progress_drops_data_that_cannot_be_sent(data):
     assert (ended.outcome, ended.attempts, ended.progress) == ("succeeded", 1, dtask.Progress(1, "note"))
 
 
-def test_hook_gets_default_arguments_and_those_that_do_not_fit():
+def test_hook_gets_default_arguments_and_those_that_do_not_fit(caplog):
     def arguments(payload):
         return dtask.Outcome("a", "debit", "failed", payload_text=payload, app=app).arguments
 
     assert arguments('{"day":"0001-01-01"}') == {"day": date.min, "cents": 5}
     assert arguments('{"day":"0001-01-01","cents":"a","b":1}') == {"day": date.min, "cents": "a", "b": 1}
-    assert [arguments(it) for it in ("", "[1]", "text")] == [{"cents": 5}, [1], "text"]
+    assert [arguments(it) for it in ("", "[1]", "text")] == [{}, [1], "text"]
+    assert arguments('{"day":"0001-01-01","amount":7}') == {"day": date.min, "amount": 7}
+    assert caplog.text.count("the arguments of task a do not fit") == 5
+
+
+def test_hook_gets_neither_a_sentinel_nor_the_default_object_itself():
+    other, names, unset = dtask.App(), ["a"], object()
+    other.task("send")(lambda to=names, since=unset: None)
+    found = dtask.Outcome("a", "send", "failed", payload_text="", app=other).arguments
+    assert found == {"to": names} and found["to"] is not names
 
 
 def test_inline_numbers_hooks_as_a_new_cluster_does():
-    def submit(client):
+    with inline(app) as tasks:
         for id, call in (("a", CALL), ("b", dtask.steps(dtask.step("a", CALL))), ("c", CALL)):
-            client.submit(call, id=id, on_finish=audit).result(60)
-
-    with Scheduler() as scheduler, scheduler.working(app), dtask.Client(scheduler.address) as client:
-        submit(client)
-        ids = sorted(it.id for it in client.list(type="audit"))
-        with inline(app) as tasks:
-            submit(client)
-    assert [it.id for it in tasks if it.type == "audit"] == ids
+            app.client.submit(call, id=id, on_finish=audit)
+    assert [it.id for it in tasks if it.type == "audit"] == ["a~on_finish.1", "b~on_finish.3", "c~on_finish.6"]

@@ -184,11 +184,10 @@ class App:
             raise ValueError(f"schedule id {id!r} is empty or already declared; give each schedule its own id")
         if (cron is None) == (every is None):
             raise ValueError(f"schedule {id!r} requires exactly one of cron= and every=")
-        call = by_name.resolve(call, self, options)
         given = override(call.options, {"cron": cron, "every": every, **options})
-        # Hooks may be registered later, so they are resolved by the sync. Any other wrong option raises now.
+        # Hooks and types may be registered later, so the sync resolves them. Any other wrong option raises now.
         call.spec_with(id, {**given, **dict.fromkeys(hooks.OPTIONS, False)})
-        self._declared[id] = lambda: declared.mark(call.spec_with(id, given), self.name)
+        self._declared[id] = lambda: declared.mark(by_name.resolve(call, self, given).spec(id, **given), self.name)
 
     def sync_schedules(
         self,

@@ -28,7 +28,7 @@ from dtask.access import Access
 from dtask.connections import Connection, Connections
 from dtask.errors import DTaskError, OutcomeUnknown, Unreachable, refusal
 from dtask.pushed import Demand, Push
-from dtask.statuses import Silent, explain, is_broken, may_repeat, refusal_of, stream_failure
+from dtask.statuses import Silent, explain, is_broken, is_inconclusive, may_repeat, refusal_of, stream_failure
 from dtask.submit_stream import REQUEST_BYTES_MAX, Refused, SubmitStream
 from dtask.transport import BlockingTransport, Call, Transport
 from dtask.v1 import task_pb2
@@ -123,8 +123,7 @@ class Nodes:
                 if refused.reason == "OUTCOME_UNKNOWN" and hasattr(request, "retry"):
                     request.retry = True
                 may_be_applied |= refused.reason == "OUTCOME_UNKNOWN" and not _READS.search(method)
-                # A busy node can refuse a resend without having looked for the original.
-                is_in_doubt = may_be_applied and refused.reason == "QUEUE_FULL"
+                is_in_doubt = may_be_applied and is_inconclusive(refused)
                 if not (is_in_doubt or self._may_repeat(refused, server, denials)):
                     raise refused from None
             finally:

@@ -6,6 +6,8 @@ import logging
 import sys
 import warnings
 
+log = logging.getLogger("dtask")
+
 # A program can generate task types without end. After this many warnings, it gets no more.
 _WARNINGS_MAX = 1_000
 _given: set[tuple[str, str]] = set()
@@ -15,11 +17,18 @@ class UsageWarning(UserWarning):
     """An option, rule or value is ignored, or has an effect that is probably unintended."""
 
 
+def is_first(kind: str, type: str) -> bool:
+    """Returns True once for each kind and task type."""
+    if (kind, type) in _given or len(_given) >= _WARNINGS_MAX:
+        return False
+    _given.add((kind, type))
+    return True
+
+
 def warn_once(kind: str, type: str, message: str) -> None:
     """Warns once for each kind and task type, at the nearest caller outside the SDK."""
-    if (kind, type) in _given or len(_given) >= _WARNINGS_MAX:
+    if not is_first(kind, type):
         return
-    _given.add((kind, type))
     message = f"task type {type!r}: {message}" if type else message
     frame, level = sys._getframe(), 1
     while frame.f_back and frame.f_globals.get("__name__", "").startswith("dtask."):
@@ -28,4 +37,4 @@ def warn_once(kind: str, type: str, message: str) -> None:
         warnings.warn(message, UsageWarning, stacklevel=level)
     except UsageWarning:
         # The filter "error" would fail a submit that was accepted, or a handler that has done its work.
-        logging.getLogger("dtask").warning(message)
+        log.warning(message)

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Literal
 from dtask import graph, values
 from dtask.context import Upstream
 from dtask.errors import Fail, exception_name
+from dtask.notices import log
 from dtask.v1 import task_pb2 as w
 from dtask.v1 import types_pb2 as t
 
@@ -84,11 +85,16 @@ class Outcome:
     def arguments(self) -> Any:
         """The arguments by parameter name, including defaults, decoded by their annotations.
 
-        An argument is plain JSON if it does not fit, or if the app lacks the task.
+        An argument is plain JSON if it does not fit, or if the app lacks the task. A payload that does not fit is
+        logged, and gets no defaults, because it may be meant for another version of the function.
         """
         body = self._fetch_payload() if self.payload_text is None else self.payload_text.encode()
         if signature := self._signature():
-            return signature.decode_leniently(body)
+            try:
+                return signature.with_defaults(signature.decode(body))
+            except Exception as error:
+                log.warning("the arguments of task %s do not fit, so some may be plain JSON: %s", self.task_id, error)
+                return signature.decode_leniently(body)
         return values.from_result(body) if body else {}
 
     @cached_property

@@ -117,11 +117,12 @@ def override(options: Mapping[str, Any], given: Mapping[str, Any]) -> dict[str, 
 
 
 def check_start(options: dict[str, Any]) -> None:
-    """Raises ValueError if the options give two start times. Beside `at`, a delay of 0 is removed instead."""
+    """Raises ValueError if the options give two start times. A delay of 0 removes `at`, as in version 0.2.0."""
     if options.get("at") is not None and options.get("delay") is not None:
-        if named("delay", milliseconds, options.pop("delay")):
+        if named("delay", milliseconds, options["delay"]):
             raise ValueError("the options at= and delay= contradict each other; pass only one of them")
-        warn_once("delay", "", "delay=0 is ignored, because at= gives the start time; pass only one of them")
+        del options["at"]
+        warn_once("delay", "", "at= is ignored, because delay=0 starts the task now; pass delay=None to use at=")
 
 
 def warn_about_replaced(type: str, earlier: Mapping[str, Any], later: Mapping[str, Any]) -> None:

@@ -46,6 +46,12 @@ def may_repeat(refused: DTaskError) -> bool:
     return refused.reason in ("NO_LEADER", "UNAVAILABLE")
 
 
+def is_inconclusive(refused: DTaskError) -> bool:
+    """A busy node or a proxy can refuse a resend without having looked for the original."""
+    is_from_proxy = _HTTP_REFUSAL.search(refused.detail) is not None
+    return refused.reason == "QUEUE_FULL" or (is_from_proxy and refused.reason != "PAYLOAD_TOO_LARGE")
+
+
 def explain(error: Any, server: str) -> DTaskError:
     """What a failed call means. A connection that broke may have carried the request, or not: it is sent again."""
     if isinstance(error, Silent):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import inspect
 import traceback
 import typing
@@ -246,7 +247,7 @@ class Signature:
         return {}
 
     def decode_leniently(self, body: bytes) -> Any:
-        """The arguments in a payload, with the defaults of the others. A part that does not fit stays plain JSON."""
+        """The arguments in a payload that `decode` refuses. A part that does not fit stays plain JSON."""
         found = values.from_result(body)
         found = {} if found is None else found
         if type(found) is not dict:
@@ -255,8 +256,16 @@ class Signature:
             if guard := self._guards.get(name, self._more):
                 with suppress(Exception):
                     found[name] = guard.read(value)
-        omitted = (it for it in self._public.parameters.values() if it.name not in found)
-        return found | {it.name: it.default for it in omitted if it.default is not it.empty}
+        return found
+
+    def with_defaults(self, arguments: dict[str, Any]) -> dict[str, Any]:
+        """Adds copies of the defaults. One without a JSON form is left out, because it could not be submitted again."""
+        for name, it in self._public.parameters.items():
+            if name not in arguments and it.default is not it.empty:
+                with suppress(Exception):
+                    values.to_json(it.default)
+                    arguments[name] = copy.deepcopy(it.default)
+        return arguments
 
     def _read(self, payload: Any) -> dict[str, Any]:
         payload = {} if payload is None else payload

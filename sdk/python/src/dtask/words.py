@@ -176,7 +176,8 @@ class Words(Operations):
                     # Later tasks with its concurrency key may have been accepted, so it would lose its place.
                     if spec.key and error.reason == "QUEUE_FULL":
                         raise error
-                    result.accepted.CopyFrom(await resubmit(self, task, w.SubmitTaskRequest(task=spec), error, until))
+                    single = w.SubmitTaskRequest(task=spec, retry=request.retry)
+                    result.accepted.CopyFrom(await resubmit(self, task, single, error, until))
                 except DTaskError as final:
                     if more := sum(it.HasField("error") for it in answer.results[len(submitted) + 1 :]):
                         final.detail += f" (the batch has {more + 1} refused tasks)"

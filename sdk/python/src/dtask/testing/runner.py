@@ -88,8 +88,8 @@ class Runner:
     def __init__(self, add: Callable[[t.TaskSpec], Recorded]) -> None:
         self._add = add
         self._tokens = itertools.count(1)
-        self.serials = itertools.count(2)
-        """The numbers in the ids of hooks. On a new `Scheduler`, its welcome task has taken the first."""
+        self.serials = itertools.count(1)
+        """The numbers in the ids of hooks. As on a cluster, each task, started step and hook takes one."""
 
     async def run(self, task: Recorded, upstreams: Mapping[str, Recorded], blocking: bool) -> list[Recorded]:
         """Runs a task and its hooks, and returns them."""

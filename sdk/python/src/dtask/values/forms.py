@@ -11,6 +11,7 @@ import enum
 import json
 import operator
 import pathlib
+import re
 import uuid
 import zoneinfo
 from collections.abc import Callable, Iterable
@@ -24,6 +25,8 @@ Reader = Callable[[Any], Any]
 
 JSON_SCALARS: frozenset[type] = frozenset({str, int, float, bool, type(None)})
 TOO_DEEP = "the value contains itself or is nested too deeply"
+# A float as other languages write it, with no redundant zero.
+_FLOAT = re.compile(rb"-?(0\.\d*[1-9]|[1-9](\.\d*[1-9])?e[+-]?[1-9]\d{0,2})")
 
 sets_written = 0
 """If encoding a value leaves this unchanged, the value has no set. That costs less than a search."""
@@ -67,6 +70,9 @@ def from_result(data: bytes, task_type: str = "") -> Any:
     except ValueError:
         return data.decode(errors="replace")
     if type(value) in (int, float) and repr(value).encode() != data.strip():
+        is_float = task_type != "exec" and _FLOAT.fullmatch(data)
+        if is_float and decimal.Decimal(data.decode()) == decimal.Decimal(repr(value)):
+            return value
         problem = f"the result {shown(data.decode(errors='replace').strip())} is read as the number {value}"
         warn_once("number", task_type, f"{problem}; if it is text, use client.result_text(id) or upstream.text")
     return value

@@ -13,6 +13,7 @@ import threading
 import time
 from collections.abc import Collection, Iterator, Sequence
 from concurrent.futures.thread import _WorkItem
+from contextlib import contextmanager
 from types import FrameType, TracebackType
 from typing import TypeVar
 
@@ -29,6 +30,8 @@ _SECONDS_MAX = 1.0
 _OBJECTS_PER_SCAN = 100
 # The pause between searches in which the event loop renews leases, when many attempts are stopped together.
 _REST_SECONDS = 0.02
+# Python 3.12 freezes a few hundred objects by itself.
+_FROZEN_BY_PYTHON_MAX = 2_000
 
 _searched_at = 0.0
 
@@ -62,16 +65,30 @@ def shared(candidates: Sequence[T], own_thread: int) -> list[T]:
     global _searched_at
     if not 0 < len(candidates) <= _OBJECTS_PER_SCAN:
         return []
-    # A scan skips frozen objects, and the variables of running functions.
-    gc.unfreeze()
+    # A scan skips the variables of running functions.
     others = {it.ident or 0 for it in threading.enumerate() if it.name == THREAD_NAME} - {own_thread}
     in_use = {id(it) for thread in others for frame in frames_of(thread) for it in list(frame.f_locals.values())}
     until = time.thread_time() + _SECONDS_MAX
-    if len(candidates) > 1 and not _is_reachable([one for it in candidates for one in it.handles], in_use, until):
-        candidates = []
-    found = [it for it in candidates if _is_reachable(list(it.handles), in_use, until)]
+    with _unfrozen():
+        if len(candidates) > 1 and not _is_reachable([one for it in candidates for one in it.handles], in_use, until):
+            candidates = []
+        found = [it for it in candidates if _is_reachable(list(it.handles), in_use, until)]
     _searched_at = clock.monotonic()
     return found
+
+
+@contextmanager
+def _unfrozen() -> Iterator[None]:
+    """Suspends a program's `gc.freeze()`, because a scan skips frozen objects."""
+    if was_frozen := gc.get_freeze_count() > _FROZEN_BY_PYTHON_MAX:
+        gc.unfreeze()
+    try:
+        yield
+    finally:
+        if was_frozen:
+            # Python can only freeze all objects, so garbage would otherwise accumulate with each search.
+            gc.collect()
+            gc.freeze()
 
 
 def _is_reachable(found: list[object], in_use: Collection[int], until: float) -> bool:
