@@ -41,6 +41,9 @@ fn cluster(nodes: usize) -> Result<Cluster> {
     cluster.start_all()?;
     cluster.start_worker("w", 4)?;
     cluster.leader()?;
+    cluster.until("the newest level", PATIENCE, |cluster| {
+        Ok(cluster.http(1, "/v1/cluster").ok().filter(|view| view["level"] == dtask_tests::LEVEL))
+    })?;
     Ok(cluster)
 }
 

@@ -10,14 +10,6 @@ const FIRST: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
 const SECOND: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-00";
 const PRINT: &str = r#"echo "[$TRACEPARENT $TRACESTATE]""#;
 
-fn cluster_at_level_2() -> Result<Cluster> {
-    let cluster = cluster(1)?;
-    cluster.until("the newest level", PATIENCE, |cluster| {
-        Ok(cluster.http(1, "/v1/cluster").ok().filter(|view| view["level"] == dtask_tests::LEVEL))
-    })?;
-    Ok(cluster)
-}
-
 fn submit_in_trace(cluster: &Cluster, parent: &str, words: &[&str]) -> Result<String> {
     let mut command = dtask();
     command.args(["--server", &cluster.servers(), "submit"]).args(words);
@@ -44,7 +36,7 @@ fn post_in_trace(cluster: &Cluster, parent: &str, key: &str, body: &Value) -> Re
 
 #[test]
 fn trace_context_survives_a_repeat_an_update_a_restart_and_a_retry() -> Result<()> {
-    let mut cluster = cluster_at_level_2()?;
+    let mut cluster = cluster(1)?;
     let words = ["--id", "a", "--in", "1h", "--", "sh", "-c", PRINT];
     submit_in_trace(&cluster, FIRST, &words)?;
     let due = task(&cluster, "a")?["at"].clone();
@@ -78,7 +70,7 @@ fn trace_context_survives_a_repeat_an_update_a_restart_and_a_retry() -> Result<(
 
 #[test]
 fn headers_give_a_trace_context_to_workflows_but_not_to_schedules() -> Result<()> {
-    let cluster = cluster_at_level_2()?;
+    let cluster = cluster(1)?;
     let payload = json!({"argv": ["sh", "-c", PRINT]});
     let workflow = json!({"steps": [{"name": "only", "type": "exec", "payload": payload}]});
     ensure!(post_in_trace(&cluster, FIRST, "flow", &workflow)?.contains("201"));
