@@ -67,13 +67,16 @@ impl Client {
         parse(&self.raw_result(id).await?, format_args!("the result of task {id}"))
     }
 
-    /// Like [`Client::result`], but returns the result without reading it as JSON. Use it for the
-    /// output of a command, in which `1.10` is not a number. Invalid UTF-8 is replaced.
+    /// Like [`Client::result`], but returns a result that is not a string as its text. Use it for
+    /// the output of a command, in which `1.10` is not a number. Invalid UTF-8 is replaced.
     ///
     /// # Errors
     /// The same as for [`Client::result`], except `JSON_INVALID`.
     pub async fn result_text(&self, id: &str) -> Result<String, Error> {
-        Ok(String::from_utf8_lossy(&self.raw_result(id).await?).into_owned())
+        let stored = self.raw_result(id).await?;
+        // A worker stores output that is not JSON as a JSON string.
+        Ok(serde_json::from_slice(&stored)
+            .unwrap_or_else(|_| String::from_utf8_lossy(&stored).into_owned()))
     }
 
     async fn raw_result(&self, id: &str) -> Result<Bytes, Error> {

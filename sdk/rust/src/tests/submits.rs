@@ -70,6 +70,19 @@ async fn payload_beyond_a_message_is_refused_like_a_smaller_one() -> Result<(), 
     assert_eq!(client.submit(huge()).await.expect_err("too large").reason(), "PAYLOAD_TOO_LARGE");
     let batch = client.submit_many([huge(), ECHO.with("1.10".to_owned()).id("small")]).await;
     assert_eq!(batch.expect_err("too large").reason(), "PAYLOAD_TOO_LARGE");
-    assert_eq!(client.result_text("small").await?, r#""1.10""#);
+    assert_eq!(client.result::<String>("small").await?, "1.10");
+    Ok(())
+}
+
+#[tokio::test]
+async fn text_of_a_result_keeps_its_digits_and_has_no_quotes() -> Result<(), Error> {
+    use serde_json::value::RawValue;
+    const PRINT: Task<String, Box<RawValue>> = Task::new("print");
+    let worker = Worker::new().handle(PRINT, async |json, _| Ok(RawValue::from_string(json)?));
+    let kit = Scheduler::start(NEW_YEAR, worker).await?;
+    for (stored, text) in [("1.10", "1.10"), ("1234e56", "1234e56"), (r#""a\nb""#, "a\nb")] {
+        let task = kit.client().submit(PRINT.with(stored.to_owned())).await?;
+        assert_eq!(kit.client().result_text(task.id()).await?, text);
+    }
     Ok(())
 }
