@@ -173,6 +173,9 @@ def test_output_of_a_command_is_available_as_text(client):
                 assert client.result(job.id, 60) == 1.1
             assert client.result_text(job.id) == "1.10"
         assert client.submit(word, queue="commands").result(60) == "word"
+        for text in ("hello", "007", "one\ntwo", "1.10", '"a" and "b"', "null"):
+            job = client.submit(dtask.call("exec", argv=["echo", text]), queue="commands")
+            assert client.result_text(job.id, 60) == text
     finally:
         worker.terminate()
         worker.wait()

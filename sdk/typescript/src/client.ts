@@ -26,7 +26,7 @@ import { performance } from './timers.js';
 import { millis, optional, type Duration, type Moment } from './times.js';
 import { update, type UpdateOptions } from './update.js';
 import { encode } from './values.js';
-import { executionInfo, progressInfo, resultOf, runInfo, stepInfo, taskInfo } from './views.js';
+import { executionInfo, progressInfo, resultOf, runInfo, stepInfo, taskInfo, textOf } from './views.js';
 import type { Execution, Progress, RunInfo, StepInfo, TaskInfo } from './views.js';
 import { QueueService, TaskService as service, WorkerAdminService } from './wire/schema.js';
 import type { Run as StoredRun, Task as StoredTask } from './wire/schema.js';
@@ -238,10 +238,10 @@ export class Client {
     return resultOf(output, type) as Output;
   }
 
-  /** Like `result`, but does not read the text as JSON. Use it for the output of a command, such as `1.10`. */
+  /** Like `result`, but returns text, such as a command's `1.10`. A JSON string is returned as its content. */
   async resultText(id: string, options: ResultOptions = {}): Promise<string> {
     checkOptions('resultText', options, RESULT);
-    return Buffer.from((await this.#output(id, options)).output).toString();
+    return textOf((await this.#output(id, options)).output);
   }
 
   async #output(id: string, options: ResultOptions): Promise<{ output: Uint8Array; type: string }> {

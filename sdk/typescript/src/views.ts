@@ -187,6 +187,16 @@ export function valueOf(bytes: Uint8Array, place: Place): unknown {
   }
 }
 
+/** The content of a JSON string, which is how a worker stores output that is not JSON; anything else as it is. */
+export function textOf(bytes: Uint8Array): string {
+  const text = Buffer.from(bytes).toString();
+  try {
+    return text.trimStart().startsWith('"') ? (JSON.parse(text) as string) : text;
+  } catch {
+    return text;
+  }
+}
+
 /** How Python and Rust write a float that JavaScript prints differently, such as `1.0` or `1e-07`. */
 const FLOAT = /^-?(\d+\.0|[1-9](\.\d*[1-9])?e[+-]?\d+)$/;
 

@@ -210,7 +210,7 @@ test('a payload of any excessive size is PAYLOAD_TOO_LARGE', async () => {
 test('resultText returns the output of a command as it was printed', async (t) => {
   const worker = start('work', '--allow-exec', '--server', servers[0]);
   t.after(() => kill(worker));
-  for (const text of ['1.10', '1234e56', '"a"', '']) {
+  for (const text of ['hello', '007', 'one\ntwo', '1.10', '1234e56', '"a" and "b"', '']) {
     assert.equal(await client.resultText((await client.submit('exec', { argv: ['printf', text] })).id), text);
   }
 });

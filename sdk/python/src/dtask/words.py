@@ -231,12 +231,12 @@ class Words(Operations):
         return await self._result(task, timeout, values.from_result if task._call.steps else task.read)
 
     async def result_text(self, id: str, timeout: Duration | None = None) -> str:
-        """Like `result`, but returns the stored text, such as a command's output, without reading it as JSON."""
+        """Like `result`, but returns text, such as a command's output: a JSON string's content, or else as stored."""
         stored = (await self.get(id)).message
         if stored.steps and len(graph.final_steps(stored.steps)) != 1:
             raise TypeError(f"workflow {id} has no single final step; pass the task_id of a step from client.steps(id)")
         task: Submitted[str] = Submitted(self, id, False, Call(stored.type, steps=stored.steps))
-        return await self._result(task, timeout, lambda output: output.decode(errors="replace")) or ""
+        return await self._result(task, timeout, values.text_of) or ""
 
     async def _result(self, task: Submitted[R], timeout: Duration | None, read: Callable[[bytes], R]) -> R:
         answer = await self._wait(w.WaitTaskRequest(id=task.id, include_execution=True), timeout)

@@ -7,9 +7,9 @@ value arrives equal and of the same type, and `changes` finds out how it would n
 from typing import Any
 
 from dtask.values.codecs import Codecs, Scope
-from dtask.values.forms import Reader, WrongValue, from_json, from_result, to_json
+from dtask.values.forms import Reader, WrongValue, from_json, from_result, text_of, to_json
 
-__all__ = ["Reader", "WrongValue", "from_json", "from_result", "read", "reader", "to_json"]
+__all__ = ["Reader", "WrongValue", "from_json", "from_result", "read", "reader", "text_of", "to_json"]
 
 
 def reader(annotation: Any) -> Reader:

@@ -63,6 +63,15 @@ def from_json(data: bytes) -> Any:
     return json.loads(data) if data else None
 
 
+def text_of(data: bytes) -> str:
+    """The content of a JSON string, which is how a worker stores output that is not JSON; anything else as it is."""
+    text = data.decode(errors="replace")
+    try:
+        return str(json.loads(text)) if text.lstrip().startswith('"') else text
+    except ValueError:
+        return text
+
+
 def from_result(data: bytes, task_type: str = "") -> Any:
     """JSON as its value, anything else as text: what a command prints need not be JSON."""
     try:
