@@ -11,6 +11,7 @@ import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from pathlib import Path
 
 import dtask
@@ -219,6 +220,60 @@ def cleans_up_when_killed():
             time.sleep(0.1)
     finally:
         clean_up()
+
+
+def read_lines(**options):
+    process = subprocess.Popen(SLEEP, stdout=subprocess.PIPE, **options)
+    has_continued = False
+    try:
+        ready()
+        for _ in process.stdout:
+            pass
+        has_continued = True
+    finally:
+        if not has_continued:
+            clean_up()
+
+
+@app.task
+def cleans_up_after_lines():
+    read_lines()
+
+
+@app.task
+def cleans_up_after_text():
+    read_lines(text=True)
+
+
+@app.task
+def cleans_up_slowly():
+    try:
+        ready()
+        subprocess.run(SLEEP)
+    finally:
+        time.sleep(1.5)
+        clean_up()
+
+
+@app.task
+def cleans_up_late():
+    try:
+        with suppress(dtask.Cancelled):
+            idle()
+        time.sleep(11)
+    finally:
+        clean_up()
+
+
+@app.task
+def own_endless_cleanup_when_killed():
+    try:
+        ready()
+        subprocess.run(SLEEP)
+    finally:
+        ready(subprocess.Popen(SLEEP).pid)
+        while True:
+            time.sleep(0.1)
 
 
 @app.task

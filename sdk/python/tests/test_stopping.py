@@ -29,15 +29,24 @@ OWN = [
     "own_read_async",
     "own_from_fork_server",
     "own_endless_cleanup",
+    "own_endless_cleanup_when_killed",
     "uvloop-own_listed_and_awaited",
     "uvloop-own_read_async",
 ]
-CLEANUP = ["cleans_up", "cleans_up_async", "cleans_up_when_killed"]
+CLEANUP = [
+    "cleans_up",
+    "cleans_up_async",
+    "cleans_up_when_killed",
+    "cleans_up_after_lines",
+    "cleans_up_after_text",
+    "cleans_up_slowly",
+    "cleans_up_late",
+]
 
 
 @contextmanager
 def started(scheduler, folder, line):
-    with start(scheduler, folder, *line, DTASK_SLOTS="32") as worker:
+    with start(scheduler, folder, *line, DTASK_SLOTS="40") as worker:
         try:
             yield worker
         finally:
@@ -94,6 +103,10 @@ def test_own_subprocess_is_killed_and_logged(stopped, case):
 def test_cleanup_gets_the_grace_period(stopped, case):
     folder = stopped(case).folder
     wait_until(lambda: (folder / f"{case}.executor").exists() and (folder / f"{case}.subprocess").exists())
+
+
+def test_killed_cleanup_is_logged_as_overdue(stopped):
+    assert "(type own_endless_cleanup, run 1, attempt 1), because the grace" in stopped("own_endless_cleanup").log
 
 
 def test_blocked_thread_holds_neither_attempt_nor_worker(stopped):

@@ -15,6 +15,7 @@ const start = (file: string) => spawn('sh', ['-c', loop(file)]);
 const thread = (code: string) => new Thread(code, { eval: true }).on('error', () => {});
 const startThread = (file: string) =>
   thread(`setInterval(() => require('fs').appendFileSync('${file}', '.'), 100)`);
+const cleanUp = (file: string) => once(exec(`sleep 1.5 && touch ${file}.clean`), 'exit');
 const stopped = ({ signal }: Context) => sleep(120_000, undefined, { signal });
 
 class Browser {
@@ -76,6 +77,14 @@ const handlers: Record<string, (file: string, context: Context) => unknown> = {
     start(file),
     stopped(context).finally(() => thread(`require('fs').writeFileSync('${file}.clean', '')`))
   ),
+  'cleanup-after-kill': (file) => once(start(file), 'exit').finally(() => cleanUp(file)),
+  'cleanup-after-shared-kill': (file) => (
+    tunnels.set(file, start(file)),
+    once(tunnels.get(file)!, 'exit').finally(() => cleanUp(file))
+  ),
+  async respawns(file) {
+    for (;;) await once(start(file), 'exit');
+  },
   'blocked-thread': (file, context) => (
     thread(`require('child_process').execSync('${loop(file)}')`),
     stopped(context)

@@ -44,6 +44,8 @@ const workers = {
   bundled: startWorker('bundled', bundle),
   bare: startWorker('bare'),
   blocked: startWorker('blocked'),
+  freed: startWorker('freed'),
+  stuck: startWorker('stuck'),
   recycled: startWorker('recycled'),
 };
 after(async () => {
@@ -104,6 +106,18 @@ describe('lifetimes', { concurrency: true }, () => {
       await until(() => existsSync(`${file}.clean`));
     });
   }
+
+  for (const type of ['cleanup-after-kill', 'cleanup-after-shared-kill']) {
+    test(`a handler that a kill frees gets a grace period: ${type}`, async () => {
+      assert.ok(existsSync(`${await cancelled(type, 'freed')}.clean`));
+      assert.equal(workers.freed.child.exitCode, null);
+    });
+  }
+
+  test('a handler gets only one grace period after a kill', async () => {
+    await cancelled('respawns', 'stuck');
+    await until(() => workers.stuck.child.exitCode);
+  });
 
   test('a minified bundle tells shared helpers from its own children', async () => {
     for (const type of ['variable', 'private-field', 'local']) {

@@ -33,6 +33,8 @@ export class Attempt {
   readonly startedAt = Date.now();
   /** Set when the handler starts. */
   scope: Scope | undefined;
+  /** Whether `allowCleanup` can still postpone the deadline. */
+  mayCleanUp = true;
   readonly #timeoutAt: number;
   #stop: { halt: Halt; killAt: number } | undefined;
   #abort: AbortController | undefined;
@@ -108,6 +110,13 @@ export class Attempt {
     }
     this.#stop.killAt = Math.min(this.#stop.killAt, killAt);
     if (STRENGTH[halt] > STRENGTH[this.#stop.halt]) this.#stop.halt = halt;
+  }
+
+  /** Gives a handler that a kill may have freed one more grace period. `expire` still enforces the lease. */
+  allowCleanup(now: number): void {
+    if (!this.mayCleanUp || (this.#stop?.halt !== 'cancelled' && this.#stop?.halt !== 'timed_out')) return;
+    this.mayCleanUp = false;
+    this.#stop.killAt = now + STOP_GRACE;
   }
 
   /** Why it is stopped, if it is. */

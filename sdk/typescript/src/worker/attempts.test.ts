@@ -127,6 +127,17 @@ test('a stop gives five seconds, a termination none, and neither outlives the le
   assert.ok(attempts.expire(12_000).includes(late));
 });
 
+test('cleanup outlasts neither a termination, a shutdown nor the lease', () => {
+  const { attempts, open } = worker();
+  const all = [open(1)!, open(2)!, open(3)!];
+  attempts.stop(1, 'cancelled', 3_000);
+  attempts.stop(2, 'terminated', 3_000);
+  attempts.stopAll('interrupted', 8_000);
+  for (const attempt of all) attempt.allowCleanup(8_000);
+  assert.deepEqual(attempts.expire(11_999), all.slice(1));
+  assert.deepEqual(attempts.expire(12_000), all);
+});
+
 test('of two reasons to end the one that permits less is reported', () => {
   const { attempts, open, outcomes } = worker();
   const attempt = open(1, {}, 50)!;

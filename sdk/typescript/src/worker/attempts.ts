@@ -119,6 +119,7 @@ export class Attempts {
     const halt = reason === 'timed_out' ? 'timed_out' : 'cancelled';
     const attempt = this.running.get(token);
     if (attempt) {
+      if (reason === 'terminated') attempt.mayCleanUp = false;
       attempt.stop(halt, now + (reason === 'terminated' ? KILL_GRACE : STOP_GRACE));
     } else if (!this.#seen.has(token)) {
       this.#early.set(token, halt);

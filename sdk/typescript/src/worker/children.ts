@@ -88,8 +88,9 @@ export class Children {
   /**
    * Terminates the threads, and sends the subprocesses SIGTERM and then SIGKILL once `isOverdue` is true.
    * Cleanup is left alone until then. `roots` are the handler and its middleware.
+   * Returns whether it has killed something that a running handler may be waiting for.
    */
-  async stop(roots: object[], isOverdue: () => boolean): Promise<void> {
+  async stop(roots: object[], isOverdue: () => boolean): Promise<boolean> {
     await this.#findShared(roots);
     this.#kill(
       this.#own().filter((it) => !it.isCleanup),
@@ -101,6 +102,7 @@ export class Children {
       await this.#findShared(roots);
     }
     this.#kill(this.#own(), 'SIGKILL');
+    const hasKilled = this.#own().length > 0 || this.#signalled.size > 0;
     const threads = () => this.#own().filter(({ handle }) => !(handle instanceof ChildProcess));
     if (threads().length > 0) await sleep(POLL_INTERVAL);
     for (const { name } of threads()) {
@@ -108,6 +110,7 @@ export class Children {
         `${name} is blocked in native code, and ends when that call returns; a retry may run beside it`,
       );
     }
+    return hasKilled;
   }
 
   /** Kills the children that `stop` has left for later attempts. Returns whether there were any. */

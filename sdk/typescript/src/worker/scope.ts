@@ -50,7 +50,7 @@ export class Scope implements Owner {
   }
 
   /** Ends the attempt's subprocesses and threads if its signal was aborted. See `Children.stop`. */
-  stopChildren(roots: () => object[], isOverdue: () => boolean): Promise<void> | undefined {
+  stopChildren(roots: () => object[], isOverdue: () => boolean): Promise<boolean> | undefined {
     return this.attempt.halt || this.failure ? this.#children?.stop(roots(), isOverdue) : undefined;
   }
 

@@ -285,7 +285,7 @@ export class Worker {
     }
   }
 
-  #stopChildren({ scope, assignment }: Attempt, isOverdue: () => boolean): Promise<void> | undefined {
+  #stopChildren({ scope, assignment }: Attempt, isOverdue: () => boolean): Promise<boolean> | undefined {
     const roots = () => {
       const { durable, run } = this.#tasks.get(assignment.kind)!;
       return [durable ?? run, ...withRegistered(this.#middleware)];
@@ -420,17 +420,25 @@ export class Worker {
   /** A function that must be dead still runs: nothing but the end of the process ends it. */
   async #perish(overdue: Attempt[]): Promise<void> {
     this.#isPerishing = true;
-    const stillRunning = () => overdue.filter(({ token }) => this.#attempts.running.has(token));
+    const stillOverdue = () =>
+      overdue.filter((it) => this.#attempts.running.has(it.token) && it.expire(now(), this.#attempts.fence));
     const settle = async () => {
-      for (const end = now() + KILL_GRACE; stillRunning().length > 0 && now() < end;) await sleep(10);
+      for (const end = now() + KILL_GRACE; stillOverdue().length > 0 && now() < end;) await sleep(10);
     };
     // A handler that awaits one of its subprocesses or threads ends when that is killed.
-    const stopping = overdue.flatMap((attempt) => this.#stopChildren(attempt, () => true) ?? []);
+    const stopping = overdue.flatMap(
+      (attempt) =>
+        this.#stopChildren(attempt, () => true)?.then(
+          (hasKilled) => hasKilled && attempt.allowCleanup(now()),
+        ) ?? [],
+    );
     if (stopping.length > 0) await Promise.all(stopping).then(settle);
-    if (overdue.filter(({ scope }) => scope?.killShared()).length > 0) await settle();
+    const freed = stillOverdue().filter(({ scope }) => scope?.killShared());
+    for (const attempt of freed) attempt.allowCleanup(now());
+    if (freed.length > 0) await settle();
     // On a busy machine, the grace period can pass before a handler that cannot resume has been detected.
     await sweepNow();
-    const dead = stillRunning();
+    const dead = stillOverdue();
     this.#isPerishing = dead.length > 0;
     if (!this.#isPerishing) return;
     const names = dead.map(

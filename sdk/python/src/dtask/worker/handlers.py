@@ -17,7 +17,7 @@ from dtask.replay import Commit
 from dtask.task import Ending, Signature
 from dtask.v1 import worker_pb2 as w
 from dtask.worker import failures, forks, lease, log, spawned, watchdog
-from dtask.worker.attempts import KILL_AGAIN, Attempt, describe
+from dtask.worker.attempts import Attempt, describe
 from dtask.worker.coroutine import Killable
 from dtask.worker.threads import Job, Threads
 
@@ -97,10 +97,8 @@ class Handlers:
             return
         # A `finally` block that only the kill reaches gets a grace period too, if the worker has the time.
         is_urgent = attempt.fenced or attempt.outcome == w.ATTEMPT_OUTCOME_INTERRUPTED
-        is_final = is_urgent or attempt.kills * KILL_AGAIN > lease.STOP_GRACE
-        expired = spawned.Phase.KILLED if is_final else spawned.Phase.ASKED
         attempt.spawned.is_fenced = attempt.fenced
-        attempt.spawned.kill(_thread_of(attempt), lambda: _kill_handler(attempt), expired)
+        attempt.spawned.kill(_thread_of(attempt), lambda: _kill_handler(attempt), is_urgent)
 
     def die(self, attempt: Attempt) -> None:
         """Upholds rule 3: the next attempt of this run may start elsewhere any moment."""

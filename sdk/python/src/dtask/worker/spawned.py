@@ -27,7 +27,7 @@ from dtask.flow import _regular
 from dtask.worker import forks, lease, subprocesses
 from dtask.worker.sharing import Tracked, frames_of, is_resting, shared
 from dtask.worker.subprocesses import Subprocess
-from dtask.worker.threads import raise_in_thread
+from dtask.worker.threads import is_unwinding, raise_in_thread
 
 log = logging.getLogger("dtask.worker")
 
@@ -58,6 +58,8 @@ class Spawned(Tracked):
     _phase = Phase.RUNNING
     _expired = Phase.RUNNING
     """Work that started in this phase or before has no grace period left."""
+    _cleanup_until = float("inf")
+    """The end of the grace period of the cleanup that follows the kill. A blocked thread may reach that much later."""
 
     def __init__(self) -> None:
         self._processes: dict[Subprocess, Phase] = {}
@@ -68,9 +70,11 @@ class Spawned(Tracked):
         for it in self._processes.copy():
             if it.returncode() is not None:
                 self._processes.pop(it, None)
+        self._note_cleanup()
         self._processes[process] = self._phase
 
     def submit(self, submit: Callable[[Callable[[], Any]], Future[Any]], function: Callable[[], Any]) -> Future[Any]:
+        self._note_cleanup()
         call = _Call(self, function, self._phase)
         future = submit(call)
         call.handles = [future]
@@ -87,22 +91,27 @@ class Spawned(Tracked):
         self._phase = Phase.ASKED
         subprocesses.note_waiters(self._processes.copy(), self._threads(thread))
 
-    def kill(self, thread: int, kill_handler: Callable[[], None], expired: Phase) -> None:
-        """Kills the handler, and the work that started up to the phase `expired`."""
+    def kill(self, thread: int, kill_handler: Callable[[], None], is_urgent: bool) -> None:
+        """Kills the handler and its work. Unless it is urgent, a repeated kill spares the first one's cleanup."""
+        threads = self._threads(thread)
+        expired = Phase.KILLED if is_urgent or lease.now() >= self._cleanup_until else Phase.ASKED
+        has_grace = self._phase is Phase.KILLED and expired is Phase.ASKED
+        if cleaning := {it for it in threads if has_grace and is_unwinding(it)}:
+            self._note_cleanup()
         self._phase, self._expired = Phase.KILLED, expired
         if self.is_fenced and (thread or self.runs_step):
             # Ending shared work is the last way to unblock a thread before the worker has to exit.
             self.forget_shared()
-        threads = self._threads(thread)
         subprocesses.note_waiters(self._processes.copy(), threads)
         for process in self._processes.copy():
             process.is_joined |= process.blocks(threads)
-        kill_handler()
+        if thread not in cleaning:
+            kill_handler()
         self._cancel_queued(thread)
         calls = [it for it in self._unfinished().values() if it.phase <= expired]
         self._find_shared([it for it in calls if not it.is_step], thread)
         for call in calls:
-            if call not in self._shared:
+            if call not in self._shared and call.thread not in cleaning:
                 if call.phase is not Phase.RUNNING:
                     log.warning("interrupting an executor call of %s, because the grace period is over", self.name)
                 call.kill()
@@ -143,6 +152,10 @@ class Spawned(Tracked):
         """Discards the results of earlier searches. A handler's `finally` blocks may have removed references."""
         self._shared.clear()
 
+    def _note_cleanup(self) -> None:
+        if self._phase is Phase.KILLED:
+            self._cleanup_until = min(self._cleanup_until, lease.now() + lease.STOP_GRACE)
+
     def _unfinished(self) -> dict[Future[Any], _Call]:
         # Cancelled may have kept `submit` from adding the callback that removes a call.
         return {future: call for future, call in self._calls.copy().items() if not future.done()}
@@ -173,8 +186,10 @@ class Spawned(Tracked):
         doomed = [it for it in due if it.is_awaited or it not in self._shared]
         subprocesses.kill(doomed)
         for it in doomed:
-            self._processes.pop(it, None)
-            log.warning("killed subprocess %d of %s; if tasks share it, start it in on_load", it.pid, self.name)
+            if self._processes.pop(it, Phase.RUNNING) is Phase.RUNNING:
+                log.warning("killed subprocess %d of %s; if tasks share it, start it in on_load", it.pid, self.name)
+            else:
+                log.warning("killed subprocess %d of %s, because the grace period is over", it.pid, self.name)
 
 
 class _Call(Tracked):
@@ -249,6 +264,8 @@ def _track_standard_library() -> None:
         if spawned := current.get():
             pipes = process.stdin, process.stdout, process.stderr
             spawned.add_process(Subprocess(process, process.pid, lambda: process.returncode, *pipes))
+            for pipe in pipes:
+                subprocesses.make_interruptible(pipe)
 
     @wraps(start)
     def tracked_start(process: BaseProcess) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import io
 import os
 import signal
 import subprocess
@@ -52,6 +53,17 @@ class Subprocess(Tracked):
                 if any(not it.closed and it.fileno() == descriptor for it in self._pipes):
                     return True
         return False
+
+
+def make_interruptible(pipe: object) -> None:
+    """Makes a pending Cancelled come out of the read that the kill of a subprocess ends.
+
+    Python raises it only in Python code. `for line in pipe` runs none at the end of the file, so the loop would end
+    normally, and Cancelled would hit the `finally` block after it. A text pipe's decoder is Python code already.
+    """
+    if type(pipe) is io.BufferedReader and type(raw := pipe.raw) is io.FileIO:
+        # The reference cycle does not keep the descriptor open, because `pipe` closes it.
+        vars(raw)["readinto"] = lambda buffer: io.FileIO.readinto(raw, buffer)
 
 
 def note_waiters(processes: Iterable[Subprocess], threads: Iterable[int]) -> None:

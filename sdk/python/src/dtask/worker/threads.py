@@ -7,6 +7,7 @@ step of Python code; only a call that does not come back (a read without a timeo
 from __future__ import annotations
 
 import ctypes
+import sys
 import threading
 from collections.abc import Callable
 from queue import SimpleQueue
@@ -41,6 +42,20 @@ class Job:
 def raise_in_thread(thread: int, error: type[BaseException] | None) -> None:
     """Raises `error` when the thread next runs Python code. None withdraws an error that is still pending."""
     ctypes.pythonapi.PyThreadState_SetAsyncExc(ctypes.c_ulong(thread), error and ctypes.py_object(error))
+
+
+def is_unwinding(thread: int) -> bool:
+    """Whether the thread runs a `finally` block, an `except` block or an `__exit__` method because of Cancelled."""
+    handled: object = sys._current_exceptions().get(thread)  # type: ignore[attr-defined, unused-ignore]
+    # It is a tuple before Python 3.12.
+    error = handled[1] if isinstance(handled, tuple) else handled
+    seen = set()
+    while isinstance(error, BaseException) and id(error) not in seen:
+        if isinstance(error, Cancelled):
+            return True
+        seen.add(id(error))
+        error = error.__context__
+    return False
 
 
 class Threads:
