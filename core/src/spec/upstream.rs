@@ -5,6 +5,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::error_class;
+use super::reason::ReasonCode;
 use super::text::as_plain_text;
 use crate::cursor::{Cursor, DecodeError, Put};
 use crate::id::Token;
@@ -93,6 +94,21 @@ impl UpstreamResult {
         Self { outcome, execution, output, error_class: None }
     }
 
+    /// Adds the error of a task that has left memory, if it has failed. `reason` is that of its last
+    /// run, and `attempt` has the error and class of that run's last attempt. Level 4.
+    #[must_use]
+    pub fn with_archived_error(self, reason: &str, attempt: Option<(&str, &str)>) -> Self {
+        if self.outcome != UpstreamOutcome::Failed {
+            return self;
+        }
+        // A reason such as a deadline replaces the attempt's error.
+        let is_cause =
+            |(error, _): &(_, _)| *error == reason || ReasonCode::parse(reason).is_none();
+        let (error, class) = attempt.filter(is_cause).unwrap_or((reason, ""));
+        let text = |text: &str| (!text.is_empty()).then(|| text.into());
+        Self { output: text(error), error_class: text(class), ..self }
+    }
+
     pub fn error_class(&self) -> &str {
         self.error_class.as_deref().unwrap_or_default()
     }
@@ -153,5 +169,6 @@ pub(crate) fn read_archived_upstreams(
 
 /// An estimate of the list's size in a log entry.
 pub(crate) fn archived_upstreams_bytes(upstreams: &ArchivedUpstreams) -> usize {
-    upstreams.iter().map(|(id, upstream)| 20 + id.len() + upstream.bytes()).sum()
+    let class_bytes = |it: &UpstreamResult| error_class::encoded_bytes(it.error_class());
+    upstreams.iter().map(|(id, it)| 20 + id.len() + it.bytes() + class_bytes(it)).sum()
 }

@@ -243,6 +243,10 @@ impl HistoryDb {
     }
 
     /// All attempt rows, ordered by fencing token.
+    pub fn attempt(&self, token: Token) -> Option<&AttemptRow> {
+        self.now.attempts.get(&token)
+    }
+
     pub fn attempts(&self) -> impl Iterator<Item = &AttemptRow> {
         self.now.attempts.values()
     }

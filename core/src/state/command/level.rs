@@ -1,8 +1,10 @@
 //! The feature level that each command needs.
 
 use super::{Command, Create, Rerun, Start};
+use crate::cursor::Cursor;
 use crate::member::{LEVEL_1, LEVEL_2, LEVEL_3, LEVEL_4};
-use crate::spec::Recurrence;
+use crate::spec::upstream::read_archived_upstreams;
+use crate::spec::{ArchivedUpstreams, Recurrence};
 
 impl Command<'_> {
     /// The lowest feature level at which every node can decode this command.
@@ -65,7 +67,13 @@ impl Command<'_> {
     }
 
     fn has_error_class(&self) -> bool {
+        let in_any = |all: &ArchivedUpstreams| all.iter().any(|(_, it)| it.error_class.is_some());
         match self {
+            Self::Create(create) => in_any(&create.archived_upstreams),
+            Self::Trigger { rerun, .. } | Self::Rerun { rerun, .. } => {
+                read_archived_upstreams(&mut Cursor::new(rerun.archived_upstreams))
+                    .is_ok_and(|all| in_any(&all))
+            }
             Self::Close(close) => !close.error_class.is_empty(),
             Self::Write(write) => write.changes.entries.iter().any(|it| !it.error_class.is_empty()),
             _ => false,

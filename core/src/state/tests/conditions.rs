@@ -100,6 +100,31 @@ fn archived_upstream_is_resolved_from_the_command() {
 }
 
 #[test]
+fn class_of_an_archived_failure_needs_level_4() {
+    let after =
+        with(|it| (it.after, it.on_failure) = (vec!["old".into()], crate::spec::OnFailure::Run));
+    let failure = |reason| {
+        let bare = UpstreamResult::bare(UpstreamOutcome::Failed);
+        let failed = bare.with_archived_error(reason, Some(("no", "Declined")));
+        [Command::Create(Create {
+            archived_upstreams: vec![("old".into(), failed)],
+            ..create("a")
+        })]
+    };
+    let refused = StateFixture::new().at_level(3).run_with(&after, &failure("no"));
+    assert_eq!(refused, [Applied::Refused(Refusal::Malformed)]);
+    for (reason, error) in
+        [("no", r#""no","error_class":"Declined""#), ("deadline", r#""deadline""#)]
+    {
+        let mut rig = StateFixture::new().at_level(4);
+        let task = created(rig.run_with(&after, &failure(reason))[0]);
+        let token = rig.start(task, 1);
+        let given = rig.state.assignment(task, token).expect("it is open").upstreams;
+        assert_eq!(given, format!(r#"{{"old":{{"status":"failed","error":{error}}}}}"#));
+    }
+}
+
+#[test]
 fn long_chain_is_skipped_over_several_entries() {
     let mut rig = StateFixture::new();
     let first = rig.submit("0");

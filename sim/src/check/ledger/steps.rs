@@ -310,7 +310,8 @@ impl Ledger {
             };
             let is_same = TaskStatus::from(told.outcome) == task.run_status()
                 && told.execution == task.visible.last_token
-                && told.output.is_some() == task.flow.outcome.result.is_some();
+                && (told.outcome == UpstreamOutcome::Failed
+                    || told.output.is_some() == task.flow.outcome.result.is_some());
             let Some(run) = self.records.get_mut(&serial).filter(|_| !is_same) else { continue };
             for (_, end) in run.flow.upstreams.iter_mut().filter(|(own, _)| *own == upstream) {
                 *end = end.take().map(|_| PassedOutcome::default());

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use dtask_client::api::{ApiError, Reason, json};
 use dtask_core::id::{RunNumber, Token};
 use dtask_core::limits;
+use dtask_core::member::LEVEL_4;
 use dtask_core::spec::steps::{self, WorkflowStep};
 use dtask_core::spec::{
     ArchivedUpstreams, NewTask, Profile, ReasonCode, UpstreamOutcome, UpstreamResult,
@@ -208,10 +209,16 @@ impl Api {
     async fn outcome_of(&self, id: &str) -> Result<Option<UpstreamResult>, ApiError> {
         let Some(task) = optional(self.read_task(id, false).await)? else { return Ok(None) };
         let (run, reason) = task.last_run.map(|run| (run.run, run.reason)).unzip();
-        let Some(fate) = task.status.fate(&reason.unwrap_or_default()) else { return Ok(None) };
-        let (token, output) =
-            self.latest_attempt(id, run).await?.map(|it| (it.token, it.output)).unzip();
-        Ok(Some(UpstreamResult::new(fate, token, output.as_deref())))
+        let reason = reason.unwrap_or_default();
+        let Some(fate) = task.status.fate(&reason) else { return Ok(None) };
+        let attempt = self.latest_attempt(id, run).await?;
+        let (token, output) = attempt.as_ref().map(|it| (it.token, &*it.output)).unzip();
+        let outcome = UpstreamResult::new(fate, token, output);
+        if fate != UpstreamOutcome::Failed || self.cluster().await?.level < LEVEL_4 {
+            return Ok(Some(outcome));
+        }
+        let error = attempt.as_ref().map(|it| (&*it.error, &*it.error_class));
+        Ok(Some(outcome.with_archived_error(&reason, error)))
     }
 
     async fn result_of(&self, task: &str, token: Option<Token>) -> Result<Option<Bytes>, ApiError> {
