@@ -100,6 +100,12 @@ pub fn is_child_id(id: &str) -> bool {
     id.split_once('~').is_some_and(|(_, own)| own.starts_with("child."))
 }
 
+/// Whether `id` is `ROOT~on_finish.NUMBER` or `ROOT~on_failure.NUMBER`.
+pub fn is_hook_id(id: &str) -> bool {
+    ["~on_finish.", "~on_failure."].iter().any(|mark| id.contains(mark))
+        && super::steps::parse_id(id).is_none()
+}
+
 /// Whether `id` is `ROOT~undo.NUMBER`.
 pub fn is_compensation_id(id: &str) -> bool {
     id.split_once('~').is_some_and(|(_, own)| own.starts_with("undo."))

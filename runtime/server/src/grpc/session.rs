@@ -20,7 +20,7 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{api, children};
+use super::{api, children, class_suffix};
 use crate::edge::listener;
 use crate::edge::turns::{Party, SMALL_BYTES, take_turn};
 use crate::host::session::FrameReceiver;
@@ -46,8 +46,9 @@ impl WorkerService for WorkerGrpc {
         let quota = api.context().quota.clone();
         let (session, frames) = api.node().open_session(quota).await.map_err(stopping)?;
         let (refuse, refused) = oneshot::channel();
+        let wants_suffix = class_suffix::is_wanted(&request);
         tokio::spawn(receive(api, session, request.into_inner(), refuse));
-        Ok(Response::new(Box::pin(OutgoingFrames { frames, refused: Some(refused) })))
+        Ok(Response::new(Box::pin(OutgoingFrames { frames, refused: Some(refused), wants_suffix })))
     }
 }
 
@@ -212,6 +213,8 @@ struct OutgoingFrames {
     frames: FrameReceiver,
     /// Delivers a final `Refused` frame if the worker's `Hello` exceeds its token's scope.
     refused: Option<oneshot::Receiver<LeaderFrame>>,
+    /// See [`class_suffix`].
+    wants_suffix: bool,
 }
 
 impl Stream for OutgoingFrames {
@@ -226,8 +229,13 @@ impl Stream for OutgoingFrames {
                 return Poll::Ready(Some(Ok(codec::encode_leader_frame(frame))));
             }
         }
-        let text = self.frames.poll_recv(context);
-        text.map(|frame| frame.map(|frame| Ok(codec::encode_leader_frame(frame))))
+        self.frames.poll_recv(context).map(|frame| {
+            let mut frame = frame?;
+            if self.wants_suffix {
+                class_suffix::add_to_frame(&mut frame);
+            }
+            Some(Ok(codec::encode_leader_frame(frame)))
+        })
     }
 }
 

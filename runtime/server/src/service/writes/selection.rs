@@ -61,10 +61,7 @@ pub(super) fn is_one_off(request: &v1::ActOnTasksRequest) -> bool {
 /// protects both from a purge, because their run has already ended. The retry of a compensation
 /// could undo the work of its parent's retry.
 pub(super) fn is_kept_hook(request: &v1::ActOnTasksRequest, task: &v1::Task) -> bool {
-    let is_hook = || {
-        ["~on_finish.", "~on_failure."].iter().any(|mark| task.id.contains(mark))
-            && steps::parse_id(&task.id).is_none()
-    };
+    let is_hook = || child::is_hook_id(&task.id);
     let is_kept = match request.act() {
         Act::Cancel | Act::Delete => {
             is_one_off(request)
