@@ -8,6 +8,7 @@
 //! copies are written only from feature level 4.
 
 use std::collections::BTreeMap;
+use std::sync::Once;
 
 use dtask_core::member::LEVEL_4;
 use dtask_core::state::outbox::{AuditRow, HistoryBatch};
@@ -73,23 +74,36 @@ const COPY: &str = "INSERT INTO dtask_audit (at, change, actor, act, target, det
                     SELECT at, change, actor, act, target, detail, bulk_id \
                     FROM dtask_bulk_tasks WHERE";
 
-/// The statement that copies a batch's rows of `dtask_bulk_tasks`, after they have been written.
-pub(super) fn copy_batch(batch: &HistoryBatch) -> Option<Sql> {
-    let rows = by_table(&batch.audit_entries).1;
-    let (at, change) = rows
-        .iter()
-        .map(|row| (row.entry.at, row.number))
-        .min()
-        .filter(|_| batch.level >= LEVEL_4)?;
+/// Copies the rows after the newest copy, which a restore to level 3 can leave. The copies then have
+/// no gaps, which [`copy_earlier`] relies on.
+fn copy_later() -> String {
+    const NEWEST: &str =
+        "FROM dtask_audit WHERE bulk_id IS NOT NULL ORDER BY at DESC, change DESC LIMIT 1";
+    let later = format!("(at, change) > ((SELECT at {NEWEST}), (SELECT change {NEWEST}))");
+    format!("{COPY} {later} ON CONFLICT DO NOTHING")
+}
+
+/// The statements that copy a batch's rows of `dtask_bulk_tasks`, after they have been written.
+pub(super) fn copy_batch(batch: &HistoryBatch) -> Vec<Sql> {
+    static EXPLAINED: Once = Once::new();
+    let first = by_table(&batch.audit_entries).1.iter().map(|it| (it.entry.at, it.number)).min();
+    let Some((at, change)) = first.filter(|_| batch.level >= LEVEL_4) else { return Vec::new() };
+    EXPLAINED.call_once(|| {
+        tracing::info!(
+            "the tasks of a bulk action are in both dtask_audit and dtask_bulk_tasks; a query that \
+             combines these tables must select dtask_audit's rows with `bulk_id IS NULL`"
+        );
+    });
     let mut sql = Sql::new(format!("{COPY} (at, change) >= ("));
     sql.bind(SqlValue::Time(at)).push(format_args!(", {}) ON CONFLICT DO NOTHING", signed(change)));
-    Some(sql)
+    vec![Sql::new(copy_later()), sql]
 }
 
 /// Copies a slice of the rows from feature level 3, and returns whether more are due. The newest go
 /// first, so the oldest copy shows how far this has come.
 pub(super) async fn copy_earlier(database: &mut impl SweepBackend) -> Result<bool, String> {
     const OLDEST: &str = "FROM dtask_audit WHERE bulk_id IS NOT NULL ORDER BY at, change LIMIT 1";
+    database.delete(copy_later()).await?;
     let missing = match database.number(format!("SELECT (SELECT change {OLDEST})")).await? {
         Some(_) => format!("(at, change) < ((SELECT at {OLDEST}), (SELECT change {OLDEST}))"),
         None => "true".into(),

@@ -54,6 +54,7 @@ macro_rules! contract_tests {
             failures_are_kept_longer_and_the_preview_is_exact
             bulk_action_is_one_record_that_each_task_shows
             audit_table_has_each_task_of_a_bulk_action
+            audit_table_is_complete_after_a_return_to_level_3
             audit_retention_spares_tokens_and_pauses_that_last
             erasing_removes_every_copy_and_nothing_else
             wait_rows_round_trip_and_are_stored_once

@@ -109,3 +109,14 @@ pub(crate) async fn audit_table_has_each_task_of_a_bulk_action<B: Backend>() {
     assert!(!db.writer.clean(Cleanup::AuditCopies).await.expect("copied"));
     assert_eq!(db.backend.numbers(PAUSED).await, [0, 0]);
 }
+
+pub(crate) async fn audit_table_is_complete_after_a_return_to_level_3<B: Backend>() {
+    let mut db = Database::<B>::fresh().await;
+    for (number, level) in (1..).zip([4, 3, 4, 3]) {
+        let audit_entries = vec![in_bulk(number, Pause, &format!("t{number}"))];
+        let batch = HistoryBatch { level, audit_entries, ..db.batch(number - 1, number) };
+        db.writer.store(&batch).await.expect("stored");
+    }
+    while db.writer.clean(Cleanup::AuditCopies).await.expect("copied") {}
+    assert_eq!(db.backend.numbers("SELECT count(*) FROM dtask_audit").await, [4]);
+}
