@@ -45,6 +45,10 @@ impl Context {
         })
     }
 
+    pub(crate) fn stores_error_class(&self) -> bool {
+        self.handle.assignment.stores_error_class
+    }
+
     /// The idempotency key of the step with this full name.
     pub(crate) fn idempotency_key(&self, step: &str) -> String {
         let due = self.handle.assignment.scheduled_for.as_micros();

@@ -222,6 +222,7 @@ impl std::error::Error for Error {}
 #[derive(Debug)]
 pub struct Failure {
     pub(crate) error: TaskError,
+    pub(crate) cause_class: Box<str>,
 }
 
 impl Failure {
@@ -243,9 +244,9 @@ impl Failure {
         Self::of_type(PLAIN, TaskError::again_after(wait))
     }
 
-    pub(crate) const fn of_type(error_type: &'static str, mut error: TaskError) -> Self {
+    pub(crate) fn of_type(error_type: &'static str, mut error: TaskError) -> Self {
         error.class = error_type;
-        Self { error }
+        Self { error, cause_class: Box::default() }
     }
 
     /// Returns the message that is stored as the attempt's error. It includes the error's sources.
@@ -259,6 +260,12 @@ impl Failure {
     /// `dtask::TaskFailed` and `dtask::TimedOut`.
     pub const fn error_type(&self) -> &'static str {
         self.error.class
+    }
+
+    /// If a step or child of a [`Flow`](crate::Flow) has failed, returns the
+    /// [class](Error::error_class) of its error, if that was stored.
+    pub fn cause_class(&self) -> Option<&str> {
+        Some(&*self.cause_class).filter(|class| !class.is_empty())
     }
 
     /// Returns true if a wait of a [`Flow`](crate::Flow) has timed out.

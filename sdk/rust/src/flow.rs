@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dtask_core::journal::{EntryKind, EntryState, JournalEntry, child_failure};
+use dtask_core::spec::error_class;
 use dtask_core::worker::flow::{Answer, Call};
 use dtask_worker::TaskError;
 use serde::Serialize;
@@ -77,19 +78,24 @@ impl Flow {
         T: Serialize + DeserializeOwned,
         F: Future<Output = Result<T, Failure>>,
     {
-        let mut answer = self.ask(name, Call::Step(name.into())).await;
-        if let Answer::RunStep(full_name) = &answer {
-            let idempotency_key = self.context.idempotency_key(full_name);
-            let step = StepContext { idempotency_key, context: self.context.clone() };
-            let (failed, value) =
-                match self.attempt.complete(name, async { body(step).await }).await {
-                    Ok(result) => (false, self.encode(name, result).await),
-                    Err(failure) if failure.is_retryable() => self.attempt.halt(failure).await,
-                    Err(failure) => (true, failure.error.message.into()),
-                };
-            answer = self.ask(name, Call::EndStep { failed, value }).await;
-        }
-        self.result(entry_of(answer), json::read).await
+        let answer = self.ask(name, Call::Step(name.into())).await;
+        let Answer::RunStep(full_name) = &answer else {
+            return self.result(entry_of(answer), json::read).await;
+        };
+        let idempotency_key = self.context.idempotency_key(full_name);
+        let step = StepContext { idempotency_key, context: self.context.clone() };
+        let (failed, value, class) =
+            match self.attempt.complete(name, async { body(step).await }).await {
+                Ok(result) => (false, self.encode(name, result).await, ""),
+                Err(failure) if failure.is_retryable() => self.attempt.halt(failure).await,
+                Err(failure) => (true, failure.error.message.into(), failure.error.class),
+            };
+        // The function must see the class that a replay will read.
+        let class =
+            if self.context.stores_error_class() { error_class::bounded(class) } else { "" };
+        let end = Call::EndStep { failed, value };
+        let answer = self.attempt.ask(name, end, class, self.context.cancellation()).await;
+        self.result(entry_of(answer).with_error_class(class), json::read).await
     }
 
     /// Ends the attempt, and continues the function in another one after `span`.
@@ -159,7 +165,7 @@ impl Flow {
     }
 
     async fn ask(&self, name: &str, call: Call) -> Answer {
-        self.attempt.ask(name, call, self.context.cancellation()).await
+        self.attempt.ask(name, call, "", self.context.cancellation()).await
     }
 
     async fn encode(&self, name: &str, value: impl Serialize) -> Bytes {
@@ -187,7 +193,7 @@ impl Flow {
     /// Converts a settled entry to the result of its call.
     async fn result<T>(
         &self,
-        JournalEntry { name, kind, state, value, .. }: JournalEntry,
+        JournalEntry { name, kind, state, value, error_class, .. }: JournalEntry,
         read: impl FnOnce(&[u8]) -> serde_json::Result<T>,
     ) -> Result<T, Failure> {
         let (error_type, message) = match (state, kind) {
@@ -208,7 +214,8 @@ impl Flow {
                 ("dtask::StepFailed", format!("the step `{name}` failed: {error}"))
             }
         };
-        Err(Failure::of_type(error_type, TaskError::fatal(message)))
+        let failure = Failure::of_type(error_type, TaskError::fatal(message));
+        Err(Failure { cause_class: error_class, ..failure })
     }
 }
 

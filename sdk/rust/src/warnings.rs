@@ -1,9 +1,10 @@
-//! Warns about submits that are valid, but probably do not do what their author meant.
+//! Warns about submits and reads that are valid, but probably do not do what their author meant.
 
 use std::collections::BTreeSet;
 use std::io::Write as _;
 use std::sync::{Mutex, PoisonError};
 
+use dtask_core::limits::OUTPUT_TAIL_BYTES_MAX;
 use dtask_core::namespace;
 use dtask_proto::v1;
 use tracing::subscriber::NoSubscriber;
@@ -26,6 +27,7 @@ pub(crate) enum Warning {
     IdSelectsNamespace,
     UniqueHidesDebounce,
     OwnSuccessor,
+    OutputCut,
 }
 
 pub(crate) fn check_spec(spec: &v1::TaskSpec, client_has_namespace: bool) {
@@ -70,6 +72,20 @@ pub(crate) fn check_accepted(task: &Accepted) {
             );
         }
     });
+}
+
+/// Warns if the result of a command has the size to which a worker cuts its output.
+pub(crate) fn check_result(task_type: &str, stored: &[u8]) {
+    if task_type != "exec" {
+        return;
+    }
+    // Text is stored as a JSON string, without its final newline.
+    let bytes = serde_json::from_slice::<String>(stored).map_or(stored.len(), |text| text.len());
+    if (OUTPUT_TAIL_BYTES_MAX - 1..=OUTPUT_TAIL_BYTES_MAX).contains(&bytes) {
+        let advice = "write large output to a file, or use `dtask work --handler`";
+        let message = "the result is only the last 64 KiB of the command's output";
+        warn(Warning::OutputCut, task_type, format_args!("{message}; {advice}"));
+    }
 }
 
 fn warn(warning: Warning, task_type: &str, message: std::fmt::Arguments<'_>) {

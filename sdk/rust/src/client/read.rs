@@ -91,6 +91,7 @@ impl Client {
             // Nodes of earlier releases never include it.
             None => self.last_attempt(id, Some(run)).await?,
         };
+        crate::warnings::check_result(&task.r#type, &attempt.output);
         Ok(attempt.output)
     }
 

@@ -118,9 +118,18 @@ impl Attempt {
     /// Makes the call `name` and commits its writes. It never returns a write or a halt. Once
     /// `stop` is cancelled it records nothing, because a step may then have returned a partial
     /// result.
-    pub(super) async fn ask(&self, name: &str, call: Call, stop: &CancellationToken) -> Answer {
+    ///
+    /// `class` is that of the error that the call records, or empty.
+    pub(super) async fn ask(
+        &self,
+        name: &str,
+        call: Call,
+        class: &str,
+        stop: &CancellationToken,
+    ) -> Answer {
         let mut answer = self.unless_halted(stop, |replay| replay.call(call));
-        while let Some(Answer::Write(changes)) = answer {
+        while let Some(Answer::Write(mut changes)) = answer {
+            changes.entries.iter_mut().for_each(|entry| entry.error_class = class.into());
             let (sender, written) = oneshot::channel();
             self.state().answer = Some(sender);
             let write = self.log.write_journal(changes).then(|()| written);

@@ -2,10 +2,12 @@
 
 use tokio::sync::mpsc;
 
-use super::NEW_YEAR;
+use super::{HOUR, NEW_YEAR};
 use crate::options::OnUpstreamFailure;
 use crate::testing::{Inline, Scheduler};
-use crate::{Client, Context, Error, Failure, Filter, Outcome, Task, Worker, Workflow};
+use crate::{
+    Client, Context, DurableTask, Error, Failure, Filter, Flow, Outcome, Task, Worker, Workflow,
+};
 
 const PARSE: Task<String, u32> = Task::new("parse");
 const CLEAN: Task<()> = Task::new("clean");
@@ -54,4 +56,22 @@ async fn class_reaches_callers_hooks_dependents_and_searches() -> Result<(), Err
     let found = kit.client().list(Filter::new().error("parseinterror")).into_vec().await?;
     assert!(found.iter().any(|task| task.id == "one"), "{found:?}");
     check(Inline::new(|_| inline)?.client(), seen_inline).await
+}
+
+#[tokio::test]
+async fn durable_function_sees_the_same_classes_in_each_replay() -> Result<(), Error> {
+    const MAIN: DurableTask<(), Vec<Option<String>>> = DurableTask::new("main");
+    let worker = worker().0.handle_durable(MAIN, async |(), mut flow: Flow| {
+        let class = |it: Result<u32, Failure>| Some(it.err()?.cause_class()?.to_owned());
+        let step = class(flow.step("step", async |_| "x".parse().map_err(Failure::for_good)).await);
+        let first_seen = flow.step("seen", async |_| Ok(step.clone())).await?;
+        let child = class(flow.call("child", PARSE.with("x".to_owned()).retries(0)).await);
+        Ok(vec![first_seen, step, child])
+    });
+    let kit = Scheduler::start(NEW_YEAR, worker).await?;
+    let task = kit.client().submit(MAIN.with(())).await?;
+    kit.advance(HOUR).await?;
+    let class = std::any::type_name::<std::num::ParseIntError>().to_owned();
+    assert_eq!(task.result().await?, vec![Some(class); 3]);
+    Ok(())
 }

@@ -86,3 +86,14 @@ async fn text_of_a_result_keeps_its_digits_and_has_no_quotes() -> Result<(), Err
     }
     Ok(())
 }
+
+#[test]
+fn only_a_command_result_of_the_cut_size_gets_a_warning() {
+    for (task_type, bytes, warns) in
+        [("other", 65_535, false), ("exec", 65_534, false), ("exec", 65_535, true)]
+    {
+        crate::warnings::check_result(task_type, format!("{:?}", "\n".repeat(bytes)).as_bytes());
+        let given = GIVEN.lock().expect("no test panics with it").clone();
+        assert_eq!(given.iter().any(|it| it.0 == Warning::OutputCut), warns);
+    }
+}
