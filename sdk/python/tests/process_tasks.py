@@ -56,6 +56,17 @@ def hang(pids: str) -> None:
 
 
 @app.task()
+def clean_up(context: dtask.Context) -> None:
+    """Its cleanup is a subprocess that outlives this process."""
+    try:
+        Path("working").touch()
+        context.sleep(600)
+    finally:
+        script = f"while kill -0 {os.getpid()}; do sleep 0.05; done; sleep 0.2; touch cleaned"
+        subprocess.Popen(["sh", "-c", script])
+
+
+@app.task()
 def wait_for(file: str, context: dtask.Context) -> str:
     while not os.path.exists(file):
         context.sleep(0.05)

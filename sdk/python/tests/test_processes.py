@@ -96,10 +96,19 @@ def test_timeout_kills_only_the_hanging_child_and_its_subprocess(worker: Running
     with pytest.raises(dtask.TaskFailed, match="timeout"):
         job.result(60)
     assert not any(map(is_alive, pids))
+    assert f"killing the processes of task {job.id} " in worker.log
     log = "".join(worker.client.logs(job.id))
     assert "reader.recv(1)" in log and f"middleware in {pids[0]}" in log
     (worker.folder / "go").touch()
     assert bystander.result(60) == "survived"
+
+
+def test_cleanup_subprocess_gets_the_grace_period(worker: Running) -> None:
+    job = worker.submit("clean_up")
+    wait_until((worker.folder / "working").exists)
+    worker.client.cancel(job.id)
+    assert worker.client.wait(job.id, 60).status == "cancelled"
+    assert (worker.folder / "cleaned").exists()
 
 
 def test_crash_fails_only_its_attempt_and_keeps_the_last_save(worker: Running) -> None:

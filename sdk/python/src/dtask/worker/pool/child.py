@@ -138,6 +138,9 @@ class Child:
                 if control.poll(PROGRESS_PERIOD_MS):
                     if not (command := os.read(self._control, 1)):
                         return
+                    if command == wire.CANCEL:
+                        # This is for the subprocesses. It comes first, or it could hit the handler's cleanup.
+                        os.killpg(0, signal.SIGTERM)
                     self._cancelled = True
                     self._interrupt_requested |= command == wire.INTERRUPT
                     if context := self._context:

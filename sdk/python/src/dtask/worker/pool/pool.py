@@ -11,7 +11,7 @@ from typing import Any, Protocol
 
 from dtask.task import Ending
 from dtask.worker import lease, watchdog
-from dtask.worker.attempts import NEVER, Attempt
+from dtask.worker.attempts import NEVER, Attempt, describe
 from dtask.worker.guard import Guard
 from dtask.worker.pool import wire
 from dtask.worker.pool.process import Process
@@ -121,12 +121,12 @@ class Pool:
             asyncio.get_running_loop().call_soon(self._owner.finish, attempt, Ending(False, error="it had not started"))
         elif attempt.handle is not None:
             attempt.handle.control(wire.CANCEL)
-            # The child ignores this signal. It is for the handler's subprocesses.
-            attempt.handle.signal_group(signal.SIGTERM)
 
     def kill(self, attempt: Attempt) -> None:
         if attempt.handle is not None:
             self._kill(attempt.handle)
+            if attempt.kills == 1:
+                log.warning("killing the processes of %s, because the grace period is over", describe(attempt))
 
     def _assign(self, process: Process, attempt: Attempt) -> bool:
         if not process.send((attempt.assignment.SerializeToString(), attempt.started_us)):
@@ -239,7 +239,7 @@ class Pool:
             if process.has_exited():
                 if process in self._idle:
                     self._idle.remove(process)
-                if process.reap():
+                if not process.is_cleaning_up() and process.reap():
                     self._exited(process)
             elif now >= process.kill_at:
                 too_slow = f"importing the app took more than {self._start_wait:.0f} s"

@@ -181,6 +181,17 @@ class Process:
         self._read_replies()
         return True
 
+    def is_cleaning_up(self) -> bool:
+        """Whether a handler that stopped when asked has left subprocesses. They may run until its attempt is killed."""
+        if self.ending is None or self.attempt is None or self.attempt.outcome is None:
+            return False
+        try:
+            # This also works without /proc.
+            os.killpg(self.pid, 0)
+        except OSError:
+            return False
+        return watchdog.has_subprocesses(self.pid)
+
     def reap(self) -> bool:
         """Kills what is left of an exited child's group. Once all of it is dead, closes the pipes and returns True."""
         if not watchdog.kill_group(self.pid):
