@@ -57,7 +57,7 @@ class Attempt:
     __slots__ = (
         "token", "assignment", "lease_from", "named_from", "timeout_at", "started_us", "output",
         "outcome", "kill_at", "fenced", "forgotten", "context", "handle", "sent_save", "save_at", "sent_progress",
-        "returned_at", "kills", "waiting", "waits", "spawned", "progress_at",
+        "returned_at", "kills", "waiting", "waits", "spawned", "progress_at", "is_urgent",
     )  # fmt: skip
 
     def __init__(self, assignment: w.AttemptAssignment, lease_from: float, named_from: int, timeout_at: float) -> None:
@@ -83,6 +83,8 @@ class Attempt:
         """The number of other tasks that the handler is waiting for."""
         self.spawned: Any = None
         """The runner's record of the work that the handler has started elsewhere."""
+        self.is_urgent = False
+        """The attempt is terminated or the worker shuts down, so cleanup gets no time after the kill."""
         self.fenced = False
         self.forgotten = False
         self.context: Any = None
@@ -296,6 +298,7 @@ class Attempts:
         """The leader wants an attempt stopped (rule 5)."""
         outcome, grace = _STOPS.get(reason, _STOPS[w.STOP_REASON_CANCELLED])
         if attempt := self.running.get(token):
+            attempt.is_urgent |= not grace
             self._ask(attempt, outcome, now + grace)
         elif token not in self._seen:
             self._early[token] = outcome
@@ -305,6 +308,7 @@ class Attempts:
     def stop_all(self, now: float) -> None:
         """Whatever runs is handed back."""
         for attempt in list(self.running.values()):
+            attempt.is_urgent = True
             self._ask(attempt, w.ATTEMPT_OUTCOME_INTERRUPTED, now + STOP_GRACE)
 
     def extend(self, now: float, sent: float, seq: int, extends: Iterable[int]) -> None:

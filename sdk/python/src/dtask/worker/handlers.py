@@ -15,7 +15,6 @@ from dtask.context import Context, current
 from dtask.durable import DurableSignature
 from dtask.replay import Commit
 from dtask.task import Ending, Signature
-from dtask.v1 import worker_pb2 as w
 from dtask.worker import failures, forks, lease, log, spawned, watchdog
 from dtask.worker.attempts import Attempt, describe
 from dtask.worker.coroutine import Killable
@@ -96,7 +95,7 @@ class Handlers:
         if attempt.spawned is None:
             return
         # A `finally` block that only the kill reaches gets a grace period too, if the worker has the time.
-        is_urgent = attempt.fenced or attempt.outcome == w.ATTEMPT_OUTCOME_INTERRUPTED
+        is_urgent = attempt.fenced or attempt.is_urgent
         attempt.spawned.is_fenced = attempt.fenced
         attempt.spawned.kill(_thread_of(attempt), lambda: _kill_handler(attempt), is_urgent)
 

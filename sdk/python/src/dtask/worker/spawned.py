@@ -130,6 +130,8 @@ class Spawned(Tracked):
         calls = [it for it in self._unfinished().values() if it not in self._shared]
         if any(it.is_step or not (self.is_fenced or lease.now() >= it.abandon_at) for it in calls):
             return False
+        if self._expired is not Phase.KILLED and any(is_unwinding(it.thread) for it in calls):
+            return False
         if any(it not in self._shared for it in self._processes.copy()):
             return False
         if calls:
@@ -262,10 +264,9 @@ def _track_standard_library() -> None:
     def tracked_init(process: subprocess.Popen[Any], *arguments: Any, **named: Any) -> None:
         forks.start_process(partial(init, process, *arguments, **named))
         if spawned := current.get():
+            process.stdout, process.stderr = map(subprocesses.interruptible, (process.stdout, process.stderr))
             pipes = process.stdin, process.stdout, process.stderr
             spawned.add_process(Subprocess(process, process.pid, lambda: process.returncode, *pipes))
-            for pipe in pipes:
-                subprocesses.make_interruptible(pipe)
 
     @wraps(start)
     def tracked_start(process: BaseProcess) -> None:

@@ -55,8 +55,13 @@ class Subprocess(Tracked):
         return False
 
 
-def make_interruptible(pipe: object) -> None:
-    """Makes a pending Cancelled come out of the read that the kill of a subprocess ends.
+class _UnbufferedPipe(io.FileIO):
+    def readline(self, size: int | None = -1, /) -> bytes:
+        return super().readline(size)
+
+
+def interruptible(pipe: Any) -> Any:
+    """Returns the pipe in a form that raises a pending Cancelled from the read that the kill of a subprocess ends.
 
     Python raises it only in Python code. `for line in pipe` runs none at the end of the file, so the loop would end
     normally, and Cancelled would hit the `finally` block after it. A text pipe's decoder is Python code already.
@@ -64,6 +69,12 @@ def make_interruptible(pipe: object) -> None:
     if type(pipe) is io.BufferedReader and type(raw := pipe.raw) is io.FileIO:
         # The reference cycle does not keep the descriptor open, because `pipe` closes it.
         vars(raw)["readinto"] = lambda buffer: io.FileIO.readinto(raw, buffer)
+    elif type(pipe) is io.FileIO:
+        # Here such a cycle would keep the descriptor open.
+        with suppress(OSError):
+            original, pipe = pipe, _UnbufferedPipe(os.dup(pipe.fileno()))
+            original.close()
+    return pipe
 
 
 def note_waiters(processes: Iterable[Subprocess], threads: Iterable[int]) -> None:
