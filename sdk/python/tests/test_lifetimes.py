@@ -84,8 +84,23 @@ def test_worker_outlasts_an_outage_in_which_one_node_rejects_its_token(lagging, 
 @faces
 def test_client_is_denied_only_if_no_node_knows_its_token(submit, lagging, node):
     assert submit(f"{lagging},{node.address}")
-    with pytest.raises(dtask.Denied):
+    with pytest.raises(dtask.Denied) as caught:
         submit(lagging)
+    assert not isinstance(caught.value, dtask.OutcomeUnknown)
+
+
+@faces
+@pytest.mark.parametrize("reason", ["UNAUTHENTICATED", "FORBIDDEN"])
+def test_denied_resend_has_an_unknown_outcome(submit, node, reason):
+    def answer(request, context):
+        if not request.retry:
+            context.abort(grpc.StatusCode.UNAVAILABLE, "Socket closed")
+        refused(types_pb2.Error(reason=reason), grpc.StatusCode.PERMISSION_DENIED)(request, context)
+
+    node.answer = answer
+    with pytest.raises(dtask.OutcomeUnknown, match=f"^OUTCOME_UNKNOWN.*{reason}") as caught:
+        submit(node.address)
+    assert isinstance(caught.value, dtask.Denied)
 
 
 @faces

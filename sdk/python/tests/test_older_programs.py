@@ -1,6 +1,7 @@
 """Calls and values that worked in version 0.2.0 keep working."""
 
 import json
+import warnings
 from dataclasses import dataclass
 from datetime import datetime
 from uuid import uuid4
@@ -114,3 +115,27 @@ def test_id_whose_payload_has_an_unsorted_set_can_be_repeated(dtask_client, how,
     for other in ({"ids": ids, "order": [1, 8]}, {"ids": {8, 2}, "order": [8, 1]}):
         with pytest.raises(dtask.Conflict):
             repeat(**other)
+
+
+@pytest.mark.parametrize(
+    "work",
+    [
+        uuid4,
+        lambda: dtask.Context.current().save(uuid4()),
+        lambda: dtask.App().task("next")(lambda id: None).call(uuid4()).type,
+        lambda: dtask.call("next").spec_with("", {"timezone": "Europe/Paris"}).type,
+    ],
+    ids=["result", "checkpoint", "argument", "time zone"],
+)
+def test_general_error_filter_fails_no_task(work, caplog):
+    with warnings.catch_warnings():
+        warnings.simplefilter("error")
+        ended = run(dtask.App().task("work")(work))
+    assert not ended.error and ended.attempts == 1
+    assert len(caplog.records) == 1
+
+
+def test_error_filter_that_names_value_warning_raises():
+    with warnings.catch_warnings(), pytest.raises(dtask.ValueWarning):
+        warnings.simplefilter("error", dtask.ValueWarning)
+        dtask.App().task("next")(lambda id: None).call(uuid4())

@@ -100,6 +100,17 @@ async def parent(flow: dtask.Flow) -> str:
         return error.error_class
 
 
+@app.durable
+async def uncaught(flow: dtask.Flow, is_child: bool, is_replayed: bool) -> None:
+    try:
+        how = "no_retry_on" if is_child else "subclass of Fail", "none"
+        await (flow.call("child", plain.call(*how)) if is_child else flow.step("body", body, *how))
+    except Exception:
+        if is_replayed:
+            await flow.sleep("pause", "1ms")
+        raise
+
+
 @app.task
 def hook(outcome: dtask.Outcome) -> list:
     return [outcome.error_class, outcome.exception]
@@ -193,6 +204,12 @@ def test_class_reaches_hooks_upstreams_parents_and_the_journal(worker):
     assert parent.submit().result(60) == "socket.gaierror"
     failure_of(job := in_step.submit("no_retry_on", "task group"))
     assert "PermissionError" in [it.error_class for it in app.client.journal(job.id)]
+
+
+@pytest.mark.parametrize("is_replayed", [False, True])
+def test_uncaught_error_of_a_step_or_child_has_a_class(worker, is_replayed):
+    classes = [failure_of(uncaught.submit(is_child, is_replayed)).error_class for is_child in (False, True)]
+    assert classes == [f"{__name__}.CardDeclined", "dtask.TaskFailed"]
 
 
 def test_inline_reports_the_same_classes():

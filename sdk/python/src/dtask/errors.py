@@ -157,6 +157,18 @@ class Denied(DTaskError):
     remedy = "Set DTASK_ACCESS, or pass access=, to an access file whose token permits this request."
 
 
+class _ResendDenied(OutcomeUnknown, Denied):
+    """A response was lost, and the resend was denied. The first request may have been applied."""
+
+
+def in_doubt(refused: DTaskError) -> DTaskError:
+    """The error for a request that may have been applied, and whose last resend ended with `refused`."""
+    if isinstance(refused, OutcomeUnknown):
+        return refused
+    kind = _ResendDenied if isinstance(refused, Denied) else OutcomeUnknown
+    return kind("OUTCOME_UNKNOWN", f"a response was lost, and no resend succeeded: {refused}")
+
+
 class TaskFailed(DTaskError):
     """The task that was waited for did not succeed."""
 

@@ -26,7 +26,7 @@ from google.protobuf.empty_pb2 import Empty
 from dtask import clock, greenlets
 from dtask.access import Access
 from dtask.connections import Connection, Connections
-from dtask.errors import DTaskError, OutcomeUnknown, Unreachable, refusal
+from dtask.errors import Denied, DTaskError, OutcomeUnknown, Unreachable, in_doubt
 from dtask.pushed import Demand, Push
 from dtask.statuses import Silent, explain, is_broken, is_inconclusive, may_repeat, refusal_of, stream_failure
 from dtask.submit_stream import REQUEST_BYTES_MAX, Refused, SubmitStream
@@ -125,7 +125,7 @@ class Nodes:
                 may_be_applied |= refused.reason == "OUTCOME_UNKNOWN" and not _READS.search(method)
                 is_in_doubt = may_be_applied and is_inconclusive(refused)
                 if not (is_in_doubt or self._may_repeat(refused, server, denials)):
-                    raise refused from None
+                    raise (in_doubt(refused) if may_be_applied and isinstance(refused, Denied) else refused) from None
             finally:
                 for unused in connections.release(connection, failed=failed):
                     await self._transport.close(unused.channel)
@@ -134,9 +134,7 @@ class Nodes:
             pause = max(refused.retry_after or 0, wait) if tries % len(self._servers) == 0 else 0
             if clock.monotonic() + pause >= until:
                 refused = next(iter(denials.values()), refused)
-                if may_be_applied and refused.reason != "OUTCOME_UNKNOWN":
-                    refused = refusal("OUTCOME_UNKNOWN", f"a response was lost, and no resend succeeded: {refused.detail}")
-                raise refused from None
+                raise (in_doubt(refused) if may_be_applied else refused) from None
             if pause:
                 await self._transport.sleep(pause)
                 wait = min(wait * 2, BACKOFF_MAX)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import warnings
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar
@@ -84,7 +83,8 @@ class Call(Generic[R]):
             spec.notify[LEVEL_3_MARK] = ""
         # The cluster refuses the other options that have no effect, but it ignores this one, and programs pass it.
         if spec.timezone and not spec.cron_expr and spec.timezone != "UTC":
-            warnings.warn(f"option timezone: {spec.timezone!r} has no effect without cron=; use cron= or remove it")
+            problem = f"option timezone: {spec.timezone!r} has no effect without cron="
+            warn_once("timezone", self.type, f"{problem}; use cron= or remove it")
         if "unique" in given and spec.overlap == t.OVERLAP_BUFFER_LATEST:
             problem = "`unique` keeps the first payload and start time, so the task is not debounced"
             warn_once("debounce", self.type, f"{problem}; remove either `unique` or `overlap`")

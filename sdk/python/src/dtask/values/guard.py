@@ -15,6 +15,7 @@ from functools import cache, cached_property
 from typing import Any
 
 from dtask.errors import ValueRefused, ValueWarning
+from dtask.notices import log
 from dtask.values.changes import Change, Harm, changes, field_names
 from dtask.values.codecs import MARKS, Codecs, Scope
 from dtask.values.forms import TOO_DEEP, WrongValue, encode, from_json, plain
@@ -155,7 +156,13 @@ class Guard:
         # The warning points to the function, because the fix is usually an annotation.
         code = getattr(self._function, "__code__", None)
         file, line = (code.co_filename, code.co_firstlineno) if code else ("<task>", 0)
-        warnings.warn_explicit(message, ValueWarning, file, line, module=self._function.__module__)
+        try:
+            warnings.warn_explicit(message, ValueWarning, file, line, module=self._function.__module__)
+        except ValueWarning:
+            # A general filter, as from `-W error`, must not fail a handler that has done its work.
+            if any(action == "error" and category is ValueWarning for action, _, category, *_ in warnings.filters):
+                raise
+            log.warning(message)
         self._has_warned = True
         # Further conversions under `Any` need not be found, so a program that relies on them stays fast.
         self._fits = self._lenient.fits
