@@ -4,6 +4,7 @@ import { CONNECT, OF_SCHEDULER, clusterOf, type Connect } from './access.js';
 import { SELECTION, act, count, filterOf, isSearch } from './bulk.js';
 import type { BulkAction, BulkOptions, BulkResult, Selection } from './bulk.js';
 import { CALL, Calls, type Accepted, type CallOptions } from './calls.js';
+import { warnIfDeclared } from './declared.js';
 import { draft, hasSchema, nameOf, oneOff, refusal, sendBatch, withDefaults } from './drafts.js';
 import type { AnyType, BatchItem, OutputOf, TypeOf } from './drafts.js';
 import { DTaskError, TaskFailed, WaitTimeout, needsUpgrade } from './errors.js';
@@ -173,7 +174,11 @@ export class Client {
     const request = { type: 'batch', inputs: list.map(({ input }) => input), options: given };
     return submit(withRegistered(this.#middleware), request, async ({ signal, ...shared }) => {
       const resolved = list.map(({ type, input, ...own }) => {
-        const defaults = withDefaults<Policies>(type, this.#hooks, {});
+        const defaults = withDefaults<Policies>(
+          type,
+          this.#hooks,
+          typeof type === 'string' ? defined({ ...shared, ...own }) : {},
+        );
         const tags = { ...defaults.tags, ...shared.tags, ...own.tags };
         return { type, input, options: { ...defaults, ...defined(shared), ...defined(own), tags } };
       });
@@ -221,6 +226,7 @@ export class Client {
     const place = { type: nameOf(type), name: 'input' };
     const times = checkWhen(`schedule ${id}`, when);
     const task = { ...draft(type, input, place, withDefaults(type, this.#hooks, policies), times), id };
+    if (typeof type === 'string') warnIfDeclared(type, { ...this.#hooks, ...policies }, SCHEDULE);
     const error = hasSchema(type) && (await refusal(type, input, place, task));
     if (error) throw error;
     return new Submitted(this, { id, created: await declareSchedule(this.#calls, task, { signal }) });
@@ -274,7 +280,7 @@ export class Client {
   async wait(id: string, options: ResultOptions = {}): Promise<RunInfo> {
     checkOptions('wait', options, RESULT);
     const { run } = await this.#ended(id, options);
-    return runInfo(run);
+    return runInfo(this.#calls, run);
   }
 
   async #ended(
@@ -302,7 +308,7 @@ export class Client {
 
   async get(id: string, options?: CallOptions): Promise<TaskInfo> {
     checkOptions('get', options, CALL);
-    return taskInfo(await this.#calls.ask(service.getTask, { id }, options));
+    return taskInfo(this.#calls, await this.#calls.ask(service.getTask, { id }, options));
   }
 
   /** The progress of the task's latest attempt, or `undefined` if that has reported none. */
@@ -315,7 +321,7 @@ export class Client {
 
   /** Changes a schedule, or a one-off task that has not started. Options that are left out keep their values. */
   async update(id: string, changes: UpdateOptions): Promise<TaskInfo> {
-    return taskInfo(await update(this.#calls, id, changes));
+    return taskInfo(this.#calls, await update(this.#calls, id, changes));
   }
 
   /** Ends a task, or one run of a schedule. What runs is asked to end; this does not wait for that. */
@@ -324,7 +330,7 @@ export class Client {
     checkOptions('cancel', options, { run: true, ...CALL });
     const { run, signal } = options;
     const ask = { id, run, requestId: randomUUID() };
-    return taskInfo(await this.#calls.ask(service.cancelTask, ask, { signal }));
+    return taskInfo(this.#calls, await this.#calls.ask(service.cancelTask, ask, { signal }));
   }
 
   /** Sends an event with up to 256 KiB of JSON to a durable run, which receives it from `Flow.event`. */
@@ -340,7 +346,10 @@ export class Client {
   /** Runs a task now, beside its schedule. The answer's `lastRun` is the new run. */
   async trigger(id: string, options?: CallOptions): Promise<TaskInfo> {
     checkOptions('trigger', options, CALL);
-    return taskInfo(await this.#calls.ask(service.triggerTask, { id, requestId: randomUUID() }, options));
+    return taskInfo(
+      this.#calls,
+      await this.#calls.ask(service.triggerTask, { id, requestId: randomUUID() }, options),
+    );
   }
 
   /**
@@ -358,21 +367,21 @@ export class Client {
     if (from === '') throw new TypeError('retry: from is empty; pass the name of a call, or leave it out');
     const payload = encode(options.payload, { type: '', name: 'payload' });
     const ask = { id, run, allSteps, fromStep: from, payload, requestId: randomUUID() };
-    return taskInfo(await this.#calls.ask(service.retryTask, ask, { signal }));
+    return taskInfo(this.#calls, await this.#calls.ask(service.retryTask, ask, { signal }));
   }
 
   /** Holds a task's runs and stops its clock, until `resume`. What runs goes on. */
   async pause(id: string, options: CallOptions & { note?: string } = {}): Promise<TaskInfo> {
     checkOptions('pause', options, { note: true, ...CALL });
     const { note, signal } = options;
-    return taskInfo(await this.#calls.ask(service.pauseTask, { id, note }, { signal }));
+    return taskInfo(this.#calls, await this.#calls.ask(service.pauseTask, { id, note }, { signal }));
   }
 
   /** Lets a task go on. Fire times that passed are skipped, or judged by its `misfire`. */
   async resume(id: string, options: CallOptions & { missed?: 'skip' | 'run' } = {}): Promise<TaskInfo> {
     checkOptions('resume', options, { missed: true, ...CALL });
     const { missed, signal } = options;
-    return taskInfo(await this.#calls.ask(service.resumeTask, { id, missed }, { signal }));
+    return taskInfo(this.#calls, await this.#calls.ask(service.resumeTask, { id, missed }, { signal }));
   }
 
   /** Removes a task; its id is free from then on. One that runs only with `cancel`. */
@@ -394,14 +403,14 @@ export class Client {
       if (isSearch(ask) && !page.searched) throw needsUpgrade('apply search filters');
       // Nodes of version 0.2.0 ignore `oneOff`.
       const tasks = page.tasks.filter((task) => !(ask.oneOff && (task.every || task.cronExpr)));
-      return { ...page, items: tasks.map(taskInfo) };
+      return { ...page, items: await Promise.all(tasks.map((task) => taskInfo(this.#calls, task))) };
     });
   }
 
   /** The runs of a task, the latest first. */
   async *runs(id: string, options?: CallOptions): AsyncGenerator<RunInfo, void> {
     checkOptions('runs', options, CALL);
-    for await (const run of this.#runs(id, options)) yield runInfo(run);
+    for await (const run of this.#runs(id, options)) yield runInfo(this.#calls, run);
   }
 
   #runs(id: string, options?: CallOptions): AsyncGenerator<StoredRun, void> {
@@ -427,7 +436,8 @@ export class Client {
     checkOptions('steps', options, { run: true, ...CALL });
     const { run, signal } = options;
     const { steps } = await this.#calls.ask(service.getGraph, { id, run }, { signal });
-    return Object.fromEntries(steps.map((step) => [step.name, stepInfo(step)]));
+    const entries = steps.map(async (step) => [step.name, await stepInfo(this.#calls, step)] as const);
+    return Object.fromEntries(await Promise.all(entries));
   }
 
   /** What one attempt returned. */

@@ -47,6 +47,7 @@ export function withDefaults<Options extends Policies>(
   const inherited = hooksFor(nameOf(type), hooks);
   const own = typeof type === 'string' || 'steps' in type ? undefined : type.policies;
   if (!own && Object.keys(inherited).length === 0) return options;
+  if (typeof type === 'string') warnIfDeclared(type, options, inherited, "the client's hooks");
   const dropped =
     own?.tags && options?.tags && Object.keys(own.tags).filter((it) => !(it in Object(options.tags)));
   if (dropped?.length) {
@@ -69,8 +70,7 @@ export function draft(
   // A schema may restore what JSON changes, so `refusal` reports the changes in its input.
   const payload = hasSchema(type) ? serialize(input, place) : encode(input, place);
   const spec = specOf(place.type, payload, policies, when);
-  if (typeof type === 'string') warnIfDeclared(type, policies);
-  else if (!('steps' in type) && type.durable) spec.durable = true;
+  if (typeof type !== 'string' && !('steps' in type) && type.durable) spec.durable = true;
   return markLevel(typeof type !== 'string' && 'steps' in type ? { ...spec, steps: type.steps } : spec);
 }
 
@@ -83,6 +83,7 @@ export function oneOff(
   options: SubmitOptions,
 ): Draft<TaskSpec> {
   const { id, at, in: delay, signal: _, traceparent, tracestate, ...policies } = options;
+  if (typeof type === 'string') warnIfDeclared(type, options);
   const isNow = (at ?? delay ?? undefined) === undefined;
   const when = isNow ? undefined : checkWhen(call, { at, in: delay });
   return Object.assign(draft(type, input, place, policies, when), { id, traceparent, tracestate });

@@ -1,4 +1,5 @@
 // Checks the options of a task, and converts them to the protocol's TaskSpec.
+import { warnIfDeclared } from './declared.js';
 import { LEVEL_3_MARK } from './errors.js';
 import { hookFields } from './hooks.js';
 import { checkOptions, defined, warnIgnored, type Known } from './options.js';
@@ -70,8 +71,14 @@ export function specOf(type: string, payload: Buffer, policies: Policies, when?:
     throw new TypeError(`task ${type}: unique has half of a surrogate pair; pass well-formed text`);
   const spec: Draft<TaskSpec> = { type, payload };
   setFields(spec, policies, POLICIES);
-  if (spec.onFinish !== undefined || spec.onFailure !== undefined)
+  if (spec.onFinish !== undefined || spec.onFailure !== undefined) {
     Object.assign(spec, hookFields(`task ${type}`, policies));
+    const given = { queue: spec.hookQueue, retries: spec.hookRetries };
+    for (const hook of [policies.onFinish, policies.onFailure]) {
+      if (typeof hook === 'string')
+        warnIfDeclared(hook, given, given, 'the defaults of hookQueue and hookRetries');
+    }
+  }
   setFields(spec, policies.backoff, BACKOFF, 'backoff.');
   if (when && 'in' in when) spec.at = (wallClock() + millis(when.in)) * 1_000;
   else setFields(spec, when, WHEN);

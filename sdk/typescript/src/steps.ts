@@ -49,7 +49,8 @@ export class Steps<Name extends string = never> {
     const { after, ...options } = defined(given);
     const own = typeof type === 'string' ? { type, policies: {}, schema: undefined } : type;
     const policies: Policies = { ...own.policies, ...options };
-    if (typeof type === 'string') warnIfDeclared(type, options);
+    if (typeof type === 'string')
+      warnIfDeclared(type, options, STEP_POLICIES, "the workflow's inherited options or the defaults");
     for (const [option, value] of Object.entries(given ?? {})) {
       if (value === undefined && REMOVABLE.includes(option)) delete policies[option as keyof Policies];
     }

@@ -1,5 +1,7 @@
 // Tasks, runs and executions as the cluster tells them, in JavaScript's types.
+import type { Calls } from './calls.js';
 import { splitError } from './error-class.js';
+import { reasonOf } from './reasons.js';
 import { date } from './times.js';
 import { decode, type Place } from './values.js';
 import { warnOnce } from './warn.js';
@@ -102,7 +104,7 @@ export interface Progress<Data = unknown> {
   data?: Data;
 }
 
-export function taskInfo(task: wire.Task): TaskInfo {
+export async function taskInfo(calls: Calls, task: wire.Task): Promise<TaskInfo> {
   return {
     id: task.id,
     name: task.name,
@@ -125,7 +127,7 @@ export function taskInfo(task: wire.Task): TaskInfo {
     ...dates({ at: task.at, nextRunAt: task.nextRunAt, finishedAt: task.finishedAt }),
     ...(task.paused && { paused: { since: date(task.paused.since), note: task.paused.note } }),
     ...(task.wait && { wait: waitInfo(task.wait) }),
-    ...(task.lastRun && { lastRun: runInfo(task.lastRun) }),
+    ...(task.lastRun && { lastRun: await runInfo(calls, task.lastRun) }),
     runs: task.runsCount,
     consecutiveFailures: task.consecutiveFailures,
     revision: task.revision,
@@ -133,12 +135,12 @@ export function taskInfo(task: wire.Task): TaskInfo {
   };
 }
 
-export function runInfo(run: wire.Run): RunInfo {
+export async function runInfo(calls: Calls, run: wire.Run): Promise<RunInfo> {
   return {
     run: run.run,
     cause: run.cause as RunInfo['cause'],
     status: run.status as TaskStatus,
-    reason: splitError(run.reason).error,
+    reason: await reasonOf(calls, run),
     attempts: run.attempts,
     scheduledFor: date(run.scheduledFor),
     ...dates({ startedAt: run.startedAt, finishedAt: run.finishedAt }),
@@ -164,10 +166,11 @@ export function progressInfo({ percent, note, data }: Progress<Uint8Array>): Pro
   return { percent, note, ...(data?.length && { data: valueOf(data, { type: '', name: 'progress' }) }) };
 }
 
-export function stepInfo({ status, reason, after, taskId, executionId }: wire.StepState): StepInfo {
+export async function stepInfo(calls: Calls, step: wire.StepState): Promise<StepInfo> {
+  const { status, after, taskId, executionId } = step;
   return {
     status: status as TaskStatus,
-    reason: splitError(reason).error,
+    reason: await reasonOf(calls, step),
     after,
     taskId,
     execution: executionId,

@@ -89,10 +89,24 @@ const replayed = durable('replayed', async (_: void, flow) => {
   }
   return flow.call('child', decline, true).catch((it: TaskFailed) => `${it.errorClass} ${it.detail}`);
 });
+const uncaught = durable(
+  'uncaught',
+  async (source: 'step' | 'replay' | 'child', flow) => {
+    if (source === 'child') await flow.call('child', decline, true);
+    await flow
+      .step('pay', () => Promise.reject(new Declined(MISLEADING)))
+      .finally(() => source === 'replay' && flow.sleep('pause', 1));
+  },
+  { noRetryOn: [Declined] },
+);
 
 const scheduler = await startScheduler();
 const client = new Client(scheduler);
-const worker = new Worker({ ...scheduler, tasks: [...functions, decline, replayed], notify: () => {} });
+const worker = new Worker({
+  ...scheduler,
+  tasks: [...functions, decline, replayed, uncaught],
+  notify: () => {},
+});
 void worker.run();
 after(() => worker.stop().then(scheduler.stop));
 
@@ -171,6 +185,15 @@ test('a stored error is the message alone, and its text is not read as a class',
     detail: MISLEADING,
     errorClass: undefined,
   });
+});
+
+test("an uncaught error keeps a step's class, and is a TaskFailed for a child", async () => {
+  for (const source of ['step', 'replay', 'child'] as const) {
+    await assert.rejects((await client.submit(uncaught, source)).result(), {
+      detail: /Visa: no \(error class: Other\)$/,
+      errorClass: source === 'child' ? 'TaskFailed' : 'Declined',
+    });
+  }
 });
 
 test('the first pass and a replay see the same class', async () => {

@@ -141,6 +141,45 @@ test('a submit by name warns about the declared options that it lacks', async ()
   );
 });
 
+test('the warning for a name says what applies in its place', async () => {
+  task('bill', () => {}, { queue: 'bank', tags: { team: 'a' } });
+  task('audit', () => {}, { onFailure: 'page' });
+  const hooked = new Client({ servers, onFailure: 'mail' });
+  const warnings = await warningsOf(async () => {
+    steps().add('a', 'bill', 1, { queue: 'bank' }).add('b', 'bill', 1);
+    await client.submitBatch([{ type: 'bill', input: 1, queue: 'bank' }]);
+    await client.schedule('bills', { at }, 'bill', 1);
+    await client.submit('idle', 1, { onFailure: 'bill' });
+    await hooked.submit('audit', 1);
+  });
+  assert.deepEqual(
+    warnings.map((it) => it.match(/so (.*) apply instead of its declared (.*);/)?.slice(1)),
+    [
+      ["the workflow's inherited options or the defaults", 'queue'],
+      ['the defaults', 'tags'],
+      ['the defaults', 'queue, tags'],
+      ['the defaults of hookQueue and hookRetries', 'queue'],
+      ["the client's hooks", 'onFailure'],
+    ],
+  );
+});
+
+test('a reason keeps an ending that only looks like an error class', async () => {
+  const { id } = await client.submit(fails, undefined);
+  const workflow = await client.submit(steps().add('a', fails, undefined), undefined);
+  await client.wait(workflow.id);
+  const runs = [
+    await client.wait(id),
+    (await client.get(id)).lastRun,
+    (await client.runs(id).next()).value,
+    (await client.steps(workflow.id))['a'],
+  ];
+  assert.deepEqual(
+    runs.map((it) => it?.reason),
+    Array(4).fill('no (error class: Other)'),
+  );
+});
+
 test('a unique key warns if it defeats a debounce or ends a chain', async () => {
   const debounce = { key: 'k', in: '1h', overlap: 'buffer_latest' } as const;
   await warnsOnce(

@@ -229,7 +229,14 @@ function hooksOf(job: Job): Job[] {
 }
 
 function taskOf({ spec, status, explanation: reason, reports, createdAt }: Job): Draft<Task> {
-  const lastRun = { run: 1, cause: 'submit', status, reason, attempts: reports.length } as const;
+  const lastRun = {
+    taskId: spec.id,
+    run: 1,
+    cause: 'submit',
+    status,
+    reason,
+    attempts: reports.length,
+  } as const;
   const defaults = { name: spec.name || spec.id, queue: spec.queue || 'default' };
   return {
     priority: 5,
