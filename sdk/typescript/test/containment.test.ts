@@ -92,6 +92,7 @@ describe('containment', { concurrency: true }, () => {
     let log = '';
     for await (const piece of client.logs(bystander.id)) log += piece;
     assert.equal(log, 'started\n');
+    assert.match(worker.stderr, /after the end of task .*called process\.exit\(1\)/);
   });
 
   for (const name of BLOCKS) {

@@ -1,6 +1,6 @@
 // A worker whose handlers keep state between attempts, start helpers and clean up. It uses only the API of 0.2.0.
 import { AsyncLocalStorage } from 'node:async_hooks';
-import { exec, spawn, type ChildProcess } from 'node:child_process';
+import { exec, execSync, spawn, type ChildProcess } from 'node:child_process';
 import { once } from 'node:events';
 import { existsSync } from 'node:fs';
 import type { Writable } from 'node:stream';
@@ -67,6 +67,15 @@ const handlers: Record<string, (file: string, context: Context) => unknown> = {
     exec(`env -i sh -c "trap '' TERM; ${loop(file)}"; true`),
     stopped(context)
   ),
+  'thread-subprocess': (file, context) => (
+    thread(`require('child_process').exec('${loop(file)}')`),
+    stopped(context)
+  ),
+  'thread-execSync': (file, context) => (
+    thread(`require('child_process').execSync('${loop(file)}')`),
+    stopped(context)
+  ),
+  stray: (file, context) => (execSync(`(${loop(file)}) &`, { stdio: 'ignore' }), stopped(context)),
   'endless-cleanup': (file, context) => (start(file), stopped(context).finally(() => start(file))),
 
   cleanup: (file, context) => (
@@ -82,11 +91,12 @@ const handlers: Record<string, (file: string, context: Context) => unknown> = {
     tunnels.set(file, start(file)),
     once(tunnels.get(file)!, 'exit').finally(() => cleanUp(file))
   ),
+  'cleanup-after-thread-kill': (file) => once(startThread(file), 'exit').finally(() => void cleanUp(file)),
   async respawns(file) {
     for (;;) await once(start(file), 'exit');
   },
   'blocked-thread': (file, context) => (
-    thread(`require('child_process').execSync('${loop(file)}')`),
+    thread(`require('child_process').execSync('${loop(file)}', { detached: true })`),
     stopped(context)
   ),
 
@@ -97,7 +107,8 @@ const handlers: Record<string, (file: string, context: Context) => unknown> = {
     tenant.enterWith(name);
     return before;
   },
-  recycle: () => void setTimeout(() => process.exit(3), 1_000),
+  recycle: () => void setTimeout(() => process.exit(0), 1_000),
+  'late-error': () => void setTimeout(() => process.exit(1), 1),
   async bystander(file) {
     while (!existsSync(file)) await sleep(20);
     return 'finished';

@@ -89,6 +89,8 @@ describe('lifetimes', { concurrency: true }, () => {
     'awaited',
     'awaited-without-signal',
     'unmarked-grandchild',
+    'thread-subprocess',
+    'thread-execSync',
     'endless-cleanup',
   ]) {
     test(`an attempt's own child is killed, and that is logged: ${type}`, async () => {
@@ -107,7 +109,7 @@ describe('lifetimes', { concurrency: true }, () => {
     });
   }
 
-  for (const type of ['cleanup-after-kill', 'cleanup-after-shared-kill']) {
+  for (const type of ['cleanup-after-kill', 'cleanup-after-shared-kill', 'cleanup-after-thread-kill']) {
     test(`a handler that a kill frees gets a grace period: ${type}`, async () => {
       assert.ok(existsSync(`${await cancelled(type, 'freed')}.clean`));
       assert.equal(workers.freed.child.exitCode, null);
@@ -139,15 +141,27 @@ describe('lifetimes', { concurrency: true }, () => {
     });
   }
 
-  test('process.exit after an attempt drains the worker, and exits with its status', async (t) => {
+  test('process.exit(0) after an attempt drains the worker, and exits', async (t) => {
     const { recycled } = workers;
     const release = join(folder, 'release');
     const bystander = await client.submit('bystander', release, { queue: 'recycled', retries: 0 });
     await resultOf('recycle', '', 'recycled');
-    await until(() => recycled.stderr.includes('process.exit(3)') || recycled.child.exitCode);
+    await until(() => recycled.stderr.includes('process.exit(0)') || recycled.child.exitCode !== null);
     writeFileSync(release, '');
-    await t.test('it exits', () => until(() => recycled.child.exitCode === 3));
+    await t.test('it exits', () => until(() => recycled.child.exitCode === 0));
     await t.test('it drains', async () => assert.equal(await bystander.result(WAIT), 'finished'));
+  });
+
+  test('process.exit(1) after an attempt is logged, and the worker continues', async () => {
+    await resultOf('late-error', '', 'blocked');
+    await until(() => workers.blocked.stderr.includes('process.exit(1)'));
+    assert.match(workers.blocked.stderr, /the worker continues.*catchUnhandled: true/);
+    assert.equal(await resultOf('bystander', folder, 'blocked'), 'finished');
+  });
+
+  test('a subprocess that execSync left behind is logged', async () => {
+    await cancelled('stray', 'bundled');
+    await until(() => workers.bundled.stderr.includes('subprocesses of unknown origin keep running'));
   });
 
   const options = { tasks: [task('echo', (text: string) => text)], queues: ['own'], notify: () => {} };

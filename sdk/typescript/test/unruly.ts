@@ -64,6 +64,7 @@ export const CASES: Record<string, Case> = {
     run: () => new Promise(() => setTimeout(() => process.exit(), 1)),
     error: /called process\.exit\(\)/,
   },
+  'process.exit after the end': { run: () => Boolean(setTimeout(() => process.exit(1), 50)) },
 
   'an exception in a timer': { run: () => new Promise(() => setTimeout(explode, 1)), error: /exploded/ },
   'an exception in an abort listener': {

@@ -32,7 +32,7 @@ export interface Owner {
   readonly children: Children;
   /** The number of tasks whose end the attempt is waiting for. */
   awaitedTasks: number;
-  /** The error of the latest `process.exit` that the worker honors. It only keeps that call from returning. */
+  /** The error of the latest `process.exit` after the handler's end. It only keeps that call from returning. */
   exit: Error | undefined;
   print(text: string): void;
   /** Handles a call of `process.exit`. Returns the error to throw from that call. */

@@ -8,7 +8,15 @@ import { ChildProcess } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
 import type { Worker as Thread } from 'node:worker_threads';
 import { sleep } from '../timers.js';
-import { findProcesses, killProcesses, sessionOf, signal, type Selection } from './process-table.js';
+import {
+  childrenOfThread,
+  findProcesses,
+  killProcesses,
+  newestThread,
+  sessionOf,
+  signal,
+  type Selection,
+} from './process-table.js';
 import { referencesOf } from './references.js';
 
 /** The environment variable that marks this process's subprocesses. Its value identifies their attempt. */
@@ -31,6 +39,8 @@ interface Parent {
 interface Child {
   readonly handle: ChildProcess | Thread;
   readonly name: string;
+  /** For a thread, the kernel's id, by which its subprocesses are found. */
+  readonly kernelId: number | undefined;
   /** It was started after the stop request, so it may run for the rest of the grace period. */
   readonly isCleanup: boolean;
   hasInput?: true;
@@ -67,12 +77,12 @@ export class Children {
   }
 
   addThread(thread: Thread): void {
-    beforeCall(thread, 'postMessage', this.#add(thread, `thread ${thread.threadId}`));
+    beforeCall(thread, 'postMessage', this.#add(thread, `thread ${thread.threadId}`, newestThread()));
   }
 
   /** Returns the function to call when the child receives input. */
-  #add(handle: Child['handle'], name: string): () => void {
-    const child: Child = { handle, name, isCleanup: this.#parent.isStopping() };
+  #add(handle: Child['handle'], name: string, kernelId?: number): () => void {
+    const child: Child = { handle, name, kernelId, isCleanup: this.#parent.isStopping() };
     this.#running.add(child);
     handle.once('exit', () => this.#running.delete(child));
     handle.on('removeListener', (event) => {
@@ -88,9 +98,9 @@ export class Children {
   /**
    * Terminates the threads, and sends the subprocesses SIGTERM and then SIGKILL once `isOverdue` is true.
    * Cleanup is left alone until then. `roots` are the handler and its middleware.
-   * Returns whether it has killed something that a running handler may be waiting for.
+   * If it kills something that the handler may be waiting for, it calls `onKill` before that can resume.
    */
-  async stop(roots: object[], isOverdue: () => boolean): Promise<boolean> {
+  async stop(roots: object[], isOverdue: () => boolean, onKill?: () => void): Promise<void> {
     await this.#findShared(roots);
     this.#kill(
       this.#own().filter((it) => !it.isCleanup),
@@ -102,15 +112,14 @@ export class Children {
       await this.#findShared(roots);
     }
     this.#kill(this.#own(), 'SIGKILL');
-    const hasKilled = this.#own().length > 0 || this.#signalled.size > 0;
-    const threads = () => this.#own().filter(({ handle }) => !(handle instanceof ChildProcess));
+    if (this.#own().length > 0 || this.#signalled.size > 0) onKill?.();
+    const threads = () => this.#own().filter((it) => it.isKilled && !(it.handle instanceof ChildProcess));
     if (threads().length > 0) await sleep(POLL_INTERVAL);
     for (const { name } of threads()) {
       this.#parent.notify(
         `${name} is blocked in native code, and ends when that call returns; a retry may run beside it`,
       );
     }
-    return hasKilled;
   }
 
   /** Kills the children that `stop` has left for later attempts. Returns whether there were any. */
@@ -146,7 +155,11 @@ export class Children {
     return {
       session: sessionOf(process.pid),
       marker: this.#id + kind,
-      roots: [...pidsOf(children), ...this.#signalled],
+      roots: [
+        ...pidsOf(children),
+        ...children.flatMap((it) => childrenOfThread(it.kernelId)),
+        ...this.#signalled,
+      ],
       spared: [...this.#spared, ...pidsOf([...this.#running].filter((it) => it.isShared))],
     };
   }
@@ -162,15 +175,17 @@ export class Children {
       ...children.filter((it) => !it.isKilled).map((it) => it.name),
       ...others.map((pid) => `subprocess ${pid}`),
     ];
+    // A thread that waits for a subprocess must not resume when that is killed.
+    for (const { handle } of children) if (!(handle instanceof ChildProcess)) void handle.terminate();
     if (how === 'SIGKILL') killProcesses(selection);
     for (const child of children) {
       const { handle } = child;
       child.isKilled = true;
-      if (!(handle instanceof ChildProcess)) void handle.terminate();
+      if (!(handle instanceof ChildProcess)) continue;
       // Many programs skip their cleanup after a second SIGTERM.
-      else if (how === 'SIGKILL' || !handle.killed) signal(handle.pid!, how);
+      if (how === 'SIGKILL' || !handle.killed) signal(handle.pid!, how);
     }
-    for (const pid of others) if (signal(pid, how)) this.#signalled.add(pid);
+    for (const pid of others) if (how === 'SIGKILL' || signal(pid, how)) this.#signalled.add(pid);
     if (names.length === 0) return;
     this.#parent.notify(
       `killing ${names.join(', ')}; call unref() on a subprocess or thread that must outlast a stopped attempt`,

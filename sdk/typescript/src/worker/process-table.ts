@@ -2,7 +2,7 @@
 //
 // A subprocess is recognized by an environment variable that it inherits, because an orphan no longer has
 // the worker as its ancestor. A process in another session, such as a daemon, is never selected.
-import { readFileSync, readdirSync, readlinkSync } from 'node:fs';
+import { opendirSync, readFileSync, readdirSync, readlinkSync } from 'node:fs';
 
 /** Selects processes together with their descendants. */
 export interface Selection {
@@ -62,6 +62,26 @@ export function signal(pid: number, name: NodeJS.Signals): boolean {
   } catch {
     return false;
   }
+}
+
+/** The kernel's id for the thread that this process has started last. */
+export function newestThread(): number | undefined {
+  try {
+    // Ids wrap around, but the kernel lists threads by age. `readdirSync` would sort them.
+    const threads = opendirSync('/proc/self/task');
+    let newest;
+    for (let entry; (entry = threads.readSync());) newest = Number(entry.name);
+    threads.closeSync();
+    return newest;
+  } catch {
+    return undefined;
+  }
+}
+
+/** The subprocesses of one of this process's threads. They pass to another thread when it exits. */
+export function childrenOfThread(id: number | undefined): number[] {
+  if (id === undefined || id === process.pid) return [];
+  return read(process.pid, `task/${id}/children`).split(' ').filter(Boolean).map(Number);
 }
 
 function statusOf(pid: number): { state: string; parent: number; session: number } | undefined {

@@ -35,7 +35,7 @@ export class Scope implements Owner {
     /** Writes a line to the worker's log. */
     readonly notify: (line: string) => void,
     /** Drains the worker, and then ends the process. */
-    readonly drainAndExit?: (code: unknown) => void,
+    readonly drainAndExit?: () => void,
   ) {
     attempt.scope = this;
   }
@@ -50,8 +50,12 @@ export class Scope implements Owner {
   }
 
   /** Ends the attempt's subprocesses and threads if its signal was aborted. See `Children.stop`. */
-  stopChildren(roots: () => object[], isOverdue: () => boolean): Promise<boolean> | undefined {
-    return this.attempt.halt || this.failure ? this.#children?.stop(roots(), isOverdue) : undefined;
+  stopChildren(
+    roots: () => object[],
+    isOverdue: () => boolean,
+    onKill?: () => void,
+  ): Promise<void> | undefined {
+    return this.attempt.halt || this.failure ? this.#children?.stop(roots(), isOverdue, onKill) : undefined;
   }
 
   /** Returns whether it has killed a shared subprocess or thread, which the handler may be waiting for. */
@@ -121,12 +125,15 @@ export class Scope implements Owner {
   exited(code: unknown): Error {
     const call = `process.exit(${String(code ?? '')})`;
     if ((this.#isEnded || this.#hasReturned) && this.drainAndExit) {
-      if (!this.exit)
-        this.notify(
-          `after the end of ${this.attempt.describe()}, its code called ${call}; finishing running attempts before exiting`,
-        );
-      this.drainAndExit(code);
-      return (this.exit = new Error(`${call} takes effect when the worker has drained`));
+      // Status 0 asks to recycle the worker. Any other reports an error, which must not affect other attempts.
+      const isRecycling = Number(code ?? process.exitCode ?? 0) === 0;
+      const effect = isRecycling
+        ? 'the worker finishes its running attempts and exits; to keep it running, remove that call'
+        : 'the worker continues; to end it, exit with status 0, or set the worker option catchUnhandled: true';
+      const message = `after the end of ${this.attempt.describe()}, its code called ${call}; ${effect}`;
+      if (this.exit?.message !== message) this.notify(message);
+      if (isRecycling) this.drainAndExit();
+      return (this.exit = new Error(message));
     }
     const error = new Error(`the handler called ${call}; return or throw instead`);
     // Turning the stack into text releases the functions on it.

@@ -22,6 +22,7 @@ import { opaque } from './references.js';
 import { Replay } from './replay.js';
 import { Scope } from './scope.js';
 import { StallDetector } from './stall.js';
+import { strayReporter } from './strays.js';
 import {
   FAREWELL_WAIT,
   KILL_GRACE,
@@ -66,11 +67,11 @@ export let writesOf: (worker: Worker) => Writes;
 
 /** The running workers of this process. */
 const workers = new Set<Worker>();
-/** The call of `process.exit` that waits for them to drain. */
-let exit: { code: unknown } | undefined;
+/** Whether a call of `process.exit` waits for them to drain. */
+let isExiting = false;
 
-function drainAndExit(code: unknown): void {
-  exit ??= { code };
+function drainAndExit(): void {
+  isExiting = true;
   for (const worker of workers) worker.stop().catch(() => {});
 }
 
@@ -84,6 +85,7 @@ export class Worker {
   readonly #middleware: readonly Middleware[];
   readonly #capture: Capture;
   readonly #stalls: StallDetector;
+  readonly #reportStrays: () => void;
   /** Fetches large values for hooks. It connects at its first request. */
   readonly #calls: Calls;
   /** This life of the process. */
@@ -116,6 +118,7 @@ export class Worker {
       throw new TypeError('two entries in `tasks` have the same type; give each a unique type');
     const { name, slots, leaseMs, notify } = this.#settings;
     this.#stalls = new StallDetector(slots, notify);
+    this.#reportStrays = strayReporter(notify);
     this.#attempts = new Attempts(slots, fenceOf(leaseMs));
     this.#watchdog = new Watchdog({ name, instance: this.#instance, leaseMs, cluster }, notify);
     const speaker: Speaker = {
@@ -171,17 +174,20 @@ export class Worker {
           `the worker stopped before a leader acknowledged ${results} results (${this.#link.trouble}); those tasks may run again`,
         );
       this.#watchdog.settle();
+    } catch (error) {
+      // The process ends before the caller can see the rejection.
+      if (isExiting) this.#settings.notify(String(error));
+      throw error;
     } finally {
       this.#capture.close();
       this.#calls.close();
       clearTimeout(this.#timer);
       process.off('SIGTERM', signalled).off('SIGINT', signalled);
       workers.delete(this);
-      if (exit && workers.size === 0) {
-        const { code } = exit;
+      if (isExiting && workers.size === 0) {
         // A test may have replaced `process.exit`.
-        exit = undefined;
-        exitProcess(code as number | undefined);
+        isExiting = false;
+        exitProcess(0);
       }
       // A signal ends a process, also one in which something else runs; unless the program sees to that itself.
       const isOurs = process.listenerCount('SIGTERM') + process.listenerCount('SIGINT') === 0;
@@ -271,6 +277,7 @@ export class Worker {
     const killAt = () => Math.min(returnedAt + STOP_GRACE, attempt.due(this.#attempts.fence)) - KILL_GRACE;
     const stopping = this.#stopChildren(attempt, () => now() >= killAt());
     if (stopping) await stopping;
+    if ((attempt.halt || scope.failure) && this.#capture.errors === 'all') this.#reportStrays();
     this.#sendOutput(attempt);
     if (attempt.output.isFollowed) {
       this.#link.send({ output: { token: attempt.token, offset: attempt.output.written, end: true } });
@@ -285,12 +292,16 @@ export class Worker {
     }
   }
 
-  #stopChildren({ scope, assignment }: Attempt, isOverdue: () => boolean): Promise<boolean> | undefined {
+  #stopChildren(
+    { scope, assignment }: Attempt,
+    isOverdue: () => boolean,
+    onKill?: () => void,
+  ): Promise<void> | undefined {
     const roots = () => {
       const { durable, run } = this.#tasks.get(assignment.kind)!;
       return [durable ?? run, ...withRegistered(this.#middleware)];
     };
-    return scope?.stopChildren(roots, isOverdue);
+    return scope?.stopChildren(roots, isOverdue, onKill);
   }
 
   /** Somebody reads an attempt's log from an offset on, or nobody any more. */
@@ -428,8 +439,10 @@ export class Worker {
     // A handler that awaits one of its subprocesses or threads ends when that is killed.
     const stopping = overdue.flatMap(
       (attempt) =>
-        this.#stopChildren(attempt, () => true)?.then(
-          (hasKilled) => hasKilled && attempt.allowCleanup(now()),
+        this.#stopChildren(
+          attempt,
+          () => true,
+          () => attempt.allowCleanup(now()),
         ) ?? [],
     );
     if (stopping.length > 0) await Promise.all(stopping).then(settle);
