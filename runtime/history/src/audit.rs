@@ -73,20 +73,22 @@ pub(super) fn count_bulk_actions(rows: &[AuditRow]) -> Vec<Sql> {
 const COPY: &str = "INSERT INTO dtask_audit (at, change, actor, act, target, detail, bulk_id) \
                     SELECT at, change, actor, act, target, detail, bulk_id \
                     FROM dtask_bulk_tasks WHERE";
+const OLDEST: &str = "FROM dtask_audit WHERE bulk_id IS NOT NULL ORDER BY at, change LIMIT 1";
 
-/// Copies the rows after the newest copy, which a restore to level 3 can leave. The copies then have
-/// no gaps, which [`copy_earlier`] relies on.
-fn copy_later() -> String {
+/// Copies the rows that follow the newest copy, if there is one. The copies therefore have no gaps,
+/// even if a restore has returned the cluster to level 3 for a while.
+fn copy_later(limit: i64) -> String {
     const NEWEST: &str =
         "FROM dtask_audit WHERE bulk_id IS NOT NULL ORDER BY at DESC, change DESC LIMIT 1";
     let later = format!("(at, change) > ((SELECT at {NEWEST}), (SELECT change {NEWEST}))");
-    format!("{COPY} {later} ON CONFLICT DO NOTHING")
+    format!("{COPY} {later} ORDER BY at, change LIMIT {limit} ON CONFLICT DO NOTHING")
 }
 
 /// The statements that copy a batch's rows of `dtask_bulk_tasks`, after they have been written.
 pub(super) fn copy_batch(batch: &HistoryBatch) -> Vec<Sql> {
     static EXPLAINED: Once = Once::new();
-    let first = by_table(&batch.audit_entries).1.iter().map(|it| (it.entry.at, it.number)).min();
+    let rows = by_table(&batch.audit_entries).1;
+    let first = rows.iter().map(|it| (it.entry.at, it.number)).min();
     let Some((at, change)) = first.filter(|_| batch.level >= LEVEL_4) else { return Vec::new() };
     EXPLAINED.call_once(|| {
         tracing::info!(
@@ -94,16 +96,18 @@ pub(super) fn copy_batch(batch: &HistoryBatch) -> Vec<Sql> {
              combines these tables must select dtask_audit's rows with `bulk_id IS NULL`"
         );
     });
-    let mut sql = Sql::new(format!("{COPY} (at, change) >= ("));
+    let mut sql =
+        Sql::new(format!("{COPY} (SELECT change {OLDEST}) IS NULL AND (at, change) >= ("));
     sql.bind(SqlValue::Time(at)).push(format_args!(", {}) ON CONFLICT DO NOTHING", signed(change)));
-    vec![Sql::new(copy_later()), sql]
+    vec![Sql::new(copy_later(SLICE + rows.len() as i64)), sql]
 }
 
 /// Copies a slice of the rows from feature level 3, and returns whether more are due. The newest go
 /// first, so the oldest copy shows how far this has come.
 pub(super) async fn copy_earlier(database: &mut impl SweepBackend) -> Result<bool, String> {
-    const OLDEST: &str = "FROM dtask_audit WHERE bulk_id IS NOT NULL ORDER BY at, change LIMIT 1";
-    database.delete(copy_later()).await?;
+    if database.delete(copy_later(SLICE)).await? >= SLICE {
+        return Ok(true);
+    }
     let missing = match database.number(format!("SELECT (SELECT change {OLDEST})")).await? {
         Some(_) => format!("(at, change) < ((SELECT at {OLDEST}), (SELECT change {OLDEST}))"),
         None => "true".into(),

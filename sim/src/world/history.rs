@@ -242,11 +242,11 @@ impl HistoryDb {
         self.now.runs.values()
     }
 
-    /// All attempt rows, ordered by fencing token.
     pub fn attempt(&self, token: Token) -> Option<&AttemptRow> {
         self.now.attempts.get(&token)
     }
 
+    /// All attempt rows, ordered by fencing token.
     pub fn attempts(&self) -> impl Iterator<Item = &AttemptRow> {
         self.now.attempts.values()
     }

@@ -5,7 +5,7 @@
 use std::any::Any;
 
 use bytes::Bytes;
-use dtask_client::api::ApiError;
+use dtask_client::api::{ApiError, Reason};
 use dtask_core::frame::LeaderFrame;
 use dtask_core::journal::{EntryKind, JournalEntry};
 use dtask_core::spec::child;
@@ -19,6 +19,8 @@ use crate::service::{Api, op};
 const PLAIN: [&str; 4] = ["Error", "Fail", "dtask.Fail", "panic"];
 /// The SDK would take a longer name for a part of the message.
 const NAME_BYTES_MAX: usize = 64;
+/// A second wait for a finished run blocks only if its task has been replaced meanwhile.
+const REREAD_MS_MAX: i64 = 5_000;
 
 /// Whether a request is from that SDK. It has no `user-agent`, which gRPC libraries and all our
 /// other SDKs send.
@@ -33,7 +35,9 @@ pub(super) async fn add_to_response(
     response: &mut (dyn Any + Send),
 ) -> Result<(), ApiError> {
     if let Some((request, response)) = wait.zip(response.downcast_mut()) {
-        add_to_wait(api, request, response).await?;
+        // The client repeats these two. After any other error, it must still learn that the run ended.
+        let is_brief = |it: &ApiError| it.is(Reason::NoLeader) || it.is(Reason::Unavailable);
+        add_to_wait(api, request, response).await.err().filter(is_brief).map_or(Ok(()), Err)?;
     } else if let Some(v1::ListExecutionsResponse { executions, .. }) = response.downcast_mut() {
         executions.iter_mut().for_each(|it| append(&mut it.error, &it.error_class));
     } else if let Some(v1::ListJournalResponse { changes, .. }) = response.downcast_mut() {
@@ -53,8 +57,9 @@ async fn add_to_wait(
     let mut class = response.error_class.clone();
     let may_have_failed = number != last.run || last.status() == v1::TaskStatus::Failed;
     if may_have_failed && !request.include_execution {
-        let run = Some(number);
-        let with_class = v1::WaitTaskRequest { run, include_execution: true, ..request.clone() };
+        let (run, timeout) = (Some(number), Some(REREAD_MS_MAX));
+        let with_class =
+            v1::WaitTaskRequest { id: request.id.clone(), run, timeout, include_execution: true };
         class = api.call::<op::WaitTask>(with_class).await?.error_class;
     }
     if number != last.run && !class.is_empty() {

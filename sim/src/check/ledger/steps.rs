@@ -276,7 +276,7 @@ impl Ledger {
         };
         let end = |task: &LedgerRecord| {
             if known(task) && !task.deleted {
-                // The outcome may come from history, which does not supply the error.
+                // The outcome may come from history, which supplies the error only from level 4.
                 PassedOutcome { error: None, ..task.flow.outcome.clone() }
             } else {
                 PassedOutcome::default()
@@ -312,9 +312,14 @@ impl Ledger {
                 && told.execution == task.visible.last_token
                 && (told.outcome == UpstreamOutcome::Failed
                     || told.output.is_some() == task.flow.outcome.result.is_some());
-            let Some(run) = self.records.get_mut(&serial).filter(|_| !is_same) else { continue };
+            // S130: an error that was read from history must be the true one, with its class.
+            let error = task.flow.outcome.error.clone().filter(|_| told.output.is_some());
+            let Some(run) = self.records.get_mut(&serial) else { continue };
             for (_, end) in run.flow.upstreams.iter_mut().filter(|(own, _)| *own == upstream) {
-                *end = end.take().map(|_| PassedOutcome::default());
+                *end = end.take().map(|known| match is_same {
+                    true => PassedOutcome { error: error.clone(), ..known },
+                    false => PassedOutcome::default(),
+                });
             }
         }
     }

@@ -187,6 +187,10 @@ impl Api {
             changed |= ends.len() > task.archived_upstreams.len();
             task.archived_upstreams =
                 ends.into_iter().map(|(id, end)| (id, end.within(&mut left))).collect();
+            for (_, end) in &mut task.archived_upstreams {
+                end.error_class.take_if(|class| class.len() > left);
+                left -= end.error_class().len();
+            }
         }
         Ok(changed)
     }
