@@ -67,6 +67,12 @@ def clean_up(context: dtask.Context) -> None:
 
 
 @app.task()
+def hold_the_gil() -> None:
+    script = b"trap 'touch terminated; exit' TERM; touch holding; sleep 600 & wait"
+    ctypes.PyDLL(None).system(script)
+
+
+@app.task()
 def wait_for(file: str, context: dtask.Context) -> str:
     while not os.path.exists(file):
         context.sleep(0.05)

@@ -176,6 +176,11 @@ def test_output_of_a_command_is_available_as_text(client):
         for text in ("hello", "007", "one\ntwo", "1.10", '"a" and "b"', "null"):
             job = client.submit(dtask.call("exec", argv=["echo", text]), queue="commands")
             assert client.result_text(job.id, 60) == text
+        job = client.submit(dtask.call("exec", argv=["seq", "20000"]), queue="commands")
+        for read in (client.result, client.result_text):
+            dtask.notices._given.clear()
+            with pytest.warns(UserWarning, match="only the last 64 KiB"):
+                assert read(job.id, 60).endswith("\n20000")
     finally:
         worker.terminate()
         worker.wait()

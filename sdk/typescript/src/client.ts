@@ -27,7 +27,16 @@ import { performance } from './timers.js';
 import { millis, optional, type Duration, type Moment } from './times.js';
 import { update, type UpdateOptions } from './update.js';
 import { encode } from './values.js';
-import { executionInfo, progressInfo, resultOf, runInfo, stepInfo, taskInfo, textOf } from './views.js';
+import {
+  executionInfo,
+  progressInfo,
+  resultOf,
+  runInfo,
+  stepInfo,
+  taskInfo,
+  textOf,
+  warnIfCut,
+} from './views.js';
 import type { Execution, Progress, RunInfo, StepInfo, TaskInfo } from './views.js';
 import { QueueService, TaskService as service, WorkerAdminService } from './wire/schema.js';
 import type { Run as StoredRun, Task as StoredTask } from './wire/schema.js';
@@ -247,7 +256,9 @@ export class Client {
   /** Like `result`, but returns text, such as a command's `1.10`. A JSON string is returned as its content. */
   async resultText(id: string, options: ResultOptions = {}): Promise<string> {
     checkOptions('resultText', options, RESULT);
-    return textOf((await this.#output(id, options)).output);
+    const { output, type } = await this.#output(id, options);
+    warnIfCut(output, type);
+    return textOf(output);
   }
 
   async #output(id: string, options: ResultOptions): Promise<{ output: Uint8Array; type: string }> {

@@ -17,6 +17,8 @@ const REMARKS = ['description', 'comment', 'reason'];
 const READS = /^(result|resultText|lastResult|wait|get|progress|runs|executions|steps|output|logs|tracing)$/;
 /** Calls that change one task. */
 const CHANGES = /^(cancel|trigger|retry|pause|resume|delete)$/;
+/** The options that a submit has applied. A later read with the same object ignores nothing. */
+const submitted = new WeakSet<object>();
 
 /**
  * Throws if `options` has an option that `call` does not take, or one of the wrong shape. An option that is
@@ -39,11 +41,12 @@ export function checkOptions(
     throw new TypeError(`${call}: the options must be an object, got ${brief(options)}`);
   for (const name of Object.keys(options)) {
     const value = options[name];
+    if (call === 'submit') submitted.add(options);
     if (value === undefined || alsoAccepted.includes(name)) continue;
     if (!Object.hasOwn(known, name)) {
       const message = `${call}: unknown option ${name}; expected one of ${Object.keys(known).join(', ')}`;
       if (!isShared(call, name, options, known)) throw new TypeError(message);
-      warnIgnored(message);
+      if (!(READS.test(call) && submitted.has(options))) warnIgnored(message);
       continue;
     }
     const shape = known[name]!;

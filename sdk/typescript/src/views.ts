@@ -200,11 +200,22 @@ export function textOf(bytes: Uint8Array): string {
   }
 }
 
+/** A worker keeps 64 KiB of a command's output. Text has also lost its final newline. */
+const CUT_SIZES = [65_535, 65_536];
+
+export function warnIfCut(bytes: Uint8Array, type: string): void {
+  if (type !== 'exec') return;
+  if (![bytes.length, Buffer.byteLength(textOf(bytes))].some((size) => CUT_SIZES.includes(size))) return;
+  const advice = 'write large output to a file, or use `dtask work --handler`';
+  warnOnce('DTASK_OUTPUT_CUT', type, `the result is only the last 64 KiB of the command's output; ${advice}`);
+}
+
 /** How Python and Rust write a float that JavaScript prints differently, such as `1.0` or `1e-07`. */
 const FLOAT = /^-?(\d+\.0|[1-9](\.\d*[1-9])?e[+-]?\d+)$/;
 
 /** The result of a task of this type. An execution does not name its type. */
 export function resultOf(bytes: Uint8Array, type = '', name = 'result'): unknown {
+  warnIfCut(bytes, type);
   const value = valueOf(bytes, { type, name });
   if (typeof value !== 'number') return value;
   const text = Buffer.from(bytes).toString();

@@ -34,7 +34,9 @@ const at = new Date('2099-05-01T00:00:00Z');
 describe('programs of 0.2.0', () => {
   test('one options object serves a submit and the later calls', async () => {
     const options = untyped({ id: 'shared', queue: 'default', retries: 1, timeout: '1m' });
-    assert.equal(await (await client.submit(echo, 1, options)).result(options), 1);
+    const job = await client.submit(echo, 1, options);
+    assert.deepEqual(await warningsOf(async () => assert.equal(await job.result(options), 1)), []);
+    assert.equal((await warningsOf(() => job.result(untyped({ queue: 'other' })))).length, 1);
     assert.equal(await client.result('shared', untyped({ timeout: '1m', logger: console })), 1);
     for (const call of ['wait', 'lastResult', 'get', 'delete'] as const)
       await client[call]('shared', options);
@@ -252,6 +254,8 @@ test('resultText returns the output of a command as it was printed', async (t) =
   for (const text of ['hello', '007', 'one\ntwo', '1.10', '1234e56', '"a" and "b"', '']) {
     assert.equal(await client.resultText((await client.submit('exec', { argv: ['printf', text] })).id), text);
   }
+  const long = await client.submit('exec', { argv: ['seq', '20000'] });
+  assert.match(String(await warningsOf(() => long.result())), /only the last 64 KiB/);
 });
 
 test('every read of a result reports the class of the error from its own field', async () => {

@@ -25,6 +25,7 @@ Reader = Callable[[Any], Any]
 
 JSON_SCALARS: frozenset[type] = frozenset({str, int, float, bool, type(None)})
 TOO_DEEP = "the value contains itself or is nested too deeply"
+_CUT_SIZES = (65_535, 65_536)
 # A float as other languages write it, with no redundant zero.
 _FLOAT = re.compile(rb"-?(0\.\d*[1-9]|[1-9](\.\d*[1-9])?e[+-]?[1-9]\d{0,2})")
 
@@ -63,6 +64,13 @@ def from_json(data: bytes) -> Any:
     return json.loads(data) if data else None
 
 
+def warn_if_cut(data: bytes, task_type: str) -> None:
+    """Warns if a command's result has the size to which a worker cuts it. Text has also lost its final newline."""
+    if task_type == "exec" and not {len(data), len(text_of(data).encode(errors="replace"))}.isdisjoint(_CUT_SIZES):
+        problem = "the result is only the last 64 KiB of the command's output"
+        warn_once("cut", task_type, f"{problem}; write large output to a file, or use `dtask work --handler`")
+
+
 def text_of(data: bytes) -> str:
     """The content of a JSON string, which is how a worker stores output that is not JSON; anything else as it is."""
     text = data.decode(errors="replace")
@@ -74,6 +82,7 @@ def text_of(data: bytes) -> str:
 
 def from_result(data: bytes, task_type: str = "") -> Any:
     """JSON as its value, anything else as text: what a command prints need not be JSON."""
+    warn_if_cut(data, task_type)
     try:
         value = from_json(data)
     except ValueError:

@@ -21,6 +21,8 @@ from dtask.worker.pool.source import AppSource
 log = logging.getLogger("dtask.worker")
 
 TICK = 0.05
+# The time that a child has to pass a stop request on to its subprocesses.
+CANCEL_WAIT = 0.5
 # Cancelled is raised in the handler this long before the kill, which lets `finally` blocks and middleware run.
 INTERRUPT_BEFORE_KILL = 1.0
 # The time that a recycled child has for its `atexit` functions.
@@ -121,6 +123,7 @@ class Pool:
             asyncio.get_running_loop().call_soon(self._owner.finish, attempt, Ending(False, error="it had not started"))
         elif attempt.handle is not None:
             attempt.handle.control(wire.CANCEL)
+            asyncio.get_running_loop().call_later(CANCEL_WAIT, attempt.handle.terminate_if_blocked)
 
     def kill(self, attempt: Attempt) -> None:
         if attempt.handle is not None:

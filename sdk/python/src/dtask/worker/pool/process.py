@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import fcntl
 import os
 import signal
 import socket
 import subprocess
 import sys
+import termios
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from typing import Any
@@ -111,6 +113,12 @@ class Process:
     def control(self, command: bytes) -> None:
         with suppress(BrokenPipeError):
             os.write(self._control, command)
+
+    def terminate_if_blocked(self) -> None:
+        """Sends SIGTERM to the subprocesses of a child that cannot read CANCEL, because its handler holds the GIL."""
+        with suppress(OSError):
+            if self._child.poll() is None and any(fcntl.ioctl(self._control, termios.FIONREAD, bytes(4))):
+                self.signal_group(signal.SIGTERM)
 
     def signal_group(self, number: int) -> None:
         with suppress(ProcessLookupError, PermissionError):
