@@ -67,9 +67,14 @@ def clean_up(context: dtask.Context) -> None:
 
 
 @app.task()
-def hold_the_gil() -> None:
-    script = b"trap 'touch terminated; exit' TERM; touch holding; sleep 600 & wait"
-    ctypes.PyDLL(None).system(script)
+def hold_the_gil(context: dtask.Context) -> None:
+    """Holds the GIL until a SIGTERM ends one subprocess. Another counts the signals until the handler has ended."""
+    counter = "trap 'echo >> signals' TERM; touch holding; until [ -e ended ]; do sleep 0.02; done"
+    ctypes.PyDLL(None).system(f"({counter}) & trap 'sleep 0.2; exit' TERM; sleep 600 & wait".encode())
+    try:
+        context.sleep(600)
+    finally:
+        Path("ended").touch()
 
 
 @app.task()

@@ -111,12 +111,12 @@ def test_cleanup_subprocess_gets_the_grace_period(worker: Running) -> None:
     assert (worker.folder / "cleaned").exists()
 
 
-def test_subprocess_gets_sigterm_although_the_handler_holds_the_gil(worker: Running) -> None:
+def test_subprocess_gets_one_sigterm_although_the_handler_holds_the_gil(worker: Running) -> None:
     job = worker.submit("hold_the_gil")
     wait_until((worker.folder / "holding").exists)
     worker.client.cancel(job.id)
     assert worker.client.wait(job.id, 60).status == "cancelled"
-    assert (worker.folder / "terminated").exists()
+    assert (worker.folder / "signals").read_text() == "\n"
 
 
 def test_crash_fails_only_its_attempt_and_keeps_the_last_save(worker: Running) -> None:

@@ -414,7 +414,13 @@ export class Client {
       if (isSearch(ask) && !page.searched) throw needsUpgrade('apply search filters');
       // Nodes of version 0.2.0 ignore `oneOff`.
       const tasks = page.tasks.filter((task) => !(ask.oneOff && (task.every || task.cronExpr)));
-      return { ...page, items: await Promise.all(tasks.map((task) => taskInfo(this.#calls, task))) };
+      // A task can need a further request, so they take turns.
+      const items: TaskInfo[] = [];
+      for (const task of tasks) {
+        signal?.throwIfAborted();
+        items.push(await taskInfo(this.#calls, task));
+      }
+      return { ...page, items };
     });
   }
 

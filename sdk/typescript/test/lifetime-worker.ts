@@ -75,6 +75,12 @@ const handlers: Record<string, (file: string, context: Context) => unknown> = {
     thread(`require('child_process').execSync('${loop(file)}')`),
     stopped(context)
   ),
+  'thread-server': (file, context) => (
+    thread(
+      `require('child_process').spawn('${loop(file)}', { shell: true, stdio: 'ignore' }).unref(); setInterval(() => {}, 1e3)`,
+    ),
+    stopped(context)
+  ),
   stray: (file, context) => (execSync(`(${loop(file)}) &`, { stdio: 'ignore' }), stopped(context)),
   'endless-cleanup': (file, context) => (start(file), stopped(context).finally(() => start(file))),
 

@@ -159,9 +159,11 @@ describe('lifetimes', { concurrency: true }, () => {
     assert.equal(await resultOf('bystander', folder, 'blocked'), 'finished');
   });
 
-  test('a subprocess that execSync left behind is logged', async () => {
+  test('subprocesses that execSync or a thread left behind are logged', async () => {
     await cancelled('stray', 'bundled');
     await until(() => workers.bundled.stderr.includes('subprocesses of unknown origin keep running'));
+    await cancelled('thread-server', 'bundled');
+    await until(() => workers.bundled.stderr.split('of unknown origin keep running').length > 2);
   });
 
   const options = { tasks: [task('echo', (text: string) => text)], queues: ['own'], notify: () => {} };

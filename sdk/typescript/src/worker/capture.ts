@@ -9,6 +9,7 @@ import { formatWithOptions, inspect, stripVTControlCharacters, type InspectOptio
 import type { Worker as Thread } from 'node:worker_threads';
 import type { Attempt } from './attempt.js';
 import { MARKER, type Children } from './children.js';
+import { noteOwnProcess } from './strays.js';
 
 /** The other methods of the console, such as `table` and `trace`, call these. */
 const METHODS = ['log', 'info', 'debug', 'warn', 'error', 'dir'] as const;
@@ -194,7 +195,11 @@ function hookProcess(): (() => void)[] {
   const spawn = (original: Method): Method =>
     function (options: { detached?: boolean; envPairs?: string[] }) {
       const children = options?.detached ? undefined : containing()?.children;
-      if (!children) return original.call(this, options);
+      if (!children) {
+        const result = original.call(this, options);
+        noteOwnProcess(this as ChildProcess);
+        return result;
+      }
       const others = options.envPairs?.filter((pair) => !pair.startsWith(`${MARKER}=`)) ?? [];
       const result = original.call(this, { ...options, envPairs: [...others, children.marker] });
       children.addProcess(this as ChildProcess);

@@ -78,10 +78,23 @@ export function newestThread(): number | undefined {
   }
 }
 
-/** The subprocesses of one of this process's threads. They pass to another thread when it exits. */
+/**
+ * The subprocesses whose output one of this process's threads reads. They pass to another thread when it exits.
+ * Any other may be a server that is meant to outlive the thread.
+ */
 export function childrenOfThread(id: number | undefined): number[] {
   if (id === undefined || id === process.pid) return [];
-  return read(process.pid, `task/${id}/children`).split(' ').filter(Boolean).map(Number);
+  return read(process.pid, `task/${id}/children`).split(' ').filter(Boolean).map(Number).filter(isPiped);
+}
+
+/** Node.js connects a subprocess's piped output through a socket. */
+function isPiped(pid: number): boolean {
+  try {
+    const output = readlinkSync(`/proc/${pid}/fd/1`);
+    return output.startsWith('socket:') && output !== readlinkSync('/proc/self/fd/1');
+  } catch {
+    return false;
+  }
 }
 
 function statusOf(pid: number): { state: string; parent: number; session: number } | undefined {

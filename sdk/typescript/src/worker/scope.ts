@@ -129,7 +129,7 @@ export class Scope implements Owner {
       const isRecycling = Number(code ?? process.exitCode ?? 0) === 0;
       const effect = isRecycling
         ? 'the worker finishes its running attempts and exits; to keep it running, remove that call'
-        : 'the worker continues; to end it, exit with status 0, or set the worker option catchUnhandled: true';
+        : 'the worker continues; to end it, exit with status 0, or set the worker option catchUnhandled: true to exit without draining';
       const message = `after the end of ${this.attempt.describe()}, its code called ${call}; ${effect}`;
       if (this.exit?.message !== message) this.notify(message);
       if (isRecycling) this.drainAndExit();

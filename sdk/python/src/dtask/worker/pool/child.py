@@ -43,10 +43,11 @@ class _ChildContext(Context):
 class Child:
     """The state that the main thread, the control thread and the signal handler share."""
 
-    def __init__(self, requests: int, replies: int, control: int, outputs: int, stdout: int, stderr: int) -> None:
-        for descriptor in (requests, replies, control, outputs, stdout, stderr):
+    def __init__(self, requests: int, replies: int, control: int, ticket: int, outputs: int, stdout: int, stderr: int) -> None:
+        for descriptor in (requests, replies, control, ticket, outputs, stdout, stderr):
             os.set_inheritable(descriptor, False)
         self._requests, self._replies, self._control = open(requests, "rb", closefd=False), replies, control
+        self._ticket = ticket
         self._streams = Streams(outputs, stdout, stderr)
         self._sending = threading.Lock()
         self._context: Context | None = None
@@ -138,7 +139,7 @@ class Child:
                 if control.poll(PROGRESS_PERIOD_MS):
                     if not (command := os.read(self._control, 1)):
                         return
-                    if command == wire.CANCEL:
+                    if command == wire.CANCEL and os.read(self._ticket, 1):
                         # This is for the subprocesses. It comes first, or it could hit the handler's cleanup.
                         os.killpg(0, signal.SIGTERM)
                     self._cancelled = True

@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-import fcntl
 import os
 import signal
 import socket
 import subprocess
 import sys
-import termios
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from typing import Any
@@ -68,7 +66,12 @@ class Process:
             self._output, output = pipe(False)
             self._outputs, outputs = socket.socketpair()
             worker_ends.enter_context(self._outputs).setblocking(False)
-            passed = [requests, replies, control, child_ends.enter_context(outputs).fileno()]
+            # The process that reads this pipe's only byte sends SIGTERM, so that no second one can hit cleanup.
+            self._ticket, ticket = os.pipe()
+            worker_ends.callback(os.close, self._ticket)
+            with open(ticket, "wb") as writer:
+                writer.write(b"t")
+            passed = [requests, replies, control, self._ticket, child_ends.enter_context(outputs).fileno()]
             for console in (1, 2):
                 passed.append(os.dup(console))
                 child_ends.callback(os.close, passed[-1])
@@ -116,9 +119,8 @@ class Process:
 
     def terminate_if_blocked(self) -> None:
         """Sends SIGTERM to the subprocesses of a child that cannot read CANCEL, because its handler holds the GIL."""
-        with suppress(OSError):
-            if self._child.poll() is None and any(fcntl.ioctl(self._control, termios.FIONREAD, bytes(4))):
-                self.signal_group(signal.SIGTERM)
+        if self._child.poll() is None and os.read(self._ticket, 1):
+            self.signal_group(signal.SIGTERM)
 
     def signal_group(self, number: int) -> None:
         with suppress(ProcessLookupError, PermissionError):
