@@ -117,6 +117,7 @@ def test_subprocess_gets_one_sigterm_although_the_handler_holds_the_gil(worker: 
     worker.client.cancel(job.id)
     assert worker.client.wait(job.id, 60).status == "cancelled"
     assert (worker.folder / "signals").read_text() == "\n"
+    assert f"sending SIGTERM to the subprocesses of task {job.id} " in worker.log
 
 
 def test_crash_fails_only_its_attempt_and_keeps_the_last_save(worker: Running) -> None:

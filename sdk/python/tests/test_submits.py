@@ -225,3 +225,10 @@ def test_inline_numbers_hooks_as_a_new_cluster_does():
         for id, call in (("a", CALL), ("b", dtask.steps(dtask.step("a", CALL))), ("c", CALL)):
             app.client.submit(call, id=id, on_finish=audit)
     assert [it.id for it in tasks if it.type == "audit"] == ["a~on_finish.1", "b~on_finish.3", "c~on_finish.6"]
+
+
+@pytest.mark.parametrize("read", [dtask.values.from_result, dtask.values.text_of])
+@pytest.mark.parametrize(("size", "end", "warning"), [(1, b"\xe9", "not UTF-8"), (65_535, b"", "last 64 KiB")])
+def test_output_that_is_not_read_whole_gives_a_warning(read, size, end, warning):
+    with pytest.warns(dtask.UsageWarning, match=warning):
+        assert read(b'"' + b"x" * size + end + b'"').count("x") == size

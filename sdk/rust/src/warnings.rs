@@ -28,6 +28,7 @@ pub(crate) enum Warning {
     UniqueHidesDebounce,
     OwnSuccessor,
     OutputCut,
+    NotText,
 }
 
 pub(crate) fn check_spec(spec: &v1::TaskSpec, client_has_namespace: bool) {
@@ -74,8 +75,12 @@ pub(crate) fn check_accepted(task: &Accepted) {
     });
 }
 
-/// Warns if the result of a command has the size to which a worker cuts its output.
+/// Warns if a result is not text, or is a command's and has the size to which a worker cuts that.
 pub(crate) fn check_result(task_type: &str, stored: &[u8]) {
+    if std::str::from_utf8(stored).is_err() {
+        let message = format_args!("the result is not UTF-8; encode it, as with base64");
+        warn(Warning::NotText, task_type, message);
+    }
     if task_type != "exec" {
         return;
     }

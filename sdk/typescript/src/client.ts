@@ -35,7 +35,7 @@ import {
   stepInfo,
   taskInfo,
   textOf,
-  warnIfCut,
+  warnIfAltered,
 } from './views.js';
 import type { Execution, Progress, RunInfo, StepInfo, TaskInfo } from './views.js';
 import { QueueService, TaskService as service, WorkerAdminService } from './wire/schema.js';
@@ -257,7 +257,7 @@ export class Client {
   async resultText(id: string, options: ResultOptions = {}): Promise<string> {
     checkOptions('resultText', options, RESULT);
     const { output, type } = await this.#output(id, options);
-    warnIfCut(output, type);
+    warnIfAltered(output, type);
     return textOf(output);
   }
 

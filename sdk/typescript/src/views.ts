@@ -1,4 +1,5 @@
 // Tasks, runs and executions as the cluster tells them, in JavaScript's types.
+import { isUtf8 } from 'node:buffer';
 import type { Calls } from './calls.js';
 import { splitError } from './error-class.js';
 import { reasonOf } from './reasons.js';
@@ -203,11 +204,22 @@ export function textOf(bytes: Uint8Array): string {
 /** A worker keeps 64 KiB of a command's output. Text has also lost its final newline. */
 const CUT_SIZES = [65_535, 65_536];
 
-export function warnIfCut(bytes: Uint8Array, type: string): void {
-  if (type !== 'exec') return;
+/** Warns if a result is not text, or if it can be a command's and has the size to which a worker cuts that. */
+export function warnIfAltered(bytes: Uint8Array, type: string): void {
+  if (!isUtf8(bytes))
+    warnOnce(
+      'DTASK_NOT_UTF8',
+      type,
+      'a result is not UTF-8, so some bytes are replaced; encode it, as with base64',
+    );
+  if (bytes.length < CUT_SIZES[0]! || (type && type !== 'exec')) return;
   if (![bytes.length, Buffer.byteLength(textOf(bytes))].some((size) => CUT_SIZES.includes(size))) return;
   const advice = 'write large output to a file, or use `dtask work --handler`';
-  warnOnce('DTASK_OUTPUT_CUT', type, `the result is only the last 64 KiB of the command's output; ${advice}`);
+  warnOnce(
+    'DTASK_OUTPUT_CUT',
+    type,
+    `the result is probably only the last 64 KiB of a command's output; ${advice}`,
+  );
 }
 
 /** How Python and Rust write a float that JavaScript prints differently, such as `1.0` or `1e-07`. */
@@ -215,7 +227,7 @@ const FLOAT = /^-?(\d+\.0|[1-9](\.\d*[1-9])?e[+-]?\d+)$/;
 
 /** The result of a task of this type. An execution does not name its type. */
 export function resultOf(bytes: Uint8Array, type = '', name = 'result'): unknown {
-  warnIfCut(bytes, type);
+  warnIfAltered(bytes, type);
   const value = valueOf(bytes, { type, name });
   if (typeof value !== 'number') return value;
   const text = Buffer.from(bytes).toString();

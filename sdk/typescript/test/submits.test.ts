@@ -256,6 +256,8 @@ test('resultText returns the output of a command as it was printed', async (t) =
   }
   const long = await client.submit('exec', { argv: ['seq', '20000'] });
   assert.match(String(await warningsOf(() => long.result())), /only the last 64 KiB/);
+  const latin = await client.submit('exec', { argv: ['printf', 'caf\\351'] });
+  assert.match(String(await warningsOf(() => client.resultText(latin.id))), /not UTF-8/);
 });
 
 test('every read of a result reports the class of the error from its own field', async () => {

@@ -277,8 +277,10 @@ def _result(entry: w.JournalEntry, reader: Reader) -> Any:
             f"JOURNAL_FULL: the child `{entry.name}` succeeded, but the journal has no room for its result; "
             "store results elsewhere and return references to them"
         )
+    # Repeated calls and the items of a map share one warning.
+    call = entry.name.partition("/")[0].partition("#")[0]
     try:
-        value = reader(from_result(entry.value))
+        value = reader(from_result(entry.value, name=f"in `{call}`, the result"))
     except Exception as error:
         raise unreadable(entry, error) from None
     return without_sets(entry, value)

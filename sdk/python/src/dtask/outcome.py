@@ -105,7 +105,8 @@ class Outcome:
         if self.type == "steps":
             words, upstream = self._words(), Upstream(self.status, self.execution, self.result_text, self.full_id)
             return words.block(graph.upstream_result(words, upstream))
-        value = values.from_result(self._fetch_result() if self.result_text is None else self.result_text.encode())
+        output = self._fetch_result() if self.result_text is None else self.result_text.encode()
+        value = values.from_result(output, self.type)
         if graph.is_step_table(value, self.execution):
             raise Fail(
                 f"task {self.task_id} is a broadcast and has one result per worker; "

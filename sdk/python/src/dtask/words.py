@@ -236,9 +236,7 @@ class Words(Operations):
         if stored.steps and len(graph.final_steps(stored.steps)) != 1:
             raise TypeError(f"workflow {id} has no single final step; pass the task_id of a step from client.steps(id)")
         task: Submitted[str] = Submitted(self, id, False, Call(stored.type, steps=stored.steps))
-        text = await self._result(task, timeout, values.text_of) or ""
-        values.forms.warn_if_cut(text.encode(errors="replace"), stored.type)
-        return text
+        return await self._result(task, timeout, values.text_of) or ""
 
     async def _result(self, task: Submitted[R], timeout: Duration | None, read: Callable[[bytes], R]) -> R:
         answer = await self._wait(w.WaitTaskRequest(id=task.id, include_execution=True), timeout)

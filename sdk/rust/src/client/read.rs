@@ -91,8 +91,7 @@ impl Client {
             // Nodes of earlier releases never include it.
             None => self.last_attempt(id, Some(run)).await?,
         };
-        crate::warnings::check_result(&task.r#type, &attempt.output);
-        Ok(attempt.output)
+        Ok(checked_output(attempt))
     }
 
     /// Waits for the latest run of a workflow to finish, and returns the result of its final step.
@@ -192,7 +191,7 @@ impl Client {
         let output = match (&step.task_id, step.execution) {
             (_, None) => Bytes::new(),
             // Unlike a lookup by execution id, this also works without a history database.
-            (Some(task_id), Some(_)) => self.last_attempt(task_id, None).await?.output,
+            (Some(task_id), Some(_)) => checked_output(self.last_attempt(task_id, None).await?),
             // A retry has reused the step's earlier result.
             (None, Some(execution)) => self.raw_output(execution).await?,
         };
@@ -204,7 +203,7 @@ impl Client {
         let attempt = self.call(ResendPolicy::Read, async |mut to| {
             to.tasks.get_execution(v1::GetExecutionRequest { id: execution, stale: false }).await
         });
-        Ok(attempt.await?.output)
+        attempt.await.map(checked_output)
     }
 
     /// With `include_execution`, the node may also return the last attempt of a successful run.
@@ -257,6 +256,11 @@ impl Client {
             Error::new("HISTORY_UNAVAILABLE", message)
         })
     }
+}
+
+fn checked_output(attempt: v1::Execution) -> Bytes {
+    crate::warnings::check_result(&attempt.r#type, &attempt.output);
+    attempt.output
 }
 
 /// Returns the number of the task's latest run, or an error if that run did not succeed.

@@ -88,7 +88,7 @@ async fn text_of_a_result_keeps_its_digits_and_has_no_quotes() -> Result<(), Err
 }
 
 #[test]
-fn only_a_command_result_of_the_cut_size_gets_a_warning() {
+fn only_a_cut_or_binary_result_gets_a_warning() {
     for (task_type, bytes, warns) in
         [("other", 65_535, false), ("exec", 65_534, false), ("exec", 65_535, true)]
     {
@@ -96,4 +96,6 @@ fn only_a_command_result_of_the_cut_size_gets_a_warning() {
         let given = GIVEN.lock().expect("no test panics with it").clone();
         assert_eq!(given.iter().any(|it| it.0 == Warning::OutputCut), warns);
     }
+    crate::warnings::check_result("latin", b"caf\xe9");
+    assert!(GIVEN.lock().expect("no panic").contains(&(Warning::NotText, "latin".into())));
 }

@@ -43,7 +43,9 @@ class _ChildContext(Context):
 class Child:
     """The state that the main thread, the control thread and the signal handler share."""
 
-    def __init__(self, requests: int, replies: int, control: int, ticket: int, outputs: int, stdout: int, stderr: int) -> None:
+    def __init__(
+        self, requests: int, replies: int, control: int, ticket: int, outputs: int, stdout: int, stderr: int
+    ) -> None:
         for descriptor in (requests, replies, control, ticket, outputs, stdout, stderr):
             os.set_inheritable(descriptor, False)
         self._requests, self._replies, self._control = open(requests, "rb", closefd=False), replies, control

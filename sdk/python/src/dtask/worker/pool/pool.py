@@ -122,6 +122,8 @@ class Pool:
             del self._waiting[attempt]
             asyncio.get_running_loop().call_soon(self._owner.finish, attempt, Ending(False, error="it had not started"))
         elif attempt.handle is not None:
+            if watchdog.has_subprocesses(attempt.handle.pid):
+                log.warning("sending SIGTERM to the subprocesses of %s; their output may be partial", describe(attempt))
             attempt.handle.control(wire.CANCEL)
             asyncio.get_running_loop().call_later(CANCEL_WAIT, attempt.handle.terminate_if_blocked)
 
