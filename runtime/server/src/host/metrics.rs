@@ -414,7 +414,10 @@ mod tests {
             let page = metrics.render(GaugeValues::default(), format);
             // The formats order buckets and spell their bounds differently.
             let is_compared = |line: &&str| !line.starts_with('#') && !line.contains("_bucket{");
-            page.lines().filter(is_compared).map(str::to_owned).collect()
+            // That count belongs to the process, and another test raises it meanwhile.
+            let shared = "dtask_invariant_violations_total";
+            let lines = page.lines().filter(is_compared);
+            lines.map(|it| if it.starts_with(shared) { shared } else { it }.to_owned()).collect()
         };
         let classic = samples(Format::Classic);
         assert_eq!(classic, samples(Format::OpenMetrics));
