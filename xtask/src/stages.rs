@@ -230,7 +230,8 @@ fn sdk() -> Result<()> {
         check(with_dtask(script, &[])?)?;
     }
     let mut own = with_dtask("sdk/conformance/run", &[])?;
-    own.args(["--only", "notes", "--only", "durable", "--only", "6", "--"]);
+    // Each durable call starts a process, and with more checks at once they miss their time limits.
+    own.args(["--jobs", "4", "--only", "notes", "--only", "durable", "--only", "6", "--"]);
     own.arg(absolute("sdk/conformance/dtask-work")?);
     std::thread::scope(|scope| {
         let own = scope.spawn(|| check(own));
