@@ -138,6 +138,34 @@ def fan_out(queue: str) -> list[int]:
     return [*numbers, worker_pid.options(queue=queue).submit().result(30)]
 
 
+@app.task
+def save_output(style: str, context: dtask.Context) -> object:
+    if context.attempt > 1:
+        return context.saved
+    context.save("before")
+    if style == "no subprocess":
+        time.sleep(2)
+        context.save("kept")
+        return None
+    try:
+        done = subprocess.run("echo partial; sleep 60", shell=True, capture_output=True, check=style == "except")
+    except subprocess.CalledProcessError:
+        context.save("kept")
+        return None
+    if style == "status":
+        context.save("kept")
+        raise RuntimeError(done.returncode)
+    if style == "cancelled":
+        while not context.cancelled:
+            time.sleep(0.01)
+        context.save("kept")
+        return None
+    context.save(done.stdout.decode())
+    if style == "check":
+        context.sleep(60)
+    return None
+
+
 if __name__ == "__main__":
     if os.environ.get("LATE_MIDDLEWARE"):
         app.execution_middleware(note_process)

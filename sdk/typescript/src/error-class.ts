@@ -21,9 +21,13 @@ export function joinError(message: string, errorClass: string | undefined, needs
 
 /** Reads a stored error. The text names the class only if the field `stored` is empty. */
 export function splitError(text: string, stored?: string): { error: string; errorClass?: string } {
-  if (stored && isPlainClass(stored)) return { error: text };
+  if (stored) return isPlainClass(stored) ? { error: text } : { error: text, errorClass: stored };
   const found = SUFFIX.exec(text);
-  const errorClass = stored || found?.[1];
-  if (!errorClass) return { error: text };
-  return { error: found?.[1] === errorClass ? text.slice(0, found.index) : text, errorClass };
+  return found ? { error: text.slice(0, found.index), errorClass: found[1]! } : { error: text };
+}
+
+/** Reads the error of a durable step, which is recorded with the suffix at every level. */
+export function splitStepError(text: string, stored?: string): { error: string; errorClass?: string } {
+  const named = splitError(text);
+  return stored && (named.errorClass !== stored || isPlainClass(stored)) ? splitError(text, stored) : named;
 }

@@ -1,7 +1,7 @@
 // The client's requests for durable runs: it sends them events, and reads their journals.
 import { randomUUID } from 'node:crypto';
 import { CALL, type CallOptions, type Calls } from './calls.js';
-import { splitError } from './error-class.js';
+import { splitError, splitStepError } from './error-class.js';
 import { checkOptions, type Known } from './options.js';
 import { pages } from './pages.js';
 import { date } from './times.js';
@@ -93,7 +93,7 @@ export async function* readJournal(
         kind === 'first' && value.length > 0
           ? Buffer.from(value).toString()
           : valueOf(value, { type: '', name: 'journal' }),
-      ...splitError(error, errorClass),
+      ...(kind === 'step' ? splitStepError : splitError)(error, errorClass),
       ...(dueAt !== undefined && { dueAt: date(dueAt) }),
       ...(childId && { childId }),
       ...(type && { type }),

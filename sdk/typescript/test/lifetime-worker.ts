@@ -98,6 +98,14 @@ const handlers: Record<string, (file: string, context: Context) => unknown> = {
     once(tunnels.get(file)!, 'exit').finally(() => cleanUp(file))
   ),
   'cleanup-after-thread-kill': (file) => once(startThread(file), 'exit').finally(() => void cleanUp(file)),
+  async 'save-after-kill'(ending, context) {
+    if (context.attempt > 1) return context.saved;
+    context.save('before');
+    await once(spawn('sleep', ['60']), 'exit');
+    context.save('after');
+    if (ending === 'fails') throw new Error('the subprocess failed');
+    return ending === 'aborts' && context.signal.throwIfAborted();
+  },
   async respawns(file) {
     for (;;) await once(start(file), 'exit');
   },

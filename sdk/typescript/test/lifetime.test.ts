@@ -75,6 +75,13 @@ const resultOf = async (type: string, input: string, queue: string) =>
   (await client.submit(type, input, { queue })).result(WAIT);
 
 describe('lifetimes', { concurrency: true }, () => {
+  for (const [ending, saved] of Object.entries({ returns: 'before', aborts: 'before', fails: 'after' })) {
+    test(`a save after a kill counts only if the handler fails: it ${ending}`, async () => {
+      const options = { queue: 'freed', timeout: '1s', retries: 1, backoff: { base: 1 } } as const;
+      assert.equal(await (await client.submit('save-after-kill', ending, options)).result(WAIT), saved);
+    });
+  }
+
   for (const type of ['variable', 'stdin', 'private-field', 'map', 'global', 'service', 'thread']) {
     test(`a shared helper outlasts the attempt that started it: ${type}`, async () => {
       const file = await cancelled(type);

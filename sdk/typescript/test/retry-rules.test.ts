@@ -82,6 +82,8 @@ const decline = task(
   (isPlain: boolean) => Promise.reject(isPlain ? new Fail(MISLEADING) : new Declined('no')),
   { retries: 0 },
 );
+const QUOTED = 'no (error class: Declined)';
+const quote = task('quote', () => Promise.reject(new Declined(QUOTED)), { retries: 0 });
 const passes: string[] = [];
 const replayed = durable('replayed', async (_: void, flow) => {
   for (const error of [new Fail(MISLEADING), Object.assign(new Fail('no'), { name: 'Carte refusée' })]) {
@@ -104,7 +106,7 @@ const scheduler = await startScheduler();
 const client = new Client(scheduler);
 const worker = new Worker({
   ...scheduler,
-  tasks: [...functions, decline, replayed, uncaught],
+  tasks: [...functions, decline, quote, replayed, uncaught],
   notify: () => {},
 });
 void worker.run();
@@ -184,6 +186,13 @@ test('a stored error is the message alone, and its text is not read as a class',
   await assert.rejects((await client.submit(decline, true)).result(), {
     detail: MISLEADING,
     errorClass: undefined,
+  });
+});
+
+test('a message that ends like its own class suffix stays whole', async () => {
+  await assert.rejects((await client.submit(quote, undefined)).result(), {
+    detail: QUOTED,
+    errorClass: 'Declined',
   });
 });
 

@@ -11,6 +11,7 @@ import type { Ending } from './invoke.js';
 import { Notes } from './notes.js';
 import { Output } from './output.js';
 import type { Scope } from './scope.js';
+import { describeThrown } from './thrown.js';
 import { ERROR_MAX, RESULT_MAX, STOP_GRACE, type Fence } from './timings.js';
 
 /** Why an attempt is stopped, by the outcome that it then has. */
@@ -114,9 +115,22 @@ export class Attempt {
 
   /** Gives a handler that a kill may have freed one more grace period. `expire` still enforces the lease. */
   allowCleanup(now: number): void {
+    this.notes.holdSaves();
     if (!this.mayCleanUp || (this.#stop?.halt !== 'cancelled' && this.#stop?.halt !== 'timed_out')) return;
     this.mayCleanUp = false;
     this.#stop.killAt = now + STOP_GRACE;
+  }
+
+  /**
+   * A handler that fails after a kill has noticed it. Any other may have taken partial output for complete,
+   * so its later saves are discarded. Returns whether there were any.
+   */
+  discardDoubtfulSaves({ error, againAfter }: Ending): boolean {
+    if (!this.notes.held) return false;
+    const hasFailed = error !== undefined && error !== describeThrown(this.signal.reason).message;
+    if (!hasFailed && againAfter === undefined) return true;
+    this.notes.saved = this.notes.held;
+    return false;
   }
 
   /** Why it is stopped, if it is. */
@@ -146,7 +160,8 @@ export class Attempt {
       notRetryable: this.halt ? this.halt === 'cancelled' : isFinal,
       output: outcome === 'succeeded' ? output : undefined,
       error: joinError(text.slice(0, ERROR_MAX), errorClass, !this.assignment.storesErrorClass),
-      errorClass,
+      // The level can rise during an attempt, and a stored class means that the text has no suffix.
+      errorClass: this.assignment.storesErrorClass ? errorClass : undefined,
       ...(outcome === 'failed' &&
         retryAfter !== undefined && { retryAfterMs: retryAfter, retryExactly: true }),
       progress: this.notes.progress,
@@ -232,7 +247,7 @@ export class AttemptContext implements Context {
     return upstreamsOf(this.#attempt.assignment.upstreams, this.type);
   }
   get saved(): unknown {
-    return decode(this.#attempt.notes.saved ?? this.#attempt.assignment.saved, {
+    return decode(this.#attempt.notes.held ?? this.#attempt.notes.saved ?? this.#attempt.assignment.saved, {
       type: this.type,
       name: 'saved',
     });

@@ -13,7 +13,7 @@ import {
   type Race,
 } from '../child.js';
 import { Done, type DurableRun, type Flow, type StepContext } from '../durable.js';
-import { joinError, splitError } from '../error-class.js';
+import { joinError, splitStepError } from '../error-class.js';
 import { Again, ChildFailed, Fail, TimedOut } from '../errors.js';
 import { checkOptions } from '../options.js';
 import { pathText } from '../paths.js';
@@ -632,7 +632,7 @@ export class Replay {
 function read({ name, state, value, errorClass: stored }: JournalEntry, place: Place): unknown {
   if (state === 'timed_out') throw new TimedOut(`timed out waiting for the event \`${name}\``);
   if (state !== 'failed') return valueOf(value, place);
-  const { error, errorClass = 'Fail' } = splitError(Buffer.from(value).toString(), stored);
+  const { error, errorClass = 'Fail' } = splitStepError(Buffer.from(value).toString(), stored);
   throw Object.assign(new Fail(error), { name: errorClass });
 }
 

@@ -155,7 +155,8 @@ export class Scope implements Owner {
     whenUnreachable(this.#pending, {
       found: () =>
         this.#reject?.(this.failure ?? new Error('the handler awaits a promise that can never settle')),
-      isObsolete: () => this.#isEnded,
+      // A promise that has been fulfilled is unreachable too.
+      isObsolete: () => this.#isEnded || this.#hasReturned,
       release: () => {
         // An emitter's error refers to the emitter, and so to the listeners that would resume the handler.
         if (this.failure?.cause) this.failure.cause = describeThrown(this.failure.cause).details;

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import contextvars
 import faulthandler
+import fcntl
 import os
 import resource
 import select
 import signal
 import sys
+import termios
 import threading
 import traceback
 from collections.abc import Mapping
@@ -30,14 +32,36 @@ PROGRESS_PERIOD_MS = 100
 
 
 class _ChildContext(Context):
-    """Sends each save to the worker at once, so that it survives a crash of this process."""
+    """Sends each save to the worker at once, so that it survives a crash of this process.
 
-    __slots__ = ("child",)
+    A stop request ends the subprocesses, and a handler that has not noticed it may take their partial output for
+    complete. Its saves are then held back, and count only if it fails with an error of its own.
+    """
+
+    __slots__ = ("child", "has_noticed_stop", "has_held_save", "_is_cancelled")
     child: Child
+    has_noticed_stop: bool
+    has_held_save: bool
+    _is_cancelled: bool
+
+    @property
+    def cancelled(self) -> bool:
+        self.has_noticed_stop = self._is_cancelled
+        return self.has_noticed_stop
+
+    @cancelled.setter
+    def cancelled(self, value: bool) -> None:
+        self._is_cancelled = value
 
     def save(self, value: object, annotation: Any = Any) -> None:
         super().save(value, annotation)
-        self.child.send_note(self, wire.SAVE, self.last_save)
+        if self.has_held_save:
+            return
+        if not self.has_noticed_stop and sys.exc_info()[0] is None and self.child.has_ended_subprocesses():
+            self.has_held_save = True
+            self.write("saves are discarded from here on unless the handler fails, because it is being stopped\n")
+        else:
+            self.child.send_note(self, wire.SAVE, self.last_save)
 
 
 class Child:
@@ -58,6 +82,7 @@ class Child:
         self._interrupt_requested = False
         self._interrupted = False
         self._forked = False
+        self._reaped_before = 0
 
     def run(self) -> int:
         """Returns the exit status."""
@@ -91,13 +116,16 @@ class Child:
     def _run_attempt(self, tasks: Mapping[str, Signature], assignment: w.AttemptAssignment, started_us: int) -> Ending:
         context: Context = _ChildContext.of(assignment, started_us, lambda text: self._streams.write_log(context, text))
         assert isinstance(context, _ChildContext)
-        context.child = self
+        context.child, context.has_noticed_stop, context.has_held_save = self, False, False
+        self._reaped_before = _reaped()
         self._context = context
         if self._cancelled:
             context.cancel()
         self._streams.begin(context)
         try:
             ending = contextvars.copy_context().run(self._call, tasks[assignment.kind], context)
+            if context.has_held_save and not ending.succeeded:
+                self.send_note(context, wire.SAVE, context.last_save)
         except BaseException as error:
             trace = traceback.format_exc() if self._interrupted else ""
             context.write(trace)
@@ -120,6 +148,11 @@ class Child:
             return failures.call(signature, context)
         finally:
             self._in_handler = False
+
+    def has_ended_subprocesses(self) -> bool:
+        """Whether a stop request has sent SIGTERM, and the running attempt has had a subprocess that could get it."""
+        is_ticket_taken = not any(fcntl.ioctl(self._ticket, termios.FIONREAD, bytes(4)))
+        return is_ticket_taken and (_reaped() != self._reaped_before or _has_children())
 
     def send_note(self, context: Context, kind: int, value: object) -> None:
         """Sends a save or progress from any thread, unless its attempt has ended."""
@@ -183,7 +216,17 @@ class Child:
 
 def _has_spawned() -> bool:
     """Whether this process has ever started another. If not, the worker need not search for subprocesses."""
-    if not hasattr(os, "waitid") or resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss:
+    return bool(_reaped()) or _has_children()
+
+
+def _reaped() -> int:
+    """A number that grows with each subprocess that has been waited for."""
+    usage = resource.getrusage(resource.RUSAGE_CHILDREN)
+    return usage.ru_minflt + usage.ru_maxrss
+
+
+def _has_children() -> bool:
+    if not hasattr(os, "waitid"):
         return True
     try:
         os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
