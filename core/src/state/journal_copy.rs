@@ -42,6 +42,10 @@ pub enum CopyError {
     MaybeNotUndone { call: Box<str>, undo: Box<str> },
     #[error("the recorded results belong to another payload, because the task has been changed")]
     OtherPayload,
+    #[error(
+        "the compensation `{0}` was released, so a retry would repeat work that was not undone"
+    )]
+    Released(Box<str>),
     #[error("`{0}` is an item of a map, and items have no order; name the map itself")]
     MapItem(Box<str>),
     #[error("the run continued after a restore, so history has two versions of its journal")]
@@ -73,9 +77,11 @@ pub struct JournalCopy {
     has_written_since_restore: bool,
     repeats_all: bool,
     has_undo: bool,
-    /// A call whose work no compensation covers for certain: it came before the first undo, or is an
-    /// undo that was released. Programs register an undo before or after its step.
+    /// A call before the first undo, whose work no compensation covers for certain.
+    /// Programs register an undo before or after its step.
     unguarded: Option<Box<str>>,
+    /// The first undo that was released. It is always copied, so that a later retry knows of it too.
+    released: Option<Box<str>>,
     /// The names and values of the events that no wait has taken, oldest first.
     events: Vec<(Box<str>, Bytes)>,
     payload_hash: Option<u64>,
@@ -116,6 +122,11 @@ impl JournalCopy {
     pub fn new(repeat: Repeat<'_>) -> Self {
         let from = if let Repeat::From(name) = repeat { Some(name.into()) } else { None };
         Self { from, repeats_all: repeat == Repeat::All, ..Self::default() }
+    }
+
+    /// Whether the rows so far identify the run's payload.
+    pub const fn knows_payload(&self) -> bool {
+        self.payload_hash.is_some()
     }
 
     pub fn add(&mut self, row: &JournalChange) {
@@ -173,7 +184,7 @@ impl JournalCopy {
         if is_work && !self.has_undo {
             self.unguarded = Some(entry.name.clone());
         } else if let Some(undo) = entry.released_undo().filter(|_| !self.has_reached_from) {
-            self.unguarded = Some(undo.into());
+            self.released.get_or_insert_with(|| undo.into());
         }
     }
 
@@ -240,6 +251,7 @@ impl JournalCopy {
                 self.forgotten.insert(self.position, CopiedRow::Forget(scope.into()));
             }
         }
+        released.retain(|undo| Some(undo) != self.released.as_ref());
         released.iter().for_each(|undo| self.drop_forgotten(undo));
     }
 
@@ -266,7 +278,12 @@ impl JournalCopy {
         {
             rows.extend(target.key_run.map(|own| CopiedRow::KeyRun(self.key_run.unwrap_or(own))));
         }
+        let entries = rows.len();
         rows.extend(self.events.into_iter().map(|(name, value)| CopiedRow::Event { name, value }));
+        // One command cannot hold a full journal and its events, and the results matter more.
+        if rows.len() > entries && read(&encode(&rows)).is_err() {
+            rows.truncate(entries);
+        }
         let encoded = encode(&rows);
         if encoded.is_empty() || read(&encoded).is_ok() {
             Ok(encoded)
@@ -304,6 +321,9 @@ impl JournalCopy {
             self.unguarded.take(),
         ) {
             (Some(undo), _) if self.from.is_some() => Err(CopyError::Compensated(undo)),
+            (Some(_), _) if self.released.is_some() => {
+                Err(CopyError::Released(self.released.take().unwrap_or_default()))
+            }
             (Some(undo), Some(call)) => Err(CopyError::MaybeNotUndone { call, undo }),
             (Some(_), None) => Ok(Vec::new()),
             (None, _) => Ok(rows.into_values().collect()),

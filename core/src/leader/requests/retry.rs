@@ -66,6 +66,7 @@ pub(super) fn inputs_to_keep(
             scheduled_for: task.at.unwrap_or(task.created_at),
             payload: OwnPayload::Absent,
             journal: None,
+            revision: None,
         }),
     ];
     let known = known.into_iter().flatten().filter(|it| (it.serial, it.run) == (task.serial, run));
@@ -80,6 +81,10 @@ pub(super) fn inputs_to_keep(
         require_level("a retry that reuses a journal", LEVEL_3, state)?;
         if (stored.serial, stored.run) != (task.serial, run) {
             return Err(unknown("the task ran again while its journal was read; try again".into()));
+        } else if stored.revision.is_some_and(|revision| revision != task.revision) {
+            return Err(unknown(
+                "the task was edited while its journal was read; try again".into(),
+            ));
         }
         input.journal.clone_from(&stored.journal);
         if state.level() < LEVEL_4 {

@@ -57,9 +57,9 @@ impl World {
             Ok(journal) => journal,
             Err(CopyError::MapItem(name)) if name.contains('/') => return None,
             Err(CopyError::Superseded(_)) if number.0 < task.runs_count => return None,
-            Err(CopyError::NotUndone(_) | CopyError::MaybeNotUndone { .. })
-                if !record.compensations().is_empty() =>
-            {
+            Err(
+                CopyError::NotUndone(_) | CopyError::Released(_) | CopyError::MaybeNotUndone { .. },
+            ) if !record.compensations().is_empty() => {
                 return None;
             }
             Err(CopyError::Restored)

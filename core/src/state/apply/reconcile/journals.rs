@@ -167,7 +167,7 @@ impl LaterChanges {
             ("children that count as failed because their outcome was lost", &lost_children),
             ("events that were lost", &lost.map(|(name, _)| &**name).collect()),
             ("compensations that are not registered until it continues", &undos.collect()),
-            ("compensations that are not released until it continues", &released.collect()),
+            ("released compensations that a cancel would run", &released.collect()),
         ];
         let lists = lists.into_iter().filter(|(_, names)| names.count > 0);
         lists.fold(steps, |all, (what, names)| format!("{all}; {what}: {names}"))

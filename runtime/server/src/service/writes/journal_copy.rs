@@ -30,6 +30,7 @@ impl Api {
         task: &TaskView,
         run: RunNumber,
         asked: Repeat<'_>,
+        has_new_payload: bool,
     ) -> Result<RunInput, ApiError> {
         let latest = task.last_run.as_ref().filter(|it| it.run == run);
         if latest.is_some_and(|it| !it.status.is_terminal()) {
@@ -55,9 +56,14 @@ impl Api {
         // An earlier retry may have used the keys, and then have been compensated.
         let keeps_keys = is_latest || !self.may_have_been_retried(task, view).await?;
         let has_own_payload = matches!(payload, OwnPayload::Given { .. });
+        // With an old key, a receiver could skip the work for a new input.
+        let is_edited =
+            task.edited_at.zip(view.started_at).is_some_and(|(edit, start)| edit > start);
+        let may_have_changed = has_new_payload
+            || asked == Repeat::Failed && is_edited && !has_own_payload && !copy.knows_payload();
         let target = CopyTarget {
             is_latest,
-            key_run: keeps_keys.then_some(run),
+            key_run: (keeps_keys && !may_have_changed).then_some(run),
             payload: (asked == Repeat::Failed && !has_own_payload).then_some(&task.payload),
         };
         let journal = copy.finish(target).map_err(|error| match &error {
@@ -72,7 +78,9 @@ impl Api {
             }
             CopyError::Invalid => incomplete(run, "is too large or damaged"),
             CopyError::Restored => incomplete(run, "has two versions, because of a restore"),
-            CopyError::NotUndone(_) => ApiError::invalid("all_steps", error.to_string(), ALL_STEPS),
+            CopyError::NotUndone(_) | CopyError::Released(_) => {
+                ApiError::invalid("all_steps", error.to_string(), ALL_STEPS)
+            }
             CopyError::UnknownCall(_)
             | CopyError::MapItem(_)
             | CopyError::Compensated(_)
@@ -87,7 +95,11 @@ impl Api {
             let detail = format!("run {run} has succeeded, so its retry would only replay results");
             return Err(needs_choice(detail));
         }
-        Ok(RunInput { journal: Some(journal), ..RunInput::of(task.serial, view, payload) })
+        Ok(RunInput {
+            journal: Some(journal),
+            revision: Some(task.revision),
+            ..RunInput::of(task.serial, view, payload)
+        })
     }
 
     /// Whether a later run repeats this one. It would have the same due time.
@@ -206,6 +218,7 @@ pub(super) fn unusable(task: &TaskView) -> RunInput {
         scheduled_for: task.created_at,
         payload: OwnPayload::Unrecorded,
         journal: Some(Bytes::new()),
+        revision: None,
     }
 }
 

@@ -128,8 +128,13 @@ impl Api {
             {
                 return Err(NotServed::Forward(leader));
             }
-            let input =
-                Box::pin(self.run_with_journal(task, repeated_run(task, kind), repeat)).await;
+            let input = Box::pin(self.run_with_journal(
+                task,
+                repeated_run(task, kind),
+                repeat,
+                payload.is_some(),
+            ))
+            .await;
             no_journal = input.as_ref().err().cloned();
             stored_run = match repeat {
                 // This takes over only events, and is the way out if history lacks the journal.
