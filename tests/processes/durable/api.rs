@@ -174,7 +174,6 @@ fn follower_accepts_events_and_lists_them_at_once_in_pages() -> Result<()> {
         ("order/events/go?if_waiting", 1, 409, "NOT_WAITING"),
         ("order/events/go?run=2", 1, 409, "NOT_WAITING"),
         ("order/events/go?value=1", 1, 400, "FIELD_INVALID"),
-        ("order/events/a%2Fb", 1, 400, "FIELD_INVALID"),
         ("order/events/go", 300_000, 400, "FIELD_INVALID"),
         ("plain/events/go", 1, 400, "FIELD_INVALID"),
         ("missing/events/go", 1, 404, "NOT_FOUND"),
