@@ -161,6 +161,8 @@ def save_output(style: str, context: dtask.Context) -> object:
         context.save("kept")
         return None
     context.save(done.stdout.decode())
+    if style == "again":
+        raise dtask.Again("1ms")
     if style == "check":
         context.sleep(60)
     return None

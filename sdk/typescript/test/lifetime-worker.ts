@@ -6,7 +6,7 @@ import { existsSync } from 'node:fs';
 import type { Writable } from 'node:stream';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { Worker as Thread } from 'node:worker_threads';
-import { Client, Worker, task, type Context } from 'dtask';
+import { Again, Client, Worker, task, type Context } from 'dtask';
 import { z } from 'zod';
 
 /** Appends to a file until its folder is removed. */
@@ -104,6 +104,8 @@ const handlers: Record<string, (file: string, context: Context) => unknown> = {
     await once(spawn('sleep', ['60']), 'exit');
     context.save('after');
     if (ending === 'fails') throw new Error('the subprocess failed');
+    if (ending === 'repeats') throw new Again(1);
+    if (ending === 'sleeps') await sleep(60_000, undefined, { signal: context.signal });
     return ending === 'aborts' && context.signal.throwIfAborted();
   },
   async respawns(file) {

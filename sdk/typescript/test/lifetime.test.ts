@@ -75,7 +75,8 @@ const resultOf = async (type: string, input: string, queue: string) =>
   (await client.submit(type, input, { queue })).result(WAIT);
 
 describe('lifetimes', { concurrency: true }, () => {
-  for (const [ending, saved] of Object.entries({ returns: 'before', aborts: 'before', fails: 'after' })) {
+  for (const ending of ['returns', 'aborts', 'sleeps', 'repeats', 'fails']) {
+    const saved = ending === 'fails' ? 'after' : 'before';
     test(`a save after a kill counts only if the handler fails: it ${ending}`, async () => {
       const options = { queue: 'freed', timeout: '1s', retries: 1, backoff: { base: 1 } } as const;
       assert.equal(await (await client.submit('save-after-kill', ending, options)).result(WAIT), saved);

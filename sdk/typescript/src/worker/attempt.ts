@@ -125,10 +125,10 @@ export class Attempt {
    * A handler that fails after a kill has noticed it. Any other may have taken partial output for complete,
    * so its later saves are discarded. Returns whether there were any.
    */
-  discardDoubtfulSaves({ error, againAfter }: Ending): boolean {
+  discardDoubtfulSaves({ error, errorClass }: Ending): boolean {
     if (!this.notes.held) return false;
     const hasFailed = error !== undefined && error !== describeThrown(this.signal.reason).message;
-    if (!hasFailed && againAfter === undefined) return true;
+    if (!hasFailed || errorClass === 'AbortError') return true;
     this.notes.saved = this.notes.held;
     return false;
   }

@@ -124,7 +124,7 @@ class Child:
         self._streams.begin(context)
         try:
             ending = contextvars.copy_context().run(self._call, tasks[assignment.kind], context)
-            if context.has_held_save and not ending.succeeded:
+            if context.has_held_save and not ending.succeeded and ending.again_after_ms is None:
                 self.send_note(context, wire.SAVE, context.last_save)
         except BaseException as error:
             trace = traceback.format_exc() if self._interrupted else ""
