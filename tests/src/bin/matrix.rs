@@ -40,7 +40,10 @@ fn main() -> ExitCode {
     println!("{}", head());
     // The cases mostly wait. Only the short ones are known to keep their limits side by side.
     let threads = if words.first().is_some_and(|word| word == "--short") { 2 } else { 1 };
-    run_cases(&chosen, threads, |case, verdict, took| {
+    // This case leaves 300 ms for each connection, which unoptimized nodes on a busy core can miss.
+    let (alone, others): (Vec<_>, Vec<_>) =
+        chosen.into_iter().partition(|case| case.name == "wire-reset");
+    let mut report = |case: &FaultCase, verdict: CaseResult, took: Duration| {
         let line = line(case, &verdict, took.as_secs_f64());
         println!("{line}");
         match &verdict {
@@ -52,7 +55,9 @@ fn main() -> ExitCode {
             CaseResult::Skipped(_) => skipped.push(case.name),
         }
         table.push(line);
-    });
+    };
+    run_cases(&alone, 1, &mut report);
+    run_cases(&others, threads, &mut report);
     println!("\n{}", table.join("\n"));
     if !skipped.is_empty() {
         let count = skipped.len();

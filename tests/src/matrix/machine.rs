@@ -148,6 +148,10 @@ fn outgrow_a_segment(field: &mut Testbed) -> Result<()> {
 /// Frees the node's disk, and restarts the node if it has exited.
 fn free_disk(field: &mut Testbed, id: usize) -> Result<()> {
     field.disks[id - 1].free()?;
+    // A node whose write has just failed is still shutting down.
+    if field.cluster.is_up(id) {
+        field.sleep(2.0);
+    }
     if !field.cluster.is_up(id) {
         let status = field.cluster.wait_for_exit(id, Duration::from_secs(1))?;
         check_disk_failure_exit(field, id, status, FULL)?;
