@@ -147,24 +147,10 @@ def save_output(style: str, context: dtask.Context) -> object:
         time.sleep(2)
         context.save("kept")
         return None
-    try:
-        done = subprocess.run("echo partial; sleep 60", shell=True, capture_output=True, check=style == "except")
-    except subprocess.CalledProcessError:
+    if subprocess.run(["sleep", "60"], check=False).returncode:
         context.save("kept")
-        return None
-    if style == "status":
-        context.save("kept")
-        raise RuntimeError(done.returncode)
-    if style == "cancelled":
-        while not context.cancelled:
-            time.sleep(0.01)
-        context.save("kept")
-        return None
-    context.save(done.stdout.decode())
     if style == "again":
         raise dtask.Again("1ms")
-    if style == "check":
-        context.sleep(60)
     return None
 
 

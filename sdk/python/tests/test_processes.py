@@ -127,10 +127,14 @@ def test_crash_fails_only_its_attempt_and_keeps_the_last_save(worker: Running) -
     assert "attempt 2) failed: the handler's process was killed by SIGKILL" in worker.log
 
 
-@pytest.mark.parametrize("style", ["return", "check", "again", "except", "status", "cancelled", "no subprocess"])
-def test_save_after_an_unnoticed_kill_is_discarded(worker: Running, style: str) -> None:
+@pytest.mark.parametrize("style", ["return", "again", "no subprocess"])
+def test_save_after_a_kill_is_kept_with_a_warning(worker: Running, style: str) -> None:
     job = worker.submit("save_output", {"style": style}, timeout="1s", retries=1, retry_delay="10ms")
-    assert job.result(60) == ("before" if style in ("return", "check", "again") else "kept")
+    assert job.result(60) == "kept"
+    job = worker.submit("save_output", {"style": style}, timeout="1s", retries=0)
+    worker.client.wait(job.id, 60)
+    log = "".join(worker.client.logs(job.id))
+    assert ("saved after subprocesses were stopped" in log) == (style != "no subprocess")
 
 
 def test_subprocess_of_a_failed_attempt_is_dead_before_the_retry(worker: Running) -> None:

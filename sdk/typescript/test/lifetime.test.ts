@@ -76,12 +76,20 @@ const resultOf = async (type: string, input: string, queue: string) =>
 
 describe('lifetimes', { concurrency: true }, () => {
   for (const ending of ['returns', 'aborts', 'sleeps', 'repeats', 'fails']) {
-    const saved = ending === 'fails' ? 'after' : 'before';
-    test(`a save after a kill counts only if the handler fails: it ${ending}`, async () => {
+    test(`a save after a kill is kept: the handler ${ending}`, async () => {
       const options = { queue: 'freed', timeout: '1s', retries: 1, backoff: { base: 1 } } as const;
-      assert.equal(await (await client.submit('save-after-kill', ending, options)).result(WAIT), saved);
+      assert.equal(await (await client.submit('save-after-kill', ending, options)).result(WAIT), 'after');
     });
   }
+
+  test('a save after a kill adds a warning to the log', async () => {
+    const options = { queue: 'freed', timeout: '1s', retries: 0 } as const;
+    const { id } = await client.submit('save-after-kill', 'returns', options);
+    await client.wait(id, WAIT);
+    let log = '';
+    for await (const piece of client.logs(id)) log += piece;
+    assert.equal(log.match(/saved after subprocesses were stopped/g)?.length, 1);
+  });
 
   for (const type of ['variable', 'stdin', 'private-field', 'map', 'global', 'service', 'thread']) {
     test(`a shared helper outlasts the attempt that started it: ${type}`, async () => {

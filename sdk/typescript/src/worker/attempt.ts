@@ -11,7 +11,6 @@ import type { Ending } from './invoke.js';
 import { Notes } from './notes.js';
 import { Output } from './output.js';
 import type { Scope } from './scope.js';
-import { describeThrown } from './thrown.js';
 import { ERROR_MAX, RESULT_MAX, STOP_GRACE, type Fence } from './timings.js';
 
 /** Why an attempt is stopped, by the outcome that it then has. */
@@ -36,6 +35,8 @@ export class Attempt {
   scope: Scope | undefined;
   /** Whether `allowCleanup` can still postpone the deadline. */
   mayCleanUp = true;
+  /** Set by a kill, because a handler that ignores exit statuses may then save partial output. */
+  warnsOnSave = false;
   readonly #timeoutAt: number;
   #stop: { halt: Halt; killAt: number } | undefined;
   #abort: AbortController | undefined;
@@ -115,22 +116,10 @@ export class Attempt {
 
   /** Gives a handler that a kill may have freed one more grace period. `expire` still enforces the lease. */
   allowCleanup(now: number): void {
-    this.notes.holdSaves();
+    this.warnsOnSave = true;
     if (!this.mayCleanUp || (this.#stop?.halt !== 'cancelled' && this.#stop?.halt !== 'timed_out')) return;
     this.mayCleanUp = false;
     this.#stop.killAt = now + STOP_GRACE;
-  }
-
-  /**
-   * A handler that fails after a kill has noticed it. Any other may have taken partial output for complete,
-   * so its later saves are discarded. Returns whether there were any.
-   */
-  discardDoubtfulSaves({ error, errorClass }: Ending): boolean {
-    if (!this.notes.held) return false;
-    const hasFailed = error !== undefined && error !== describeThrown(this.signal.reason).message;
-    if (!hasFailed || errorClass === 'AbortError') return true;
-    this.notes.saved = this.notes.held;
-    return false;
   }
 
   /** Why it is stopped, if it is. */
@@ -247,7 +236,7 @@ export class AttemptContext implements Context {
     return upstreamsOf(this.#attempt.assignment.upstreams, this.type);
   }
   get saved(): unknown {
-    return decode(this.#attempt.notes.held ?? this.#attempt.notes.saved ?? this.#attempt.assignment.saved, {
+    return decode(this.#attempt.notes.saved ?? this.#attempt.assignment.saved, {
       type: this.type,
       name: 'saved',
     });
@@ -257,6 +246,9 @@ export class AttemptContext implements Context {
   readonly save = (value: unknown): void => {
     this.#attempt.notes.save(value, this.type);
     this.#saving();
+    if (!this.#attempt.warnsOnSave) return;
+    this.#attempt.warnsOnSave = false;
+    this.log('warning: saved after subprocesses were stopped; their output may be incomplete');
   };
   readonly progress = (percent: number, note = '', data?: unknown): void => {
     this.#attempt.notes.setProgress(percent, note, data, this.type);

@@ -13,9 +13,6 @@ const SAVE_PERIOD = 10_000;
 export class Notes {
   /** The last that was saved in this attempt. */
   saved: Buffer | undefined;
-  /** The last save after `holdSaves`. It is not sent. */
-  held: Buffer | undefined;
-  #isHolding = false;
   #isSaveSent = false;
   #saveAt = -Infinity;
   /** The last progress that was reported in this attempt. */
@@ -31,13 +28,8 @@ export class Notes {
         `SAVED_TOO_LARGE: the saved data exceeds ${SAVED_MAX} bytes; store it elsewhere and save a reference to it`,
       );
     }
-    if (this.#isHolding) return void (this.held = data);
     this.#isSaveSent &&= data.equals(this.saved!);
     this.saved = data;
-  }
-
-  holdSaves(): void {
-    this.#isHolding = true;
   }
 
   setProgress(percent: number, note: string, value: unknown, type: string): void {

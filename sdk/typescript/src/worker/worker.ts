@@ -277,11 +277,6 @@ export class Worker {
     const killAt = () => Math.min(returnedAt + STOP_GRACE, attempt.due(this.#attempts.fence)) - KILL_GRACE;
     const stopping = this.#stopChildren(attempt, () => now() >= killAt());
     if (stopping) await stopping;
-    if (attempt.discardDoubtfulSaves(ending)) {
-      scope.notify(
-        `${attempt.describe()}: discarding what it saved after its subprocesses were killed; to keep such a save, throw an error after it`,
-      );
-    }
     if ((attempt.halt || scope.failure) && this.#capture.errors === 'all') this.#reportStrays();
     this.#sendOutput(attempt);
     if (attempt.output.isFollowed) {

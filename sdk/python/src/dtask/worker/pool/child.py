@@ -32,36 +32,18 @@ PROGRESS_PERIOD_MS = 100
 
 
 class _ChildContext(Context):
-    """Sends each save to the worker at once, so that it survives a crash of this process.
+    """Sends each save to the worker at once, so that it survives a crash of this process."""
 
-    A stop request ends the subprocesses, and a handler that has not noticed it may take their partial output for
-    complete. Its saves are then held back, and count only if it fails with an error of its own.
-    """
-
-    __slots__ = ("child", "has_noticed_stop", "has_held_save", "_is_cancelled")
+    __slots__ = ("child", "has_warned")
     child: Child
-    has_noticed_stop: bool
-    has_held_save: bool
-    _is_cancelled: bool
-
-    @property
-    def cancelled(self) -> bool:
-        self.has_noticed_stop = self._is_cancelled
-        return self.has_noticed_stop
-
-    @cancelled.setter
-    def cancelled(self, value: bool) -> None:
-        self._is_cancelled = value
+    has_warned: bool
 
     def save(self, value: object, annotation: Any = Any) -> None:
         super().save(value, annotation)
-        if self.has_held_save:
-            return
-        if not self.has_noticed_stop and sys.exc_info()[0] is None and self.child.has_ended_subprocesses():
-            self.has_held_save = True
-            self.write("saves are discarded from here on unless the handler fails, because it is being stopped\n")
-        else:
-            self.child.send_note(self, wire.SAVE, self.last_save)
+        self.child.send_note(self, wire.SAVE, self.last_save)
+        if not self.has_warned and self.child.has_ended_subprocesses():
+            self.has_warned = True
+            self.write("warning: saved after subprocesses were stopped; their output may be incomplete\n")
 
 
 class Child:
@@ -116,7 +98,7 @@ class Child:
     def _run_attempt(self, tasks: Mapping[str, Signature], assignment: w.AttemptAssignment, started_us: int) -> Ending:
         context: Context = _ChildContext.of(assignment, started_us, lambda text: self._streams.write_log(context, text))
         assert isinstance(context, _ChildContext)
-        context.child, context.has_noticed_stop, context.has_held_save = self, False, False
+        context.child, context.has_warned = self, False
         self._reaped_before = _reaped()
         self._context = context
         if self._cancelled:
@@ -124,8 +106,6 @@ class Child:
         self._streams.begin(context)
         try:
             ending = contextvars.copy_context().run(self._call, tasks[assignment.kind], context)
-            if context.has_held_save and not ending.succeeded and ending.again_after_ms is None:
-                self.send_note(context, wire.SAVE, context.last_save)
         except BaseException as error:
             trace = traceback.format_exc() if self._interrupted else ""
             context.write(trace)
