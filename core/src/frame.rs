@@ -326,6 +326,8 @@ pub struct Assignment {
     pub journal: Option<Vec<JournalEntry>>,
     /// The cluster stores the classes of this attempt's errors.
     pub stores_error_class: bool,
+    /// The run number in the idempotency keys of steps, if it is not `run`. Only with a journal.
+    pub key_run: Option<RunNumber>,
 }
 
 impl Assignment {

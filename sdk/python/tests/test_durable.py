@@ -348,7 +348,7 @@ def test_retry_reuses_the_journal_unless_it_forks_or_starts_empty(start: Start, 
     for options in ({}, {"from_step": "c"}, {"all_steps": True}):
         client.retry(job.id, **options)
         client.result(job.id, 30)
-    assert keys == ["1:a", "1:b", "2:b", "2:c", "3:c", "4:a", "4:b", "4:c"]
+    assert keys == ["1:a", "1:b", "1:b", "1:c", "3:c", "4:a", "4:b", "4:c"]
     with pytest.raises(dtask.DTaskError, match="missing"):
         client.retry(job.id, from_step="missing")
     with pytest.raises(ValueError, match="from_step applies only to durable tasks"):

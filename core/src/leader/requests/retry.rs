@@ -8,7 +8,7 @@ use crate::id::RunNumber;
 use crate::limits;
 use crate::member::{LEVEL_2, LEVEL_3, LEVEL_4};
 use crate::spec::{child, steps};
-use crate::state::copy_has_error_class;
+use crate::state::copy_for_level_3;
 use crate::state::view::{TaskStatus, TaskView};
 use crate::state::{OriginalRun, OwnPayload, RequestId, RerunKind, RunInput, State};
 
@@ -66,6 +66,7 @@ pub(super) fn inputs_to_keep(
             scheduled_for: task.at.unwrap_or(task.created_at),
             payload: OwnPayload::Absent,
             journal: None,
+            revision: None,
         }),
     ];
     let known = known.into_iter().flatten().filter(|it| (it.serial, it.run) == (task.serial, run));
@@ -78,14 +79,21 @@ pub(super) fn inputs_to_keep(
     };
     if let Some(stored) = stored_run.as_deref().filter(|it| it.journal.is_some()) {
         require_level("a retry that reuses a journal", LEVEL_3, state)?;
-        // After the restore of an older backup, history can have rows of a higher level.
-        if state.level() < LEVEL_4 && stored.journal.as_deref().is_some_and(copy_has_error_class) {
-            require_level("a retry that reuses the class of an error", LEVEL_4, state)?;
-        }
         if (stored.serial, stored.run) != (task.serial, run) {
             return Err(unknown("the task ran again while its journal was read; try again".into()));
+        } else if stored.revision.is_some_and(|revision| revision != task.revision) {
+            return Err(unknown(
+                "the task was edited while its journal was read; try again".into(),
+            ));
         }
         input.journal.clone_from(&stored.journal);
+        if state.level() < LEVEL_4 {
+            input.journal = stored.journal.as_ref().and_then(copy_for_level_3);
+        }
+        // After the restore of an older backup, history can have rows of a higher level.
+        if input.journal.is_none() {
+            require_level("a retry that reuses entries of a higher level", LEVEL_4, state)?;
+        }
     }
     // The caller's payload takes precedence, and a workflow takes no payload.
     if payload.is_some() || *task.profile.kind == *steps::KIND {

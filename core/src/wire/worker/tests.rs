@@ -102,6 +102,7 @@ fn leader_frames() -> Vec<LeaderFrame> {
             trace: crate::spec::TraceContext::default(),
             journal: None,
             stores_error_class: true,
+            key_run: None,
         }]),
         LeaderFrame::Renewed { seq: 7, extends: vec![] },
         LeaderFrame::Stop { token: Token(1), why: StopReason::TimedOut },

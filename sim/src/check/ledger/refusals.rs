@@ -252,7 +252,13 @@ impl Ledger {
             (&run.profile.kind, &run.profile.queue) != (&profile.kind, &profile.queue)
         };
         let moves_payload =
-            runs().any(|it| it.payload_override.is_some() && it.began.is_none() && is_moved(it));
+            runs().any(|it| it.own_payload().is_some() && it.began.is_none() && is_moved(it));
+        // A queued retry must keep the payload of its entries.
+        let is_replaced = self.level >= dtask_core::member::LEVEL_4
+            && task.payload_hash != xxhash_rust::xxh3::xxh3_64(update.payload);
+        let moves_payload = moves_payload
+            || is_replaced
+                && runs().any(|it| it.has_entries() && it.began.is_none() && is_moved(it));
         reasons.must(Refusal::TypeOrQueueChanged, moves_payload);
         reasons.may(Refusal::RetainedPayloadsFull, runs().count() >= 4);
         let keeps_clock = task

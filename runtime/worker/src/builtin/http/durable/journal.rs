@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use dtask_core::journal::{EntryKind, EntryState, JournalEntry, child_failure};
+use dtask_core::journal::{EntryKind, EntryState, JournalEntry, child_failure, step_of_timer};
+use dtask_core::spec::child::root_of;
 use serde::Serialize;
 
 type Journal = BTreeMap<Box<str>, JournalEntry>;
@@ -18,6 +19,9 @@ pub(super) struct Outcome {
     /// The winner of a race.
     #[serde(skip_serializing_if = "Option::is_none")]
     key: Option<String>,
+    /// The task id of a child.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    id: Option<String>,
 }
 
 #[derive(Serialize)]
@@ -28,7 +32,7 @@ enum Value {
 }
 
 /// A reset child is left out, so that the service starts it again.
-pub(super) fn outcomes(journal: &Journal) -> BTreeMap<&str, Outcome> {
+pub(super) fn outcomes<'a>(journal: &'a Journal, task_id: &str) -> BTreeMap<&'a str, Outcome> {
     let calls =
         journal.values().filter(|it| !it.name.contains('/') && it.state != EntryState::Reset);
     let outcome = |entry: &JournalEntry| match (entry.kind, entry.state) {
@@ -38,14 +42,34 @@ pub(super) fn outcomes(journal: &Journal) -> BTreeMap<&str, Outcome> {
             let winner = journal.get(&*format!("{}/{key}", entry.name));
             winner.map(|winner| Outcome { key: Some(key), ..single(winner) })
         }
-        _ => Some(single(entry)),
+        _ => {
+            let number = entry.identity.child_number;
+            let id = (number != 0).then(|| format!("{}~child.{number}", root_of(task_id)));
+            Some(Outcome { id, ..single(entry) })
+        }
     };
-    calls.map(|it| (&*it.name, outcome(it).unwrap_or_else(|| only("pending")))).collect()
+    let calls = calls.map(|it| (&*it.name, outcome(it).unwrap_or_else(|| only("pending"))));
+    // The service must not run a step before its next try is due.
+    let delayed = journal.values().filter(|it| it.is_wait()).filter_map(retried_step);
+    calls.chain(delayed.map(|step| (step, only("pending")))).collect()
+}
+
+/// The number of retries that each step has used.
+pub(super) fn retries(journal: &Journal) -> BTreeMap<&str, u32> {
+    let mut counts = BTreeMap::new();
+    for step in journal.values().filter_map(retried_step) {
+        *counts.entry(step).or_insert(0) += 1;
+    }
+    counts
+}
+
+fn retried_step(entry: &JournalEntry) -> Option<&str> {
+    step_of_timer(&entry.name).filter(|_| entry.kind == EntryKind::Timer)
 }
 
 /// `None` until all items have been written and have finished.
 fn map(journal: &Journal, marker: &JournalEntry) -> Option<Outcome> {
-    // The fingerprint starts with the number of items.
+    // The value starts with the number of items.
     let count: usize = std::str::from_utf8(&marker.value).ok()?.split(':').next()?.parse().ok()?;
     let item = |index| {
         let item = journal.get(&*format!("{}/{index}", marker.name));
