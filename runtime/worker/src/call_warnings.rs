@@ -1,10 +1,12 @@
 //! Logs warnings about the calls of durable functions.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
 use std::sync::{Mutex, PoisonError};
 
 use dtask_core::frame::Assignment;
+use dtask_core::journal::Fingerprint;
+use dtask_core::worker::flow::Answer;
 use tracing::subscriber::NoSubscriber;
 
 use crate::AttemptLog;
@@ -45,5 +47,34 @@ impl CallWarnings {
         } else {
             tracing::warn!(task, task_type, "{message}");
         }
+    }
+}
+
+/// Finds the steps of an attempt that have one name and one input, so that a replay can tell them
+/// apart only by their order.
+#[derive(Debug, Default)]
+pub struct ReplayedSteps {
+    /// Whether each full name without its number, and each input, has been reported.
+    reported: BTreeMap<(Box<str>, u64), bool>,
+}
+
+impl ReplayedSteps {
+    /// Takes the answer to a step's call. Returns true, once, if an identical call has taken a
+    /// recorded result. This step may be new: a list that has shrunk gives its first item the result.
+    pub fn is_ambiguous(&mut self, answer: &Answer, input: Fingerprint) -> bool {
+        let full: &str = match answer {
+            Answer::Return(entry) => &entry.name,
+            Answer::RunStep(name) => name,
+            _ => return false,
+        };
+        let numbered = full.rsplit_once('#').filter(|(_, number)| !number.contains('/'));
+        let key = (Box::<str>::from(numbered.map_or(full, |(name, _)| name)), input.bits());
+        if let Some(reported) = self.reported.get_mut(&key) {
+            return !std::mem::replace(reported, true);
+        }
+        if matches!(answer, Answer::Return(_)) {
+            self.reported.insert(key, false);
+        }
+        false
     }
 }

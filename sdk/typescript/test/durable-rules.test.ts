@@ -78,6 +78,18 @@ test('a replay warns once about steps that only their order tells apart', async 
   assert.match(logOf(job), /^.*`bare` are matched by order only.*$/);
 });
 
+test('an input that hides its state counts as no input', async () => {
+  const job = await start(async (flow) => {
+    for (const row of ['1', '2']) {
+      await flow.step('hidden', nothing, { input: { query: new URLSearchParams({ row }) } });
+      await flow.step('visible', nothing, { input: { row, options: {}, at: new Date(0) } });
+      await flow.sleep('pause', '1s');
+    }
+  });
+  await job.result();
+  assert.match(logOf(job), /^.*`hidden` are matched by order only.*$/);
+});
+
 test('check and the worker warn about a single call with another input, and the run continues', async () => {
   let price = 1;
   const job = await start(async (flow) => {

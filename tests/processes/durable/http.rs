@@ -146,6 +146,40 @@ fn requests_carry_each_outcome_and_repeat_a_key_only_with_the_same_journal() -> 
 }
 
 #[test]
+fn later_attempts_show_names_as_they_were_given_and_text_as_a_string() -> Result<()> {
+    let service = Service::start()?;
+    let url = format!("https://example.com/{}#top", "x".repeat(100));
+    let payloads = [false, true].map(|text| json!({"argv": ["echo", "42"], "text": text}));
+    let calls = [
+        json!({"step": url, "value": 1}),
+        json!({"step": "50%2F", "value": 2}),
+        json!({"undo": "un/do", "task": exec(&["true"])}),
+        json!({"release": "un/do"}),
+        json!({"start": "in/put", "task": exec(&["echo", "hi"])}),
+        json!({"join": "in/put"}),
+        json!({"first": "ra/ce", "tasks": {"eu/#1": exec(&["echo", "7"])}}),
+        json!({"map": "ea/ch", "task": {"type": "exec"}, "payloads": payloads}),
+    ];
+    // The join, the race and the map each end an attempt.
+    let all = accepted(&calls);
+    service.submit("paths", json!([all, all, all, [200, "done"]]))?;
+    service.scripts.until("paths", "succeeded")?;
+    let last = service.requests.try_iter().last().context("no request")?;
+    let journal = &last.body["journal"];
+    let mut expected = json!({
+        "50%2F": {"state": "succeeded", "value": 2},
+        "un/do": {"state": "succeeded", "value": null},
+        "un/do#released": {"state": "succeeded", "value": null},
+        "in/put": {"state": "succeeded", "value": "hi", "id": journal["in/put"]["id"]},
+        "ra/ce": {"state": "succeeded", "key": "eu/#1", "value": 7},
+        "ea/ch": {"state": "succeeded", "value": [42, "42"]},
+    });
+    expected[url.as_str()] = json!({"state": "succeeded", "value": 1});
+    ensure!(*journal == expected, "{journal:#}");
+    Ok(())
+}
+
+#[test]
 fn pause_drain_and_near_timeout_record_all_steps_of_a_response_and_end_the_attempt() -> Result<()> {
     let mut service = Service::start()?;
     let steps = ["a", "b", "c"].map(|name| json!({"step": name}));
@@ -211,7 +245,8 @@ fn malformed_or_unchanging_202_fails_without_a_retry() -> Result<()> {
         (one(json!({"step": "a", "valu": 1})), "calls[0].valu: is not a field of `step`"),
         (accepted(&[step.clone(), step]), "calls[1].step: an earlier call is named \"a\""),
         (one(json!({"sleep": "a", "for": 5})), "calls[0].for: expected a string"),
-        (one(json!({"sleep": "a/b", "for": "1s"})), "the name \"a/b\" is invalid"),
+        (one(json!({"sleep": "", "for": "1s"})), "the name \"\" is invalid"),
+        (accepted(&[json!({"step": "a/b"}), json!({"step": "a%2Fb"})]), "an earlier call is named"),
         (one(json!({"call": "a", "task": {"typ": "t"}})), "calls[0].task.typ: unknown field"),
         (one(json!({"call": "a", "task": {"type": "t", "id": "x"}})), "cannot have `id`"),
         (one(json!({"call": "a", "task": exec(&["echo", "AUTHORIZATION"])})), "value of a secret"),

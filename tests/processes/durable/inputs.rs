@@ -22,18 +22,31 @@ fn other_input_diverges_only_if_calls_share_a_name() -> Result<()> {
     submit("any-undo", "undo pay --any-input -- true $row", varying)?;
     submit("single", "step pay -- true $row", "$DTASK_TASK_ATTEMPT")?;
     submit("own", "step pay -- true $row", "$DTASK_TASK_REPORT $DTASK_TASK_DEADLINE $PASSWORD")?;
+    submit("alike", "step pay -- true", varying)?;
     let deploy = "mkdir v$DTASK_TASK_ATTEMPT; cd v$DTASK_TASK_ATTEMPT";
     scripts.submit("moved", "", &format!("{deploy}; seq 2 | dtask flow map each -- echo"))?;
     for id in ["step", "child", "loop"] {
         scripts.until(id, "diverged")?;
     }
-    for id in ["any-step", "any-undo", "single", "own", "moved"] {
+    for id in ["any-step", "any-undo", "single", "own", "alike", "moved"] {
         scripts.until(id, "succeeded")?;
         let log = scripts.cli(&format!("task logs {id}"))?;
         ensure!(log.contains("has another input") == (id == "single"), "{id}: {log}");
+        ensure!(log.contains("only by their order") == (id == "alike"), "{id}: {log}");
         ensure!(!log.contains("***"), "{id}: {log}");
     }
     Ok(())
+}
+
+#[test]
+fn child_with_text_keeps_the_quotes_of_its_output() -> Result<()> {
+    let scripts = Scripts::start(2)?;
+    let script = r#"set -e
+        one=$(dtask flow call one --text -- echo '"x"')
+        each=$(echo '"x"' | dtask flow map each --text -- echo)
+        printf '%s\n' "$one" "$each" >> "$TRACE""#;
+    scripts.submit("text", "", script)?;
+    scripts.succeeds("text", &[r#""x""#, r#""\"x\"""#])
 }
 
 #[test]

@@ -65,7 +65,7 @@ pub(crate) enum ChildCommand {
     ///
     /// Each result is printed as one line, which is empty for an empty result. Text that has
     /// several lines or starts with a double quote is printed as a JSON string. Output that is
-    /// valid JSON is read as JSON, so the outputs `"x"` and `x` are the same result, printed as `x`.
+    /// valid JSON is read as JSON, so `"x"` is printed as `x`, unless you pass --text.
     ///
     /// Waits for all children. If any has failed or was cancelled, prints no results and exits with
     /// status 1. If the script then exits with status 1, the run fails without a retry.
@@ -153,6 +153,10 @@ struct TaskArgs {
         conflicts_with = "command"
     )]
     kind: Option<String>,
+    /// Keep the command's output as text even if it is valid JSON, such as `"x"`. Nodes and workers
+    /// of 0.3.0 refuse such a task
+    #[arg(long, conflicts_with = "kind")]
+    text: bool,
     #[command(flatten)]
     options: SpecOptions,
     /// Command and arguments to run as a task of type `exec`, on a worker with --allow-exec
@@ -236,7 +240,10 @@ impl TaskArgs {
             }
             (Some(_), None) => TaskInput::Payload(payload),
             (None, _) => {
-                let payload = self.options.exec_payload(&self.command)?;
+                let mut payload = self.options.exec_payload(&self.command)?;
+                if self.text {
+                    payload.insert("text".to_owned(), true.into());
+                }
                 TaskInput::Command { payload, directory: self.directory()? }
             }
         };

@@ -11,11 +11,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dtask_core::frame::Assignment;
-use dtask_core::journal::{Suspension, WriteResult, event_of};
+use dtask_core::journal::{Fingerprint, Suspension, WriteResult, event_of};
 use dtask_core::worker::flow::{Answer, Call, Replay};
 use dtask_core::worker::{HandlerExit, HandlerSignal};
 use dtask_worker::{
-    AttemptControl, AttemptEvents, AttemptLog, CallWarnings, Runner, RunnerStart, TaskError,
+    AttemptControl, AttemptEvents, AttemptLog, CallWarnings, ReplayedSteps, Runner, RunnerStart,
+    TaskError,
 };
 use futures_util::FutureExt as _;
 use tokio::sync::oneshot;
@@ -40,6 +41,7 @@ pub(crate) struct Attempt {
 struct State {
     /// `None` once the function has ended.
     replay: Option<Replay>,
+    replayed: ReplayedSteps,
     /// The cause of the first halt. A halt that `replay` has decided overrides it.
     halt: Option<Failure>,
     /// Takes the answer to the write in flight.
@@ -189,6 +191,11 @@ impl Attempt {
     /// Returns `None` once the function has ended.
     pub(super) fn read<T>(&self, read: impl FnOnce(&Replay) -> T) -> Option<T> {
         self.state().replay.as_ref().map(read)
+    }
+
+    /// [`ReplayedSteps::is_ambiguous`] for a step without an input.
+    pub(super) fn is_ambiguous(&self, answer: &Answer) -> bool {
+        self.state().replayed.is_ambiguous(answer, Fingerprint::NONE)
     }
 
     /// Logs a warning about the call `name`, which can be a full name.

@@ -143,8 +143,7 @@ impl Flow {
     async fn begin_step(&self, name: &str, input: Fingerprint) -> Answer {
         let input = if self.any_input { Fingerprint::NONE } else { input };
         let answer = self.ask(name, Call::Step { name: name.into(), input }).await;
-        let is_second = matches!(&answer, Answer::Return(entry) if entry.name.ends_with("#2"));
-        if is_second && input == Fingerprint::NONE && !self.any_input {
+        if input == Fingerprint::NONE && !self.any_input && self.attempt.is_ambiguous(&answer) {
             let warning = format!(
                 "several steps are named `{name}`, and a replay tells them apart only by their \
                  order; put the item into the name or `StepOptions::input`, or use \

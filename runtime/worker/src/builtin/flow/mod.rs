@@ -22,7 +22,7 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::mpsc;
 
 use super::secrets::SecretMask;
-use crate::{AttemptLog, CallWarnings};
+use crate::{AttemptLog, CallWarnings, ReplayedSteps};
 use children::Parent;
 pub(super) use halt::yielded;
 use halt::{Halt, fail, lost, overlap};
@@ -35,6 +35,7 @@ pub(super) struct Flow {
     replay: Replay,
     task_id: String,
     warnings: CallWarnings,
+    replayed: ReplayedSteps,
     /// The parts of a step's idempotency key before and after its name.
     key: [String; 2],
     parent: Parent,
@@ -110,6 +111,7 @@ impl Flow {
             replay,
             task_id: task_id.to_string(),
             warnings: CallWarnings::new(assignment),
+            replayed: ReplayedSteps::default(),
             key: [format!("{task_id}:{run}:"), format!("@{}", scheduled_for.as_micros())],
             parent: Parent::new(queue, cwd),
             written,
@@ -241,8 +243,18 @@ impl Flow {
             Request::Begin { depth, operation, is_under_timeout } => {
                 let name = operation.name().to_owned();
                 self.check_order(depth, &operation)?;
-                let answer = self.begin(operation, mask).await?.map(|call| self.replay.call(call));
+                let Some(call) = self.begin(operation, mask).await? else { return Ok(None) };
+                let input =
+                    if let Call::Step { input, .. } = &call { *input } else { Fingerprint::NONE };
+                let answer = self.replay.call(call);
                 let mut warnings = self.replay.take_warnings();
+                if input != Fingerprint::NONE && self.replayed.is_ambiguous(&answer, input) {
+                    warnings.push(format!(
+                        "several steps named `{name}` have the same command, and a replay tells \
+                         them apart only by their order; put the item into the name or an \
+                         argument, or pass --any-input if the order cannot change"
+                    ));
+                }
                 if is_under_timeout {
                     warnings.push(format!(
                         "`timeout` does not limit the wait `{name}`, because a wait ends the \
@@ -252,7 +264,7 @@ impl Flow {
                 for warning in warnings {
                     self.warnings.warn(log, &name, &mask.text(&warning)).await;
                 }
-                return Ok(answer);
+                return Ok(Some(answer));
             }
             Request::Exited { code, record_failure } => {
                 self.end_body(code, record_failure, data, mask).await?

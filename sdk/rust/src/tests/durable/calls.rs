@@ -52,6 +52,20 @@ async fn repeated_steps_compare_their_input_or_warn_that_they_have_none() -> Res
 }
 
 #[tokio::test]
+async fn new_step_warns_if_an_earlier_one_with_its_name_was_replayed() -> Result<(), Error> {
+    let (worker, _) = worker(async |_, mut flow: Flow, _| {
+        flow.step("pay", async |_| Ok(())).await?;
+        flow.sleep("nap", HOUR).await;
+        flow.step("pay", async |_| Ok("paid".to_owned())).await
+    });
+    let kit = Scheduler::start(NEW_YEAR, worker).await?;
+    assert_eq!(outcome(&kit, 0).await?, "paid");
+    let log = kit.client().log("main0").await?;
+    assert!(log.contains("several steps are named `pay`"), "{log}");
+    Ok(())
+}
+
+#[tokio::test]
 async fn time_uuid_and_child_id_survive_a_replay_and_names_can_be_paths() -> Result<(), Error> {
     let (worker, effects) = worker(async |_, mut flow: Flow, effects: Effects| {
         assert_eq!(flow.is_replaying(), flow.context().attempt() > 1);

@@ -19,7 +19,10 @@ export function ofTask(type: string, payload: () => Uint8Array | undefined): num
   return leading(createHash('sha256').update(type), 2) * TYPE_UNIT + ofEncoded(payload);
 }
 
-/** Ignores the order of an object's keys, and also covers the values that JSON would empty or refuse. */
+/**
+ * Ignores the order of an object's keys, and also covers the values that JSON would empty or refuse. It is 0 if an
+ * object shows none of its state, as with private fields, because all such inputs would seem to be equal.
+ */
 export function ofStepInput(input: unknown): number {
   return input === undefined ? 0 : ofEncoded(() => JSON.stringify(input, canonical));
 }
@@ -28,7 +31,10 @@ function canonical(_: string, value: unknown): unknown {
   if (typeof value === 'bigint' || types.isRegExp(value)) return String(value);
   if (types.isSet(value) || types.isMap(value)) return [...value];
   if (typeof value !== 'object' || value === null || Array.isArray(value)) return value;
-  return Object.fromEntries(Object.entries(value).sort(([a], [b]) => (a < b ? -1 : 1)));
+  const fields = Object.entries(value);
+  if (fields.length === 0 && (value.constructor ?? Object).name !== 'Object')
+    throw new TypeError('the object has no visible fields');
+  return Object.fromEntries(fields.sort(([a], [b]) => (a < b ? -1 : 1)));
 }
 
 /** Hashes the items of a map twice: for its fingerprint, and for the value that workers of 0.3.0 compare. */

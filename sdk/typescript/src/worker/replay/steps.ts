@@ -83,7 +83,7 @@ function warnIfMatchedByOrder(
   warn(
     `order ${own}`,
     `the steps named \`${own}\` are matched by order only, so they take each other's results if their items ` +
-      'change between replays; pass each item as { input }, or pass { anyInput: true } if the order is fixed',
+      'change between replays; pass each item as plain data in { input }, or pass { anyInput: true } if the order is fixed',
   );
 }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use dtask_client::api::{ApiError, json};
-use dtask_core::journal::{Fingerprint, check_name};
+use dtask_core::journal::{Fingerprint, escape_name};
 use dtask_core::spec::text::parse_duration_ms;
 use dtask_core::worker::flow::{Call, ChildCall, StepRetries};
 use prost::Message as _;
@@ -26,17 +26,6 @@ pub(super) struct ListedCall {
     pub(super) step_end: Option<(bool, Bytes)>,
     /// Applies if `step_end` is a failure.
     pub(super) retries: Option<StepRetries>,
-}
-
-impl ListedCall {
-    /// Refuses a name or a key that a replay would escape. The service would not find it in the
-    /// journal, and would run a recorded step again.
-    pub(super) fn check_names(&self) -> Result<(), String> {
-        if let Call::First { candidates, .. } = &self.call {
-            candidates.iter().try_for_each(|(key, _)| check_name(key))?;
-        }
-        if let Call::Join(_) = self.call { Ok(()) } else { check_name(&self.name) }
-    }
 }
 
 #[derive(Deserialize)]
@@ -67,15 +56,18 @@ pub(super) fn parse(body: &[u8], mask: &SecretMask) -> Result<Vec<ListedCall>, S
 }
 
 impl Fields<'_> {
-    /// `names` has the names of the earlier calls.
+    /// `names` has the escaped names of the earlier calls.
     fn call(mut self, names: &mut BTreeSet<Box<str>>) -> Result<ListedCall, String> {
         let kind = KINDS.into_iter().find(|kind| self.unread.contains_key(*kind));
         let kind = kind.ok_or_else(|| format!(": needs one of the fields {}", KINDS.join(", ")))?;
         let name: Box<str> = self.required(kind)?;
         // The service finds an outcome by its name, so it would mistake a repeat for the first use.
         let suffix = if kind == "release" { "#released" } else { "" };
-        if kind != "join" && !names.insert(format!("{name}{suffix}").into()) {
-            return Err(format!(".{kind}: an earlier call is named {name:?}; add a number to it"));
+        let escaped = Box::<str>::from(escape_name(&name));
+        if kind != "join" && !names.insert(format!("{escaped}{suffix}").into()) {
+            return Err(format!(
+                ".{kind}: an earlier call is named {escaped:?}; add a number to it"
+            ));
         }
         let (listed_name, mut step_end, mut retries) = (name.clone(), None, None);
         let any_input = matches!(kind, "call" | "start" | "undo" | "first")
@@ -102,7 +94,8 @@ impl Fields<'_> {
             "event" => Call::Event { name, timeout_ms: self.duration("timeout")? },
             "call" => Call::Child { task: compared(self.task(&name)?), name },
             "start" => Call::Start { task: compared(self.task(&name)?), name },
-            "join" => Call::Join(name),
+            // The name can also be `RACE/KEY`.
+            "join" => Call::Join(if names.contains(&escaped) { escaped } else { name }),
             "undo" => Call::Undo { task: compared(self.task(&name)?), name },
             "release" => Call::Release(name),
             "map" => {

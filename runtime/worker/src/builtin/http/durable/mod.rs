@@ -3,6 +3,7 @@
 
 mod calls;
 mod journal;
+mod names;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -52,10 +53,10 @@ struct Given<'a> {
 struct RequestBody<'a> {
     run: String,
     body: Option<&'a RawValue>,
-    journal: BTreeMap<&'a str, journal::Outcome>,
+    journal: BTreeMap<String, journal::Outcome>,
     /// Also gives the request of each try its own `Idempotency-Key`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    retries: BTreeMap<&'a str, u32>,
+    retries: BTreeMap<String, u32>,
 }
 
 impl HttpFlow {
@@ -141,10 +142,8 @@ impl HttpFlow {
         let (mut has_written, mut should_yield) = (false, false);
         let last_step = calls.iter().rposition(|it| it.step_end.is_some()).unwrap_or(0);
         for (index, listed) in calls.into_iter().enumerate() {
-            if let Err(error) = listed.check_names() {
-                return Some(HandlerExit::failure(error, false));
-            }
             let ListedCall { name, call, step_end, retries } = listed;
+            let entries = names::missing(&self.journal, &name, &call);
             let mut answer = replay.call(call);
             for warning in replay.take_warnings() {
                 if self.warned.insert(name.clone()) {
@@ -160,6 +159,12 @@ impl HttpFlow {
                     retry = replay.next_try(policy, None);
                 }
                 answer = replay.call(retry.unwrap_or(Call::EndStep { failed, value }));
+            }
+            if matches!(answer, Answer::Write(_)) && !entries.is_empty() {
+                let changes = JournalChanges { entries, ..JournalChanges::default() };
+                if let Err(error) = self.write(changes, log).await {
+                    answer = replay.written(Err(error));
+                }
             }
             while let Answer::Write(changes) = answer {
                 let mut result = self.write(changes, log).await;
@@ -189,6 +194,7 @@ impl HttpFlow {
     }
 
     async fn write(&mut self, changes: JournalChanges, log: &AttemptLog) -> WriteResult {
+        changes.check()?;
         // A written child holds its payload, which is never shown because the child is pending.
         let mut entries = changes.entries.clone();
         log.write_journal(changes).await;
