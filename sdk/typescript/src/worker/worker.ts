@@ -201,7 +201,8 @@ export class Worker {
     const tokens = this.#attempts.tokens();
     const draining = this.#drain !== undefined;
     const instance = this.#instance;
-    return { name, instance, slots, kinds, queues, labels, tokens, draining, leaseMs, durable: true };
+    const features = { durable: true, readsKeyRun: true };
+    return { name, instance, slots, kinds, queues, labels, tokens, draining, leaseMs, ...features };
   }
 
   #welcomed({ leaseTtlMs, extends: extended }: NonNullable<LeaderToWorker['welcome']>, sent: number): void {

@@ -47,9 +47,9 @@ export class Level {
 
 export class Reader {
   level = new Level('');
-  /** The recorded entries that no call has reached yet, except those of the kind `change`. */
+  /** The recorded entries that no call has reached yet, except those of guards. */
   readonly #unread = new Map<string, Entry>();
-  readonly #changes = new Map<string, Entry>();
+  readonly #guards = new Map<string, Entry>();
   /** The names of the recorded entries by the part before their last `/`. It is built on demand. */
   #byParent: Map<string, string[]> | undefined;
   readonly #halts: Halts;
@@ -57,8 +57,10 @@ export class Reader {
 
   constructor(entries: Entry[], halts: Halts, warn: Warn) {
     [this.#halts, this.#warn] = [halts, warn];
-    for (const entry of entries)
-      (entry.kind === 'change' ? this.#changes : this.#unread).set(entry.name, entry);
+    for (const entry of entries) {
+      const isGuard = entry.kind === 'change' && !/#released(#\d+)?$/.test(entry.name);
+      (isGuard ? this.#guards : this.#unread).set(entry.name, entry);
+    }
   }
 
   get isReplaying(): boolean {
@@ -92,7 +94,7 @@ export class Reader {
 
   /** Reads the recorded entry with this name, which must be of this kind. */
   take(name: string, kind: Kind): Entry | undefined {
-    const entry = this.#unread.get(name) ?? this.#changes.get(name);
+    const entry = this.#unread.get(name) ?? this.#guards.get(name);
     this.#unread.delete(name);
     if (!entry || entry.kind === kind) return entry;
     throw this.#halts.diverge(
