@@ -231,6 +231,11 @@ impl JournalEntry {
         parts.next().filter(|_| parts.next() == Some("released"))
     }
 
+    /// Whether a replay may leave this entry unread, as it may that of a `changed` guard.
+    pub fn is_guard(&self) -> bool {
+        self.kind == EntryKind::Change && self.released_call().is_none()
+    }
+
     pub fn size_bytes(&self) -> usize {
         entry_bytes(&self.name, &self.value) + self.error_class.len()
     }

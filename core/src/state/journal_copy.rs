@@ -12,7 +12,7 @@ use bytes::Bytes;
 
 use self::codec::encode;
 pub(crate) use self::codec::{CopiedRow, needs_level_4, read};
-pub use self::codec::{copy_for_level_3, copy_has_entries};
+pub use self::codec::{copy_for_level_3, copy_has_entries, copy_without_keys};
 use super::{JournalAction, JournalChange};
 use crate::id::RunNumber;
 use crate::journal::{self, EntryKind, EntryState, JournalEntry, is_below};

@@ -126,9 +126,9 @@ pub enum Answer {
 /// The replay of one attempt.
 #[derive(Debug, Default)]
 pub struct Replay {
-    /// The recorded entries that no call has reached yet, except those of the kind `Change`.
+    /// The recorded entries that no call has reached yet, except those of guards.
     unread: BTreeMap<Box<str>, JournalEntry>,
-    /// Entries of the kind `Change`. Code may stop reading them once no run takes the old branch.
+    /// The entries of guards. Code may stop reading them once no run takes the old branch.
     changes: BTreeMap<Box<str>, JournalEntry>,
     outermost: Scope,
     /// The iterations in progress, outermost first.
@@ -180,7 +180,7 @@ type Halt = Box<HandlerExit>;
 impl Replay {
     pub fn new(journal: Vec<JournalEntry>) -> Self {
         let entries = journal.into_iter().map(|entry| (entry.name.clone(), entry));
-        let (changes, unread) = entries.partition(|(_, entry)| entry.kind == EntryKind::Change);
+        let (changes, unread) = entries.partition(|(_, entry)| entry.is_guard());
         Self { unread, changes, ..Self::default() }
     }
 

@@ -47,7 +47,7 @@ class Model:
         """The inputs of the steps whose bodies have failed."""
         self._cluster = cluster
         self._known = dict(cluster.journal)
-        self._unread = {name for name, entry in self._known.items() if entry.kind != "change"}
+        self._unread = {name for name in self._known if "#changed" not in name}
         self._prefix = ""
         self._calls: list[Call] = []
         self._guards: dict[str, bool] = {}
@@ -187,6 +187,7 @@ class Model:
 
     def _release(self, name: str) -> None:
         if name in self._known:
+            self._unread.discard(name)
             self.reached.add(Situation.RELEASE_REPLAYED)
         else:
             self._write([Entry("change", name, fingerprint=0)])

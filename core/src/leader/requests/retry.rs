@@ -5,12 +5,13 @@ use alloc::format;
 use super::replies::require_level;
 use crate::api::{Mutation, Rejection};
 use crate::id::RunNumber;
+use crate::leader::workers::sessions::Sessions;
 use crate::limits;
 use crate::member::{LEVEL_2, LEVEL_3, LEVEL_4};
 use crate::spec::{child, steps};
-use crate::state::copy_for_level_3;
 use crate::state::view::{TaskStatus, TaskView};
 use crate::state::{OriginalRun, OwnPayload, RequestId, RerunKind, RunInput, State};
+use crate::state::{copy_for_level_3, copy_without_keys};
 
 /// The inputs that the retry in `mutation` inherits. `None` for a trigger, and wherever `apply`
 /// makes no run. Fails if the retry could not do the same work as the run that it repeats.
@@ -19,6 +20,7 @@ pub(super) fn inputs_to_keep(
     key: Option<RequestId<'_>>,
     task: &TaskView,
     state: &State,
+    sessions: &Sessions,
 ) -> Result<Option<RunInput>, Rejection> {
     let Mutation::Trigger { kind: wish, payload, stored_run, .. } = mutation else {
         return Ok(None);
@@ -87,8 +89,11 @@ pub(super) fn inputs_to_keep(
             ));
         }
         input.journal.clone_from(&stored.journal);
+        let mut workers = sessions.serving(&task.profile.queue, &task.profile.kind);
         if state.level() < LEVEL_4 {
             input.journal = stored.journal.as_ref().and_then(copy_for_level_3);
+        } else if workers.any(|worker| worker.hello.ignores_key_run) {
+            input.journal = stored.journal.as_ref().map(copy_without_keys);
         }
         // After the restore of an older backup, history can have rows of a higher level.
         if input.journal.is_none() {

@@ -86,6 +86,13 @@ pub fn copy_has_entries(copy: &[u8]) -> bool {
     read(copy).is_ok_and(|rows| rows.iter().any(|row| row.entry().is_some()))
 }
 
+/// A copy whose run gets idempotency keys of its own.
+pub fn copy_without_keys(copy: &Bytes) -> Bytes {
+    let Ok(mut rows) = read(copy) else { return copy.clone() };
+    rows.retain(|row| !matches!(row, CopiedRow::KeyRun(_)));
+    encode(&rows)
+}
+
 /// A copy without its events and keys. `None` if one of its entries needs level 4.
 pub fn copy_for_level_3(copy: &Bytes) -> Option<Bytes> {
     let Ok(mut rows) = read(copy) else { return Some(copy.clone()) };

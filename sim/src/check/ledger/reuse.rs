@@ -32,6 +32,13 @@ impl LedgerRecord {
         self.payload_override.or(self.flow.family.kept_payload)
     }
 
+    /// S125: a plain retry is accepted exactly if it has the payload that gave this run's results.
+    pub fn s125_results_keep_their_payload(&self, payload: &[u8], is_accepted: bool) -> Verdict {
+        let is_right = self.began.is_none_or(|(_, own)| is_accepted == (own == xxh3_64(payload)));
+        hold!("S125", is_right, "a retry with {payload:?} (accepted: {is_accepted}) of {self:?}");
+        Ok(())
+    }
+
     /// Whether a retry may start with the entry in `row`. It is recorded and was not compensated, and
     /// only a child without a success changes its state.
     fn can_pass_on(&self, row: &JournalChange, entry: &JournalEntry) -> bool {

@@ -43,8 +43,11 @@ impl World {
         let calls =
             Vec::from_iter(rows.iter().filter(|row| row.kind.is_some()).map(|row| &*row.name));
         let from = (!calls.is_empty() && rng.chance(1, 2)).then(|| pick(rng, &calls));
-        let mut copy = JournalCopy::new(from.map_or(Repeat::Failed, Repeat::From));
-        rows.iter().for_each(|row| copy.add(row));
+        let copy = || {
+            let mut copy = JournalCopy::new(from.map_or(Repeat::Failed, Repeat::From));
+            rows.iter().for_each(|row| copy.add(row));
+            copy
+        };
         let (_, old) = ledger.run_and_serial(task.serial, number.0)?;
         let record = ledger.record(old)?;
         // A retry runs the program of its first run here, whatever its payload is.
@@ -53,7 +56,7 @@ impl World {
             key_run: Some(number),
             payload: None,
         };
-        let journal = match copy.finish(target) {
+        let journal = match copy().finish(target) {
             Ok(journal) => journal,
             Err(CopyError::MapItem(name)) if name.contains('/') => return None,
             Err(CopyError::Superseded(_)) if number.0 < task.runs_count => return None,
@@ -78,6 +81,10 @@ impl World {
         };
         let verdict = match copy_has_entries(&journal) {
             false => ledger.s125_successes_are_reused(old, None, from),
+            true if rows.iter().any(|row| row.payload_hash.is_some()) => {
+                let strict = copy().finish(CopyTarget { payload: Some(&task.payload), ..target });
+                record.s125_results_keep_their_payload(&task.payload, strict.is_ok())
+            }
             true => Ok(()),
         };
         for copy in copy_for_level_3(&journal).iter().chain([&journal]) {

@@ -5,7 +5,9 @@ use super::*;
 use crate::journal::EntryKind::{Change, Child, Undo};
 use crate::journal::{Fingerprint, Identity};
 use crate::member::LEVEL_4;
-use crate::state::{CopyError, CopyTarget, JournalCopy, Repeat, copy_for_level_3};
+use crate::state::{
+    CopyError, CopyTarget, JournalCopy, OriginalRun, Repeat, Rerun, RerunKind, copy_for_level_3,
+};
 
 fn run() -> Run {
     let mut run = Run::new();
@@ -139,4 +141,19 @@ fn half_of_the_compensations_are_a_trouble() {
     assert_eq!(run.rig.state.troubled_journals().count(), 0);
     run.spawn(vec![task_entry("u", Undo)]);
     assert!(run.rig.state.troubled_journals().any(|it| it.has_many_undos));
+}
+
+#[test]
+fn retry_that_was_planned_for_another_revision_is_refused() {
+    let mut run = run();
+    run.add(result("render", Step, "north"));
+    let journal = &run.copy(create("a").payload).expect("it has that payload");
+    run.fail();
+    run.retry(None).expect("it can be retried");
+    run.fail();
+    let (target, scheduled_for) = (run.rig.state.find("a").expect("it is in memory"), run.rig.at);
+    let original =
+        Some(OriginalRun { run: RunNumber(2), scheduled_for, payload: None, revision: 0, journal });
+    let rerun = Rerun { kind: RerunKind::RetryLatest, original, ..Rerun::default() };
+    assert_eq!(run.rig.one(Command::Trigger { target, rerun }), Applied::Refused(Refusal::Stale));
 }
