@@ -21,7 +21,9 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import date, datetime, timezone
 from decimal import Decimal
-from functools import partial
+from enum import Enum
+from functools import cached_property, partial
+from types import SimpleNamespace
 from typing import Any
 
 import pydantic
@@ -92,6 +94,23 @@ class Record:
         self.id = id
 
 
+class DjangoRow:
+    _meta = SimpleNamespace(pk=SimpleNamespace(attname="number"))
+
+    def __init__(self, number: str) -> None:
+        self._state, self.number = SimpleNamespace(adding=False), number
+
+
+class AlchemyRow:
+    def __init__(self, id: str) -> None:
+        self._sa_instance_state = SimpleNamespace(key=(AlchemyRow, (id,), None))
+
+
+class Stage(str, Enum):
+    PAY = "pay"
+    SHIP = "ship"
+
+
 def pay(*_: object, **__: object) -> None: ...
 
 
@@ -122,6 +141,11 @@ async def stop(state: object) -> dtask.Done[None]:
         lambda flow, step, name: flow.step(step, lambda it=name: pay(it)),
         lambda flow, step, name: flow.step(step, (lambda row: lambda: pay(row["ids"][0]))({"ids": [name]})),
         lambda flow, step, name: flow.step(step, (lambda row: lambda: pay(row.id.upper()))(Record(name))),
+        lambda flow, step, name: flow.step(step, (lambda row: lambda: pay(row))({"id": name})),
+        lambda flow, step, name: flow.step(step, (lambda row: lambda: pay(row))(DjangoRow(name))),
+        lambda flow, step, name: flow.step(step, pay, DjangoRow(name), "EUR"),
+        lambda flow, step, name: flow.step(step, pay, [AlchemyRow(name)]),
+        lambda flow, step, name: flow.step(step, pay, [dict.fromkeys("abcdefgh")] * 999 + [{"id": name}]),
         lambda flow, step, name: asyncio.create_task(flow.step(step, pay, name)),
     ],
 )
@@ -160,7 +184,14 @@ async def in_async_for(flow: Flow) -> None:
         await flow.sleep("pause", 1)
 
 
-@pytest.mark.parametrize("function", [in_comprehension, in_handler, in_async_for])
+async def by_index(flow: Flow) -> None:
+    rows = list(unpaid)
+    for index in range(len(rows)):
+        await flow.step(Stage.PAY, lambda: pay(rows[index]))
+        await flow.sleep("pause", 1)
+
+
+@pytest.mark.parametrize("function", [in_comprehension, in_handler, in_async_for, by_index])
 def test_each_form_of_for_repeats_a_call(function: Callable[..., Any]) -> None:
     run, unpaid[:] = Run(function), "ab"
     run.attempt()
@@ -189,6 +220,39 @@ def test_timestamp_of_a_single_call_only_warns(caplog: pytest.LogCaptureFixture)
     assert run.log.count("`before` has another input") == 3
     problem, replay = asyncio.run(check_command.replay_attempt(run.task.signature, run.assignment()))
     assert (problem, len(replay.warnings)) == ("", 4)
+
+
+def test_names_that_a_loop_iterates_are_single_calls() -> None:
+    async def stages(flow: Flow) -> None:
+        for name, body in [("build", pay), ("deploy", pay)]:
+            await flow.step(name, body, time.time_ns())
+        for stage in Stage:
+            await flow.step(stage, pay, time.time_ns())
+        await flow.sleep("pause", 1)
+
+    (run := Run(stages)).result()
+    assert run.log.count("has another input") == 4
+
+
+@pytest.mark.parametrize("is_property", [False, True])
+def test_shared_object_that_is_created_on_first_use_does_not_diverge(is_property: bool) -> None:
+    class Services:
+        @cached_property
+        def settings(self) -> Model:
+            return Model(name="shop")
+
+    services, holder = Services(), SimpleNamespace(settings=None)
+
+    async def send(flow: Flow) -> None:
+        await flow.step("first", pay, {})
+        if not is_property:
+            holder.settings = holder.settings or Model(name="shop")
+        for name in "ab":
+            await flow.step("send", pay, name, holder.settings or services.settings)
+        await flow.sleep("pause", 1)
+
+    (run := Run(send)).result()
+    assert run.log == ""
 
 
 @pytest.mark.parametrize("how", ["argument", "closure", "method", "counter", "attribute"])
@@ -252,7 +316,7 @@ def test_fingerprints_never_change() -> None:
             await flow.step("a", lambda: pay(row["id"], [row["items"][0].name.upper() for _ in "a"], row["items"][-1]))
 
     (run := Run(record)).result()
-    assert [it.fingerprint for it in run.journal.values()] == [2651173292, 2384885905, 3152338314, 2253902841]
+    assert [it.fingerprint for it in run.journal.values()] == [2651173292, 2384885905, 1635128724, 2253902841]
 
 
 def test_unusual_arguments_are_left_alone() -> None:
@@ -261,7 +325,7 @@ def test_unusual_arguments_are_left_alone() -> None:
             raise SystemExit("evaluated")
 
     async def unusual(flow: Flow) -> list[int]:
-        cycle: list[Any] = [float("nan")]
+        cycle: list[Any] = [float("nan"), type("float64", (float,), {})("nan")]
         cycle.append(cycle)
         await flow.step("a", pay, cycle, Lazy(), [Lazy()], 10**5_000)
         return await flow.step("b", lambda it: list(it), iter([1, 2]))

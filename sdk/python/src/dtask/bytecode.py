@@ -63,16 +63,21 @@ def _leading_to(offset: int, predecessors: Mapping[int, list[int]], without: int
 
 
 @lru_cache(_CACHED)
-def is_in_for(code: CodeType, offset: int) -> bool:
-    """Whether a `for` loop or a comprehension can repeat the instruction at this offset."""
-    instructions = [it for it in dis.get_instructions(code) if it.opname != "EXTENDED_ARG"]
+def for_operands(code: CodeType, offset: int) -> frozenset[str] | None:
+    """The strings and names in the `for` loops or comprehensions that repeat this offset, or None if there are none."""
+    # In Python 3.10, each iteration of an `async for` starts with SETUP_FINALLY.
+    instructions = [it for it in dis.get_instructions(code) if it.opname not in ("EXTENDED_ARG", "SETUP_FINALLY")]
     offset = max(it.offset for it in instructions if it.offset <= offset)
     predecessors = _predecessors(code)
-    return any(
-        offset in _leading_to(head.offset, predecessors, without=entry.offset)
+    loops = (
+        _leading_to(head.offset, predecessors, without=entry.offset)
         for entry, head in pairwise(instructions)
         if head.opname in ("FOR_ITER", "GET_ANEXT")
     )
+    if not (body := {it for loop in loops if offset in loop for it in loop}):
+        return None
+    loads = (it for it in instructions if it.offset in body and it.opname in ("LOAD_CONST", "LOAD_GLOBAL", "LOAD_ATTR"))
+    return frozenset(it.argval for it in loads if type(it.argval) is str)
 
 
 def constant_captures(code: CodeType) -> dict[CodeType, frozenset[str]]:

@@ -6,10 +6,11 @@ import asyncio
 import inspect
 import sys
 from collections.abc import Awaitable, Callable, Iterator
+from enum import Enum
 from types import FrameType
 from typing import Any
 
-from dtask.bytecode import is_in_for
+from dtask.bytecode import for_operands
 
 _ASYNC = inspect.CO_COROUTINE | inspect.CO_ASYNC_GENERATOR
 # The context managers of asyncio, async-timeout and AnyIO.
@@ -43,17 +44,22 @@ class CallSite:
         yield from reversed(waiting)
 
     def repeats(self, name: str) -> bool:
-        """Whether the call is in a `for` loop and has a constant name, unlike `f"pay {id}"`."""
-        is_looped = is_constant = False
+        """Whether the call's name is a constant inside a `for` loop, unlike `f"pay {id}"` or the loop's own item."""
+        is_constant = False
         for frame in self.frames():
             if (code := frame.f_code) is run_iteration.__code__:
                 break
             if frame.f_globals.get("__package__") not in (__package__, "asyncio"):
-                constants = [*code.co_consts, *map(frame.f_globals.get, code.co_names)]
-                constants += [vars(it).get(key) for it in constants if _is_namespace(it) for key in code.co_names]
+                looped = for_operands(code, frame.f_lasti)
+                strings = [it for it in code.co_consts if type(it) is str and (looped is None or it in looped)]
+                names = [it for it in code.co_names if looped is None or it in looped]
+                constants = [*strings, *map(frame.f_globals.get, names)]
+                constants += [vars(it).get(key) for it in constants if _is_namespace(it) for key in names]
                 is_constant |= any(issubclass(type(it), str) and it == name for it in constants)
-                is_looped |= is_in_for(code, frame.f_lasti)
-        return is_looped and (is_constant or type(name) is not str)
+                is_constant |= isinstance(name, Enum) and name.name in names
+                if is_constant and looped is not None:
+                    return True
+        return False
 
     def has_timeout(self) -> bool:
         """Whether the function has put a timeout of the event loop around the call."""

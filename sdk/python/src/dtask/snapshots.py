@@ -10,11 +10,12 @@ import dataclasses
 import datetime
 import decimal
 import enum
+import math
 import pathlib
 import uuid
 import zlib
 from collections import deque
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from functools import lru_cache
 from itertools import islice
 from types import FunctionType, MemberDescriptorType
@@ -32,7 +33,8 @@ _SCALARS = (
 )
 # Only the size of a larger dict or set counts, because choosing among its keys would mean sorting all of them.
 _KEYS_MAX = 256
-_LIST_END = 16
+# A long list is sampled at its ends. A row costs about as much to copy as 16 scalars.
+_LIST_END, _ROWS_END = 16, 1
 _TEXT_END = 16 << 10
 _DEPTH_MAX = 8
 
@@ -59,6 +61,16 @@ def attribute(value: object, name: str) -> Any:
     if type(getattr(type(value), name, None)) is MemberDescriptorType:
         return getattr(value, name, OPAQUE)
     return attributes(value).get(name, OPAQUE)
+
+
+def primary_key(value: object) -> Any:
+    """The key of a row that Django or SQLAlchemy has stored, or None. Its other columns may be loaded lazily."""
+    found = attributes(value)
+    if "_sa_instance_state" in found and (key := attributes(found["_sa_instance_state"]).get("key")):
+        return key[1]
+    if "_state" in found and attributes(found["_state"]).get("adding") is False:
+        return found.get(attribute(attribute(attribute(type(value), "_meta"), "pk"), "attname"))
+    return None
 
 
 @lru_cache(1_024)
@@ -98,6 +110,9 @@ class Snapshot:
             return self._sequence(value, depth)
         if issubclass(kind, (set, frozenset)):
             return [len(value), self._sorted(value, depth)[1]]
+        key = primary_key(value)
+        if key is not None and not self._package:
+            return [None, self.of(key, depth + 1)]
         if names := fields(kind):
             # Adding an optional field must not change the copy.
             found = {name: it for name in names if (it := attribute(value, name)) is not None}
@@ -108,7 +123,7 @@ class Snapshot:
             return self._each([contents(it) for it in value.__closure__ or () if not self._is_shared(it)], depth)
         if kind.__module__.partition(".")[0] == self._package:
             return self._each([it for name, it in attributes(value).items() if not name.startswith("_")], depth)
-        return OPAQUE
+        return OPAQUE if key is None else self.of(key, depth + 1)
 
     def _each(self, items: Collection[Any], depth: int) -> list[Any]:
         self._budget -= len(items) + 1
@@ -118,8 +133,10 @@ class Snapshot:
         ]
 
     def _sequence(self, items: Any, depth: int) -> list[Any]:
-        ends = items if len(items) <= 2 * _LIST_END else [*_start(items), *_start(reversed(items))]
-        return [len(items), self._each(ends, depth)]
+        if (size := len(items)) > 2 * _LIST_END:
+            end = _LIST_END if issubclass(type(items[0]), _SCALARS) else _ROWS_END
+            items = [*islice(items, end), *islice(reversed(items), end)]
+        return [size, self._each(items, depth)]
 
     def _sorted(self, keys: Collection[Any], depth: int) -> tuple[list[Any], list[Any]]:
         """The keys in an order that does not depend on their hashes, and their copies."""
@@ -139,7 +156,8 @@ class Snapshot:
         if isinstance(value, (str, bytes)):
             return str.__str__(value) if isinstance(value, str) and len(value) <= SHORT_TEXT_MAX else self._text(value)
         if isinstance(value, (int, float)):
-            return int(value) if isinstance(value, int) else float(value)
+            # Lists that contain NaN are equal only if it is the same object.
+            return int(value) if isinstance(value, int) else math.nan if math.isnan(value) else float(value)
         return str(value)
 
     def _text(self, text: Any) -> list[int]:
@@ -147,10 +165,6 @@ class Snapshot:
         sample = text if len(text) <= 2 * end else text[:end] + text[:: len(text) // SHORT_TEXT_MAX] + text[-end:]
         self._budget -= len(sample) >> 9
         return [len(text), zlib.crc32(utf8(sample) if isinstance(sample, str) else sample)]
-
-
-def _start(items: Iterable[Any]) -> Iterable[Any]:
-    return islice(items, _LIST_END)
 
 
 def contents(cell: Any) -> Any:

@@ -27,6 +27,7 @@ from dtask.snapshots import (
     fields,
     is_immutable,
     is_row,
+    primary_key,
 )
 
 # These limit the time that a step spends on each large argument, and on each large variable that it captures.
@@ -51,11 +52,17 @@ class Surroundings:
         self._site, self._owner = site, getattr(function, "__self__", None)
         self._shared: dict[int, object] = dict(self.outer_cells)
         self._searched: set[int] = set()
+        self._namespaces: list[Mapping[str, Any]] = []
+        self._variables: list[tuple[Mapping[str, Any], str]] = []
+        self._searched_state: list[int] = []
 
     def is_shared(self, value: object) -> bool:
         """Whether the calling code can name this object from outside the attempt, as in `clients.payments`."""
         if self.has_moved:
             self.has_moved = False
+            # A client that is created on first use must count as shared in the attempt that creates it, too.
+            if self._state() != self._searched_state:
+                self._searched, self._namespaces, self._variables = set(), [], []
             for frame in self._site.frames():
                 if id(frame.f_code) not in self._searched:
                     self._searched.add(id(frame.f_code))
@@ -65,21 +72,28 @@ class Surroundings:
 
     def _search(self, code: CodeType, variables: Mapping[str, Any]) -> None:
         names = bytecode.names(code)
-        found = [self._owner, *map(contents, self.outer_cells.values()), *_named(variables, names)]
+        found = [self._owner, *map(contents, self.outer_cells.values()), *self._named(variables, names)]
         seen: dict[int, object] = {}
         for it in found:
             if id(it) not in seen and len(seen) < _SEARCHED_OBJECTS_MAX:
                 seen[id(it)] = it
                 if type(it) is not FunctionType:
-                    found += _named(attributes(it), names)
+                    found += self._named(attributes(it), names)
                 elif it.__code__.co_argcount == 0 and _is_application(it.__globals__):
                     # It may be a function such as `get_cache()`.
-                    found += _named(it.__globals__, bytecode.names(it.__code__))
+                    found += self._named(it.__globals__, bytecode.names(it.__code__))
         self._shared |= seen
+        self._searched_state = self._state()
 
+    def _named(self, variables: Mapping[str, Any], names: Iterable[str]) -> list[Any]:
+        found = sorted(variables.keys() & names)
+        self._namespaces.append(variables)
+        self._variables += [(variables, it) for it in found]
+        return [variables[it] for it in found]
 
-def _named(variables: Mapping[str, Any], names: Iterable[str]) -> list[Any]:
-    return [variables[it] for it in sorted(variables.keys() & names)]
+    def _state(self) -> list[int]:
+        """Changes when a variable that the search has read is assigned, or one is added beside it."""
+        return [*map(len, self._namespaces), *[id(it.get(name)) for it, name in self._variables]]
 
 
 def _is_application(variables: Mapping[str, Any]) -> bool:
@@ -171,14 +185,18 @@ class StepInput:
         else:
             self._mutable.append(copy)
             self._watched.append(_Watched(label, value, True, copy))
+            if type(value) not in (dict, list) and primary_key(value) is not None:
+                self._watch(label, value)
 
     def _add_closure(self, function: FunctionType) -> None:
         code, surroundings = function.__code__, self._surroundings
         constant = surroundings.constant_captures.get(code)
         if constant is None and surroundings.is_shared(function):
             return
-        for it in (*(function.__defaults__ or ()), *(function.__kwdefaults__ or {}).values()):
+        defaults = (*(function.__defaults__ or ()), *(function.__kwdefaults__ or {}).values())
+        for it in defaults:
             self._add_argument("an argument", it)
+        has_index, lists = int in map(type, defaults), {}
         for name, paths in bytecode.captured_reads(code).items():
             cell = (function.__closure__ or ())[code.co_freevars.index(name)]
             if id(cell) in surroundings.outer_cells:
@@ -186,17 +204,25 @@ class StepInput:
             value = contents(cell)
             if not paths or not is_immutable(value):
                 self._watch(f"the variable `{name}`", cell)
+            if type(value) in (list, tuple) and () in paths:
+                lists[name] = value
             # A variable with one value for all calls cannot tell them apart, and may be a timestamp or a password.
             if constant and name in constant:
                 self._skip(value)
             elif is_immutable(value):
                 self._captured += [self._copy(value, True)] if paths else []
+                has_index |= type(value) is int
             elif not surroundings.is_shared(value):
                 for read in dict(_follow(value, it) for it in paths).values():
                     if is_immutable(read):
                         self._captured.append(self._copy(read, True))
                     else:
                         self._skip(read)
+                        if (key := _key_of(read)) is not None and is_immutable(key):
+                            self._captured.append(self._copy(key, True))
+        # In `rows[i]` or `rows[i : i + 100]`, the number does not identify the rows.
+        for name, value in lists.items() if has_index else ():
+            self._add_argument(f"the variable `{name}`", value)
 
     def _skip(self, value: object) -> None:
         if not issubclass(type(value), (type, ModuleType, FunctionType)):
@@ -218,6 +244,15 @@ class StepInput:
             return OPAQUE
 
 
+def _key_of(row: Any) -> Any:
+    """Identifies a row that a closure uses as a whole, as in `lambda: pay(row)`."""
+    kind: type = type(row)
+    if issubclass(type(row), dict):
+        return dict.get(row, "id")
+    key = primary_key(row)
+    return attribute(row, "id") if key is None and "id" in fields(kind) else key
+
+
 def _follow(value: Any, path: bytecode.Path) -> tuple[bytecode.Path, Any]:
     """Follows a path as far as that runs no code of the application. Returns that part of it, and the value there."""
     for depth, (is_attribute, key) in enumerate(path):
@@ -225,7 +260,8 @@ def _follow(value: Any, path: bytecode.Path) -> tuple[bytecode.Path, Any]:
         found = OPAQUE
         if is_attribute:
             # The other attributes of an arbitrary object may be the state of a client.
-            found = attribute(value, key) if key == "id" or key in fields(kind) else OPAQUE
+            if (key == "id" or key in fields(kind)) and primary_key(value) is None:
+                found = attribute(value, key)
         elif issubclass(kind, dict):
             found = dict.get(value, key, OPAQUE)
         elif (kind in (list, tuple) or is_row(kind)) and type(key) is int and 0 <= key < len(value):
