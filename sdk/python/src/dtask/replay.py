@@ -97,7 +97,8 @@ class Replay:
         """The full names of each race's candidates."""
         for entry in entries:
             name, kind = entry.name, entry.kind
-            (self._changes if kind == w.ENTRY_KIND_CHANGE else self._unread)[name] = entry
+            is_guard = kind == w.ENTRY_KIND_CHANGE and "#released" not in name
+            (self._changes if is_guard else self._unread)[name] = entry
             if kind == w.ENTRY_KIND_FIRST:
                 self._candidates[name] = []
             # The name of a loop's result has an odd number of parts.

@@ -102,7 +102,7 @@ class WorkerToLeader(_message.Message):
     def __init__(self, session: _Optional[int] = ..., hello: _Optional[_Union[WorkerHello, _Mapping]] = ..., heartbeat: _Optional[_Union[WorkerHeartbeat, _Mapping]] = ..., started: _Optional[_Union[WorkerStarted, _Mapping]] = ..., reports: _Optional[_Union[WorkerReports, _Mapping]] = ..., output: _Optional[_Union[WorkerOutput, _Mapping]] = ..., draining: _Optional[_Union[WorkerDraining, _Mapping]] = ..., save: _Optional[_Union[WorkerSave, _Mapping]] = ..., progress: _Optional[_Union[WorkerProgress, _Mapping]] = ..., writes: _Optional[_Union[WorkerWrites, _Mapping]] = ...) -> None: ...
 
 class WorkerHello(_message.Message):
-    __slots__ = ("name", "instance", "slots", "kinds", "queues", "labels", "tokens", "draining", "lease_ms", "durable")
+    __slots__ = ("name", "instance", "slots", "kinds", "queues", "labels", "tokens", "draining", "lease_ms", "durable", "reads_key_run")
     NAME_FIELD_NUMBER: _ClassVar[int]
     INSTANCE_FIELD_NUMBER: _ClassVar[int]
     SLOTS_FIELD_NUMBER: _ClassVar[int]
@@ -113,6 +113,7 @@ class WorkerHello(_message.Message):
     DRAINING_FIELD_NUMBER: _ClassVar[int]
     LEASE_MS_FIELD_NUMBER: _ClassVar[int]
     DURABLE_FIELD_NUMBER: _ClassVar[int]
+    READS_KEY_RUN_FIELD_NUMBER: _ClassVar[int]
     name: str
     instance: int
     slots: int
@@ -123,7 +124,8 @@ class WorkerHello(_message.Message):
     draining: bool
     lease_ms: int
     durable: bool
-    def __init__(self, name: _Optional[str] = ..., instance: _Optional[int] = ..., slots: _Optional[int] = ..., kinds: _Optional[_Iterable[str]] = ..., queues: _Optional[_Iterable[str]] = ..., labels: _Optional[_Iterable[str]] = ..., tokens: _Optional[_Iterable[int]] = ..., draining: _Optional[bool] = ..., lease_ms: _Optional[int] = ..., durable: _Optional[bool] = ...) -> None: ...
+    reads_key_run: bool
+    def __init__(self, name: _Optional[str] = ..., instance: _Optional[int] = ..., slots: _Optional[int] = ..., kinds: _Optional[_Iterable[str]] = ..., queues: _Optional[_Iterable[str]] = ..., labels: _Optional[_Iterable[str]] = ..., tokens: _Optional[_Iterable[int]] = ..., draining: _Optional[bool] = ..., lease_ms: _Optional[int] = ..., durable: _Optional[bool] = ..., reads_key_run: _Optional[bool] = ...) -> None: ...
 
 class WorkerHeartbeat(_message.Message):
     __slots__ = ("seq", "tokens")
