@@ -114,6 +114,22 @@ fn child_whose_outcome_is_lost_fails_and_its_parent_is_paused() {
 }
 
 #[test]
+fn backup_of_level_3_takes_no_error_class_from_history() {
+    let (mut lost, _, token) = started();
+    write(&mut lost, (token, 1), vec![child("ship")]);
+    suspend(&mut lost, token, "ship");
+    let backup = copy(&mut lost.state);
+    let mut lost = lost.at_level(crate::member::LEVEL_4);
+    let token = lost.start(find(&lost, "ship"), 1);
+    lost.one(Command::Close(Close { error_class: "Declined", ..close(token, Failed) }));
+    let (restored, _) = restore(backup, &lost);
+    for (rig, class) in [(&lost, "Declined"), (&restored, "")] {
+        let journal = rig.state.journal_of(view(rig).0).expect("it is durable");
+        assert_eq!((journal[0].state, &*journal[0].error_class), (EntryState::Failed, class));
+    }
+}
+
+#[test]
 fn race_keeps_its_winner() {
     let (mut lost, task, token) = started();
     let race = JournalEntry { kind: EntryKind::First, ..event("race") };

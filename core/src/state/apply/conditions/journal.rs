@@ -319,7 +319,7 @@ impl State {
     }
 
     /// A restore can take an entry from history that was written at a higher feature level.
-    pub(super) fn at_own_level(&self, entry: JournalEntry) -> JournalEntry {
+    pub(in crate::state::apply) fn at_own_level(&self, entry: JournalEntry) -> JournalEntry {
         if self.meta.level >= LEVEL_4 { entry } else { entry.with_error_class("") }
     }
 

@@ -160,7 +160,8 @@ impl State {
             if entry.kind == EntryKind::First || journal.race_of(&entry.name).is_some() {
                 self.settle_entry(slot, entry, changes);
             } else {
-                self.edit(slot).journal(|journal| journal.settle(entry));
+                let entry = self.at_own_level(entry.clone());
+                self.edit(slot).journal(|journal| journal.settle(&entry));
             }
         }
         lost.iter().for_each(|entry| self.settle_entry(slot, entry, changes));

@@ -125,6 +125,9 @@ fn failure_cancels_children_and_then_compensates_newest_first() {
     run.complete(release, AttemptOutcome::Failed, "gone");
     run.complete(run.spawned("l/1/refund"), AttemptOutcome::Succeeded, "");
     assert_eq!(run.rig.status("a"), "failed compensation failed: release; broken");
+    let mut view = run.rig.state.task_view(run.task).and_then(|it| it.last_run).expect("it ran");
+    view.reason = view.reason.replace("broken", "replaced").into();
+    assert_eq!(view.reason_code(), Some(crate::spec::ReasonCode::Replaced));
 }
 
 #[test]
