@@ -131,7 +131,7 @@ fn cancelled_run_compensates_and_its_retry_starts_again() -> Result<()> {
     ] {
         let (_, output) =
             dtask_tests::process::run_cli(&cluster.servers(), &Vec::from_iter(line.split(' ')))?;
-        ensure!(output.contains(note), "{output}");
+        ensure!(output.contains(note) && output.contains("new idempotency keys"), "{output}");
         let approve = until_child_waits(&cluster)?;
         prints(&cluster, &format!("task send {approve} go"), 0, "delivered")?;
         run(&cluster, "task wait order", 0)?;
@@ -164,6 +164,7 @@ fn retry_keeps_keys_and_events_and_asks_about_another_payload() -> Result<()> {
     let (_, output) =
         dtask_tests::process::run_cli(&cluster.servers(), &["task", "retry", "bill"])?;
     ensure!(output.contains("run again: `charge`"), "{output}");
+    ensure!(output.contains("steps keep their idempotency keys"), "{output}");
     run(&cluster, "task wait bill --run 2", 1)?;
 
     std::fs::write(cluster.folder().join("fixed"), "")?;

@@ -101,7 +101,8 @@ pub(crate) enum ChildCommand {
     ///
     /// The task is as for `dtask flow call`. These compensations run one at a time, newest first,
     /// without running the script again. Register each before the step that it reverts, and make
-    /// it tolerate that the step has not happened.
+    /// it tolerate that the step has not happened. It has 10 retries by default. It is not a step,
+    /// so use `DTASK_TASK_ID` as its idempotency key.
     #[command(after_help = "Examples:
   dtask flow undo release-room -- ./release.sh \"$booking\"")]
     Undo(Box<ChildArgs>),

@@ -86,10 +86,15 @@ pub(super) async fn note_reused(client: &Client, task: &v1::Task) {
     {
         note_repeated(&old.changes, &BTreeSet::from_iter(names.iter().map(|it| it.as_str())));
     }
+    // The value of that row is the number of the run whose keys are kept.
+    out::note(match copied.is_some_and(|row| !journal.changes[row].value.is_empty()) {
+        true => "steps keep their idempotency keys, but the steps of a repeated child get new ones",
+        false => "steps get new idempotency keys, so an effect that was not undone happens again",
+    });
     if let Some(v1::JournalChange { name, .. }) = failure {
         out::note(&format!(
             "that includes the failure of `{name}`, because a later call was recorded; to run it \
-             again, retry with --from"
+             again with a new idempotency key, retry with --from"
         ));
     }
 }

@@ -34,7 +34,10 @@ _key: contextvars.ContextVar[str] = contextvars.ContextVar("dtask_idempotency_ke
 def idempotency_key() -> str:
     """In the body of a durable function's step: a key that is the same each time that this step of this run starts."""
     if not (key := _key.get("")):
-        raise LookupError("no step is running here; call dtask.idempotency_key() in the function given to flow.step")
+        raise LookupError(
+            "no step is running here; call dtask.idempotency_key() in the function given to flow.step, "
+            "or use the context's task_id in a child or a compensation"
+        )
     return key
 
 
