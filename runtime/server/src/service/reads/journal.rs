@@ -113,8 +113,8 @@ fn view(JournalRow { change, .. }: JournalRow) -> v1::JournalChange {
                 (view.r#type, view.value) = (task.profile.kind.into(), task.payload);
             }
         }
-        (_, JournalAction::Copied) => {}
-        // This includes the value of a map, which the SDKs' `check` command replays.
+        // This includes the value of a map, which the SDKs' `check` command replays, and
+        // that of `copied`, which is the run whose idempotency keys are kept.
         _ => view.value = change.value,
     }
     view
