@@ -3,10 +3,8 @@
 mod api;
 mod children;
 mod http;
-mod inputs;
 mod operating;
 mod retries;
 mod script_cluster;
 mod scripts;
-mod steps;
 mod tokens;

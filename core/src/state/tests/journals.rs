@@ -2,7 +2,6 @@
 
 mod children;
 mod error_classes;
-mod level_4;
 mod retries;
 
 use alloc::boxed::Box;
