@@ -7,7 +7,7 @@ from typing import Any
 
 from .. import protocol as p
 from ..case import Case, check, must
-from ..flow import DECLINED, DUE_US, RUN, Attempt, Ending, Operation, Replay, replay_all
+from ..flow import DECLINED, DIVERGES, DUE_US, RUN, Attempt, Ending, Operation, Replay, replay_all
 from ..journal import Entry
 from ..subject import SLOTS
 
@@ -88,7 +88,6 @@ def fails_permanently(error: str = "") -> Ending:
     return Ending("failed", error=error, not_retryable=True)
 
 
-DIVERGES = Ending("interrupted", prefix="DIVERGED: ", diverged=True)
 GUARD: Operation = {"changed": "v2"}
 GUARDED = Entry("change", "v2#changed")
 RAISE: Operation = {"raise": "out of paper"}
@@ -285,13 +284,10 @@ ERRORS = [
     Replay("overlapping steps", despite({"overlap": [step("a"), step("b")]}), fails_permanently(), may_run="a"),
     Replay("a step inside a step", despite(step("a", inner=step("b"))), fails_permanently(), may_run="a"),
     Replay("a caught sleep inside a step", [step("a", inner=swallow(sleep("nap")))], fails_permanently(), may_run="a"),
+    Replay("an empty name", despite(step("")), fails_permanently()),
     *[
-        Replay(f"the invalid name {name!r}", despite(step(name)), fails_permanently())
-        for name in ("", "a/b", "a#2", "a\tb", "a\x85b", LONGEST_NAME + "x")
-    ],
-    *[
-        Replay(f"the invalid name in {call}", [call], fails_permanently())
-        for call in (sleep("a/b"), event("a/b"), loop("a/b", 1), {"changed": "a/b"})
+        Replay(f"the empty name in {call}", [call], fails_permanently())
+        for call in (sleep(""), event(""), loop("", 1), {"changed": ""})
     ],
     Replay("a name of 100 bytes", [step(LONGEST_NAME)], returns(1), journal=[result(LONGEST_NAME)]),
     Replay("a full name of more than 512 bytes", [nested(5, sleep("nap"))], fails_permanently()),

@@ -3,8 +3,10 @@
 mod api;
 mod children;
 mod http;
+mod inputs;
 mod operating;
 mod retries;
 mod script_cluster;
 mod scripts;
+mod steps;
 mod tokens;

@@ -2,6 +2,7 @@
 
 mod children;
 mod error_classes;
+mod level_4;
 mod retries;
 
 use alloc::boxed::Box;

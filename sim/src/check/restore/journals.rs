@@ -68,7 +68,8 @@ impl Comparison<'_> {
     pub(super) fn has_family_changed(&self, task: &TaskView) -> bool {
         let is_about_child =
             |kind| matches!(kind, Some(EntryKind::Child | EntryKind::First | EntryKind::Undo));
-        self.later_rows(task).any(|row| ends(row) || is_about_child(row.kind))
+        self.later_rows(task)
+            .any(|row| ends(row) || is_about_child(row.kind) || row.name.contains("#released"))
     }
 
     /// Whether a run has failed or was cancelled, before or by the restore, and is still ending.

@@ -89,6 +89,8 @@ fn view(JournalRow { change, .. }: JournalRow) -> v1::JournalChange {
         at: change.at.as_micros(),
         name: change.name.into(),
         error_class: change.error_class.into(),
+        fingerprint: change.identity.fingerprint.bits(),
+        child_number: change.identity.child_number,
         kind: change.kind.map_or("", |kind| kind.name()).to_owned(),
         action: change.action.name().to_owned(),
         due_at: change.due.map(|due| due.as_micros()),
@@ -111,7 +113,8 @@ fn view(JournalRow { change, .. }: JournalRow) -> v1::JournalChange {
                 (view.r#type, view.value) = (task.profile.kind.into(), task.payload);
             }
         }
-        // This includes the fingerprint of a map, which the SDKs' `check` command replays.
+        // This includes the value of a map, which the SDKs' `check` command replays, and
+        // that of `copied`, which is the run whose idempotency keys are kept.
         _ => view.value = change.value,
     }
     view
