@@ -5,6 +5,7 @@
 
 mod fingerprint;
 mod names;
+mod started;
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
@@ -17,6 +18,7 @@ pub use self::fingerprint::{Difference, Fingerprint};
 pub use self::names::{
     check_full_name, check_name, escape_name, event_of, is_below, retry_timer, step_of_timer,
 };
+pub use self::started::StartedStep;
 use crate::id::Token;
 use crate::limits;
 

@@ -7,7 +7,7 @@ from typing import Any
 
 from . import protocol as p
 from .case import Case, must, must_end
-from .journal import Encodings, Entry, is_json, outline, verify_write
+from .journal import STARTED, Encodings, Entry, is_json, outline, verify_write
 from .leader import Failed, Session
 from .subject import SLOTS
 
@@ -79,12 +79,14 @@ class Replay:
     """A step whose body is cut short, so that it may or may not append its name."""
     writes: Sequence[Entry | list[Entry]] = ()
     """The entry or entries of each expected write, in order."""
+    starts: Sequence[Entry] = ()
+    """The starts of steps that must be recorded. A worker may record more, so `writes` and `answers` omit them."""
     settled: Sequence[Entry] = ()
     """The waits that are already settled in the answer to their write."""
     refusal: Mapping[str, Any] = field(default_factory=dict)
     """If not empty, the fields with which the leader refuses every write."""
     answers: Mapping[int, Mapping[str, Any] | None] = field(default_factory=dict)
-    """More fields for the answer to the write with each sequence number. For None, the attempt times out instead."""
+    """More fields for the answer to each write, counted from 1. For None, the attempt times out instead."""
     warns: bool = False
     """Whether the log has the warning about another input. It is not checked after a divergence."""
     logs: str = ""
@@ -112,6 +114,10 @@ class Attempt:
 
     @property
     def writes(self) -> list[Any]:
+        return [it for it in self._all_writes if not is_start(it)]
+
+    @property
+    def _all_writes(self) -> list[Any]:
         return self.session.writes.get(self.token, [])
 
     async def open(self) -> None:
@@ -120,20 +126,21 @@ class Attempt:
     async def serve(self) -> None:
         """Answers each write until the attempt is reported."""
         settled = {entry.name: entry.message() for entry in self.case.settled}
-        answered = 0
+        answered = counted = 0
 
         def has_news() -> bool:
-            return len(self.writes) > answered or self.token in self.session.reports
+            return len(self._all_writes) > answered or self.token in self.session.reports
 
         while self.token not in self.session.reports:
             await self.session.until("a write or a report", has_news, within=20)
-            for write in self.writes[answered:]:
+            for write in self._all_writes[answered:]:
                 waits = [
                     settled.get(entry.name, p.JournalEntry(name=entry.name, kind=entry.kind, state=entry.state))
                     for entry in write.entries
                     if entry.state == p.ENTRY_STATE_PENDING and entry.kind != p.ENTRY_KIND_CHILD
                 ]
-                fields = self.case.answers.get(write.sequence, self.case.refusal)
+                counted += not is_start(write)
+                fields = {} if is_start(write) else self.case.answers.get(counted, self.case.refusal)
                 if fields is None:
                     await self.session.stop(self.token, p.STOP_REASON_TIMED_OUT)
                 else:
@@ -156,12 +163,25 @@ class Attempt:
             raise Failed(f"the log {'lacks' if self.case.warns else 'has'} the warning {OTHER_INPUT!r}: {log[-300:]!r}")
         self.must_have_run(self.case.runs, "at the end")
         expected = [it if isinstance(it, list) else [it] for it in self.case.writes]
-        for sequence, (write, entries) in enumerate(zip(self.writes, expected, strict=False), 1):
+        for sequence, write in enumerate(self._all_writes, 1):
             must(write.sequence == sequence, f"write {sequence} has the sequence number {write.sequence}")
+        self._verify_starts()
+        for write, entries in zip(self.writes, expected, strict=False):
             verify_write(write, entries)
             self._encodings.learn(write, entries)
         found = [outline(write.entries) for write in self.writes]
         must(len(found) == len(expected), f"the worker wrote {found}; expected {list(map(outline, expected))}")
+
+    def _verify_starts(self) -> None:
+        starts = {it.entries[0].value: it for it in self._all_writes if is_start(it)}
+        must(self.assignment.stores_error_class or not starts, "the start of a step was recorded below level 4")
+        for entry in self.case.starts:
+            must(entry.value in starts, f"the step {entry.value} has read its key, but its start was not recorded")
+            self._encodings.learn(starts[entry.value], [entry])
+
+
+def is_start(write: Any) -> bool:
+    return len(write.entries) == 1 and write.entries[0].name in (STARTED, f"{STARTED}#maybe")
 
 
 async def replay_all(it: Case, session: Session, cases: Sequence[Replay], encodings: Encodings | None = None) -> None:

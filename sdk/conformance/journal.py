@@ -16,6 +16,9 @@ FORBIDDEN_FIELDS = set(
     "notify traceparent tracestate".split()
 )
 
+# The entry that names the step which has read its idempotency key, but has not succeeded.
+STARTED = "#started"
+
 Child = Mapping[str, Any]
 
 

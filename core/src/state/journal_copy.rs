@@ -2,6 +2,7 @@
 //! (P19.8).
 
 mod codec;
+mod unfinished;
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -15,7 +16,7 @@ pub(crate) use self::codec::{CopiedRow, needs_level_4, read};
 pub use self::codec::{copy_for_level_3, copy_has_entries, copy_without_keys};
 use super::{JournalAction, JournalChange};
 use crate::id::RunNumber;
-use crate::journal::{self, EntryKind, EntryState, JournalEntry, is_below};
+use crate::journal::{self, EntryKind, EntryState, JournalEntry, StartedStep, is_below};
 use crate::seeded_bugs::Bug;
 
 /// Why a journal cannot be reused.
@@ -87,6 +88,8 @@ pub struct JournalCopy {
     payload_hash: Option<u64>,
     /// The run whose idempotency keys this run has kept.
     key_run: Option<RunNumber>,
+    /// The started step, and the position of its first row since the latest write.
+    started: Option<(u64, StartedStep)>,
 }
 
 #[derive(Debug)]
@@ -137,6 +140,7 @@ impl JournalCopy {
         self.is_restored |= row.action == JournalAction::Restored;
         self.has_written_since_restore |= self.is_restored && is_entry && row.token.is_some();
         self.note_inputs(row);
+        self.note_started(row);
         match (row.kind, row.action.state()) {
             (Some(EntryKind::Compensation), Some(EntryState::Failed | EntryState::Cancelled)) => {
                 self.compensated.insert(row.name.clone());
@@ -202,7 +206,7 @@ impl JournalCopy {
             CopiedRow::Forget(scope) => {
                 kept.extract_if(.., |name| is_below(name, scope)).count() > 0
             }
-            CopiedRow::Event { .. } | CopiedRow::KeyRun(_) => true,
+            CopiedRow::Event { .. } | CopiedRow::KeyRun(_) | CopiedRow::Started(_) => true,
         });
     }
 
@@ -275,8 +279,10 @@ impl JournalCopy {
             && self.compensated.is_empty()
             && !self.repeats_all
             && !has_other_payload
+            && let Some(own) = target.key_run
         {
-            rows.extend(target.key_run.map(|own| CopiedRow::KeyRun(self.key_run.unwrap_or(own))));
+            rows.push(CopiedRow::KeyRun(self.key_run.unwrap_or(own)));
+            rows.extend(self.resumed_step().cloned().map(CopiedRow::Started));
         }
         let entries = rows.len();
         rows.extend(self.events.into_iter().map(|(name, value)| CopiedRow::Event { name, value }));
@@ -318,7 +324,7 @@ impl JournalCopy {
         }
         match (
             undone.filter(|_| !Bug::RetryReusesUndoneStep.is_on()).cloned(),
-            self.unguarded.take(),
+            self.unguarded.take().or_else(|| self.step_in_doubt()),
         ) {
             (Some(undo), _) if self.from.is_some() => Err(CopyError::Compensated(undo)),
             (Some(_), _) if self.released.is_some() => {

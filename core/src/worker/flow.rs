@@ -22,8 +22,8 @@ use self::steps::RunningStep;
 pub use self::steps::StepRetries;
 use super::io::HandlerExit;
 use crate::journal::{
-    EntryKind, EntryState, Fingerprint, JournalChanges, JournalEntry, JournalError, Suspension,
-    WriteResult,
+    EntryKind, EntryState, Fingerprint, JournalChanges, JournalEntry, JournalError, StartedStep,
+    Suspension, WriteResult,
 };
 
 /// What the function asks for.
@@ -137,7 +137,9 @@ pub struct Replay {
     children: BTreeMap<Box<str>, JournalEntry>,
     progress: Progress,
     should_yield: bool,
-    can_release: bool,
+    is_level_4: bool,
+    /// The step that an earlier attempt has started, until this one reaches it or a new step.
+    started: Option<StartedStep>,
     warnings: Vec<String>,
 }
 
@@ -167,6 +169,8 @@ enum Then {
     Resume,
     /// The step runs again if the written timer has ended.
     Retry(RunningStep),
+    /// The step continues.
+    Run(RunningStep),
     Started(Box<str>),
     Join(Box<str>),
     /// The written race decides.
@@ -179,15 +183,17 @@ type Halt = Box<HandlerExit>;
 
 impl Replay {
     pub fn new(journal: Vec<JournalEntry>) -> Self {
+        let started = journal.iter().find_map(StartedStep::of_entry);
         let entries = journal.into_iter().map(|entry| (entry.name.clone(), entry));
         let (changes, unread) = entries.partition(|(_, entry)| entry.is_guard());
-        Self { unread, changes, ..Self::default() }
+        Self { unread, changes, started, ..Self::default() }
     }
 
-    /// Says whether the cluster is at feature level 4, which [`Call::Release`] needs.
+    /// Says whether the cluster is at feature level 4, which [`Call::Release`] and
+    /// [`Self::record_start`] need.
     #[must_use]
-    pub fn with_release(self, can_release: bool) -> Self {
-        Self { can_release, ..self }
+    pub fn with_level_4(self, is_level_4: bool) -> Self {
+        Self { is_level_4, ..self }
     }
 
     /// Whether the function has yet to reach a recorded call.
@@ -234,6 +240,7 @@ impl Replay {
             (Progress::Writing(Then::Retry(step)), Ok(mut it)) if it.waits.len() == 1 => {
                 self.resume(it.waits.remove(0)).and_then(|_| self.run_step(step))
             }
+            (Progress::Writing(Then::Run(step)), Ok(_)) => Ok(self.enter_step(step)),
             (Progress::Writing(Then::Started(name)), Ok(it)) => {
                 if let Some(child) = self.children.get_mut(&name) {
                     child.identity.child_number = it.child_number;
@@ -322,8 +329,8 @@ impl Replay {
         let is_recorded = self.take(&name, EntryKind::Change)?.is_some();
         let inner = self.loops.iter().rev().find_map(|it| it.scope.guards.get(&guard));
         let was_old = inner.or(self.outermost.guards.get(&guard)) == Some(&false);
-        // With unread entries, the run has passed this point with the old code.
-        let is_new = is_recorded || !(was_old || self.is_replaying());
+        // With unread entries or a started step, the run has passed this point with the old code.
+        let is_new = is_recorded || !(was_old || self.is_replaying() || self.started.is_some());
         self.scope().guards.insert(guard, is_new);
         if is_recorded || !is_new {
             return Ok(Answer::Changed(is_new));

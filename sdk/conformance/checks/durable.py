@@ -362,7 +362,8 @@ async def durable_misuse_and_refused_writes_fail_the_attempt(it: Case) -> None:
 async def durable_function_continues_only_after_its_write_is_answered(it: Case) -> None:
     """Only the matching answer ends a write. An unanswered write is sent again after a Welcome that extends it."""
     leader, first = await it.begin("flow")
-    case = Replay("three steps", [step("a"), step("b"), step("c")], returns(1, 1, 1))
+    # At level 3, each step has exactly one write.
+    case = Replay("three steps", [step("a"), step("b"), step("c")], returns(1, 1, 1), level=3)
     kept, lost = Attempt(it, first, case), Attempt(it, first, case)
     for attempt in (kept, lost):
         await attempt.open()
@@ -397,7 +398,7 @@ async def durable_function_continues_only_after_its_write_is_answered(it: Case) 
 async def durable_attempt_ends_while_its_write_is_in_flight(it: Case) -> None:
     """A Stop ends an attempt that waits for an answer, and it runs nothing more. A drain keeps awaits."""
     _, session = await it.begin("flow")
-    case = Replay("a stop", despite(step("a")), Ending("cancelled"), runs=["a"], writes=[result("a")])
+    case = Replay("a stop", despite(step("a")), Ending("cancelled"), runs=["a"], writes=[result("a")], level=3)
     cancelled = Attempt(it, session, case)
     timed_out = Attempt(it, session, replace(case, ends=Ending("timed_out")))
     drained = Attempt(it, session, Replay("a drain", [sleep("nap")], awaits("nap"), writes=[NAP]))

@@ -5,7 +5,7 @@ from dataclasses import replace
 from ..case import Case, check
 from ..fingerprints import Opaque, of_number, of_task
 from ..flow import DIVERGES, Operation, Replay, replay_all
-from ..journal import Child, Encodings, Entry
+from ..journal import STARTED, Child, Encodings, Entry
 from .children import call, registered, reset, running, start, succeeded, undo
 from .durable import awaits, despite, finished, iteration, loop, pending, result, returns, sleep, step
 from .maps import items, map_of
@@ -152,13 +152,48 @@ COMPARED = [
     Replay("a map with other items", [map_of(1, offset=1)], DIVERGES, [MAP, succeeded("m/0")]),
 ]
 
+PAYING = Entry("change", STARTED, b"a", fingerprint=Opaque(1))
+RENAMED = {"changed": "v2", "then": [step("b")], "else": [pay(1)]}
+
+RESUMED = [
+    Replay(
+        "a started step",
+        [{**pay(1), "reads_key": True}, pay(2)],
+        returns(1, 1),
+        [PAYING],
+        ["a"] * 2,
+        writes=BOTH_PAID,
+        starts=[PAYING],
+    ),
+    Replay(
+        "a started step keeps its first input", [pay(2)], returns(1), [PAYING], ["a"], writes=[paid("a", 1)], warns=True
+    ),
+    Replay("a list that has lost its started item", [pay(2), pay(3)], DIVERGES, [PAYING], ["a"], writes=[paid("a", 1)]),
+    Replay(
+        "a repeated, started step with another input",
+        [pay(1), pay(2)],
+        DIVERGES,
+        [paid("a", 1), replace(PAYING, value=b"a#2")],
+    ),
+    Replay("a guard before a started step", [RENAMED], returns(False), [PAYING], ["a"], writes=[paid("a", 1)]),
+    Replay(
+        "a started step is renamed",
+        [step("b")],
+        returns(1),
+        [PAYING],
+        ["b"],
+        writes=[result("b")],
+        logs="`a` has started",
+    ),
+]
+
 
 @check("durable", level=4)
 async def durable_call_with_another_input_warns_or_diverges(it: Case) -> None:
     """Entries have fingerprints. Another input diverges if the call is repeated, and otherwise logs a warning."""
     encodings = Encodings()
     # Each list gets its own process, because a fingerprint must not depend on the process.
-    for cases in (WRITTEN, COMPARED):
+    for cases in (WRITTEN, COMPARED + RESUMED):
         await it.worker.kill()
         _, session = await it.begin("flow")
         await replay_all(it, session, cases, encodings)

@@ -17,6 +17,7 @@ FAULTS = [Situation.WRITE_LOST, Situation.ANSWER_LOST, Situation.WRITE_REFUSED]
 class Cluster:
     def __init__(self, random: Random) -> None:
         self.journal: dict[str, Entry] = {}
+        self.started: Entry | None = None
         self.effects: list[str] = []
         """The work that committed writes have recorded or started."""
         self._random = random
@@ -29,6 +30,9 @@ class Cluster:
             return fault
         self.effects += effects
         head = entries[0]
+        failed_step = head.name if head.state == "failed" else head.name.rpartition("/retry-")[0]
+        if self.started and self.started.value != failed_step.encode():
+            self.started = None
         for entry in self._below(head.forget):
             del self.journal[entry.name]
         for entry in entries:
@@ -54,6 +58,7 @@ class Cluster:
 
     def drop_fingerprints(self) -> None:
         """Makes the journal look as if release 0.3.0 had written it."""
+        self.started = None
         self.journal = {name: replace(it, fingerprint=0, child_number=0) for name, it in self.journal.items()}
 
     def _below(self, scope: str) -> list[Entry]:

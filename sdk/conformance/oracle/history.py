@@ -46,7 +46,8 @@ def history_of(seed: int) -> History:
         history.attempts.append(attempt)
         history.reached |= model.reached
         failed_inputs |= model.failed_inputs
-        must(breaks_rules or not (attempt.ends.diverged or attempt.warns), f"{name}: the model rejects a valid program")
+        complains = attempt.ends.diverged or attempt.warns or attempt.logs
+        must(breaks_rules or not complains, f"{name}: the model rejects a valid program")
         if attempt.ends.diverged:
             if any(it.writes for it in history.attempts[deploy_at - 1 :]):
                 return history

@@ -9,7 +9,7 @@ from typing import Any, NoReturn
 
 from ..fingerprints import Opaque, of_number, of_task
 from ..flow import DECLINED, DIVERGES, YIELDS, Ending, Operation, Replay
-from ..journal import Child, Entry
+from ..journal import STARTED, Child, Entry
 from .cluster import Cluster
 from .outcomes import escape, items_of
 from .situations import Situation
@@ -48,6 +48,8 @@ class Model:
         self._cluster = cluster
         self._known = dict(cluster.journal)
         self._unread = {name for name in self._known if "#changed" not in name}
+        self._started = cluster.started
+        self._starts: list[Entry] = []
         self._prefix = ""
         self._calls: list[Call] = []
         self._guards: dict[str, bool] = {}
@@ -60,7 +62,7 @@ class Model:
 
     def attempt(self, name: str, program: Sequence[Operation]) -> Replay:
         """Runs the program against the cluster, and returns the transcript."""
-        journal = list(self._known.values())
+        journal = [*self._known.values(), *filter(None, [self._started])]
         try:
             try:
                 ending = Ending("succeeded", self._all(program))
@@ -77,6 +79,8 @@ class Model:
             journal,
             self._runs,
             writes=self._writes,
+            starts=self._starts,
+            logs="has started" if Situation.STARTED_STEP_ABANDONED in self.reached else "",
             settled=self._settled,
             answers=self._answers,
             warns=warns,
@@ -141,9 +145,24 @@ class Model:
             self._result(timer.name)
             self.reached.add(Situation.RETRY_RESUMED)
             first_try += 1
+        started = None
+        if self._started and self._started.value == call.full.encode():
+            started, self._started = self._started, None
         if recorded := self._read("step", call.full):
             self._compare(call, fingerprint, recorded)
             return self._result(call.full)
+        if started:
+            self._compare(call, fingerprint, started)
+            self.reached.add(Situation.STARTED_STEP_RESUMED)
+            fingerprint = fingerprint and (started.fingerprint or fingerprint)
+        self._require_may_start()
+        if self._started:
+            self._started = None
+            self.reached.add(Situation.STARTED_STEP_ABANDONED)
+        # Rust cannot see a step read its key, and records the start early only if it has an input.
+        if op.get("reads_key") and fingerprint:
+            self._cluster.started = Entry("change", STARTED, call.full.encode(), fingerprint=fingerprint)
+            self._starts.append(self._cluster.started)
         entry = Entry("step", call.full, op["value"], fingerprint=fingerprint)
         if not self._try_body(call.full, op, first_try):
             entry = replace(entry, value=DECLINED, state="failed")
@@ -196,6 +215,9 @@ class Model:
         name = self._call("change", guard, "#changed").full
         if name in self._known or self._unread:
             return name in self._known
+        if self._started:
+            self.reached.add(Situation.GUARD_BEFORE_STARTED_STEP)
+            return False
         if self._guards.get(guard) is False:
             self.reached.add(Situation.GUARD_STAYED_FALSE)
             return False

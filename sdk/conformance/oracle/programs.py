@@ -113,7 +113,7 @@ class Generator:
         name = name or random.choice(NAMES)
         catch = {"catch": True} if random.random() < 0.8 else {}
         opt_out = {"any_input": True} if random.random() < self._opt_out_rate else {}
-        step = {"step": name, "input": number, "value": value_of(number), **opt_out}
+        step = {"step": name, "input": number, "value": value_of(number), "reads_key": number % 4 > 0, **opt_out}
         delay = random.choice([{}, {"retry_delay_ms": random.choice([0, 250, 200_000, 400_000])}])
         match kind:
             case "step":

@@ -113,6 +113,8 @@ class Step:
         return self._finish()
 
     def _trace(self) -> None:
+        if self._op.get("reads_key"):
+            dtask.idempotency_key()
         with self._file.open("a", encoding="utf-8") as trace:
             trace.write(self._op["step"] + "\n")
 

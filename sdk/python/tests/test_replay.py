@@ -49,13 +49,15 @@ class Run:
 
     async def _commit(self, write: w.JournalWrite) -> w.JournalWritten:
         kept = {name: it for name, it in self.journal.items() if not name.startswith(f"{write.forget}/")}
+        kept.pop("#started", None)
         self.journal = kept | {it.name: it for it in write.entries}
         return w.JournalWritten(waits=write.entries, should_yield=self.should_yield)
 
     def assignment(self) -> w.AttemptAssignment:
         for it in self.journal.values():
             it.state = w.ENTRY_STATE_SUCCEEDED if it.state == w.ENTRY_STATE_PENDING else it.state
-        return w.AttemptAssignment(token=1, kind=self.task.type, journal=w.RunJournal(entries=self.journal.values()))
+        journal = w.RunJournal(entries=self.journal.values())
+        return w.AttemptAssignment(token=1, kind=self.task.type, journal=journal, stores_error_class=True)
 
     def attempt(self, cancel_after: float | None = None) -> w.AttemptReport:
         async def run() -> w.AttemptReport:
@@ -478,3 +480,26 @@ def test_wrong_options_are_explained(call: Callable[..., Any], error: str) -> No
         await call(flow)
 
     assert error in Run(wrong).attempt().error
+
+
+def charge_and_lose_reply(name: str) -> None:
+    dtask.idempotency_key()
+    unpaid.remove(name)
+    raise ConnectionError
+
+
+async def charge_in_coroutine(name: str) -> None:
+    charge_and_lose_reply(name)
+
+
+@pytest.mark.parametrize("body", [charge_and_lose_reply, charge_in_coroutine, lambda it: charge_and_lose_reply(it)])
+def test_key_of_an_unrecorded_step_goes_to_no_other_item(body):
+    async def function(flow: Flow) -> None:
+        for name in list(unpaid):
+            await flow.step("pay", body, name)
+
+    unpaid[:] = "ab"
+    run = Run(function)
+    assert "ConnectionError" in run.attempt().error
+    assert run.attempt().diverged
+    assert unpaid == ["b"]

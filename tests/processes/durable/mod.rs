@@ -4,6 +4,7 @@ mod api;
 mod children;
 mod http;
 mod inputs;
+mod lost_replies;
 mod operating;
 mod retries;
 mod script_cluster;

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use crate::cursor::{Cursor, DecodeError, Put};
 use crate::id::RunNumber;
-use crate::journal::{self, EntryKind, EntryState, JournalEntry, entry_bytes};
+use crate::journal::{self, EntryKind, EntryState, JournalEntry, StartedStep, entry_bytes};
 use crate::limits;
 use crate::spec::error_class;
 use crate::state::rows::journal::{put_kind, read_kind, read_state};
@@ -17,6 +17,7 @@ const FORGET: u8 = 0;
 const ENTRY: u8 = 1;
 const EVENT: u8 = 2;
 const KEY_RUN: u8 = 3;
+const STARTED: u8 = 4;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum CopiedRow {
@@ -30,6 +31,8 @@ pub(crate) enum CopiedRow {
     },
     /// The run whose idempotency keys the retry keeps. Level 4.
     KeyRun(RunNumber),
+    /// The step that had one of those keys. Level 4.
+    Started(StartedStep),
 }
 
 impl CopiedRow {
@@ -41,7 +44,7 @@ impl CopiedRow {
         match self {
             Self::Entry(entry) => entry.needs_level_4(),
             Self::Forget(_) => false,
-            Self::Event { .. } | Self::KeyRun(_) => true,
+            Self::Event { .. } | Self::KeyRun(_) | Self::Started(_) => true,
         }
     }
 }
@@ -73,6 +76,10 @@ pub(super) fn encode(rows: &[CopiedRow]) -> Bytes {
                 begin("", KEY_RUN);
                 out.put_u32(run.0);
             }
+            CopiedRow::Started(step) => {
+                begin("", STARTED);
+                step.put(&mut out);
+            }
         }
     }
     out.into()
@@ -89,7 +96,7 @@ pub fn copy_has_entries(copy: &[u8]) -> bool {
 /// A copy whose run gets idempotency keys of its own.
 pub fn copy_without_keys(copy: &Bytes) -> Bytes {
     let Ok(mut rows) = read(copy) else { return copy.clone() };
-    rows.retain(|row| !matches!(row, CopiedRow::KeyRun(_)));
+    rows.retain(|row| !matches!(row, CopiedRow::KeyRun(_) | CopiedRow::Started(_)));
     encode(&rows)
 }
 
@@ -125,6 +132,7 @@ pub(crate) fn read(copy: &[u8]) -> Result<Vec<CopiedRow>, DecodeError> {
                 keys += 1;
                 run.0 > 0 && keys == 1
             }
+            CopiedRow::Started(_) => matches!(rows.last(), Some(CopiedRow::KeyRun(_))),
         };
         let fits = entries <= limits::JOURNAL_ENTRIES_MAX
             && bytes <= limits::JOURNAL_BYTES_MAX
@@ -148,6 +156,7 @@ fn read_row(from: &mut Cursor<'_>) -> Result<CopiedRow, DecodeError> {
         }
         EVENT => CopiedRow::Event { name, value: Bytes::copy_from_slice(from.bytes()?) },
         KEY_RUN => CopiedRow::KeyRun(RunNumber(from.u32()?)),
+        STARTED => CopiedRow::Started(StartedStep::read(from)?),
         _ => return Err(DecodeError::Range("a reused row")),
     })
 }

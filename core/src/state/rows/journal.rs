@@ -17,7 +17,7 @@ pub(crate) use self::codec::{put_kind, put_reference, read_kind, read_reference,
 use self::settled::Settled;
 use crate::id::{RecordRef, RunNumber};
 use crate::journal::{
-    EntryKind, EntryState, Identity, JournalEntry, entry_bytes, event_of, is_below,
+    EntryKind, EntryState, Identity, JournalEntry, StartedStep, entry_bytes, event_of, is_below,
 };
 use crate::limits;
 use crate::state::view::TaskStatus;
@@ -62,6 +62,8 @@ pub(crate) struct JournalHead {
     pub(crate) ending: Option<Box<Ending>>,
     /// The run whose idempotency keys this retry keeps. Level 4.
     pub(crate) key_run: Option<RunNumber>,
+    /// Level 4.
+    pub(crate) started: Option<Box<StartedStep>>,
 }
 
 /// The state of a run that has its outcome, but still has children or compensations (P19.7).
@@ -256,7 +258,8 @@ impl Journal {
             JournalEntry::new(&**name, EntryKind::Child, EntryState::Pending, Bytes::new())
                 .with_identity(self.identity_of(name))
         });
-        settled.chain(self.waits.iter().map(Wait::entry)).chain(children)
+        let started = self.head.started.as_deref().map(StartedStep::entry);
+        settled.chain(self.waits.iter().map(Wait::entry)).chain(children).chain(started)
     }
 
     /// The name and size of each entry below `scope`, except pending children.

@@ -70,10 +70,13 @@ pub enum JournalAction {
     Ending,
     /// A restore has reset the journal to a backup's, so some earlier rows no longer apply.
     Restored,
+    /// An attempt ended while the journal had this [`StartedStep`](crate::journal::StartedStep), or
+    /// a retry took it over. The value is empty unless the step is known to read its key. Level 4.
+    Started,
 }
 
 impl JournalAction {
-    pub const ALL: [Self; 14] = [
+    pub const ALL: [Self; 15] = [
         Self::Waiting,
         Self::Succeeded,
         Self::Failed,
@@ -88,6 +91,7 @@ impl JournalAction {
         Self::Copied,
         Self::Ending,
         Self::Restored,
+        Self::Started,
     ];
 
     /// The name in the API and in history.
@@ -107,6 +111,7 @@ impl JournalAction {
             Self::Copied => "copied",
             Self::Ending => "ending",
             Self::Restored => "restored",
+            Self::Started => "started",
         }
     }
 

@@ -102,7 +102,7 @@ impl Replay {
             return Ok(Answer::Return(entry));
         }
         self.check_all_read(&format!("reached the new release `{}`", entry.name))?;
-        if !self.can_release {
+        if !self.is_level_4 {
             return Err(JournalError::release_needs_level().into());
         }
         self.write(None, entry.clone(), Then::Answer(Answer::Return(entry)))

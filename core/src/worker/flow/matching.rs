@@ -116,9 +116,14 @@ impl Replay {
         if let Some(uses) = self.scope().uses.get_mut(journal::event_of(full)) {
             uses.mismatched |= 1 << *kind as u16;
         }
+        let outcome = match (entry.kind, entry.state) {
+            (EntryKind::Step, EntryState::Pending) => {
+                "first started, but keeps its idempotency key"
+            }
+            _ => "was recorded, but does not run again",
+        };
         self.warnings.push(format!(
-            "the {} `{name}` has another input than when it was recorded, but does not run again; \
-             {INPUT_ADVICE}",
+            "the {} `{name}` has another input than when it {outcome}; {INPUT_ADVICE}",
             entry.kind.name()
         ));
         Ok(())

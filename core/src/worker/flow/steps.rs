@@ -6,7 +6,9 @@ use alloc::format;
 use bytes::Bytes;
 
 use super::{Answer, Call, Halt, Progress, Replay, Then};
-use crate::journal::{EntryKind, EntryState, Fingerprint, JournalEntry, retry_timer};
+use crate::journal::{
+    EntryKind, EntryState, Fingerprint, JournalChanges, JournalEntry, StartedStep, retry_timer,
+};
 
 /// The delay between two tries stops doubling here.
 const DELAY_MS_MAX: u64 = 300_000;
@@ -23,12 +25,13 @@ impl StepRetries {
     pub const DEFAULT_DELAY_MS: u64 = 1_000;
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct RunningStep {
     pub(super) name: Box<str>,
     pub(super) input: Fingerprint,
     /// The number of its tries that have failed.
     failures: u32,
+    is_start_recorded: bool,
 }
 
 impl Replay {
@@ -42,7 +45,20 @@ impl Replay {
         (failures < policy.retries).then_some(Call::RetryStep { after_ms })
     }
 
-    pub(super) fn step(&mut self, name: &str, input: Fingerprint) -> Result<Answer, Halt> {
+    /// The write that records that the running step has its idempotency key, unless there has been
+    /// one. [`Self::written`] then answers with [`Answer::RunStep`] again.
+    pub fn record_start(&mut self, reads_key: bool) -> Option<JournalChanges> {
+        let Progress::InStep(step) = &self.progress else { return None };
+        if step.is_start_recorded || !self.is_level_4 {
+            return None;
+        }
+        let entry = StartedStep { name: step.name.clone(), input: step.input, reads_key }.entry();
+        let step = RunningStep { is_start_recorded: true, ..step.clone() };
+        self.progress = Progress::Writing(Then::Run(step));
+        Some(JournalChanges { entries: alloc::vec![entry], ..JournalChanges::default() })
+    }
+
+    pub(super) fn step(&mut self, name: &str, mut input: Fingerprint) -> Result<Answer, Halt> {
         let (call, mut failures) = (self.name(name, EntryKind::Step)?, 0);
         while self.is_replaying()
             && let Some(timer) =
@@ -51,18 +67,39 @@ impl Replay {
             self.resume(timer)?;
             failures += 1;
         }
-        match self.take_matching(&call, input)? {
-            Some(entry) => Ok(Answer::Return(entry)),
-            None => self.run_step(RunningStep { name: call.full, input, failures }),
+        let started = self.started.take_if(|it| it.name == call.full);
+        if let Some(entry) = self.take_matching(&call, input)? {
+            return Ok(Answer::Return(entry));
         }
+        if let Some(first) = started.filter(|it| input.difference(it.input).is_some()) {
+            let entry =
+                JournalEntry::new(first.name, EntryKind::Step, EntryState::Pending, Bytes::new());
+            self.compare(&call, input, &entry.with_fingerprint(first.input))?;
+            // The receiver may answer for the input that it first got with this key.
+            input = first.input;
+        }
+        self.run_step(RunningStep { name: call.full, input, failures, is_start_recorded: false })
     }
 
     pub(super) fn run_step(&mut self, step: RunningStep) -> Result<Answer, Halt> {
-        let name = step.name.clone();
-        self.check_all_read(&format!("reached the new step `{name}`"))?;
+        let name = &step.name;
+        if self.is_replaying() {
+            self.check_all_read(&format!("reached the new step `{name}`"))?;
+        }
         self.check_may_start()?;
+        if let Some(StartedStep { name: other, .. }) = self.started.take() {
+            self.warnings.push(format!(
+                "the step `{other}` has started and may have had its effect, but the code now runs \
+                 `{name}`, with another idempotency key; guard such a change with `changed`"
+            ));
+        }
+        Ok(self.enter_step(step))
+    }
+
+    pub(super) fn enter_step(&mut self, step: RunningStep) -> Answer {
+        let name = step.name.clone();
         self.progress = Progress::InStep(step);
-        Ok(Answer::RunStep(name))
+        Answer::RunStep(name)
     }
 
     pub(super) fn retry_step(

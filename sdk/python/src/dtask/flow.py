@@ -18,11 +18,11 @@ from dtask.entry_identity import of_input
 from dtask.errors import Fail, TimedOut
 from dtask.flow_calls import Calls
 from dtask.flow_steps import CallOptions, Steps, now_ms, random_uuid
-from dtask.flow_steps import idempotency_key as idempotency_key
 from dtask.flow_values import Done, FlowValues, decode, encode, read_event
 from dtask.replay import Replay, ReplayError
 from dtask.spec import Call
 from dtask.step_inputs import StepInput
+from dtask.step_keys import idempotency_key as idempotency_key
 from dtask.times import Duration, moment
 from dtask.v1 import worker_pb2 as w
 from dtask.values import to_json

@@ -14,6 +14,7 @@ from concurrent.futures import Executor
 from functools import cached_property, partial
 from typing import Any, NamedTuple
 
+from dtask import step_keys
 from dtask.errors import Fail, class_name
 from dtask.flow_calls import Calls, Halted
 from dtask.flow_values import FlowValues, decode, encode
@@ -27,18 +28,6 @@ from dtask.v1 import worker_pb2 as w
 
 _DELAY_MS, _DELAY_MS_MAX = 1_000, 300_000
 _ERROR_BYTES_MAX = 4 << 10
-
-_key: contextvars.ContextVar[str] = contextvars.ContextVar("dtask_idempotency_key")
-
-
-def idempotency_key() -> str:
-    """In the body of a durable function's step: a key that is the same each time that this step of this run starts."""
-    if not (key := _key.get("")):
-        raise LookupError(
-            "no step is running here; call dtask.idempotency_key() in the function given to flow.step, "
-            "or use the context's task_id in a child or a compensation"
-        )
-    return key
 
 
 async def now_ms() -> int:
@@ -117,22 +106,40 @@ class Steps:
         while timer := replay.take(f"{name}/retry-{failures + 1}", w.ENTRY_KIND_TIMER):
             self._pass(timer)
             failures += 1
+        started = replay.take_started(name)
         if entry := replay.take(name, call.kind):
             if not options.any_input:
                 self._compare(call, StepInput(self.surroundings, function, arguments, keywords, False), entry)
             return _failure(entry) or decode(entry, lambda: self._values.step(function))
+        input = StepInput(self.surroundings, function, arguments, keywords, True)
+        # The receiver may answer for the input that it first got with this key.
+        earlier = (
+            started.fingerprint if started and not options.any_input and self._compare(call, input, started) else 0
+        )
         replay.check_may_start(name, call.kind)
+        replay.abandon_started(name)
         try:
             guard = self._values.step(function)
         except TypeError as error:
             raise ReplayError(f"cannot record `{name}`: {error}") from None
         if options.retries is None and options.delay_ms is not None:
             replay.warn("delay", name, f"the retry_delay of the step `{call.given}` has no effect without retries=")
-        input = StepInput(self.surroundings, function, arguments, keywords, True)
         while True:
+            key = step_keys.StepKey(
+                replay, name, 0 if options.any_input else earlier or replay.recordable(input.fingerprint)
+            )
+            # A coroutine could have its effect before the event loop sends the write.
+            if "idempotency_key" in getattr(getattr(function, "__code__", None), "co_names", ()) and (
+                write := key.record()
+            ):
+                await write
+            outer = step_keys.current.get()
+            step_keys.current.set(key)
             try:
                 result = await self._try(name, function, arguments, keywords, options.timeout_ms)
             except BaseException as error:
+                if isinstance(error, Exception) and (write := key.close()) and not self._context.cancelled:
+                    await write
                 failures += 1
                 if (entry := self._after_error(name, error, failures, options)) is None:
                     raise
@@ -140,7 +147,14 @@ class Steps:
                 # A body that was asked to stop may have returned a partial result.
                 if self._context.cancelled:
                     raise asyncio.CancelledError
+                if write := key.close():
+                    await write
                 entry = succeeded(name, call.kind, encode(name, guard, result))
+            finally:
+                # `reset` would raise if the garbage collector closes this coroutine in another context.
+                step_keys.current.set(outer)
+                if write := key.close():
+                    write.cancel()
             if self._calls.halt is not None:
                 raise Halted
             if entry.kind == call.kind:
@@ -148,7 +162,7 @@ class Steps:
             self._pass(await replay.write(entry))
             replay.check_may_start(name, call.kind)
         changed = input.find_change()
-        entry.fingerprint = 0 if options.any_input else replay.recordable(input.fingerprint)
+        entry.fingerprint = 0 if options.any_input else earlier or replay.recordable(input.fingerprint)
         if changed:
             problem = f"the step `{call.given}` has changed {changed}, but a replay loses that change"
             replay.note_lost_change(name, f"{problem}; return the new value, because only a step's result is recorded")
@@ -159,11 +173,16 @@ class Steps:
         if timer.state == w.ENTRY_STATE_PENDING:
             self._replay.suspend(timer.name)
 
-    def _compare(self, call: Named, input: StepInput, entry: w.JournalEntry) -> None:
-        if entry.fingerprint and not input.matches(entry.fingerprint):
+    def _compare(self, call: Named, input: StepInput, entry: w.JournalEntry) -> bool:
+        """Returns whether the input differs, unless that makes the run diverge."""
+        differs = bool(entry.fingerprint) and not input.matches(entry.fingerprint)
+        if differs:
             self._replay.compare(call, input.fingerprint, entry)
-        if not input.skipped:
-            return
+        if input.skipped:
+            self._warn_if_matched_by_order(call, input)
+        return differs
+
+    def _warn_if_matched_by_order(self, call: Named, input: StepInput) -> None:
         previous, self._replayed[call.given] = self._replayed.get(call.given), input
         if previous is None:
             objects = (it for it in input.skipped if not (is_immutable(it) or self.surroundings.is_shared(it)))
@@ -182,17 +201,15 @@ class Steps:
         self, name: str, function: Callable[..., Any], arguments: Any, keywords: Any, timeout_ms: int | None
     ) -> Awaitable[Any]:
         if not timeout_ms:
-            return self._run_body(name, function, arguments, keywords)
+            return self._run_body(function, arguments, keywords)
         # The package `dtask.worker` imports this module.
         from dtask.worker import step_timeout
 
-        body = partial(self._run_body, name, function, arguments, keywords)
+        body = partial(self._run_body, function, arguments, keywords)
         return step_timeout.run(name, body, timeout_ms / 1_000, self._context)
 
-    async def _run_body(self, name: str, function: Callable[..., Any], arguments: Any, keywords: Any) -> Any:
-        context, body = self._context, partial(function, *arguments, **keywords)
-        outer = _key.get("")
-        _key.set(f"{context.task_id}:{self._replay.key_run}:{name}@{context._scheduled_for_us}")
+    async def _run_body(self, function: Callable[..., Any], arguments: Any, keywords: Any) -> Any:
+        body = partial(function, *arguments, **keywords)
         try:
             is_async = inspect.iscoroutinefunction(function)
             result = body() if is_async else await self.in_thread(partial(_regular, body))
@@ -201,9 +218,6 @@ class Steps:
             # For example, a timeout inside the step leaves its thread running.
             self.has_abandoned_step = True
             raise
-        finally:
-            # `reset` would raise if the garbage collector closes this coroutine in another context.
-            _key.set(outer)
 
     def _after_error(
         self, name: str, error: BaseException, failures: int, options: CallOptions

@@ -22,6 +22,8 @@ log = logging.getLogger("dtask.worker")
 
 FULL_NAME_BYTES_MAX = 512
 VALUE_BYTES_MAX = 4 << 20
+# The entry that names the step which has read its idempotency key, but has not succeeded.
+STARTED = "#started"
 WAIT_MS_MAX = 10 * 365 * 86_400_000
 _INPUT_ADVICE = "take the input from a step, or use flow.options(any_input=True) if the difference does not matter"
 # A name can contain an item, so there is no other limit to the number of distinct warnings.
@@ -107,6 +109,7 @@ class Replay:
                 self._iterations[loop] = int(number)
         for name in self._unread if self._candidates else ():
             self._candidates.get(name.rpartition("/")[0], []).append(name)
+        self._started = self._changes.get(STARTED)
 
     @property
     def is_replaying(self) -> bool:
@@ -131,6 +134,24 @@ class Replay:
             raise diverged(f"reached the {_word(kind)} `{name}`, which is recorded with the kind {_word(entry.kind)}")
         return entry
 
+    def take_started(self, name: str) -> w.JournalEntry | None:
+        """If an earlier attempt has started this step, returns a pending entry with the input that it had."""
+        if (started := self._started) is None or started.value != name.encode():
+            return None
+        self._started = None
+        return pending(name, w.ENTRY_KIND_STEP, fingerprint=started.fingerprint)
+
+    def abandon_started(self, name: str) -> None:
+        """Call this before a step runs."""
+        if (started := self._started) is not None:
+            self._started = None
+            problem = f"the step `{started.value.decode()}` has started and may have had its effect"
+            change = f"the code now runs `{name}`, with another idempotency key; guard such a change with `changed`"
+            self.warn("started", name, f"{problem}, but {change}")
+
+    async def record_start(self, name: str, fingerprint: int) -> None:
+        await self.write_all([succeeded(STARTED, w.ENTRY_KIND_CHANGE, name.encode(), fingerprint)])
+
     def take_matching(self, call: Named, fingerprint: int) -> w.JournalEntry | None:
         """Reads the entry of a call that has an input."""
         if entry := self.take(call.full, call.kind):
@@ -151,8 +172,12 @@ class Replay:
         if self.is_repeated(call):
             raise _other_input(call.kind, call.full)
         self.scopes[-1].mismatched[check_name(call.given), call.kind] = True
-        problem = f"the {_word(entry.kind)} `{entry.name}` has another input than when it was recorded"
-        self.warn("input", call.full, f"{problem}, but does not run again; {_INPUT_ADVICE}")
+        is_started = (entry.kind, entry.state) == (w.ENTRY_KIND_STEP, w.ENTRY_STATE_PENDING)
+        outcome = (
+            "first started, but keeps its idempotency key" if is_started else "was recorded, but does not run again"
+        )
+        problem = f"the {_word(entry.kind)} `{entry.name}` has another input than when it {outcome}"
+        self.warn("input", call.full, f"{problem}; {_INPUT_ADVICE}")
 
     def is_repeated(self, call: Named) -> bool:
         """A `for` loop counts too, because a list that has shrunk from 2 items to 1 leaves no second call."""
@@ -252,8 +277,8 @@ class Replay:
         guard, full = check_name(name), self.name(name, w.ENTRY_KIND_CHANGE, "#changed").full
         is_recorded = self.take(full, w.ENTRY_KIND_CHANGE) is not None
         was_new = next((it.guards[guard] for it in reversed(self.scopes) if guard in it.guards), True)
-        # With unread entries, the run has passed this point with the old code.
-        is_new = self.scopes[-1].guards[guard] = is_recorded or (was_new and not self._unread)
+        # With unread entries or a started step, the run has passed this point with the old code.
+        is_new = self.scopes[-1].guards[guard] = is_recorded or (was_new and not (self._unread or self._started))
         if is_new and not is_recorded:
             await self.write(succeeded(full, w.ENTRY_KIND_CHANGE, b""))
         return is_new

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dtask_core::frame::Assignment;
-use dtask_core::journal::{Fingerprint, Suspension, WriteResult, event_of};
+use dtask_core::journal::{Fingerprint, JournalChanges, Suspension, WriteResult, event_of};
 use dtask_core::worker::flow::{Answer, Call, Replay};
 use dtask_core::worker::{HandlerExit, HandlerSignal};
 use dtask_worker::{
@@ -65,8 +65,9 @@ where
 {
     fn begin(&self, mut assignment: Box<Assignment>, events: AttemptEvents) -> RunnerStart {
         let attempt = assignment.journal.take().map(|journal| {
-            let replay = Replay::new(journal).with_release(assignment.stores_error_class);
-            let state = Mutex::new(State { replay: Some(replay), ..State::default() });
+            let replayed = ReplayedSteps::new(&journal);
+            let replay = Replay::new(journal).with_level_4(assignment.stores_error_class);
+            let state = Mutex::new(State { replay: Some(replay), replayed, ..State::default() });
             Arc::new(Attempt {
                 log: events.log().clone(),
                 warnings: CallWarnings::new(&assignment),
@@ -174,18 +175,31 @@ impl Attempt {
         }
         while let Some(Answer::Write(mut changes)) = answer {
             changes.entries.iter_mut().for_each(|entry| entry.error_class = class.into());
-            let (sender, written) = oneshot::channel();
-            self.state().answer = Some(sender);
-            let write = self.log.write_journal(changes).then(|()| written);
-            let result = self.complete(name, stop.run_until_cancelled(write)).await;
-            answer = result
-                .and_then(Result::ok)
-                .and_then(|result| self.unless_halted(stop, |replay| replay.written(result)));
+            answer = self.complete(name, self.commit(changes, stop)).await;
         }
         match answer {
             Some(Answer::Halt(_)) | None => self.halt(stopped()).await,
             Some(answer) => answer,
         }
+    }
+
+    /// Records that the running step has its idempotency key, and returns whether it may go on. This
+    /// does not halt, so that a body in progress can finish its cleanup.
+    pub(super) async fn record_start(&self, stop: &CancellationToken) -> bool {
+        match self.unless_halted(stop, |replay| replay.record_start(false)) {
+            Some(Some(changes)) => {
+                matches!(self.commit(changes, stop).await, Some(Answer::RunStep(_)))
+            }
+            other => other.is_some(),
+        }
+    }
+
+    async fn commit(&self, changes: JournalChanges, stop: &CancellationToken) -> Option<Answer> {
+        let (sender, written) = oneshot::channel();
+        self.state().answer = Some(sender);
+        let write = self.log.write_journal(changes).then(|()| written);
+        let result = stop.run_until_cancelled(write).await?.ok()?;
+        self.unless_halted(stop, |replay| replay.written(result))
     }
 
     /// Returns `None` once the function has ended.
@@ -226,11 +240,11 @@ impl Attempt {
         self.halted.cancel();
     }
 
-    fn unless_halted(
+    fn unless_halted<T>(
         &self,
         stop: &CancellationToken,
-        act: impl FnOnce(&mut Replay) -> Answer,
-    ) -> Option<Answer> {
+        act: impl FnOnce(&mut Replay) -> T,
+    ) -> Option<T> {
         let may_continue = !self.halted.is_cancelled() && !stop.is_cancelled();
         self.state().replay.as_mut().filter(|_| may_continue).map(act)
     }
@@ -251,6 +265,6 @@ impl Drop for Unfinished<'_> {
     }
 }
 
-fn stopped() -> Failure {
+pub(super) fn stopped() -> Failure {
     "the durable function was stopped".into()
 }

@@ -14,10 +14,14 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, timeout};
 
+use super::attempt::stopped;
 use super::{Flow, entry_of, fingerprint, millis};
 use crate::error::TIMED_OUT;
 use crate::middleware::attempt::panicked;
 use crate::{Context, Failure, json, time};
+
+/// The start of a step without an input is recorded after this time, so a quick one needs one write.
+const QUICK_STEP: Duration = Duration::from_millis(10);
 
 /// The argument of a step's body.
 #[derive(Clone, Debug)]
@@ -163,7 +167,22 @@ impl Flow {
     ) -> Answer {
         let run = AssertUnwindSafe(self.run_body(name, options.timeout, body)).catch_unwind();
         // Boxed, because each layer of futures would otherwise hold a copy of the body's.
-        let failure = match self.attempt.complete(name, Box::pin(run)).await {
+        let mut run = Box::pin(run);
+        let record_start = || Box::pin(self.attempt.record_start(self.context.cancellation()));
+        let recorded_run = async {
+            if options.input != Fingerprint::NONE && !record_start().await {
+                return self.attempt.halt(stopped()).await;
+            }
+            let ended = match timeout(QUICK_STEP, &mut run).await {
+                Ok(ended) => ended,
+                Err(_) => tokio::join!(run, record_start()).0,
+            };
+            if !matches!(ended, Ok(Ok(_))) {
+                record_start().await;
+            }
+            ended
+        };
+        let failure = match self.attempt.complete(name, recorded_run).await {
             Ok(Ok(result)) => {
                 let value = self.encode(name, result).await;
                 return self.end_step(name, false, value, "").await;

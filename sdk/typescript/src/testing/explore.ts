@@ -12,6 +12,7 @@ import { TaskSpec, type JournalWritten } from '../wire/schema.js';
 import { Diverged } from '../worker/replay/halts.js';
 import { escapeName } from '../worker/replay/names.js';
 import { Worker, writesOf } from '../worker/worker.js';
+import { STARTED } from '../worker/replay/entries.js';
 import type { Write } from '../worker/writes.js';
 import { connected, startScheduler, type Scheduler } from './scheduler.js';
 
@@ -202,6 +203,7 @@ class Trial {
   /** Rejecting with `Again` is a crash: the function runs no further code, and another attempt replays it. */
   async write(write: Write, send: (write: Write) => Promise<JournalWritten>): Promise<JournalWritten> {
     const { tasks, events, maxScenarios } = this.plan;
+    if (write.entries?.[0]?.name === STARTED) return send(write);
     this.#count();
     for (const { type } of write.tasks?.map((it) => TaskSpec.decode(it)) ?? []) {
       if (!tasks.some((it) => it.type === type))

@@ -45,6 +45,8 @@ pub(super) struct JournalModel {
     interruptions: u32,
     /// The run whose idempotency keys a retry keeps.
     pub(super) key_run: Option<RunNumber>,
+    /// The entry that names the started step.
+    pub(super) started: Option<JournalEntry>,
     /// The time of the latest write, from level 4.
     written_at: Option<Timestamp>,
 }
@@ -305,6 +307,9 @@ impl Ledger {
         attempt.writes = *sequence;
         let run = attempt.serial;
         self.journal(run).written_at = (self.level >= LEVEL_4).then_some(self.at);
+        if self.track_started_step(run, changes) {
+            return Ok(LedgerEvent::Nothing);
+        }
         if let Some(scope) = &changes.forget {
             let pending = self.journal(run).pending().find(|it| is_inside(&it.name, scope));
             hold!("S122", pending.is_none(), "token {token} forgets {pending:?}");
@@ -460,7 +465,9 @@ impl Ledger {
                 || journal.pending_at_open.contains(name)
                     && entries.contains(&pending.with_identity(known.identity))
         });
-        let is_right = entries.len() == journal.kept.len() && are_given;
+        let is_right = entries.len() == journal.kept.len() + journal.started.iter().count()
+            && journal.started.iter().all(|it| entries.contains(it))
+            && are_given;
         hold!("S118", is_right, "token {token} of {} has {entries:?} for {journal:?}", run.id);
         Ok(())
     }

@@ -46,6 +46,7 @@ mod revivals;
 mod runs;
 mod sessions;
 mod settings;
+mod started;
 mod steps;
 mod stops;
 mod troubles;

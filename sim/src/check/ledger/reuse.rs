@@ -72,7 +72,13 @@ impl Ledger {
     ) -> Verdict {
         while let Some(row) = self.journals.next().filter(|row| row.action != JournalAction::Copied)
         {
-            if row.action == JournalAction::Buffered {
+            if row.action == JournalAction::Started {
+                let started = self.journal(old).started.clone();
+                hold!("S125", started.is_some(), "a retry has {row:?}, but no step had started");
+                self.journal(run).started = started;
+                self.expect_started_step(run, None);
+                continue;
+            } else if row.action == JournalAction::Buffered {
                 self.journal(run).events.push((row.name.clone(), row.value.clone()));
                 self.expect_row(run, None, row.action, (&row.name, row.kind)).value =
                     row.value.clone();
@@ -94,6 +100,14 @@ impl Ledger {
         let first = self.journal(old).key_run.unwrap_or(RunNumber(self.task_and_number(old).1));
         let key_run = self.journals.next().filter(|row| !row.value.is_empty()).map(|_| first);
         self.journal(run).key_run = key_run;
+        // A started step goes with the keys. After another failure, a retry may never reach it.
+        let [had, has] = [old, run].map(|it| &self.records[&it].flow.journal);
+        let is_straight = had.entries.values().all(|it| it.state == EntryState::Succeeded);
+        let is_right = match key_run {
+            Some(_) => has.started == had.started || !is_straight,
+            None => has.started.is_none(),
+        };
+        hold!("S125", is_right, "a retry has the started step {:?} for {had:?}", has.started);
         self.expect_row(run, None, JournalAction::Copied, ("", None)).value =
             key_run.map(|it| it.to_string()).unwrap_or_default().into();
         // The leader leaves keys and events out if it plans the command before the level rises.

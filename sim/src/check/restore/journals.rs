@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use dtask_core::id::RunNumber;
 use dtask_core::journal::{EntryKind, EntryState, JournalEntry};
 use dtask_core::spec::child;
-use dtask_core::state::JournalAction::{Buffered, Diverged, Ending, Suspended, Waiting};
+use dtask_core::state::JournalAction::{Buffered, Diverged, Ending, Started, Suspended, Waiting};
 use dtask_core::state::view::TaskView;
 use dtask_core::state::{JournalChange, State};
 
@@ -60,7 +60,7 @@ impl Comparison<'_> {
         let later = self.history.journal().filter(|(number, _)| *number > self.backup.changes());
         later.map(|(_, row)| row).filter(|row| {
             (&row.task_id, row.incarnation) == (&task.id, task.serial)
-                && !matches!(row.action, Suspended | Diverged)
+                && !matches!(row.action, Suspended | Diverged | Started)
         })
     }
 

@@ -51,6 +51,8 @@ struct Function {
     answers: Vec<Answer>,
     /// The answer to its latest write has asked it to end.
     should_yield: bool,
+    /// Its write in flight records the start of a step, which is too late to yield.
+    is_starting: bool,
 }
 
 impl Functions {
@@ -105,11 +107,18 @@ impl World {
         let payload = functions.payloads.entry(origin).or_insert_with(|| payload.clone());
         let (program, replay) = (
             Program::of(task_id, payload, code, self.config.names),
-            Replay::new(journal.clone()).with_release(*stores_error_class),
+            Replay::new(journal.clone()).with_level_4(*stores_error_class),
         );
         functions.running.insert(
             *token,
-            Function { run, program, replay, answers: Vec::new(), should_yield: false },
+            Function {
+                run,
+                program,
+                replay,
+                answers: Vec::new(),
+                should_yield: false,
+                is_starting: false,
+            },
         );
     }
 
@@ -178,6 +187,14 @@ impl World {
                     return Ok(());
                 }
                 Answer::RunStep(_) => {
+                    // A worker records the start only of a step that may use its idempotency key.
+                    let reads_key = pick(&mut self.functions.rng, &[None, Some(false), Some(true)]);
+                    if let Some(changes) = reads_key.and_then(|it| function.replay.record_start(it))
+                    {
+                        function.is_starting = true;
+                        self.handler_input(who, Input::Write { token, changes });
+                        return Ok(());
+                    }
                     function.answers.push(answer);
                     self.schedule_stage(who, token, STEP);
                     return Ok(());
@@ -224,7 +241,8 @@ impl World {
 
     pub(super) fn on_written(&mut self, who: usize, token: Token, result: WriteResult) {
         let answer = self.functions.running.get_mut(&token).map(|function| {
-            function.should_yield = result.as_ref().is_ok_and(|it| it.should_yield);
+            function.should_yield = !std::mem::take(&mut function.is_starting)
+                && result.as_ref().is_ok_and(|it| it.should_yield);
             function.replay.written(result)
         });
         self.run_function(who, token, answer);

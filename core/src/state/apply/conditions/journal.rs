@@ -2,6 +2,7 @@
 //! settles them, and a suspended run is held until then.
 
 mod fit;
+mod started;
 
 use alloc::boxed::Box;
 use alloc::string::ToString;
@@ -13,8 +14,8 @@ use bytes::Bytes;
 use crate::id::{RecordRef, RunNumber, Slot, Token};
 use crate::invariant::Assume;
 use crate::journal::{
-    self, EntryKind, EntryState, Identity, JournalChanges, JournalEntry, JournalWrite, Suspension,
-    entry_bytes, event_of, is_below,
+    self, EntryKind, EntryState, Identity, JournalChanges, JournalEntry, JournalWrite, StartedStep,
+    Suspension, entry_bytes, event_of, is_below,
 };
 use crate::limits;
 use crate::member::LEVEL_4;
@@ -50,6 +51,12 @@ impl State {
         if sequence != written + 1 || new.check().is_err() {
             return Err(Refusal::Malformed);
         }
+        if let Some(step) = StartedStep::of_write(new).filter(|_| self.meta.level >= LEVEL_4) {
+            self.edit(slot).journal(|Journal { head, .. }| {
+                (head.written, head.started) = ((token.0, sequence), Some(Box::new(step)));
+            });
+            return Ok(Applied::Done);
+        }
         let mut tasks = self.tasks_of_write(token, new).or(Err(Refusal::Malformed))?;
         let mut releases = new.entries.iter().filter_map(|entry| self.released_call(entry));
         if releases.any(|call| journal.newest_undo(call).is_none()) {
@@ -62,7 +69,10 @@ impl State {
             self.check_live_task_limit()?;
             self.check_record_limit()?;
         }
-        self.edit(slot).journal(|journal| journal.head.written = (token.0, sequence));
+        let started = started::after_write(journal, new);
+        self.edit(slot).journal(|Journal { head, .. }| {
+            (head.written, head.started) = ((token.0, sequence), started);
+        });
         if let Some(scope) = &new.forget {
             self.forget_entries(slot, scope, Some(token));
         }
@@ -108,6 +118,10 @@ impl State {
                 CopiedRow::Entry(entry) => self.record_entry(slot, &entry, None),
                 CopiedRow::Forget(scope) => self.forget_entries(slot, &scope, None),
                 CopiedRow::Event { name, value } => self.buffer_event(slot, &name, value),
+                CopiedRow::Started(step) => {
+                    self.edit(slot).journal(|journal| journal.head.started = Some(Box::new(step)));
+                    self.report_started(slot, None);
+                }
                 CopiedRow::KeyRun(run) => {
                     self.edit(slot).journal(|journal| journal.head.key_run = Some(run));
                     value = run.to_string().into();

@@ -105,8 +105,10 @@ impl Reconciler {
 
     /// Adds a row of `dtask_journal` with its value, oldest first for each run.
     pub(crate) fn add_journal_row(&mut self, JournalRow { number, change }: &JournalRow) {
-        let changes_entry =
-            !matches!(change.action, JournalAction::Suspended | JournalAction::Diverged);
+        let changes_entry = !matches!(
+            change.action,
+            JournalAction::Suspended | JournalAction::Diverged | JournalAction::Started
+        );
         if *number <= self.after || !changes_entry {
             return;
         }

@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use super::{BufferedEvent, Ending, Journal, JournalHead, Settled, Undo, Wait};
 use crate::cursor::{Cursor, DecodeError, Put};
 use crate::id::{RecordRef, RunNumber, Serial, Slot};
-use crate::journal::{EntryKind, EntryState, Fingerprint, Identity};
+use crate::journal::{EntryKind, EntryState, Fingerprint, Identity, StartedStep};
 use crate::limits;
 use crate::spec::error_class;
 use crate::state::view::TaskStatus;
@@ -21,6 +21,7 @@ const ENDINGS: [TaskStatus; 4] =
 const HAS_IDENTITY: u8 = 1 << 7;
 const HAS_IDENTITIES: u32 = 1 << 31;
 const HAS_KEY_RUN: u64 = 1 << 63;
+const HAS_STARTED: u64 = 1 << 62;
 pub(super) const IDENTITY_BYTES: u8 = 16;
 
 impl Journal {
@@ -31,13 +32,26 @@ impl Journal {
     }
 
     fn put_head(&self, out: &mut Vec<u8>) {
-        let JournalHead { written, awaits, diverged, interruptions, suspensions, ending, key_run } =
-            &self.head;
+        let JournalHead {
+            written,
+            awaits,
+            diverged,
+            interruptions,
+            suspensions,
+            ending,
+            key_run,
+            started,
+        } = &self.head;
         out.put_u64(written.0);
-        out.put_u64(written.1 | key_run.map_or(0, |_| HAS_KEY_RUN));
+        out.put_u64(
+            written.1
+                | key_run.map_or(0, |_| HAS_KEY_RUN)
+                | started.as_ref().map_or(0, |_| HAS_STARTED),
+        );
         if let Some(run) = key_run {
             out.put_u32(run.0);
         }
+        started.iter().for_each(|step| step.put(out));
         out.put_text(awaits);
         out.put_text(diverged);
         out.put_u16(*interruptions);
@@ -89,9 +103,12 @@ impl Journal {
     pub(crate) fn read(from: &mut Cursor<'_>) -> Result<Self, DecodeError> {
         let (token, sequence) = (from.u64()?, from.u64()?);
         let head = JournalHead {
-            written: (token, sequence & !HAS_KEY_RUN),
+            written: (token, sequence & !(HAS_KEY_RUN | HAS_STARTED)),
             key_run: (sequence & HAS_KEY_RUN != 0)
                 .then(|| from.u32().map(RunNumber))
+                .transpose()?,
+            started: (sequence & HAS_STARTED != 0)
+                .then(|| StartedStep::read(from).map(Box::new))
                 .transpose()?,
             awaits: from.text()?.into(),
             diverged: from.text()?.into(),

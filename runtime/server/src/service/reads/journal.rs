@@ -59,6 +59,8 @@ impl Api {
         rows.truncate(limit as usize);
         let last = rows.last().filter(|_| has_more);
         let next = last.map(|row| PagePosition::Journal(incarnation, run, row.number));
+        // Clients take each row of a step for its outcome.
+        rows.retain(|row| row.change.action != JournalAction::Started);
         Ok(v1::ListJournalResponse {
             changes: rows.into_iter().map(view).collect(),
             next_page_token: next.map_or_else(String::new, |place| place.token(fingerprint)),

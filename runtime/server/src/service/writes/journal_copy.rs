@@ -18,6 +18,8 @@ use super::steps::optional;
 use crate::service::{Api, NotServed};
 
 const PAGE_ROWS: u32 = 2_000;
+/// If this many failed children are plain tasks, the rest of a large map is not looked up.
+const PLAIN_CHILDREN_MAX: usize = 1_000;
 /// The `from_step` that repeats the same calls as a plain retry, even with another payload. No full
 /// name starts with `/`.
 const FROM_FAILED: &str = "/failed";
@@ -51,6 +53,9 @@ impl Api {
         let copy = self.read_journal(task, run, JournalCopy::new(repeat)).await?;
         if self.may_have_expired(task, view).await? {
             return Err(incomplete(run, "is older than its retention"));
+        }
+        if asked == Repeat::Failed {
+            self.check_children_can_restart(&copy).await?;
         }
         let is_latest = run.0 == task.runs_count;
         // An earlier retry may have used the keys, and then have been compensated.
@@ -100,6 +105,32 @@ impl Api {
             revision: Some(task.revision),
             ..RunInput::of(task.serial, view, payload)
         })
+    }
+
+    /// Refuses a plain retry that would repeat the work of a durable child, which starts again with an
+    /// empty journal and new idempotency keys.
+    async fn check_children_can_restart(&self, parent: &JournalCopy) -> Result<(), ApiError> {
+        let mut ids = Vec::from_iter(parent.failed_children(false).map(str::to_owned));
+        let mut plain = 0;
+        while let Some(id) = ids.pop().filter(|_| plain < PLAIN_CHILDREN_MAX) {
+            let child = optional(self.read_task(&id, false).await)?;
+            let Some(child) = child.filter(|it| it.profile.conditions().needs.durable) else {
+                plain += 1;
+                continue;
+            };
+            let (run, empty) = (RunNumber(child.runs_count.max(1)), JournalCopy::default());
+            let journal = self.read_journal(&child, run, empty).await?;
+            if let Some(call) = journal.lasting_work() {
+                let detail = format!(
+                    "the child {id} would start again with new idempotency keys, and so repeat \
+                     `{call}`, which may not have been undone"
+                );
+                let hint = format!("if that is safe, pass `--from {FROM_FAILED}`, or {ALL_STEPS}");
+                return Err(ApiError::invalid("all_steps", detail, hint));
+            }
+            ids.extend(journal.failed_children(true).map(str::to_owned));
+        }
+        Ok(())
     }
 
     /// Whether a later run repeats this one. It would have the same due time.

@@ -38,6 +38,8 @@ pub(super) struct Flow {
     replayed: ReplayedSteps,
     /// The parts of a step's idempotency key before and after its name.
     key: [String; 2],
+    /// Whether the command of the latest step mentions the variable with that key.
+    names_key: bool,
     parent: Parent,
     written: mpsc::UnboundedReceiver<WriteResult>,
     is_stopping: Arc<AtomicBool>,
@@ -101,8 +103,9 @@ impl Flow {
         assignment: &mut Assignment,
         cwd: Option<&str>,
     ) -> Option<(Box<Self>, FlowControl)> {
+        let replayed = ReplayedSteps::new(assignment.journal.as_ref()?);
         let replay =
-            Replay::new(assignment.journal.take()?).with_release(assignment.stores_error_class);
+            Replay::new(assignment.journal.take()?).with_level_4(assignment.stores_error_class);
         let run = assignment.key_run.unwrap_or(assignment.run);
         let Assignment { task_id, scheduled_for, queue, .. } = &*assignment;
         let (sender, written) = mpsc::unbounded_channel();
@@ -111,7 +114,8 @@ impl Flow {
             replay,
             task_id: task_id.to_string(),
             warnings: CallWarnings::new(assignment),
-            replayed: ReplayedSteps::default(),
+            replayed,
+            names_key: false,
             key: [format!("{task_id}:{run}:"), format!("@{}", scheduled_for.as_micros())],
             parent: Parent::new(queue, cwd),
             written,
@@ -199,6 +203,10 @@ impl Flow {
             },
             Answer::Started(handle) => self.exit(0, format!("{handle}\n").as_bytes()).await,
             Answer::RunStep(name) => {
+                if let Some(changes) = self.replay.record_start(self.names_key) {
+                    log.write_journal(changes).await;
+                    return Ok(());
+                }
                 let key = self.key.join(&name);
                 self.reply(Some(Role::Step(name)), Reply::RunStep, key.as_bytes()).await
             }
@@ -318,7 +326,11 @@ impl Flow {
         }
         let child = |name: &str, task| self.parent.child(name, task, mask);
         Ok(Some(match operation {
-            Operation::Step { name, input } => Call::Step { name, input: fingerprint(input, mask) },
+            Operation::Step { name, input } => {
+                let command = String::from_utf8_lossy(input.as_deref().unwrap_or_default());
+                self.names_key = command.contains("DTASK_IDEMPOTENCY_KEY");
+                Call::Step { name, input: fingerprint(input, mask) }
+            }
             Operation::Sleep { name, ms } => Call::Sleep { name, ms },
             Operation::Event { name, timeout_ms } => Call::Event { name, timeout_ms },
             Operation::Changed { name } => Call::Changed(name),

@@ -17,7 +17,7 @@ from dtask.entry_identity import escape_name
 from dtask.errors import Conflict, DTaskError
 from dtask.flow import Flow
 from dtask.flow_steps import Steps, now_ms, random_uuid
-from dtask.replay import Commit, Replay, ReplayError
+from dtask.replay import STARTED, Commit, Replay, ReplayError
 from dtask.task import Ending, Signature
 from dtask.v1 import types_pb2 as t
 from dtask.v1 import worker_pb2 as w
@@ -75,6 +75,8 @@ class Trial:
 
     async def commit(self, id: str, commit: Commit, write: w.JournalWrite) -> w.JournalWritten:
         first, tasks = write.entries[0], [t.TaskSpec.FromString(it) for it in write.tasks]
+        if first.name == STARTED:
+            return await commit(write)
         if unknown := {it.type for it in tasks if it.type not in self._types}:
             self.abort(f"no app has the task type {min(unknown)!r} of `{first.name}`; pass its app in apps=")
         elif len(self.points) >= self._limit:

@@ -5,8 +5,9 @@ import { NOTHING } from './entries.js';
 export async function changed({ reader, writer }: Engine, given: string): Promise<boolean> {
   const { own, full: name } = reader.name(given, 'change', '#changed');
   const isRecorded = reader.take(name, 'change') !== undefined;
-  // With unread entries, the run has passed this point with the old code, and it must stay on that branch.
-  const isNew = isRecorded || (!reader.isReplaying && reader.level.previousAnswer(own) !== false);
+  // A run that has passed this point with the old code must stay on that branch.
+  const hasPassed = reader.isReplaying || reader.startedStep !== undefined;
+  const isNew = isRecorded || (!hasPassed && reader.level.previousAnswer(own) !== false);
   reader.level.guards.set(own, isNew);
   if (isNew && !isRecorded) await writer.write({ name, kind: 'change', state: 'succeeded', value: NOTHING });
   return isNew;

@@ -24,3 +24,6 @@ export function read({ name, state, value, errorClass: stored }: Entry, place: P
 export function placeOf({ type }: Runnable, root: 'steps' | 'events' | 'loops', name: string): Place {
   return { type, name: pathText(root, [name]) };
 }
+
+/** The entry that names the step which has been given its idempotency key, but has not succeeded. */
+export const STARTED = '#started';

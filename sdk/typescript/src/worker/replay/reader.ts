@@ -1,6 +1,6 @@
 // Finds the entry of a call by its name, and checks that the same call has recorded it.
 import { inspect } from 'node:util';
-import type { Entry, Kind } from './entries.js';
+import { STARTED, type Entry, type Kind } from './entries.js';
 import { difference } from './fingerprint.js';
 import type { Halts } from './halts.js';
 import { escapeName } from './names.js';
@@ -65,6 +65,32 @@ export class Reader {
 
   get isReplaying(): boolean {
     return this.#unread.size > 0;
+  }
+
+  /** The step that an earlier attempt has started, until this one reaches it or a new step. */
+  get startedStep(): string | undefined {
+    const value = this.#guards.get(STARTED)?.value;
+    return value && Buffer.from(value).toString();
+  }
+
+  /** If this is the started step, returns a pending entry with the input that it had. */
+  takeStarted(name: string): Entry | undefined {
+    if (this.startedStep !== name) return undefined;
+    const started = this.#guards.get(STARTED)!;
+    this.#guards.delete(STARTED);
+    return { ...started, name, kind: 'step', state: 'pending' };
+  }
+
+  /** Call this before a step runs. */
+  abandonStarted({ own, full }: Named): void {
+    const other = this.startedStep;
+    if (other === undefined) return;
+    this.#guards.delete(STARTED);
+    this.#warn(
+      `started ${own}`,
+      `the step \`${other}\` has started and may have had its effect, but the code now runs \`${full}\`, ` +
+        'with another idempotency key; guard such a change with `changed`',
+    );
   }
 
   /** Names the next call. No other kind of call can have a `suffix`, so adding such a call renumbers none. */
@@ -134,9 +160,13 @@ export class Reader {
     if (call.namesakes.count > 1 || this.#unread.get(`${call.full}#2`)?.kind === call.kind)
       throw this.#otherInput(call.kind, call.full);
     call.namesakes.isMismatched = true;
+    const isStarted = entry.kind === 'step' && entry.state === 'pending';
+    const outcome = isStarted
+      ? 'first started, but keeps its idempotency key'
+      : 'was recorded, but does not run again';
     this.#warn(
       `other input ${call.kind} ${call.own}`,
-      `the ${entry.kind} \`${entry.name}\` has another input than when it was recorded, but does not run again; ${INPUT_ADVICE}`,
+      `the ${entry.kind} \`${entry.name}\` has another input than when it ${outcome}; ${INPUT_ADVICE}`,
     );
   }
 

@@ -5,7 +5,7 @@ import { encode } from '../../values.js';
 import { describeThrown, type Thrown } from '../thrown.js';
 import { ERROR_MAX } from '../timings.js';
 import type { Engine } from './engine.js';
-import { NOTHING, placeOf, read, type Entry } from './entries.js';
+import { NOTHING, placeOf, read, STARTED, type Entry } from './entries.js';
 import { ofStepInput } from './fingerprint.js';
 import { optionsOf, type Options } from './options.js';
 import type { Named } from './reader.js';
@@ -26,17 +26,32 @@ export async function step(engine: Engine, given: string, body: Body, extra: unk
   const options = optionsOf(call, extra, warn);
   const fingerprint = options.anyInput ? 0 : ofStepInput(options.input);
   let failures = readTimers(engine, name);
+  const started = reader.takeStarted(name);
   const recorded = reader.take(name, 'step');
-  if (!fingerprint && !options.anyInput) warnIfMatchedByOrder(engine, call, recorded);
+  if (!fingerprint && !options.anyInput) warnIfMatchedByOrder(engine, call, recorded ?? started);
   if (recorded) {
     reader.compare(call, fingerprint, recorded);
     return read(recorded, place);
   }
+  if (started) reader.compare(call, fingerprint, started);
+  // The receiver may answer for the input that it first got with this key.
+  const identity = fingerprint ? { fingerprint: started?.fingerprint || fingerprint } : undefined;
   reader.checkAllRead(`reached the new step \`${name}\``);
   halts.checkBody(name, body);
   for (;;) {
     writer.checkMayStart(name);
+    reader.abandonStarted(call);
     calls.runningStep = name;
+    if (engine.scope.attempt.assignment.storesErrorClass && mayReadKey(body)) {
+      await writer.write({
+        name: STARTED,
+        kind: 'change',
+        state: 'succeeded',
+        value: Buffer.from(name),
+        ...identity,
+      });
+      halts.checkOpen();
+    }
     let ended: { value: unknown } | { error: unknown };
     try {
       ended = { value: await runBody(engine, call, body, options.timeout) };
@@ -60,8 +75,14 @@ export async function step(engine: Engine, given: string, body: Body, extra: unk
       entry = await afterFailure(engine, name, ended.error, ++failures, options);
       halts.checkOpen();
     }
-    if (entry) return read(await writer.write(fingerprint ? { ...entry, fingerprint } : entry), place);
+    if (entry) return read(await writer.write(identity ? { ...entry, ...identity } : entry), place);
   }
+}
+
+/** False for a body without parameters, or one that takes only `{ signal }`. `length` omits a rest parameter. */
+function mayReadKey(body: Body): boolean {
+  const source = Function.prototype.toString.call(body);
+  return !(body.length === 0 ? /^[^(]*\(\s*\)/ : /^[\w\s]*\(\s*\{\s*signal\s*\}\s*\)/).test(source);
 }
 
 /** Returns the number of tries that have failed, or suspends until the next one is due. */

@@ -35,7 +35,7 @@ pub(super) struct HttpFlow {
     /// The assignment's journal, with this attempt's committed writes.
     journal: BTreeMap<Box<str>, JournalEntry>,
     written: mpsc::UnboundedReceiver<WriteResult>,
-    can_release: bool,
+    is_level_4: bool,
     warnings: CallWarnings,
     /// The recorded calls that have had their warning. Every response lists them again.
     warned: BTreeSet<Box<str>>,
@@ -68,7 +68,7 @@ impl HttpFlow {
         Self {
             journal: journal.into_iter().map(|it| (it.name.clone(), it)).collect(),
             written,
-            can_release: assignment.stores_error_class,
+            is_level_4: assignment.stores_error_class,
             warnings: CallWarnings::new(assignment),
             warned: BTreeSet::new(),
         }
@@ -138,7 +138,7 @@ impl HttpFlow {
         log: &AttemptLog,
     ) -> Option<HandlerExit> {
         let mut replay =
-            Replay::new(self.journal.values().cloned().collect()).with_release(self.can_release);
+            Replay::new(self.journal.values().cloned().collect()).with_level_4(self.is_level_4);
         let (mut has_written, mut should_yield) = (false, false);
         let last_step = calls.iter().rposition(|it| it.step_end.is_some()).unwrap_or(0);
         for (index, listed) in calls.into_iter().enumerate() {

@@ -1,0 +1,74 @@
+//! The record that a step has been given its idempotency key (P19.11). The step may have had its
+//! effect from then on, although it has no entry.
+
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
+use super::{EntryKind, EntryState, Fingerprint, JournalChanges, JournalEntry, step_of_timer};
+use crate::cursor::{Cursor, DecodeError, Put};
+
+/// The names of the entry, by [`StartedStep::reads_key`]. No call can have them.
+const READS_KEY: &str = "#started";
+const MAY_READ_KEY: &str = "#started#maybe";
+
+/// A journal has at most one. Level 4.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StartedStep {
+    /// The step's full name.
+    pub name: Box<str>,
+    pub input: Fingerprint,
+    /// False if the worker cannot tell whether the step uses its key.
+    pub reads_key: bool,
+}
+
+impl StartedStep {
+    /// Workers and nodes exchange it as an entry of the kind `change`, which 0.3.0 ignores.
+    pub fn entry(&self) -> JournalEntry {
+        let name = if self.reads_key { READS_KEY } else { MAY_READ_KEY };
+        let value = Bytes::copy_from_slice(self.name.as_bytes());
+        JournalEntry::new(name, EntryKind::Change, EntryState::Succeeded, value)
+            .with_fingerprint(self.input)
+    }
+
+    pub fn of_entry(entry: &JournalEntry) -> Option<Self> {
+        if entry.kind != EntryKind::Change || ![READS_KEY, MAY_READ_KEY].contains(&&*entry.name) {
+            return None;
+        }
+        let name = core::str::from_utf8(&entry.value).ok()?;
+        super::check_full_name(name).ok()?;
+        let (input, reads_key) = (entry.identity.fingerprint, *entry.name == *READS_KEY);
+        Some(Self { name: name.into(), input, reads_key })
+    }
+
+    pub fn of_write(changes: &JournalChanges) -> Option<Self> {
+        match (&changes.entries[..], &changes.forget) {
+            ([entry], None) => Self::of_entry(entry),
+            _ => None,
+        }
+    }
+
+    /// Whether `entry` is this step's failure, or a timer between its tries.
+    pub fn has_failed_in(&self, entry: &JournalEntry) -> bool {
+        match entry.kind {
+            EntryKind::Timer => step_of_timer(&entry.name) == Some(&self.name),
+            _ => entry.state == EntryState::Failed && entry.name == self.name,
+        }
+    }
+
+    pub(crate) fn put(&self, out: &mut Vec<u8>) {
+        out.put_text(&self.name);
+        out.put_u64(self.input.bits());
+        out.put_u8(self.reads_key.into());
+    }
+
+    pub(crate) fn read(from: &mut Cursor<'_>) -> Result<Self, DecodeError> {
+        let (name, bits) = (from.text()?, from.u64()?);
+        let input = Fingerprint::from_bits(bits);
+        if input.bits() != bits || super::check_full_name(name).is_err() {
+            return Err(DecodeError::Range("a started step"));
+        }
+        Ok(Self { name: name.into(), input, reads_key: from.one_of("a flag", &[false, true])? })
+    }
+}
