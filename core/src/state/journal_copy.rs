@@ -184,8 +184,7 @@ impl JournalCopy {
     /// Looks for work that no compensation covers.
     fn note_coverage(&mut self, entry: &JournalEntry) {
         self.has_undo |= entry.kind == EntryKind::Undo;
-        let is_work = matches!(entry.kind, EntryKind::Step | EntryKind::Child | EntryKind::Loop);
-        if is_work && !self.has_undo {
+        if unfinished::is_work(entry) && !self.has_undo {
             self.unguarded = Some(entry.name.clone());
         } else if let Some(undo) = entry.released_undo().filter(|_| !self.has_reached_from) {
             self.released.get_or_insert_with(|| undo.into());

@@ -4,7 +4,7 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { after, test } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { Client, Fail, TaskFailed, Worker, durable, task, type DurableFlow } from 'dtask';
+import { Client, Fail, TaskFailed, Worker, durable, task, type DurableFlow, type StepContext } from 'dtask';
 import { check, explore, startScheduler } from 'dtask/testing';
 
 type Body = (flow: DurableFlow) => unknown;
@@ -233,4 +233,19 @@ test('explore finds the variables that a step and a loop lose at a sleep', async
   });
   const { assert: verify } = await explore(lossy, undefined);
   assert.throws(verify, /\[ 100, 0 ]\n.*no replay after a sleep: succeeded: \[ 90, 1 ]\n.*restores only/);
+});
+
+test('a guard is false before a step that may have used its key', async () => {
+  const lose = () => Promise.reject(new RangeError('the reply was lost'));
+  const steps = [
+    [lose, true],
+    [({ signal }: StepContext) => signal.aborted || lose(), true],
+    [(_: StepContext) => lose(), false],
+    [(..._: unknown[]) => lose(), false],
+    [lose.bind(undefined), false],
+  ] as const;
+  for (const [body, isNew] of steps) {
+    const deployed: Body = (flow) => (flow.context.attempt > 1 ? flow.changed('v2') : flow.step('pay', body));
+    assert.equal(await resultOf(deployed), isNew, String(body));
+  }
 });

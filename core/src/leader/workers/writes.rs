@@ -12,7 +12,8 @@ use super::sessions::Sessions;
 use crate::frame::LeaderFrame;
 use crate::id::{SessionId, Token};
 use crate::journal::{
-    Committed, EntryKind, Identity, JournalError, JournalWrite, JournalWritten, WriteResult,
+    Committed, EntryKind, Identity, JournalError, JournalWrite, JournalWritten, StartedStep,
+    WriteResult,
 };
 use crate::leader::draft::Drafts;
 use crate::leader::origin::Origin;
@@ -34,6 +35,8 @@ pub struct ProposedWrite {
     pub waits: Vec<Box<str>>,
     /// The name of its first entry, if that is a child.
     pub child: Option<Box<str>>,
+    /// It records the start of a step, and can come in the middle of it.
+    pub is_start: bool,
 }
 
 /// The writes and answers of the current turn.
@@ -56,7 +59,9 @@ impl Writes {
             let waits = pending.map(|entry| entry.name.clone()).collect();
             let child = changes.entries.first().filter(|it| it.kind == EntryKind::Child);
             let child = child.map(|entry| entry.name.clone());
-            let proposed = ProposedWrite { session, token, sequence: *sequence, waits, child };
+            let is_start = StartedStep::of_write(changes).is_some();
+            let proposed =
+                ProposedWrite { session, token, sequence: *sequence, waits, child, is_start };
             let forgets = changes.forget.as_ref().and_then(|_| state.open_attempt(token));
             let forgotten = forgets.map_or(0, |attempt| state.journal_records(attempt.target));
             drafts.reserve_records(changes.entries.len() + forgotten);
@@ -118,7 +123,7 @@ impl Workers {
         answer: Applied,
         state: &State,
     ) {
-        let ProposedWrite { session, token, sequence, waits, child } = write;
+        let ProposedWrite { session, token, sequence, waits, child, .. } = write;
         let result = match answer {
             Applied::Refused(refusal) => Err(refusal),
             // A later command of the entry can have closed the attempt.
@@ -138,7 +143,8 @@ impl Workers {
     /// Whether the attempt's next step must not start, or could be cut short and repeated (P19.9).
     fn should_yield(&mut self, write: &ProposedWrite, state: &State) -> bool {
         let Some(attempt) = state.open_attempt(write.token) else { return false };
-        self.leases.note_write(write.token, Duration::from_millis(attempt.run_timeout_ms))
+        let timeout = Duration::from_millis(attempt.run_timeout_ms);
+        !write.is_start && self.leases.note_write(write.token, timeout)
             || self.sessions.session(write.session).is_some_and(|it| it.hello.draining)
             || state.is_run_paused(attempt.target)
     }

@@ -4,11 +4,19 @@
 use alloc::boxed::Box;
 
 use super::{JournalCopy, Recorded};
-use crate::journal::{EntryKind, EntryState, StartedStep, child_failure};
+use crate::journal::{
+    EntryKind, EntryState, JournalEntry, StartedStep, child_failure, event_of, retry_timer,
+};
 use crate::state::{JournalAction, JournalChange};
 
 /// A step with one of these classes of error has given up by itself, so it knows its outcome.
-const DELIBERATE_FAILURES: [&str; 3] = ["", "Fail", "dtask.Fail"];
+const DELIBERATE_FAILURES: [&str; 2] = ["Fail", "dtask.Fail"];
+
+/// Whether an entry stands for work that can have an effect.
+pub(super) fn is_work(entry: &JournalEntry) -> bool {
+    matches!(entry.kind, EntryKind::Child | EntryKind::Loop)
+        || entry.kind == EntryKind::Step && !["now", "uuid"].contains(&event_of(&entry.name))
+}
 
 impl JournalCopy {
     pub(super) fn note_started(&mut self, row: &JournalChange) {
@@ -22,16 +30,28 @@ impl JournalCopy {
                 return;
             }
             // The step may depend on an earlier failure, as a refund does.
-            if step.reads_key && !self.entries.contains_key(&step.name) {
+            let previous = self.entries.get(&self.last_write.1).map(|it| it.entry.state);
+            let follows_failure =
+                matches!(previous, Some(EntryState::Failed | EntryState::TimedOut));
+            if (step.reads_key || follows_failure) && !self.entries.contains_key(&step.name) {
                 self.last_write = (self.position, step.name.clone());
             }
             self.started = Some((self.position, step));
         }
     }
 
-    /// The started step, unless an earlier failure runs again and the retry may take another path.
+    /// The started step, unless its first try has ended with a deliberate failure.
+    fn open_step(&self) -> Option<&(u64, StartedStep)> {
+        self.started.as_ref().filter(|(_, step)| {
+            let class = self.entries.get(&step.name).map(|it| &*it.entry.error_class);
+            class.is_none_or(|class| !DELIBERATE_FAILURES.contains(&class))
+                || self.entries.contains_key(&*retry_timer(&step.name, 1))
+        })
+    }
+
+    /// The open step, unless an earlier failure runs again and the retry may take another path.
     pub(super) fn resumed_step(&self) -> Option<&StartedStep> {
-        let (position, step) = self.started.as_ref()?;
+        let (position, step) = self.open_step()?;
         let is_earlier_failure = |it: &Recorded| {
             it.changed < *position && !step.has_failed_in(&it.entry) && self.runs_again(it)
         };
@@ -41,13 +61,11 @@ impl JournalCopy {
     /// The step that has used its key and may have lost the reply, unless an undo comes right before
     /// it. A new key could repeat its effect, and the old one could skip an effect that was undone.
     pub(super) fn step_in_doubt(&self) -> Option<Box<str>> {
-        let (_, step) = self.started.as_ref().filter(|(_, step)| step.reads_key)?;
-        let failure = self.entries.get(&step.name).map(|it| &*it.entry.error_class);
-        let is_clear = failure.is_some_and(|class| DELIBERATE_FAILURES.contains(&class));
+        let (_, step) = self.open_step().filter(|(_, step)| step.reads_key)?;
         let others = self.entries.values().filter(|it| !step.has_failed_in(&it.entry));
         let previous = others.filter(|it| !it.entry.is_guard()).max_by_key(|it| it.added);
         let has_undo = previous.is_some_and(|it| it.entry.kind == EntryKind::Undo);
-        (!is_clear && !has_undo).then(|| step.name.clone())
+        (!has_undo).then(|| step.name.clone())
     }
 
     /// The task ids of the children without a success that a plain retry starts again. With `all`,
@@ -69,8 +87,7 @@ impl JournalCopy {
             return doubts.into_iter().flatten().next().cloned().or_else(|| self.step_in_doubt());
         }
         let done = self.entries.values().filter(|Recorded { entry, .. }| {
-            matches!(entry.kind, EntryKind::Step | EntryKind::Child | EntryKind::Loop)
-                && entry.state == EntryState::Succeeded
+            is_work(entry) && entry.state == EntryState::Succeeded
         });
         let last = done.max_by_key(|it| it.added).map(|it| it.entry.name.clone());
         self.step_in_doubt().or(last)

@@ -55,7 +55,9 @@ pub(crate) struct StepArgs {
 impl StepArgs {
     pub(super) fn operation(&self) -> Operation {
         let input = (!self.any_input).then(|| input::compared(&self.command));
-        Operation::Step { name: self.name.clone(), input }
+        let mut words = self.command.iter().map(|word| word.to_string_lossy());
+        let names_key = words.any(|word| word.contains("DTASK_IDEMPOTENCY_KEY"));
+        Operation::Step { name: self.name.clone(), input, names_key }
     }
 
     /// Runs the command with this idempotency key, and returns the next request and its data.

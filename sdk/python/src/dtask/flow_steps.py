@@ -140,6 +140,9 @@ class Steps:
             except BaseException as error:
                 if isinstance(error, Exception) and (write := key.close()) and not self._context.cancelled:
                     await write
+                    # A replay must not compare an accumulator.
+                    if input.find_change() and not options.any_input:
+                        await replay.record_start(name, earlier or replay.recordable(input.fingerprint))
                 failures += 1
                 if (entry := self._after_error(name, error, failures, options)) is None:
                     raise

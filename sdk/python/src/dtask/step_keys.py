@@ -36,7 +36,7 @@ class StepKey:
     def read(self) -> str:
         if threading.get_ident() == self._loop_thread:
             self.record()
-        elif self._may_write:
+        elif self._may_write or (self.write and not self.write.done()):
             written = threading.Event()
             self._loop.call_soon_threadsafe(self._record_and_set, written)
             written.wait(_THREAD_WAIT_SECONDS)

@@ -118,17 +118,19 @@ impl Api {
                 plain += 1;
                 continue;
             };
-            let (run, empty) = (RunNumber(child.runs_count.max(1)), JournalCopy::default());
-            let journal = self.read_journal(&child, run, empty).await?;
-            if let Some(call) = journal.lasting_work() {
-                let detail = format!(
-                    "the child {id} would start again with new idempotency keys, and so repeat \
+            for run in (1..=child.runs_count).map(RunNumber) {
+                let journal = self.read_journal(&child, run, JournalCopy::default()).await?;
+                if let Some(call) = journal.lasting_work() {
+                    let detail = format!(
+                        "the child {id} would start again with new idempotency keys, and so repeat \
                      `{call}`, which may not have been undone"
-                );
-                let hint = format!("if that is safe, pass `--from {FROM_FAILED}`, or {ALL_STEPS}");
-                return Err(ApiError::invalid("all_steps", detail, hint));
+                    );
+                    let hint =
+                        format!("if that is safe, pass `--from {FROM_FAILED}`, or {ALL_STEPS}");
+                    return Err(ApiError::invalid("all_steps", detail, hint));
+                }
+                ids.extend(journal.failed_children(true).map(str::to_owned));
             }
-            ids.extend(journal.failed_children(true).map(str::to_owned));
         }
         Ok(())
     }

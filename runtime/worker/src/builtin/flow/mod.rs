@@ -326,9 +326,8 @@ impl Flow {
         }
         let child = |name: &str, task| self.parent.child(name, task, mask);
         Ok(Some(match operation {
-            Operation::Step { name, input } => {
-                let command = String::from_utf8_lossy(input.as_deref().unwrap_or_default());
-                self.names_key = command.contains("DTASK_IDEMPOTENCY_KEY");
+            Operation::Step { name, input, names_key } => {
+                self.names_key = names_key;
                 Call::Step { name, input: fingerprint(input, mask) }
             }
             Operation::Sleep { name, ms } => Call::Sleep { name, ms },

@@ -55,6 +55,9 @@ pub enum Operation {
         name: Box<str>,
         /// The command line, unless the call opts out of comparing it.
         input: Option<Vec<u8>>,
+        /// Whether the command mentions the variable with its idempotency key.
+        #[serde(default)]
+        names_key: bool,
     },
     Sleep {
         name: Box<str>,

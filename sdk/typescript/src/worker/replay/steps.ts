@@ -82,6 +82,7 @@ export async function step(engine: Engine, given: string, body: Body, extra: unk
 /** False for a body without parameters, or one that takes only `{ signal }`. `length` omits a rest parameter. */
 function mayReadKey(body: Body): boolean {
   const source = Function.prototype.toString.call(body);
+  if (/\barguments\b|\[native code]/.test(source)) return true;
   return !(body.length === 0 ? /^[^(]*\(\s*\)/ : /^[\w\s]*\(\s*\{\s*signal\s*\}\s*\)/).test(source);
 }
 
