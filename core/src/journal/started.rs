@@ -2,6 +2,8 @@
 //! effect from then on, although it has no entry.
 
 use alloc::boxed::Box;
+use alloc::format;
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
@@ -12,6 +14,7 @@ use crate::cursor::{Cursor, DecodeError, Put};
 /// The names of the entry, by [`StartedStep::reads_key`]. No call can have them.
 const READS_KEY: &str = "#started";
 const MAY_READ_KEY: &str = "#started#maybe";
+const TRIED: &str = "#tried";
 
 /// A journal has at most one. Level 4.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,7 +22,7 @@ pub struct StartedStep {
     /// The step's full name.
     pub name: Box<str>,
     pub input: Fingerprint,
-    /// False if the worker cannot tell whether the step uses its key.
+    /// False if the worker has no sign that the step uses its key.
     pub reads_key: bool,
 }
 
@@ -30,6 +33,15 @@ impl StartedStep {
         let value = Bytes::copy_from_slice(self.name.as_bytes());
         JournalEntry::new(name, EntryKind::Change, EntryState::Succeeded, value)
             .with_fingerprint(self.input)
+    }
+
+    /// The name of the entry that keeps the input of a started step after changed code has passed it.
+    pub fn tried_name(step: &str) -> String {
+        format!("{step}{TRIED}")
+    }
+
+    pub fn is_tried(entry: &JournalEntry) -> bool {
+        entry.kind == EntryKind::Change && entry.name.ends_with(TRIED)
     }
 
     pub fn of_entry(entry: &JournalEntry) -> Option<Self> {

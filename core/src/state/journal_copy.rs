@@ -269,7 +269,7 @@ impl JournalCopy {
             if self.repeats_all { Vec::new() } else { self.reused_rows(target.is_latest)? };
         let hashes = self.payload_hash.zip(target.payload.map(JournalChange::hash_payload));
         let has_other_payload = hashes.is_some_and(|(old, new)| old != new);
-        if has_other_payload && !rows.is_empty() {
+        if has_other_payload && (!rows.is_empty() || self.has_open_key()) {
             return Err(CopyError::OtherPayload);
         }
         // The failed step may have had its effect, and only lost the reply. No later step has run,
@@ -282,6 +282,8 @@ impl JournalCopy {
         {
             rows.push(CopiedRow::KeyRun(self.key_run.unwrap_or(own)));
             rows.extend(self.resumed_step().cloned().map(CopiedRow::Started));
+        } else {
+            rows.retain(|row| !row.entry().is_some_and(StartedStep::is_tried));
         }
         let entries = rows.len();
         rows.extend(self.events.into_iter().map(|(name, value)| CopiedRow::Event { name, value }));

@@ -5,7 +5,7 @@ use std::io::Write as _;
 use std::sync::{Mutex, PoisonError};
 
 use dtask_core::frame::Assignment;
-use dtask_core::journal::{Fingerprint, JournalEntry, StartedStep};
+use dtask_core::journal::Fingerprint;
 use dtask_core::worker::flow::Answer;
 use tracing::subscriber::NoSubscriber;
 
@@ -56,18 +56,11 @@ impl CallWarnings {
 pub struct ReplayedSteps {
     /// Whether each full name without its number, and each input, has been reported.
     reported: BTreeMap<(Box<str>, u64), bool>,
-    /// The step that takes the idempotency key of an earlier attempt, much as it would take a result.
-    started: Option<Box<str>>,
 }
 
 impl ReplayedSteps {
-    pub fn new(journal: &[JournalEntry]) -> Self {
-        let started = journal.iter().find_map(StartedStep::of_entry).map(|it| it.name);
-        Self { started, ..Self::default() }
-    }
-
-    /// Takes the answer to a step's call. Returns true, once, if an identical call has taken a
-    /// recorded result. This step may be new: a list that has shrunk gives its first item the result.
+    /// Takes the answer to a step's call. Returns true, once, if an identical call came before. It
+    /// does not wait for a replay, which sees only one call if a list has shrunk from 2 items to 1.
     pub fn is_ambiguous(&mut self, answer: &Answer, input: Fingerprint) -> bool {
         let full: &str = match answer {
             Answer::Return(entry) => &entry.name,
@@ -79,7 +72,7 @@ impl ReplayedSteps {
         if let Some(reported) = self.reported.get_mut(&key) {
             return !std::mem::replace(reported, true);
         }
-        if matches!(answer, Answer::Return(_)) || self.started.as_deref() == Some(full) {
+        if matches!(answer, Answer::Return(_)) || self.reported.len() < GIVEN_MAX {
             self.reported.insert(key, false);
         }
         false

@@ -157,6 +157,20 @@ RENAMED = {"changed": "v2", "then": [step("b")], "else": [pay(1)]}
 
 RESUMED = [
     Replay(
+        "a new step before a started one",
+        [step("b"), pay(2), pay(3)],
+        DIVERGES,
+        [PAYING],
+        ["b", "a"],
+        writes=[result("b"), paid("a", 1)],
+    ),
+    Replay(
+        "a step that was tried",
+        [pay(1), pay(2)],
+        DIVERGES,
+        [paid("a", 1), replace(PAYING, name="a#2#tried", value=None)],
+    ),
+    Replay(
         "a started step",
         [{**pay(1), "reads_key": True}, pay(2)],
         returns(1, 1),

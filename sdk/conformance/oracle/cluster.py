@@ -32,7 +32,7 @@ class Cluster:
         head = entries[0]
         failed_step = head.name if head.state == "failed" else head.name.rpartition("/retry-")[0]
         if self.started and self.started.value != failed_step.encode():
-            self.started = None
+            self.end_started(head.name)
         for entry in self._below(head.forget):
             del self.journal[entry.name]
         for entry in entries:
@@ -43,6 +43,12 @@ class Cluster:
             self._settle(head.name)
         number = self.journal[head.name].child_number
         return fault or {"should_yield": self._random.random() < 0.15, "child_number": number}
+
+    def end_started(self, written: str) -> None:
+        """Keeps the input of the started step if a write for another call comes before its entry."""
+        if self.started and (step := self.started.value.decode()) != written and step not in self.journal:
+            self.journal.setdefault(f"{step}#tried", replace(self.started, name=f"{step}#tried", value=None))
+        self.started = None
 
     def pass_time(self) -> None:
         """Settles most pending entries. A race comes before its candidates, which cannot end without it."""

@@ -47,7 +47,7 @@ class Model:
         """The inputs of the steps whose bodies have failed."""
         self._cluster = cluster
         self._known = dict(cluster.journal)
-        self._unread = {name for name in self._known if "#changed" not in name}
+        self._unread = {name for name in self._known if not re.search("#changed|#tried", name)}
         self._started = cluster.started
         self._starts: list[Entry] = []
         self._prefix = ""
@@ -145,7 +145,7 @@ class Model:
             self._result(timer.name)
             self.reached.add(Situation.RETRY_RESUMED)
             first_try += 1
-        started = None
+        started = self._known.get(f"{call.full}#tried")
         if self._started and self._started.value == call.full.encode():
             started, self._started = self._started, None
         if recorded := self._read("step", call.full):
@@ -157,10 +157,12 @@ class Model:
             fingerprint = fingerprint and (started.fingerprint or fingerprint)
         self._require_may_start()
         if self._started:
+            self._known.setdefault(f"{self._started.value.decode()}#tried", self._started)
             self._started = None
             self.reached.add(Situation.STARTED_STEP_ABANDONED)
         # Rust cannot see a step read its key, and records the start early only if it has an input.
         if op.get("reads_key") and fingerprint:
+            self._cluster.end_started(call.full)
             self._cluster.started = Entry("change", STARTED, call.full.encode(), fingerprint=fingerprint)
             self._starts.append(self._cluster.started)
         entry = Entry("step", call.full, op["value"], fingerprint=fingerprint)

@@ -18,13 +18,22 @@ const noted: unknown[] = [];
 const note = task('note', (value: unknown) => void noted.push(value));
 const listen = durable('listen', (_: void, flow) => flow.event('a/b'));
 const nothing = () => {};
+const shrinking = durable('shrinking', async (_: void, flow): Promise<unknown> => {
+  for (const currency of await flow.step('before', () => ['EUR'])) {
+    const input = [currency, flow.context.attempt === 1 ? 'a' : 'b'];
+    await flow.step('unchecked', nothing);
+    await flow.step('checked', nothing, { input });
+    await flow.sleep('pause', '1s');
+  }
+  return null;
+});
 
 const scheduler = await startScheduler({ clock: '2080-01-01T00:00:00Z' });
 const client = new Client(scheduler);
 const logged: string[] = [];
 const worker = new Worker({
   servers: scheduler.servers,
-  tasks: [anything, note, listen],
+  tasks: [anything, note, listen, shrinking],
   notify: (line) => logged.push(line),
 });
 void worker.run();
@@ -34,10 +43,10 @@ after(async () => {
 });
 
 /** Runs a function for 1 minute of the scheduler's time. */
-async function start(body: Body) {
+async function start(body: Body, type = anything) {
   const id = `rules-${bodies.size}`;
   bodies.set(id, body);
-  const job = await client.submit(anything, undefined, { id });
+  const job = await client.submit(type, undefined, { id });
   while ((await client.get(id)).status === 'ready') await sleep(10);
   await scheduler.skip('1m');
   return job;
@@ -248,4 +257,11 @@ test('a guard is false before a step that may have used its key', async () => {
     const deployed: Body = (flow) => (flow.context.attempt > 1 ? flow.changed('v2') : flow.step('pay', body));
     assert.equal(await resultOf(deployed), isNew, String(body));
   }
+});
+
+test('a list that shrinks from 2 items to 1 warns without an input, and diverges with one', async () => {
+  const job = await start(nothing, shrinking);
+  assert.match(logOf(job), /`unchecked` are matched by order only[^]*DIVERGED: .* `checked`/);
+  assert.doesNotMatch(logOf(job), /`before`/);
+  await client.cancel(job.id);
 });

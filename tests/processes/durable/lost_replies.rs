@@ -21,9 +21,11 @@ fn key_goes_to_no_other_item_and_a_guard_keeps_the_started_step() -> Result<()> 
     let renamed =
         r#"if [ -s "$TRACE" ] && dtask flow changed v2; then pay new a; else pay old a; fi"#;
     scripts.submit("guard", "", &format!("{PAY}\n{renamed}"))?;
+    let listed = format!("[ ! -s \"$TRACE\" ] || dtask flow step list -- true\n{unpaid}");
+    scripts.submit("listed", "", &listed)?;
     scripts.until("retry", "failed")?;
     scripts.cli("task retry retry")?;
-    for id in ["attempt", "retry"] {
+    for id in ["attempt", "retry", "listed"] {
         scripts.until(id, "diverged")?;
     }
     scripts.succeeds("guard", &["a"])

@@ -97,6 +97,7 @@ pub fn copy_has_entries(copy: &[u8]) -> bool {
 pub fn copy_without_keys(copy: &Bytes) -> Bytes {
     let Ok(mut rows) = read(copy) else { return copy.clone() };
     rows.retain(|row| !matches!(row, CopiedRow::KeyRun(_) | CopiedRow::Started(_)));
+    rows.retain(|row| !row.entry().is_some_and(StartedStep::is_tried));
     encode(&rows)
 }
 

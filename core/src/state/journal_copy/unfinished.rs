@@ -68,12 +68,20 @@ impl JournalCopy {
         (!has_undo).then(|| step.name.clone())
     }
 
+    /// Whether a step has used its key, and neither its outcome nor a compensation has followed.
+    pub fn has_open_key(&self) -> bool {
+        !self.is_compensated() && self.open_step().is_some_and(|(_, step)| step.reads_key)
+    }
+
+    pub fn is_compensated(&self) -> bool {
+        !self.compensated.is_empty()
+    }
+
     /// The task ids of the children without a success that a plain retry starts again. With `all`,
-    /// also those whose failure it would reuse. A compensation covers the children too.
+    /// also those whose failure it would reuse.
     pub fn failed_children(&self, all: bool) -> impl Iterator<Item = &str> {
         let failed = self.entries.values().filter(move |it| {
-            self.compensated.is_empty()
-                && it.entry.kind == EntryKind::Child
+            it.entry.kind == EntryKind::Child
                 && matches!(it.entry.state, EntryState::Failed | EntryState::Cancelled)
                 && (all || self.reused(it).is_none_or(|it| it.state == EntryState::Reset))
         });
@@ -81,8 +89,11 @@ impl JournalCopy {
     }
 
     /// A call whose effect would be repeated if this run started over with new idempotency keys.
-    pub fn lasting_work(&self) -> Option<Box<str>> {
-        if !self.compensated.is_empty() {
+    /// With `is_covered`, a compensation of an ancestor has run, so its successes count as undone.
+    pub fn lasting_work(&self, is_covered: bool) -> Option<Box<str>> {
+        if is_covered {
+            return self.step_in_doubt();
+        } else if self.is_compensated() {
             let doubts = [&self.failed_compensation, &self.released, &self.unguarded];
             return doubts.into_iter().flatten().next().cloned().or_else(|| self.step_in_doubt());
         }
@@ -90,6 +101,6 @@ impl JournalCopy {
             is_work(entry) && entry.state == EntryState::Succeeded
         });
         let last = done.max_by_key(|it| it.added).map(|it| it.entry.name.clone());
-        self.step_in_doubt().or(last)
+        last.or_else(|| self.open_step().map(|(_, step)| step.name.clone()))
     }
 }

@@ -71,12 +71,16 @@ impl Replay {
         if let Some(entry) = self.take_matching(&call, input)? {
             return Ok(Answer::Return(entry));
         }
-        if let Some(first) = started.filter(|it| input.difference(it.input).is_some()) {
+        let first = started.map(|it| it.input).or_else(|| {
+            let changes = Some(&self.changes).filter(|it| !it.is_empty())?;
+            Some(changes.get(&*StartedStep::tried_name(&call.full))?.identity.fingerprint)
+        });
+        if let Some(first) = first.filter(|first| input.difference(*first).is_some()) {
             let entry =
-                JournalEntry::new(first.name, EntryKind::Step, EntryState::Pending, Bytes::new());
-            self.compare(&call, input, &entry.with_fingerprint(first.input))?;
+                JournalEntry::new(&*call.full, EntryKind::Step, EntryState::Pending, Bytes::new());
+            self.compare(&call, input, &entry.with_fingerprint(first))?;
             // The receiver may answer for the input that it first got with this key.
-            input = first.input;
+            input = first;
         }
         self.run_step(RunningStep { name: call.full, input, failures, is_start_recorded: false })
     }
@@ -87,7 +91,9 @@ impl Replay {
             self.check_all_read(&format!("reached the new step `{name}`"))?;
         }
         self.check_may_start()?;
-        if let Some(StartedStep { name: other, .. }) = self.started.take() {
+        if let Some(started) = self.started.take() {
+            let other = &started.name;
+            self.changes.entry(StartedStep::tried_name(other).into()).or_insert(started.entry());
             self.warnings.push(format!(
                 "the step `{other}` has started and may have had its effect, but the code now runs \
                  `{name}`, with another idempotency key; guard such a change with `changed`"

@@ -56,8 +56,9 @@ impl StepArgs {
     pub(super) fn operation(&self) -> Operation {
         let input = (!self.any_input).then(|| input::compared(&self.command));
         let mut words = self.command.iter().map(|word| word.to_string_lossy());
-        let names_key = words.any(|word| word.contains("DTASK_IDEMPOTENCY_KEY"));
-        Operation::Step { name: self.name.clone(), input, names_key }
+        let uses_key =
+            self.retries.is_some() || words.any(|word| word.contains("DTASK_IDEMPOTENCY_KEY"));
+        Operation::Step { name: self.name.clone(), input, uses_key }
     }
 
     /// Runs the command with this idempotency key, and returns the next request and its data.

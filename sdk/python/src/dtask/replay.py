@@ -136,15 +136,17 @@ class Replay:
 
     def take_started(self, name: str) -> w.JournalEntry | None:
         """If an earlier attempt has started this step, returns a pending entry with the input that it had."""
-        if (started := self._started) is None or started.value != name.encode():
+        if (started := self._started) is not None and started.value == name.encode():
+            self._started = None
+        elif not self._changes or (started := self._changes.get(f"{name}#tried")) is None:
             return None
-        self._started = None
         return pending(name, w.ENTRY_KIND_STEP, fingerprint=started.fingerprint)
 
     def abandon_started(self, name: str) -> None:
         """Call this before a step runs."""
         if (started := self._started) is not None:
             self._started = None
+            self._changes.setdefault(f"{started.value.decode()}#tried", started)
             problem = f"the step `{started.value.decode()}` has started and may have had its effect"
             change = f"the code now runs `{name}`, with another idempotency key; guard such a change with `changed`"
             self.warn("started", name, f"{problem}, but {change}")

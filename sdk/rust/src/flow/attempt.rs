@@ -65,9 +65,8 @@ where
 {
     fn begin(&self, mut assignment: Box<Assignment>, events: AttemptEvents) -> RunnerStart {
         let attempt = assignment.journal.take().map(|journal| {
-            let replayed = ReplayedSteps::new(&journal);
             let replay = Replay::new(journal).with_level_4(assignment.stores_error_class);
-            let state = Mutex::new(State { replay: Some(replay), replayed, ..State::default() });
+            let state = Mutex::new(State { replay: Some(replay), ..State::default() });
             Arc::new(Attempt {
                 log: events.log().clone(),
                 warnings: CallWarnings::new(&assignment),
@@ -185,8 +184,8 @@ impl Attempt {
 
     /// Records that the running step has its idempotency key, and returns whether it may go on. This
     /// does not halt, so that a body in progress can finish its cleanup.
-    pub(super) async fn record_start(&self, stop: &CancellationToken) -> bool {
-        match self.unless_halted(stop, |replay| replay.record_start(false)) {
+    pub(super) async fn record_start(&self, reads_key: bool, stop: &CancellationToken) -> bool {
+        match self.unless_halted(stop, |replay| replay.record_start(reads_key)) {
             Some(Some(changes)) => {
                 matches!(self.commit(changes, stop).await, Some(Answer::RunStep(_)))
             }

@@ -168,7 +168,11 @@ impl Flow {
         let run = AssertUnwindSafe(self.run_body(name, options.timeout, body)).catch_unwind();
         // Boxed, because each layer of futures would otherwise hold a copy of the body's.
         let mut run = Box::pin(run);
-        let record_start = || Box::pin(self.attempt.record_start(self.context.cancellation()));
+        let record_start = || {
+            Box::pin(
+                self.attempt.record_start(options.retries.is_some(), self.context.cancellation()),
+            )
+        };
         let recorded_run = async {
             if options.input != Fingerprint::NONE && !record_start().await {
                 return self.attempt.halt(stopped()).await;

@@ -52,6 +52,9 @@ impl State {
             return Err(Refusal::Malformed);
         }
         if let Some(step) = StartedStep::of_write(new).filter(|_| self.meta.level >= LEVEL_4) {
+            if let Some(tried) = started::displaced(journal, new, journal.bytes()) {
+                self.record_entry(slot, &tried, Some(token));
+            }
             self.edit(slot).journal(|Journal { head, .. }| {
                 (head.written, head.started) = ((token.0, sequence), Some(Box::new(step)));
             });
@@ -62,7 +65,8 @@ impl State {
         if releases.any(|call| journal.newest_undo(call).is_none()) {
             return Err(Refusal::UnknownUndo);
         }
-        if fit::check_write(journal, new, &tasks)? > journal.bytes() {
+        let bytes = fit::check_write(journal, new, &tasks)?;
+        if bytes > journal.bytes() {
             self.check_journal_memory(slot, 2 * limits::JOURNALS_BYTES_MAX)?;
         }
         if new.entries.iter().any(|entry| entry.kind == EntryKind::Child) {
@@ -70,6 +74,9 @@ impl State {
             self.check_record_limit()?;
         }
         let started = started::after_write(journal, new);
+        if let Some(tried) = started::displaced(journal, new, bytes) {
+            self.record_entry(slot, &tried, Some(token));
+        }
         self.edit(slot).journal(|Journal { head, .. }| {
             (head.written, head.started) = ((token.0, sequence), started);
         });

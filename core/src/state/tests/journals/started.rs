@@ -71,3 +71,18 @@ fn compensated_run_needs_a_choice_if_a_step_without_an_undo_may_have_lost_its_re
         assert_eq!(run.retry(None).err(), refusal);
     }
 }
+
+#[test]
+fn input_of_a_started_step_outlasts_other_writes_while_the_keys_do() {
+    for next in [started("list"), result("other", Step, "")] {
+        let mut run = at_level_4();
+        [started("pay"), next, result("list", Step, "")].into_iter().for_each(|it| run.add(it));
+        let tried =
+            result("pay#tried", EntryKind::Change, "").with_identity(started("pay").identity);
+        for from in [None, Some("list")] {
+            run.fail();
+            run.retry(from).expect("nothing was compensated");
+            assert_eq!(run.journal().contains(&tried), from.is_none());
+        }
+    }
+}

@@ -66,6 +66,11 @@ impl Api {
             task.edited_at.zip(view.started_at).is_some_and(|(edit, start)| edit > start);
         let may_have_changed = has_new_payload
             || asked == Repeat::Failed && is_edited && !has_own_payload && !copy.knows_payload();
+        if may_have_changed && asked == Repeat::Failed && copy.has_open_key() {
+            return Err(other_payload(
+                "a step may have had its effect before the task was changed",
+            ));
+        }
         let target = CopyTarget {
             is_latest,
             key_run: (keeps_keys && !may_have_changed).then_some(run),
@@ -110,9 +115,12 @@ impl Api {
     /// Refuses a plain retry that would repeat the work of a durable child, which starts again with an
     /// empty journal and new idempotency keys.
     async fn check_children_can_restart(&self, parent: &JournalCopy) -> Result<(), ApiError> {
-        let mut ids = Vec::from_iter(parent.failed_children(false).map(str::to_owned));
+        let is_covered = parent.is_compensated();
+        let mut ids = Vec::from_iter(
+            parent.failed_children(is_covered).map(|id| (id.to_owned(), is_covered)),
+        );
         let mut plain = 0;
-        while let Some(id) = ids.pop().filter(|_| plain < PLAIN_CHILDREN_MAX) {
+        while let Some((id, is_covered)) = ids.pop().filter(|_| plain < PLAIN_CHILDREN_MAX) {
             let child = optional(self.read_task(&id, false).await)?;
             let Some(child) = child.filter(|it| it.profile.conditions().needs.durable) else {
                 plain += 1;
@@ -120,7 +128,7 @@ impl Api {
             };
             for run in (1..=child.runs_count).map(RunNumber) {
                 let journal = self.read_journal(&child, run, JournalCopy::default()).await?;
-                if let Some(call) = journal.lasting_work() {
+                if let Some(call) = journal.lasting_work(is_covered) {
                     let detail = format!(
                         "the child {id} would start again with new idempotency keys, and so repeat \
                      `{call}`, which may not have been undone"
@@ -129,7 +137,8 @@ impl Api {
                         format!("if that is safe, pass `--from {FROM_FAILED}`, or {ALL_STEPS}");
                     return Err(ApiError::invalid("all_steps", detail, hint));
                 }
-                ids.extend(journal.failed_children(true).map(str::to_owned));
+                let is_covered = is_covered || journal.is_compensated();
+                ids.extend(journal.failed_children(true).map(|id| (id.to_owned(), is_covered)));
             }
         }
         Ok(())
@@ -264,8 +273,9 @@ fn needs_choice(detail: impl Into<String>) -> ApiError {
 
 pub(super) fn other_payload(detail: impl Into<String>) -> ApiError {
     let hint = format!(
-        "if the results are still valid, pass `--from {FROM_FAILED}`; otherwise name the first step \
-         to repeat with `--from` or `from_step`, or {ALL_STEPS}"
+        "if the results are still valid, pass `--from {FROM_FAILED}`, which keeps the idempotency \
+         keys unless you pass a payload; otherwise name the first step to repeat with `--from` or \
+         `from_step`, or {ALL_STEPS}"
     );
     ApiError::invalid("all_steps", detail, hint)
 }

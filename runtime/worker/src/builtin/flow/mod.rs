@@ -38,8 +38,8 @@ pub(super) struct Flow {
     replayed: ReplayedSteps,
     /// The parts of a step's idempotency key before and after its name.
     key: [String; 2],
-    /// Whether the command of the latest step mentions the variable with that key.
-    names_key: bool,
+    /// Whether the latest step probably uses that key.
+    uses_key: bool,
     parent: Parent,
     written: mpsc::UnboundedReceiver<WriteResult>,
     is_stopping: Arc<AtomicBool>,
@@ -103,7 +103,6 @@ impl Flow {
         assignment: &mut Assignment,
         cwd: Option<&str>,
     ) -> Option<(Box<Self>, FlowControl)> {
-        let replayed = ReplayedSteps::new(assignment.journal.as_ref()?);
         let replay =
             Replay::new(assignment.journal.take()?).with_level_4(assignment.stores_error_class);
         let run = assignment.key_run.unwrap_or(assignment.run);
@@ -114,8 +113,8 @@ impl Flow {
             replay,
             task_id: task_id.to_string(),
             warnings: CallWarnings::new(assignment),
-            replayed,
-            names_key: false,
+            replayed: ReplayedSteps::default(),
+            uses_key: false,
             key: [format!("{task_id}:{run}:"), format!("@{}", scheduled_for.as_micros())],
             parent: Parent::new(queue, cwd),
             written,
@@ -203,7 +202,7 @@ impl Flow {
             },
             Answer::Started(handle) => self.exit(0, format!("{handle}\n").as_bytes()).await,
             Answer::RunStep(name) => {
-                if let Some(changes) = self.replay.record_start(self.names_key) {
+                if let Some(changes) = self.replay.record_start(self.uses_key) {
                     log.write_journal(changes).await;
                     return Ok(());
                 }
@@ -326,8 +325,8 @@ impl Flow {
         }
         let child = |name: &str, task| self.parent.child(name, task, mask);
         Ok(Some(match operation {
-            Operation::Step { name, input, names_key } => {
-                self.names_key = names_key;
+            Operation::Step { name, input, uses_key } => {
+                self.uses_key = uses_key;
                 Call::Step { name, input: fingerprint(input, mask) }
             }
             Operation::Sleep { name, ms } => Call::Sleep { name, ms },

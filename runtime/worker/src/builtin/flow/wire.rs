@@ -55,9 +55,9 @@ pub enum Operation {
         name: Box<str>,
         /// The command line, unless the call opts out of comparing it.
         input: Option<Vec<u8>>,
-        /// Whether the command mentions the variable with its idempotency key.
+        /// Whether the step has its own retries, or its command names its idempotency key.
         #[serde(default)]
-        names_key: bool,
+        uses_key: bool,
     },
     Sleep {
         name: Box<str>,

@@ -15,8 +15,8 @@ interface Namesakes {
   count: number;
   /** One of them has taken an entry with another input. */
   isMismatched?: true;
-  /** One of them is a step without an input that has taken an entry. */
-  isUnchecked?: true;
+  /** They are steps inside a loop statement, even if there is only one of them. */
+  isInLoop?: boolean;
 }
 
 /** A call that has been given its full name. */
@@ -75,16 +75,18 @@ export class Reader {
 
   /** If this is the started step, returns a pending entry with the input that it had. */
   takeStarted(name: string): Entry | undefined {
-    if (this.startedStep !== name) return undefined;
-    const started = this.#guards.get(STARTED)!;
-    this.#guards.delete(STARTED);
-    return { ...started, name, kind: 'step', state: 'pending' };
+    if (this.#guards.size === 0) return undefined;
+    const key = this.startedStep === name ? STARTED : `${name}#tried`;
+    const started = this.#guards.get(key);
+    this.#guards.delete(key);
+    return started && { ...started, name, kind: 'step', state: 'pending' };
   }
 
   /** Call this before a step runs. */
   abandonStarted({ own, full }: Named): void {
     const other = this.startedStep;
     if (other === undefined) return;
+    if (!this.#guards.has(`${other}#tried`)) this.#guards.set(`${other}#tried`, this.#guards.get(STARTED)!);
     this.#guards.delete(STARTED);
     this.#warn(
       `started ${own}`,
@@ -157,7 +159,11 @@ export class Reader {
     if (!differs || entry.state === 'reset') return;
     if (differs === 'type' && entry.kind === 'child')
       throw this.#halts.diverge(`gave the child \`${entry.name}\` another type than before`);
-    if (call.namesakes.count > 1 || this.#unread.get(`${call.full}#2`)?.kind === call.kind)
+    if (
+      call.namesakes.count > 1 ||
+      call.namesakes.isInLoop ||
+      this.#unread.get(`${call.full}#2`)?.kind === call.kind
+    )
       throw this.#otherInput(call.kind, call.full);
     call.namesakes.isMismatched = true;
     const isStarted = entry.kind === 'step' && entry.state === 'pending';
