@@ -4,12 +4,10 @@
 use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::String;
-use alloc::vec::Vec;
 
 use bytes::Bytes;
 
 use super::{EntryKind, EntryState, Fingerprint, JournalChanges, JournalEntry, step_of_timer};
-use crate::cursor::{Cursor, DecodeError, Put};
 
 /// The names of the entry, by [`StartedStep::reads_key`]. No call can have them.
 const READS_KEY: &str = "#started";
@@ -67,20 +65,5 @@ impl StartedStep {
             EntryKind::Timer => step_of_timer(&entry.name) == Some(&self.name),
             _ => entry.state == EntryState::Failed && entry.name == self.name,
         }
-    }
-
-    pub(crate) fn put(&self, out: &mut Vec<u8>) {
-        out.put_text(&self.name);
-        out.put_u64(self.input.bits());
-        out.put_u8(self.reads_key.into());
-    }
-
-    pub(crate) fn read(from: &mut Cursor<'_>) -> Result<Self, DecodeError> {
-        let (name, bits) = (from.text()?, from.u64()?);
-        let input = Fingerprint::from_bits(bits);
-        if input.bits() != bits || super::check_full_name(name).is_err() {
-            return Err(DecodeError::Range("a started step"));
-        }
-        Ok(Self { name: name.into(), input, reads_key: from.one_of("a flag", &[false, true])? })
     }
 }

@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use super::{BufferedEvent, Ending, Journal, JournalHead, Settled, Undo, Wait};
 use crate::cursor::{Cursor, DecodeError, Put};
 use crate::id::{RecordRef, RunNumber, Serial, Slot};
-use crate::journal::{EntryKind, EntryState, Fingerprint, Identity, StartedStep};
+use crate::journal::{EntryKind, EntryState, Fingerprint, Identity, StartedStep, check_full_name};
 use crate::limits;
 use crate::spec::error_class;
 use crate::state::view::TaskStatus;
@@ -156,6 +156,23 @@ impl Journal {
         })?;
         journal.totals = journal.recount();
         Ok(journal)
+    }
+}
+
+impl StartedStep {
+    pub(crate) fn put(&self, out: &mut Vec<u8>) {
+        out.put_text(&self.name);
+        out.put_u64(self.input.bits());
+        out.put_u8(self.reads_key.into());
+    }
+
+    pub(crate) fn read(from: &mut Cursor<'_>) -> Result<Self, DecodeError> {
+        let (name, bits) = (from.text()?, from.u64()?);
+        let input = Fingerprint::from_bits(bits);
+        if input.bits() != bits || check_full_name(name).is_err() {
+            return Err(DecodeError::Range("a started step"));
+        }
+        Ok(Self { name: name.into(), input, reads_key: from.one_of("a flag", &[false, true])? })
     }
 }
 
