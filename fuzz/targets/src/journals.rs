@@ -25,8 +25,8 @@ pub(crate) fn profile(u: &mut Unstructured<'_>) -> Result<Profile> {
     let profile =
         if u.ratio(1, 3)? { conditions::profile(u)? } else { crate::commands::profile(u)? };
     let mut more = profile.conditions().clone();
-    // The API refuses a durable workflow, and no worker could write its journal.
-    more.needs.durable = u.ratio(7, 8)? && *profile.kind != *dtask_core::spec::steps::KIND;
+    // The API refuses a durable workflow or broadcast, and no worker could write its journal.
+    more.needs.durable = u.ratio(7, 8)? && !profile.has_steps();
     Ok(Profile { conditions: more.boxed(), ..profile })
 }
 

@@ -249,8 +249,8 @@ test('a guard is false before a step that may have used its key', async () => {
   const steps = [
     [lose, true],
     [({ signal }: StepContext) => signal.aborted || lose(), true],
-    [(_: StepContext) => lose(), false],
-    [(..._: unknown[]) => lose(), false],
+    [(_step: StepContext) => lose(), false],
+    [(..._all: unknown[]) => lose(), false],
     [lose.bind(undefined), false],
   ] as const;
   for (const [body, isNew] of steps) {

@@ -113,7 +113,7 @@ class Snapshot:
         key = primary_key(value)
         if key is not None and not self._package:
             return [None, self.of(key, depth + 1)]
-        if names := fields(kind):
+        if names := fields(kind):  # type: ignore[arg-type]
             # Adding an optional field must not change the copy.
             found = {name: it for name in names if (it := attribute(value, name)) is not None}
             return [None, list(found), self._each(found.values(), depth)]
