@@ -157,21 +157,21 @@ export class Done<Result> {
 type Next<State, Result> = State | Json<State> | Done<Result>;
 
 /** A durable function. Each attempt runs it from its start, so everything with an effect belongs in a step. */
-export type DurableRun<Input, Output, Calls extends Flow = Flow> = (
-  input: Input,
-  flow: Calls,
-) => Output | Promise<Output>;
+export type DurableRun<Input, Output> = (input: Input, flow: Flow) => Output | Promise<Output>;
+
+/** A durable function that can use all members of its flow. */
+type FullRun<Input, Output> = (input: Input, flow: DurableFlow) => Output | Promise<Output>;
 
 /** Makes a durable function a task type whose input is validated, like `task`. */
 export function durable<Schema extends StandardSchemaV1, Output = void>(
   type: string,
-  run: DurableRun<StandardSchemaV1.InferOutput<Schema>, Output, DurableFlow>,
+  run: FullRun<StandardSchemaV1.InferOutput<Schema>, Output>,
   options: TaskOptions & { schema: Schema },
 ): Task<StandardSchemaV1.InferInput<Schema>, Output, StandardSchemaV1.InferOutput<Schema>>;
 /** Makes a durable function a task type, with the options of `task`. `retries` defaults to 10 for each step. */
 export function durable<Input = void, Output = void>(
   type: string,
-  run: DurableRun<Input, Output, DurableFlow>,
+  run: FullRun<Input, Output>,
   options?: TaskOptions,
 ): Task<Input, Output>;
 export function durable(type: string, run: unknown, options?: TaskOptions): Task<unknown, unknown> {
