@@ -13,6 +13,8 @@ from .leader import Failed
 
 # Far beyond what any check waits for: one that hangs is a failure of its own.
 CHECK_SECONDS_MAX = 90
+# A worker can block for seconds while it builds 100,001 tasks, and would lose its lease beside other checks.
+RUN_ALONE = {"durable_map_is_written_within_its_limits"}
 
 
 def seed_range(text: str) -> range:
@@ -77,7 +79,8 @@ async def main() -> int:
     jobs = asyncio.Semaphore(asked.jobs)
     # Those that wait for a lease take longest: they begin.
     chosen.sort(key=lambda check: check.rule != "3")
-    results = await asyncio.gather(*(run(check, asked, jobs) for check in chosen))
+    results = await asyncio.gather(*(run(check, asked, jobs) for check in chosen if check.name not in RUN_ALONE))
+    results += [await run(check, asked, jobs) for check in chosen if check.name in RUN_ALONE]
     counts = {name: results.count(name) for name in ("passed", "FAILED", "skipped")}
     print(", ".join(f"{count} {name.lower()}" for name, count in counts.items()))
     return 1 if counts["FAILED"] else 0
