@@ -15,8 +15,8 @@ interface Namesakes {
   count: number;
   /** One of them has taken an entry with another input. */
   isMismatched?: true;
-  /** They are steps inside a loop statement, even if there is only one of them. */
-  isInLoop?: boolean;
+  /** They are inside a loop statement, even if there is only one of them. */
+  isInLoop: boolean;
 }
 
 /** A call that has been given its full name. */
@@ -54,9 +54,10 @@ export class Reader {
   #byParent: Map<string, string[]> | undefined;
   readonly #halts: Halts;
   readonly #warn: Warn;
+  readonly #looped: Set<string>;
 
-  constructor(entries: Entry[], halts: Halts, warn: Warn) {
-    [this.#halts, this.#warn] = [halts, warn];
+  constructor(entries: Entry[], halts: Halts, warn: Warn, looped: Set<string>) {
+    [this.#halts, this.#warn, this.#looped] = [halts, warn, looped];
     for (const entry of entries) {
       const isGuard = entry.kind === 'change' && !/#released(#\d+)?$/.test(entry.name);
       (isGuard ? this.#guards : this.#unread).set(entry.name, entry);
@@ -101,7 +102,7 @@ export class Reader {
     const own = this.escaped(given) + suffix;
     let used = uses.get(own);
     if (!used) uses.set(own, (used = { count: 0 }));
-    const namesakes = (used[kind] ??= { count: 0 });
+    const namesakes = (used[kind] ??= { count: 0, isInLoop: this.#looped.has(given) });
     if (namesakes.isMismatched) throw this.#otherInput(kind, prefix + own);
     namesakes.count++;
     const full = this.checkLength(++used.count > 1 ? `${prefix}${own}#${used.count}` : prefix + own);

@@ -7,7 +7,6 @@ import { ERROR_MAX } from '../timings.js';
 import type { Engine } from './engine.js';
 import { NOTHING, placeOf, read, STARTED, type Entry } from './entries.js';
 import { ofStepInput } from './fingerprint.js';
-import { loopedSteps } from './looped-steps.js';
 import { optionsOf, type Options } from './options.js';
 import type { Named } from './reader.js';
 import { StepTimeout, withTimeout } from './step-timeout.js';
@@ -29,8 +28,7 @@ export async function step(engine: Engine, given: string, body: Body, extra: unk
   let failures = readTimers(engine, name);
   const started = reader.takeStarted(name);
   const recorded = reader.take(name, 'step');
-  if (recorded || started) call.namesakes.isInLoop ??= loopedSteps(task.durable!).has(given);
-  if (!fingerprint && !options.anyInput) warnIfMatchedByOrder(engine, call);
+  if (!fingerprint && !options.anyInput) warnIfMatchedByOrder(engine, call, recorded ?? started);
   if (recorded) {
     reader.compare(call, fingerprint, recorded);
     return read(recorded, place);
@@ -97,8 +95,8 @@ function readTimers({ calls, reader }: Engine, name: string): number {
   }
 }
 
-function warnIfMatchedByOrder({ warn }: Engine, { own, namesakes }: Named): void {
-  if (namesakes.count !== (namesakes.isInLoop ? 1 : 2)) return;
+function warnIfMatchedByOrder({ warn }: Engine, { own, namesakes }: Named, earlier: Entry | undefined): void {
+  if (namesakes.count !== 2 && !(earlier && namesakes.isInLoop)) return;
   warn(
     `order ${own}`,
     `the steps named \`${own}\` are matched by order only, so they take each other's results if their items ` +

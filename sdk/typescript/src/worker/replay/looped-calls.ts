@@ -1,14 +1,14 @@
-// Finds the steps that a function makes inside `for` and `while` statements. A list that has shrunk from 2 items
+// Finds the calls that a function makes inside `for` and `while` statements. A list that has shrunk from 2 items
 // to 1 leaves no second call, so only the source shows that the name is meant for several.
 
-/** A step with a constant name, the start of a loop, a bracket or semicolon, or else a comment or string to skip. */
+/** A call with a constant name, the start of a loop, a bracket or semicolon, or else a comment or string to skip. */
 const TOKEN =
-  /\bstep\s*\(\s*(["'`])([^"'`$\\]+)\1\s*,|\b(for|while)\s*(?:await\s*)?\(|[(){};]|\/\/.*|\/\*[^]*?\*\/|(["'`])(?:\\[^]|(?!\4)[^\\])*\4/g;
+  /\b(?:step|call|start|undo|first|loop)\s*\(\s*(["'`])([^"'`$\\]+)\1\s*,|\b(for|while)\s*(?:await\s*)?\(|[(){};]|\/\/.*|\/\*[^]*?\*\/|(["'`])(?:\\[^]|(?!\4)[^\\])*\4/g;
 
 const found = new WeakMap<object, Set<string>>();
 
-/** The constant names of those steps. It does not look into the functions that `code` calls. */
-export function loopedSteps(code: object): Set<string> {
+/** The constant names of those calls. It does not look into the functions that `code` calls. */
+export function loopedCalls(code: object): Set<string> {
   let names = found.get(code);
   if (names) return names;
   found.set(code, (names = new Set()));
