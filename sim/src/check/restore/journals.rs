@@ -162,7 +162,8 @@ impl Comparison<'_> {
                 match (old.state, old.kind, rows.next()) {
                     (EntryState::Pending, EntryKind::Child, Some(row)) => same
                         .any(|new| Some(new.state) == row.action.state() && new.value == row.value),
-                    // An ending drops the waits.
+                    // An ending drops the started step and the waits, as no replay follows it.
+                    _ if is_unwinding && old.name.starts_with("#started") => true,
                     (EntryState::Pending, ..) => same.next().is_some() || is_unwinding,
                     _ => same.any(|new| new == old),
                 }
