@@ -58,8 +58,8 @@ const STATE: Layers = Layers {
     base: &["view"],
     modules: &[
         ("rows", &[]),
-        ("journal_copy", &["rows"]),
-        ("command", &["journal_copy", "rows"]),
+        ("command", &["rows"]),
+        ("journal_copy", &[]),
         ("digest", &["rows"]),
         ("index", &["digest", "rows"]),
         ("outbox", &["index", "rows"]),

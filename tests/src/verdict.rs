@@ -316,7 +316,6 @@ fn assignment(task: &str, run: u32, token: Token) -> Assignment {
         trace: dtask_core::spec::TraceContext::default(),
         journal: None,
         stores_error_class: true,
-        key_run: None,
     }
 }
 

@@ -259,8 +259,6 @@ impl Leader {
             | Refusal::SeveralRuns
             | Refusal::NotWaiting
             | Refusal::EventsFull
-            | Refusal::UndosFull
-            | Refusal::UnknownUndo
             | Refusal::JournalFull
             | Refusal::JournalsFull
             | Refusal::Malformed => false,

@@ -8,7 +8,7 @@ use dtask_core::id::{
     IndexKey, InstanceId, NodeId, RecordRef, RunNumber, Serial, SessionId, Slot, Token,
 };
 use dtask_core::journal::{
-    Committed, EntryKind, EntryState, JournalChanges, JournalEntry, JournalWrite, JournalWritten,
+    EntryKind, EntryState, JournalChanges, JournalEntry, JournalWrite, JournalWritten,
 };
 use dtask_core::limits;
 use dtask_core::log::DataFile;
@@ -300,7 +300,6 @@ fn frames() -> Vec<Seed> {
         draining: false,
         lease: limits::LEASE_TTL,
         durable: false,
-        ignores_key_run: false,
     };
     let report = AttemptReport {
         token: Token(4),
@@ -350,7 +349,6 @@ fn frames() -> Vec<Seed> {
         trace: dtask_core::spec::TraceContext::default(),
         journal: Some(write().changes.entries),
         stores_error_class: true,
-        key_run: None,
     };
     let leader = [
         LeaderFrame::Welcome {
@@ -370,7 +368,7 @@ fn frames() -> Vec<Seed> {
         LeaderFrame::Written(vec![JournalWritten {
             token: Token(3),
             sequence: 1,
-            result: Ok(Committed { waits: write().changes.entries, ..Committed::default() }),
+            result: Ok(write().changes.entries),
         }]),
     ];
     let first = |byte: u8, rest: Vec<u8>| [vec![byte], rest].concat();

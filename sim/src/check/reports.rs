@@ -88,9 +88,7 @@ impl WorkerMessages {
                 let sent = self.writes.get(&(write.token, write.sequence));
                 let is_sent = sent.is_some_and(|(sent, level)| {
                     let mut older = sent.clone();
-                    for entry in &mut older.changes.entries {
-                        (entry.error_class, entry.identity) = Default::default();
-                    }
+                    older.changes.entries.iter_mut().for_each(|it| it.error_class = Box::default());
                     *sent == **write || *level < LEVEL_4 && older == **write
                 });
                 hold!("S65", is_sent, "{command:?}, but the worker sent {sent:?}");

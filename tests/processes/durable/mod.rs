@@ -3,11 +3,8 @@
 mod api;
 mod children;
 mod http;
-mod inputs;
-mod lost_replies;
 mod operating;
 mod retries;
 mod script_cluster;
 mod scripts;
-mod steps;
 mod tokens;

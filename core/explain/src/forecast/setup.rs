@@ -149,7 +149,6 @@ fn hellos(workers: &[ModelWorker], state: &State) -> Vec<Hello> {
             draining,
             lease,
             durable: true,
-            ignores_key_run: false,
         }
     };
     let mut known: Vec<_> = state.instances().filter(|it| it.0 != InstanceId::SCHEDULER).collect();

@@ -12,7 +12,6 @@ mod kill_timer;
 mod linux;
 pub mod members;
 mod posix;
-pub mod relatives;
 #[cfg(test)]
 mod tests;
 

@@ -45,7 +45,6 @@ files! {
         "api.js"
         "app.js"
         "attempt.js"
-        "axis.js"
         "command.js"
         "copy.js"
         "ends.js"

@@ -32,7 +32,6 @@ fn assignment(token: u64, kind: &str, payload: impl Into<Bytes>) -> Assignment {
         trace: dtask_core::spec::TraceContext::default(),
         journal: None,
         stores_error_class: true,
-        key_run: None,
     }
 }
 

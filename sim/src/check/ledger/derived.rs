@@ -97,8 +97,7 @@ impl Ledger {
         if is_default {
             notification.name = format!("{id}~{}", event.name());
         } else {
-            let root = id.split('~').next().filter(|_| self.escalates(id)).unwrap_or(id);
-            notification.id_prefix = format!("{root}~{}.", event.name());
+            notification.id_prefix = format!("{id}~{}.", event.name());
             notification.profile.queue = notify_queue(namespace(id)).into();
             notification.profile.about = own.about.clone();
         }

@@ -19,7 +19,6 @@ mod derived;
 mod details;
 mod edits;
 mod error_classes;
-mod escalations;
 mod eviction;
 mod fires;
 mod hooks;
@@ -46,7 +45,6 @@ mod revivals;
 mod runs;
 mod sessions;
 mod settings;
-mod started;
 mod steps;
 mod stops;
 mod troubles;
@@ -141,8 +139,6 @@ pub struct Ledger {
     journals: journal_rows::JournalRows,
     flows: conditions::ConditionsModel,
     alerts: alerts::Alerts,
-    /// When each compensation that needs an operator first failed, by its id.
-    failed_compensations: BTreeMap<Box<str>, Timestamp>,
     hooks: hooks::HooksModel,
     unique: unique::UniqueModel,
     defaults: settings::SettingsModel,
@@ -289,10 +285,7 @@ impl Ledger {
                 Ok(LedgerEvent::Nothing)
             }
             Command::Trouble(notice) => self.record_trouble(notice).map(|()| LedgerEvent::Nothing),
-            Command::Erase { id, serial } => {
-                if answer == Applied::Done {
-                    self.erase_compensations(id);
-                }
+            Command::Erase { serial, .. } => {
                 let is_live = self.record(serial.0).is_some_and(|task| task.done.is_none());
                 hold!(
                     "S117",

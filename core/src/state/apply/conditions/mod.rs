@@ -5,7 +5,6 @@ pub(super) mod alarms;
 mod children;
 mod defaults;
 mod ending;
-mod failed_compensations;
 mod hooks;
 mod journal;
 mod message;
