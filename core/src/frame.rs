@@ -117,6 +117,8 @@ pub struct Hello {
     pub lease: Duration,
     /// True if the worker can run durable tasks.
     pub durable: bool,
+    /// True for a durable worker of release 0.3.0, which does not know [`Assignment::key_run`].
+    pub ignores_key_run: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -326,6 +328,8 @@ pub struct Assignment {
     pub journal: Option<Vec<JournalEntry>>,
     /// The cluster stores the classes of this attempt's errors.
     pub stores_error_class: bool,
+    /// The run number in the idempotency keys of steps, if it is not `run`. Only with a journal.
+    pub key_run: Option<RunNumber>,
 }
 
 impl Assignment {

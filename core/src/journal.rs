@@ -3,14 +3,22 @@
 //! A journal holds the named results of a function's calls. An attempt replays the function, and a
 //! call whose name is in the journal returns the recorded result instead of running.
 
+mod fingerprint;
+mod names;
+mod started;
+
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use alloc::format;
-use alloc::string::String;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
 
+pub use self::fingerprint::{Difference, Fingerprint};
+pub use self::names::{
+    check_full_name, check_name, escape_name, event_of, is_below, retry_timer, step_of_timer,
+};
+pub use self::started::StartedStep;
 use crate::id::Token;
 use crate::limits;
 
@@ -25,7 +33,8 @@ pub enum EntryKind {
     Event,
     /// The state with which an iteration of a loop starts, or the result of the loop.
     Loop,
-    /// Records that the run takes the new branch of a change to its code.
+    /// Records that the run takes the new branch of a change to its code, or a
+    /// [release](JournalEntry::released_call).
     Change,
     /// A child task.
     Child,
@@ -71,6 +80,15 @@ pub struct JournalEntry {
     pub task: u32,
     /// For a failure, the class of its error if that is known. Level 4.
     pub error_class: Box<str>,
+    pub identity: Identity,
+}
+
+/// Tells an entry's call from others with the same name. A wait has none. Level 4.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Identity {
+    pub fingerprint: Fingerprint,
+    /// For a child with a fingerprint, the number in its task's id. Otherwise 0.
+    pub child_number: u64,
 }
 
 /// An atomic change to a journal.
@@ -101,8 +119,18 @@ pub struct JournalWritten {
     pub result: WriteResult,
 }
 
-/// For a committed write, the current state of each of its [waits](JournalEntry::is_wait).
-pub type WriteResult = Result<Vec<JournalEntry>, JournalError>;
+pub type WriteResult = Result<Committed, JournalError>;
+
+/// What a worker learns from a committed write.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Committed {
+    /// The current state of each of the write's [waits](JournalEntry::is_wait).
+    pub waits: Vec<JournalEntry>,
+    /// The attempt should end before it starts another step or child.
+    pub should_yield: bool,
+    /// The [`Identity::child_number`] of the write's first entry.
+    pub child_number: u64,
+}
 
 /// Why a journal cannot be changed. The attempt fails with this error.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -178,12 +206,36 @@ impl JournalEntry {
             after_ms: None,
             task: 0,
             error_class: Box::default(),
+            identity: Identity::default(),
         }
     }
 
     #[must_use]
     pub fn with_error_class(self, class: &str) -> Self {
         Self { error_class: class.into(), ..self }
+    }
+
+    #[must_use]
+    pub fn with_identity(self, identity: Identity) -> Self {
+        Self { identity, ..self }
+    }
+
+    #[must_use]
+    pub fn with_fingerprint(self, fingerprint: Fingerprint) -> Self {
+        self.with_identity(Identity { fingerprint, child_number: 0 })
+    }
+
+    /// If this entry releases a compensation, the name of the call that registered it. Workers of
+    /// 0.3.0 would refuse a new kind, but ignore a change that they do not know.
+    pub fn released_call(&self) -> Option<&str> {
+        let name = (self.kind == EntryKind::Change).then_some(&self.name)?;
+        let mut parts = name.rsplit('/').next()?.split('#');
+        parts.next().filter(|_| parts.next() == Some("released"))
+    }
+
+    /// Whether a replay may leave this entry unread, as it may that of a `changed` guard.
+    pub fn is_guard(&self) -> bool {
+        self.kind == EntryKind::Change && self.released_call().is_none()
     }
 
     pub fn size_bytes(&self) -> usize {
@@ -193,6 +245,17 @@ impl JournalEntry {
     /// Whether this is a pending entry without a task.
     pub fn is_wait(&self) -> bool {
         self.state == EntryState::Pending && self.kind != EntryKind::Child
+    }
+
+    /// For a recorded release, the full name of its undo.
+    pub fn released_undo(&self) -> Option<&str> {
+        self.released_call().and_then(|_| core::str::from_utf8(&self.value).ok())
+    }
+
+    pub fn needs_level_4(&self) -> bool {
+        !self.error_class.is_empty()
+            || self.identity != Identity::default()
+            || self.released_call().is_some()
     }
 
     pub const fn has_task(&self) -> bool {
@@ -205,6 +268,8 @@ impl JournalEntry {
         let is_result = |state| self.state == state && self.after_ms.is_none();
         match self.kind {
             _ if self.state != EntryState::Failed && !self.error_class.is_empty() => false,
+            _ if self.identity.child_number != 0 => false,
+            _ if is_wait && self.identity != Identity::default() => false,
             EntryKind::Timer => is_wait && self.after_ms.is_some(),
             EntryKind::Event | EntryKind::First => is_wait,
             EntryKind::Child => is_result(EntryState::Pending),
@@ -263,7 +328,7 @@ impl JournalChanges {
 impl JournalWritten {
     pub fn size_bytes(&self) -> usize {
         64 + match &self.result {
-            Ok(waits) => waits.iter().map(JournalEntry::size_bytes).sum(),
+            Ok(committed) => committed.waits.iter().map(JournalEntry::size_bytes).sum(),
             Err(error) => error.message.len(),
         }
     }
@@ -272,6 +337,12 @@ impl JournalWritten {
 impl JournalError {
     pub fn permanent(message: impl Into<Box<str>>) -> Self {
         Self { message: message.into(), retryable: false }
+    }
+
+    /// The level can still rise, so the attempt is retried.
+    pub fn release_needs_level() -> Self {
+        let message = "`release` needs feature level 4; upgrade all nodes";
+        Self { message: message.into(), retryable: true }
     }
 
     /// The error for a write that no correct worker sends.
@@ -297,17 +368,6 @@ pub const fn entry_bytes(name: &str, value: &[u8]) -> usize {
     16 + name.len() + value.len()
 }
 
-/// The event that the entry with this full name waits for.
-pub fn event_of(entry: &str) -> &str {
-    let own = entry.rsplit_once('/').map_or(entry, |(_, own)| own);
-    own.split_once('#').map_or(own, |(event, _)| event)
-}
-
-/// Whether `entry` is inside the loop, or other scope, with the full name `scope`.
-pub fn is_below(entry: &str, scope: &str) -> bool {
-    entry.strip_prefix(scope).is_some_and(|rest| rest.starts_with('/'))
-}
-
 /// Splits the value of a child that has not succeeded into its task's id and its error.
 pub fn child_failure(value: &[u8]) -> (&str, &str) {
     let text = core::str::from_utf8(value).unwrap_or_default();
@@ -324,29 +384,4 @@ pub fn check_payload(name: &str, payload: &[u8]) -> Result<(), JournalError> {
         "PAYLOAD_TOO_LARGE: the payload of `{name}` has {bytes} bytes, but the limit is {max}; store \
          the data elsewhere and pass a reference to it"
     )))
-}
-
-/// Checks the name of a call or of an event. The error says what a name must be.
-pub fn check_name(name: &str) -> Result<(), String> {
-    let max = limits::CALL_NAME_BYTES_MAX;
-    let is_reserved = |c: char| c == '/' || c == '#' || c.is_control();
-    if (1..=max).contains(&name.len()) && !name.contains(is_reserved) {
-        return Ok(());
-    }
-    let shown = &name[..name.floor_char_boundary(max)];
-    Err(format!(
-        "the name {shown:?} is invalid; use 1 to {max} bytes without `/`, `#` or control characters"
-    ))
-}
-
-pub fn check_full_name(name: &str) -> Result<(), JournalError> {
-    let max = limits::ENTRY_NAME_BYTES_MAX;
-    if name.len() > max {
-        let shown = &name[..name.floor_char_boundary(max)];
-        return Err(JournalError::permanent(format!(
-            "the name `{shown}` and its loops exceed {max} bytes; use shorter names"
-        )));
-    }
-    let is_valid = !name.is_empty() && !name.contains(char::is_control);
-    if is_valid { Ok(()) } else { Err(JournalError::malformed()) }
 }

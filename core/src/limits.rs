@@ -333,6 +333,9 @@ pub const TASK_LABELS_MAX: usize = 16;
 pub const URL_BYTES_MAX: usize = 2_000;
 /// Troubles that have been notified and have not ended. Further ones wait until one ends.
 pub const OPEN_TROUBLES_MAX: usize = 1_000;
+/// Failed compensations that stay listed, all of which a snapshot encodes at once. Further ones
+/// only make their type `failing`.
+pub const FAILED_COMPENSATIONS_MAX: usize = 1_000;
 /// The period for which default notifications are limited.
 pub const NOTIFY_WINDOW: Duration = Duration::from_secs(600);
 /// Default notifications about one-off tasks in one window. One cause can fail thousands of them.

@@ -17,6 +17,9 @@ use crate::{PARTS_MAX, v1};
 /// The largest hello or heartbeat of a worker, well above what its names and fencing tokens need.
 const TOKENS_BYTES_MAX: usize = 2 << 20;
 
+/// The writes, entries and tasks in one frame. A worker's batch of 4 MiB has room for 380,000.
+const WRITE_PARTS_MAX: usize = 2 * PARTS_MAX;
+
 /// The codec of a streaming RPC, which encodes `S` and decodes `R`.
 #[derive(Default)]
 pub(crate) struct ProtoCodec<S, R>(PhantomData<(S, R)>);
@@ -96,7 +99,10 @@ fn check_parts(kind: TypeId, bytes: &[u8]) -> Result<(), Status> {
     let is_long = kind == TypeId::of::<v1::WorkerToLeader>()
         && fields(bytes).take(2 * PARTS_MAX).filter_map(names_tokens).sum::<usize>()
             > TOKENS_BYTES_MAX;
-    if is_long || paths.iter().any(|path| count_parts(bytes, path) > PARTS_MAX) {
+    // `writes`, and each of them.
+    let has_many_writes = kind == TypeId::of::<v1::WorkerToLeader>()
+        && count_parts(bytes, &[10, 1]) > WRITE_PARTS_MAX;
+    if is_long || has_many_writes || paths.iter().any(|path| count_parts(bytes, path) > PARTS_MAX) {
         return Err(Status::invalid_argument(format!(
             "the message has more than {PARTS_MAX} tasks, steps, reports and list items in total; \
              split it into smaller messages"
@@ -117,7 +123,7 @@ fn count_parts(message: &[u8], path: &[u32]) -> usize {
             sum += usize::from(seen & bit != 0);
         }
         seen |= bit;
-        if sum > PARTS_MAX {
+        if sum > WRITE_PARTS_MAX {
             break;
         }
     }
@@ -174,6 +180,15 @@ mod tests {
             let frame = v1::WorkerToLeader { session: 0, frame: Some(frame) };
             assert!(passes(&frame, 100) && !passes(&frame, 201));
         }
+    }
+
+    #[test]
+    fn journal_entries_are_counted() {
+        let write =
+            v1::JournalWrite { entries: vec![Default::default(); 999], ..Default::default() };
+        let frame = Some(Frame::Writes(v1::WorkerWrites { writes: vec![write] }));
+        let frame = v1::WorkerToLeader { session: 0, frame };
+        assert!(passes(&frame, 400) && !passes(&frame, 401));
     }
 
     #[test]

@@ -3,7 +3,7 @@ import { html, nothing, svg } from './vendor/lit-html/lit-html.js';
 import { bare } from './ansi.js';
 import { ending } from './ends.js';
 import { between, when } from './parts.js';
-import { standing } from './shape.js';
+import { attemptStatus, standing } from './shape.js';
 import { plain } from './text.js';
 import { span } from './time.js';
 
@@ -26,7 +26,8 @@ export function course(row, at) {
       ${svg`<rect class="waited" width=${waited} height="6"/><rect class="ran ${row.status}" x=${waited} width=${Math.max(0.5, 100 - waited)} height="6"/>`}
     </svg>
     <p>
-      <span class="muted">${row.attempt > 1 ? 'waited and retried for' : 'waited'}</span> ${span(begun - due)}
+      <span class="muted">${row.attempt > 1 ? `attempt ${row.attempt} started after` : 'waited'}</span>
+      ${span(begun - due)}
       <span class="muted">· ${row.finished_at ? 'ran' : 'running for'}</span>
       ${span(end - begun)}
     </p>
@@ -48,7 +49,7 @@ export const facts = (row, at) =>
   html`<dl class="facts">
     <div>
       <dt>Status</dt>
-      <dd>${standing(row.status)}</dd>
+      <dd>${standing(attemptStatus(row))}</dd>
     </div>
     ${
       ending(row)
@@ -106,7 +107,7 @@ export const attempts = (rows, chosen, at) =>
                 >attempt ${row.attempt}</a
               >
             </td>
-            <td>${standing(row.status)}</td>
+            <td>${standing(attemptStatus(row))}</td>
             <td class="number">${between(row.started_at ?? row.opened_at, row.finished_at, at)}</td>
             <td class="muted"><bdi>${plain(row.worker_id)}</bdi></td>
             <td class="grow reason">${plain(row.error)}</td>

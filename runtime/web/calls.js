@@ -4,9 +4,9 @@
 /**
  * @typedef {object} Call
  * @property {string} name
- * @property {string} kind
- * @property {string} status  the action of its latest change
- * @property {string} from
+ * @property {string} kind  that of its entry, or `release` or `retry delay`
+ * @property {string} status  the action of its latest change, or `released` for an undo
+ * @property {string} from  empty if it is unknown
  * @property {string | undefined} to
  * @property {Change} last
  * @property {string} task  the id of a child or a compensation
@@ -16,31 +16,57 @@
 
 /** Changes that say nothing new about a call. */
 const OTHER = ['buffered', 'forgotten', 'suspended', 'diverged', 'ending', 'restored'];
+/** More base64 than a row can show. */
+const VALUE_CHARS = 1200;
+
+/** A value that is not JSON, such as a command's output, arrives as base64. @param {any} value */
+export function valueText(value) {
+  if (typeof value?.base64 !== 'string') return value === null ? '' : JSON.stringify(value);
+  const start = atob(value.base64.slice(0, VALUE_CHARS));
+  const text = new TextDecoder().decode(Uint8Array.from(start, (c) => c.charCodeAt(0)));
+  return text.trimEnd().replaceAll('\n', ' ↵ ');
+}
+
+/** @param {Change} change */
+function kindOf({ kind, name }) {
+  if (kind === 'change' && /#released(#\d+)?$/.test(name)) return 'release';
+  // The full name of a sleep has an odd number of parts, unlike `STEP/retry-1`.
+  return kind === 'timer' && name.split('/').length % 2 === 0 ? 'retry delay' : kind;
+}
 
 /**
  * The calls in the order in which they were made. A step is recorded when it ends, so it is timed from the
- * change before it.
- * @param {Change[]} changes @returns {Call[]}
+ * previous change of its attempt, or from the start of that attempt, or else from the change before it.
+ * @param {Change[]} changes @param {import('./schema.js').Execution[]} attempts @returns {Call[]}
  */
-export function fold(changes) {
+export function fold(changes, attempts = []) {
   /** @type {Map<string, Call>} */
   const calls = new Map();
   /** @type {Call[]} */
   const rows = [];
-  let previous = changes[0]?.at;
+  /** The time up to which each attempt is accounted for. @type {Map<number | null, string>} */
+  const reached = new Map(attempts.map((it) => [it.id, it.opened_at]));
+  let previous = '';
   for (const last of changes) {
-    const { name, kind, action, at } = last;
+    const { name, action, at, execution_id: attempt } = last;
+    const kind = kindOf(last);
     if (action === 'copied') calls.forEach((call) => (call.reused = call.status !== 'reset'));
     else if (!OTHER.includes(action)) {
       const key = `${kind} ${name}`;
       const known = calls.get(key);
-      const from = known?.status === 'waiting' ? known.from : kind === 'step' ? previous : at;
+      const from =
+        known?.status === 'waiting' ? known.from : kind === 'step' ? (reached.get(attempt) ?? previous) : at;
       const state = { status: action, from, to: action === 'waiting' ? undefined : at, last };
       const call = Object.assign(known ?? { name, kind, task: '', reused: false, items: [] }, state);
       call.task ||= last.child_id;
       if (!known) (calls.get(`map ${name.replace(/\/\d+$/, '')}`)?.items ?? rows).push(call);
       calls.set(key, call);
+      // A retry copies a released undo without its task.
+      if (kind === 'undo' && last.type === '') call.status = 'released';
+      const released = kind === 'release' && calls.get(`undo ${valueText(last.value)}`);
+      if (released) released.status = 'released';
     }
+    if (attempt) reached.set(attempt, at);
     previous = at;
   }
   return rows.map((call) => (call.items.length ? withItems(call) : call));

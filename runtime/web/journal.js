@@ -1,8 +1,9 @@
 // The calls of a durable run on a time axis, with "Send event" and "Retry from here".
 import { html, nothing, svg } from './vendor/lit-html/lit-html.js';
 import { retryFrom, sendEvent } from './acts.js';
-import { awaitedEvents, fold } from './calls.js';
-import { columns, partial, refusal, when } from './parts.js';
+import { axisBreaks, axisHint, axisLabels, timeAxis } from './axis.js';
+import { awaitedEvents, fold, valueText } from './calls.js';
+import { partial, refusal, when } from './parts.js';
 import { standing } from './shape.js';
 import { count, line, number, part, query } from './text.js';
 import { span } from './time.js';
@@ -19,9 +20,8 @@ const PAGES = 10;
 /** The latest calls that are drawn, and the children of a map, unless you ask for more. */
 const ROWS = 100;
 const ITEMS = 5;
-/** More base64 than a row can show. */
-const VALUE_CHARS = 1200;
-const COLUMNS = ['Call', 'Status', 'Kind', '>Duration', '?Timeline', 'Result', '?Actions'];
+/** The kinds of calls that only wait. Their bars keep the color of a wait after they succeed. */
+const WAITS = ['timer', 'event', 'retry delay'];
 
 /** @param {At} at @param {Run} run @param {number} page */
 const callName = (at, run, page) => `journal ${at.got.main?.incarnation} ${run.run} ${page}`;
@@ -39,15 +39,12 @@ export function journalCalls(at, run) {
   const hasMore = !pages.length || pages.at(-1)?.next_page_token;
   const next = hasMore && pages.length < (at.ui.journalPages ?? PAGES) ? pages.length : pages.length - 1;
   const fields = { run: run.run, page_size: PAGE_SIZE, page_token: pages[next - 1]?.next_page_token };
-  return { [callName(at, run, next)]: `/v1/tasks/${part(at.params.id)}/journal${query(fields)}` };
-}
-
-/** A value that is not JSON, such as a command's output, arrives as base64. @param {any} value */
-function valueText(value) {
-  if (typeof value?.base64 !== 'string') return value === null ? '' : JSON.stringify(value);
-  const start = atob(value.base64.slice(0, VALUE_CHARS));
-  const text = new TextDecoder().decode(Uint8Array.from(start, (c) => c.charCodeAt(0)));
-  return text.trimEnd().replaceAll('\n', ' ↵ ');
+  const place = `/v1/tasks/${part(at.params.id)}`;
+  const page_size = Math.min(PAGE_SIZE, 2 * (at.ui.journalRows ?? ROWS));
+  return {
+    [callName(at, run, next)]: `${place}/journal${query(fields)}`,
+    journalAttempts: `${place}/executions${query({ run: run.run, order_by: 'id desc', page_size, view: 'brief' })}`,
+  };
 }
 
 /** @param {Call} call @param {At} at */
@@ -87,11 +84,26 @@ function eventForm(task, run, awaited, at) {
 export function journal(task, run, at) {
   const pages = pagesOf(at, run);
   const problem = at.wrong[Object.keys(journalCalls(at, run))[0]];
-  const calls = fold(pages.flatMap((page) => page.changes));
+  const calls = fold(
+    pages.flatMap((page) => page.changes),
+    at.got.journalAttempts?.executions,
+  );
   const shown = calls.slice(-(at.ui.journalRows ?? ROWS));
   const end = run.finished_at ? Date.parse(run.finished_at) : at.now;
-  const origin = Math.min(...shown.map((call) => Date.parse(call.from)));
-  const percent = (/** @type {number} */ ms) => `${(99 * ms) / Math.max(1, end - origin)}%`;
+  /** @param {Call} call @returns {import('./axis.js').Bar | undefined} */
+  const barOf = ({ kind, from, to, reused }) => {
+    if (!from || reused || ['undo', 'loop', 'change', 'release'].includes(kind)) return undefined;
+    const start = Date.parse(from);
+    return { start, end: Math.max(start, to ? Date.parse(to) : end), isWork: kind === 'step' };
+  };
+  const axis = timeAxis(shown.flatMap((call) => barOf(call) ?? []));
+  /** @param {import('./axis.js').Bar} bar @param {string} color */
+  const track = ({ start, end }, color) =>
+    html`<svg aria-hidden="true">
+      ${axis.marks.map(({ x }) => svg`<line x1="${x}%" x2="${x}%" y2="100%"/>`)}
+      ${svg`<rect class=${color} x="${axis.x(start)}%" y="7" rx="2" width="${Math.max(1, axis.x(end) - axis.x(start))}%" height="14"/>`}
+      ${axisBreaks(axis, start, end)}
+    </svg>`;
   /** @param {string} text @param {string} setting @param {number} value */
   const more = (text, setting, value) =>
     html`<button class="plain" @click=${() => ((at.ui[setting] = value), at.ask())}>${text}</button>`;
@@ -100,11 +112,12 @@ export function journal(task, run, at) {
   const row = (call, isItem) => {
     // A wait that is still pending when its run finishes is abandoned.
     const status = call.status === 'waiting' && run.finished_at ? 'cancelled' : call.status;
-    const start = Date.parse(call.from);
-    const length = Math.max(0, (call.to ? Date.parse(call.to) : end) - start);
-    const isTimed = !call.reused && !['undo', 'loop', 'change'].includes(call.kind);
+    const bar = barOf(call);
     const canRetry =
-      run.finished_at && !task.id.includes('~child.') && call.kind !== 'compensation' && !isItem;
+      run.finished_at &&
+      !task.id.includes('~child.') &&
+      !['compensation', 'retry delay'].includes(call.kind) &&
+      !isItem;
     const setting = `journalItems ${call.name}`;
     const limit = at.ui[setting] ?? ITEMS;
     const rank = (/** @type {Call} */ item) => ['waiting', 'failed'].indexOf(item.status);
@@ -113,12 +126,12 @@ export function journal(task, run, at) {
         <td>
           ${call.task ? html`<a class="name" href="/tasks/${part(call.task)}"><bdi>${line(call.name)}</bdi></a>` : html`<bdi>${line(call.name)}</bdi>`}
         </td>
-        <td>${call.kind === 'undo' ? html`<span class="muted">registered</span>` : standing(status)}</td>
-        <td class="muted">${call.kind}${call.reused ? ', reused' : ''}</td>
-        <td class="number right">${isTimed ? span(length) : nothing}</td>
-        <td class="track">
-          ${isTimed ? html`<svg aria-hidden="true">${svg`<rect class=${status} x=${percent(start - origin)} y="7" rx="2" width=${percent(Math.max(length, (end - origin) / 100))} height="14"/>`}</svg>` : nothing}
+        <td>
+          ${call.kind === 'undo' ? html`<span class="muted">${status === 'released' ? status : 'registered'}</span>` : standing(status)}
         </td>
+        <td class="muted">${call.kind}${call.reused ? ', reused' : ''}</td>
+        <td class="number right">${bar ? span(bar.end - bar.start) : nothing}</td>
+        <td class="track">${bar ? track(bar, WAITS.includes(call.kind) ? 'waiting' : status) : nothing}</td>
         <td class="grow reason">
           <bdi>${result(call, at)}</bdi>
           ${call.items.length > limit ? more('Show more', setting, 10 * limit) : nothing}
@@ -140,11 +153,20 @@ export function journal(task, run, at) {
     ${
       shown.length
         ? html`<table class="timeline" aria-label="Steps">
-            ${columns(COLUMNS)}
-            <tbody>
-              ${shown.map((call) => row(call))}
-            </tbody>
-          </table>`
+              <thead>
+                <tr>
+                  ${['Call', 'Status', 'Kind'].map((name) => html`<th scope="col">${name}</th>`)}
+                  <th scope="col" class="right">Duration</th>
+                  <th scope="col" class="track"><span class="unseen">Timeline</span>${axisLabels(axis)}</th>
+                  <th scope="col">Result</th>
+                  <th scope="col"><span class="unseen">Actions</span></th>
+                </tr>
+              </thead>
+              <tbody>
+                ${shown.map((call) => row(call))}
+              </tbody>
+            </table>
+            ${axisHint(axis)}`
         : pages.length
           ? html`<p class="muted">No call has been recorded.</p>`
           : nothing

@@ -17,6 +17,12 @@ export function when(value, at, how = {}) {
   return html`<time datetime=${value}>${text} <span class="away">${away(value, at.now)}</span></time>`;
 }
 
+/** A node's message, with each timestamp in it shown like the page's other times. @param {string} text @param {At} at */
+export const withTimes = (text, at) =>
+  plain(text)
+    .split(/(?<= )(\d{4}-\d\d-\d\dT[\d:.]+Z)/)
+    .map((part, i) => (i % 2 && Date.parse(part) ? when(part, at) : part));
+
 /** Between two moments; of what goes on, until now. @param {any} from @param {any} to @param {At} at */
 export const between = (from, to, at) =>
   from ? span((to ? Date.parse(to) : at.now) - Date.parse(from)) : nothing;

@@ -12,6 +12,7 @@ const FORMS = {
   lost: CROSS,
   running: svg`<path class="full" d="M4 2.500v9l7.500-4.500z"/>`,
   waiting: CLOCK,
+  suspended: CLOCK,
   late: CLOCK,
   ready: svg`<circle cx="7" cy="7" r="5"/><circle class="full" cx="7" cy="7" r="1"/>`,
   skipped: svg`<path d="M7 2l5 5-5 5-5-5z"/>`,
@@ -41,6 +42,14 @@ export const shape = (status, named = true) =>
   >
     ${form(status)}
   </svg>`;
+
+/**
+ * The status to show for an attempt. One that ended by itself so that its run continues later, as at a wait of
+ * a durable function, is `interrupted` without an error in the API.
+ * @param {{status: string | null, error: string}} attempt
+ */
+export const attemptStatus = ({ status, error }) =>
+  status === 'interrupted' && !error ? 'suspended' : (status ?? '');
 
 /** Shape and word. @param {string} status */
 export const standing = (status) =>

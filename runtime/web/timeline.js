@@ -1,5 +1,6 @@
 // The steps of a workflow run as a table, with a bar on a common time axis for each step.
 import { html, nothing, svg } from './vendor/lit-html/lit-html.js';
+import { ticks } from './axis.js';
 import { address } from './graph.js';
 import { standing } from './shape.js';
 import { count, line } from './text.js';
@@ -15,18 +16,6 @@ const REASONS = {
   not_needed: 'not needed because no upstream step failed',
   taken_over: 'result reused from an earlier run',
 };
-const TICKS_MAX = 6;
-const TICK_SECONDS = [
-  0.01, 0.05, 0.1, 0.2, 0.5, 1, 2, 5, 10, 30, 60, 120, 300, 600, 1800, 3600, 7200, 21_600,
-];
-const DAY = 86_400_000;
-
-/** Round times from 0 to below `length`. @param {number} length  milliseconds */
-export function ticks(length) {
-  const round = TICK_SECONDS.map((seconds) => seconds * 1000).find((step) => length / step <= TICKS_MAX);
-  const step = round ?? Math.ceil(length / DAY / TICKS_MAX) * DAY;
-  return Array.from({ length: Math.ceil(length / step) }, (_, i) => i * step);
-}
 
 /**
  * When each run was due, started its latest attempt and ended. An unfinished run extends to `now`.
@@ -56,7 +45,7 @@ export function timeline(steps, runs, { now, chosen, choose }) {
 
   /** @param {Step} step @param {Run} run @param {Interval} time */
   const bar = (step, run, { due, start, end }) => {
-    const before = `${run.attempts > 1 ? 'waited and retried for' : 'waited'} ${span(start - due)}`;
+    const before = `${run.attempts > 1 ? 'last attempt started after' : 'waited'} ${span(start - due)}`;
     const text = `${step.name}: due after ${span(due)}, ${before}, ran ${span(end - start)}`;
     return html`<svg role="img" aria-label=${text} data-says=${text}>
       ${grid} ${svg`<rect class="waited" x=${percent(due)} y="11" width=${percent(start - due)} height="6"/>`}

@@ -24,6 +24,7 @@ export const always = ({ got, wrong }) => ({
 /** Kinds of troubles: their shape, and what many of them are together. @type {Record<string, [string, string, string]>} */
 export const KINDS = {
   failing: ['failed', 'task is failing', 'tasks are failing'],
+  compensation_failed: ['failed', 'compensation has failed', 'compensations have failed'],
   late: ['late', 'run is late', 'runs are late'],
   no_worker: ['late', 'run has no matching worker', 'runs have no matching worker'],
   overrunning: [

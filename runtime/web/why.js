@@ -1,5 +1,6 @@
 // Why a run waited: its spans as a bar and a list, and a field that asks about another time.
 import { html, nothing, svg } from './vendor/lit-html/lit-html.js';
+import { axisBreaks, axisHint, axisLabels, timeAxis } from './axis.js';
 import { refusal, taskLink } from './parts.js';
 import { part, plain, query } from './text.js';
 import { clock, day, letters, span } from './time.js';
@@ -20,7 +21,6 @@ const COLORS = [
   [/^paused/, 'paused'],
   [/^no_(leader|worker)|^diverged$/, 'unserved'],
   [/^no_free_slot$|_limit$/, 'limited'],
-  [/^(dependency|previous_run|event|children|compensating)$/, 'dependent'],
 ];
 
 /**
@@ -38,13 +38,19 @@ const length = (it) => Date.parse(it.to) - Date.parse(it.from);
 /** @param {RunSpan[]} spans @param {string | null | undefined} status @param {At} at */
 function timeline(spans, status, at) {
   const classOf = (/** @type {RunSpan} */ it) => color(it, spans[spans.indexOf(it) + 1], status);
-  const origin = Date.parse(spans[0].from);
-  const whole = Math.max(1, Date.parse(spans[spans.length - 1].to) - origin);
+  const axis = timeAxis(
+    spans.map((it) => ({
+      start: Date.parse(it.from),
+      end: Date.parse(it.to),
+      isWork: it.code === 'running',
+    })),
+  );
+  const x = (/** @type {string} */ time) => axis.x(Date.parse(time));
   const date = (/** @type {RunSpan} */ it) => day(it.from, at.zone, at.now, true);
   const dated = spans.some((it) => date(it) !== date(spans[0]));
   /** A very short span is drawn a few pixels wide. @param {RunSpan} it */
   const rect = (it) =>
-    svg`<rect class=${classOf(it)} x="${(99.5 * (Date.parse(it.from) - origin)) / whole}%" width="${0.5 + (99.5 * length(it)) / whole}%" height="100%" data-says="${it.code}: ${span(length(it))}"/>`;
+    svg`<rect class=${classOf(it)} x="${x(it.from)}%" width="${0.5 + x(it.to) - x(it.from)}%" height="100%" data-says="${it.code}: ${span(length(it))}"/>`;
   /** @param {RunSpan} it */
   const item = (it) =>
     html`<li>
@@ -55,7 +61,8 @@ function timeline(spans, status, at) {
       <code class=${classOf(it)}>${it.code}</code>
       <p><bdi>${plain(it.message)}</bdi> ${it.tasks.map((id) => html` · ${taskLink({ id })}`)}</p>
     </li>`;
-  return html`<svg aria-hidden="true">${spans.map(rect)}</svg>
+  return html`${axisLabels(axis)}<svg aria-hidden="true">${spans.map(rect)}${axisBreaks(axis)}</svg
+    >${axisHint(axis)}
     <ol tabindex="0" aria-label="Periods of the run">
       ${spans.map(item)}
     </ol>`;

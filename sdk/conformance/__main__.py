@@ -13,6 +13,15 @@ from .leader import Failed
 
 # Far beyond what any check waits for: one that hangs is a failure of its own.
 CHECK_SECONDS_MAX = 90
+# A worker can block for seconds while it builds 100,001 tasks, and would lose its lease beside other checks.
+RUN_ALONE = {"durable_map_is_written_within_its_limits"}
+
+
+def seed_range(text: str) -> range:
+    first, _, last = text.partition("-")
+    if seeds := range(int(first), int(last or first) + 1):
+        return seeds
+    raise ValueError(text)
 
 
 def arguments() -> argparse.Namespace:
@@ -23,15 +32,21 @@ def arguments() -> argparse.Namespace:
     )
     parser.add_argument("--jobs", type=int, default=12, help="Number of checks to run in parallel [default: 12]")
     parser.add_argument("--watchdog", action="store_true", help="Require a watchdog to report after the worker exits")
+    parser.add_argument(
+        "--level", type=int, choices=(3, 4), default=4, help="Leave out checks above this feature level [default: 4]"
+    )
+    parser.add_argument(
+        "--seeds", type=seed_range, metavar="FIRST[-LAST]", help="Run these random programs instead of the usual ones"
+    )
     parser.add_argument("command", nargs="*", metavar="COMMAND", help="Command that starts one worker process")
     return parser.parse_args()
 
 
-async def run(check: Check, command: list[str], jobs: asyncio.Semaphore, watchdog: bool) -> str:
+async def run(check: Check, asked: argparse.Namespace, jobs: asyncio.Semaphore) -> str:
     """One check: "passed", "skipped" or "FAILED", printed with what there is to say."""
     async with jobs:
         with tempfile.TemporaryDirectory(prefix="conformance-") as folder:
-            case = Case(command, Path(folder), watchdog)
+            case = Case(asked.command, Path(folder), asked.watchdog, check.level, asked.seeds)
             begun = time.monotonic()
             said = ""
             try:
@@ -53,6 +68,7 @@ async def main() -> int:
     asked = arguments()
     words = asked.only or [""]
     chosen = [check for check in CHECKS if any(word in check.name or word == check.rule for word in words)]
+    chosen = [check for check in chosen if check.level <= asked.level]
     if asked.list:
         for check in chosen:
             print(f"[{check.rule}] {check.name}: {check.says}")
@@ -63,7 +79,8 @@ async def main() -> int:
     jobs = asyncio.Semaphore(asked.jobs)
     # Those that wait for a lease take longest: they begin.
     chosen.sort(key=lambda check: check.rule != "3")
-    results = await asyncio.gather(*(run(check, asked.command, jobs, asked.watchdog) for check in chosen))
+    results = await asyncio.gather(*(run(check, asked, jobs) for check in chosen if check.name not in RUN_ALONE))
+    results += [await run(check, asked, jobs) for check in chosen if check.name in RUN_ALONE]
     counts = {name: results.count(name) for name in ("passed", "FAILED", "skipped")}
     print(", ".join(f"{count} {name.lower()}" for name, count in counts.items()))
     return 1 if counts["FAILED"] else 0

@@ -7,7 +7,7 @@ from typing import Any
 
 from . import protocol as p
 from .case import Case, must, must_end
-from .journal import Entry, is_json, outline, verify_write
+from .journal import STARTED, Encodings, Entry, is_json, outline, verify_write
 from .leader import Failed, Session
 from .subject import SLOTS
 
@@ -18,6 +18,8 @@ DUE_US = 1_700_000_000_123_456
 TRACEPARENT = f"00-{'1' * 32}-{'2' * 16}-01"
 # The message of a step that fails. A worker may add text around it.
 DECLINED = "declined"
+# The warning of a call that takes an entry with another fingerprint contains this.
+OTHER_INPUT = "has another input"
 
 Operation = Mapping[str, Any]
 
@@ -36,6 +38,7 @@ class Ending:
     """None accepts both values."""
     awaits: tuple[str, ...] = ()
     diverged: bool = False
+    yields: bool = False
 
     def verify(self, report: Any) -> None:
         must(not report.not_started, "the attempt was not started, although a slot should be free")
@@ -45,6 +48,8 @@ class Ending:
         must(report.diverged == self.diverged, f"diverged is {report.diverged}; {error}")
         must(report.error.startswith(self.prefix), f"{error}; expected {self.prefix!r} first")
         must(self.error in report.error, f"{error}; expected it to contain {self.error!r}")
+        if self.yields:
+            must(report.HasField("again_after_ms") and not report.again_after_ms, "again_after_ms is not set to 0")
         if self.outcome == "interrupted":
             must(report.HasField("started_at_us"), "the handler ran, but the INTERRUPTED report has no start time")
         if self.outcome == "failed":
@@ -54,6 +59,10 @@ class Ending:
             )
         if self.outcome == "succeeded":
             must(is_json(report.output, self.output), f"the result is {report.output[:300]!r}; expected {self.output}")
+
+
+DIVERGES = Ending("interrupted", prefix="DIVERGED: ", diverged=True)
+YIELDS = Ending("interrupted", yields=True)
 
 
 @dataclass(frozen=True)
@@ -70,28 +79,45 @@ class Replay:
     """A step whose body is cut short, so that it may or may not append its name."""
     writes: Sequence[Entry | list[Entry]] = ()
     """The entry or entries of each expected write, in order."""
+    starts: Sequence[Entry] = ()
+    """The starts of steps that must be recorded. A worker may record more, so `writes` and `answers` omit them."""
     settled: Sequence[Entry] = ()
     """The waits that are already settled in the answer to their write."""
     refusal: Mapping[str, Any] = field(default_factory=dict)
     """If not empty, the fields with which the leader refuses every write."""
+    answers: Mapping[int, Mapping[str, Any] | None] = field(default_factory=dict)
+    """More fields for the answer to each write, counted from 1. For None, the attempt times out instead."""
+    warns: bool = False
+    """Whether the log has the warning about another input. It is not checked after a divergence."""
+    logs: str = ""
+    """Text that the log contains."""
+    key_run: int = 0
+    level: int | None = None
+    """The cluster's feature level, if it is not that of the check."""
 
 
 class Attempt:
     """The attempt that runs one case."""
 
-    def __init__(self, it: Case, session: Session, case: Replay) -> None:
+    def __init__(self, it: Case, session: Session, case: Replay, encodings: Encodings | None = None) -> None:
+        self._encodings = encodings or Encodings()
         self.session, self.case, self._trace = session, case, it.trace()
         self.assignment = session.assignment("flow", {"file": str(self._trace.path), "program": case.program})
         self.assignment.run, self.assignment.scheduled_for_us = RUN, DUE_US
         self.assignment.traceparent = TRACEPARENT
+        self.assignment.stores_error_class = (case.level or it.level) >= 4
         if case.journal is not None:
             # A journal has no order, so the worker must not rely on the order of the calls.
-            entries = [entry.message() for entry in reversed(case.journal)]
-            self.assignment.journal.CopyFrom(p.RunJournal(entries=entries))
+            entries = [self._encodings.message(entry) for entry in reversed(case.journal)]
+            self.assignment.journal.CopyFrom(p.RunJournal(entries=entries, key_run=case.key_run))
         self.token: int = self.assignment.token
 
     @property
     def writes(self) -> list[Any]:
+        return [it for it in self._all_writes if not is_start(it)]
+
+    @property
+    def _all_writes(self) -> list[Any]:
         return self.session.writes.get(self.token, [])
 
     async def open(self) -> None:
@@ -100,42 +126,68 @@ class Attempt:
     async def serve(self) -> None:
         """Answers each write until the attempt is reported."""
         settled = {entry.name: entry.message() for entry in self.case.settled}
-        answered = 0
+        answered = counted = 0
 
         def has_news() -> bool:
-            return len(self.writes) > answered or self.token in self.session.reports
+            return len(self._all_writes) > answered or self.token in self.session.reports
 
         while self.token not in self.session.reports:
             await self.session.until("a write or a report", has_news, within=20)
-            for write in self.writes[answered:]:
+            for write in self._all_writes[answered:]:
                 waits = [
                     settled.get(entry.name, p.JournalEntry(name=entry.name, kind=entry.kind, state=entry.state))
                     for entry in write.entries
                     if entry.state == p.ENTRY_STATE_PENDING and entry.kind != p.ENTRY_KIND_CHILD
                 ]
-                await self.session.answer(self.token, write.sequence, **(self.case.refusal or {"waits": waits}))
+                counted += not is_start(write)
+                fields = {} if is_start(write) else self.case.answers.get(counted, self.case.refusal)
+                if fields is None:
+                    await self.session.stop(self.token, p.STOP_REASON_TIMED_OUT)
+                else:
+                    await self.session.answer(
+                        self.token, write.sequence, waits=[] if "error" in fields else waits, **fields
+                    )
                 answered += 1
 
     def must_have_run(self, steps: Sequence[str], when: str) -> None:
-        ran = [name for name in self._trace.text.splitlines() if name != self.case.may_run]
+        ran = [name for name in self._trace.text.split("\n") if name not in ("", self.case.may_run)]
         must(ran == list(steps), f"{when}, the steps {ran} have run; expected {list(steps)}")
 
     def verify(self) -> None:
         """Compares the reported attempt with its case."""
-        self.case.ends.verify(self.session.reports[self.token][0])
+        report = self.session.reports[self.token][0]
+        self.case.ends.verify(report)
+        log = report.tail.decode(errors="replace")
+        must(self.case.logs in log, f"the log is {log[-300:]!r}; expected it to contain {self.case.logs!r}")
+        if not report.diverged and self.case.warns != (OTHER_INPUT in log):
+            raise Failed(f"the log {'lacks' if self.case.warns else 'has'} the warning {OTHER_INPUT!r}: {log[-300:]!r}")
         self.must_have_run(self.case.runs, "at the end")
         expected = [it if isinstance(it, list) else [it] for it in self.case.writes]
-        for sequence, (write, entries) in enumerate(zip(self.writes, expected, strict=False), 1):
+        for sequence, write in enumerate(self._all_writes, 1):
             must(write.sequence == sequence, f"write {sequence} has the sequence number {write.sequence}")
+        self._verify_starts()
+        for write, entries in zip(self.writes, expected, strict=False):
             verify_write(write, entries)
+            self._encodings.learn(write, entries)
         found = [outline(write.entries) for write in self.writes]
         must(len(found) == len(expected), f"the worker wrote {found}; expected {list(map(outline, expected))}")
 
+    def _verify_starts(self) -> None:
+        starts = {it.entries[0].value: it for it in self._all_writes if is_start(it)}
+        must(self.assignment.stores_error_class or not starts, "the start of a step was recorded below level 4")
+        for entry in self.case.starts:
+            must(entry.value in starts, f"the step {entry.value} has read its key, but its start was not recorded")
+            self._encodings.learn(starts[entry.value], [entry])
 
-async def replay_all(it: Case, session: Session, cases: Sequence[Replay]) -> None:
+
+def is_start(write: Any) -> bool:
+    return len(write.entries) == 1 and write.entries[0].name in (STARTED, f"{STARTED}#maybe")
+
+
+async def replay_all(it: Case, session: Session, cases: Sequence[Replay], encodings: Encodings | None = None) -> None:
     """Runs the cases in all of the worker's slots, and fails with the name of each case that differs."""
     slots = asyncio.Semaphore(SLOTS)
-    attempts = [Attempt(it, session, case) for case in cases]
+    attempts = [Attempt(it, session, case, encodings) for case in cases]
 
     async def run(attempt: Attempt) -> None:
         async with slots:

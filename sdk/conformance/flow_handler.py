@@ -1,8 +1,10 @@
 """The task type `flow` as a durable script, which makes its calls with `dtask flow`.
 
-Without arguments, it performs the payload on stdin. It runs itself for the body of each step and loop.
+Without arguments, it performs the payload on stdin. It runs itself for the body of each step and loop,
+and passes the operation in the environment, because a step's fingerprint covers its arguments.
 """
 
+import binascii
 import json
 import os
 import subprocess
@@ -15,18 +17,42 @@ Operation = dict[str, Any]
 TIMED_OUT = 7
 
 
-def output(*words: str, stdin: str = "") -> str:
+def output(*words: str, stdin: str | None = None) -> str:
     """Raises CalledProcessError if `dtask flow` fails."""
-    return subprocess.run(["dtask", "flow", *words], input=stdin, stdout=subprocess.PIPE, text=True, check=True).stdout
+    command, source = ["dtask", "flow", *words], subprocess.DEVNULL if stdin is None else None
+    return subprocess.run(command, stdin=source, input=stdin, stdout=subprocess.PIPE, text=True, check=True).stdout
 
 
 def call(*words: str) -> Any:
     return json.loads(output(*words) or "null")
 
 
+def is_true(*words: str) -> bool:
+    return subprocess.run(["dtask", "flow", *words], check=False).returncode == 0
+
+
 def child(task: Operation) -> list[str]:
     queue = ["--queue", task["queue"]] if "queue" in task else []
     return ["--type", task["type"], "--payload", json.dumps(task["payload"]), *queue]
+
+
+def opt_out(operation: Operation) -> list[str]:
+    return ["--any-input"] if operation.get("any_input") else []
+
+
+def step_options(step: Operation) -> list[str]:
+    words = opt_out(step) + ([f"--timeout={step['timeout_ms']}ms"] if "timeout_ms" in step else [])
+    if step.get("fail") == "permanent":
+        words.append("--record-failure")
+    elif "retries" in step:
+        words.append(f"--retries={step['retries']}")
+        words += [f"--retry-delay={step['retry_delay_ms']}ms"] if "retry_delay_ms" in step else []
+    return words
+
+
+def handle(file: str, name: str) -> Path:
+    """A handle is in a file, because the body of a loop is another process."""
+    return Path(f"{file}.{binascii.crc32(name.encode())}.handle")
 
 
 def perform_map(operation: Operation) -> list[Any]:
@@ -37,7 +63,7 @@ def perform_map(operation: Operation) -> list[Any]:
 
 
 def perform_first(operation: Operation) -> list[Any]:
-    words = [f"--event={key}" for key in operation["events"]]
+    words = opt_out(operation) + [f"--event={key}" for key in operation["events"]]
     words += ["--timeout", f"{operation['ms']}ms"] if "ms" in operation else []
     for key, task in operation["tasks"].items():
         words += [key, *child(task), ";"]
@@ -46,15 +72,16 @@ def perform_first(operation: Operation) -> list[Any]:
 
 
 def body(file: str, operation: Operation) -> list[str]:
-    return ["--", sys.executable, "-S", "-E", __file__, file, json.dumps(operation)]
+    os.environ["FLOW_BODY"] = json.dumps([file, operation])
+    return ["--", sys.executable, "-S", "-E", __file__, json.dumps(operation.get("input"))]
 
 
 def perform(file: str, operation: Operation) -> Any:
     try:
         return perform_uncaught(file, operation)
     except subprocess.CalledProcessError as error:
-        if "changed" in operation and error.returncode == 1:
-            return False
+        if "id" in operation:
+            return None
         if not operation.get("catch"):
             raise
         return "timed out" if error.returncode == TIMED_OUT else "caught"
@@ -63,8 +90,7 @@ def perform(file: str, operation: Operation) -> Any:
 def perform_uncaught(file: str, operation: Operation) -> Any:
     match operation:
         case {"step": name}:
-            options = ["--record-failure"] if operation.get("fail") == "permanent" else []
-            return call("step", name, *options, *body(file, operation))
+            return call("step", name, *step_options(operation), *body(file, operation))
         case {"sleep": name, "ms": ms}:
             return call("sleep", name, f"{ms}ms")
         case {"event": name, "ms": ms}:
@@ -72,19 +98,30 @@ def perform_uncaught(file: str, operation: Operation) -> Any:
         case {"event": name}:
             return call("event", name)
         case {"changed": name}:
-            call("changed", name)
-            return True
+            is_new = is_true("changed", name)
+            perform_all(file, operation.get("then" if is_new else "else", []))
+            return is_new
+        case {"replaying": _}:
+            return is_true("replaying")
+        case {"now": _}:
+            return call("step", "now", "--any-input", "--", "printf", str(time.time_ns() // 1_000_000))
+        case {"uuid": _}:
+            program = "import json, uuid; print(json.dumps(str(uuid.uuid4())), end='')"
+            return call("step", "uuid", "--any-input", "--", sys.executable, "-S", "-E", "-c", program)
+        case {"release": name}:
+            return call("release", name)
+        case {"id": name}:
+            return output("id", handle(file, name).read_text()).strip()
         case {"loop": name}:
-            return call("loop", name, "--from", "0", *body(file, operation))
+            return call("loop", name, f"--from={operation.get('from', 0)}", *opt_out(operation), *body(file, operation))
         case {"call": name, "task": task}:
-            return call("call", name, *child(task))
+            return call("call", name, *opt_out(operation), *child(task))
         case {"undo": name, "task": task}:
-            return call("undo", name, *child(task))
+            return call("undo", name, *opt_out(operation), *child(task))
         case {"start": name, "task": task}:
-            # The handle is in a file, because the body of a loop is another process.
-            Path(f"{file}.{name}.handle").write_text(output("start", name, *child(task)).strip())
+            handle(file, name).write_text(output("start", name, *opt_out(operation), *child(task)).rstrip("\n"))
         case {"join": name}:
-            return call("join", Path(f"{file}.{name}.handle").read_text())
+            return call("join", handle(file, name).read_text())
         case {"map": _}:
             return perform_map(operation)
         case {"first": _}:
@@ -121,7 +158,11 @@ def run_step(file: str, step: Operation) -> Any:
     if step.get("hold"):
         open(f"{file}.held", "w").close()
         time.sleep(60)
-    if "fail" in step:
+    time.sleep(step.get("wait_ms", 0) / 1000)
+    if "fail" in step or 0 < Path(file).read_text().split("\n").count(step["step"]) <= step.get("fail_times", 0):
+        if "fail_delay_ms" in step:
+            with open(os.environ["DTASK_TASK_REPORT"], "a") as report:
+                print(json.dumps({"retry_after": f"{step['fail_delay_ms']}ms"}), file=report)
         sys.exit("declined")
     if step.get("key"):
         return os.environ["DTASK_IDEMPOTENCY_KEY"]
@@ -140,7 +181,7 @@ def main() -> Any:
     if len(sys.argv) == 1:
         payload = json.load(sys.stdin)
         return perform_all(payload["file"], payload["program"])
-    file, operation = sys.argv[1], json.loads(sys.argv[2])
+    file, operation = json.loads(os.environ["FLOW_BODY"])
     return run_step(file, operation) if "step" in operation else run_iteration(file, operation)
 
 

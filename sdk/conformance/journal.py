@@ -7,6 +7,7 @@ from typing import Any
 
 from . import protocol as p
 from .case import must
+from .fingerprints import Opaque, of_items
 from .leader import Failed
 
 # The payload is the entry's value, and a node refuses a child that has any of the other fields.
@@ -14,6 +15,9 @@ FORBIDDEN_FIELDS = set(
     "payload id name at every starts_at cron_expr steps broadcast overlap unique after_task on_finish on_failure "
     "notify traceparent tracestate".split()
 )
+
+# The entry that names the step which has read its idempotency key, but has not succeeded.
+STARTED = "#started"
 
 Child = Mapping[str, Any]
 
@@ -32,6 +36,11 @@ class Entry:
     """For an expected write, the scope that the write removes."""
     task: Child | None = None
     """For the expected write of a child or an undo, its `type`, `payload` and optional `queue`."""
+    fingerprint: int | Opaque | None = None
+    """None is 0 in a journal, and accepts any number in a write."""
+    marker: Opaque | None = None
+    """For a map, stands for the value that the worker gives these items."""
+    child_number: int = 0
 
     def message(self) -> Any:
         """The entry as a leader sends it."""
@@ -43,7 +52,10 @@ class Entry:
         elif self.state == "succeeded" and self.kind not in ("timer", "change", "undo"):
             value = json.dumps(self.value).encode()
         kind, state = getattr(p, f"ENTRY_KIND_{self.kind.upper()}"), getattr(p, f"ENTRY_STATE_{self.state.upper()}")
-        return p.JournalEntry(name=self.name, kind=kind, state=state, value=value)
+        message = p.JournalEntry(name=self.name, kind=kind, state=state, value=value, child_number=self.child_number)
+        if isinstance(self.fingerprint, int):
+            message.fingerprint = self.fingerprint
+        return message
 
     def matches(self, found: Any) -> bool:
         """Whether a worker has written this entry as `found`."""
@@ -51,14 +63,48 @@ class Entry:
         after_ms = found.after_ms if found.HasField("after_ms") else None
         if (found.name, found.kind, found.state, after_ms) != (self.name, expected.kind, expected.state, self.after_ms):
             return False
+        if isinstance(self.fingerprint, int) and found.fingerprint != self.fingerprint:
+            return False
         if self.task is not None:
             return is_json(found.value, self.task["payload"])
         if self.state == "failed":
             return expected.value in found.value
         if self.state == "pending":
             return not found.value
-        # Each worker has its own format for a map's fingerprint.
+        # Each worker has its own format for a map's value.
         return self.kind in ("change", "map") or is_json(found.value, self.value)
+
+
+class Encodings:
+    """The fingerprints and map values that differ between languages, as one worker has written them."""
+
+    def __init__(self) -> None:
+        self._written: dict[Opaque, Any] = {}
+        self._inputs: dict[int, Opaque] = {}
+
+    def learn(self, write: Any, expected: Sequence[Entry]) -> None:
+        """Requires equal fingerprints for equal inputs, and different ones for different inputs."""
+        given, found = expected[0].fingerprint, write.entries[0]
+        if not isinstance(given, Opaque):
+            return
+        what = f"{found.name} has the fingerprint {found.fingerprint}"
+        must(0 < found.fingerprint < 1 << 32, f"{what}; expected 1 to 2^32 - 1")
+        if expected[0].kind == "map":
+            number = of_items((p.TaskSpec.FromString(write.tasks[it.task]).type, it.value) for it in write.entries[1:])
+            must(found.fingerprint == number, f"{what}; expected {number}")
+        earlier = self._written.setdefault(given, found).fingerprint
+        must(found.fingerprint == earlier, f"{what}, but the same input had {earlier}")
+        other = self._inputs.setdefault(found.fingerprint, given)
+        must(other == given, f"{what} both for {given} and for {other}")
+
+    def message(self, entry: Entry) -> Any:
+        """The entry as a leader sends it to this worker."""
+        message = entry.message()
+        if isinstance(entry.fingerprint, Opaque):
+            message.fingerprint = self._written[entry.fingerprint].fingerprint
+        if entry.marker is not None:
+            message.value = self._written[entry.marker].value
+        return message
 
 
 def verify_write(write: Any, expected: Sequence[Entry]) -> None:

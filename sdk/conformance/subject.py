@@ -85,7 +85,7 @@ class Trace:
 
     @property
     def text(self) -> str:
-        return self.path.read_text() if self.path.exists() else ""
+        return self.path.read_text("utf-8") if self.path.exists() else ""
 
     async def starts(self, within: float = 5) -> None:
         deadline = time.monotonic() + within

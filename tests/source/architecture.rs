@@ -58,8 +58,8 @@ const STATE: Layers = Layers {
     base: &["view"],
     modules: &[
         ("rows", &[]),
-        ("command", &["rows"]),
-        ("journal_copy", &[]),
+        ("journal_copy", &["rows"]),
+        ("command", &["journal_copy", "rows"]),
         ("digest", &["rows"]),
         ("index", &["digest", "rows"]),
         ("outbox", &["index", "rows"]),

@@ -9,7 +9,7 @@ use dtask_tests::{files, required_roles, root, text};
 type Names = BTreeSet<String>;
 
 /// The rows of docs/reference/limits.md, in order.
-const LIMITS: [(&str, u64); 71] = [
+const LIMITS: [(&str, u64); 72] = [
     ("Payload", limits::PAYLOAD_BYTES_MAX as u64),
     ("`--payload` file or `dtask run --stdin` input", limits::PAYLOAD_BYTES_MAX as u64 >> 20),
     ("Result", limits::RESULT_BYTES_MAX as u64),
@@ -73,6 +73,7 @@ const LIMITS: [(&str, u64); 71] = [
     ("Items of a `map`", limits::MAP_ITEMS_MAX as u64),
     ("Generations of children", limits::CHILD_DEPTH_MAX as u64),
     ("Compensations per run", limits::UNDOS_MAX as u64),
+    ("Failed compensations that `troubles` lists", limits::FAILED_COMPENSATIONS_MAX as u64),
     ("Value of an event", limits::EVENT_BYTES_MAX as u64),
     ("Buffered events per run", limits::BUFFERED_EVENTS_MAX as u64),
     ("Size of those events", limits::BUFFERED_EVENT_BYTES_MAX as u64),

@@ -316,6 +316,7 @@ fn assignment(task: &str, run: u32, token: Token) -> Assignment {
         trace: dtask_core::spec::TraceContext::default(),
         journal: None,
         stores_error_class: true,
+        key_run: None,
     }
 }
 

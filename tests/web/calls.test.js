@@ -36,3 +36,39 @@ test('an awaited event has neither its loop nor its number in its name', () => {
   const rows = calls('event a waiting', 'event a succeeded', 'event l/2/vote#3 waiting', 'event b buffered');
   assert.deepEqual(awaitedEvents(rows), ['vote']);
 });
+
+test('a step is timed within its attempt, whatever else happens meanwhile', () => {
+  const step = { kind: 'step', action: 'succeeded' };
+  const changes = [
+    { ...step, name: 'a', at: 't2', execution_id: 1 },
+    { kind: 'event', action: 'buffered', name: 'e', at: 't3', execution_id: null },
+    { ...step, name: 'b', at: 't4', execution_id: 1 },
+    { ...step, name: 'c', at: 't9', execution_id: 2 },
+  ];
+  const rows = fold(changes, [
+    { id: 2, opened_at: 't8' },
+    { id: 1, opened_at: 't1' },
+  ]);
+  assert.deepEqual(
+    rows.map((/** @type {any} */ row) => row.from),
+    ['t1', 't2', 't8'],
+  );
+  assert.equal(fold(changes)[0].from, '');
+});
+
+test('a release marks its undo, and a retry delay differs from a sleep', () => {
+  const changes = [
+    { kind: 'undo', name: 'copied', type: '' },
+    { kind: 'undo', name: 'u', type: 'refund' },
+    { kind: 'undo', name: 'u#2', type: 'refund' },
+    { kind: 'change', name: 'u#released', value: { base64: btoa('u#2') } },
+    { kind: 'timer', name: 'l/1/pay/retry-1' },
+    { kind: 'timer', name: 'l/1/retry-1' },
+  ];
+  assert.deepEqual(
+    fold(changes.map((it) => ({ ...it, action: 'succeeded' }))).map((/** @type {any} */ row) =>
+      row.kind === 'undo' ? row.status : row.kind,
+    ),
+    ['released', 'succeeded', 'released', 'release', 'retry delay', 'timer'],
+  );
+});

@@ -10,7 +10,10 @@ const { options } = await import(`${WEB}/command.js`);
 const { withQuery } = await import(`${WEB}/filters.js`);
 const { labels } = await import(`${WEB}/identity.js`);
 const { hasWait } = await import(`${WEB}/runs.js`);
-const { intervals, ticks } = await import(`${WEB}/timeline.js`);
+const { attemptStatus } = await import(`${WEB}/shape.js`);
+const { withTimes } = await import(`${WEB}/parts.js`);
+const { ticks, timeAxis } = await import(`${WEB}/axis.js`);
+const { intervals } = await import(`${WEB}/timeline.js`);
 
 const UUID = '01a2b3b9-5fb6-7761-a2a0-4632a3b5e946';
 
@@ -81,4 +84,28 @@ test('a bulk action names its schedules, and says when tasks may be missing', ()
     assert.match(text, /dtask task undelete weekly/);
     assert.match(text, /history database is unavailable/);
   }
+});
+
+test('a time axis shortens long waits and keeps the proportions of steps', () => {
+  const DAY = 86_400_000;
+  const step = { start: 0, end: 200, isWork: true };
+  const wait = { start: 200, end: DAY, isWork: false };
+  const { x, breaks, marks } = timeAxis([step, wait, { start: DAY, end: DAY + 400, isWork: true }]);
+  assert.ok(x(200) > 5 && x(DAY) > 50);
+  assert.equal(Math.round((100 * (x(DAY + 400) - x(DAY))) / x(200)), 200);
+  assert.deepEqual([breaks.length, marks[1].x], [1, x(DAY)]);
+  assert.deepEqual(timeAxis([step, { ...wait, end: 900 }]).breaks, []);
+  for (const bars of [[], [{ ...step, end: 0 }]]) assert.equal(timeAxis(bars).x(0), 0);
+});
+
+test('only an interrupted attempt without an error is shown as suspended', () => {
+  assert.equal(attemptStatus({ status: 'interrupted', error: '' }), 'suspended');
+  assert.equal(attemptStatus({ status: 'interrupted', error: 'the worker shut down' }), 'interrupted');
+});
+
+test('a timestamp in a message is shown in the zone of the page', () => {
+  const at = { zone: 'Asia/Tokyo', now: Date.parse('2030-01-01T00:00:00Z') };
+  const [text, time] = withTimes('sleeping until 2030-01-01T01:30:00.123456Z', at);
+  assert.equal(text, 'sleeping until ');
+  assert.match(time.values[1], /10:30/);
 });

@@ -89,7 +89,7 @@ struct ResultCounts {
     succeeded: u64,
     failed: u64,
     failed_attempts: u64,
-    /// The compensations among the failed runs, less those whose manual retry has succeeded.
+    /// The failed compensations that the state cannot list, less those whose retry has succeeded.
     failed_undos: u64,
     first_failure: Option<Timestamp>,
 }
@@ -142,7 +142,7 @@ impl RecentFailures {
                 && let Some(failure) =
                     FailureSample::new(state, finished.record, Some(&view.reason))
             {
-                let is_undo = finished.run.0 == 1 && is_undo();
+                let is_undo = finished.run.0 == 1 && !state.can_list_compensation() && is_undo();
                 self.update(&run, TYPES_MAX, |results| results.fail(failure, run.retries, is_undo));
                 if notifies {
                     // A reason such as `deadline` takes precedence over the attempt's error.

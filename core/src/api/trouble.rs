@@ -12,6 +12,8 @@ use crate::time::Timestamp;
 pub enum TroubleKind {
     /// Schedules whose latest runs failed, or one-off tasks of one queue and type that fail.
     Failing,
+    /// Compensations that have failed, and have neither succeeded in a retry nor been deleted.
+    CompensationFailed,
     /// Durable runs whose code does not match their journals.
     JournalDiverged,
     /// Runs that have waited too long although a suitable worker exists.

@@ -1,5 +1,6 @@
 //! Tests that failures and skipped fire times are reported as troubles and as notifications.
 
+mod compensations;
 mod journals;
 mod settings;
 mod troubles;

@@ -259,6 +259,8 @@ impl Leader {
             | Refusal::SeveralRuns
             | Refusal::NotWaiting
             | Refusal::EventsFull
+            | Refusal::UndosFull
+            | Refusal::UnknownUndo
             | Refusal::JournalFull
             | Refusal::JournalsFull
             | Refusal::Malformed => false,

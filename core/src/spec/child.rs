@@ -110,3 +110,8 @@ pub fn is_hook_id(id: &str) -> bool {
 pub fn is_compensation_id(id: &str) -> bool {
     id.split_once('~').is_some_and(|(_, own)| own.starts_with("undo."))
 }
+
+/// Whether `id` names a task whose failure no other task handles or reports.
+pub fn is_hook_or_compensation_id(id: &str) -> bool {
+    is_hook_id(id) || is_compensation_id(id)
+}

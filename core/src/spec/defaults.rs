@@ -3,6 +3,8 @@
 pub const MAX_RETRIES: u16 = 3;
 /// With the default backoff, these retries outlast an outage of at least 7 minutes.
 pub const HOOK_RETRIES: u32 = 10;
+/// A compensation often calls the service whose outage has just failed its run.
+pub const COMPENSATION_RETRIES: u32 = 10;
 /// The retries of a durable task, which count from its latest journal entry.
 pub const DURABLE_RETRIES: u16 = 10;
 pub const BACKOFF_BASE_MS: u64 = 1_000;

@@ -1,5 +1,8 @@
 //! Selects the entries that a manual retry reuses, from the rows that history has of a run's journal
-//! (P19.8), and encodes them for the retry's command.
+//! (P19.8).
+
+mod codec;
+mod unfinished;
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -8,13 +11,13 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::rows::journal::{read_kind, read_state};
+use self::codec::encode;
+pub(crate) use self::codec::{CopiedRow, needs_level_4, read};
+pub use self::codec::{copy_for_level_3, copy_has_entries, copy_without_keys};
 use super::{JournalAction, JournalChange};
-use crate::cursor::{Cursor, DecodeError, Put};
-use crate::journal::{self, EntryKind, EntryState, JournalEntry, is_below};
-use crate::limits;
+use crate::id::RunNumber;
+use crate::journal::{self, EntryKind, EntryState, JournalEntry, StartedStep, is_below};
 use crate::seeded_bugs::Bug;
-use crate::spec::error_class;
 
 /// Why a journal cannot be reused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -33,6 +36,17 @@ pub enum CopyError {
     Superseded(Box<str>),
     #[error("the compensation `{0}` has failed, so a retry could repeat work that was not undone")]
     NotUndone(Box<str>),
+    #[error(
+        "the run was compensated back to `{undo}`, but that may not have undone `{call}`, which a \
+         retry would repeat"
+    )]
+    MaybeNotUndone { call: Box<str>, undo: Box<str> },
+    #[error("the recorded results belong to another payload, because the task has been changed")]
+    OtherPayload,
+    #[error(
+        "the compensation `{0}` was released, so a retry would repeat work that was not undone"
+    )]
+    Released(Box<str>),
     #[error("`{0}` is an item of a map, and items have no order; name the map itself")]
     MapItem(Box<str>),
     #[error("the run continued after a restore, so history has two versions of its journal")]
@@ -52,7 +66,7 @@ pub struct JournalCopy {
     /// How many rows were added.
     position: u64,
     entries: BTreeMap<Box<str>, Recorded>,
-    /// The undos that a loop has forgotten, and the rows that forgot them, by position.
+    /// The undos and releases that a loop has forgotten, and the rows that forgot them, by position.
     forgotten: BTreeMap<u64, CopiedRow>,
     /// The position and the name of the latest write.
     last_write: (u64, Box<str>),
@@ -62,6 +76,20 @@ pub struct JournalCopy {
     is_copying: bool,
     is_restored: bool,
     has_written_since_restore: bool,
+    repeats_all: bool,
+    has_undo: bool,
+    /// A call before the first undo, whose work no compensation covers for certain.
+    /// Programs register an undo before or after its step.
+    unguarded: Option<Box<str>>,
+    /// The first undo that was released. It is always copied, so that a later retry knows of it too.
+    released: Option<Box<str>>,
+    /// The names and values of the events that no wait has taken, oldest first.
+    events: Vec<(Box<str>, Bytes)>,
+    payload_hash: Option<u64>,
+    /// The run whose idempotency keys this run has kept.
+    key_run: Option<RunNumber>,
+    /// The started step, and the position of its first row since the latest write.
+    started: Option<(u64, StartedStep)>,
 }
 
 #[derive(Debug)]
@@ -72,16 +100,36 @@ struct Recorded {
     changed: u64,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum CopiedRow {
-    /// A settled entry. The value of an undo is its encoded task.
-    Entry(JournalEntry),
-    Forget(Box<str>),
+/// The calls that a retry makes again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Repeat<'a> {
+    /// Those without a success, or all of them after a compensation.
+    Failed,
+    /// The call with this full name, and all later ones.
+    From(&'a str),
+    All,
+}
+
+/// What [`JournalCopy::finish`] must know besides the rows.
+#[derive(Clone, Copy, Debug)]
+pub struct CopyTarget<'a> {
+    /// The task has no later run, which could share this run's compensations.
+    pub is_latest: bool,
+    /// The number of the repeated run, if the retry may keep its idempotency keys.
+    pub key_run: Option<RunNumber>,
+    /// The payload of the retry, if it must be that of the repeated run.
+    pub payload: Option<&'a [u8]>,
 }
 
 impl JournalCopy {
-    pub fn new(from: Option<&str>) -> Self {
-        Self { from: from.map(Into::into), ..Self::default() }
+    pub fn new(repeat: Repeat<'_>) -> Self {
+        let from = if let Repeat::From(name) = repeat { Some(name.into()) } else { None };
+        Self { from, repeats_all: repeat == Repeat::All, ..Self::default() }
+    }
+
+    /// Whether the rows so far identify the run's payload.
+    pub const fn knows_payload(&self) -> bool {
+        self.payload_hash.is_some()
     }
 
     pub fn add(&mut self, row: &JournalChange) {
@@ -91,6 +139,8 @@ impl JournalCopy {
             && if self.position == 1 { is_entry && row.token.is_none() } else { self.is_copying };
         self.is_restored |= row.action == JournalAction::Restored;
         self.has_written_since_restore |= self.is_restored && is_entry && row.token.is_some();
+        self.note_inputs(row);
+        self.note_started(row);
         match (row.kind, row.action.state()) {
             (Some(EntryKind::Compensation), Some(EntryState::Failed | EntryState::Cancelled)) => {
                 self.compensated.insert(row.name.clone());
@@ -98,7 +148,9 @@ impl JournalCopy {
             }
             (Some(EntryKind::Compensation), _) => drop(self.compensated.insert(row.name.clone())),
             (Some(kind), Some(state)) => {
-                self.add_entry(row.entry(kind, state));
+                let entry = row.entry(kind, state);
+                self.add_entry(entry.clone());
+                self.note_coverage(&entry);
             }
             _ if row.action == JournalAction::Forgotten && !self.has_reached_from => {
                 self.forget(&row.name)
@@ -108,6 +160,53 @@ impl JournalCopy {
             }
             _ => {}
         }
+    }
+
+    fn note_inputs(&mut self, row: &JournalChange) {
+        self.payload_hash = self.payload_hash.or(row.payload_hash);
+        match (row.kind, row.action) {
+            (_, JournalAction::Buffered) => self.events.push((row.name.clone(), row.value.clone())),
+            // An event is delivered directly only while none with its name is buffered.
+            (Some(EntryKind::Event), JournalAction::Succeeded) => {
+                let event = journal::event_of(&row.name);
+                if let Some(oldest) = self.events.iter().position(|(name, _)| **name == *event) {
+                    self.events.remove(oldest);
+                }
+            }
+            (_, JournalAction::Copied) => {
+                let number = core::str::from_utf8(&row.value).ok().and_then(|it| it.parse().ok());
+                self.key_run = number.map(RunNumber);
+            }
+            _ => {}
+        }
+    }
+
+    /// Looks for work that no compensation covers.
+    fn note_coverage(&mut self, entry: &JournalEntry) {
+        self.has_undo |= entry.kind == EntryKind::Undo;
+        if unfinished::is_work(entry) && !self.has_undo {
+            self.unguarded = Some(entry.name.clone());
+        } else if let Some(undo) = entry.released_undo().filter(|_| !self.has_reached_from) {
+            self.released.get_or_insert_with(|| undo.into());
+        }
+    }
+
+    /// Drops an undo, its release and the rows that then forget nothing, so that a long loop fits.
+    fn drop_forgotten(&mut self, undo: &str) {
+        let mut kept = Vec::<Box<str>>::new();
+        self.forgotten.retain(|_, row| match row {
+            CopiedRow::Entry(entry) if entry.released_undo().unwrap_or(&entry.name) == undo => {
+                false
+            }
+            CopiedRow::Entry(entry) => {
+                kept.push(entry.name.clone());
+                true
+            }
+            CopiedRow::Forget(scope) => {
+                kept.extract_if(.., |name| is_below(name, scope)).count() > 0
+            }
+            CopiedRow::Event { .. } | CopiedRow::KeyRun(_) | CopiedRow::Started(_) => true,
+        });
     }
 
     fn add_entry(&mut self, entry: JournalEntry) {
@@ -147,56 +246,106 @@ impl JournalCopy {
 
     fn forget(&mut self, scope: &str) {
         let below = Box::from(format!("{scope}/"))..Box::from(format!("{scope}0"));
+        let mut released = Vec::<Box<str>>::new();
         for (_, Recorded { entry, added, .. }) in self.entries.extract_if(below, |_, _| true) {
-            if entry.kind == EntryKind::Undo {
+            released.extend(entry.released_undo().filter(|it| is_below(it, scope)).map(Into::into));
+            if entry.kind == EntryKind::Undo || entry.released_undo().is_some() {
                 self.forgotten.insert(added, CopiedRow::Entry(entry));
                 self.forgotten.insert(self.position, CopiedRow::Forget(scope.into()));
             }
         }
+        released.retain(|undo| Some(undo) != self.released.as_ref());
+        released.iter().for_each(|undo| self.drop_forgotten(undo));
     }
 
-    /// Encodes the entries that the retry reuses. The result is empty if there are none. Upholds
-    /// S125: a success is reused unless it is compensated, or at or after `from`. `is_latest` says that
-    /// the task has no later run, which could share this run's compensations.
-    pub fn finish(mut self, is_latest: bool) -> Result<Bytes, CopyError> {
+    /// Encodes what the retry takes over. The result is empty if that is nothing.
+    pub fn finish(mut self, target: CopyTarget<'_>) -> Result<Bytes, CopyError> {
+        if self.is_copying {
+            return Err(CopyError::Invalid);
+        } else if self.has_written_since_restore {
+            return Err(CopyError::Restored);
+        }
+        let mut rows =
+            if self.repeats_all { Vec::new() } else { self.reused_rows(target.is_latest)? };
+        let hashes = self.payload_hash.zip(target.payload.map(JournalChange::hash_payload));
+        let has_other_payload = hashes.is_some_and(|(old, new)| old != new);
+        if has_other_payload && (!rows.is_empty() || self.has_open_key()) {
+            return Err(CopyError::OtherPayload);
+        }
+        // The failed step may have had its effect, and only lost the reply. No later step has run,
+        // so those can have the old keys too.
+        if self.from.is_none()
+            && self.compensated.is_empty()
+            && !self.repeats_all
+            && !has_other_payload
+            && let Some(own) = target.key_run
+        {
+            rows.push(CopiedRow::KeyRun(self.key_run.unwrap_or(own)));
+            rows.extend(self.resumed_step().cloned().map(CopiedRow::Started));
+        } else {
+            rows.retain(|row| !row.entry().is_some_and(StartedStep::is_tried));
+        }
+        let entries = rows.len();
+        rows.extend(self.events.into_iter().map(|(name, value)| CopiedRow::Event { name, value }));
+        // One command cannot hold a full journal and its events, and the results matter more.
+        if rows.len() > entries && read(&encode(&rows)).is_err() {
+            rows.truncate(entries);
+        }
+        let encoded = encode(&rows);
+        if encoded.is_empty() || read(&encoded).is_ok() {
+            Ok(encoded)
+        } else {
+            Err(CopyError::Invalid)
+        }
+    }
+
+    /// Upholds S125: a success is reused unless it is compensated, or at or after `from`.
+    fn reused_rows(&mut self, is_latest: bool) -> Result<Vec<CopiedRow>, CopyError> {
         if let Some(from) = self.from.as_ref().filter(|_| !self.has_reached_from) {
             return Err(CopyError::UnknownCall(from.clone()));
         } else if let Some(from) = self.from.as_ref().filter(|from| self.is_map_item(from)) {
             return Err(CopyError::MapItem(from.clone()));
-        } else if self.is_from_inherited || self.is_copying {
+        } else if self.is_from_inherited {
             return Err(CopyError::Invalid);
-        } else if self.has_written_since_restore {
-            return Err(CopyError::Restored);
         }
         let mut rows = core::mem::take(&mut self.forgotten);
         for recorded in self.entries.values() {
             rows.extend(self.reused(recorded).map(|it| (recorded.added, CopiedRow::Entry(it))));
         }
-        let mut undos = rows.values().filter_map(|row| match row {
-            CopiedRow::Entry(entry) if entry.kind == EntryKind::Undo => Some(&entry.name),
-            CopiedRow::Entry(_) | CopiedRow::Forget(_) => None,
-        });
+        let entries = rows.values().filter_map(CopiedRow::entry);
+        let released = BTreeSet::from_iter(entries.clone().filter_map(JournalEntry::released_undo));
+        let undos = entries.filter(|entry| entry.kind == EntryKind::Undo).map(|entry| &entry.name);
+        let mut undos = undos.filter(|name| !released.contains(&***name));
         let oldest = undos.clone().next();
         let undone = undos.find(|name| self.compensated.contains(*name));
         if let Some(name) = oldest.filter(|_| !is_latest && undone.is_none()) {
             return Err(CopyError::Superseded(name.clone()));
-        } else if let Some(name) = self.failed_compensation.filter(|_| self.from.is_none()) {
+        } else if let Some(name) = self.failed_compensation.take().filter(|_| self.from.is_none()) {
             return Err(CopyError::NotUndone(name));
         }
-        match (undone.filter(|_| !Bug::RetryReusesUndoneStep.is_on()), self.from) {
-            (Some(name), Some(_)) => Err(CopyError::Compensated(name.clone())),
-            (Some(_), None) => Ok(Bytes::new()),
-            (None, _) if rows.is_empty() => Ok(Bytes::new()),
-            (None, _) => {
-                let encoded = encode(&rows);
-                read(&encoded).map(|_| encoded.into()).or(Err(CopyError::Invalid))
+        match (
+            undone.filter(|_| !Bug::RetryReusesUndoneStep.is_on()).cloned(),
+            self.unguarded.take().or_else(|| self.step_in_doubt()),
+        ) {
+            (Some(undo), _) if self.from.is_some() => Err(CopyError::Compensated(undo)),
+            (Some(_), _) if self.released.is_some() => {
+                Err(CopyError::Released(self.released.take().unwrap_or_default()))
             }
+            (Some(undo), Some(call)) => Err(CopyError::MaybeNotUndone { call, undo }),
+            (Some(_), None) => Ok(Vec::new()),
+            (None, _) => Ok(rows.into_values().collect()),
         }
     }
 
     /// The entry as the new run gets it, or `None` if its call is made again.
     fn reused(&self, recorded: &Recorded) -> Option<JournalEntry> {
         let entry = &recorded.entry;
+        // A step that runs again gets all its retries again.
+        if entry.kind == EntryKind::Timer
+            && let Some(step) = journal::step_of_timer(&entry.name)
+        {
+            self.entries.get(step).filter(|step| !self.runs_again(step))?;
+        }
         let call = self.entries.get(self.call_of(&entry.name)).unwrap_or(recorded);
         let replaced = |state| JournalEntry::new(&*entry.name, entry.kind, state, Bytes::new());
         if call.entry.kind == EntryKind::First {
@@ -238,54 +387,4 @@ impl JournalCopy {
         let is_group = |it: &Recorded| matches!(it.entry.kind, EntryKind::Map | EntryKind::First);
         scope.filter(|scope| self.entries.get(*scope).is_some_and(is_group)).unwrap_or(name)
     }
-}
-
-fn encode(rows: &BTreeMap<u64, CopiedRow>) -> Vec<u8> {
-    let mut out = Vec::new();
-    out.put_u32(rows.len() as u32);
-    for row in rows.values() {
-        let (name, entry) = match row {
-            CopiedRow::Entry(entry) => (&entry.name, Some(entry)),
-            CopiedRow::Forget(scope) => (scope, None),
-        };
-        out.put_text(name);
-        out.put_option(entry, |out, entry| {
-            out.put_u8(entry.kind as u8);
-            error_class::put_with_tag(out, entry.state as u8, &entry.error_class);
-            out.put_bytes(&entry.value);
-        });
-    }
-    out
-}
-
-/// Whether a copy needs feature level 4.
-pub(crate) fn copy_has_error_class(copy: &[u8]) -> bool {
-    let has_class = |row: &_| matches!(row, CopiedRow::Entry(it) if !it.error_class.is_empty());
-    read(copy).is_ok_and(|rows| rows.iter().any(has_class))
-}
-
-/// Decodes a copy, and checks that it is within the limits of a journal.
-pub(crate) fn read(copy: &[u8]) -> Result<Vec<CopiedRow>, DecodeError> {
-    let mut from = Cursor::new(copy);
-    let (mut rows, mut bytes, mut undos) = (Vec::new(), 0, 0);
-    for _ in 0..from.u32()? {
-        let name: Box<str> = from.text()?.into();
-        let entry = from.option(|from| {
-            let (kind, (state, class)) = (read_kind(from)?, read_state(from)?);
-            Ok(JournalEntry::new(&*name, kind, state, Bytes::copy_from_slice(from.bytes()?))
-                .with_error_class(class))
-        })?;
-        bytes += entry.as_ref().map_or(name.len(), JournalEntry::size_bytes);
-        undos += usize::from(entry.as_ref().is_some_and(|it| it.kind == EntryKind::Undo));
-        let is_valid = journal::check_full_name(&name).is_ok()
-            && entry.as_ref().is_none_or(|it| it.state != EntryState::Pending)
-            && rows.len() < limits::JOURNAL_ENTRIES_MAX
-            && bytes <= limits::JOURNAL_BYTES_MAX
-            && undos <= limits::UNDOS_MAX;
-        if !is_valid {
-            return Err(DecodeError::Range("a reused journal"));
-        }
-        rows.push(entry.map_or(CopiedRow::Forget(name), CopiedRow::Entry));
-    }
-    if from.remaining() > 0 { Err(DecodeError::Trailing) } else { Ok(rows) }
 }

@@ -45,8 +45,8 @@ pub use command::{
 pub use index::keys::{KeyId, KeyWaiters};
 pub use index::queues::{ClassId, QueueId};
 pub use index::ready::{ReadyClass, ReadyRun};
-pub(crate) use journal_copy::copy_has_error_class;
 pub use journal_copy::{CopyError, JournalCopy};
+pub use journal_copy::{CopyTarget, Repeat, copy_for_level_3, copy_has_entries, copy_without_keys};
 pub use read::calendars::{CalendarUse, CalendarUser};
 pub use read::due::{DueBackfill, DueSchedule};
 pub use read::journals::TroubledJournal;

@@ -3,6 +3,8 @@
 //! Python and TypeScript SDKs repeat.
 
 mod children;
+mod matching;
+mod steps;
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -10,22 +12,32 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::ops::Bound;
+use core::time::Duration;
 
 use bytes::Bytes;
 
 pub use self::children::ChildCall;
+use self::matching::Scope;
+use self::steps::RunningStep;
+pub use self::steps::StepRetries;
 use super::io::HandlerExit;
 use crate::journal::{
-    self, EntryKind, EntryState, JournalChanges, JournalEntry, JournalError, Suspension,
-    WriteResult,
+    EntryKind, EntryState, Fingerprint, JournalChanges, JournalEntry, JournalError, StartedStep,
+    Suspension, WriteResult,
 };
-use crate::seeded_bugs::Bug;
 
 /// What the function asks for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Call {
     /// Answered with the recorded result, or with [`Answer::RunStep`].
-    Step(Box<str>),
+    Step {
+        name: Box<str>,
+        input: Fingerprint,
+    },
+    /// The running step has failed, and runs again after this delay. See [`Replay::next_try`].
+    RetryStep {
+        after_ms: u64,
+    },
     /// Records the result of the running step, or its permanent failure with `value` as the error.
     EndStep {
         failed: bool,
@@ -42,7 +54,11 @@ pub enum Call {
     /// Asks whether the run takes the new branch of a change to its code.
     Changed(Box<str>),
     /// Answered with the loop's recorded result, or with [`Answer::Iterate`].
-    Loop(Box<str>),
+    Loop {
+        name: Box<str>,
+        /// Identifies the initial state.
+        input: Fingerprint,
+    },
     /// Ends an iteration of the innermost loop, with the state for the next one.
     Next(Bytes),
     /// Ends the innermost loop with its result.
@@ -66,8 +82,8 @@ pub enum Call {
         name: Box<str>,
         tasks: Vec<ChildCall>,
     },
-    /// Answered with the winner's entry, whose name ends with `/` and its key, or with an entry that
-    /// has timed out. A candidate without a task is the event that has its key as its name.
+    /// Answered with the winner's entry, whose name ends with `/` and its escaped key, or with an
+    /// entry that has timed out. A candidate without a task is the event that has its key as its name.
     First {
         name: Box<str>,
         candidates: Vec<(Box<str>, Option<ChildCall>)>,
@@ -78,6 +94,8 @@ pub enum Call {
         name: Box<str>,
         task: ChildCall,
     },
+    /// Removes the newest compensation that a call with this name has registered.
+    Release(Box<str>),
 }
 
 /// What the host does next.
@@ -106,19 +124,23 @@ pub enum Answer {
 }
 
 /// The replay of one attempt.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Replay {
-    /// The recorded entries that no call has reached yet, except those of the kind `Change`.
+    /// The recorded entries that no call has reached yet, except those of guards.
     unread: BTreeMap<Box<str>, JournalEntry>,
-    /// Entries of the kind `Change`. Code may stop reading them once no run takes the old branch.
+    /// The entries of guards. Code may stop reading them once no run takes the old branch.
     changes: BTreeMap<Box<str>, JournalEntry>,
-    /// How often each name has been used outside loops.
-    uses: BTreeMap<Box<str>, u64>,
+    outermost: Scope,
     /// The iterations in progress, outermost first.
     loops: Vec<Iteration>,
     /// The children that were started by themselves or in a race, as far as this attempt knows them.
     children: BTreeMap<Box<str>, JournalEntry>,
     progress: Progress,
+    should_yield: bool,
+    is_level_4: bool,
+    /// The step that an earlier attempt has started, until this one reaches it or a new step.
+    started: Option<StartedStep>,
+    warnings: Vec<String>,
 }
 
 #[derive(Debug)]
@@ -126,13 +148,15 @@ struct Iteration {
     /// The full name of the loop.
     name: Box<str>,
     number: u64,
-    uses: BTreeMap<Box<str>, u64>,
+    input: Fingerprint,
+    scope: Scope,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 enum Progress {
+    #[default]
     Idle,
-    InStep(Box<str>),
+    InStep(RunningStep),
     Writing(Then),
     Halted(Box<HandlerExit>),
 }
@@ -143,6 +167,11 @@ enum Then {
     Answer(Answer),
     /// The written wait decides.
     Resume,
+    /// The step runs again if the written timer has ended.
+    Retry(RunningStep),
+    /// The step continues.
+    Run(RunningStep),
+    Started(Box<str>),
     Join(Box<str>),
     /// The written race decides.
     Race,
@@ -154,22 +183,43 @@ type Halt = Box<HandlerExit>;
 
 impl Replay {
     pub fn new(journal: Vec<JournalEntry>) -> Self {
+        let started = journal.iter().find_map(StartedStep::of_entry);
         let entries = journal.into_iter().map(|entry| (entry.name.clone(), entry));
-        let (changes, unread) = entries.partition(|(_, entry)| entry.kind == EntryKind::Change);
-        let (uses, loops, children) = Default::default();
-        Self { unread, changes, uses, loops, children, progress: Progress::Idle }
+        let (changes, unread) = entries.partition(|(_, entry)| entry.is_guard());
+        Self { unread, changes, started, ..Self::default() }
+    }
+
+    /// Says whether the cluster is at feature level 4, which [`Call::Release`] and
+    /// [`Self::record_start`] need.
+    #[must_use]
+    pub fn with_level_4(self, is_level_4: bool) -> Self {
+        Self { is_level_4, ..self }
+    }
+
+    /// Whether the function has yet to reach a recorded call.
+    pub fn is_replaying(&self) -> bool {
+        !self.unread.is_empty()
+    }
+
+    /// The lines that the calls so far want in the attempt's log.
+    pub fn take_warnings(&mut self) -> Vec<String> {
+        core::mem::take(&mut self.warnings)
     }
 
     /// Answers a call. After [`Answer::Halt`], every call gets that answer.
     pub fn call(&mut self, call: Call) -> Answer {
         let answer = match (core::mem::replace(&mut self.progress, Progress::Idle), call) {
             (Progress::Halted(exit), _) => Err(exit),
-            (Progress::InStep(name), Call::EndStep { failed, value }) => {
+            (Progress::InStep(step), Call::EndStep { failed, value }) => {
                 let state = if failed { EntryState::Failed } else { EntryState::Succeeded };
-                let entry = JournalEntry::new(name, EntryKind::Step, state, value);
+                let entry = JournalEntry::new(step.name, EntryKind::Step, state, value)
+                    .with_fingerprint(step.input);
                 self.write(None, entry.clone(), Then::Answer(Answer::Return(entry)))
             }
-            (Progress::InStep(name), _) => Err(overlap(&format!("the step `{name}`"))),
+            (Progress::InStep(step), Call::RetryStep { after_ms }) => {
+                self.retry_step(step, after_ms)
+            }
+            (Progress::InStep(step), _) => Err(overlap(&format!("the step `{}`", step.name))),
             (Progress::Writing(_), _) => Err(overlap("another call")),
             (Progress::Idle, call) => self.begin(call),
         };
@@ -179,19 +229,33 @@ impl Replay {
     /// Answers the call whose write has been committed or refused. Upholds S118: the function sees
     /// a result only once every later attempt will.
     pub fn written(&mut self, result: WriteResult) -> Answer {
+        self.should_yield = result.as_ref().is_ok_and(|it| it.should_yield);
         let answer = match (core::mem::replace(&mut self.progress, Progress::Idle), result) {
             (Progress::Halted(exit), _) => Err(exit),
             (_, Err(error)) => Err(error.into()),
             (Progress::Writing(Then::Answer(answer)), Ok(_)) => Ok(answer),
-            (Progress::Writing(Then::Resume), Ok(mut waits)) if waits.len() == 1 => {
-                self.resume(waits.remove(0))
+            (Progress::Writing(Then::Resume), Ok(mut it)) if it.waits.len() == 1 => {
+                self.resume(it.waits.remove(0))
+            }
+            (Progress::Writing(Then::Retry(step)), Ok(mut it)) if it.waits.len() == 1 => {
+                self.resume(it.waits.remove(0)).and_then(|_| self.run_step(step))
+            }
+            (Progress::Writing(Then::Run(step)), Ok(_)) => Ok(self.enter_step(step)),
+            (Progress::Writing(Then::Started(name)), Ok(it)) => {
+                if let Some(child) = self.children.get_mut(&name) {
+                    child.identity.child_number = it.child_number;
+                }
+                Ok(Answer::Started(name))
             }
             (Progress::Writing(Then::Join(name)), Ok(_)) => self.join(&name),
-            (Progress::Writing(Then::Race), Ok(waits)) => self.decide_race(&waits),
+            (Progress::Writing(Then::Race), Ok(it)) => self.decide_race(&it.waits),
             (Progress::Writing(Then::Map(name, rest)), Ok(_)) => self.continue_map(name, rest),
-            (Progress::Idle | Progress::InStep(_) | Progress::Writing(Then::Resume), Ok(_)) => {
-                Err(JournalError::malformed().into())
-            }
+            (
+                Progress::Idle
+                | Progress::InStep(_)
+                | Progress::Writing(Then::Resume | Then::Retry(_)),
+                Ok(_),
+            ) => Err(JournalError::malformed().into()),
         };
         self.or_halt(answer)
     }
@@ -220,61 +284,63 @@ impl Replay {
 
     fn begin(&mut self, call: Call) -> Result<Answer, Halt> {
         match call {
-            Call::Step(name) => {
-                let name = self.full_name(name)?;
-                if let Some(entry) = self.take(&name, EntryKind::Step)? {
-                    return Ok(Answer::Return(entry));
-                }
-                self.check_all_read(&format!("reached the new step `{name}`"))?;
-                self.progress = Progress::InStep(name.clone());
-                Ok(Answer::RunStep(name))
-            }
-            Call::Sleep { name, ms } => self.wait(name, EntryKind::Timer, Some(ms)),
-            Call::Event { name, timeout_ms } => self.wait(name, EntryKind::Event, timeout_ms),
-            Call::Changed(name) => {
-                // No other call can have this name, so adding or removing a guard renumbers none.
-                journal::check_name(&name).map_err(|error| misuse(&error))?;
-                let name = self.numbered(format!("{name}#changed").into())?;
-                let is_recorded = self.take(&name, EntryKind::Change)?.is_some();
-                // With unread entries, the run has passed this point with the old code.
-                if is_recorded || !self.unread.is_empty() {
-                    return Ok(Answer::Changed(is_recorded));
-                }
-                let entry = succeeded(name, EntryKind::Change, Bytes::new());
-                self.write(None, entry, Then::Answer(Answer::Changed(true)))
-            }
-            Call::Loop(name) => self.enter_loop(name),
+            Call::Step { name, input } => self.step(&name, input),
+            Call::Sleep { name, ms } => self.wait(&name, EntryKind::Timer, Some(ms)),
+            Call::Event { name, timeout_ms } => self.wait(&name, EntryKind::Event, timeout_ms),
+            Call::Changed(name) => self.changed(&name),
+            Call::Loop { name, input } => self.enter_loop(&name, input),
             Call::Next(state) => {
-                let Iteration { name, number, .. } = self.end_iteration()?;
-                let (number, uses) = (number + 1, BTreeMap::new());
+                let Iteration { name, number, input, .. } = self.end_iteration()?;
+                let (number, scope) = (number + 1, Scope::default());
                 let entry = succeeded(format!("{name}/{number}"), EntryKind::Loop, state.clone());
-                self.loops.push(Iteration { name: name.clone(), number, uses });
-                self.write(
-                    Some(name),
-                    entry,
-                    Then::Answer(Answer::Iterate { number, state: Some(state) }),
-                )
+                self.loops.push(Iteration { name: name.clone(), number, input, scope });
+                let then = Then::Answer(Answer::Iterate { number, state: Some(state) });
+                self.write(Some(name), entry.with_fingerprint(input), then)
             }
             Call::Done(result) => {
-                let Iteration { name, .. } = self.end_iteration()?;
-                let entry = succeeded(name.clone(), EntryKind::Loop, result);
+                let Iteration { name, input, .. } = self.end_iteration()?;
+                let entry =
+                    succeeded(name.clone(), EntryKind::Loop, result).with_fingerprint(input);
                 self.write(Some(name), entry.clone(), Then::Answer(Answer::Return(entry)))
             }
-            Call::Leave => self.leave_loop().map(|_| Answer::Left),
-            Call::Start { name, task } => self.start(name, task, false),
-            Call::Child { name, task } => self.start(name, task, true),
-            Call::Join(name) => self.join(&name),
-            Call::Map { name, tasks } => self.map(name, tasks),
-            Call::First { name, candidates, timeout_ms } => {
-                self.first(name, candidates, timeout_ms)
+            Call::Leave => {
+                // A replay runs this iteration again, so it sees the same guards.
+                let guards = self.leave_loop()?.scope.guards;
+                self.scope().guards.extend(guards);
+                Ok(Answer::Left)
             }
-            Call::Undo { name, task } => self.undo(name, task),
-            Call::EndStep { .. } => Err(misuse("a step ended, but none was in progress")),
+            Call::Release(name) => self.release(&name),
+            Call::Start { name, task } => self.start(&name, task, false),
+            Call::Child { name, task } => self.start(&name, task, true),
+            Call::Join(name) => self.join(&name),
+            Call::Map { name, tasks } => self.map(&name, tasks),
+            Call::First { name, candidates, timeout_ms } => {
+                self.first(&name, candidates, timeout_ms)
+            }
+            Call::Undo { name, task } => self.undo(&name, task),
+            Call::EndStep { .. } | Call::RetryStep { .. } => {
+                Err(misuse("a step ended, but none was in progress"))
+            }
         }
     }
 
-    fn wait(&mut self, name: Box<str>, kind: EntryKind, ms: Option<u64>) -> Result<Answer, Halt> {
-        let name = self.full_name(name)?;
+    fn changed(&mut self, name: &str) -> Result<Answer, Halt> {
+        let (guard, name) = (matching::escaped(name)?, self.change_name(name, "changed")?);
+        let is_recorded = self.take(&name, EntryKind::Change)?.is_some();
+        let inner = self.loops.iter().rev().find_map(|it| it.scope.guards.get(&guard));
+        let was_old = inner.or(self.outermost.guards.get(&guard)) == Some(&false);
+        // With unread entries or a started step, the run has passed this point with the old code.
+        let is_new = is_recorded || !(was_old || self.is_replaying() || self.started.is_some());
+        self.scope().guards.insert(guard, is_new);
+        if is_recorded || !is_new {
+            return Ok(Answer::Changed(is_new));
+        }
+        let entry = succeeded(name, EntryKind::Change, Bytes::new());
+        self.write(None, entry, Then::Answer(Answer::Changed(true)))
+    }
+
+    fn wait(&mut self, name: &str, kind: EntryKind, ms: Option<u64>) -> Result<Answer, Halt> {
+        let name = self.name(name, kind)?.full;
         if let Some(entry) = self.take(&name, kind)? {
             return self.resume(entry);
         }
@@ -295,9 +361,10 @@ impl Replay {
         diverged.unwrap_or_else(|| suspended(Suspension::Awaits(awaits), String::new()))
     }
 
-    fn enter_loop(&mut self, name: Box<str>) -> Result<Answer, Halt> {
-        let name = self.full_name(name)?;
-        if let Some(result) = self.take(&name, EntryKind::Loop)? {
+    fn enter_loop(&mut self, name: &str, input: Fingerprint) -> Result<Answer, Halt> {
+        let call = self.name(name, EntryKind::Loop)?;
+        let name = call.full.clone();
+        if let Some(result) = self.take_matching(&call, input)? {
             return Ok(Answer::Return(result));
         }
         // Only one iteration has entries, and its state sorts before the others.
@@ -305,52 +372,27 @@ impl Replay {
         let mut later = self.unread.range::<str, _>((Bound::Included(&*prefix), Bound::Unbounded));
         let number = later.next().and_then(|(first, _)| first.strip_prefix(&prefix)?.parse().ok());
         let number = number.unwrap_or(1);
-        let state = self.take(&format!("{name}/{number}"), EntryKind::Loop)?.map(|it| it.value);
-        self.loops.push(Iteration { name, number, uses: BTreeMap::new() });
-        Ok(Answer::Iterate { number, state })
+        let state = self.take(&format!("{name}/{number}"), EntryKind::Loop)?;
+        state.iter().try_for_each(|state| self.compare(&call, input, state))?;
+        // The later entries still descend from the recorded initial state.
+        let input = state.as_ref().map_or(input, |it| it.identity.fingerprint);
+        self.loops.push(Iteration { name, number, input, scope: Scope::default() });
+        Ok(Answer::Iterate { number, state: state.map(|it| it.value) })
     }
 
     fn leave_loop(&mut self) -> Result<Iteration, Halt> {
         self.loops.pop().ok_or_else(|| misuse("a loop ended, but none was in progress"))
     }
 
-    /// The entry name of the next call with this name.
-    fn full_name(&mut self, name: Box<str>) -> Result<Box<str>, Halt> {
-        journal::check_name(&name).map_err(|error| misuse(&error))?;
-        self.numbered(name)
-    }
-
-    fn numbered(&mut self, name: Box<str>) -> Result<Box<str>, Halt> {
-        let (mut full, uses) = match self.loops.last_mut() {
-            Some(it) => (format!("{}/{}/{name}", it.name, it.number), &mut it.uses),
-            None => (String::from(&*name), &mut self.uses),
-        };
-        let count = uses.entry(name).and_modify(|count| *count += 1).or_insert(1);
-        if *count > 1 {
-            full += &format!("#{count}");
-        }
-        journal::check_full_name(&full)?;
-        Ok(full.into())
-    }
-
-    /// Reads the recorded entry with this name, which must be of this kind.
-    fn take(&mut self, name: &str, kind: EntryKind) -> Result<Option<JournalEntry>, Halt> {
-        match self.unread.remove(name).or_else(|| self.changes.remove(name)) {
-            Some(entry) if entry.kind != kind => Err(diverged(&format!(
-                "reached the {} `{name}`, which is recorded with the kind {}",
-                kind.name(),
-                entry.kind.name()
-            ))),
-            entry => Ok(entry.filter(|_| !Bug::RecordedStepRunsAgain.is_on())),
-        }
-    }
-
-    /// A function may do something new only after it has read its whole journal.
-    fn check_all_read(&self, action: &str) -> Result<(), Halt> {
-        let Some(JournalEntry { name, kind, .. }) = self.unread.values().next() else {
+    /// Ends the attempt here if the leader has asked for that, because no work is in progress.
+    fn check_may_start(&self) -> Result<(), Halt> {
+        if !self.should_yield {
             return Ok(());
-        };
-        Err(diverged(&format!("{action} without reaching the recorded {} `{name}`", kind.name())))
+        }
+        Err(Box::new(HandlerExit {
+            again_after: Some(Duration::ZERO),
+            ..HandlerExit::failure("", true)
+        }))
     }
 
     fn write(

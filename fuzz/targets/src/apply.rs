@@ -5,7 +5,7 @@
 use arbitrary::{Arbitrary as _, Result, Unstructured};
 use bytes::Bytes;
 use dtask_core::id::{IndexKey, NodeId};
-use dtask_core::member::{FeatureLevels, LEVEL_2, LEVEL_3};
+use dtask_core::member::{FeatureLevels, LEVEL_2, LEVEL_3, LEVEL_4};
 use dtask_core::state::command::entry::{EntryBuilder, EntryHeader, EntryRef};
 use dtask_core::state::{Changes, Command, RaiseLevel, State};
 
@@ -24,7 +24,9 @@ pub(crate) fn run(data: &[u8]) {
         data,
         ApplyHarness::new(EntryGenerator::new(data.len().is_multiple_of(2))).raise(LEVEL_2),
     );
-    run_with(data, ApplyHarness::new(EntryGenerator::durable()).raise(LEVEL_2).raise(LEVEL_3));
+    let durable = ApplyHarness::new(EntryGenerator::durable()).raise(LEVEL_2).raise(LEVEL_3);
+    let is_level_4 = data.last().is_some_and(|byte| byte.is_multiple_of(2));
+    run_with(data, if is_level_4 { durable.raise(LEVEL_4) } else { durable });
     run_with(data, ApplyHarness::new(EntryGenerator::calendars()).raise(LEVEL_2).raise(LEVEL_3));
 }
 

@@ -5,12 +5,14 @@ use arbitrary::{Arbitrary as _, Result, Unstructured};
 use bytes::Bytes;
 use dtask_core::id::{RunNumber, Token};
 use dtask_core::journal::{
-    EntryKind, EntryState, JournalChanges, JournalEntry, JournalError, JournalWrite,
-    JournalWritten, Suspension,
+    Committed, EntryKind, EntryState, Fingerprint, JournalChanges, JournalEntry, JournalError,
+    JournalWrite, JournalWritten, Suspension,
 };
 use dtask_core::spec::steps::StepTask;
 use dtask_core::spec::{AttemptOutcome, Profile, child};
-use dtask_core::state::{Command, JournalCopy, OriginalRun, RerunKind, SendEvent, State};
+use dtask_core::state::{
+    Command, CopyTarget, JournalCopy, OriginalRun, Repeat, RerunKind, SendEvent, State,
+};
 
 use crate::commands::{key, record, word};
 use crate::conditions;
@@ -23,7 +25,8 @@ pub(crate) fn profile(u: &mut Unstructured<'_>) -> Result<Profile> {
     let profile =
         if u.ratio(1, 3)? { conditions::profile(u)? } else { crate::commands::profile(u)? };
     let mut more = profile.conditions().clone();
-    more.needs.durable = u.ratio(7, 8)?;
+    // The API refuses a durable workflow or broadcast, and no worker could write its journal.
+    more.needs.durable = u.ratio(7, 8)? && !profile.has_steps();
     Ok(Profile { conditions: more.boxed(), ..profile })
 }
 
@@ -83,7 +86,11 @@ pub(crate) fn write(u: &mut Unstructured<'_>, token: Token) -> Result<JournalWri
 }
 
 pub(crate) fn written(u: &mut Unstructured<'_>, token: Token) -> Result<JournalWritten> {
-    let result = if u.ratio(1, 4)? { Err(JournalError::malformed()) } else { Ok(entries(u)?) };
+    let result = if u.ratio(1, 4)? {
+        Err(JournalError::malformed())
+    } else {
+        Ok(Committed { waits: entries(u)?, ..Committed::default() })
+    };
     Ok(JournalWritten { token, sequence: sequence(u)?, result })
 }
 
@@ -107,9 +114,16 @@ fn task(u: &mut Unstructured<'_>) -> Result<Bytes> {
 
 /// The entries that a retry reuses, selected from the rows of any runs and sometimes cut short.
 pub(crate) fn reused(u: &mut Unstructured<'_>, state: &State) -> Result<Bytes> {
-    let mut copy = JournalCopy::new(u.ratio(1, 3)?.then_some(*u.choose(&NAMES)?));
+    let mut copy = JournalCopy::new(
+        u.ratio(1, 3)?.then_some(*u.choose(&NAMES)?).map_or(Repeat::Failed, Repeat::From),
+    );
     state.journal_changes_after(0).for_each(|(_, row)| copy.add(row));
-    let encoded = copy.finish(true).unwrap_or_default();
+    let target = CopyTarget {
+        is_latest: true,
+        key_run: u.ratio(1, 2)?.then_some(RunNumber(1)),
+        payload: None,
+    };
+    let encoded = copy.finish(target).unwrap_or_default();
     Ok(encoded.slice(..encoded.len().saturating_sub(u.ratio(1, 8)?.into())))
 }
 
@@ -136,5 +150,6 @@ fn entry(u: &mut Unstructured<'_>) -> Result<JournalEntry> {
     Ok(JournalEntry {
         task: u.ratio(1, 16)?.into(),
         ..JournalEntry::new(name, kind, state, word(u)?.into())
+            .with_fingerprint(Fingerprint::from_bits(u.ratio(1, 4)?.into()))
     })
 }

@@ -8,7 +8,7 @@ use dtask_core::id::{
     IndexKey, InstanceId, NodeId, RecordRef, RunNumber, Serial, SessionId, Slot, Token,
 };
 use dtask_core::journal::{
-    EntryKind, EntryState, JournalChanges, JournalEntry, JournalWrite, JournalWritten,
+    Committed, EntryKind, EntryState, JournalChanges, JournalEntry, JournalWrite, JournalWritten,
 };
 use dtask_core::limits;
 use dtask_core::log::DataFile;
@@ -300,6 +300,7 @@ fn frames() -> Vec<Seed> {
         draining: false,
         lease: limits::LEASE_TTL,
         durable: false,
+        ignores_key_run: false,
     };
     let report = AttemptReport {
         token: Token(4),
@@ -349,6 +350,7 @@ fn frames() -> Vec<Seed> {
         trace: dtask_core::spec::TraceContext::default(),
         journal: Some(write().changes.entries),
         stores_error_class: true,
+        key_run: None,
     };
     let leader = [
         LeaderFrame::Welcome {
@@ -368,7 +370,7 @@ fn frames() -> Vec<Seed> {
         LeaderFrame::Written(vec![JournalWritten {
             token: Token(3),
             sequence: 1,
-            result: Ok(write().changes.entries),
+            result: Ok(Committed { waits: write().changes.entries, ..Committed::default() }),
         }]),
     ];
     let first = |byte: u8, rest: Vec<u8>| [vec![byte], rest].concat();

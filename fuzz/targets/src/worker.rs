@@ -353,6 +353,7 @@ impl WorkerFuzzer {
                 trace: dtask_core::spec::TraceContext::default(),
                 journal: u.ratio(1, 4)?.then(Vec::new),
                 stores_error_class: true,
+                key_run: None,
             });
         }
         Ok(list)

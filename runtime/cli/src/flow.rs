@@ -1,36 +1,32 @@
 //! `dtask flow`: the calls of a durable script. The worker decides each call, and this process runs
 //! the body of a step or a loop, so that the body has the script's environment and directory.
 
+mod body;
 mod children;
+mod input;
+mod step;
 
 use std::ffi::{OsStr, OsString};
-use std::io::{self, Write as _};
+use std::io;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
-use std::pin::pin;
-use std::process::Stdio;
-use std::time::Duration;
 
 use clap::Subcommand;
-use dtask_core::limits;
+use dtask_client::platform::relatives::parent_is;
 use dtask_core::spec::text::parse_duration_ms;
 use dtask_worker::flow_wire::{Channel, Operation, Reply, Request, SOCKET_VARIABLE};
 use rustix::process::{Signal, kill_current_process_group};
-use tokio::io::AsyncReadExt as _;
-use tokio::process::{Child, ChildStderr, Command};
 use tokio::signal::unix::{SignalKind, signal};
 
+use self::body::{body, run_body};
 use self::children::ChildCommand;
+use self::step::StepArgs;
 use crate::block_on;
 use crate::failure::{Failure, code};
 use crate::show::out;
 
 /// Counts the loops around a call.
 const DEPTH_VARIABLE: &str = "DTASK_TASK_FLOW_DEPTH";
-/// How much of a step's stderr the worker gets. It masks that before it looks for the last line.
-const STDERR_BYTES_MAX: usize = 2 * limits::SECRET_BYTES_MAX;
-/// How long to wait for a background process that keeps the stderr of a finished step open.
-const STDERR_GRACE: Duration = Duration::from_secs(1);
 /// The exit code of a process that SIGTERM has ended.
 const TERMINATED: u8 = code::SIGNAL + 15;
 
@@ -39,9 +35,12 @@ const TERMINATED: u8 = code::SIGNAL + 15;
 pub(crate) enum FlowCommand {
     /// Run a command once, and record and print its output
     ///
-    /// When the script is replayed, the step prints the recorded output without running the command
-    /// or reading standard input. The output can have up to 4 MiB, and secrets in it are replaced
-    /// by ***. Standard error is not recorded.
+    /// When the script is replayed, the step prints the recorded output without running the
+    /// command. The output can have up to 4 MiB, and secrets in it are replaced by ***. Standard
+    /// error is not recorded.
+    ///
+    /// A replay compares the command and its arguments, but not variables, the directory or
+    /// standard input. A difference is logged, and the run diverges if several steps have this name.
     ///
     /// If the command fails, the script is killed and the attempt fails with the command's exit
     /// code. A retry, or a crash before the output is recorded, runs the command again with the
@@ -49,18 +48,9 @@ pub(crate) enum FlowCommand {
     #[command(after_help = "Examples:
   image=$(dtask flow step build -- ./build.sh)
   dtask flow step deploy -- ./deploy.sh \"$image\"
+  dtask flow step fetch --retries 5 --timeout 30s -- ./fetch.sh
   dtask flow step verify --record-failure -- ./verify.sh || dtask flow step revert -- ./revert.sh")]
-    Step {
-        /// Name of the step in the run's journal
-        name: Box<str>,
-        /// Record a failure instead of retrying it, and exit with the command's code, also in a
-        /// replay. If the script then exits with that code, the run fails without a retry
-        #[arg(long)]
-        record_failure: bool,
-        /// Command and arguments to run
-        #[arg(last = true, required = true)]
-        command: Vec<OsString>,
-    },
+    Step(StepArgs),
     /// Wait for some time without using a worker's slot
     ///
     /// The script is killed, and is replayed from its start when the time has passed.
@@ -113,6 +103,9 @@ pub(crate) enum FlowCommand {
         /// State of the first iteration (default: empty)
         #[arg(long, value_name = "STATE", allow_negative_numbers = true)]
         from: Option<OsString>,
+        /// Do not compare --from in a replay
+        #[arg(long)]
+        any_input: bool,
         /// Command and arguments to run for each iteration
         #[arg(last = true, required = true)]
         command: Vec<OsString>,
@@ -123,6 +116,13 @@ pub(crate) enum FlowCommand {
     #[command(after_help = "Examples:
   if [ \"$DTASK_STATE\" = 12 ]; then dtask flow done; fi")]
     Done,
+    /// Test whether the script is being replayed
+    ///
+    /// Exits with status 0 until the script has reached all of its recorded calls, and then with 1.
+    /// Use it to avoid repeated log lines, and never to decide which calls to make.
+    #[command(after_help = "Examples:
+  dtask flow replaying || echo 'starting the release'")]
+    Replaying,
     #[command(flatten)]
     Child(ChildCommand),
 }
@@ -163,7 +163,9 @@ impl FlowCommand {
         channel: &mut Channel,
     ) -> Result<(), Failure> {
         let depth = std::env::var(DEPTH_VARIABLE).ok().and_then(|it| it.parse().ok()).unwrap_or(0);
-        let mut request = Request::Begin { depth, operation: operation? };
+        let operation = operation?;
+        let is_under_timeout = operation.is_wait() && parent_is("timeout");
+        let mut request = Request::Begin { depth, operation, is_under_timeout };
         let mut data = Vec::new();
         // SIGTERM takes effect only after a body has exited, which needs its pipes to clean up.
         let mut terminate = signal(SignalKind::terminate()).map_err(|error| {
@@ -180,8 +182,15 @@ impl FlowCommand {
                 replied = exchange => replied.map_err(disconnected)?,
             };
             let text = OsStr::from_bytes(&value);
-            let (code, record_failure);
-            ((code, data), record_failure) = match (reply, self) {
+            let has_run = !matches!(request, Request::Begin { .. });
+            match (&reply, self) {
+                (Reply::Exit(_), Self::Step(step)) if step.stdin => input::drain(u64::MAX),
+                (Reply::Exit(_), Self::Step(_) | Self::Loop { .. }) if !has_run => {
+                    input::drain_own_pipe()
+                }
+                _ => {}
+            }
+            (request, data) = match (reply, self) {
                 (Reply::Exit(0), _) => return out::raw(&value),
                 (Reply::Exit(code), _) => {
                     if !value.is_empty() {
@@ -189,38 +198,42 @@ impl FlowCommand {
                     }
                     return Err(Failure::quiet(code));
                 }
-                (Reply::RunStep, Self::Step { name, record_failure, command }) => {
-                    let mut body = body(command);
-                    body.env("DTASK_IDEMPOTENCY_KEY", text).stderr(Stdio::piped());
-                    (run_body(name, body).await?, *record_failure)
+                // Only a replay of the script can give the next try the same standard input.
+                (Reply::RunStep, _) if has_run && input::is_consumable() => {
+                    (Request::Restart, Vec::new())
                 }
-                (Reply::Iterate { is_first }, Self::Loop { name, from, command }) => {
+                (Reply::RunStep, Self::Step(step)) => step.run(text).await?,
+                (Reply::Iterate { is_first }, Self::Loop { name, from, command, .. }) => {
                     let state = if is_first { from.as_deref().unwrap_or_default() } else { text };
                     let mut body = body(command);
                     body.env("DTASK_STATE", state).env(DEPTH_VARIABLE, (depth + 1).to_string());
-                    (run_body(name, body).await?, false)
+                    let (code, output) = run_body(name, body, None).await?;
+                    (Request::Exited { code, record_failure: false }, output)
                 }
                 (Reply::RunStep | Reply::Iterate { .. }, _) => {
                     return Err(disconnected(io::ErrorKind::InvalidData.into()));
                 }
             };
-            request = Request::Exited { code, record_failure };
         }
     }
 
     fn operation(&self) -> Result<Operation, Failure> {
         Ok(match self {
-            Self::Step { name, .. } => Operation::Step { name: name.clone() },
+            Self::Step(step) => step.operation(),
             Self::Sleep { name, duration } => Operation::Sleep {
                 name: name.clone(),
                 ms: parse_duration_ms("duration", duration)?,
             },
             Self::Event { name, timeout } => {
-                let timeout_ms = timeout.as_ref().map(|text| parse_duration_ms("--timeout", text));
-                Operation::Event { name: name.clone(), timeout_ms: timeout_ms.transpose()? }
+                let timeout_ms = optional_ms("--timeout", timeout.as_deref())?;
+                Operation::Event { name: name.clone(), timeout_ms }
             }
             Self::Changed { name } => Operation::Changed { name: name.clone() },
-            Self::Loop { name, .. } => Operation::Loop { name: name.clone() },
+            Self::Loop { name, from, any_input, .. } => {
+                let input = (!any_input).then(|| input::compared(from.as_slice()));
+                Operation::Loop { name: name.clone(), input }
+            }
+            Self::Replaying => Operation::Replaying,
             Self::Done => Operation::Done,
             Self::Child(command) => command.operation()?,
         })
@@ -262,61 +275,6 @@ fn disconnected(error: io::Error) -> Failure {
     Failure::new(code::UNREACHABLE, message)
 }
 
-/// `words` is not empty.
-fn body(words: &[OsString]) -> Command {
-    let mut command = Command::new(&words[0]);
-    command.args(&words[1..]).stdout(Stdio::piped());
-    command
-}
-
-/// Runs a body, and returns the code and the data of [`Request::Exited`].
-async fn run_body(name: &str, mut body: Command) -> Result<(i32, Vec<u8>), Failure> {
-    let mut child = match body.spawn() {
-        Ok(child) => child,
-        Err(error) => {
-            let message = format!("cannot start {:?}: {error}", body.as_std().get_program());
-            out::note(&message);
-            let code = if error.kind() == io::ErrorKind::NotFound { 127 } else { 126 };
-            return Ok((code, message.into()));
-        }
-    };
-    let mut stderr = Vec::new();
-    let (code, stdout) = {
-        let mut copied = pin!(copy_stderr(child.stderr.take(), &mut stderr));
-        let mut exited = pin!(wait_with_stdout(name, child));
-        tokio::select! {
-            () = &mut copied => exited.await?,
-            exited = &mut exited => {
-                let _still_open = tokio::time::timeout(STDERR_GRACE, copied).await;
-                exited?
-            }
-        }
-    };
-    Ok((code, if code == 0 { stdout } else { stderr }))
-}
-
-async fn wait_with_stdout(name: &str, mut child: Child) -> Result<(i32, Vec<u8>), Failure> {
-    let failed = |error| Failure::new(code::REFUSED, format!("cannot wait for `{name}`: {error}"));
-    let (mut stdout, max) = (Vec::new(), limits::STEP_RESULT_BYTES_MAX);
-    if let Some(pipe) = child.stdout.take() {
-        pipe.take(max as u64 + 1).read_to_end(&mut stdout).await.map_err(failed)?;
-    }
-    if stdout.len() > max {
-        return Err(Failure::usage(format!(
-            "RESULT_TOO_LARGE: the output of `{name}` exceeds {max} bytes; store it elsewhere and \
-             print a reference to it, or redirect it to stderr"
-        )));
-    }
-    Ok((dtask_worker::exit_code(child.wait().await.map_err(failed)?), stdout))
-}
-
-/// Passes a body's stderr through, and keeps its end in `tail`.
-async fn copy_stderr(pipe: Option<ChildStderr>, tail: &mut Vec<u8>) {
-    let Some(mut pipe) = pipe else { return };
-    let mut buffer = vec![0; 64 << 10];
-    while let Ok(read @ 1..) = pipe.read(&mut buffer).await {
-        let _nowhere_to_report = io::stderr().write_all(&buffer[..read]);
-        tail.extend_from_slice(&buffer[..read]);
-        tail.drain(..tail.len().saturating_sub(STDERR_BYTES_MAX));
-    }
+fn optional_ms(option: &str, text: Option<&str>) -> Result<Option<u64>, Failure> {
+    Ok(text.map(|text| parse_duration_ms(option, text)).transpose()?)
 }

@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use dtask_core::id::{RunNumber, Token};
-use dtask_core::journal::EntryKind;
+use dtask_core::journal::{EntryKind, Fingerprint, Identity};
 use dtask_core::state::outbox::JournalRow;
 use dtask_core::state::{JournalAction, JournalChange};
 use dtask_core::time::Timestamp;
@@ -34,10 +34,14 @@ pub(super) fn bind<'r>(row: &mut impl BindRow<'r>, JournalRow { number, change }
         "" => row.nulls(1),
         class => row.text(class),
     };
+    for number in [change.identity.fingerprint.bits(), change.identity.child_number] {
+        row.maybe((number != 0).then(|| signed(number)));
+    }
+    row.maybe(change.payload_hash.map(signed));
 }
 
-pub(super) fn page(query: &JournalQuery, has_classes: bool) -> Sql {
-    let columns = JOURNAL.readable(has_classes) + if query.with_values { ", value" } else { "" };
+pub(super) fn page(query: &JournalQuery, is_migrated: bool) -> Sql {
+    let columns = JOURNAL.readable(is_migrated) + if query.with_values { ", value" } else { "" };
     let mut sql = Sql::new(format!("SELECT {columns} FROM dtask_journal WHERE task_id = "));
     sql.text(query.task_id.clone());
     for number in [query.incarnation, query.run.0.into(), query.after] {
@@ -138,7 +142,13 @@ pub(super) fn creations(parents: RangeInclusive<&str>, at: Timestamp) -> Sql {
 pub(super) fn decode(row: &dyn Columns, with_value: bool) -> Result<JournalRow> {
     let kinds = EntryKind::ALL.map(|kind| (kind.name(), kind));
     let actions = JournalAction::ALL.map(|action| (action.name(), action));
+    let rare = |name| rows::if_selected(row.number(name)).map(|it| it.map(i64::unsigned_abs));
     let change = JournalChange {
+        identity: Identity {
+            fingerprint: Fingerprint::from_bits(rare("fingerprint")?.unwrap_or(0)),
+            child_number: rare("child_number")?.unwrap_or(0),
+        },
+        payload_hash: rare("payload_hash")?,
         at: rows::time(row, "at")?,
         task_id: rows::text(row, "task_id")?,
         incarnation: rows::number(row, "incarnation")?,

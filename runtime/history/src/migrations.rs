@@ -41,6 +41,7 @@ const POSTGRES_FILES: &[MigrationFile] = files!("postgres":
     "0020_journal_error_class"
     "0021_bulk_tasks_in_audit"
     "0022_indexes_of_audit"
+    "0023_journal_identities"
 );
 
 const SQLITE_FILES: &[MigrationFile] = files!("sqlite":
@@ -69,6 +70,7 @@ const SQLITE_FILES: &[MigrationFile] = files!("sqlite":
     "0023_journal"
     "0024_journal_error_class"
     "0025_bulk_tasks_in_audit"
+    "0026_journal_identities"
 );
 
 pub static POSTGRES: LazyLock<Migrator> = LazyLock::new(|| migrator(POSTGRES_FILES));

@@ -353,7 +353,7 @@ impl<S: ReadBackend> HistoryRead for HistoryReader<S> {
             if !self.has_journal().await? {
                 return Ok(Vec::new());
             }
-            let page = journal::page(&query, self.has_journal_classes().await?);
+            let page = journal::page(&query, self.has_journal_level_4().await?);
             self.all(page, move |row| journal::decode(row, query.with_values)).await
         })
     }

@@ -219,6 +219,9 @@ pub(super) static JOURNAL: TableSchema = TableSchema {
         column("due_at", Time),
         column("value", Bytes),
         rare("error_class", Text),
+        rare("fingerprint", Number),
+        rare("child_number", Number),
+        rare("payload_hash", Number),
     ],
     newer: "false",
 };

@@ -4,7 +4,7 @@ import { cancel, retry } from '../acts.js';
 import { attempts, course, facts, live, log } from '../attempt.js';
 import { queueLink, taskOf } from '../identity.js';
 import { head, runPath, taskLink } from '../parts.js';
-import { shape } from '../shape.js';
+import { attemptStatus, shape } from '../shape.js';
 import { part, plain, query } from '../text.js';
 
 /** @type {import('../app.js').Page} */
@@ -26,7 +26,7 @@ export default {
     if (!row) return nothing;
     const others = [...(at.got.others?.executions ?? [])].reverse();
     const act = row.status === 'running' ? cancel(row.task_id, row.run) : retry(row.task_id, row.run);
-    return html` ${head(html`${shape(row.status)} Execution <span class="number">${row.id}</span>`, html`<div class="acts"><button @click=${() => at.act(act)}>${row.status === 'running' ? 'Cancel' : 'Retry'}</button></div>`)}
+    return html` ${head(html`${shape(attemptStatus(row))} Execution <span class="number">${row.id}</span>`, html`<div class="acts"><button @click=${() => at.act(act)}>${row.status === 'running' ? 'Cancel' : 'Retry'}</button></div>`)}
       <p>
         Attempt ${row.attempt}${others.length > 1 ? ` of ${Math.max(others.length, row.attempt)}` : ''} in
         <a href=${runPath(row.task_id, row.run)}>run ${row.run}</a> of ${taskLink(taskOf(row))}

@@ -17,7 +17,7 @@ import {
   taskLink,
   when,
 } from '../parts.js';
-import { shape, standing } from '../shape.js';
+import { attemptStatus, shape, standing } from '../shape.js';
 import { steady } from '../steady.js';
 import { count, line, number, plain, query } from '../text.js';
 import { clock, day, filter, letters } from '../time.js';
@@ -81,7 +81,7 @@ function choice(at) {
 const rowOf = (row, at) =>
   html`<tr>
     <td>
-      <a class="name" href="/executions/${row.id}">${standing(row.status ?? '')}</a>
+      <a class="name" href="/executions/${row.id}">${standing(attemptStatus(row))}</a>
     </td>
     <td class="subject">
       <div>${taskLink(taskOf(row))}</div>

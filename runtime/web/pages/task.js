@@ -5,7 +5,7 @@ import { attempts, course, facts, live, log } from '../attempt.js';
 import { fireList, nextRun } from '../fires.js';
 import { hookCalls, hookLinks, hookSource } from '../hooks.js';
 import { labels } from '../identity.js';
-import { head, runPath, taskLink, when } from '../parts.js';
+import { head, runPath, taskLink, when, withTimes } from '../parts.js';
 import { explained } from '../rule.js';
 import { runChart, runsCall, runTable } from '../runs.js';
 import { shape } from '../shape.js';
@@ -97,8 +97,9 @@ function waits(task, at) {
     ${wait ? 'Not due yet' : plain(status[0].toUpperCase() + status.slice(1))}.`;
   }
   const [place, name] = REMEDIES[wait.code] ?? [];
-  return html`${shape('late', false)} Waiting since ${when(wait.since, at)}: ${plain(wait.message)}.
-  ${place ? html`<a href=${place}>View ${name}</a>` : nothing}
+  const isPlanned = ['sleep', 'event', 'children'].includes(wait.code);
+  return html`${shape(isPlanned ? 'waiting' : 'late', false)} Waiting since ${when(wait.since, at)}:
+  ${withTimes(wait.message, at)}. ${place ? html`<a href=${place}>View ${name}</a>` : nothing}
   ${wait.code === 'dependency' ? task.after_task.map((/** @type {string} */ id) => html` ${taskLink({ id })}`) : nothing}`;
 }
 

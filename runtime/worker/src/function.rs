@@ -39,6 +39,12 @@ impl TaskHandle {
         &self.stop
     }
 
+    /// A handle for a part of the attempt, whose token can also be cancelled by itself.
+    #[must_use]
+    pub fn for_part(&self) -> Self {
+        Self { stop: self.stop.child_token(), ..self.clone() }
+    }
+
     pub async fn log(&self, text: impl Into<Bytes>) {
         self.log.write(text.into()).await;
     }

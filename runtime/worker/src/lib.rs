@@ -7,6 +7,7 @@
 mod alarm;
 #[cfg_attr(not(feature = "builtin"), path = "no_builtin.rs")]
 mod builtin;
+mod call_warnings;
 mod config;
 mod detached;
 mod function;
@@ -27,6 +28,7 @@ pub use builtin::{HttpSettings, SecretPattern, Secrets, SecretsError, UrlPrefix,
 #[cfg(feature = "builtin")]
 #[doc(hidden)]
 pub use builtin::{SecretMask, StderrTail, exit_code, flow_wire, retry_after};
+pub use call_warnings::{CallWarnings, ReplayedSteps};
 pub use config::{Drained, WorkConfig, WorkError, random_instance};
 pub use detached::run_detached;
 pub use function::{TaskError, TaskHandle, start_function};

@@ -109,7 +109,7 @@ CALLS = [
     Replay("a new call before an unread entry", [call("new"), step("a")], DIVERGES, journal=[result("a")]),
     Replay("a pending child with an unread entry", [call("a")], DIVERGES, journal=[running("a"), result("b")]),
     Replay("a return with an unread child", [], DIVERGES, journal=[running("a")]),
-    Replay("an invalid name", despite(call("a/b")), fails_permanently()),
+    Replay("an empty name", despite(call("")), fails_permanently()),
     Replay("a child inside a step", [step("a", inner=swallow(start("b")))], fails_permanently(), may_run="a"),
     Replay(
         "no task is written after a caught suspension",

@@ -7,7 +7,7 @@ from typing import Any
 
 from .. import protocol as p
 from ..case import Case, check, must
-from ..flow import DECLINED, DUE_US, RUN, Attempt, Ending, Operation, Replay, replay_all
+from ..flow import DECLINED, DIVERGES, DUE_US, RUN, Attempt, Ending, Operation, Replay, replay_all
 from ..journal import Entry
 from ..subject import SLOTS
 
@@ -88,7 +88,6 @@ def fails_permanently(error: str = "") -> Ending:
     return Ending("failed", error=error, not_retryable=True)
 
 
-DIVERGES = Ending("interrupted", prefix="DIVERGED: ", diverged=True)
 GUARD: Operation = {"changed": "v2"}
 GUARDED = Entry("change", "v2#changed")
 RAISE: Operation = {"raise": "out of paper"}
@@ -285,13 +284,10 @@ ERRORS = [
     Replay("overlapping steps", despite({"overlap": [step("a"), step("b")]}), fails_permanently(), may_run="a"),
     Replay("a step inside a step", despite(step("a", inner=step("b"))), fails_permanently(), may_run="a"),
     Replay("a caught sleep inside a step", [step("a", inner=swallow(sleep("nap")))], fails_permanently(), may_run="a"),
+    Replay("an empty name", despite(step("")), fails_permanently()),
     *[
-        Replay(f"the invalid name {name!r}", despite(step(name)), fails_permanently())
-        for name in ("", "a/b", "a#2", "a\tb", "a\x85b", LONGEST_NAME + "x")
-    ],
-    *[
-        Replay(f"the invalid name in {call}", [call], fails_permanently())
-        for call in (sleep("a/b"), event("a/b"), loop("a/b", 1), {"changed": "a/b"})
+        Replay(f"the empty name in {call}", [call], fails_permanently())
+        for call in (sleep(""), event(""), loop("", 1), {"changed": ""})
     ],
     Replay("a name of 100 bytes", [step(LONGEST_NAME)], returns(1), journal=[result(LONGEST_NAME)]),
     Replay("a full name of more than 512 bytes", [nested(5, sleep("nap"))], fails_permanently()),
@@ -366,7 +362,8 @@ async def durable_misuse_and_refused_writes_fail_the_attempt(it: Case) -> None:
 async def durable_function_continues_only_after_its_write_is_answered(it: Case) -> None:
     """Only the matching answer ends a write. An unanswered write is sent again after a Welcome that extends it."""
     leader, first = await it.begin("flow")
-    case = Replay("three steps", [step("a"), step("b"), step("c")], returns(1, 1, 1))
+    # At level 3, each step has exactly one write.
+    case = Replay("three steps", [step("a"), step("b"), step("c")], returns(1, 1, 1), level=3)
     kept, lost = Attempt(it, first, case), Attempt(it, first, case)
     for attempt in (kept, lost):
         await attempt.open()
@@ -401,7 +398,7 @@ async def durable_function_continues_only_after_its_write_is_answered(it: Case) 
 async def durable_attempt_ends_while_its_write_is_in_flight(it: Case) -> None:
     """A Stop ends an attempt that waits for an answer, and it runs nothing more. A drain keeps awaits."""
     _, session = await it.begin("flow")
-    case = Replay("a stop", despite(step("a")), Ending("cancelled"), runs=["a"], writes=[result("a")])
+    case = Replay("a stop", despite(step("a")), Ending("cancelled"), runs=["a"], writes=[result("a")], level=3)
     cancelled = Attempt(it, session, case)
     timed_out = Attempt(it, session, replace(case, ends=Ending("timed_out")))
     drained = Attempt(it, session, Replay("a drain", [sleep("nap")], awaits("nap"), writes=[NAP]))

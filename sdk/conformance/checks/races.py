@@ -92,8 +92,8 @@ NEW_RACES = [
     Replay("100 candidates", despite(first({"a": SHIP}, KEYS)), fails_permanently()),
     Replay("a task and an event with one key", despite(first({"a": SHIP}, ["a"])), fails_permanently()),
     Replay("a repeated event", despite(first({}, ["go", "go"])), fails_permanently()),
-    Replay("an invalid task key", despite(first({"a/b": SHIP}, [])), fails_permanently()),
-    Replay("an invalid event key", despite(first({}, ["go#2"])), fails_permanently()),
+    Replay("an empty task key", despite(first({"": SHIP}, [])), fails_permanently()),
+    Replay("an empty event key", despite(first({}, [""])), fails_permanently()),
     Replay("a timeout of 11 years", despite(race(ms=ELEVEN_YEARS_MS)), fails_permanently()),
 ]
 

@@ -5,15 +5,15 @@ Without an argument they are coroutines. With `threads`, those that wait are pla
 """
 
 import asyncio
-import json
 import logging
 import os
 import signal
 import subprocess
 import sys
 import time
-from collections.abc import Awaitable
 from typing import Any
+
+from conformance_flow import Interpreter
 
 import dtask
 from dtask.worker.worker import run
@@ -77,94 +77,7 @@ async def zone(context: dtask.Context) -> str:
 
 @app.durable("flow")
 async def interpret(file: str, program: list[Any], flow: dtask.Flow) -> list[Any]:
-    async def each(operations: list[Any]) -> list[Any]:
-        return [await perform(it) for it in operations]
-
-    def finish_step(op: Any) -> Any:
-        with open(file, "a") as trace:
-            trace.write(op["step"] + "\n")
-        if "fail" in op:
-            raise (dtask.Fail if op["fail"] == "permanent" else RuntimeError)("declined")
-        return dtask.idempotency_key() if op.get("key") else "x" * op["bytes"] if "bytes" in op else op.get("value")
-
-    def regular_step(op: Any, seconds: float) -> Any:
-        time.sleep(seconds)
-        return finish_step(op)
-
-    async def async_step(op: Any, seconds: float) -> Any:
-        if "inner" in op:
-            await perform(op["inner"])
-        await asyncio.sleep(seconds)
-        return finish_step(op)
-
-    handles: dict[str, dtask.Child[Any]] = {}
-
-    def child(task: Any) -> dtask.Call[Any]:
-        payload = json.dumps(task.get("payload"), separators=(",", ":")).encode()
-        return dtask.Call(task["type"], payload, {"queue": task["queue"]} if "queue" in task else {})
-
-    async def catching(op: Any, call: Awaitable[Any]) -> Any:
-        try:
-            return await call
-        except dtask.TimedOut if op.get("catch") else ():
-            return "timed out"
-        except Exception if op.get("catch") else ():
-            return "caught"
-
-    async def perform(op: Any, seconds: float = 0) -> Any:
-        match op:
-            case {"step": name}:
-                body = async_step if "inner" in op or not sys.argv[1:] else regular_step
-                try:
-                    return await flow.step(name, body, op, seconds)
-                except Exception if op.get("catch") else ():
-                    return "caught"
-            case {"sleep": name}:
-                return await flow.sleep(name, op["ms"] / 1000)
-            case {"event": name}:
-                try:
-                    return await flow.event(name, timeout=op["ms"] / 1000 if "ms" in op else None)
-                except dtask.TimedOut if op.get("catch") else ():
-                    return "timed out"
-            case {"call": name}:
-                return await catching(op, flow.call(name, child(op["task"])))
-            case {"start": name}:
-                handles[name] = await flow.start(name, child(op["task"]))
-            case {"join": name}:
-                return await catching(op, flow.join(handles.get(name)))
-            case {"map": name}:
-                pad = {"pad": "x" * op["bytes"]} if "bytes" in op else {}
-                calls = (dtask.call(op["type"], item=it + op.get("offset", 0), **pad) for it in range(op["count"]))
-                return await catching(op, flow.map(name, calls))
-            case {"first": name}:
-                tasks = {key: child(task) for key, task in op.get("tasks", {}).items()}
-                timeout = op["ms"] / 1000 if "ms" in op else None
-                won = await catching(op, flow.first(name, tasks=tasks, events=op.get("events", []), timeout=timeout))
-                return list(won) if isinstance(won, tuple) else won
-            case {"undo": name}:
-                return await flow.undo(name, child(op["task"]))
-            case {"changed": name}:
-                return await flow.changed(name)
-            case {"loop": name}:
-
-                async def iterate(state: int) -> int | dtask.Done[int]:
-                    await each(op["body"])
-                    return flow.done(state + 1) if state + 1 == op["times"] else state + 1
-
-                return await flow.loop(name, 0, iterate)
-            case {"try": operations}:
-                try:
-                    await each(operations)
-                except BaseException:
-                    pass
-                finally:
-                    await each(op.get("finally", []))
-            case {"overlap": [first, second]}:
-                return await asyncio.gather(perform(first, 0.3), perform(second))
-            case {"raise": message}:
-                raise RuntimeError(message)
-
-    return await each(program)
+    return await Interpreter(flow, file, in_threads=bool(sys.argv[1:])).each(program)
 
 
 class Unprintable(Exception):

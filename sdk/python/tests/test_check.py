@@ -24,7 +24,9 @@ effects: list[str] = []
 SCHEDULED = ["schedule run 1", "schedule run 2"]
 
 
-def release(*, step: str = "charge", count: Any = int, ship: Any = int, go: Any = int, items: int = 2) -> dtask.App:
+def release(
+    *, step: str = "charge", count: Any = int, ship: Any = int, go: Any = int, items: int = 2, lost: int = -1
+) -> dtask.App:
     """An app with these names and annotations."""
     app = dtask.App(exact_values=True)
 
@@ -45,7 +47,7 @@ def release(*, step: str = "charge", count: Any = int, ship: Any = int, go: Any 
         await flow.undo("undo", bill.call(1))
         await flow.map("ship", [task.call(it) for it in range(items)])
         with suppress(dtask.TaskFailed):
-            await flow.call("lost", task.call(-1))
+            await flow.call("lost", task.call(lost))
         await flow.first("race", tasks={"won": task.call(1)}, events=["never"])
         await flow.call("bill", bill.call(1))
 
@@ -114,6 +116,12 @@ def test_changed_code_is_reported(
     assert (status, summary) == (1, f"checked 6 runs: {len(runs)} would diverge")
     for line, run in zip(sorted(lines), runs, strict=True):
         assert line.startswith(run) and problem in line
+
+
+def test_tolerated_input_is_a_warning(scheduler: Scheduler, capsys: pytest.CaptureFixture[str]) -> None:
+    status, (line, _, summary) = check(scheduler, release(lost=-2), capsys)
+    assert (status, summary) == (0, "checked 6 runs: none would diverge; 1 warning")
+    assert line.startswith("order run 1 (order): warning: the child `lost` has another input")
 
 
 @pytest.mark.parametrize("method", ["ListTasks", "ListRuns", "ListJournal"])

@@ -367,6 +367,26 @@ def test_retry_runs_only_the_last_failures_and_the_cancelled_children(
     assert (client.result(job.id, 30), ran) == (["a", "b", "c", "late"], ["b", "late"])
 
 
+def test_released_compensation_does_not_run_and_a_child_has_an_id(start: Start, client: dtask.Client) -> None:
+    ids = set()
+
+    async def program(flow: dtask.Flow) -> None:
+        for name in ("kept", "released"):
+            await flow.undo("undo/it", work.call(name))
+        await flow.release("undo/it")
+        child = await flow.start("child", work.call("child"))
+        ids.add(child.id)
+        await flow.join(child)
+        raise dtask.Fail((await flow.first("end", events=["a/b#c"]))[0])
+
+    job = start(program)
+    job.send("a/b#c")
+    with pytest.raises(dtask.TaskFailed, match="a/b#c"):
+        job.result(30)
+    assert ran == ["child", "kept"]
+    assert ids == {it.child_id for it in client.journal(job.id) if it.name == "child" and it.child_id}
+
+
 async def joins_after_the_iteration(flow: dtask.Flow) -> None:
     handles = []
 

@@ -3,6 +3,7 @@
 import subprocess
 import sys
 import threading
+import time
 from datetime import datetime, timezone
 from pathlib import Path
 from typing import Any
@@ -10,6 +11,7 @@ from typing import Any
 import pytest
 
 import dtask
+from dtask.declared import REMOVED
 from dtask.testing import Scheduler
 
 CALL = dtask.call("report")
@@ -129,6 +131,54 @@ def test_running_schedule_is_paused_and_a_rollback_resumes_it(dtask_scheduler: S
         finish.set()
         assert old.client.wait("e-slow", 30, run=1).last_run.status == "succeeded"
     assert sync(new)[1] == "delete e-slow"
+
+
+@pytest.mark.parametrize(
+    ("id", "options", "note"),
+    [
+        ("interval", {"every": "1d", "ends_at": datetime(2090, 1, 1, tzinfo=timezone.utc)}, ""),
+        ("from-finish", {"every": "1d", "every_from": "finish", "max_runs": 5}, ""),
+        ("stranded", {"cron": "0 2 * * *", "calendars": ["open"], "business_day": 1, "jitter": "1m"}, REMOVED),
+        ("held", {"cron": "0 0 2 1 1 * 2090"}, "an operator's note"),
+    ],
+)
+def test_removed_durable_schedule_stops_firing_and_its_run_finishes(
+    dtask_scheduler: Scheduler, id: str, options: dict[str, Any], note: str
+) -> None:
+    old, new = dtask.App(id), dtask.App(id)
+    client = old.client
+
+    @old.durable
+    async def bill(flow: dtask.Flow) -> None:
+        await flow.event("packed")
+
+    def next_year() -> int:
+        return time.gmtime(client.get(id).message.next_run_at // 1_000_000).tm_year
+
+    dtask_scheduler.set_calendar("open", {})
+    old.declare_schedule(id, bill.call(), **options)
+    sync(old)
+    with dtask_scheduler.working(old):
+        client.trigger(id)
+        deadline = time.monotonic() + 30
+        while not any(change.action == "suspended" for change in client.journal(id)):
+            assert time.monotonic() < deadline
+            time.sleep(0.02)
+        if note:
+            client.pause(id, note)
+        for _ in range(2):
+            assert sync(new, allow_empty=True) == [f"pause {id}: it is running, so a later sync will delete it"]
+            assert id == "held" or next_year() == 2099
+        assert bool(client.get(id).paused) == (id == "held")
+        if id == "held":
+            client.resume(id)
+        client.send(id, "packed")
+        assert client.wait(id, 30, run=1).last_run.status == "succeeded"
+    assert next_year() == 2099
+    assert sync(old) == [f"update {id}: {'cron, ' if id == 'held' else ''}resumed"]
+    assert sync(old) == [f"keep {id}"]
+    assert 2000 < next_year() <= 2090
+    assert sync(new, allow_empty=True) == [f"delete {id}"]
 
 
 def test_command_prints_each_change(tmp_path: Path) -> None:

@@ -76,6 +76,19 @@ async def foreign(flow: dtask.Flow) -> None:
     await flow.call("other", dtask.call("elsewhere"))
 
 
+@app.durable
+async def greet(flow: dtask.Flow, is_sorted: bool) -> str:
+    await flow.map("ship", [ship.call(int(it)) for it in (sorted if is_sorted else list)(set("12345"))])
+    return f"{await flow.uuid()}"
+
+
+@pytest.mark.parametrize("is_sorted", [False, True])
+def test_order_of_a_set_is_a_problem(is_sorted: bool) -> None:
+    report = explore(greet, {"is_sorted": is_sorted}, hash_seeds=2)
+    assert ["PYTHONHASHSEED" in it for it in report.problems] == ([] if is_sorted else [True])
+    assert report.warnings == ()
+
+
 def test_each_crash_cancel_and_timeout_is_a_scenario() -> None:
     def charged_once(scenario: Scenario[list[date]]) -> None:
         assert len(set(charges)) == (scenario.name != "cancel at `refund`")
@@ -130,7 +143,7 @@ def test_races_time_out_and_durable_children_get_events(winner: str) -> None:
     async def loud_review(flow: dtask.Flow) -> str:
         return (await flow.event("verdict")).upper()
 
-    report = explore(race, events=events, apps=[fakes])
+    report = explore(race, events=events, apps=[fakes], hash_seeds=0)
     report.check()
     assert report.baseline.value == [winner, "GOOD"]
     assert [it.value for it in report.scenarios if it.fault == "timeout"] == [["boss", "GOOD"]]

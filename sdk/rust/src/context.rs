@@ -52,7 +52,13 @@ impl Context {
     /// The idempotency key of the step with this full name.
     pub(crate) fn idempotency_key(&self, step: &str) -> String {
         let due = self.handle.assignment.scheduled_for.as_micros();
-        format!("{}:{}:{step}@{due}", self.task_id(), self.run())
+        let run = self.handle.assignment.key_run.unwrap_or(self.handle.assignment.run);
+        format!("{}:{run}:{step}@{due}", self.task_id())
+    }
+
+    /// A context whose cancellation does not stop the whole attempt.
+    pub(crate) fn for_part(&self) -> Self {
+        Self { handle: self.handle.for_part(), ..self.clone() }
     }
 
     /// Returns the id of the task that this attempt belongs to.

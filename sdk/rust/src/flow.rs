@@ -2,21 +2,22 @@
 
 pub(crate) mod attempt;
 mod children;
+mod steps;
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dtask_core::journal::{EntryKind, EntryState, JournalEntry, child_failure};
-use dtask_core::spec::error_class;
-use dtask_core::worker::flow::{Answer, Call};
+use dtask_core::journal::{EntryKind, EntryState, Fingerprint, JournalEntry, child_failure};
+use dtask_core::worker::flow::{Answer, Call, Replay};
 use dtask_worker::TaskError;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use self::attempt::Attempt;
 pub use self::children::{Child, Race};
+pub use self::steps::{StepContext, StepOptions};
 use crate::error::TIMED_OUT;
 use crate::{Context, Failure, json};
 
@@ -25,7 +26,7 @@ use crate::{Context, Failure, json};
 /// Each attempt runs the function from its start, and a recorded call returns its result without
 /// running. Put everything that has an effect or can vary, such as the time, inside a step.
 ///
-/// A call's name has 1 to 100 bytes without `/`, `#` or control characters, and can be repeated.
+/// A call's name is any text that is not empty, and can be repeated; see [`Flow::any_input`].
 /// The errors that calls return are recorded and not retryable, so `?` fails the run. To wait, or
 /// after any other error, a call never returns and the function's future is dropped.
 ///
@@ -41,21 +42,13 @@ use crate::{Context, Failure, json};
 pub struct Flow {
     attempt: Arc<Attempt>,
     context: Context,
-}
-
-/// The argument of a step's body.
-#[derive(Clone, Debug)]
-#[non_exhaustive]
-pub struct StepContext {
-    /// The same whenever this step runs. A step can run twice, so pass it to the service you call.
-    pub idempotency_key: String,
-    /// The attempt's context. After its cancellation, the step's result is not recorded.
-    pub context: Context,
+    /// Its calls have no fingerprint of their input.
+    any_input: bool,
 }
 
 impl Flow {
     pub(crate) fn new(context: Context) -> Result<Self, Failure> {
-        Ok(Self { attempt: context.journal()?.clone(), context })
+        Ok(Self { attempt: context.journal()?.clone(), context, any_input: false })
     }
 
     /// Returns the context of the current attempt.
@@ -63,39 +56,20 @@ impl Flow {
         &self.context
     }
 
-    /// Runs `body` unless its result is recorded, and returns the recorded result, which can have
-    /// up to 4 MiB as JSON. A panic or a retryable failure ends the attempt, and the retry runs
-    /// `body` again.
+    /// Returns true until the function has reached all of its recorded calls. Use it to avoid
+    /// repeated log lines, and never to decide which calls to make.
+    pub fn is_replaying(&self) -> bool {
+        self.attempt.read(Replay::is_replaying).unwrap_or(false)
+    }
+
+    /// Returns a flow whose calls accept any recorded input, as in `flow.any_input().call(…)`.
     ///
-    /// # Errors
-    /// The recorded failure, if `body` has returned [`Failure::for_good`].
-    pub async fn step<T, F>(
-        &mut self,
-        name: &str,
-        body: impl FnOnce(StepContext) -> F,
-    ) -> Result<T, Failure>
-    where
-        T: Serialize + DeserializeOwned,
-        F: Future<Output = Result<T, Failure>>,
-    {
-        let answer = self.ask(name, Call::Step(name.into())).await;
-        let Answer::RunStep(full_name) = &answer else {
-            return self.result(entry_of(answer), json::read).await;
-        };
-        let idempotency_key = self.context.idempotency_key(full_name);
-        let step = StepContext { idempotency_key, context: self.context.clone() };
-        let (failed, value, class) =
-            match self.attempt.complete(name, async { body(step).await }).await {
-                Ok(result) => (false, self.encode(name, result).await, ""),
-                Err(failure) if failure.is_retryable() => self.attempt.halt(failure).await,
-                Err(failure) => (true, failure.error.message.into(), failure.error.class),
-            };
-        // The function must see the class that a replay will read.
-        let class =
-            if self.context.stores_error_class() { error_class::bounded(class) } else { "" };
-        let end = Call::EndStep { failed, value };
-        let answer = self.attempt.ask(name, end, class, self.context.cancellation()).await;
-        self.result(entry_of(answer).with_error_class(class), json::read).await
+    /// Otherwise a replay compares the task of a child or a compensation, the initial state of a
+    /// loop and a step's [input](StepOptions::input). A difference is logged, and the run diverges
+    /// if several calls have that name or a child's type differs. A `map` is always compared.
+    #[must_use = "it applies only to the calls of the returned flow"]
+    pub fn any_input(&mut self) -> Self {
+        Self { any_input: true, ..self.nested() }
     }
 
     /// Ends the attempt, and continues the function in another one after `span`.
@@ -145,10 +119,11 @@ impl Flow {
         F: Future<Output = Result<ControlFlow<T, S>, Failure>>,
     {
         let initial = self.encode(name, initial).await;
-        let mut answer = self.ask(name, Call::Loop(name.into())).await;
+        let input = if self.any_input { Fingerprint::NONE } else { fingerprint(&initial) };
+        let mut answer = self.ask(name, Call::Loop { name: name.into(), input }).await;
         while let Answer::Iterate { state, .. } = &answer {
             let state = self.or_halt(name, json::read(state.as_ref().unwrap_or(&initial))).await;
-            let flow = Self { attempt: self.attempt.clone(), context: self.context.clone() };
+            let flow = self.nested();
             let body = &body;
             let call =
                 match self.attempt.complete(name, async move { body(state, flow).await }).await {
@@ -162,6 +137,10 @@ impl Flow {
             answer = self.ask(name, call).await;
         }
         self.result(entry_of(answer), json::read).await
+    }
+
+    fn nested(&self) -> Self {
+        Self { attempt: self.attempt.clone(), context: self.context.clone(), any_input: false }
     }
 
     async fn ask(&self, name: &str, call: Call) -> Answer {
@@ -217,6 +196,10 @@ impl Flow {
         let failure = Failure::of_type(error_type, TaskError::fatal(message));
         Err(Failure { cause_class: error_class, ..failure })
     }
+}
+
+fn fingerprint(input: &[u8]) -> Fingerprint {
+    Fingerprint::of_input(&json::canonical(input))
 }
 
 fn entry_of(answer: Answer) -> JournalEntry {

@@ -28,6 +28,15 @@ pub(crate) fn to_vec(value: &impl Serialize) -> serde_json::Result<Vec<u8>> {
     }
 }
 
+/// Sorts the keys of JSON for a fingerprint, because those of a `HashMap` have a random order.
+pub(crate) fn canonical(json: &[u8]) -> Bytes {
+    let Ok(mut value) = serde_json::from_slice::<serde_json::Value>(json) else {
+        return Bytes::copy_from_slice(json);
+    };
+    value.sort_all_objects();
+    value.to_string().into()
+}
+
 /// Writes compact JSON, and counts the open arrays and objects.
 struct DepthLimit(usize);
 

@@ -40,7 +40,7 @@ pub use client::{
 };
 pub use context::Context;
 pub use error::{Error, ErrorKind, Failure, InvalidField};
-pub use flow::{Child, Flow, Race, StepContext};
+pub use flow::{Child, Flow, Race, StepContext, StepOptions};
 pub use info::{PauseInfo, Progress, RunInfo, Status, StepInfo, TaskInfo, WaitInfo};
 pub use items::Items;
 pub use outcome::Outcome;

@@ -129,11 +129,11 @@ impl NewTask {
             ("steps", "use `Flow::map`, or a durable child")
         } else {
             let spec: v1::TaskSpec = read_fields(self.fields)?;
-            return Ok(ChildCall {
-                spec: spec.encode_to_vec().into(),
-                kind: spec.r#type.into(),
-                payload: self.payload?,
-            });
+            return Ok(ChildCall::new(
+                spec.encode_to_vec().into(),
+                spec.r#type.into(),
+                self.payload?,
+            ));
         };
         Err(Error::refused(ApiError::invalid(field, "is not an option of a child", hint)))
     }

@@ -33,7 +33,9 @@ pub(crate) enum Warning {
 
 pub(crate) fn check_spec(spec: &v1::TaskSpec, client_has_namespace: bool) {
     let (id, space) = (&spec.id, namespace::of(&spec.id));
-    if !client_has_namespace && !space.is_empty() && namespace::of(&spec.queue) != space {
+    // An id with `@` is a step's idempotency key, whose slashes select nothing.
+    let selects = !client_has_namespace && !space.is_empty() && !id.contains('@');
+    if selects && namespace::of(&spec.queue) != space {
         warn(
             Warning::IdSelectsNamespace,
             &spec.r#type,

@@ -33,12 +33,24 @@ export type ChildType<Input = any, Output = any> = Task<Input, Output, never> | 
  */
 export type ChildOptions = ChildPolicies & { [Name in Exclude<keyof Policies, keyof ChildPolicies>]?: null };
 
+/** The option of each call whose input a replay compares with the recorded one. */
+export interface InputOptions {
+  /** Takes the recorded entry whatever the input is now, for example if it contains a timestamp. */
+  anyInput?: boolean | undefined;
+}
+
 /** The result of `Flow.start`. Inside a loop, it is valid until its iteration ends. */
 export interface ChildHandle<Output = unknown> {
   /** The full name of the child's entry in the journal. */
   readonly name: string;
   /** Exists only as a type. */
   readonly '~returns'?: Output;
+}
+
+/** The result of `DurableFlow.start`. */
+export interface StartedChild<Output = unknown> extends ChildHandle<Output> {
+  /** The id of the child's task. It throws if the child was started below feature level 4, or by release 0.3.0. */
+  readonly id: string;
 }
 
 /** A task in a `Race`. */
@@ -48,7 +60,7 @@ export type Candidate<Type = ChildType> = ChildOptions & {
 };
 
 /** The argument of `Flow.first`: 1 to 99 tasks and events with distinct keys. An event's key is its name. */
-export interface Race<Types, Event extends string> {
+export interface Race<Types, Event extends string> extends InputOptions {
   tasks?: { [Key in keyof Types]: Candidate<Types[Key]> } | undefined;
   events?: readonly Event[] | undefined;
   timeout?: Duration | undefined;

@@ -1,14 +1,22 @@
 // Durable functions: tasks that record their steps in a journal, and wait without holding a slot.
 import type { StandardSchemaV1 } from '@standard-schema/spec';
-import type { ChildHandle, ChildOptions, ChildType, Race, Winner } from './child.js';
+import type {
+  ChildHandle,
+  ChildOptions,
+  ChildType,
+  InputOptions,
+  Race,
+  StartedChild,
+  Winner,
+} from './child.js';
 import type { Json } from './json.js';
 import { task, type Context, type Task, type TaskOptions } from './task.js';
 import type { Duration } from './times.js';
 
 /**
  * The calls of a durable function. Await each one before you make the next, and make none inside a step. For
- * parallel work, use `start` or `map`. A name has 1 to 100 bytes without `/`, `#` or control characters, and
- * can be used more than once.
+ * parallel work, use `start` or `map`. A name is any text that is not empty, and can be used more than once.
+ * A function gets a `DurableFlow`, which has further calls.
  */
 export interface Flow {
   /** The context of the current attempt. */
@@ -16,11 +24,13 @@ export interface Flow {
   /**
    * Runs `body` unless its result is recorded, and returns the recorded JSON, of at most 4 MiB. An error that
    * forbids a retry is recorded too, and the call rejects with a `Fail` that has its message and class name.
-   * Any other error ends the attempt and cannot be caught, and the retry runs `body` again.
+   * Without `retries`, any other error ends the attempt and cannot be caught, and the retry runs `body` again.
+   * A replay restores only the result, and not the changes that `body` has made to variables.
    */
   step<Result>(
     name: string,
     body: (step: StepContext) => Result | PromiseLike<Result>,
+    options?: DurableStepOptions,
   ): Promise<Json<Result>>;
   /** Ends the attempt, and continues the function in another one after `duration`. */
   sleep(name: string, duration: Duration): Promise<void>;
@@ -34,14 +44,14 @@ export interface Flow {
     name: string,
     task: ChildType<Input, Output>,
     input: Input,
-    options?: ChildOptions,
+    options?: ChildOptions & InputOptions,
   ): Promise<Json<Output>>;
   /** Creates a child task without waiting for it. The run finishes only after its children. */
   start<Input, Output = unknown>(
     name: string,
     task: ChildType<Input, Output>,
     input: Input,
-    options?: ChildOptions,
+    options?: ChildOptions & InputOptions,
   ): Promise<ChildHandle<Json<Output>>>;
   /**
    * Returns the result of a child, and waits like `sleep` until it has one. Rejects with `TaskFailed` if the child
@@ -70,27 +80,64 @@ export interface Flow {
    * Registers a compensation: a task that the cluster runs if this run fails or is cancelled, newest first.
    * Register it before the work that it undoes, and let it tolerate that the work never happened.
    */
-  undo<Input>(name: string, task: ChildType<Input>, input: Input, options?: ChildOptions): Promise<void>;
+  undo<Input>(
+    name: string,
+    task: ChildType<Input>,
+    input: Input,
+    options?: ChildOptions & InputOptions,
+  ): Promise<void>;
   /** Guards a change to the function's calls. It is false in a run that has passed this point with the old code. */
   changed(name: string): Promise<boolean>;
   /**
-   * Calls `body` with `initial`, and then with each state that it returns, until it returns `done(result)`. The
-   * journal keeps only the current iteration, so pass everything that a later one needs in the state.
+   * Calls `body` with `initial`, and then with each state that it returns, until it returns `done(result)`. Only
+   * the state survives an iteration: a replay skips the finished ones, and loses their changes to outer variables.
    */
   loop<State, Result = never>(
     name: string,
     initial: State,
     body: (state: Json<State>) => Next<State, Result> | PromiseLike<Next<State, Result>>,
+    options?: InputOptions,
   ): Promise<Json<Result>>;
   /** Return this from the body of a loop to end the loop. */
   done<Result = undefined>(result?: Result): Done<Result>;
+}
+
+/** The flow that a durable function gets. Later releases may add members, so let a fake implement `Flow`. */
+export interface DurableFlow extends Flow {
+  /** Whether the function has yet to reach a recorded call. Use it to skip log lines, but never calls. */
+  readonly isReplaying: boolean;
+  /** A step that records the worker's time. Its default name is `now`. */
+  now(name?: string): Promise<Date>;
+  /** A step that records a random UUID. Its default name is `uuid`. */
+  uuid(name?: string): Promise<string>;
+  /** Creates a child task without waiting for it. The run finishes only after its children. */
+  start<Input, Output = unknown>(
+    name: string,
+    task: ChildType<Input, Output>,
+    input: Input,
+    options?: ChildOptions & InputOptions,
+  ): Promise<StartedChild<Json<Output>>>;
+  /** Removes the newest compensation that `undo` has registered with this name. Without one, the run fails. */
+  release(name: string): Promise<void>;
+}
+
+/** The options of `Flow.step`. */
+export interface DurableStepOptions extends InputOptions {
+  /** Further tries after the first. The last error is then recorded, and the function can catch it. */
+  retries?: number | undefined;
+  /** The delay after the first try, which doubles up to 5 minutes. It needs `retries`. Default: `1s`. */
+  retryDelay?: Duration | undefined;
+  /** Limits each try. It aborts the body's signal, and counts as an error with the name `StepTimeout`. */
+  timeout?: Duration | undefined;
+  /** The item that the body works on. A replay compares its hash, to tell steps with one name apart. */
+  input?: unknown;
 }
 
 /** The argument of a step's body. */
 export interface StepContext {
   /** The same in every attempt of this step. A step can run twice, so pass it to the service that you call. */
   idempotencyKey: string;
-  /** The attempt's signal. A result that the body returns after an abort is not recorded. */
+  /** Aborted with the attempt, or at the step's timeout. A result that the body returns after that is not recorded. */
   signal: AbortSignal;
 }
 
@@ -112,16 +159,19 @@ type Next<State, Result> = State | Json<State> | Done<Result>;
 /** A durable function. Each attempt runs it from its start, so everything with an effect belongs in a step. */
 export type DurableRun<Input, Output> = (input: Input, flow: Flow) => Output | Promise<Output>;
 
+/** A durable function that can use all members of its flow. */
+type FullRun<Input, Output> = (input: Input, flow: DurableFlow) => Output | Promise<Output>;
+
 /** Makes a durable function a task type whose input is validated, like `task`. */
 export function durable<Schema extends StandardSchemaV1, Output = void>(
   type: string,
-  run: DurableRun<StandardSchemaV1.InferOutput<Schema>, Output>,
+  run: FullRun<StandardSchemaV1.InferOutput<Schema>, Output>,
   options: TaskOptions & { schema: Schema },
 ): Task<StandardSchemaV1.InferInput<Schema>, Output, StandardSchemaV1.InferOutput<Schema>>;
 /** Makes a durable function a task type, with the options of `task`. `retries` defaults to 10 for each step. */
 export function durable<Input = void, Output = void>(
   type: string,
-  run: DurableRun<Input, Output>,
+  run: FullRun<Input, Output>,
   options?: TaskOptions,
 ): Task<Input, Output>;
 export function durable(type: string, run: unknown, options?: TaskOptions): Task<unknown, unknown> {

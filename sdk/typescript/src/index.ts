@@ -1,7 +1,16 @@
 // Tasks as plain functions, run by DTask.
 export type { Access, Connect } from './access.js';
 export type { BulkAction, BulkOptions, BulkResult, Selection } from './bulk.js';
-export type { Candidate, ChildHandle, ChildOptions, ChildType, Race, Winner } from './child.js';
+export type {
+  Candidate,
+  ChildHandle,
+  ChildOptions,
+  ChildType,
+  InputOptions,
+  Race,
+  StartedChild,
+  Winner,
+} from './child.js';
 export { Client } from './client.js';
 export type {
   BatchOptions,
@@ -13,7 +22,7 @@ export type {
 } from './client.js';
 export type { BatchItem } from './drafts.js';
 export { durable } from './durable.js';
-export type { Done, DurableRun, Flow, StepContext } from './durable.js';
+export type { Done, DurableFlow, DurableRun, DurableStepOptions, Flow, StepContext } from './durable.js';
 export { Again, DTaskError, Fail, Retry, TaskFailed, TimedOut, WaitTimeout } from './errors.js';
 export type { FieldError, Reason } from './errors.js';
 export type { EventOptions, Events, MissedEvents, StatusEvent } from './events.js';

@@ -1,7 +1,7 @@
 // The durable task type of the conformance suite, which interprets a small program.
-import { appendFileSync } from 'node:fs';
+import { appendFileSync, readFileSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { Fail, TaskFailed, TimedOut, durable, type ChildHandle, type Flow } from 'dtask';
+import { Fail, Retry, TaskFailed, TimedOut, durable, type DurableFlow, type StartedChild } from 'dtask';
 
 interface Step {
   step: string;
@@ -9,6 +9,14 @@ interface Step {
   key?: boolean;
   bytes?: number;
   fail?: 'permanent' | 'retryable';
+  fail_times?: number;
+  fail_delay_ms?: number;
+  wait_ms?: number;
+  input?: unknown;
+  any_input?: boolean;
+  retries?: number;
+  retry_delay_ms?: number;
+  timeout_ms?: number;
   inner?: Operation;
   catch?: boolean;
 }
@@ -17,7 +25,7 @@ interface Child {
   payload: unknown;
   queue?: string;
 }
-type ChildOperation = { catch?: boolean } & (
+type ChildOperation = { catch?: boolean; any_input?: boolean } & (
   | { call: string; task: Child }
   | { start: string; task: Child }
   | { join: string }
@@ -30,8 +38,13 @@ type Operation =
   | ChildOperation
   | { sleep: string; ms: number }
   | { event: string; ms?: number; catch?: boolean }
-  | { changed: string }
-  | { loop: string; times: number; body: Operation[] }
+  | { changed: string; then?: Operation[]; else?: Operation[] }
+  | { release: string }
+  | { id: string }
+  | { replaying: true }
+  | { now: true }
+  | { uuid: true }
+  | { loop: string; times: number; body: Operation[]; from?: number; any_input?: boolean }
   | { try: Operation[]; finally: Operation[] }
   | { overlap: [Step, Operation] }
   | { raise: string };
@@ -39,11 +52,11 @@ type Operation =
 const optionsOf = ({ queue }: Child) => (queue === undefined ? {} : { queue });
 
 class Interpreter {
-  readonly handles = new Map<string, ChildHandle>();
+  readonly handles = new Map<string, StartedChild>();
 
   constructor(
     readonly file: string,
-    readonly flow: Flow,
+    readonly flow: DurableFlow,
   ) {}
 
   async all(operations: Operation[]): Promise<unknown[]> {
@@ -56,7 +69,16 @@ class Interpreter {
     const { flow } = this;
     if ('step' in it) return this.step(it);
     if ('sleep' in it) return flow.sleep(it.sleep, it.ms);
-    if ('changed' in it) return flow.changed(it.changed);
+    if ('changed' in it) {
+      const isNew = await flow.changed(it.changed);
+      await this.all((isNew ? it.then : it.else) ?? []);
+      return isNew;
+    }
+    if ('release' in it) return flow.release(it.release);
+    if ('id' in it) return this.idOf(it.id);
+    if ('replaying' in it) return flow.isReplaying;
+    if ('now' in it) return (await flow.now()).getTime();
+    if ('uuid' in it) return flow.uuid();
     if ('overlap' in it) return Promise.all([this.step(it.overlap[0], 300), this.one(it.overlap[1])]);
     if ('raise' in it) throw new Error(it.raise);
     if ('event' in it) {
@@ -66,10 +88,11 @@ class Interpreter {
       });
     }
     if ('loop' in it) {
-      return flow.loop(it.loop, 0, async (state) => {
+      const body = async (state: number) => {
         await this.all(it.body);
         return state + 1 === it.times ? flow.done(it.times) : state + 1;
-      });
+      };
+      return flow.loop(it.loop, it.from ?? 0, body, { anyInput: it.any_input });
     }
     if (!('try' in it)) {
       return this.child(it).catch((error: unknown) => {
@@ -88,6 +111,14 @@ class Interpreter {
     return null;
   }
 
+  idOf(name: string): string | null {
+    try {
+      return this.handles.get(name)!.id;
+    } catch {
+      return null;
+    }
+  }
+
   async child(it: ChildOperation): Promise<unknown> {
     const { flow, handles } = this;
     if ('join' in it) return flow.join(handles.get(it.join)!);
@@ -101,25 +132,36 @@ class Interpreter {
         ([key, child]) => [key, { type: child.type, input: child.payload, ...optionsOf(child) }] as const,
       );
       const race = { tasks: Object.fromEntries(candidates), events: it.events, timeout: it.ms };
-      const { key, value } = await flow.first(it.first, race);
+      const { key, value } = await flow.first(it.first, { ...race, anyInput: it.any_input });
       return [key, value];
     }
-    const child = [it.task.type, it.task.payload, optionsOf(it.task)] as const;
+    const child = [it.task.type, it.task.payload, { ...optionsOf(it.task), anyInput: it.any_input }] as const;
     if ('call' in it) return flow.call(it.call, ...child);
     if ('undo' in it) return flow.undo(it.undo, ...child);
     return void handles.set(it.start, await flow.start(it.start, ...child));
   }
 
-  async step(it: Step, duration = 0): Promise<unknown> {
+  async step(it: Step, duration = it.wait_ms ?? 0): Promise<unknown> {
+    const { input, any_input: anyInput, retries, retry_delay_ms: retryDelay, timeout_ms: timeout } = it;
+    const tries = () =>
+      readFileSync(this.file, 'utf8')
+        .split('\n')
+        .filter((line) => line === it.step).length;
     try {
-      return await this.flow.step(it.step, async ({ idempotencyKey }) => {
-        if (it.inner) await this.one(it.inner);
-        appendFileSync(this.file, `${it.step}\n`);
-        if (duration > 0) await sleep(duration);
-        if (it.fail) throw it.fail === 'permanent' ? new Fail('declined') : new Error('declined');
-        if (it.key) return idempotencyKey;
-        return it.bytes === undefined ? it.value : 'x'.repeat(it.bytes);
-      });
+      return await this.flow.step(
+        it.step,
+        async ({ idempotencyKey, signal }) => {
+          if (it.inner) await this.one(it.inner);
+          appendFileSync(this.file, `${it.step}\n`);
+          if (duration > 0) await sleep(duration, undefined, { signal });
+          if (it.fail === 'permanent') throw new Fail('declined');
+          if (it.fail || (it.fail_times && tries() <= it.fail_times))
+            throw it.fail_delay_ms === undefined ? new Error('declined') : new Retry(it.fail_delay_ms);
+          if (it.key) return idempotencyKey;
+          return it.bytes === undefined ? it.value : 'x'.repeat(it.bytes);
+        },
+        { input, anyInput, retries, retryDelay, timeout },
+      );
     } catch (error) {
       if (it.catch) return 'caught';
       throw error;

@@ -88,7 +88,9 @@ impl WorkerMessages {
                 let sent = self.writes.get(&(write.token, write.sequence));
                 let is_sent = sent.is_some_and(|(sent, level)| {
                     let mut older = sent.clone();
-                    older.changes.entries.iter_mut().for_each(|it| it.error_class = Box::default());
+                    for entry in &mut older.changes.entries {
+                        (entry.error_class, entry.identity) = Default::default();
+                    }
                     *sent == **write || *level < LEVEL_4 && older == **write
                 });
                 hold!("S65", is_sent, "{command:?}, but the worker sent {sent:?}");

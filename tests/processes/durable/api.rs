@@ -106,6 +106,14 @@ fn script_is_resumed_shown_and_followed_and_its_waits_are_not_failures() -> Resu
     let followed = String::from_utf8(follower.wait_with_output()?.stdout)?;
     ensure!(followed.ends_with("finished\n"), "{followed}");
     prints(&cluster, "task wait release", 0, "succeeded")?;
+    let latest =
+        dtask().args(["--server", &cluster.servers(), "task", "logs", "release"]).output()?;
+    ensure!(String::from_utf8(latest.stderr)?.contains("--all-attempts"));
+    let latest = String::from_utf8(latest.stdout)?;
+    let all = run(&cluster, "task logs release --all-attempts", 0)?;
+    ensure!(latest.matches("resumed").count() == 1, "{latest}");
+    ensure!(all.matches("resumed").count() == 2 && all.ends_with(&latest), "{all}");
+    ensure!(run(&cluster, "task logs release --all-attempts --follow", 0)? == all);
     let journal = json(&cluster, "task steps release")?;
     let last = journal["changes"].as_array().and_then(|all| all.last()).context("no changes")?;
     ensure!(last["name"] == "last" && last["action"] == "succeeded", "{journal}");
@@ -117,6 +125,32 @@ fn script_is_resumed_shown_and_followed_and_its_waits_are_not_failures() -> Resu
     submit(&cluster, "release", "true")?;
     ensure!(json(&cluster, "task steps release")?["changes"] == json!([]));
     Ok(())
+}
+
+#[test]
+fn step_key_is_a_request_key_and_a_task_id_in_the_callers_namespace() -> Result<()> {
+    let cluster = start(Cluster::new(1)?)?;
+    let shop = |line: String, code| run(&cluster, &format!("--namespace shop {line}"), code);
+    // In hexadecimal, the second key fits into an id only without the namespace.
+    for name in ["a".to_owned(), "a".repeat(28), format!("l/2/{}%2F#2", "é".repeat(300))] {
+        let key = format!("bank/a~child.7:1:{name}@1800000000000000");
+        let submit = format!("submit --durable --id {key} --unique {key} -- true");
+        let id = shop(submit.clone(), 0)?;
+        ensure!(id.starts_with("key-hash-") && shop(submit, 0)? == id, "{id}");
+        let id = id.trim();
+        run(&cluster, &format!("task get shop/{id}"), 0)?;
+        ensure!(shop(format!("task send {id} go --key {key}"), 0)?.contains("buffered"));
+        ensure!(shop(format!("task send {key} go --key {key}"), 0)?.contains("repeated"));
+        shop(format!("submit --after-task {key} -- true"), 0)?;
+
+        let created = http::post(&cluster, 1, "/v1/tasks", &json!({"id": key, "type": "a"}))?;
+        ensure!(created.status == 201 && created.body["id"] == id, "{created:?}");
+    }
+    let refused = http::post(&cluster, 1, "/v1/tasks", &json!({"id": "a@1", "type": "a"}))?;
+    ensure!(refused.body["errors"][0]["field"] == "id", "{refused:?}");
+    // A queue's name may have the form of a key.
+    run(&cluster, "queue pause a:1:b@2", 0)?;
+    prints(&cluster, "queue list", 0, "a:1:b@2")
 }
 
 #[test]
@@ -140,7 +174,6 @@ fn follower_accepts_events_and_lists_them_at_once_in_pages() -> Result<()> {
         ("order/events/go?if_waiting", 1, 409, "NOT_WAITING"),
         ("order/events/go?run=2", 1, 409, "NOT_WAITING"),
         ("order/events/go?value=1", 1, 400, "FIELD_INVALID"),
-        ("order/events/a%2Fb", 1, 400, "FIELD_INVALID"),
         ("order/events/go", 300_000, 400, "FIELD_INVALID"),
         ("plain/events/go", 1, 400, "FIELD_INVALID"),
         ("missing/events/go", 1, 404, "NOT_FOUND"),

@@ -3,15 +3,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
+use std::path::Path;
 use std::sync::mpsc::{self, Receiver, Sender};
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
 
 use crate::durable::script_cluster::{PATIENCE, SECRET, Scripts};
+use crate::durable::steps::{drain, until_interrupted};
 
 /// A cluster whose worker may call a scripted service. The task's body is a list of responses, each
-/// a status and a body, and the attempts of a task get them in turn.
+/// a status and a body, and the attempts of a task get them in turn. A response waits for the file
+/// that its third element names.
 struct Service {
     scripts: Scripts,
     url: String,
@@ -20,6 +24,7 @@ struct Service {
 
 struct Request {
     key: String,
+    attempt: String,
     body: Value,
 }
 
@@ -72,9 +77,15 @@ fn respond(
         .to_string()
         .replace("AUTHORIZATION", headers.get("authorization").map_or("", |it| it));
     let response = format!("HTTP/1.1 {} X\r\nconnection: close\r\n\r\n{text}", response[0]);
+    let gate = responses.get(*turn).and_then(|it| it[2].as_str()).map(str::to_owned);
     *turn += 1;
+    let attempt = headers["dtask-task-attempt"].clone();
     // The test may have ended.
-    let _ = requests.send(Request { key: headers["idempotency-key"].clone(), body });
+    let _ = requests.send(Request { key: headers["idempotency-key"].clone(), attempt, body });
+    let started = Instant::now();
+    while gate.as_ref().is_some_and(|it| !Path::new(it).exists()) && started.elapsed() < PATIENCE {
+        std::thread::sleep(Duration::from_millis(10));
+    }
     Ok(reader.get_mut().write_all(response.as_bytes())?)
 }
 
@@ -115,11 +126,13 @@ fn requests_carry_each_outcome_and_repeat_a_key_only_with_the_same_journal() -> 
     ensure!(requests[1].key == requests[2].key && keys.len() == requests.len() - 1, "{keys:?}");
     ensure!(requests[0].body["journal"] == json!({}) && requests[0].key.starts_with("all:1:"));
     let journal = &requests.last().context("no request")?.body["journal"];
+    let [hello, bad] = ["hello", "bad"].map(|name| journal[name]["id"].as_str().unwrap_or("none"));
+    ensure!(service.scripts.result(hello)? == "hi" && bad.starts_with("all~child."));
     let expected = json!({
         "login": {"state": "succeeded", "value": {"token": "***"}},
         "check": {"state": "failed", "error": "declined"},
-        "hello": {"state": "succeeded", "value": "hi"},
-        "bad": {"state": "failed", "error": "exit code 1"},
+        "hello": {"state": "succeeded", "value": "hi", "id": hello},
+        "bad": {"state": "failed", "error": "exit code 1", "id": bad},
         "nap": {"state": "succeeded", "value": null},
         "never": {"state": "timed_out"},
         "race": {"state": "succeeded", "key": "a", "value": 7},
@@ -130,6 +143,94 @@ fn requests_carry_each_outcome_and_repeat_a_key_only_with_the_same_journal() -> 
         ensure!(journal[name] == *outcome, "{name}: {journal:#}");
     }
     Ok(())
+}
+
+#[test]
+fn later_attempts_show_names_as_they_were_given_and_text_as_a_string() -> Result<()> {
+    let service = Service::start()?;
+    let url = format!("https://example.com/{}#top", "x".repeat(100));
+    let payloads = [false, true].map(|text| json!({"argv": ["echo", "42"], "text": text}));
+    let calls = [
+        json!({"step": url, "value": 1}),
+        json!({"step": "50%2F", "value": 2}),
+        json!({"undo": "un/do", "task": exec(&["true"])}),
+        json!({"release": "un/do"}),
+        json!({"start": "in/put", "task": exec(&["echo", "hi"])}),
+        json!({"join": "in/put"}),
+        json!({"first": "ra/ce", "tasks": {"eu/#1": exec(&["echo", "7"])}}),
+        json!({"map": "ea/ch", "task": {"type": "exec"}, "payloads": payloads}),
+    ];
+    // The join, the race and the map each end an attempt.
+    let all = accepted(&calls);
+    service.submit("paths", json!([all, all, all, [200, "done"]]))?;
+    service.scripts.until("paths", "succeeded")?;
+    let last = service.requests.try_iter().last().context("no request")?;
+    let journal = &last.body["journal"];
+    let mut expected = json!({
+        "50%2F": {"state": "succeeded", "value": 2},
+        "un/do": {"state": "succeeded", "value": null},
+        "un/do#released": {"state": "succeeded", "value": null},
+        "in/put": {"state": "succeeded", "value": "hi", "id": journal["in/put"]["id"]},
+        "ra/ce": {"state": "succeeded", "key": "eu/#1", "value": 7},
+        "ea/ch": {"state": "succeeded", "value": [42, "42"]},
+    });
+    expected[url.as_str()] = json!({"state": "succeeded", "value": 1});
+    ensure!(*journal == expected, "{journal:#}");
+    Ok(())
+}
+
+#[test]
+fn pause_drain_and_near_timeout_record_all_steps_of_a_response_and_end_the_attempt() -> Result<()> {
+    let mut service = Service::start()?;
+    let steps = ["a", "b", "c"].map(|name| json!({"step": name}));
+    for (id, timeout) in [("paused", "1h"), ("late", "8s"), ("drained", "1h")] {
+        let (scripts, requests) = (&mut service.scripts, &service.requests);
+        let gate = scripts.0.folder().join(format!("{id}.go"));
+        let body = json!([accepted(&steps[..1]), [202, {"calls": steps}, gate], [200, "done"]]);
+        let options = format!("--durable --max-retries 0 --timeout {timeout}");
+        submit(scripts, id, &options, &json!({"url": service.url, "body": body}))?;
+        requests.recv_timeout(PATIENCE)?;
+        requests.recv_timeout(PATIENCE)?;
+        match id {
+            "paused" => drop(scripts.cli("task pause paused")?),
+            "late" => std::thread::sleep(Duration::from_millis(3_400)),
+            _ => drain(scripts)?,
+        }
+        std::fs::write(gate, "")?;
+        until_interrupted(scripts, id)?;
+        if id == "paused" {
+            ensure!(requests.try_recv().is_err());
+            scripts.cli("task resume paused")?;
+        } else if id == "drained" {
+            scripts.0.kill_worker(1)?;
+            scripts.0.restart_worker(1)?;
+        }
+        let Request { attempt, body, .. } = requests.recv_timeout(PATIENCE)?;
+        ensure!(attempt == "2" && body["journal"]["c"]["state"] == "succeeded", "{id}: {body}");
+        scripts.until(id, "succeeded")?;
+    }
+    Ok(())
+}
+
+#[test]
+fn step_is_retried_with_new_keys_and_another_type_of_child_diverges() -> Result<()> {
+    let service = Service::start()?;
+    let failed = accepted(&[
+        json!({"undo": "refund", "task": exec(&["true"])}),
+        json!({"release": "refund"}),
+        json!({"step": "pay", "error": "busy", "retries": 2, "retry_delay": "0s"}),
+    ]);
+    service.submit("tries", json!([failed, failed, failed, [200, "done"]]))?;
+    service.scripts.until("tries", "succeeded")?;
+    let requests = Vec::from_iter(service.requests.try_iter());
+    ensure!(BTreeSet::from_iter(requests.iter().map(|it| &it.key)).len() == 4);
+    let (third, last) = (&requests[2].body, &requests[3].body["journal"]);
+    ensure!(third["retries"]["pay"] == 2 && third["journal"]["pay"].is_null(), "{third}");
+    ensure!(last["pay"]["error"] == "busy" && last["refund#released"].is_object(), "{last}");
+
+    let start = |kind: &str| accepted(&[json!({"start": "a", "task": {"type": kind}})]);
+    service.submit("typed", json!([start("old"), start("new")]))?;
+    service.scripts.until("typed", "diverged")
 }
 
 #[test]
@@ -144,7 +245,8 @@ fn malformed_or_unchanging_202_fails_without_a_retry() -> Result<()> {
         (one(json!({"step": "a", "valu": 1})), "calls[0].valu: is not a field of `step`"),
         (accepted(&[step.clone(), step]), "calls[1].step: an earlier call is named \"a\""),
         (one(json!({"sleep": "a", "for": 5})), "calls[0].for: expected a string"),
-        (one(json!({"sleep": "a/b", "for": "1s"})), "the name \"a/b\" is invalid"),
+        (one(json!({"sleep": "", "for": "1s"})), "the name \"\" is invalid"),
+        (accepted(&[json!({"step": "a/b"}), json!({"step": "a%2Fb"})]), "an earlier call is named"),
         (one(json!({"call": "a", "task": {"typ": "t"}})), "calls[0].task.typ: unknown field"),
         (one(json!({"call": "a", "task": {"type": "t", "id": "x"}})), "cannot have `id`"),
         (one(json!({"call": "a", "task": exec(&["echo", "AUTHORIZATION"])})), "value of a secret"),

@@ -3,8 +3,11 @@
 mod api;
 mod children;
 mod http;
+mod inputs;
+mod lost_replies;
 mod operating;
 mod retries;
 mod script_cluster;
 mod scripts;
+mod steps;
 mod tokens;

@@ -4,8 +4,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use dtask_tests::cluster::Cluster;
+use dtask_tests::cluster::{Cluster, ProcessOptions};
 use dtask_tests::process::{binary, run_cli};
+use dtask_tests::webhook;
 use serde_json::Value;
 
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -96,6 +97,31 @@ fn why_and_troubles_follow_a_run_through_its_waits_and_a_divergence() -> Result<
         ensure!(rest.any(|span| span.starts_with(expected)), "{expected}: {spans:#?}");
     }
     Ok(())
+}
+
+#[test]
+fn failed_compensation_is_notified_and_listed_until_it_is_deleted() -> Result<()> {
+    let mut cluster = start(Cluster::new(1)?)?;
+    let (url, bodies) = webhook::start()?;
+    let args = vec!["--queue=notify".to_owned(), format!("--allow-http={url}")];
+    cluster.start_worker_at("notifier", 1, ProcessOptions { args, ..Default::default() })?;
+    cluster.until("the cluster is at level 4", PATIENCE, |cluster| {
+        Ok((cluster.http(1, "/v1/cluster")?["level"].as_u64() >= Some(4)).then_some(()))
+    })?;
+    ok(&cluster, &format!("cluster settings --notify failure={url}"))?;
+    submit(&cluster, "order", "flow undo refund --no-retry-exit 1 -- false; flow event packed")?;
+    until(&cluster, "order", "/wait/code", "event")?;
+    ok(&cluster, "task cancel order")?;
+
+    let body = bodies.recv_timeout(PATIENCE)??;
+    ensure!(body["event"] == "failure" && body["name"] == "order~refund", "{body}");
+    let id = body["task"].as_str().context("no task")?;
+    let task = cluster.http(1, &format!("/v1/tasks/{id}"))?;
+    ensure!(task["max_retries"] == 10, "{task}");
+    let (code, text) = run_cli(&cluster.servers(), &["troubles"])?;
+    ensure!(code == 4 && text.contains("compensation_failed") && text.contains(id), "{text}");
+    ok(&cluster, &format!("task delete {id}"))?;
+    ok(&cluster, "troubles").map(drop)
 }
 
 #[test]

@@ -131,7 +131,7 @@ fn cancelled_run_compensates_and_its_retry_starts_again() -> Result<()> {
     ] {
         let (_, output) =
             dtask_tests::process::run_cli(&cluster.servers(), &Vec::from_iter(line.split(' ')))?;
-        ensure!(output.contains(note), "{output}");
+        ensure!(output.contains(note) && output.contains("new idempotency keys"), "{output}");
         let approve = until_child_waits(&cluster)?;
         prints(&cluster, &format!("task send {approve} go"), 0, "delivered")?;
         run(&cluster, "task wait order", 0)?;
@@ -139,6 +139,48 @@ fn cancelled_run_compensates_and_its_retry_starts_again() -> Result<()> {
     }
     prints(&cluster, &format!("task retry {refund}"), 2, "may have run again")?;
     prints(&cluster, "task retry --type exec --status failed --yes", 4, "may have run again")?;
+    Ok(())
+}
+
+#[test]
+fn retry_keeps_keys_and_events_and_asks_about_another_payload() -> Result<()> {
+    let mut cluster = start(Cluster::new(1)?)?;
+    cluster.start_worker("w1", 2)?;
+    let script = "flow event go; flow step charge --record-failure -- \
+                  sh -c \"$note \\$DTASK_IDEMPOTENCY_KEY; test -e fixed\"; flow event ok/1";
+    let file = cluster.folder().join("job");
+    std::fs::write(
+        &file,
+        format!("set -e; flow() {{ dtask flow \"$@\"; }}; {}; {script}", prelude(&cluster)?),
+    )?;
+    let command = format!("-- sh {}", file.display());
+    run(&cluster, &format!("submit --durable --id bill --cron @yearly {command}"), 0)?;
+    run(&cluster, "task trigger bill", 0)?;
+    prints(&cluster, "task send bill ok/1", 0, "buffered")?;
+    run(&cluster, "task send bill go", 0)?;
+    run(&cluster, "task wait bill --run 1", 1)?;
+    let key = effects(&cluster)?;
+    ensure!(key.starts_with("bill:1:charge@"), "{key}");
+    let (_, output) =
+        dtask_tests::process::run_cli(&cluster.servers(), &["task", "retry", "bill"])?;
+    ensure!(output.contains("run again: `charge`"), "{output}");
+    ensure!(output.contains("steps keep their idempotency keys"), "{output}");
+    run(&cluster, "task wait bill --run 2", 1)?;
+
+    std::fs::write(cluster.folder().join("fixed"), "")?;
+    run(&cluster, &format!("task update bill {command} south"), 0)?;
+    prints(&cluster, "task retry bill", 2, "another payload")?;
+    run(&cluster, "task retry bill --from /failed", 0)?;
+    run(&cluster, "task wait bill --run 3", 0)?;
+    ensure!(effects(&cluster)? == format!("{key} {key}"));
+    // A second retry of the same run is new work.
+    run(&cluster, "queue pause default", 0)?;
+    run(&cluster, "task retry bill --run 1 --from /failed", 0)?;
+    // It keeps its payload while it is queued.
+    run(&cluster, "task update bill -- true", 0)?;
+    run(&cluster, "queue resume default", 0)?;
+    run(&cluster, "task wait bill --run 4", 0)?;
+    ensure!(effects(&cluster)?.starts_with("bill:4:charge@"));
     Ok(())
 }
 

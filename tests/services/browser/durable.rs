@@ -38,6 +38,12 @@ pub(super) fn journal(ui: &UiFixture) -> Result<()> {
     )?;
     ui.shows("for Zoë 0")?;
     ui.go("/tasks/order/runs/1")?;
+    ui.browser.until(
+        "a time axis, and waits that do not look like faults",
+        "const text = document.querySelector('.run')?.innerText ?? '';
+         return text.includes('suspended') && !/interrupted|retried/.test(text)
+            && !!document.querySelector('.journal th.track text')",
+    )?;
     ui.browser.click(".journal .item a", "ship/0")?;
     ui.shows("Child in")?;
     ui.check_no_errors("a durable run")

@@ -158,8 +158,18 @@ impl<'a> Engine<'a> {
     }
 
     pub(super) fn submit(&mut self, subject: &str, task: NewTask) -> Result<(), ForecastError> {
-        let by = Requester::default();
+        let (by, has_key) = (Requester::default(), !task.profile.key.is_empty());
         self.leader.submit(Ticket(0), (vec![task], false), by, &self.state, &mut self.out);
+        // A node plans again while it commits a submit, and keeping a worker clear uses that worker's
+        // turn. This decides where a run starts if its key denies it the slot that was reserved.
+        if has_key {
+            self.leader.plan(self.now, &self.state, &mut Vec::new(), &mut self.out);
+            if let Some(data) = self.leader.next_proposal() {
+                self.leader.on_proposed(self.leader.term(), self.state.applied_index() + 1);
+                self.leader.plan(self.now, &self.state, &mut Vec::new(), &mut self.out);
+                self.apply(&data)?;
+            }
+        }
         self.await_reply(subject)
     }
 

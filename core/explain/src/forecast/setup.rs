@@ -149,6 +149,7 @@ fn hellos(workers: &[ModelWorker], state: &State) -> Vec<Hello> {
             draining,
             lease,
             durable: true,
+            ignores_key_run: false,
         }
     };
     let mut known: Vec<_> = state.instances().filter(|it| it.0 != InstanceId::SCHEDULER).collect();

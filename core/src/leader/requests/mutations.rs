@@ -264,8 +264,9 @@ impl Leader {
             Mutation::Trigger { kind, ignore_overlap, payload, upstreams, .. } => {
                 let retried =
                     (*kind != RerunKind::Trigger).then(|| state.task_brief(target)).flatten();
-                let input =
-                    retried.as_ref().map(|task| inputs_to_keep(&mutation, key, task, state));
+                let input = retried.as_ref().map(|task| {
+                    inputs_to_keep(&mutation, key, task, state, self.workers.sessions())
+                });
                 let input = match input.transpose() {
                     Ok(input) => input.flatten(),
                     Err(why) => return out.push(Effect::reject(ticket, why)),
@@ -347,7 +348,8 @@ impl Leader {
         if before_gap && !state.has_finished_at(id, view.serial, archived.finished_at) {
             return out.push(Effect::reject(ticket, Rejection::InGap));
         }
-        let input = match inputs_to_keep(mutation, idempotency_key(id, mutation), view, state) {
+        let (key, sessions) = (idempotency_key(id, mutation), self.workers.sessions());
+        let input = match inputs_to_keep(mutation, key, view, state, sessions) {
             Ok(input) => input,
             Err(why) => return out.push(Effect::reject(ticket, why)),
         };
@@ -357,7 +359,7 @@ impl Leader {
             Mutation::Trigger { kind, ignore_overlap, payload, upstreams, .. } => {
                 put_archived_upstreams(&mut told, upstreams);
                 open = self.reserve_for_new_run(&view.profile, state);
-                let (key, payload) = (idempotency_key(id, mutation), payload.as_deref());
+                let payload = payload.as_deref();
                 let rerun = Rerun {
                     kind: *kind,
                     key,

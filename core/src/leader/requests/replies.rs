@@ -195,14 +195,17 @@ pub(in crate::leader) fn refused(
             field: "run".into(),
             detail: "the task has no such run; use `dtask task trigger` to start a new one".into(),
         },
-        Refusal::Stale | Refusal::Paused | Refusal::UnknownInstance | Refusal::Malformed => {
-            Rejection::Invalid {
-                field: "task".into(),
-                detail: "changed while the request was being processed; check its status and try \
+        Refusal::Stale
+        | Refusal::Paused
+        | Refusal::UnknownInstance
+        | Refusal::UndosFull
+        | Refusal::UnknownUndo
+        | Refusal::Malformed => Rejection::Invalid {
+            field: "task".into(),
+            detail: "changed while the request was being processed; check its status and try \
                      again"
-                    .into(),
-            }
-        }
+                .into(),
+        },
     })
 }
 

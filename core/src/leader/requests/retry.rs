@@ -5,12 +5,13 @@ use alloc::format;
 use super::replies::require_level;
 use crate::api::{Mutation, Rejection};
 use crate::id::RunNumber;
+use crate::leader::workers::sessions::Sessions;
 use crate::limits;
 use crate::member::{LEVEL_2, LEVEL_3, LEVEL_4};
 use crate::spec::{child, steps};
-use crate::state::copy_has_error_class;
 use crate::state::view::{TaskStatus, TaskView};
 use crate::state::{OriginalRun, OwnPayload, RequestId, RerunKind, RunInput, State};
+use crate::state::{copy_for_level_3, copy_without_keys};
 
 /// The inputs that the retry in `mutation` inherits. `None` for a trigger, and wherever `apply`
 /// makes no run. Fails if the retry could not do the same work as the run that it repeats.
@@ -19,6 +20,7 @@ pub(super) fn inputs_to_keep(
     key: Option<RequestId<'_>>,
     task: &TaskView,
     state: &State,
+    sessions: &Sessions,
 ) -> Result<Option<RunInput>, Rejection> {
     let Mutation::Trigger { kind: wish, payload, stored_run, .. } = mutation else {
         return Ok(None);
@@ -66,6 +68,7 @@ pub(super) fn inputs_to_keep(
             scheduled_for: task.at.unwrap_or(task.created_at),
             payload: OwnPayload::Absent,
             journal: None,
+            revision: None,
         }),
     ];
     let known = known.into_iter().flatten().filter(|it| (it.serial, it.run) == (task.serial, run));
@@ -78,14 +81,24 @@ pub(super) fn inputs_to_keep(
     };
     if let Some(stored) = stored_run.as_deref().filter(|it| it.journal.is_some()) {
         require_level("a retry that reuses a journal", LEVEL_3, state)?;
-        // After the restore of an older backup, history can have rows of a higher level.
-        if state.level() < LEVEL_4 && stored.journal.as_deref().is_some_and(copy_has_error_class) {
-            require_level("a retry that reuses the class of an error", LEVEL_4, state)?;
-        }
         if (stored.serial, stored.run) != (task.serial, run) {
             return Err(unknown("the task ran again while its journal was read; try again".into()));
+        } else if stored.revision.is_some_and(|revision| revision != task.revision) {
+            return Err(unknown(
+                "the task was edited while its journal was read; try again".into(),
+            ));
         }
         input.journal.clone_from(&stored.journal);
+        let mut workers = sessions.serving(&task.profile.queue, &task.profile.kind);
+        if state.level() < LEVEL_4 {
+            input.journal = stored.journal.as_ref().and_then(copy_for_level_3);
+        } else if workers.any(|worker| worker.hello.ignores_key_run) {
+            input.journal = stored.journal.as_ref().map(copy_without_keys);
+        }
+        // After the restore of an older backup, history can have rows of a higher level.
+        if input.journal.is_none() {
+            require_level("a retry that reuses entries of a higher level", LEVEL_4, state)?;
+        }
     }
     // The caller's payload takes precedence, and a workflow takes no payload.
     if payload.is_some() || *task.profile.kind == *steps::KIND {

@@ -1,6 +1,7 @@
 //! Finds troubles: problems with tasks that need an operator, each with a summary and advice.
 
 mod calendars;
+mod compensations;
 mod journals;
 mod waiting;
 
@@ -12,6 +13,7 @@ use core::time::Duration;
 
 use crate::api::{AffectedTask, FailingType, RecentFailures, Reply, Trouble, TroubleKind, pattern};
 use crate::leader::Leader;
+use crate::limits;
 use crate::spec::text::{shell_operand, shell_option};
 use crate::state::State;
 use crate::state::view::{PauseView, TaskStatus};
@@ -99,6 +101,7 @@ impl Leader {
         troubles.extend(missed(now, state));
         troubles.extend(self.waiting(now, state));
         troubles.extend(busy(state));
+        troubles.extend(compensations::trouble(state));
         troubles.extend(journals::troubles(state));
         troubles.extend(calendars::troubles(now.wall, state));
         let (paused, more) = paused(now, state);
@@ -107,6 +110,7 @@ impl Leader {
         let more = more || !self.workers.sessions().may_scan() || recent.is_capped();
         let more = more || state.troubled_journals().nth(SCAN_MAX).is_some();
         let more = more || state.calendar_users(0).nth(calendars::USERS_MAX).is_some();
+        let more = more || state.failed_compensations().len() >= limits::FAILED_COMPENSATIONS_MAX;
         let capped =
             more || state.failing_len().max(state.busy_len()).max(state.missed_len()) > SCAN_MAX;
         Reply::Troubles { troubles, capped }

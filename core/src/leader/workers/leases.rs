@@ -42,6 +42,13 @@ pub struct Lease {
     stop_by: Option<Instant>,
 }
 
+/// The timing of a durable attempt's journal writes.
+#[derive(Debug)]
+struct Pace {
+    latest: Instant,
+    longest_gap: Duration,
+}
+
 /// A deadline of an attempt that has passed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AttemptExpiry {
@@ -55,6 +62,7 @@ pub struct Leases {
     open: BTreeMap<Token, Lease>,
     by_instance: BTreeSet<(InstanceId, Token)>,
     progress: BTreeMap<Token, ProgressView>,
+    paces: BTreeMap<Token, Pace>,
     /// The next deadline of each lease. An entry may be too early, or belong to a closed attempt.
     heap: BinaryHeap<Reverse<(Instant, Token)>>,
     last_step: Instant,
@@ -141,10 +149,24 @@ impl Leases {
             self.by_instance.remove(&(lease.instance, token));
         }
         self.progress.remove(&token);
+        self.paces.remove(&token);
         if self.heap.len() > 2 * self.open.len() + 64 {
             self.rebuild();
         }
         lease
+    }
+
+    /// Records a journal write, and returns whether another step may not end before the run timeout:
+    /// less than a fifth of it is left, or less than 1.5 times the longest step so far.
+    pub fn note_write(&mut self, token: Token, run_timeout: Duration) -> bool {
+        let Some(&Lease { timeout: Some(end), sent, .. }) = self.open.get(&token) else {
+            return false;
+        };
+        let now = self.last_step;
+        let pace =
+            self.paces.entry(token).or_insert(Pace { latest: sent, longest_gap: Duration::ZERO });
+        *pace = Pace { latest: now, longest_gap: pace.longest_gap.max(now.since(pace.latest)) };
+        end < now + BACKSTOP_SLACK + (run_timeout / 5).max(pace.longest_gap * 3 / 2)
     }
 
     /// Stores an attempt's progress if `instance` holds its lease and has not reported its end.
@@ -275,6 +297,18 @@ mod tests {
         assert!(leases.extend(at(10), Token(1), WORKER));
         assert!(leases.take_expired(at(24), 10).is_empty());
         assert_eq!(leases.take_expired(at(25), 10), [AttemptExpiry::Lease(Token(1), TARGET)]);
+    }
+
+    #[test]
+    fn timeout_is_near_after_four_fifths_or_if_a_long_step_may_not_fit() {
+        let first_near = |step: u64| {
+            let mut leases = one_lease();
+            (1..).map(|count| count * step).find(|seconds| {
+                leases.on_step(at(*seconds));
+                leases.note_write(Token(1), HOUR)
+            })
+        };
+        assert_eq!([10, 1_100].map(first_near), [Some(2_890), Some(2_200)]);
     }
 
     #[test]

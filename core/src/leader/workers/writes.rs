@@ -5,12 +5,16 @@ use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use super::Workers;
 use super::sessions::Sessions;
 use crate::frame::LeaderFrame;
 use crate::id::{SessionId, Token};
-use crate::journal::{JournalError, JournalWrite, JournalWritten, WriteResult};
+use crate::journal::{
+    Committed, EntryKind, Identity, JournalError, JournalWrite, JournalWritten, StartedStep,
+    WriteResult,
+};
 use crate::leader::draft::Drafts;
 use crate::leader::origin::Origin;
 use crate::limits;
@@ -29,6 +33,10 @@ pub struct ProposedWrite {
     pub sequence: u64,
     /// The names of its pending entries, except children.
     pub waits: Vec<Box<str>>,
+    /// The name of its first entry, if that is a child.
+    pub child: Option<Box<str>>,
+    /// It records the start of a step, and can come in the middle of it.
+    pub is_start: bool,
 }
 
 /// The writes and answers of the current turn.
@@ -42,12 +50,18 @@ impl Writes {
     pub(super) fn plan(&mut self, at: Timestamp, state: &State, drafts: &mut Drafts) {
         for (token, (session, mut write)) in core::mem::take(&mut self.received) {
             if state.level() < LEVEL_4 {
-                write.changes.entries.iter_mut().for_each(|it| it.error_class = Box::default());
+                for entry in &mut write.changes.entries {
+                    (entry.error_class, entry.identity) = (Box::default(), Identity::default());
+                }
             }
             let JournalWrite { sequence, changes, .. } = &write;
             let pending = changes.entries.iter().filter(|it| it.is_wait());
             let waits = pending.map(|entry| entry.name.clone()).collect();
-            let proposed = ProposedWrite { session, token, sequence: *sequence, waits };
+            let child = changes.entries.first().filter(|it| it.kind == EntryKind::Child);
+            let child = child.map(|entry| entry.name.clone());
+            let is_start = StartedStep::of_write(changes).is_some();
+            let proposed =
+                ProposedWrite { session, token, sequence: *sequence, waits, child, is_start };
             let forgets = changes.forget.as_ref().and_then(|_| state.open_attempt(token));
             let forgotten = forgets.map_or(0, |attempt| state.journal_records(attempt.target));
             drafts.reserve_records(changes.entries.len() + forgotten);
@@ -85,6 +99,12 @@ impl Workers {
                 None => Err(write_error(Refusal::StaleToken)),
                 // Upholds S24: no task is durable below this level.
                 Some(_) if state.level() < LEVEL_3 => Err(write_error(Refusal::NotDurable)),
+                Some(_)
+                    if state.level() < LEVEL_4
+                        && write.changes.entries.iter().any(|it| it.released_call().is_some()) =>
+                {
+                    Err(JournalError::release_needs_level())
+                }
                 Some(_) => write
                     .changes
                     .check()
@@ -103,7 +123,7 @@ impl Workers {
         answer: Applied,
         state: &State,
     ) {
-        let ProposedWrite { session, token, sequence, waits } = write;
+        let ProposedWrite { session, token, sequence, waits, child, .. } = write;
         let result = match answer {
             Applied::Refused(refusal) => Err(refusal),
             // A later command of the entry can have closed the attempt.
@@ -112,7 +132,21 @@ impl Workers {
                 waits.collect::<Option<_>>().ok_or(Refusal::StaleToken)
             }
         };
-        self.writes.answer(*session, (*token, *sequence), result.map_err(write_error));
+        let result = result.map_err(write_error).map(|waits| Committed {
+            waits,
+            should_yield: state.level() >= LEVEL_4 && self.should_yield(write, state),
+            child_number: child.as_ref().map_or(0, |name| state.child_number(*token, name)),
+        });
+        self.writes.answer(*session, (*token, *sequence), result);
+    }
+
+    /// Whether the attempt's next step must not start, or could be cut short and repeated (P19.9).
+    fn should_yield(&mut self, write: &ProposedWrite, state: &State) -> bool {
+        let Some(attempt) = state.open_attempt(write.token) else { return false };
+        let timeout = Duration::from_millis(attempt.run_timeout_ms);
+        !write.is_start && self.leases.note_write(write.token, timeout)
+            || self.sessions.session(write.session).is_some_and(|it| it.hello.draining)
+            || state.is_run_paused(attempt.target)
     }
 }
 
@@ -135,12 +169,20 @@ fn write_error(refusal: Refusal) -> JournalError {
              tasks, or wait for them to finish",
         ),
         Refusal::JournalFull => JournalError::permanent(format!(
-            "JOURNAL_FULL: the run's journal would exceed {} MiB, {} entries or {} compensations; \
+            "JOURNAL_FULL: the run's journal would exceed {} MiB or {} entries; \
              use `loop`, which forgets finished iterations, or store large results elsewhere",
             limits::JOURNAL_BYTES_MAX >> 20,
-            limits::JOURNAL_ENTRIES_MAX,
+            limits::JOURNAL_ENTRIES_MAX
+        )),
+        Refusal::UndosFull => JournalError::permanent(format!(
+            "JOURNAL_FULL: the run would exceed {} compensations, which a loop does not forget; call \
+             `release` for those that are no longer needed",
             limits::UNDOS_MAX
         )),
+        Refusal::UnknownUndo => JournalError::permanent(
+            "`release` found no compensation with its name; give it the name of an earlier `undo`, \
+             once for each",
+        ),
         Refusal::NotDurable => JournalError::permanent(
             "the task is not durable, so it has no journal; submit it with `durable`",
         ),

@@ -135,6 +135,7 @@ impl State {
             return Err(Refusal::StaleToken);
         };
         changes.closed.push((close.token, instance));
+        self.report_started(slot, Some(close.token));
         let target = self.records.reference(slot);
         let retried = match self.after_attempt(slot, &bounded) {
             AfterAttempt::Finish(status) => {

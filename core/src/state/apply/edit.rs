@@ -8,7 +8,7 @@ use super::EntryProfiles;
 use super::rerun::check_not_step;
 use crate::id::Slot;
 use crate::limits;
-use crate::member::LEVEL_2;
+use crate::member::{LEVEL_2, LEVEL_4};
 use crate::seeded_bugs::Bug;
 use crate::spec::calendar::Position;
 use crate::spec::{ReasonCode, Recurrence};
@@ -153,7 +153,12 @@ impl State {
             }
             None => None,
         };
-        let kept = self.records.payload_to_retain(slot, update.payload)?;
+        let kept = self.records.payload_to_retain(
+            slot,
+            update.payload,
+            profile,
+            self.meta.level >= LEVEL_4,
+        )?;
         self.edit(slot).touch();
         if let Some((payload, runs)) = kept {
             self.edit(slot).retain_payload(payload, runs);
@@ -239,15 +244,26 @@ impl Records {
         let (Some(extras), Some(schedule)) = (self.extras(slot), self.series(slot)) else {
             return Ok(());
         };
-        let kind = |profile| self.profile(profile).map(|it| (&it.profile.kind, &it.profile.queue));
-        let own = schedule.live.iter().filter(|(run, _)| extras.retained_for(**run).is_some());
-        let mut own = own.filter_map(|(_, run)| self.require(*run));
-        let changes = own.any(|run| run.attempts == 0 && kind(run.profile) != kind(profile));
+        let mut own = schedule.live.iter().filter(|(run, _)| extras.retained_for(**run).is_some());
+        let changes = own.any(|(_, run)| self.would_move(*run, profile));
         if changes { Err(Refusal::TypeOrQueueChanged) } else { Ok(()) }
     }
 
+    /// Whether an edit to this profile gives a run another type or queue.
+    fn would_move(&self, run: Slot, profile: u32) -> bool {
+        let kind = |profile| self.profile(profile).map(|it| (&it.profile.kind, &it.profile.queue));
+        self.require(run).is_some_and(|run| run.attempts == 0 && kind(run.profile) != kind(profile))
+    }
+
     /// The old payload and the started runs that must retain it, if an edit changes the payload.
-    fn payload_to_retain(&self, slot: Slot, new: &[u8]) -> Result<Option<PayloadForRuns>, Refusal> {
+    /// With `counts_retries`, so must a queued retry, whose journal has the results of that payload.
+    fn payload_to_retain(
+        &self,
+        slot: Slot,
+        new: &[u8],
+        profile: u32,
+        counts_retries: bool,
+    ) -> Result<Option<PayloadForRuns>, Refusal> {
         let Some(payload) = self.require(slot).map(|record| record.body.payload()) else {
             return Err(Refusal::NotFound);
         };
@@ -257,7 +273,16 @@ impl Records {
         let extras = self.extras(slot);
         let has_started = |run: Slot| self.require(run).is_some_and(|record| record.attempts > 0);
         let own = |run: u32| extras.is_none_or(|extras| extras.retained_for(run).is_none());
-        let runs = schedule.live.iter().filter(|&(&run, &slot)| has_started(slot) && own(run));
+        let is_retry = |run: Slot| {
+            counts_retries && !has_started(run) && self.journal(run).is_some_and(|it| it.len() > 0)
+        };
+        let runs = schedule
+            .live
+            .iter()
+            .filter(|&(&run, &slot)| (has_started(slot) || is_retry(slot)) && own(run));
+        if runs.clone().any(|(_, run)| is_retry(*run) && self.would_move(*run, profile)) {
+            return Err(Refusal::TypeOrQueueChanged);
+        }
         let runs: Vec<u32> = runs.map(|(run, _)| *run).collect();
         if runs.is_empty() {
             return Ok(None);

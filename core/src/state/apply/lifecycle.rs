@@ -115,6 +115,7 @@ impl State {
         });
         let Some((target, child)) = finished else { return };
         self.unindex_debounced(slot);
+        self.review_compensation(target, status);
         if !self.records.are_plain() {
             self.notify_parent(slot, status, changes);
             self.notify_dependents(slot, status, changes);

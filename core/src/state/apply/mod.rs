@@ -169,7 +169,7 @@ impl State {
                 self.set_fault(*fault, *active, text, changes)
             }
             Command::Trouble(notice) => self.set_trouble(notice, changes),
-            Command::Erase { id, serial } => self.check_erasable(id, *serial),
+            Command::Erase { id, serial } => self.erase(id, *serial),
             Command::Observe(entry) => Ok(self.observe(entry)),
             Command::Begin { target, workers } => self.begin_workflow(*target, workers, changes),
             Command::Save { token, data } => self.save(*token, data),

@@ -111,6 +111,10 @@ pub enum Refusal {
     NotWaiting,
     /// The run has buffered the maximum of events.
     EventsFull,
+    /// The run has registered the maximum of compensations.
+    UndosFull,
+    /// A release names no registered compensation.
+    UnknownUndo,
     /// The run's journal would exceed its limits.
     JournalFull,
     /// The journals of all runs have reached their memory limit.

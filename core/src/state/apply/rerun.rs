@@ -6,7 +6,7 @@ use super::schedules::recurring::NewRun;
 use crate::id::{RecordRef, RunNumber, Slot};
 use crate::invariant::Assume;
 use crate::limits;
-use crate::member::{LEVEL_2, LEVEL_3};
+use crate::member::{LEVEL_2, LEVEL_3, LEVEL_4};
 use crate::spec::{child, steps};
 use crate::state::apply::Changes;
 use crate::state::index::table::id_hash;
@@ -252,9 +252,11 @@ impl State {
         let same_run = rerun.original.map(|original| original.run) == retry_of;
         // An edit can move the first run of a one-off task.
         let may_have_moved = self.meta.level >= LEVEL_3 && retry_of == Some(RunNumber(1));
-        let edited = rerun
-            .original
-            .is_some_and(|it| it.revision != revision && (it.payload.is_some() || may_have_moved));
+        // A reused journal was compared with the payload of that revision.
+        let has_journal = self.meta.level >= LEVEL_4 && !rerun.journal().is_empty();
+        let edited = rerun.original.is_some_and(|it| {
+            it.revision != revision && (it.payload.is_some() || may_have_moved || has_journal)
+        });
         if self.meta.level < LEVEL_2 || same_run && !edited { Ok(()) } else { Err(Refusal::Stale) }
     }
 

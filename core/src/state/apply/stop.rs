@@ -64,6 +64,7 @@ impl State {
         }
         self.edit(slot).record(|record| record.flags |= flag::DELETED);
         self.update_key_claim(slot);
+        self.review_compensation(target, TaskStatus::Cancelled);
         Ok(if done {
             Applied::Done
         } else {
@@ -71,8 +72,8 @@ impl State {
         })
     }
 
-    /// An erase changes only history, through its audit entry. Upholds S117.
-    pub(super) fn check_erasable(&self, id: &str, serial: Serial) -> Result<Applied, Refusal> {
+    /// History erases the data when it stores the audit entry. Upholds S117.
+    pub(super) fn erase(&mut self, id: &str, serial: Serial) -> Result<Applied, Refusal> {
         Self::check_names(id, "")?;
         if serial.0 >= self.meta.next_serial {
             return Err(Refusal::Stale);
@@ -83,7 +84,11 @@ impl State {
         let is_unfinished = slots
             .filter_map(|slot| self.records.require(slot))
             .any(|task| task.serial <= serial.0 && !task.is_done() && task.body.id() == id);
-        if is_unfinished { Err(Refusal::Running) } else { Ok(Applied::Done) }
+        if is_unfinished {
+            return Err(Refusal::Running);
+        }
+        self.erase_compensations(id);
+        Ok(Applied::Done)
     }
 
     /// Whether a task has an open attempt, or a durable run that is between two of its steps. A retry

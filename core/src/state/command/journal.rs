@@ -10,7 +10,7 @@ use crate::id::{RecordRef, RunNumber, Token};
 use crate::journal::{JournalChanges, JournalEntry, JournalWrite, Suspension};
 use crate::limits;
 use crate::spec::error_class;
-use crate::state::rows::journal::{read_kind, read_state};
+use crate::state::rows::journal::{put_kind, read_kind, read_state};
 
 /// Settles a durable run's wait for an event, or keeps the event for a later wait (P19.3).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,7 +32,7 @@ pub(super) fn put_write(out: &mut Vec<u8>, write: &JournalWrite) {
     out.put_option(write.changes.forget.as_deref(), Vec::put_text);
     out.put_list(&write.changes.entries, |out, entry| {
         out.put_text(&entry.name);
-        out.put_u8(entry.kind as u8);
+        put_kind(out, entry.kind, entry.identity);
         error_class::put_with_tag(out, entry.state as u8, &entry.error_class);
         out.put_bytes(&entry.value);
         out.put_option(entry.after_ms, Vec::put_u64);
@@ -45,12 +45,13 @@ pub(super) fn read_write(from: &mut Cursor<'_>) -> Result<JournalWrite, DecodeEr
     let (token, sequence) = (Token(from.u64()?), from.u64()?);
     let forget = from.option(Cursor::text)?.map(Into::into);
     let entries = from.list(limits::ROWS_PER_COMMAND_MAX, |from| {
-        let (name, kind, (state, class)) =
+        let (name, (kind, identity), (state, class)) =
             (from.text()?.into(), read_kind(from)?, read_state(from)?);
         Ok(JournalEntry {
             name,
             kind,
             state,
+            identity,
             error_class: class.into(),
             value: Bytes::copy_from_slice(from.bytes()?),
             after_ms: from.option(Cursor::u64)?,

@@ -2,14 +2,16 @@
 
 use super::{Command, Create, Rerun, Start};
 use crate::cursor::Cursor;
+use crate::journal::JournalEntry;
 use crate::member::{LEVEL_1, LEVEL_2, LEVEL_3, LEVEL_4};
 use crate::spec::upstream::read_archived_upstreams;
 use crate::spec::{ArchivedUpstreams, Recurrence};
+use crate::state::journal_copy;
 
 impl Command<'_> {
     /// The lowest feature level at which every node can decode this command.
     pub fn level(&self) -> u32 {
-        if self.has_error_class() {
+        if self.needs_level_4() {
             return LEVEL_4;
         }
         if let Self::Rerun { archived, .. }
@@ -66,16 +68,17 @@ impl Command<'_> {
         if is_new || !trace.is_empty() { LEVEL_2 } else { LEVEL_1 }
     }
 
-    fn has_error_class(&self) -> bool {
+    fn needs_level_4(&self) -> bool {
         let in_any = |all: &ArchivedUpstreams| all.iter().any(|(_, it)| it.error_class.is_some());
         match self {
             Self::Create(create) => in_any(&create.archived_upstreams),
             Self::Trigger { rerun, .. } | Self::Rerun { rerun, .. } => {
                 read_archived_upstreams(&mut Cursor::new(rerun.archived_upstreams))
                     .is_ok_and(|all| in_any(&all))
+                    || journal_copy::needs_level_4(rerun.journal())
             }
             Self::Close(close) => !close.error_class.is_empty(),
-            Self::Write(write) => write.changes.entries.iter().any(|it| !it.error_class.is_empty()),
+            Self::Write(write) => write.changes.entries.iter().any(JournalEntry::needs_level_4),
             _ => false,
         }
     }

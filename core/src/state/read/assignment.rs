@@ -37,6 +37,7 @@ impl State {
             None => (&**profile, self.record(self.task_of(self.lineage(run).last()?)?)?),
         };
         let queue = namespace::local_name(namespace::of(id), &profile.queue);
+        let journal = self.journal_of(run);
         Some(Assignment {
             token,
             task_id: id.into(),
@@ -63,7 +64,8 @@ impl State {
             queue: if queue == defaults::QUEUE { "" } else { queue }.into(),
             tags: tagged.about.tags.clone(),
             trace: TraceContext::from_stored(traced.body.trace()),
-            journal: self.journal_of(run),
+            key_run: journal.as_ref().and_then(|_| self.records.journal(run.slot)?.head.key_run),
+            journal,
             stores_error_class: self.meta.level >= LEVEL_4,
         })
     }

@@ -13,7 +13,7 @@ use crate::spec::steps::StepTask;
 use crate::spec::{Conditions, Profile, child};
 use crate::state::rows::appended::AppendedRow;
 use crate::state::rows::journal::{Awaited, Ending, Journal};
-use crate::state::rows::record::{Record, flag};
+use crate::state::rows::record::{Hold, Record, flag};
 use crate::state::tables::Records;
 use crate::state::view::{TaskStatus, WaitCode, WaitView};
 use crate::state::{JournalChange, State};
@@ -27,6 +27,8 @@ pub struct TroubledJournal<'a> {
     pub diverged: &'a str,
     /// The journal is half full, or the run has been suspended many times outside a loop.
     pub is_long: bool,
+    /// It has half of the compensations that it may have.
+    pub has_many_undos: bool,
 }
 
 impl State {
@@ -39,6 +41,21 @@ impl State {
     /// An entry of the journal of an open attempt's run.
     pub fn journal_entry(&self, token: Token, name: &str) -> Option<JournalEntry> {
         self.records.journal(self.attempts.open(token.0)?.slot)?.entry(name)
+    }
+
+    /// The number in the id of an open attempt's child, or 0.
+    pub fn child_number(&self, token: Token, name: &str) -> u64 {
+        let journal = self.attempts.open(token.0).and_then(|it| self.records.journal(it.slot));
+        journal.map_or(0, |journal| journal.identity_of(name).child_number)
+    }
+
+    /// Whether a pause of its task, its queue or the cluster would hold a run's next attempt.
+    pub fn is_run_paused(&self, run: RecordRef) -> bool {
+        let Some((record, profile)) = self.record(run).zip(self.profile_of(run)) else {
+            return false;
+        };
+        matches!(self.records.hold_of(run.slot, record), Some(Hold::Pause))
+            || self.pause_of("").or_else(|| self.pause_of(&profile.queue)).is_some()
     }
 
     /// The tasks that a write of an open attempt defines, or the reason why its run cannot have them.
@@ -134,6 +151,7 @@ impl State {
                 run,
                 diverged: &journal.head.diverged,
                 is_long: journal.is_long(),
+                has_many_undos: journal.has_many_undos(),
             })
         })
     }

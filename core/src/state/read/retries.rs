@@ -21,6 +21,8 @@ pub struct RunInput {
     pub payload: OwnPayload,
     /// The entries that the retry reuses, from [`crate::state::JournalCopy`]. The host sets it.
     pub journal: Option<Bytes>,
+    /// The revision of the task whose payload was compared with that of the journal.
+    pub revision: Option<u32>,
 }
 
 /// Whether a run had a payload of its own.
@@ -48,7 +50,14 @@ impl RunInput {
             RunCause::Trigger | RunCause::Retry => recorded,
             RunCause::Submit | RunCause::Schedule | RunCause::Backfill => OwnPayload::Absent,
         };
-        Self { serial, run: run.run, scheduled_for: run.scheduled_for, payload, journal: None }
+        Self {
+            serial,
+            run: run.run,
+            scheduled_for: run.scheduled_for,
+            payload,
+            journal: None,
+            revision: None,
+        }
     }
 
     /// The size of the payload and the journal in bytes.

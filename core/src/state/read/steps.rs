@@ -24,6 +24,11 @@ impl State {
         Some(&self.records.profile(self.record(record)?.profile)?.profile)
     }
 
+    /// The profile of the outermost durable run from which a run descends, or else its own.
+    pub(in crate::state) fn root_profile_of(&self, run: RecordRef) -> Option<&Profile> {
+        self.profile_of(self.lineage(run).last()?)
+    }
+
     /// Whether no task has conditions or steps.
     pub const fn is_plain(&self) -> bool {
         self.records.profiles().are_plain()

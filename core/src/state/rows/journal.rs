@@ -2,6 +2,7 @@
 //! wait has taken yet.
 
 mod codec;
+mod settled;
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -12,11 +13,13 @@ use core::ops::{Bound, Range};
 use bytes::Bytes;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 
-pub(crate) use self::codec::{put_reference, read_kind, read_reference, read_state};
-use crate::id::RecordRef;
-use crate::journal::{EntryKind, EntryState, JournalEntry, entry_bytes, event_of, is_below};
+pub(crate) use self::codec::{put_kind, put_reference, read_kind, read_reference, read_state};
+use self::settled::Settled;
+use crate::id::{RecordRef, RunNumber};
+use crate::journal::{
+    EntryKind, EntryState, Identity, JournalEntry, StartedStep, entry_bytes, event_of, is_below,
+};
 use crate::limits;
-use crate::spec::error_class;
 use crate::state::view::TaskStatus;
 use crate::time::Timestamp;
 
@@ -33,6 +36,8 @@ pub(crate) struct Journal {
     settled: BTreeMap<Box<str>, Settled>,
     /// The pending children.
     children: BTreeMap<Box<str>, RecordRef>,
+    /// The identities of the pending children that have one. The items of a map do not.
+    identities: BTreeMap<Box<str>, Identity>,
     /// Oldest first. A loop forgets their entries, but not these.
     undos: Vec<Undo>,
     /// Oldest first.
@@ -55,6 +60,10 @@ pub(crate) struct JournalHead {
     /// The suspensions since entries were last forgotten. Each one replays the whole journal.
     pub(crate) suspensions: u32,
     pub(crate) ending: Option<Box<Ending>>,
+    /// The run whose idempotency keys this retry keeps. Level 4.
+    pub(crate) key_run: Option<RunNumber>,
+    /// Level 4.
+    pub(crate) started: Option<Box<StartedStep>>,
 }
 
 /// The state of a run that has its outcome, but still has children or compensations (P19.7).
@@ -93,15 +102,6 @@ pub(crate) struct Wait {
     pub(crate) kind: EntryKind,
     /// When a timer ends, or another wait times out.
     pub(crate) due: Option<Timestamp>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct Settled {
-    kind: EntryKind,
-    state: EntryState,
-    class_bytes: u8,
-    /// The class of the entry's error and then its value, so that other entries need no space for one.
-    packed: Box<[u8]>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -147,34 +147,15 @@ fn child_totals(name: &str, task: RecordRef) -> Totals {
     Totals { sum, bytes: entry_bytes(name, &[]), event_bytes: 0 }
 }
 
+fn identity_totals(name: &str, identity: Identity) -> Totals {
+    let tag = identity.fingerprint.bits() | 1 << 61;
+    Totals { sum: hash(tag, name, &identity.child_number.to_le_bytes()), ..Totals::default() }
+}
+
 impl Undo {
     fn totals(&self, position: usize) -> Totals {
         let sum = hash(position as u64 | 1 << 62, &self.name, &self.task);
         Totals { sum, bytes: entry_bytes(&self.name, &self.task), event_bytes: 0 }
-    }
-}
-
-impl Settled {
-    fn new(kind: EntryKind, state: EntryState, class: &str, value: &[u8]) -> Self {
-        let class = error_class::bounded(class).as_bytes();
-        Self { kind, state, class_bytes: class.len() as u8, packed: [class, value].concat().into() }
-    }
-
-    fn class_and_value(&self) -> (&str, &[u8]) {
-        let (class, value) = self.packed.split_at(self.class_bytes.into());
-        (core::str::from_utf8(class).unwrap_or_default(), value)
-    }
-
-    fn totals(&self, name: &str) -> Totals {
-        let tag = (self.kind as u64) << 56 | (self.state as u64) << 48;
-        let sum = hash(tag | u64::from(self.class_bytes) << 40, name, &self.packed);
-        Totals { sum, bytes: entry_bytes(name, &self.packed), event_bytes: 0 }
-    }
-
-    fn entry(&self, name: &str) -> JournalEntry {
-        let (class, value) = self.class_and_value();
-        JournalEntry::new(name, self.kind, self.state, Bytes::copy_from_slice(value))
-            .with_error_class(class)
     }
 }
 
@@ -216,7 +197,7 @@ impl Journal {
 
     /// The approximate memory of the entries, the events and the attempt that an ending keeps.
     pub(crate) fn cost(&self) -> usize {
-        let rows = self.len() + self.undos.len() + self.events.len();
+        let rows = self.len() + self.identities.len() + self.undos.len() + self.events.len();
         self.bytes() + self.totals.event_bytes + ROW_COST * rows + self.attempt_bytes() as usize
     }
 
@@ -256,6 +237,16 @@ impl Journal {
         settled.or_else(|| is_pending().then_some(EntryState::Pending))
     }
 
+    pub(crate) fn identity_of(&self, name: &str) -> Identity {
+        let pending = self.identities.get(name).copied();
+        pending.or_else(|| self.settled.get(name).map(Settled::identity)).unwrap_or_default()
+    }
+
+    /// The position of the newest compensation that a call with this name has registered.
+    pub(crate) fn newest_undo(&self, call: &str) -> Option<usize> {
+        self.undos.iter().rposition(|undo| event_of(&undo.name) == call)
+    }
+
     /// A wait, whether it is pending or settled.
     pub(crate) fn entry(&self, name: &str) -> Option<JournalEntry> {
         self.wait(name).map(Wait::entry).or_else(|| Some(self.settled.get(name)?.entry(name)))
@@ -265,14 +256,16 @@ impl Journal {
         let settled = self.settled.iter().map(|(name, settled)| settled.entry(name));
         let children = self.children.keys().map(|name| {
             JournalEntry::new(&**name, EntryKind::Child, EntryState::Pending, Bytes::new())
+                .with_identity(self.identity_of(name))
         });
-        settled.chain(self.waits.iter().map(Wait::entry)).chain(children)
+        let started = self.head.started.as_deref().map(StartedStep::entry);
+        settled.chain(self.waits.iter().map(Wait::entry)).chain(children).chain(started)
     }
 
     /// The name and size of each entry below `scope`, except pending children.
     pub(crate) fn below(&self, scope: &str) -> impl Iterator<Item = (&str, usize)> {
         let settled = self.settled.range::<Box<str>, _>(names_below(scope));
-        let settled = settled.map(|(name, it)| (name, &*it.packed));
+        let settled = settled.map(|(name, it)| (name, it.counted()));
         let waits = self.waits.iter().filter(move |wait| is_below(&wait.name, scope));
         let all = settled.chain(waits.map(|wait| (&wait.name, &[][..])));
         all.map(|(name, value)| (&**name, entry_bytes(name, value)))
@@ -303,7 +296,11 @@ impl Journal {
 
     /// Whether an operator should know about this journal.
     pub(crate) fn is_troubled(&self) -> bool {
-        !self.head.diverged.is_empty() || self.is_long()
+        !self.head.diverged.is_empty() || self.is_long() || self.has_many_undos()
+    }
+
+    pub(crate) const fn has_many_undos(&self) -> bool {
+        2 * self.undos.len() >= limits::UNDOS_MAX && self.head.ending.is_none()
     }
 
     pub(crate) fn is_long(&self) -> bool {
@@ -327,6 +324,23 @@ impl Journal {
         if let Some(moved) = self.children.insert(name.into(), task) {
             self.totals.subtract(child_totals(name, moved));
         }
+    }
+
+    /// Gives a new pending child its identity.
+    pub(crate) fn identify_child(&mut self, name: &str, identity: Identity) {
+        if identity != Identity::default() {
+            self.totals.add(identity_totals(name, identity));
+            self.identities.insert(name.into(), identity);
+        }
+    }
+
+    /// Removes the compensation of [`Self::newest_undo`]. The hashes of later ones have their positions.
+    pub(crate) fn release_undo(&mut self, call: &str) -> Option<Undo> {
+        let positions = self.newest_undo(call)?..self.undos.len();
+        let mut later = Vec::from_iter(positions.filter_map(|_| self.pop_undo()));
+        let released = later.pop();
+        later.into_iter().rev().for_each(|undo| self.push_undo(undo));
+        released
     }
 
     pub(crate) fn push_undo(&mut self, undo: Undo) {
@@ -355,7 +369,11 @@ impl Journal {
         if let Some(task) = self.children.remove(&entry.name) {
             self.totals.subtract(child_totals(&entry.name, task));
         }
-        let settled = Settled::new(entry.kind, entry.state, &entry.error_class, &entry.value);
+        if let Some(identity) = self.identities.remove(&entry.name) {
+            self.totals.subtract(identity_totals(&entry.name, identity));
+        }
+        let settled =
+            Settled::new(entry.kind, entry.state, entry.identity, &entry.error_class, &entry.value);
         self.totals.add(settled.totals(&entry.name));
         if let Some(replaced) = self.settled.insert(entry.name.clone(), settled) {
             self.totals.subtract(replaced.totals(&entry.name));
@@ -404,6 +422,7 @@ impl Journal {
         let mut totals = Totals::default();
         self.settled.iter().for_each(|(name, settled)| totals.add(settled.totals(name)));
         self.children.iter().for_each(|(name, task)| totals.add(child_totals(name, *task)));
+        self.identities.iter().for_each(|(name, it)| totals.add(identity_totals(name, *it)));
         self.undos.iter().enumerate().for_each(|(position, it)| totals.add(it.totals(position)));
         self.events.iter().for_each(|event| totals.add(event.totals()));
         totals

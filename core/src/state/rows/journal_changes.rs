@@ -5,13 +5,17 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
+use xxhash_rust::xxh3::xxh3_64;
 
-use super::journal::read_kind;
+use super::journal::{put_kind, read_kind};
 use crate::cursor::{Cursor, DecodeError, Put};
 use crate::id::{RunNumber, Token};
-use crate::journal::{EntryKind, EntryState, JournalEntry};
+use crate::journal::{EntryKind, EntryState, Identity, JournalEntry};
 use crate::spec::error_class;
 use crate::time::Timestamp;
+
+/// Replaces the tag of a kind that is present, if the hash of the payload comes before that kind.
+const KIND_WITH_HASH: u8 = 2;
 
 /// One change to the journal of a durable run. Level 3.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,10 +34,15 @@ pub struct JournalChange {
     /// For [`JournalAction::Waiting`]: when the wait ends or times out.
     pub due: Option<Timestamp>,
     /// The entry's value, or the error for `Diverged`. For a waiting child or compensation, its
-    /// task's id. For an undo, its [task](crate::spec::child::read).
+    /// task's id. For an undo, its [task](crate::spec::child::read). For a release, the full name
+    /// of its undo. For `Copied`, the number of the run whose idempotency keys are kept, as text.
     pub value: Bytes,
     /// For [`JournalAction::Failed`], the class of the error if that is known. Level 4.
     pub error_class: Box<str>,
+    pub identity: Identity,
+    /// If this adds an entry to an empty journal: the [hash](Self::hash_payload) of the run's
+    /// payload. Level 4.
+    pub payload_hash: Option<u64>,
 }
 
 /// The position of a variant is stored.
@@ -61,10 +70,13 @@ pub enum JournalAction {
     Ending,
     /// A restore has reset the journal to a backup's, so some earlier rows no longer apply.
     Restored,
+    /// An attempt ended while the journal had this [`StartedStep`](crate::journal::StartedStep), or
+    /// a retry took it over. The value is empty unless the step is known to read its key. Level 4.
+    Started,
 }
 
 impl JournalAction {
-    pub const ALL: [Self; 14] = [
+    pub const ALL: [Self; 15] = [
         Self::Waiting,
         Self::Succeeded,
         Self::Failed,
@@ -79,6 +91,7 @@ impl JournalAction {
         Self::Copied,
         Self::Ending,
         Self::Restored,
+        Self::Started,
     ];
 
     /// The name in the API and in history.
@@ -98,6 +111,7 @@ impl JournalAction {
             Self::Copied => "copied",
             Self::Ending => "ending",
             Self::Restored => "restored",
+            Self::Started => "started",
         }
     }
 
@@ -121,6 +135,11 @@ impl JournalAction {
 }
 
 impl JournalChange {
+    /// The hash fits in a signed column.
+    pub fn hash_payload(payload: &[u8]) -> u64 {
+        xxh3_64(payload) >> 1
+    }
+
     /// The size of the variable parts.
     pub fn bytes(&self) -> usize {
         self.task_id.len() + self.name.len() + self.value.len() + self.error_class.len()
@@ -130,6 +149,7 @@ impl JournalChange {
     pub fn entry(&self, kind: EntryKind, state: EntryState) -> JournalEntry {
         JournalEntry::new(&*self.name, kind, state, self.value.clone())
             .with_error_class(&self.error_class)
+            .with_identity(self.identity)
     }
 
     pub(crate) fn put(&self, out: &mut Vec<u8>) {
@@ -139,7 +159,13 @@ impl JournalChange {
         out.put_u32(self.run.0);
         out.put_option(self.token.map(|token| token.0), Vec::put_u64);
         out.put_text(&self.name);
-        out.put_option(self.kind.map(|kind| kind as u8), Vec::put_u8);
+        if let Some((kind, hash)) = self.kind.zip(self.payload_hash) {
+            out.put_u8(KIND_WITH_HASH);
+            out.put_u64(hash);
+            put_kind(out, kind, self.identity);
+        } else {
+            out.put_option(self.kind, |out, kind| put_kind(out, kind, self.identity));
+        }
         error_class::put_with_tag(out, self.action as u8, &self.error_class);
         out.put_option(self.due, Vec::put_time);
         out.put_bytes(&self.value);
@@ -148,7 +174,10 @@ impl JournalChange {
     pub(crate) fn read(from: &mut Cursor<'_>) -> Result<Self, DecodeError> {
         let (at, task_id, incarnation) = (from.time()?, from.text()?.into(), from.u64()?);
         let (run, token) = (RunNumber(from.u32()?), from.option(Cursor::u64)?.map(Token));
-        let (name, kind) = (from.text()?.into(), from.option(read_kind)?);
+        let (name, tag) =
+            (from.text()?.into(), from.one_of("a kind's tag", &[0, 1, KIND_WITH_HASH])?);
+        let payload_hash = (tag == KIND_WITH_HASH).then(|| from.u64()).transpose()?;
+        let (kind, identity) = (tag > 0).then(|| read_kind(from)).transpose()?.unzip();
         let (action, class) = error_class::read_with_tag(from, |tag| {
             tag.one_of("a journal action", &JournalAction::ALL)
         })?;
@@ -166,6 +195,8 @@ impl JournalChange {
             due,
             value,
             error_class,
+            identity: identity.unwrap_or_default(),
+            payload_hash,
         })
     }
 }

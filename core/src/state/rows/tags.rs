@@ -138,6 +138,7 @@ pub(crate) mod kind {
     pub(crate) const JOURNAL: u8 = 24;
     pub(crate) const JOURNAL_CHANGE: u8 = 25;
     pub(crate) const CALENDAR: u8 = 26;
+    pub(crate) const FAILED_COMPENSATION: u8 = 27;
 }
 
 /// The phase in the row of a record.

@@ -1,4 +1,5 @@
-//! The troubles of queues that have been notified, and the notice that starts or ends one (P17.16).
+//! The replicated troubles: those of queues that have been notified, with the notice that starts or
+//! ends one (P17.16), and failed compensations (P19.10).
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -53,6 +54,29 @@ pub struct TroubleNotice {
     pub text: Box<str>,
     /// The page of the web UI that shows the trouble.
     pub path: Box<str>,
+}
+
+/// A compensation that has failed and needs an operator. Its key is its task's id. The row has no
+/// error or name, because it can outlive the retention of that data.
+#[derive(Debug)]
+pub(crate) struct FailedCompensation {
+    pub(crate) since: Timestamp,
+    pub(crate) kind: Box<str>,
+    pub(crate) queue: Box<str>,
+}
+
+impl FailedCompensation {
+    pub(crate) fn put(&self, out: &mut Vec<u8>, id: &str) {
+        out.put_text(id);
+        out.put_time(self.since);
+        out.put_text(&self.kind);
+        out.put_text(&self.queue);
+    }
+
+    pub(crate) fn read(from: &mut Cursor<'_>) -> Result<(Box<str>, Self), DecodeError> {
+        let (id, since) = (from.text()?.into(), from.time()?);
+        Ok((id, Self { since, kind: from.text()?.into(), queue: from.text()?.into() }))
+    }
 }
 
 impl QueueTrouble {

@@ -31,7 +31,7 @@ use crate::state::rows::record::{PackedBody, Phase, flag};
 use crate::state::rows::run_conditions::RunConditions;
 use crate::state::rows::settings::SettingsRow;
 use crate::state::rows::tags::kind;
-use crate::state::rows::troubles::TroubleRow;
+use crate::state::rows::troubles::{FailedCompensation, TroubleRow};
 use crate::state::tables::{IdIndex, IdLoader};
 use crate::{limits, member};
 
@@ -202,6 +202,10 @@ impl SnapshotLoader {
             kind::CALENDAR => {
                 let (name, stored) = StoredCalendar::read(&mut from)?;
                 self.state()?.cluster.calendars.insert(name, stored.into());
+            }
+            kind::FAILED_COMPENSATION => {
+                let (id, row) = FailedCompensation::read(&mut from)?;
+                self.state()?.cluster.failed_compensations.insert(id, row);
             }
             kind::TROUBLE => {
                 let (key, row) = TroubleRow::read(&mut from)?;

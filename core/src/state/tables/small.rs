@@ -20,7 +20,7 @@ use crate::state::rows::key_rates::KeyRateId;
 use crate::state::rows::limits::{QueueLimits, put_limits};
 use crate::state::rows::settings::SettingsRow;
 use crate::state::rows::tags::kind;
-use crate::state::rows::troubles::{TroubleKey, TroubleRow};
+use crate::state::rows::troubles::{FailedCompensation, TroubleKey, TroubleRow};
 use crate::state::view::PauseView;
 use crate::time::Timestamp;
 
@@ -112,6 +112,8 @@ pub(crate) struct ClusterTables {
     pub(crate) troubles: Table<TroubleKey, TroubleRow>,
     /// Level 3.
     pub(crate) calendars: Table<Box<str>, Arc<StoredCalendar>>,
+    /// By task id. Level 4.
+    pub(crate) failed_compensations: Table<Box<str>, FailedCompensation>,
 }
 
 impl ClusterTables {
@@ -127,6 +129,11 @@ impl ClusterTables {
             settings: Table::new(key, |_| kind::SETTINGS, |out, (), it| it.put(out)),
             troubles: Table::new(key, |_| kind::TROUBLE, |out, id, it| it.put(out, id)),
             calendars: Table::new(key, |_| kind::CALENDAR, |out, name, it| it.put(out, name)),
+            failed_compensations: Table::new(
+                key,
+                |_| kind::FAILED_COMPENSATION,
+                |out, id, it| it.put(out, id),
+            ),
         }
     }
 
@@ -145,7 +152,7 @@ impl ClusterTables {
 
 impl State {
     /// The tables that start a snapshot, in the order of the stream.
-    pub(crate) fn small_tables(&self) -> [&dyn AnyTable; 11] {
+    pub(crate) fn small_tables(&self) -> [&dyn AnyTable; 12] {
         let ClusterTables {
             members,
             pauses,
@@ -157,11 +164,22 @@ impl State {
             settings,
             troubles,
             calendars,
+            failed_compensations,
         } = &self.cluster;
         let instances = self.attempts.instances();
         [
-            instances, members, pauses, resumed, skips, limits, review, grants, settings, troubles,
+            instances,
+            members,
+            pauses,
+            resumed,
+            skips,
+            limits,
+            review,
+            grants,
+            settings,
+            troubles,
             calendars,
+            failed_compensations,
         ]
     }
 }

@@ -2,7 +2,9 @@
 
 mod children;
 mod error_classes;
+mod level_4;
 mod retries;
+mod started;
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;

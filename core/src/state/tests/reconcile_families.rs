@@ -245,9 +245,11 @@ fn retry_from_after_the_backup_does_not_start_without_its_journal() {
     write(&mut lost, (token, 1), vec![step("charge")]);
     lost.one(Command::Close(Close { retryable: false, ..close(token, Failed) }));
     let backup = copy(&mut lost.state);
-    let mut journal = JournalCopy::new(None);
+    let mut journal = JournalCopy::new(crate::state::Repeat::Failed);
     lost.state.journal_changes_after(0).for_each(|(_, row)| journal.add(row));
-    let journal = &journal.finish(true).expect("it is complete");
+    let journal = &journal
+        .finish(crate::state::CopyTarget { is_latest: true, key_run: None, payload: None })
+        .expect("it is complete");
     let scheduled_for = view(&lost).1.last_run.expect("it has run").scheduled_for;
     let original =
         OriginalRun { run: RunNumber(1), scheduled_for, payload: None, revision: 1, journal };

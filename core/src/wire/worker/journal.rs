@@ -8,8 +8,8 @@ use dtask_proto::v1 as pb;
 
 use super::fields::{FrameError, check_len, token};
 use crate::journal::{
-    self, EntryKind, EntryState, JournalChanges, JournalEntry, JournalError, JournalWrite,
-    JournalWritten, Suspension,
+    self, Committed, EntryKind, EntryState, Fingerprint, Identity, JournalChanges, JournalEntry,
+    JournalError, JournalWrite, JournalWritten, Suspension,
 };
 use crate::limits;
 use crate::spec::error_class;
@@ -27,8 +27,13 @@ pub(super) fn encode_write(write: JournalWrite) -> pb::JournalWrite {
 /// The leader checks the other limits, and answers with an error instead of ending the session.
 pub(super) fn decode_write(write: pb::JournalWrite) -> Result<JournalWrite, FrameError> {
     let forget = Some(write.forget).filter(|name| !name.is_empty()).map(Into::into);
-    let changes =
-        JournalChanges { forget, entries: decode_entries(write.entries)?, tasks: write.tasks };
+    let mut entries = decode_entries(write.entries)?;
+    for entry in &mut entries {
+        let fingerprint =
+            if entry.is_wait() { Fingerprint::NONE } else { entry.identity.fingerprint };
+        entry.identity = Identity { fingerprint, child_number: 0 };
+    }
+    let changes = JournalChanges { forget, entries, tasks: write.tasks };
     Ok(JournalWrite { token: token(write.token)?, sequence: write.sequence, changes })
 }
 
@@ -36,7 +41,12 @@ pub(super) fn encode_written(written: JournalWritten) -> pb::JournalWritten {
     let (token, sequence) = (written.token.0, written.sequence);
     let answer = pb::JournalWritten { token, sequence, ..Default::default() };
     match written.result {
-        Ok(waits) => pb::JournalWritten { waits: encode_entries(waits), ..answer },
+        Ok(Committed { waits, should_yield, child_number }) => pb::JournalWritten {
+            waits: encode_entries(waits),
+            should_yield,
+            child_number,
+            ..answer
+        },
         Err(JournalError { message, retryable }) => {
             pb::JournalWritten { error: message.into(), not_retryable: !retryable, ..answer }
         }
@@ -45,7 +55,11 @@ pub(super) fn encode_written(written: JournalWritten) -> pb::JournalWritten {
 
 pub(super) fn decode_written(written: pb::JournalWritten) -> Result<JournalWritten, FrameError> {
     let result = match written.error.is_empty() {
-        true => Ok(decode_entries(written.waits)?),
+        true => Ok(Committed {
+            waits: decode_entries(written.waits)?,
+            should_yield: written.should_yield,
+            child_number: written.child_number,
+        }),
         false => {
             Err(JournalError { message: written.error.into(), retryable: !written.not_retryable })
         }
@@ -76,14 +90,18 @@ pub(super) fn decode_suspension(awaits: &[String], diverged: bool) -> Option<Sus
 pub(super) fn encode_entries(entries: Vec<JournalEntry>) -> Vec<pb::JournalEntry> {
     // The numbers of both protobuf enums are the positions of our variants, plus 1.
     let encode =
-        |JournalEntry { name, kind, state, value, after_ms, task, error_class }| pb::JournalEntry {
-            name: name.into(),
-            kind: kind as i32 + 1,
-            state: state as i32 + 1,
-            value,
-            after_ms,
-            task,
-            error_class: error_class.into(),
+        |JournalEntry { name, kind, state, value, after_ms, task, error_class, identity }| {
+            pb::JournalEntry {
+                name: name.into(),
+                kind: kind as i32 + 1,
+                state: state as i32 + 1,
+                value,
+                after_ms,
+                task,
+                error_class: error_class.into(),
+                fingerprint: identity.fingerprint.bits(),
+                child_number: identity.child_number,
+            }
         };
     entries.into_iter().map(encode).collect()
 }
@@ -96,7 +114,18 @@ pub(super) fn decode_entries(
         position.and_then(|it| all.get(it).copied()).ok_or(FrameError::Invalid { field })
     }
     check_len("entries", entries.len(), limits::JOURNAL_ENTRIES_MAX)?;
-    let decode = |pb::JournalEntry { name, kind, state, value, after_ms, task, error_class }| {
+    let decode = |entry: pb::JournalEntry| {
+        let pb::JournalEntry {
+            name,
+            kind,
+            state,
+            value,
+            after_ms,
+            task,
+            error_class,
+            fingerprint,
+            child_number,
+        } = entry;
         let kind = variant("kind", &EntryKind::ALL, kind)?;
         let state = variant("state", &EntryState::ALL, state)?;
         let class =
@@ -109,6 +138,7 @@ pub(super) fn decode_entries(
             after_ms,
             task,
             error_class: class.into(),
+            identity: Identity { fingerprint: Fingerprint::from_bits(fingerprint), child_number },
         })
     };
     entries.into_iter().map(decode).collect()

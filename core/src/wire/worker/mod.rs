@@ -257,6 +257,7 @@ fn encode_hello(hello: Hello) -> pb::WorkerHello {
         tokens: numbers(hello.tokens),
         draining: hello.draining,
         durable: hello.durable,
+        reads_key_run: hello.durable && !hello.ignores_key_run,
         lease_ms: u32::try_from(hello.lease.as_millis()).unwrap_or(u32::MAX),
     }
 }
@@ -275,6 +276,7 @@ fn decode_hello(hello: pb::WorkerHello) -> Result<Hello, FrameError> {
         tokens: tokens("tokens", hello.tokens)?,
         draining: hello.draining,
         durable: hello.durable,
+        ignores_key_run: hello.durable && !hello.reads_key_run,
         lease: match hello.lease_ms {
             0 => limits::LEASE_TTL,
             ms => Duration::from_millis(ms.into()),
@@ -383,9 +385,10 @@ fn encode_assignment(assignment: Assignment) -> pb::AttemptAssignment {
         traceparent: assignment.trace.parent().into(),
         tracestate: assignment.trace.state().into(),
         queue: assignment.queue.into(),
-        journal: assignment
-            .journal
-            .map(|it| pb::RunJournal { entries: journal::encode_entries(it) }),
+        journal: assignment.journal.map(|it| pb::RunJournal {
+            entries: journal::encode_entries(it),
+            key_run: assignment.key_run.map_or(0, |run| run.0),
+        }),
     }
 }
 
@@ -397,6 +400,7 @@ fn decode_assignment(assignment: pb::AttemptAssignment) -> Result<Assignment, Fr
         task_id: assignment.task_id.into(),
         task_name: assignment.task_name.into(),
         run: RunNumber(assignment.run),
+        key_run: assignment.journal.as_ref().map(|it| RunNumber(it.key_run)).filter(|it| it.0 != 0),
         attempt: u16::try_from(assignment.attempt)
             .map_err(|_| FrameError::Invalid { field: "attempt" })?,
         kind: name("kind", assignment.kind)?,

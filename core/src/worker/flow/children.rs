@@ -3,14 +3,16 @@
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use alloc::format;
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use super::matching::escaped;
 use super::{Answer, Halt, Iteration, Replay, Then, diverged, misuse, succeeded};
 use crate::journal::{
-    self, EntryKind, EntryState, JournalChanges, JournalEntry, JournalError, is_below,
+    self, EntryKind, EntryState, Fingerprint, JournalChanges, JournalEntry, JournalError, is_below,
 };
 use crate::limits;
 use crate::seeded_bugs::Bug;
@@ -23,20 +25,40 @@ const MAP_WRITE_BYTES: usize = 1 << 20;
 pub struct ChildCall {
     /// Its definition without the payload, as in [`JournalChanges::tasks`].
     pub spec: Bytes,
-    /// The type in `spec`, for the fingerprint of a map.
+    /// The type in `spec`, for the fingerprint.
     pub kind: Box<str>,
     pub payload: Bytes,
+    /// The part of the payload that a replay compares. `None` opts out, except in a map.
+    pub compared: Option<Bytes>,
+}
+
+impl ChildCall {
+    pub fn new(spec: Bytes, kind: Box<str>, payload: Bytes) -> Self {
+        Self { spec, kind, compared: Some(payload.clone()), payload }
+    }
+
+    fn fingerprint(&self) -> Fingerprint {
+        Fingerprint::of_task(&self.kind, self.compared.as_deref())
+    }
 }
 
 impl Replay {
+    /// The task id of the child with this full name, whose parent is the task `parent`. `None` if it
+    /// was started below feature level 4 or by a worker of 0.3.0.
+    pub fn child_id(&self, parent: &str, name: &str) -> Option<String> {
+        let number = self.children.get(name)?.identity.child_number;
+        (number != 0).then(|| format!("{}~child.{number}", crate::spec::child::root_of(parent)))
+    }
+
     pub(super) fn start(
         &mut self,
-        name: Box<str>,
+        name: &str,
         task: ChildCall,
         joins: bool,
     ) -> Result<Answer, Halt> {
-        let name = self.full_name(name)?;
-        match self.take(&name, EntryKind::Child)? {
+        let (call, input) = (self.name(name, EntryKind::Child)?, task.fingerprint());
+        let (recorded, name) = (self.take_matching(&call, input)?, call.full);
+        match recorded {
             Some(entry) if entry.state == EntryState::Reset => {}
             Some(entry) => {
                 self.children.insert(name.clone(), entry);
@@ -44,10 +66,11 @@ impl Replay {
             }
             None => self.check_all_read(&format!("reached the new child `{name}`"))?,
         }
+        self.check_may_start()?;
         let mut write = JournalChanges::default();
-        add_task(&mut write, pending(&name, EntryKind::Child), task);
+        add_task(&mut write, pending(&name, EntryKind::Child).with_fingerprint(input), task);
         self.children.insert(name.clone(), pending(&name, EntryKind::Child));
-        self.send(write, if joins { Then::Join(name) } else { Then::Answer(Answer::Started(name)) })
+        self.send(write, if joins { Then::Join(name) } else { Then::Started(name) })
     }
 
     pub(super) fn join(&self, name: &str) -> Result<Answer, Halt> {
@@ -61,9 +84,10 @@ impl Replay {
         self.resume(entry.clone())
     }
 
-    pub(super) fn undo(&mut self, name: Box<str>, task: ChildCall) -> Result<Answer, Halt> {
-        let entry = succeeded(self.full_name(name)?, EntryKind::Undo, Bytes::new());
-        if self.take(&entry.name, entry.kind)?.is_some() {
+    pub(super) fn undo(&mut self, name: &str, task: ChildCall) -> Result<Answer, Halt> {
+        let (call, input) = (self.name(name, EntryKind::Undo)?, task.fingerprint());
+        let entry = succeeded(&*call.full, EntryKind::Undo, Bytes::new()).with_fingerprint(input);
+        if self.take_matching(&call, input)?.is_some() {
             return Ok(Answer::Return(entry));
         }
         self.check_all_read(&format!("reached the new undo `{}`", entry.name))?;
@@ -72,8 +96,21 @@ impl Replay {
         self.send(write, Then::Answer(Answer::Return(entry)))
     }
 
-    pub(super) fn map(&mut self, name: Box<str>, tasks: Vec<ChildCall>) -> Result<Answer, Halt> {
-        let (name, count, max) = (self.full_name(name)?, tasks.len(), limits::MAP_ITEMS_MAX);
+    pub(super) fn release(&mut self, name: &str) -> Result<Answer, Halt> {
+        let entry = succeeded(self.change_name(name, "released")?, EntryKind::Change, Bytes::new());
+        if self.take(&entry.name, entry.kind)?.is_some() {
+            return Ok(Answer::Return(entry));
+        }
+        self.check_all_read(&format!("reached the new release `{}`", entry.name))?;
+        if !self.is_level_4 {
+            return Err(JournalError::release_needs_level().into());
+        }
+        self.write(None, entry.clone(), Then::Answer(Answer::Return(entry)))
+    }
+
+    pub(super) fn map(&mut self, name: &str, tasks: Vec<ChildCall>) -> Result<Answer, Halt> {
+        let (name, count, max) =
+            (self.name(name, EntryKind::Map)?.full, tasks.len(), limits::MAP_ITEMS_MAX);
         if count > max {
             return Err(misuse(&format!(
                 "the map `{name}` has {count} items, but the limit is {max}; give each child several items"
@@ -83,9 +120,14 @@ impl Replay {
             xxh3_64_with_seed(&task.payload, xxh3_64_with_seed(task.kind.as_bytes(), hash))
         });
         let marker = succeeded(&*name, EntryKind::Map, format!("{count}:{hash:016x}").into());
+        let parts = tasks.iter().flat_map(|task| {
+            [task.kind.as_bytes(), task.compared.as_deref().unwrap_or(&task.payload)]
+        });
+        let marker = marker.with_fingerprint(Fingerprint::of_parts(parts));
         let mut writes = Vec::new();
         match self.take(&name, EntryKind::Map)? {
-            Some(recorded) if recorded.value == marker.value => {}
+            Some(recorded)
+                if recorded.value == marker.value || recorded.identity == marker.identity => {}
             Some(_) => {
                 return Err(diverged(&format!("gave the map `{name}` other items than before")));
             }
@@ -113,6 +155,7 @@ impl Replay {
         }
         if !writes.is_empty() {
             self.check_all_read(&format!("reached the new map `{name}`"))?;
+            self.check_may_start()?;
             if count == 0 {
                 return self.send(writes.remove(0), Then::Answer(Answer::ReturnAll(recorded)));
             }
@@ -141,18 +184,20 @@ impl Replay {
 
     pub(super) fn first(
         &mut self,
-        name: Box<str>,
+        name: &str,
         candidates: Vec<(Box<str>, Option<ChildCall>)>,
         timeout_ms: Option<u64>,
     ) -> Result<Answer, Halt> {
-        let (name, max) = (self.full_name(name)?, limits::WAITS_MAX - 1);
+        let (call, max) = (self.name(name, EntryKind::First)?, limits::WAITS_MAX - 1);
+        let name = call.full.clone();
+        let candidates = candidates.into_iter().map(|(key, task)| Ok((escaped(&key)?, task)));
+        let candidates = candidates.collect::<Result<Vec<_>, Halt>>()?;
         let keys = BTreeSet::from_iter(candidates.iter().map(|(key, _)| key));
         if keys.len() != candidates.len() || !(1..=max).contains(&keys.len()) {
             return Err(misuse(&format!(
                 "`{name}` needs 1 to {max} candidates with distinct keys"
             )));
         }
-        keys.iter().try_for_each(|key| journal::check_name(key)).map_err(|error| misuse(&error))?;
         let marker = self.take(&name, EntryKind::First)?;
         let (is_new, mut recorded) = (marker.is_none(), Vec::from_iter(marker));
         let marker = JournalEntry { after_ms: timeout_ms, ..pending(&name, EntryKind::First) };
@@ -160,10 +205,12 @@ impl Replay {
         let other_keys = || diverged(&format!("gave `{name}` other candidates than before"));
         for (key, task) in candidates {
             let kind = if task.is_some() { EntryKind::Child } else { EntryKind::Event };
-            let mut entry = pending(&format!("{name}/{key}"), kind);
+            let input = task.as_ref().map_or(Fingerprint::NONE, ChildCall::fingerprint);
+            let mut entry = pending(&format!("{name}/{key}"), kind).with_fingerprint(input);
             match task {
                 _ if !is_new => {
                     entry = self.take(&entry.name, kind)?.ok_or_else(other_keys)?;
+                    self.compare(&call, input, &entry)?;
                     recorded.push(entry.clone());
                 }
                 Some(task) => drop(add_task(&mut write, entry.clone(), task)),
@@ -175,6 +222,7 @@ impl Replay {
         }
         if is_new {
             self.check_all_read(&format!("reached the new first `{name}`"))?;
+            self.check_may_start()?;
             return self.send(write, Then::Race);
         }
         let prefix = Box::<str>::from(format!("{name}/"));

@@ -1,10 +1,11 @@
 //! Tests of journal writes and of the replay of durable functions.
 
-use alloc::string::String;
-
 use super::*;
 use crate::journal::EntryKind::{self, Change, Loop, Step, Timer};
-use crate::journal::{EntryState, JournalChanges, JournalEntry, JournalWritten, Suspension};
+use crate::journal::{
+    Committed, EntryState, Fingerprint, JournalChanges, JournalEntry, JournalWritten, Suspension,
+    escape_name,
+};
 use crate::worker::flow::{Answer, Call, Replay};
 
 fn recorded(entries: &[(&str, EntryKind)]) -> Replay {
@@ -15,7 +16,7 @@ fn recorded(entries: &[(&str, EntryKind)]) -> Replay {
 }
 
 fn step(name: &str) -> Call {
-    Call::Step(name.into())
+    Call::Step { name: name.into(), input: Fingerprint::NONE }
 }
 
 fn halt(answer: Answer) -> HandlerExit {
@@ -35,12 +36,12 @@ fn unanswered_write_is_resent_and_answered_once() {
         });
         Vec::from_iter(writes.map(|write| write.sequence))
     };
-    let answer = |sequence| JournalWritten { token, sequence, result: Ok(Vec::new()) };
+    let answer = |sequence| JournalWritten { token, sequence, result: Ok(Committed::default()) };
     assert_eq!(sequences(&bench.feed(Input::Write { token, changes: changes.clone() })), [1]);
     bench.disconnect();
     assert_eq!(sequences(&bench.join(vec![token]).1), [1]);
     let effects = bench.receive(LeaderFrame::Written(vec![answer(1), answer(1)]));
-    assert_eq!(effects, [Effect::Written { token, result: Ok(Vec::new()) }]);
+    assert_eq!(effects, [Effect::Written { token, result: Ok(Committed::default()) }]);
     assert_eq!(sequences(&bench.feed(Input::Write { token, changes })), [2]);
     assert_eq!(bench.receive(LeaderFrame::Written(vec![answer(1)])), []);
 }
@@ -85,7 +86,7 @@ fn guard_takes_the_new_branch_only_for_runs_that_have_not_passed_it() {
     assert_eq!(recorded(&[guard, ("new", Step)]).call(changed()), Answer::Changed(true));
     let mut fresh = recorded(&[]);
     assert!(matches!(fresh.call(changed()), Answer::Write(_)));
-    assert_eq!(fresh.written(Ok(Vec::new())), Answer::Changed(true));
+    assert_eq!(fresh.written(Ok(Committed::default())), Answer::Changed(true));
     // A step of the same name is the same entry with and without the guard.
     assert_eq!(fresh.call(step("tax")), Answer::RunStep("tax".into()));
     assert_eq!(recorded(&[guard]).call(step("tax")), Answer::RunStep("tax".into()));
@@ -95,15 +96,18 @@ fn guard_takes_the_new_branch_only_for_runs_that_have_not_passed_it() {
 fn loop_resumes_in_its_recorded_iteration() {
     let mut replay = recorded(&[("month/12", Loop), ("month/12/poll", Timer)]);
     let state = Some(Bytes::from_static(b"7"));
-    assert_eq!(replay.call(Call::Loop("month".into())), Answer::Iterate { number: 12, state });
+    assert_eq!(
+        replay.call(Call::Loop { name: "month".into(), input: Fingerprint::NONE }),
+        Answer::Iterate { number: 12, state }
+    );
     assert!(matches!(replay.call(Call::Sleep { name: "poll".into(), ms: 1 }), Answer::Return(_)));
     let Answer::Write(next) = replay.call(Call::Next(Bytes::new())) else { panic!("no write") };
     assert_eq!((next.forget.as_deref(), &*next.entries[0].name), (Some("month"), "month/13"));
-    replay.written(Ok(Vec::new()));
+    replay.written(Ok(Committed::default()));
     for name in ["month/13/poll", "month/13/poll#2"] {
         assert_eq!(replay.call(step("poll")), Answer::RunStep(name.into()));
         replay.call(Call::EndStep { failed: false, value: Bytes::new() });
-        replay.written(Ok(Vec::new()));
+        replay.written(Ok(Committed::default()));
     }
 }
 
@@ -112,8 +116,7 @@ fn misuse_fails_permanently_and_says_what_to_do() {
     let large = Bytes::from(vec![0; limits::STEP_RESULT_BYTES_MAX + 1]);
     let cases = [
         (vec![step("a"), step("b")], "must not overlap"),
-        (vec![step("a/b")], "without `/`"),
-        (vec![step(&String::from_iter(['x'; 101]))], "1 to 100 bytes"),
+        (vec![step("")], "at least 1"),
         (vec![step("a"), Call::EndStep { failed: false, value: large }], "RESULT_TOO_LARGE"),
         (vec![Call::Sleep { name: "a".into(), ms: u64::MAX }], "10 years"),
     ];
@@ -122,5 +125,45 @@ fn misuse_fails_permanently_and_says_what_to_do() {
         let answers = Vec::from_iter(calls.into_iter().map(|call| replay.call(call)));
         let exit = halt(answers[answers.len() - 1].clone());
         assert!(!exit.retryable && exit.error.contains(advice), "{exit:?}");
+    }
+}
+
+#[test]
+fn guard_that_was_false_stays_false() {
+    let mut replay = recorded(&[("charge", Step)]);
+    assert_eq!(replay.call(Call::Changed("later".into())), Answer::Changed(false));
+    replay.call(step("charge"));
+    assert_eq!(replay.call(Call::Changed("later".into())), Answer::Changed(false));
+}
+
+#[test]
+fn other_input_warns_for_a_single_call_and_diverges_for_a_repeated_one() {
+    let pay = |input: &[u8]| Call::Step { name: "pay".into(), input: Fingerprint::of_input(input) };
+    let paid = |name: &str| {
+        JournalEntry::new(name, Step, EntryState::Succeeded, Bytes::new())
+            .with_fingerprint(Fingerprint::of_input(b"a"))
+    };
+    let mut single = Replay::new(vec![paid("pay")]);
+    assert_eq!(
+        (single.call(pay(b"b")), single.take_warnings().len()),
+        (Answer::Return(paid("pay")), 1)
+    );
+    for mut replay in [single, Replay::new(vec![paid("pay"), paid("pay#2")])] {
+        assert_eq!(halt(replay.call(pay(b"c"))).suspension, Some(Suspension::Diverged));
+    }
+    let mut older = recorded(&[("pay", Step), ("pay#2", Step)]);
+    assert!(matches!(older.call(pay(b"b")), Answer::Return(_)) && older.take_warnings().is_empty());
+}
+
+#[test]
+fn escaped_names_are_valid_and_distinct() {
+    assert_eq!([escape_name("5% a/b#"), escape_name("5%")], ["5%25 a%2Fb%23", "5%"]);
+    let mut seen = alloc::collections::BTreeSet::new();
+    for (part, count) in
+        ["x", "/", "é", "\u{85}", "𝄞%"].into_iter().flat_map(|it| (1..150).map(move |n| (it, n)))
+    {
+        let escaped = escape_name(&part.repeat(count)).into_owned();
+        assert_eq!(crate::journal::check_name(&escaped), Ok(()));
+        assert!(seen.insert(escaped));
     }
 }

@@ -199,6 +199,7 @@ fn assignment(token: u64) -> Assignment {
         trace: crate::spec::TraceContext::default(),
         journal: None,
         stores_error_class: true,
+        key_run: None,
     }
 }
 

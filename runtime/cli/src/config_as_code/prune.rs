@@ -94,9 +94,11 @@ pub(crate) async fn prune(
         if !unchanged {
             continue;
         }
+        // A durable run also prevents the deletion while it waits between two steps.
+        let may_run = task.status() == v1::TaskStatus::Running || task.durable;
         rows.push(match delete(client, &task.id, false).await {
             Ok(_) => removed,
-            Err(failure) if task.status() == v1::TaskStatus::Running && failure.code == code::REFUSED => {
+            Err(failure) if may_run && failure.code == code::REFUSED => {
                 let message = format!(
                     "the task is running and was not deleted; apply again later, or stop and delete \
                      it with `dtask task delete {} --cancel`",

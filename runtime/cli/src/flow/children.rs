@@ -4,10 +4,10 @@ use std::path::Path;
 
 use clap::{Arg, Args, Parser, Subcommand};
 use dtask_client::api::exec::EXEC;
-use dtask_core::spec::text::parse_duration_ms;
 use dtask_proto::v1;
 use dtask_worker::flow_wire::{Operation, Task, TaskInput};
 
+use super::optional_ms;
 use crate::failure::Failure;
 use crate::files::input;
 use crate::task::options::{self, SCHEDULE, SpecOptions};
@@ -46,6 +46,15 @@ pub(crate) enum ChildCommand {
         /// Output of `dtask flow start`. In a loop, it is valid until its iteration ends
         handle: Box<str>,
     },
+    /// Print the task id of a child that the script has started
+    ///
+    /// Exits with status 1 if the child was started below feature level 4 or by a worker of 0.3.0.
+    #[command(after_help = "Examples:
+  id=$(dtask flow id \"$tests\")")]
+    Id {
+        /// Output of `dtask flow start`
+        handle: Box<str>,
+    },
     /// Run a child task for each line of standard input, and print their results in order
     ///
     /// Each line becomes the last argument of the command, and no shell interprets it. With --type,
@@ -55,7 +64,8 @@ pub(crate) enum ChildCommand {
     /// for `dtask flow call`.
     ///
     /// Each result is printed as one line, which is empty for an empty result. Text that has
-    /// several lines or starts with a double quote is printed as a JSON string.
+    /// several lines or starts with a double quote is printed as a JSON string. Output that is
+    /// valid JSON is read as JSON, so `"x"` is printed as `x`, unless you pass --text.
     ///
     /// Waits for all children. If any has failed or was cancelled, prints no results and exits with
     /// status 1. If the script then exits with status 1, the run fails without a retry.
@@ -79,6 +89,9 @@ pub(crate) enum ChildCommand {
         /// Stop waiting after this long (default: no limit). Put it before the first TASK
         #[arg(long, value_name = "DURATION")]
         timeout: Option<String>,
+        /// Do not compare any of the tasks in a replay. Put it before the first TASK
+        #[arg(long)]
+        any_input: bool,
         /// A key, followed by the options and command of `dtask flow call`. Separate tasks with the
         /// argument ';'
         #[arg(value_name = "TASK", trailing_var_arg = true)]
@@ -88,10 +101,21 @@ pub(crate) enum ChildCommand {
     ///
     /// The task is as for `dtask flow call`. These compensations run one at a time, newest first,
     /// without running the script again. Register each before the step that it reverts, and make
-    /// it tolerate that the step has not happened.
+    /// it tolerate that the step has not happened. It has 10 retries by default. It is not a step,
+    /// so use `DTASK_TASK_ID` as its idempotency key.
     #[command(after_help = "Examples:
   dtask flow undo release-room -- ./release.sh \"$booking\"")]
     Undo(Box<ChildArgs>),
+    /// Remove the newest compensation with this name, so that it never runs
+    ///
+    /// Use it once the work is final, such as at the end of each iteration of a long loop. The run
+    /// fails if there is no such compensation. Needs feature level 4.
+    #[command(after_help = "Examples:
+  dtask flow release refund")]
+    Release {
+        /// Name that was given to `dtask flow undo`
+        name: Box<str>,
+    },
 }
 
 #[derive(Debug, Parser)]
@@ -102,6 +126,10 @@ pub(crate) struct ChildArgs {
     /// Input for the handler of --type: text, @FILE to read a file, or `-` to read standard input
     #[arg(long, value_name = "TEXT|@FILE|-", conflicts_with = "command")]
     payload: Option<String>,
+    /// Do not compare the type, payload or command in a replay. Otherwise a difference is logged,
+    /// and the run diverges if several calls have this name or a child's type differs
+    #[arg(long)]
+    any_input: bool,
     #[command(flatten)]
     task: TaskArgs,
 }
@@ -126,6 +154,10 @@ struct TaskArgs {
         conflicts_with = "command"
     )]
     kind: Option<String>,
+    /// Keep the command's output as text even if it is valid JSON, such as `"x"`. Nodes and workers
+    /// of 0.3.0 refuse such a task
+    #[arg(long, conflicts_with = "kind")]
+    text: bool,
     #[command(flatten)]
     options: SpecOptions,
     /// Command and arguments to run as a task of type `exec`, on a worker with --allow-exec
@@ -153,6 +185,8 @@ impl ChildCommand {
             Self::Start(it) => Operation::Start { name: it.call.clone(), task: it.task()? },
             Self::Undo(it) => Operation::Undo { name: it.call.clone(), task: it.task()? },
             Self::Join { handle } => Operation::Join { handle: handle.clone() },
+            Self::Id { handle } => Operation::Id { handle: handle.clone() },
+            Self::Release { name } => Operation::Release { name: name.clone() },
             Self::Map(it) => {
                 let text = input::read_text(Path::new("-")).map_err(Failure::usage)?;
                 let lines =
@@ -160,14 +194,13 @@ impl ChildCommand {
                 let task = it.task.build(Vec::new())?;
                 Operation::Map { name: it.call.clone(), task, lines }
             }
-            Self::First { name, event, timeout, tasks } => {
-                let timeout_ms = timeout.as_ref().map(|text| parse_duration_ms("--timeout", text));
+            Self::First { name, event, timeout, any_input, tasks } => {
                 let tasks = tasks.split(|word| word == SEPARATOR).filter(|words| !words.is_empty());
                 Operation::First {
                     name: name.clone(),
                     events: event.clone(),
-                    tasks: tasks.map(candidate).collect::<Result<_, _>>()?,
-                    timeout_ms: timeout_ms.transpose()?,
+                    tasks: tasks.map(|it| candidate(it, *any_input)).collect::<Result<_, _>>()?,
+                    timeout_ms: optional_ms("--timeout", timeout.as_deref())?,
                 }
             }
         })
@@ -175,8 +208,8 @@ impl ChildCommand {
 }
 
 /// Parses one task of a race, and returns it with its key. `words` is not empty.
-fn candidate(words: &[String]) -> Result<(Box<str>, Task), Failure> {
-    let parsed =
+fn candidate(words: &[String], any_input: bool) -> Result<(Box<str>, Task), Failure> {
+    let mut parsed =
         ChildArgs::try_parse_from([&[String::new()], words].concat()).map_err(|error| {
             Failure::usage(format!(
                 "the task `{}`: {}",
@@ -185,13 +218,16 @@ fn candidate(words: &[String]) -> Result<(Box<str>, Task), Failure> {
             ))
             .hint("write each task as KEY [OPTIONS] -- COMMAND, after any --event and --timeout")
         })?;
+    parsed.any_input |= any_input;
     Ok((parsed.call.clone(), parsed.task()?))
 }
 
 impl ChildArgs {
     fn task(&self) -> Result<Task, Failure> {
         let payload = self.payload.as_deref().map(options::payload).transpose()?;
-        self.task.build(payload.unwrap_or_default().into())
+        let mut task = self.task.build(payload.unwrap_or_default().into())?;
+        task.any_input = self.any_input;
+        Ok(task)
     }
 }
 
@@ -205,7 +241,10 @@ impl TaskArgs {
             }
             (Some(_), None) => TaskInput::Payload(payload),
             (None, _) => {
-                let payload = self.options.exec_payload(&self.command)?;
+                let mut payload = self.options.exec_payload(&self.command)?;
+                if self.text {
+                    payload.insert("text".to_owned(), true.into());
+                }
                 TaskInput::Command { payload, directory: self.directory()? }
             }
         };

@@ -69,6 +69,9 @@ pub(crate) enum TaskCommand {
     ///
     /// For a workflow, prints the status of each step and then the output of its steps. If more
     /// than 20 steps ran, only failed steps are included.
+    ///
+    /// Each wait of a durable run ends an attempt. On a terminal, all attempts of such a run are
+    /// printed, unless you pass --attempt, --follow or another output format.
     #[command(after_help = "Examples:
   dtask task logs -f report
   dtask task logs report --run 3 --attempt 1")]
@@ -85,6 +88,10 @@ pub(crate) enum TaskCommand {
         /// Attempt number within the run (default: the latest)
         #[arg(long, value_name = "N")]
         attempt: Option<u32>,
+        /// Print every attempt of the run, oldest first. With --follow, continue until the run
+        /// finishes
+        #[arg(long, conflicts_with = "attempt")]
+        all_attempts: bool,
     },
     /// Wait for a task to finish
     ///
@@ -186,7 +193,8 @@ pub(crate) enum TaskCommand {
         #[arg(long)]
         all_steps: bool,
         /// For a durable task, the first call to run again, as named by `dtask task steps`. The
-        /// results of earlier calls are reused
+        /// results of earlier calls are reused, and later steps get new idempotency keys. `/failed`
+        /// selects the same calls as a plain retry, even if the payload has changed
         #[arg(long, value_name = "NAME", conflicts_with = "all_steps")]
         #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
         from: Option<String>,

@@ -1,6 +1,6 @@
 //! Shows the journal of a durable run (`dtask task steps`), with one line for each entry.
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 
 use dtask_core::client::ResendPolicy;
 use dtask_core::journal::event_of;
@@ -70,7 +70,7 @@ pub(super) async fn note_reused(client: &Client, task: &v1::Task) {
     let Some(journal) = journal.ok().filter(|journal| !journal.partial) else { return };
     let copied = journal.changes.iter().position(|change| change.action == "copied");
     let reused = journal.changes[..copied.unwrap_or(0)].iter().filter(|change| {
-        !["reset", "forgotten"].contains(&&*change.action) && change.kind != "map"
+        !["reset", "forgotten", "buffered"].contains(&&*change.action) && change.kind != "map"
     });
     let failure =
         reused.clone().rfind(|change| !["succeeded", "cancelled"].contains(&&*change.action));
@@ -79,16 +79,50 @@ pub(super) async fn note_reused(client: &Client, task: &v1::Task) {
         Some(last) => {
             format!("run {run} reuses {}, up to `{last}`", counted(names.len(), "recorded call"))
         }
-        None => format!(
-            "run {run} reuses no results: none were recorded before the call that runs again, or \
-             a compensation has run"
-        ),
+        None => format!("run {run} reuses no results, so every step runs"),
+    });
+    if let Some(old) = task.last_run.as_ref().and_then(|run| run.retry_of)
+        && let Ok(old) = fetch(client, &task.id, Some(old)).await
+    {
+        note_repeated(&old.changes, &BTreeSet::from_iter(names.iter().map(|it| it.as_str())));
+    }
+    // The value of that row is the number of the run whose keys are kept.
+    out::note(match copied.is_some_and(|row| !journal.changes[row].value.is_empty()) {
+        true => "steps keep their idempotency keys, but the steps of a repeated child get new ones",
+        false => "steps get new idempotency keys, so an effect that was not undone happens again",
     });
     if let Some(v1::JournalChange { name, .. }) = failure {
         out::note(&format!(
             "that includes the failure of `{name}`, because a later call was recorded; to run it \
-             again, retry with --from"
+             again with a new idempotency key, retry with --from"
         ));
+    }
+}
+
+/// Names the recorded steps and children of a run that its retry has not reused.
+fn note_repeated(old: &[v1::JournalChange], reused: &BTreeSet<&str>) {
+    let mut repeated = Vec::new();
+    for (v1::JournalChange { name, kind, action, .. }, before) in
+        old.iter().zip([None].into_iter().chain(old.iter().map(Some)))
+    {
+        let is_reused = reused.contains(&**name);
+        // The state or result of a loop stands for the entries that its write has forgotten.
+        if let Some(scope) = before.filter(|it| it.action == "forgotten" && is_reused) {
+            repeated.retain(|name: &&str| !dtask_core::journal::is_below(name, &scope.name));
+        } else if ["step", "child"].contains(&&**kind)
+            && !["waiting", "suspended", "reset"].contains(&&**action)
+            && !is_reused
+        {
+            repeated.push(name);
+        }
+    }
+    let more = match repeated.len().saturating_sub(FAILURES_MAX) {
+        0 => String::new(),
+        more => format!(" and {more} more"),
+    };
+    repeated.truncate(FAILURES_MAX);
+    if !repeated.is_empty() {
+        out::note(&format!("these calls run again: `{}`{more}", repeated.join("`, `")));
     }
 }
 

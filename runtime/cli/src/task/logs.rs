@@ -1,11 +1,12 @@
 //! Prints an attempt's log. A broken stream resumes at its offset, so nothing repeats (P7.9).
 
+use std::io::IsTerminal as _;
 use std::time::Duration;
 
 use dtask_core::client::ResendPolicy;
 use dtask_proto::v1::{self, TaskStatus};
 
-use super::wait;
+use super::{fetch_task, wait};
 use crate::client::Client;
 use crate::failure::Failure;
 use crate::show::out::{self, Printer};
@@ -64,13 +65,59 @@ pub(crate) async fn print(
     }
 }
 
-/// Prints the log of a durable run's latest attempt and of each later one, until the run finishes.
-/// Each wait ends an attempt, so one attempt is only a part of the function.
+/// Whether the log goes to a terminal as text.
+pub(super) fn is_for_terminal(out: &Printer) -> bool {
+    out.is_table() && std::io::stdout().is_terminal()
+}
+
+/// Prints the log of each attempt of a run, oldest first. The headings go to standard error.
+pub(super) async fn print_run(
+    client: &Client,
+    out: &Printer,
+    id: &str,
+    run: Option<u32>,
+) -> Result<(), Failure> {
+    let Some(latest) = wait::last_execution(client, id, run).await? else {
+        // This reports an unknown task or run.
+        return print(client, out, id, LogSelector { run, execution: None }, false).await;
+    };
+    let run = Some(latest.run);
+    let attempts = wait::executions(client, id, run).await?;
+    let missing = u64::from(latest.attempt).saturating_sub(attempts.len() as u64);
+    if missing > 0 {
+        out::note(&format!("note: the history lacks {}", out::counted(missing, "attempt")));
+    }
+    for attempt in attempts {
+        if out.is_table() && latest.attempt > 1 {
+            out::note(&format!("==> attempt {} <==", attempt.attempt));
+        }
+        print(client, out, id, LogSelector { run, execution: Some(attempt.id) }, false).await?;
+    }
+    Ok(())
+}
+
+/// Points to the earlier attempts of a durable run. Errors are ignored, because the log was printed.
+pub(super) async fn note_earlier_attempts(client: &Client, id: &str, run: Option<u32>) {
+    if let Ok(Some(v1::Task { durable: true, .. })) = fetch_task(client, id).await
+        && let Ok(Some(latest)) = wait::last_execution(client, id, run).await
+        && latest.attempt > 1
+    {
+        out::note(&format!(
+            "note: this is attempt {} of a durable run; pass --all-attempts for the output of its \
+             earlier steps",
+            latest.attempt
+        ));
+    }
+}
+
+/// Prints the log of a run's first or latest attempt and of each later one, until the run finishes.
+/// Each wait of a durable run ends an attempt, so one attempt is only a part of the function.
 pub(super) async fn follow_run(
     client: &Client,
     out: &Printer,
     id: &str,
     mut run: Option<u32>,
+    from_first: bool,
 ) -> Result<(), Failure> {
     let (mut printed, mut is_done) = (None, false);
     loop {
@@ -79,8 +126,8 @@ pub(super) async fn follow_run(
         if let Some(latest) = latest.filter(|latest| Some(latest.id) > printed) {
             run = Some(latest.run);
             let attempts = match printed {
-                Some(_) => wait::executions(client, id, run).await?,
-                None => vec![latest],
+                None if !from_first => vec![latest],
+                Some(_) | None => wait::executions(client, id, run).await?,
             };
             for attempt in attempts {
                 if Some(attempt.id) > printed {

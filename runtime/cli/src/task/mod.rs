@@ -94,18 +94,24 @@ impl TaskCommand {
             Self::Executions { id, run, page } => {
                 runs::executions(client, out, id, *run, page).await
             }
-            Self::Logs { id, follow, run, attempt } => {
-                if *follow
-                    && attempt.is_none()
-                    && fetch_task(client, id).await?.is_some_and(|task| task.durable)
-                {
-                    return logs::follow_run(client, out, id, *run).await;
+            Self::Logs { id, follow, run, attempt, all_attempts } => {
+                // A script that reads the output expects one attempt, unless it follows the run.
+                let is_whole_run = *all_attempts
+                    || attempt.is_none()
+                        && (*follow || logs::is_for_terminal(out))
+                        && fetch_task(client, id).await?.is_some_and(|task| task.durable);
+                if is_whole_run && *follow {
+                    logs::follow_run(client, out, id, *run, *all_attempts).await?;
+                } else if is_whole_run {
+                    logs::print_run(client, out, id, *run).await?;
+                } else {
+                    let execution = execution(client, id, *run, *attempt).await?;
+                    let which = LogSelector { run: *run, execution };
+                    logs::print(client, out, id, which, *follow).await?;
+                    if attempt.is_none() && !*follow && out.is_table() {
+                        logs::note_earlier_attempts(client, id, *run).await;
+                    }
                 }
-                let which = LogSelector {
-                    run: *run,
-                    execution: execution(client, id, *run, *attempt).await?,
-                };
-                logs::print(client, out, id, which, *follow).await?;
                 steps::print_logs(client, out, id, *run).await
             }
             Self::Wait { id, run, timeout } => {
@@ -185,7 +191,7 @@ impl TaskCommand {
                         to.tasks.retry_task(request(to.is_resend)).await
                     })
                     .await?;
-                if task.durable && !all_steps && out.is_table() {
+                if task.durable && out.is_table() {
                     journal::note_reused(client, &task).await;
                 }
                 out.show(&task, status_line)

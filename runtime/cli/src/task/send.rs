@@ -3,7 +3,9 @@
 use clap::Args;
 use dtask_core::client::ResendPolicy;
 use dtask_core::spec::draft::check_id;
+use dtask_core::spec::text::shell_quote;
 use dtask_proto::v1;
+use dtask_server::convert::keys::is_step_key;
 use dtask_server::service::fresh_id;
 
 use super::options;
@@ -39,7 +41,9 @@ impl SendArgs {
         let value =
             self.value.as_ref().map(|text| options::value("VALUE", "value", text)).transpose()?;
         let key = self.key.clone().unwrap_or_else(fresh_id);
-        check_id("--key", &key)?;
+        if !is_step_key(&key) {
+            check_id("--key", &key)?;
+        }
         let request = v1::SendEventRequest {
             id: self.id.clone(),
             name: self.name.clone(),
@@ -55,7 +59,8 @@ impl SendArgs {
         });
         let sent = sent.await.map_err(|failure| match failure.code {
             code::UNKNOWN => failure.hint(format!(
-                "repeat the command with `--key {key}`, or look for the event in `dtask task steps`"
+                "repeat the command with `--key {}`, or look for the event in `dtask task steps`",
+                shell_quote(&key)
             )),
             _ => failure,
         })?;

@@ -264,7 +264,9 @@ pub(crate) async fn submit(
         .await;
     answer.map_err(|failure| match failure.code {
         // The user does not know a generated id, so the hint includes it.
-        code::UNKNOWN => failure.hint(format!("repeat the command with --id {}", spec.id)),
+        code::UNKNOWN => {
+            failure.hint(format!("repeat the command with --id {}", shell_quote(&spec.id)))
+        }
         _ => failure,
     })
 }
@@ -274,8 +276,10 @@ pub(crate) fn holder_note(
     spec: &v1::TaskSpec,
     accepted: &v1::SubmitTaskResponse,
 ) -> Option<String> {
+    let mut id = spec.id.clone();
+    convert::keys::resolve_task_id(&mut id);
     // Both tasks are in one namespace, which only one of the ids may include.
-    let is_own = accepted.id.rsplit('/').next() == spec.id.rsplit('/').next();
+    let is_own = accepted.id.rsplit('/').next() == id.rsplit('/').next();
     (!is_own && !spec.unique.is_empty()).then(|| {
         let ended = finished_status(accepted).map(|how| format!("; it has ended ({how})"));
         format!(

@@ -12,6 +12,7 @@ mod kill_timer;
 mod linux;
 pub mod members;
 mod posix;
+pub mod relatives;
 #[cfg(test)]
 mod tests;
 

@@ -20,7 +20,7 @@ pub(super) struct KnownSchema {
     wait_counts: AtomicBool,
     bulk: AtomicBool,
     journal: AtomicBool,
-    journal_classes: AtomicBool,
+    journal_level_4: AtomicBool,
     audit_copies: AtomicBool,
 }
 
@@ -58,8 +58,8 @@ impl<S: ReadBackend> HistoryReader<S> {
         self.has_column(ATTEMPTS.name, "details", &self.shared.schema.details).await
     }
 
-    pub(super) async fn has_journal_classes(&self) -> Checked {
-        self.has_column(JOURNAL.name, "error_class", &self.shared.schema.journal_classes).await
+    pub(super) async fn has_journal_level_4(&self) -> Checked {
+        self.has_column(JOURNAL.name, "payload_hash", &self.shared.schema.journal_level_4).await
     }
 
     /// Whether `dtask_audit` can have copies of the rows of `dtask_bulk_tasks`.

@@ -8,6 +8,7 @@ pub mod edit;
 pub(crate) mod error_group;
 pub(crate) mod grant;
 pub mod history_lag;
+pub mod keys;
 pub mod limits;
 pub mod outcome;
 #[cfg(all(test, not(madsim)))]

@@ -23,6 +23,7 @@ pub fn new_task(
     if spec.id.is_empty() {
         spec.id = fresh_id();
     }
+    super::keys::resolve_spec(&mut spec);
     take_task(&mut spec).map(|(task, _)| task)
 }
 

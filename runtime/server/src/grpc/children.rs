@@ -1,8 +1,11 @@
 //! Validates and authorizes the tasks that a worker defines in a journal write: children and
 //! compensations. The node trusts their encoded form, so a worker's bytes never reach it (P19.6).
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
-use dtask_core::journal::JournalChanges;
+use dtask_core::journal::{EntryKind, JournalChanges};
+use dtask_core::spec::task::defaults;
 use dtask_core::spec::{NewTask, child, steps};
 use dtask_core::{limits, namespace};
 use dtask_proto::v1;
@@ -22,7 +25,11 @@ pub(super) fn check_tasks(changes: &mut JournalChanges, context: &RequestContext
     if specs.len() > changes.entries.len() || changes.entries.len() > limits::ROWS_PER_COMMAND_MAX {
         return;
     }
-    let tasks = Vec::from_iter(specs.into_iter().map(|spec| check_spec(spec, context)));
+    let undos = changes.entries.iter().filter(|entry| entry.kind == EntryKind::Undo);
+    let undos = BTreeSet::from_iter(undos.map(|entry| entry.task));
+    let check =
+        |(position, spec): (u32, Bytes)| check_spec(spec, undos.contains(&position), context);
+    let tasks = Vec::from_iter((0..).zip(specs).map(check));
     let refused = changes.entries.iter().filter(|entry| entry.has_task()).find_map(|entry| {
         let error = match tasks.get(entry.task as usize)? {
             Ok(task) => payload_error(&task.profile.kind, &entry.value)?.to_string(),
@@ -38,7 +45,7 @@ pub(super) fn check_tasks(changes: &mut JournalChanges, context: &RequestContext
     }
 }
 
-fn check_spec(encoded: Bytes, context: &RequestContext) -> Result<NewTask, String> {
+fn check_spec(encoded: Bytes, is_undo: bool, context: &RequestContext) -> Result<NewTask, String> {
     if let Some(token) = context.token().filter(|token| !token.grant.children) {
         return Err(format!(
             "access token {} does not allow children or compensations; give the worker a token \
@@ -54,6 +61,9 @@ fn check_spec(encoded: Bytes, context: &RequestContext) -> Result<NewTask, Strin
         .map_err(|error| format!("{error}; please report this bug in the worker's SDK"))?;
     if let Some((field, instead)) = unsupported_field(&spec) {
         return Err(format!("it cannot have {field}; {instead}"));
+    }
+    if is_undo && spec.delivery() != v1::Delivery::AtMostOnce {
+        spec.max_retries.get_or_insert(defaults::COMPENSATION_RETRIES);
     }
     // The id only gives the queue its namespace.
     let id = namespace::qualify(context.namespace.as_deref().unwrap_or_default(), "child");
@@ -93,7 +103,7 @@ fn unsupported_field(spec: &v1::TaskSpec) -> Option<(&'static str, &'static str)
 #[cfg(all(test, not(madsim)))]
 mod tests {
     use dtask_client::api::json;
-    use dtask_core::journal::{EntryKind, EntryState, JournalEntry};
+    use dtask_core::journal::{EntryState, JournalEntry};
 
     use super::*;
 
@@ -153,8 +163,26 @@ mod tests {
     }
 
     #[test]
+    fn compensation_that_names_no_retries_gets_10() {
+        for (kind, fields, retries) in [
+            (EntryKind::Undo, r#""queue":"q""#, 10),
+            (EntryKind::Undo, r#""max_retries":3"#, 3),
+            (EntryKind::Undo, r#""delivery":"at_most_once""#, 0),
+            (EntryKind::Child, r#""queue":"q""#, 3),
+        ] {
+            let state =
+                if kind == EntryKind::Undo { EntryState::Succeeded } else { EntryState::Pending };
+            let entries = vec![JournalEntry::new("a", kind, state, COMMAND.into())];
+            let mut changes = JournalChanges { forget: None, entries, tasks: vec![spec(fields)] };
+            check_tasks(&mut changes, &RequestContext::anonymous());
+            let task = child::read(&changes.tasks[0], "").expect(fields);
+            assert_eq!(task.profile.retry.max_retries, retries, "{kind:?} with {fields}");
+        }
+    }
+
+    #[test]
     fn worker_cannot_send_the_encoded_form() {
-        let task = check_spec(spec(r#""queue":"q""#), &RequestContext::anonymous());
+        let task = check_spec(spec(r#""queue":"q""#), false, &RequestContext::anonymous());
         assert!(checked(child::encode(Ok(&task.expect("valid"))), &[COMMAND]).1.is_err());
     }
 }

@@ -83,7 +83,11 @@ pub(super) fn add_to_frame(frame: &mut LeaderFrame) {
             }
         }
     } else if let LeaderFrame::Written(writes) = frame {
-        writes.iter_mut().flat_map(|it| &mut it.result).flatten().for_each(add_to_entry);
+        writes
+            .iter_mut()
+            .flat_map(|it| &mut it.result)
+            .flat_map(|it| &mut it.waits)
+            .for_each(add_to_entry);
     }
 }
 

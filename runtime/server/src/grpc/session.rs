@@ -279,6 +279,7 @@ mod tests {
             draining,
             lease,
             durable: false,
+            ignores_key_run: false,
         };
         resolve_queues(&mut hello, Some("shop"), Some(&grant)).ok().map(|()| hello)
     }

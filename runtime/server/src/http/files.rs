@@ -45,6 +45,7 @@ files! {
         "api.js"
         "app.js"
         "attempt.js"
+        "axis.js"
         "command.js"
         "copy.js"
         "ends.js"

@@ -13,6 +13,7 @@ use tonic::Code;
 
 pub use super::query::{QueryString, query};
 use super::response::Problem;
+use crate::convert::keys::{self, HASH_PREFIX, KEY_BYTES_MAX, KEY_PREFIX};
 
 /// A route's size limit and error texts for its body.
 #[derive(Clone, Copy, Debug)]
@@ -92,7 +93,7 @@ pub(super) fn set_from_path(
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct IdempotencyHeaders {
-    /// The request id derived from `Idempotency-Key`.
+    /// The request id derived from `Idempotency-Key`, or a step key as it is.
     pub(super) key: Option<String>,
     /// `Idempotency-Retry: true`: the request was sent before, and its outcome is unknown (P8.2).
     pub(super) retry: bool,
@@ -108,7 +109,9 @@ impl IdempotencyHeaders {
                 return Err(ApiError::invalid("Idempotency-Retry", "must be true or false", ""));
             }
         };
-        Ok(Self { key: idempotency_id(headers, max)?, retry })
+        // The operation encodes a step key in the same way, but leaves space for the namespace.
+        let key = step_key(headers).or(idempotency_id(headers, max)?);
+        Ok(Self { key, retry })
     }
 
     /// Overrides a message's `request_id` and `retry` with the headers that are present.
@@ -142,18 +145,15 @@ pub fn idempotency_id(headers: &HeaderMap, max: usize) -> Result<Option<String>,
     {
         return Ok(Some(text.to_owned()));
     }
-
-    if KEY_PREFIX.len() + 2 * key.len() <= max {
-        return Ok(Some(format!("{KEY_PREFIX}{}", hex::encode(key))));
-    }
-    // A caller who could forge a collision could as well send the other key, so the hash need not be cryptographic.
-    Ok(Some(format!("{HASH_PREFIX}{:032x}", xxhash_rust::xxh3::xxh3_128(key))))
+    Ok(Some(keys::request_id(key, max)))
 }
 
-/// Far more than any UUID, hash or signature that clients use as a key.
-const KEY_BYTES_MAX: usize = 1_024;
-const KEY_PREFIX: &str = "key-";
-const HASH_PREFIX: &str = "key-hash-";
+/// The `Idempotency-Key`, if it is that of a durable step.
+fn step_key(headers: &HeaderMap) -> Option<String> {
+    let value = headers.get("idempotency-key")?.as_bytes();
+    let key = unquote(value).unwrap_or_else(|| value.to_vec());
+    String::from_utf8(key).ok().filter(|key| keys::is_step_key(key))
+}
 
 /// The content of `value` if it is a quoted string (RFC 8941), which the IETF draft prescribes.
 fn unquote(value: &[u8]) -> Option<Vec<u8>> {
@@ -219,6 +219,17 @@ mod tests {
         }
         assert_eq!(id_of(r#""a\"b\\""#, 128), id_of(r#"a"b\"#, 128));
         assert_ne!(id_of(r#""a"b""#, 128), id_of(r#"a"b"#, 128), "it is not a quoted string");
+    }
+
+    #[test]
+    fn step_key_is_left_to_the_operation() {
+        for text in ["a:1:é b@5", "\"a:1:é b@5\""] {
+            let mut headers = HeaderMap::new();
+            let value = HeaderValue::from_bytes(text.as_bytes()).expect("a header");
+            headers.insert("idempotency-key", value);
+            let read = IdempotencyHeaders::read(&headers, 128).expect("it is valid");
+            assert_eq!(read.key.as_deref(), Some("a:1:é b@5"));
+        }
     }
 
     #[test]

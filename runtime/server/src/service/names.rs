@@ -9,9 +9,10 @@ use dtask_core::namespace;
 use dtask_proto::v1;
 
 use super::{Api, fresh_id};
+use crate::convert::keys;
 
 impl Api {
-    /// Qualifies task ids, request ids or queue names. Empty names stay empty.
+    /// Qualifies names, such as those of queues. Empty names stay empty.
     pub(super) fn qualify(&self, names: &mut [&mut String]) {
         let Some(space) = &self.context.namespace else { return };
         for name in names.iter_mut().filter(|name| !name.is_empty()) {
@@ -19,11 +20,26 @@ impl Api {
         }
     }
 
+    /// Qualifies a task id, for which a client may send a step key.
+    pub(super) fn qualify_id(&self, id: &mut String) {
+        keys::resolve_task_id(id);
+        self.qualify(&mut [id]);
+    }
+
+    /// Qualifies a request id. A step key becomes one of at most `max` characters.
+    pub(super) fn qualify_request_id(&self, id: &mut String, max: usize) {
+        if keys::is_step_key(id) {
+            let prefix = self.context.namespace.as_ref().map_or(0, |space| space.len() + 1);
+            *id = keys::request_id(id.as_bytes(), max.saturating_sub(prefix));
+        }
+        self.qualify(&mut [id]);
+    }
+
     /// Qualifies the ids and names of new tasks. Their queues, steps and upstream tasks take the
     /// namespace from the id. A missing id is generated here, unless it derives from `request_id`.
-    pub(super) fn qualify_tasks(&self, request_id: &mut String, tasks: &mut [v1::TaskSpec]) {
+    pub(super) fn qualify_tasks(&self, request_id: &str, tasks: &mut [v1::TaskSpec]) {
+        tasks.iter_mut().for_each(keys::resolve_spec);
         let Some(space) = &self.context.namespace else { return };
-        self.qualify(&mut [request_id]);
         for task in tasks {
             if task.id.is_empty() && request_id.is_empty() {
                 task.id = fresh_id();

@@ -7,6 +7,7 @@ use dtask_core::limits::MESSAGE_BYTES_MAX;
 use dtask_proto::v1;
 
 use super::forward::{ForwardKind, Forwarded, LeaderCall};
+use super::idempotency::ID_MAX;
 use super::{Api, Localize};
 use crate::operations::operations;
 
@@ -60,8 +61,14 @@ macro_rules! operation_types {
 macro_rules! qualify {
     ($api:ident, $request:ident, manual) => {};
     ($api:ident, $request:ident, [$($field:ident),*]) => {
-        $api.qualify(&mut [$(&mut $request.$field),*])
+        $(qualify!($api, $request, field $field);)*
     };
+    ($api:ident, $request:ident, field id) => { $api.qualify_id(&mut $request.id) };
+    ($api:ident, $request:ident, field task_id) => { $api.qualify_id(&mut $request.task_id) };
+    ($api:ident, $request:ident, field request_id) => {
+        $api.qualify_request_id(&mut $request.request_id, ID_MAX)
+    };
+    ($api:ident, $request:ident, field $name:ident) => { $api.qualify(&mut [&mut $request.$name]) };
 }
 
 macro_rules! handle {

@@ -64,6 +64,7 @@ impl Runner for ExecRunner {
             cwd: payload.cwd,
             stdin: payload.stdin.unwrap_or_default().into(),
             stdout: if is_child { StdoutUse::LoggedResult } else { StdoutUse::Logged },
+            is_text: payload.text,
             upstreams: assignment.upstreams,
             saved: assignment.saved,
             // `dtask run` reads only the first run, and not those of a retry or trigger.

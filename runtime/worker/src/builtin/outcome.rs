@@ -29,16 +29,17 @@ pub(super) enum StdoutUse {
 /// The part of stdout that becomes the result, within the size limit.
 pub(super) struct CapturedStdout {
     usage: StdoutUse,
+    is_text: bool,
     data: VecDeque<u8>,
 }
 
 impl CapturedStdout {
-    pub(super) const fn new(usage: StdoutUse) -> Self {
-        Self { usage, data: VecDeque::new() }
+    pub(super) const fn new(usage: StdoutUse, is_text: bool) -> Self {
+        Self { usage, is_text, data: VecDeque::new() }
     }
 
     pub(super) fn into_result(self) -> Bytes {
-        result_of(self.data.into())
+        if self.is_text { text_of(self.data.into()) } else { result_of(self.data.into()) }
     }
 
     pub(super) fn push(&mut self, data: &[u8]) {
@@ -66,6 +67,11 @@ pub(super) fn result_of(data: Vec<u8>) -> Bytes {
     if serde_json::from_slice::<&serde_json::value::RawValue>(&data).is_ok() {
         return Bytes::copy_from_slice(data.trim_ascii());
     }
+    text_of(data)
+}
+
+/// Converts text to a JSON string without its final newline. Binary data stays as it is.
+fn text_of(data: Vec<u8>) -> Bytes {
     match std::str::from_utf8(&data) {
         Ok(text) => {
             let text = text.strip_suffix('\n').unwrap_or(text);

@@ -83,6 +83,7 @@ impl Runner for CommandRunner {
             upstreams: assignment.upstreams,
             saved: assignment.saved,
             stdout: StdoutUse::Result,
+            is_text: false,
             attached: false,
             grace: self.processes.grace,
             memory: self.processes.memory,
@@ -106,6 +107,8 @@ pub(super) struct ProcessSpec {
     pub(super) upstreams: Bytes,
     pub(super) saved: Bytes,
     pub(super) stdout: StdoutUse,
+    /// Stdout is never read as JSON.
+    pub(super) is_text: bool,
     /// A client reads the output live, and a slow reader slows the process.
     pub(super) attached: bool,
     pub(super) grace: Grace,
@@ -225,7 +228,7 @@ impl ProcessSpec {
         let child = group.child();
         let stdin = write_stdin(child.stdin.take(), std::mem::take(&mut self.stdin));
         let (stdout, stderr) = (child.stdout.take(), child.stderr.take());
-        let mut captured = CapturedStdout::new(self.stdout);
+        let mut captured = CapturedStdout::new(self.stdout, self.is_text);
         let mut delays = RequestedDelays::default();
         let mut stderr_tail = StderrTail::default();
         let is_cut_off = AtomicBool::new(false);

@@ -32,6 +32,7 @@ fn assignment(token: u64, kind: &str, payload: impl Into<Bytes>) -> Assignment {
         trace: dtask_core::spec::TraceContext::default(),
         journal: None,
         stores_error_class: true,
+        key_run: None,
     }
 }
 

@@ -7,7 +7,7 @@ import asyncio
 import sys
 import time
 from collections import Counter
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from concurrent.futures import Executor
 from contextlib import suppress
 from typing import Any, NoReturn
@@ -18,6 +18,7 @@ from dtask.context import Context, current
 from dtask.durable import DurableSignature
 from dtask.errors import DTaskError, NotFound, Suspended, refusal
 from dtask.flow import Flow
+from dtask.flow_steps import Steps
 from dtask.flow_values import EventMismatch
 from dtask.model import status_numbers
 from dtask.replay import Replay, ReplayError
@@ -44,7 +45,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def run(app: App, arguments: argparse.Namespace) -> int:
-    """Prints one line for each run that cannot continue and a summary, and returns the exit status."""
+    """Prints one line for each run that cannot continue, each warning and a summary, and returns the exit status."""
     app.signatures()
     try:
         return loop.run(app._loader.take_loop(), _check(app, arguments.server, arguments.access))
@@ -54,7 +55,7 @@ def run(app: App, arguments: argparse.Namespace) -> int:
 
 
 async def _check(app: App, server: str | None, access: str | None) -> int:
-    checked = broken = 0
+    checked = broken = warned = 0
     skipped: Counter[str] = Counter()
     async with AsyncClient(server, access=access if server or access else app.access) as client:
         request = api.ListTasksRequest(status=_UNFINISHED, page_size=_PAGE_SIZE, view=t.VIEW_BRIEF)
@@ -65,18 +66,19 @@ async def _check(app: App, server: str | None, access: str | None) -> int:
                     continue
                 # The task may have been deleted since it was listed.
                 with suppress(NotFound):
-                    async for run, problem in _check_task(app, client, task.id):
-                        checked, broken = checked + 1, broken + bool(problem)
-                        if problem:
-                            print(f"{task.id} run {run.run} ({task.type}): {problem}")
+                    async for run, problem, warnings in _check_task(app, client, task.id):
+                        checked, broken, warned = checked + 1, broken + bool(problem), warned + len(warnings)
+                        for line in filter(None, [problem, *(f"warning: {it}" for it in warnings)]):
+                            print(f"{task.id} run {run.run} ({task.type}): {line}")
     for type, count in sorted(skipped.items()):
         print(f"not checked: the app has no function {type!r}, which is the type of {_counted(count, 'durable task')}")
-    print(f"checked {_counted(checked, 'run')}: {broken or 'none'} would diverge")
+    summary = f"checked {_counted(checked, 'run')}: {broken or 'none'} would diverge"
+    print(f"{summary}; {_counted(warned, 'warning')}" if warned else summary)
     return 1 if broken else 0
 
 
-async def _check_task(app: App, client: AsyncClient, id: str) -> AsyncIterator[tuple[t.Run, str]]:
-    """Yields each run that a worker may still replay, with its problem or an empty string."""
+async def _check_task(app: App, client: AsyncClient, id: str) -> AsyncIterator[tuple[t.Run, str, list[str]]]:
+    """Yields each run that a worker may still replay, with its problem or an empty string, and its warnings."""
     # Importing the test kit is too slow for every start of a worker.
     from dtask.testing import capture
 
@@ -87,12 +89,14 @@ async def _check_task(app: App, client: AsyncClient, id: str) -> AsyncIterator[t
         runs = [it async for page in _pages(client, "ListRuns", request, api.ListRunsResponse) for it in page.runs]
     for run in runs:
         if run.status in _UNFINISHED and (entries := await _entries(client, id, run.run)) is not None:
+            warnings: list[str] = []
             # Code outside steps must not reach the cluster either.
             with capture(app):
-                problem = await asyncio.create_task(_replay(app.tasks[task.type].signature, task, run, entries))
+                replaying = _replay(app.tasks[task.type].signature, task, run, entries, warnings.extend)
+                problem = await asyncio.create_task(replaying)
             if problem and run.cause in (t.RUN_CAUSE_TRIGGER, t.RUN_CAUSE_RETRY):
                 problem += " (replayed with the task's arguments; this run may have its own)"
-            yield run, problem
+            yield run, problem, warnings
 
 
 async def _pages(client: AsyncClient, method: str, request: Any, kind: type[Page]) -> AsyncIterator[Page]:
@@ -115,7 +119,10 @@ async def _entries(client: AsyncClient, id: str, run: int) -> list[w.JournalEntr
                 below = change.name + "/"
                 entries = {name: it for name, it in entries.items() if not name.startswith(below)}
             elif change.action not in _ACTIONS_WITHOUT_ENTRY:
-                entries[change.name] = _entry(change)
+                entry, earlier = _entry(change), entries.get(change.name, change)
+                entry.fingerprint = change.fingerprint or (0 if change.action == "waiting" else earlier.fingerprint)
+                entry.child_number = change.child_number or earlier.child_number
+                entries[change.name] = entry
     return list(entries.values())
 
 
@@ -136,40 +143,60 @@ async def _stop(*_: Any, **__: Any) -> NoReturn:
     raise Suspended("")
 
 
+class _ReadOnlySteps(Steps):
+    _try = _stop
+
+
 class _ReadOnlyFlow(Flow):
-    _run_body = _stop
+    _steps_class = _ReadOnlySteps
 
 
-async def _replay(signature: Signature, task: t.Task, run: t.Run, entries: list[w.JournalEntry]) -> str:
-    """Replays a run without the app's middleware, which may have effects. Returns its problem, if it has one."""
+async def _replay(
+    signature: Signature,
+    task: t.Task,
+    run: t.Run,
+    entries: list[w.JournalEntry],
+    warn: Callable[[list[str]], object] = lambda _: None,
+) -> str:
+    """Returns the problem of a run, if it has one, and passes its warnings to `warn`."""
     if not isinstance(signature, DurableSignature):
         return "the function is no longer durable"
     assignment = w.AttemptAssignment(task_id=task.id, task_name=task.name, kind=task.type, payload=task.payload)
     assignment.run, assignment.attempt, assignment.scheduled_for_us = run.run, run.attempts + 1, run.scheduled_for
     assignment.queue, assignment.timezone = task.queue, task.timezone if task.cron_expr else ""
     assignment.tags.update(task.tags)
+    assignment.journal.entries.extend(entries)
+    problem, replay = await replay_attempt(signature, assignment)
+    warn([] if problem else replay.warnings)
+    return problem
+
+
+async def replay_attempt(signature: DurableSignature, assignment: w.AttemptAssignment) -> tuple[str, Replay]:
+    """Replays a journal without the app's middleware, which may have effects. The problem is empty if there is none."""
+    entries, assignment.stores_error_class = assignment.journal.entries, True
     context = Context.of(assignment, time.time_ns() // 1000, lambda _: None)
-    reset = {it.name for it in entries if it.state == w.ENTRY_STATE_RESET}
+    reset = {it.name: it.child_number or 1 for it in entries if it.state == w.ENTRY_STATE_RESET}
 
     async def commit(write: w.JournalWrite) -> w.JournalWritten:
         # A child that a retry has reset is written again while later entries are still unread.
-        return w.JournalWritten() if write.entries[0].name in reset else await _stop()
+        number = reset.get(write.entries[0].name)
+        return w.JournalWritten(child_number=number) if number else await _stop()
 
-    replay = Replay(0, entries, commit)
+    replay = Replay(context, entries, commit)
     context._flow = _ReadOnlyFlow(context, replay, signature._values, Executor())
     current.set(context)
     try:
-        signature.decode(task.payload)
+        signature.decode(assignment.payload)
         await signature._invoke(context)
     except (PayloadMismatch, EventMismatch, ReplayError) as error:
-        return str(error)
+        return str(error), replay
     except Suspended:
         pass
     except Exception as error:
         # After its whole journal, a run may fail as it would have with the earlier code.
-        if replay._unread:
-            return f"the replay raised {error!r}"
-    return ""
+        if replay.is_replaying:
+            return f"the replay raised {error!r}", replay
+    return "", replay
 
 
 def _counted(count: int, noun: str) -> str:

@@ -15,6 +15,7 @@ from itertools import islice
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from dtask import by_name, hooks
+from dtask.entry_identity import leading, of_task
 from dtask.errors import TaskFailed, TimedOut, task_failure
 from dtask.flow_values import read_event, unreadable, without_sets
 from dtask.replay import Replay, ReplayError, Scope, check_full_name, check_name, diverged, pending, succeeded, wait_ms
@@ -44,12 +45,22 @@ _REFUSED_OPTIONS = {
 class Child(Generic[R]):
     """A child task that `flow.start` has started. Pass it to `flow.join`."""
 
-    __slots__ = ("name", "_entry", "_reader", "_scopes")
+    __slots__ = ("name", "_entry", "_reader", "_scopes", "_parent")
 
-    def __init__(self, entry: w.JournalEntry, reader: Reader, scopes: Sequence[Scope]) -> None:
+    def __init__(self, entry: w.JournalEntry, reader: Reader, scopes: Sequence[Scope], parent: str = "") -> None:
         self.name: str = entry.name
         """The full name of its journal entry."""
-        self._entry, self._reader, self._scopes = entry, reader, scopes
+        self._entry, self._reader, self._scopes, self._parent = entry, reader, scopes, parent
+
+    @property
+    def id(self) -> str:
+        """The id of its task. Pass it to a step that sends the child an event, for example."""
+        if not (number := self._entry.child_number):
+            raise LookupError(
+                f"the id of the child `{self.name}` is unknown, because it was started below feature level 4 or by a "
+                "worker of version 0.3.0; find it with client.journal(id) in a step"
+            )
+        return f"{self._parent.partition('~')[0]}~child.{number}"
 
     def __repr__(self) -> str:
         return f"<child {self.name}>"
@@ -61,16 +72,17 @@ class Children:
         self._encoded = b""
         """The latest task that was encoded. The items of a map usually share it, which saves memory."""
 
-    async def start(self, name: str, call: Call[T]) -> Child[T]:
-        name = self._replay.full_name(name)
-        _check_call(name, call)
-        entry = self._replay.take(name, w.ENTRY_KIND_CHILD)
+    async def start(self, name: str, call: Call[T], any_input: bool) -> Child[T]:
+        named = self._replay.name(name, w.ENTRY_KIND_CHILD)
+        _check_call(name := named.full, call)
+        entry = self._replay.take_matching(named, fingerprint := _fingerprint(call, any_input))
         if entry is None or entry.state == w.ENTRY_STATE_RESET:
-            new = pending(name, w.ENTRY_KIND_CHILD, value=call.payload)
-            await self._replay.write_all([new], [self._task(name, call)], is_new=entry is None)
-            entry = pending(name, w.ENTRY_KIND_CHILD)
+            self._replay.check_may_start(name, named.kind, is_new=entry is None)
+            new = pending(name, named.kind, value=call.payload, fingerprint=self._replay.recordable(fingerprint))
+            answer = await self._replay.write_all([new], [self._task(name, call)], is_new=entry is None)
+            entry = pending(name, named.kind, child_number=answer.child_number)
         self._replay.note_child(entry)
-        return Child(entry, call.reader, tuple(self._replay.scopes))
+        return Child(entry, call.reader, tuple(self._replay.scopes), self._replay.context.task_id)
 
     async def join(self, child: Child[Any]) -> Any:
         if not isinstance(child, Child):
@@ -83,17 +95,19 @@ class Children:
             self._replay.suspend(child.name)
         return _failure(child._entry) or _result(child._entry, child._reader)
 
-    async def undo(self, name: str, call: Call[Any]) -> None:
-        name = self._replay.full_name(name)
-        _check_call(name, call)
-        if self._replay.take(name, w.ENTRY_KIND_UNDO) is None:
-            await self._replay.write_all([succeeded(name, w.ENTRY_KIND_UNDO, call.payload)], [self._task(name, call)])
+    async def undo(self, name: str, call: Call[Any], any_input: bool) -> None:
+        named = self._replay.name(name, w.ENTRY_KIND_UNDO)
+        _check_call(name := named.full, call)
+        if self._replay.take_matching(named, fingerprint := _fingerprint(call, any_input)) is None:
+            entry = succeeded(name, named.kind, call.payload, self._replay.recordable(fingerprint))
+            await self._replay.write_all([entry], [self._task(name, call)])
 
     async def map(self, name: str, given: Iterable[Call[Any]]) -> Any:
-        name = self._replay.full_name(name)
-        calls, fingerprint = await _collect(name, given)
+        name = self._replay.name(name, w.ENTRY_KIND_MAP).full
+        calls, marker = await _collect(name, given)
         recorded = self._replay.take(name, w.ENTRY_KIND_MAP)
-        if recorded is not None and recorded.value != fingerprint:
+        if recorded is not None and recorded.value != marker.value and recorded.fingerprint != marker.fingerprint:
+            self._replay.mismatched_input = marker.fingerprint
             raise diverged(f"reached the map `{name}` with other items than are recorded")
         entries: list[w.JournalEntry] = []
         unwritten: list[tuple[str, bytes, bytes]] = []
@@ -105,7 +119,9 @@ class Children:
                 unwritten.append((item, call.payload, self._task(item, call)))
             else:
                 entries.append(entry)
-        head = [succeeded(name, w.ENTRY_KIND_MAP, fingerprint)] if recorded is None else []
+        head = [marker] if recorded is None else []
+        if head or unwritten:
+            self._replay.check_may_start(name, w.ENTRY_KIND_MAP, is_new=is_new)
         await self._write_items(head, unwritten, is_new=is_new)
         if unwritten or any(it.state == w.ENTRY_STATE_PENDING for it in entries):
             self._replay.suspend(name)
@@ -130,18 +146,26 @@ class Children:
             await self._replay.write_all(entries, tasks, is_new=is_new)
 
     async def first(
-        self, name: str, tasks: Mapping[str, Call[Any]], events: Sequence[tuple[str, Guard]], timeout: Duration | None
+        self,
+        name: str,
+        tasks: Mapping[str, Call[Any]],
+        events: Sequence[tuple[str, Guard]],
+        timeout: Duration | None,
+        any_input: bool,
     ) -> Any:
-        name = self._replay.full_name(name)
-        candidates = _candidates(name, tasks, events)
+        named = self._replay.name(name, w.ENTRY_KIND_FIRST)
+        candidates = _candidates(name := named.full, tasks, events)
         if (race := self._replay.take(name, w.ENTRY_KIND_FIRST)) is None:
-            race, *entries = await self._write_race(name, candidates, timeout)
+            self._replay.check_may_start(name, named.kind)
+            race, *entries = await self._write_race(name, candidates, timeout, any_input)
         else:
             entries = []
             for key, candidate in candidates.items():
                 kind = w.ENTRY_KIND_CHILD if isinstance(candidate, Call) else w.ENTRY_KIND_EVENT
                 if (entry := self._replay.take(f"{name}/{key}", kind)) is None:
                     raise diverged(f"reached the race `{name}` with the new candidate `{key}`")
+                if isinstance(candidate, Call):
+                    self._replay.compare(named, _fingerprint(candidate, any_input), entry)
                 entries.append(entry)
             if other := self._replay.unread_candidate(name):
                 raise diverged(f"reached the race `{name}` without its recorded candidate `{other}`")
@@ -153,13 +177,14 @@ class Children:
         winner = dict(zip(candidates, entries, strict=True)).get(key)
         if winner is None or winner.state == w.ENTRY_STATE_PENDING:
             self._replay.suspend(name)
+        given = next(str.__str__(it) for it in (*tasks, *dict(events)) if check_name(it) == key)
         if isinstance(candidate := candidates[key], Call):
-            return _failure(winner) or (key, _result(winner, candidate.reader))
+            return _failure(winner) or (given, _result(winner, candidate.reader))
         value = read_event(winner, candidate)
-        return value if isinstance(value, Exception) else (key, value)
+        return value if isinstance(value, Exception) else (given, value)
 
     async def _write_race(
-        self, name: str, candidates: Mapping[str, Call[Any] | Guard], timeout: Duration | None
+        self, name: str, candidates: Mapping[str, Call[Any] | Guard], timeout: Duration | None, any_input: bool
     ) -> list[w.JournalEntry]:
         """Returns the entry of the race, and then those of its candidates."""
         entries = [pending(name, w.ENTRY_KIND_FIRST, after_ms=None if timeout is None else wait_ms(name, timeout))]
@@ -168,9 +193,10 @@ class Children:
             if isinstance(candidate, Call):
                 task = tasks.setdefault(self._task(f"{name}/{key}", candidate), len(tasks))
                 entries.append(pending(f"{name}/{key}", w.ENTRY_KIND_CHILD, value=candidate.payload, task=task))
+                entries[-1].fingerprint = self._replay.recordable(_fingerprint(candidate, any_input))
             else:
                 entries.append(pending(f"{name}/{key}", w.ENTRY_KIND_EVENT))
-        answered = {it.name: it for it in await self._replay.write_all(entries, tasks)}
+        answered = {it.name: it for it in (await self._replay.write_all(entries, tasks)).waits}
         return [answered.get(it.name, it) for it in entries]
 
     def _task(self, name: str, call: Call[Any]) -> bytes:
@@ -202,6 +228,10 @@ def _spec(call: Call[Any]) -> t.TaskSpec:
     return t.TaskSpec(type=call.type, durable=call.durable, **fields(given))
 
 
+def _fingerprint(call: Call[Any], any_input: bool) -> int:
+    return of_task(call.type, None if any_input else call.payload)
+
+
 def _check_call(name: str, call: object) -> None:
     if not isinstance(call, Call):
         raise ReplayError(f"`{name}` needs a call, not {type(call).__name__}; pass function.call(arguments)")
@@ -216,21 +246,23 @@ async def _in_turns(items: Iterable[T]) -> AsyncIterator[T]:
             await asyncio.sleep(0)
 
 
-async def _collect(name: str, given: Iterable[Call[Any]]) -> tuple[list[Call[Any]], bytes]:
-    """The items of a map, and their fingerprint."""
+async def _collect(name: str, given: Iterable[Call[Any]]) -> tuple[list[Call[Any]], w.JournalEntry]:
+    """The items of a map, and its own entry. Workers of version 0.3.0 compare only the value of that."""
     if not isinstance(given, Iterable):
         raise ReplayError(f"the map `{name}` needs a list of calls, not {type(given).__name__}")
     calls: list[Call[Any]] = []
-    digest = hashlib.sha256()
+    digest, fingerprint = hashlib.sha256(), hashlib.sha256()
     async for call in _in_turns(islice(given, MAP_ITEMS_MAX + 1)):
         _check_call(f"{name}/{len(calls)}", call)
         for part in (call.type.encode(errors="replace"), call.payload):
             digest.update(len(part).to_bytes(8, "big") + part)
+            fingerprint.update(len(part).to_bytes(4, "big") + part)
         calls.append(_snapshot(call))
     if len(calls) > MAP_ITEMS_MAX:
         raise ReplayError(f"the map `{name}` has more than {MAP_ITEMS_MAX} items; give each child several of them")
     check_full_name(f"{name}/{max(len(calls) - 1, 0)}")
-    return calls, f"{len(calls)}:{digest.hexdigest()[:16]}".encode()
+    value = f"{len(calls)}:{digest.hexdigest()[:16]}".encode()
+    return calls, succeeded(name, w.ENTRY_KIND_MAP, value, leading(fingerprint.digest()))
 
 
 def _snapshot(call: Call[T]) -> Call[T]:

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import builtins
 import threading
-from collections.abc import Callable, Coroutine, Mapping
+from collections.abc import Callable, Coroutine, Iterator, Mapping
+from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from datetime import datetime
@@ -84,7 +85,7 @@ class Context:
         "task_id", "task_name", "type", "run", "attempt", "token", "body", "cancelled", "step", "last_save", "last_progress",
         "timezone", "queue", "tags", "traceparent", "tracestate",
         "_scheduled_for_us", "_started_us", "_timeout_ms", "_write", "_waiter", "_upstreams", "_saved",
-        "_saved_guard", "_error", "_progress", "_rules", "_stores_error_class", "_flow",
+        "_saved_guard", "_error", "_progress", "_rules", "_stores_error_class", "_flow", "_is_only_step_stopped",
     )  # fmt: skip
 
     def __init__(
@@ -276,6 +277,18 @@ class Context:
 
     def cancel(self) -> None:
         """Tells the handler to end. The worker does this; tests may."""
-        self.cancelled = True
+        self.cancelled, self._is_only_step_stopped = True, False
         if self._waiter is not None:
             self._waiter.set()
+
+    @contextmanager
+    def _stopping_step(self) -> Iterator[None]:
+        """Tells the running step of a durable function to end. A `cancel` in the meantime stays in effect."""
+        was_cancelled = self.cancelled
+        self.cancel()
+        self._is_only_step_stopped = not was_cancelled
+        try:
+            yield
+        finally:
+            if self._is_only_step_stopped:
+                self.cancelled, self._waiter = False, None

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Literal
 
-from dtask import schedules
+from dtask import clock, schedules
 from dtask.errors import LEVEL_3_MARK, Conflict, DTaskError, Invalid, NotFound
 from dtask.option_values import converter
 from dtask.spec import option_name
@@ -24,6 +24,11 @@ if TYPE_CHECKING:
 APP_TAG, ID_TAG = "dtask.app", "dtask.schedule"
 # The note of a schedule that was paused because it could not be deleted yet. Later releases compare it.
 REMOVED = "removed from the app's declared schedules"
+# The start of a durable schedule that could not be deleted yet: an unusual time in 2099, which cron expressions still
+# reach. The cluster would refuse an end in the past. Later releases compare it.
+_NEVER = 4_071_111_111_000_000
+# With these fields, a schedule could fire before that start, or have no fire time after it.
+_RESET_BY_POSTPONING = ("ends_at", "every_from", "calendars", "on_closed", "business_day")
 # The defaults that the cluster fills in. Only a dry run depends on them; a test compares them with the cluster's.
 _DEFAULTS: dict[str, Any] = {
     name: converter(name, it)(it.default) if it.kind == "choice" else it.default
@@ -123,11 +128,13 @@ async def _apply(words: Words, app: str, spec: t.TaskSpec, dry_run: bool, adopt:
     if before is None or (isinstance(after, t.Task) and after.incarnation != before.incarnation):
         return ScheduleChange(spec.id, "create")
     old, new = _definition(before), _definition(after)
-    changed = sorted(option_name(name) for name in old.keys() | new.keys() if old.get(name) != new.get(name))
-    if before.paused.note == REMOVED:
+    was_postponed, was_paused = before.starts_at == _NEVER, before.paused.note == REMOVED
+    names = (old.keys() | new.keys()) - ({"starts_at", *_RESET_BY_POSTPONING} if was_postponed else set())
+    changed = sorted(option_name(name) for name in names if old.get(name) != new.get(name))
+    if was_postponed or was_paused:
         changed.append("resumed")
-        if not dry_run:
-            await words.resume(spec.id)
+    if was_paused and not dry_run:
+        await words.resume(spec.id)
     return ScheduleChange(spec.id, "update" if changed else "keep", ", ".join(changed))
 
 
@@ -187,9 +194,10 @@ def _set_fields(message: t.Task | t.TaskSpec | t.Step, prefix: str) -> dict[str,
 
 
 async def _remove(words: Words, task: t.Task, dry_run: bool) -> ScheduleChange:
-    """Deletes a schedule. If it is running, it is paused instead, so that the run finishes and no other one starts."""
-    running = task.status == t.TASK_STATUS_RUNNING
-    if not dry_run:
+    """Deletes a schedule. If it is running, it stops firing instead, so that the run finishes."""
+    if dry_run:
+        running = task.status == t.TASK_STATUS_RUNNING or (task.durable and await _has_started_run(words, task))
+    else:
         try:
             await words.delete(task.id)
             running = False
@@ -199,8 +207,47 @@ async def _remove(words: Words, task: t.Task, dry_run: bool) -> ScheduleChange:
             if error.reason != "RUNNING":
                 raise
             running = True
-            if not task.HasField("paused"):
-                await words.pause(task.id, REMOVED)
+            await _stop_firing(words, task.id)
     if running:
         return ScheduleChange(task.id, "pause", "it is running, so a later sync will delete it")
     return ScheduleChange(task.id, "delete")
+
+
+async def _has_started_run(words: Words, task: t.Task) -> bool:
+    request = w.ListRunsRequest(task_id=task.id, order_by="run desc", page_size=1_000)
+    async for page in words._pages("ListRuns", request, w.ListRunsResponse):
+        if any(run.attempts and not run.HasField("finished_at") for run in page.runs):
+            return True
+    return False
+
+
+async def _stop_firing(words: Words, id: str) -> None:
+    """A pause would hold a durable run at its next step, so the start of such a schedule is postponed instead."""
+    task = (await words.get(id)).message
+    # A run that prevents a deletion without running is durable, even if its schedule no longer is.
+    if not task.durable and task.status == t.TASK_STATUS_RUNNING:
+        if not task.HasField("paused"):
+            await words.pause(id, REMOVED)
+        return
+    # The cluster reports no next fire time during a pause, or while an interval waits for the end of a run.
+    may_fire = task.HasField("next_run_at") or task.HasField("paused") or task.every_from == t.EVERY_FROM_FINISH
+    has_ended = task.HasField("ends_at") and task.ends_at <= clock.time_us()
+    try:
+        if may_fire and not has_ended:
+            await _postpone(words, id)
+        # Version 0.3.0 paused durable schedules too.
+        if task.paused.note == REMOVED and task.status != t.TASK_STATUS_CANCELLED:
+            await words.resume(id)
+    except Conflict as error:
+        if error.reason != "TERMINAL":
+            raise
+
+
+async def _postpone(words: Words, id: str) -> None:
+    request = w.UpdateTaskRequest(task=t.TaskSpec(id=id, starts_at=_NEVER), reset=_RESET_BY_POSTPONING)
+    try:
+        await words._call("UpdateTask", request, t.Task)
+    except Invalid:
+        # The cron expression has no fire time that late, for example because it names a year.
+        request.task.cron_expr = "@daily"
+        await words._call("UpdateTask", request, t.Task)

@@ -37,7 +37,7 @@ def install(app: App) -> None:
             return await call_next()
         if app.tasks[context.type].signature.is_async:
             if context._flow is not None:
-                context._flow._in_thread = lambda step: sync_to_async(step)()
+                context._flow._steps.in_thread = lambda step: sync_to_async(step)()
             # As in an ASGI request, the attempt's queries run in a thread of its own, which ends with the attempt.
             async with ThreadSensitiveContext():
                 try:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from concurrent.futures import Executor
-from functools import cached_property, partial
+from functools import cached_property
 from typing import Any
 
 from dtask.context import Context
@@ -12,7 +12,7 @@ from dtask.errors import Suspended, class_name
 from dtask.flow import Flow
 from dtask.flow_values import SET_REFUSED, FlowValues, has_set
 from dtask.outcome import Outcome
-from dtask.replay import Commit, Replay, ReplayError
+from dtask.replay import Commit, Replay, ReplayError, Yielded
 from dtask.task import Ending, PayloadMismatch, Signature
 from dtask.v1 import worker_pb2 as w
 
@@ -40,16 +40,24 @@ class DurableSignature(Signature):
                 raise PayloadMismatch(f"invalid payload for {self.function.__qualname__}: {name}: {SET_REFUSED}")
         return arguments
 
-    def attach(self, context: Context, journal: Iterable[w.JournalEntry], commit: Commit, threads: Executor) -> None:
+    def attach(
+        self, context: Context, journal: Iterable[w.JournalEntry], commit: Commit, threads: Executor, key_run: int = 0
+    ) -> None:
         """Gives the context of an attempt its Flow."""
-        context._flow = Flow(context, Replay(context.token, journal, commit), self._values, threads, self._app)
+        context._flow = Flow(context, Replay(context, journal, commit, key_run), self._values, threads, self._app)
 
     def _invoke(self, context: Context) -> Any:
         # The package `dtask.worker` imports this module.
         from dtask.worker.coroutine import Killable
 
-        assert context._flow is not None
-        return context._flow._run(Killable(partial(super()._invoke, context)))
+        flow, invoke = context._flow, super()._invoke
+        assert flow is not None
+
+        def begin() -> Any:
+            flow._replay.site.coroutine = invoke(context)
+            return flow._replay.site.coroutine
+
+        return flow._calls.run(Killable(begin))
 
     async def await_(self, context: Context) -> Ending:
         flow = context._flow
@@ -57,9 +65,11 @@ class DurableSignature(Signature):
         try:
             ending = await super().await_(context)
         except BaseException:
-            if not isinstance(flow._halt, Suspended):
+            if not isinstance(flow._calls.halt, Suspended):
                 raise
-        if isinstance(halt := flow._halt, Suspended):
+        if isinstance(halt := flow._calls.halt, Yielded):
+            return Ending(False, again_after_ms=0)
+        if isinstance(halt, Suspended):
             return Ending(False, awaits=halt.name)
         if isinstance(halt, ReplayError):
             return Ending(

@@ -5,11 +5,13 @@ from __future__ import annotations
 import inspect
 import operator
 import typing
+import uuid
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
+from datetime import date, datetime
 from functools import partial, reduce
-from types import UnionType
+from types import BuiltinMethodType, FunctionType, MethodType, UnionType
 from typing import Any, Generic, TypeVar
 
 from dtask.errors import Fail
@@ -25,6 +27,8 @@ T = TypeVar("T")
 
 # Calls in a `for` over a set would meet each other's results in a replay.
 SET_REFUSED = "it contains a set, whose order can differ in a replay; use a sorted list"
+# These have no annotations. Without exact values, programs rely on getting their results as strings.
+_RESULT_TYPES = {datetime.now: datetime, datetime.utcnow: datetime, date.today: date, uuid.uuid4: uuid.UUID}
 
 
 @dataclass(frozen=True)
@@ -42,10 +46,20 @@ class FlowValues:
     """The guards of one durable function. Its steps are often closures, so guards are kept by their code."""
 
     def __init__(self, function: Callable[..., Any], exact: bool) -> None:
-        self._function, self._exact = function, exact
+        self.function, self._exact = function, exact
         self._guards: dict[tuple[Any, ...], tuple[Any, Guard]] = {}
 
     def step(self, function: Callable[..., Any]) -> Guard:
+        if self._exact and type(function) in (FunctionType, BuiltinMethodType) and function in _RESULT_TYPES:
+            return self._guard(self.function, "result", _RESULT_TYPES[function])
+        plain = function.__func__ if type(function) is MethodType else function
+        if type(plain) is FunctionType and not plain.__dict__:
+            # A signature costs more than the rest of a replayed step. Only it can handle undefined names, though.
+            try:
+                annotation = plain.__annotations__.get("return", Any)
+            except Exception:
+                annotation = _annotations(function)[1]
+            return self._guard(plain, "result", annotation)
         annotation = function if isinstance(function, type) else _annotations(function)[1]
         return self._guard(self._owner(function), "result", annotation)
 
@@ -60,7 +74,7 @@ class FlowValues:
         return self._guard(owner, "state", _union([it for it in members if it not in (*ends, Any)], parameter))
 
     def event(self, annotation: Any) -> Guard:
-        return self._guard(self._function, "event", annotation)
+        return self._guard(self.function, "event", annotation)
 
     def _owner(self, function: Callable[..., Any]) -> Callable[..., Any]:
         """The Python function in whose module the annotations of `function` are evaluated."""
@@ -70,7 +84,7 @@ class FlowValues:
         for candidate in (getattr(function, "__func__", function), type(function).__call__):
             if inspect.isfunction(candidate):
                 return candidate
-        return self._function
+        return self.function
 
     def _guard(self, owner: Callable[..., Any], role: str, annotation: Any) -> Guard:
         key = owner.__module__, getattr(owner, "__code__", None), role

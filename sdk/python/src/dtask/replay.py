@@ -5,19 +5,30 @@ docs/internals/durable-functions.md states the rules. Each error that is raised 
 
 from __future__ import annotations
 
-import re
+import contextvars
+import logging
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass, field
-from typing import Any, NoReturn
+from typing import Any, NamedTuple, NoReturn
 
+from dtask.call_site import CallSite
+from dtask.context import Context
+from dtask.entry_identity import INPUT_BITS, INPUT_MASK, escape_name
 from dtask.errors import Suspended
 from dtask.times import Duration, milliseconds
 from dtask.v1 import worker_pb2 as w
 
-NAME_BYTES_MAX, FULL_NAME_BYTES_MAX = 100, 512
+log = logging.getLogger("dtask.worker")
+
+FULL_NAME_BYTES_MAX = 512
 VALUE_BYTES_MAX = 4 << 20
+# The entry that names the step which has read its idempotency key, but has not succeeded.
+STARTED = "#started"
 WAIT_MS_MAX = 10 * 365 * 86_400_000
-_RESERVED = re.compile(r"[/#\x00-\x1f\x7f-\x9f\ud800-\udfff]")
+_INPUT_ADVICE = "take the input from a step, or use flow.options(any_input=True) if the difference does not matter"
+# A name can contain an item, so there is no other limit to the number of distinct warnings.
+_ATTEMPT_WARNINGS_MAX, _WORKER_WARNINGS_MAX = 100, 1_000
+_logged: set[tuple[str, str, str]] = set()
 _KINDS = {it: name.removeprefix("ENTRY_KIND_").lower() for name, it in vars(w).items() if "ENTRY_KIND_" in name}
 
 Commit = Callable[[w.JournalWrite], Awaitable[w.JournalWritten]]
@@ -29,6 +40,19 @@ class ReplayError(Exception):
     def __init__(self, message: str, *, retryable: bool = False, diverged: bool = False) -> None:
         super().__init__(message)
         self.retryable, self.diverged = retryable, diverged
+
+
+class Yielded(Suspended):
+    """The leader wants the attempt to end before the call `name`, which the next attempt makes."""
+
+
+class Named(NamedTuple):
+    """A call that has been given its full name."""
+
+    given: str
+    full: str
+    kind: w.EntryKind
+    is_repeated: bool
 
 
 def diverged(how: str) -> ReplayError:
@@ -44,14 +68,26 @@ class Scope:
     loop: str = ""
     number: int = 0
     uses: dict[str, int] = field(default_factory=dict)
+    mismatched: dict[tuple[str, int], bool] = field(default_factory=dict)
+    """For each name and kind that has been called, whether a call took an entry with another input."""
+    guards: dict[str, bool] = field(default_factory=dict)
+    """The latest answer of each guard."""
+    fingerprint: int = 0
+    """Identifies the loop's initial state."""
     has_pending_child: bool = False
     has_ended: bool = False
     """Its entries have been forgotten."""
 
 
 class Replay:
-    def __init__(self, token: int, entries: Iterable[w.JournalEntry], commit: Commit) -> None:
-        self._token, self._commit = token, commit
+    def __init__(self, context: Context, entries: Iterable[w.JournalEntry], commit: Commit, key_run: int = 0) -> None:
+        self.context, self._commit = context, commit
+        self.key_run = key_run or context.run
+        self.site = CallSite()
+        self.warnings: list[str] = []
+        self.mismatched_input = 0
+        """The fingerprint of the latest call that did not match its entry."""
+        self._has_lost_change = self._should_yield = False
         self._sequence = 0
         self.scopes = [Scope()]
         self._unread: dict[str, w.JournalEntry] = {}
@@ -63,7 +99,8 @@ class Replay:
         """The full names of each race's candidates."""
         for entry in entries:
             name, kind = entry.name, entry.kind
-            (self._changes if kind == w.ENTRY_KIND_CHANGE else self._unread)[name] = entry
+            is_guard = kind == w.ENTRY_KIND_CHANGE and "#released" not in name
+            (self._changes if is_guard else self._unread)[name] = entry
             if kind == w.ENTRY_KIND_FIRST:
                 self._candidates[name] = []
             # The name of a loop's result has an odd number of parts.
@@ -72,14 +109,23 @@ class Replay:
                 self._iterations[loop] = int(number)
         for name in self._unread if self._candidates else ():
             self._candidates.get(name.rpartition("/")[0], []).append(name)
+        self._started = self._changes.get(STARTED)
 
-    def full_name(self, name: str, suffix: str = "") -> str:
-        """The entry name of the next call with this name."""
-        name, scope = check_name(name) + suffix, self.scopes[-1]
+    @property
+    def is_replaying(self) -> bool:
+        return bool(self._unread)
+
+    def name(self, given: str, kind: w.EntryKind, suffix: str = "") -> Named:
+        """Names the entry of the next call with this name."""
+        name, scope = check_name(given) + suffix, self.scopes[-1]
+        full = f"{scope.loop}/{scope.number}/{name}" if scope.loop else name
+        if mismatched := scope.mismatched.get((name, kind)):
+            raise _other_input(kind, full)
+        scope.mismatched[name, kind] = False
         count = scope.uses[name] = scope.uses.get(name, 0) + 1
-        full = (f"{scope.loop}/{scope.number}/{name}" if scope.loop else name) + (f"#{count}" if count > 1 else "")
+        full += f"#{count}" if count > 1 else ""
         check_full_name(full)
-        return full
+        return Named(given, full, kind, mismatched is not None)
 
     def take(self, name: str, kind: w.EntryKind) -> w.JournalEntry | None:
         """Reads the recorded entry with this full name, which must be of this kind."""
@@ -87,6 +133,87 @@ class Replay:
         if entry is not None and entry.kind != kind:
             raise diverged(f"reached the {_word(kind)} `{name}`, which is recorded with the kind {_word(entry.kind)}")
         return entry
+
+    def take_started(self, name: str) -> w.JournalEntry | None:
+        """If an earlier attempt has started this step, returns a pending entry with the input that it had."""
+        if (started := self._started) is not None and started.value == name.encode():
+            self._started = None
+        elif not self._changes or (started := self._changes.get(f"{name}#tried")) is None:
+            return None
+        return pending(name, w.ENTRY_KIND_STEP, fingerprint=started.fingerprint)
+
+    def abandon_started(self, name: str) -> None:
+        """Call this before a step runs."""
+        if (started := self._started) is not None:
+            self._started = None
+            self._changes.setdefault(f"{started.value.decode()}#tried", started)
+            problem = f"the step `{started.value.decode()}` has started and may have had its effect"
+            change = f"the code now runs `{name}`, with another idempotency key; guard such a change with `changed`"
+            self.warn("started", name, f"{problem}, but {change}")
+
+    async def record_start(self, name: str, fingerprint: int) -> None:
+        await self.write_all([succeeded(STARTED, w.ENTRY_KIND_CHANGE, name.encode(), fingerprint)])
+
+    def take_matching(self, call: Named, fingerprint: int) -> w.JournalEntry | None:
+        """Reads the entry of a call that has an input."""
+        if entry := self.take(call.full, call.kind):
+            self.compare(call, fingerprint, entry)
+        return entry
+
+    def compare(self, call: Named, fingerprint: int, entry: w.JournalEntry) -> None:
+        """Checks that `call` has recorded `entry`. The input of a single call may just contain a timestamp."""
+        recorded = entry.fingerprint
+        if recorded == fingerprint or not fingerprint & INPUT_MASK or entry.state == w.ENTRY_STATE_RESET:
+            return
+        has_other_type = recorded >> INPUT_BITS not in (0, fingerprint >> INPUT_BITS)
+        if not has_other_type and recorded & INPUT_MASK in (0, fingerprint & INPUT_MASK):
+            return
+        self.mismatched_input = fingerprint
+        if has_other_type and entry.kind == w.ENTRY_KIND_CHILD:
+            raise diverged(f"gave the child `{entry.name}` another type than before")
+        if self.is_repeated(call):
+            raise _other_input(call.kind, call.full)
+        self.scopes[-1].mismatched[check_name(call.given), call.kind] = True
+        is_started = (entry.kind, entry.state) == (w.ENTRY_KIND_STEP, w.ENTRY_STATE_PENDING)
+        outcome = (
+            "first started, but keeps its idempotency key" if is_started else "was recorded, but does not run again"
+        )
+        problem = f"the {_word(entry.kind)} `{entry.name}` has another input than when it {outcome}"
+        self.warn("input", call.full, f"{problem}; {_INPUT_ADVICE}")
+
+    def is_repeated(self, call: Named) -> bool:
+        """A `for` loop counts too, because a list that has shrunk from 2 items to 1 leaves no second call."""
+        second = self._unread.get(f"{call.full}#2")
+        return call.is_repeated or (second is not None and second.kind == call.kind) or self.site.repeats(call.given)
+
+    def recordable(self, fingerprint: int) -> int:
+        """The fingerprint for a new entry. After a lost change, a replay may rightly compute another input."""
+        return fingerprint & ~INPUT_MASK if self._has_lost_change else fingerprint
+
+    def note_lost_change(self, name: str, problem: str) -> None:
+        """Code that a replay skips has changed a value that the function can see."""
+        self._has_lost_change = True
+        self.warn("change", name, f"{problem}. The inputs of this attempt's later calls will not be compared")
+
+    def warn(self, topic: str, name: str, message: str) -> None:
+        """Writes to the attempt's log, and once for each task type and call name to the worker's."""
+        if len(self.warnings) >= _ATTEMPT_WARNINGS_MAX or message in self.warnings:
+            return
+        self.warnings.append(message)
+        self.context.log("warning:", message)
+        key = topic, self.context.type, name.rpartition("/")[2].partition("#")[0]
+        # A replay outside a worker has no fencing token, and reports its warnings itself.
+        if self.context.token and key not in _logged and len(_logged) < _WORKER_WARNINGS_MAX:
+            _logged.add(key)
+            # In the attempt's own context, the record would be copied to its log.
+            contextvars.Context().run(log.warning, "task %s (type %s): %s", self.context.task_id, key[1], message)
+
+    def check_may_start(self, name: str, kind: w.EntryKind, *, is_new: bool = True) -> None:
+        """Call this before a step runs or children are written. A child that was reset is not new."""
+        if is_new and self._unread:
+            self.check_all_read(f"reached the new {_word(kind)} `{name}`")
+        if self._should_yield:
+            raise Yielded(name)
 
     def check_all_read(self, action: str) -> None:
         """A function may do something new only after it has read its whole journal."""
@@ -105,17 +232,20 @@ class Replay:
 
     def suspend(self, name: str) -> NoReturn:
         self.check_all_read(f"reached the wait `{name}`")
+        if self.site.has_timeout():
+            problem = f"the timeout around `{name}` has no effect, because the function does not run while it waits"
+            self.warn("timeout", name, f"{problem}; pass timeout= to flow.event or flow.first")
         raise Suspended(name)
 
     async def write(self, entry: w.JournalEntry, forget: str = "") -> w.JournalEntry:
         """Commits a new entry that has no task, and returns its current state."""
-        waits = await self.write_all([entry], forget=forget)
-        return waits[0] if entry.state == w.ENTRY_STATE_PENDING else entry
+        answer = await self.write_all([entry], forget=forget)
+        return answer.waits[0] if entry.state == w.ENTRY_STATE_PENDING else entry
 
     async def write_all(
         self, entries: Sequence[w.JournalEntry], tasks: Iterable[bytes] = (), *, forget: str = "", is_new: bool = True
-    ) -> Sequence[w.JournalEntry]:
-        """Commits entries, and returns the current states of their waits. A child that was reset is not new."""
+    ) -> w.JournalWritten:
+        """Commits entries, and returns the leader's answer. A child that was reset is not new."""
         first = entries[0]
         if is_new and self._unread:
             self.check_all_read(f"reached the new {_word(first.kind)} `{first.name}`")
@@ -126,15 +256,17 @@ class Replay:
                 f"{VALUE_BYTES_MAX}; store it elsewhere and use a reference to it"
             )
         self._sequence += 1
-        write = w.JournalWrite(token=self._token, sequence=self._sequence, forget=forget, entries=entries, tasks=tasks)
+        token = self.context.token
+        write = w.JournalWrite(token=token, sequence=self._sequence, forget=forget, entries=entries, tasks=tasks)
         answer = await self._commit(write)
         if answer.error:
             raise ReplayError(answer.error, retryable=not answer.not_retryable)
-        return answer.waits
+        self._should_yield = answer.should_yield
+        return answer
 
     async def wait(self, name: str, kind: w.EntryKind, duration: Duration | None) -> w.JournalEntry:
         """Returns the settled entry of a sleep or of a wait for an event, or raises Suspended."""
-        name = self.full_name(name)
+        name = self.name(name, kind).full
         if (entry := self.take(name, kind)) is None:
             after_ms = None if duration is None and kind == w.ENTRY_KIND_EVENT else wait_ms(name, duration)
             entry = await self.write(pending(name, kind, after_ms=after_ms))
@@ -144,22 +276,39 @@ class Replay:
 
     async def changed(self, name: str) -> bool:
         # No other call can have this name, so adding or removing a guard renumbers none.
-        name = self.full_name(name, "#changed")
-        if self.take(name, w.ENTRY_KIND_CHANGE) is None:
-            # With unread entries, the run has passed this point with the old code.
-            if self._unread:
-                return False
-            await self.write(succeeded(name, w.ENTRY_KIND_CHANGE, b""))
-        return True
+        guard, full = check_name(name), self.name(name, w.ENTRY_KIND_CHANGE, "#changed").full
+        is_recorded = self.take(full, w.ENTRY_KIND_CHANGE) is not None
+        was_new = next((it.guards[guard] for it in reversed(self.scopes) if guard in it.guards), True)
+        # With unread entries or a started step, the run has passed this point with the old code.
+        is_new = self.scopes[-1].guards[guard] = is_recorded or (was_new and not (self._unread or self._started))
+        if is_new and not is_recorded:
+            await self.write(succeeded(full, w.ENTRY_KIND_CHANGE, b""))
+        return is_new
 
-    def enter_loop(self, name: str) -> w.JournalEntry | None:
-        """Starts the recorded iteration of the loop with this full name. Returns its state, unless it is the first."""
-        number = self._iterations.pop(name, 1)
-        self.scopes.append(Scope(name, number))
-        return self.take(f"{name}/{number}", w.ENTRY_KIND_LOOP)
+    async def release(self, name: str) -> None:
+        full = self.name(name, w.ENTRY_KIND_CHANGE, "#released").full
+        if self.take(full, w.ENTRY_KIND_CHANGE) is None:
+            self.check_all_read(f"reached the new release `{full}`")
+            # An older leader would record the entry, and keep the compensation.
+            if not self.context._stores_error_class:
+                raise ReplayError("`release` needs feature level 4; upgrade all nodes", retryable=True)
+            await self.write(succeeded(full, w.ENTRY_KIND_CHANGE, b""))
+
+    def enter_loop(self, call: Named, fingerprint: int) -> w.JournalEntry | None:
+        """Starts the recorded iteration of a loop. Returns its state, unless it is the first."""
+        number = self._iterations.pop(call.full, 1)
+        if state := self.take(f"{call.full}/{number}", w.ENTRY_KIND_LOOP):
+            self.compare(call, fingerprint, state)
+        # The later entries still descend from the recorded initial state.
+        fingerprint = state.fingerprint if state else self.recordable(fingerprint)
+        self.scopes.append(Scope(call.full, number, fingerprint=fingerprint))
+        return state
 
     def leave_loop(self) -> None:
-        self.scopes.pop()
+        # A replay runs this iteration again, so it sees the same guards.
+        guards = self.scopes.pop().guards
+        if self.scopes:
+            self.scopes[-1].guards |= guards
 
     async def end_iteration(self, value: bytes, *, is_last: bool) -> w.JournalEntry:
         """Replaces the entries of the current iteration with the next state, or with the loop's result."""
@@ -168,20 +317,25 @@ class Replay:
             self.suspend(scope.loop)
         scope.has_ended = True
         if not is_last:
-            self.scopes.append(Scope(scope.loop, scope.number + 1))
+            self.scopes.append(Scope(scope.loop, scope.number + 1, fingerprint=scope.fingerprint))
         name = scope.loop if is_last else f"{scope.loop}/{scope.number + 1}"
-        return await self.write(succeeded(name, w.ENTRY_KIND_LOOP, value), forget=scope.loop)
+        return await self.write(succeeded(name, w.ENTRY_KIND_LOOP, value, scope.fingerprint), forget=scope.loop)
+
+
+def _other_input(kind: w.EntryKind, name: str) -> ReplayError:
+    return ReplayError(
+        f"DIVERGED: the code gave the {_word(kind)} `{name}` another input than before, and uses that name more than "
+        f"once, so it could get another call's result; {_INPUT_ADVICE}",
+        diverged=True,
+    )
 
 
 def check_name(name: str) -> str:
-    """Returns the name of a call or of a candidate as a plain string."""
-    if not isinstance(name, str) or _RESERVED.search(name) or not 0 < len(name.encode()) <= NAME_BYTES_MAX:
-        raise ReplayError(
-            f"the name {name!r:.120} is invalid; "
-            f"use a string of 1 to {NAME_BYTES_MAX} bytes without `/`, `#` or control characters"
-        )
+    """Returns the name of a call or of a candidate as the journal has it."""
+    if not isinstance(name, str) or not name:
+        raise ReplayError(f"the name {name!r:.120} is invalid; use a string of at least 1 character")
     # A member of `class Name(str, Enum)` would be formatted as "Name.MEMBER".
-    return str.__str__(name)
+    return escape_name(str.__str__(name))
 
 
 def check_full_name(full: str) -> None:
@@ -193,8 +347,8 @@ def pending(name: str, kind: w.EntryKind, **more: Any) -> w.JournalEntry:
     return w.JournalEntry(name=name, kind=kind, state=w.ENTRY_STATE_PENDING, **more)
 
 
-def succeeded(name: str, kind: w.EntryKind, value: bytes) -> w.JournalEntry:
-    return w.JournalEntry(name=name, kind=kind, state=w.ENTRY_STATE_SUCCEEDED, value=value)
+def succeeded(name: str, kind: w.EntryKind, value: bytes, fingerprint: int = 0) -> w.JournalEntry:
+    return w.JournalEntry(name=name, kind=kind, state=w.ENTRY_STATE_SUCCEEDED, value=value, fingerprint=fingerprint)
 
 
 def _word(kind: w.EntryKind) -> str:

@@ -5,15 +5,17 @@ use std::fs::File;
 use std::io::Write as _;
 use std::ops::ControlFlow;
 use std::sync::{Mutex, MutexGuard};
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
-use dtask::{Call, Child, Failure, Flow, Race, StepContext, Task};
+use dtask::{Call, Child, Failure, Flow, Race, StepContext, StepOptions, Task};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use serde_json::{Value, json};
 
-const NAMED: [&str; 11] =
-    ["step", "sleep", "event", "changed", "loop", "call", "start", "join", "map", "first", "undo"];
+const NAMED: [&str; 13] = [
+    "step", "sleep", "event", "changed", "loop", "call", "start", "join", "map", "first", "undo",
+    "release", "id",
+];
 
 struct Program {
     file: String,
@@ -55,14 +57,29 @@ impl Program {
             let _swallowed = self.all(body, flow).await;
             return self.all(&op["finally"], flow).await.map(|_| Value::Null);
         }
+        if op["replaying"] == true {
+            return Ok(flow.is_replaying().into());
+        } else if op["now"] == true {
+            return Ok(json!(flow.now().await.duration_since(UNIX_EPOCH)?.as_millis() as u64));
+        } else if op["uuid"] == true {
+            return Ok(flow.uuid().await.into());
+        }
+        let mut opted_out = flow.any_input();
+        let flow = if op["any_input"] == true { &mut opted_out } else { flow };
         let Some(kind) = NAMED.into_iter().find(|kind| op[*kind].is_string()) else {
             return Err(text(&op["raise"]).into());
         };
-        let (name, span) = (text(&op[kind]), op["ms"].as_u64().map(Duration::from_millis));
+        let (name, span) = (text(&op[kind]), duration(&op["ms"]));
         match kind {
-            "step" => return flow.step(name, |step| async move { self.body(op, step) }).await,
+            "step" => return flow.step_with(name, options(op), |step| self.body(op, step)).await,
             "event" => return flow.event(name, span).await,
-            "changed" => return Ok(flow.changed(name).await.into()),
+            "changed" => {
+                let is_new = flow.changed(name).await;
+                self.all(&op[if is_new { "then" } else { "else" }], flow).await?;
+                return Ok(is_new.into());
+            }
+            "id" => return Ok(json!(self.children().get(name).and_then(|it| it.id().ok()))),
+            "release" => flow.release(name).await,
             "loop" => return self.repeat(name, op, flow).await,
             "call" => return flow.call(name, child(&op["task"])).await,
             "map" => return flow.map(name, items(op)).await.map(Value::from),
@@ -91,15 +108,28 @@ impl Program {
                 count => ControlFlow::Continue(count),
             })
         };
-        flow.repeat(name, 0, body).await
+        flow.repeat(name, op["from"].as_u64().unwrap_or(0), body).await
     }
 
-    fn body(&self, op: &Value, step: StepContext) -> Result<Value, Failure> {
+    async fn body(&self, op: &Value, step: StepContext) -> Result<Value, Failure> {
         let mut file = File::options().create(true).append(true).open(&self.file)?;
         writeln!(file, "{}", text(&op["step"]))?;
-        match text(&op["fail"]) {
+        if let Some(wait) = duration(&op["wait_ms"]) {
+            step.context.cancellation().run_until_cancelled(tokio::time::sleep(wait)).await;
+        }
+        let mut fail = text(&op["fail"]);
+        if let Some(times) = op["fail_times"].as_u64() {
+            let trace = std::fs::read_to_string(&self.file)?;
+            if trace.lines().filter(|line| op["step"] == *line).count() as u64 <= times {
+                fail = "retryable";
+            }
+        }
+        match fail {
             "permanent" => Err(Failure::for_good("declined")),
-            "retryable" => Err("declined".into()),
+            "retryable" => match duration(&op["fail_delay_ms"]) {
+                Some(delay) => Err(Failure::retry_after(delay, "declined")),
+                None => Err("declined".into()),
+            },
             _ if op["key"] == true => Ok(step.idempotency_key.into()),
             _ => Ok(padding(op).unwrap_or_else(|| op["value"].clone())),
         }
@@ -110,8 +140,24 @@ impl Program {
     }
 }
 
+fn options(op: &Value) -> StepOptions {
+    let retries = op["retries"].as_u64().map(|count| count as u32);
+    let options = retries.into_iter().fold(StepOptions::new(), StepOptions::retries);
+    let options =
+        duration(&op["retry_delay_ms"]).into_iter().fold(options, StepOptions::retry_delay);
+    let options = duration(&op["timeout_ms"]).into_iter().fold(options, StepOptions::timeout);
+    op.get("input").map_or(options, |input| options.input(input))
+}
+
+fn duration(ms: &Value) -> Option<Duration> {
+    ms.as_u64().map(Duration::from_millis)
+}
+
 fn child(task: &Value) -> Call<Value> {
-    let call = Task::new("").with(&task["payload"]).option("type", text(&task["type"]));
+    // The suite hashes the payload as it is written, and the SDK hashes it with sorted keys.
+    let mut payload = task["payload"].clone();
+    payload.sort_all_objects();
+    let call = Task::new("").with(payload).option("type", text(&task["type"]));
     match task["queue"].as_str() {
         Some(queue) => call.queue(queue),
         None => call,

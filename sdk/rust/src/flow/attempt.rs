@@ -3,15 +3,21 @@
 
 use std::future::pending;
 use std::panic::AssertUnwindSafe;
+use std::pin::{Pin, pin};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{self, Wake, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
 use dtask_core::frame::Assignment;
-use dtask_core::journal::{Suspension, WriteResult};
+use dtask_core::journal::{Fingerprint, JournalChanges, Suspension, WriteResult, event_of};
 use dtask_core::worker::flow::{Answer, Call, Replay};
 use dtask_core::worker::{HandlerExit, HandlerSignal};
-use dtask_worker::{AttemptControl, AttemptEvents, AttemptLog, Runner, RunnerStart, TaskError};
+use dtask_worker::{
+    AttemptControl, AttemptEvents, AttemptLog, CallWarnings, ReplayedSteps, Runner, RunnerStart,
+    TaskError,
+};
 use futures_util::FutureExt as _;
 use tokio::sync::oneshot;
 
@@ -26,6 +32,7 @@ pub(crate) struct DurableRunner<F>(pub(crate) F);
 #[derive(Debug)]
 pub(crate) struct Attempt {
     log: AttemptLog,
+    warnings: CallWarnings,
     halted: CancellationToken,
     state: Mutex<State>,
 }
@@ -34,11 +41,12 @@ pub(crate) struct Attempt {
 struct State {
     /// `None` once the function has ended.
     replay: Option<Replay>,
+    replayed: ReplayedSteps,
     /// The cause of the first halt. A halt that `replay` has decided overrides it.
     halt: Option<Failure>,
     /// Takes the answer to the write in flight.
     answer: Option<oneshot::Sender<WriteResult>>,
-    /// A wait or a divergence, which middleware cannot turn into a result.
+    /// A wait, a yield or a divergence, which middleware cannot turn into a result.
     suspended: Option<HandlerExit>,
 }
 
@@ -57,9 +65,14 @@ where
 {
     fn begin(&self, mut assignment: Box<Assignment>, events: AttemptEvents) -> RunnerStart {
         let attempt = assignment.journal.take().map(|journal| {
-            let state =
-                Mutex::new(State { replay: Some(Replay::new(journal)), ..State::default() });
-            Arc::new(Attempt { log: events.log().clone(), halted: CancellationToken::new(), state })
+            let replay = Replay::new(journal).with_level_4(assignment.stores_error_class);
+            let state = Mutex::new(State { replay: Some(replay), ..State::default() });
+            Arc::new(Attempt {
+                log: events.log().clone(),
+                warnings: CallWarnings::new(&assignment),
+                halted: CancellationToken::new(),
+                state,
+            })
         });
         let (run, own) = (self.0.clone(), attempt.clone());
         let function = dtask_worker::start_function(assignment, events, |handle| async move {
@@ -90,28 +103,55 @@ impl<C: AttemptControl> AttemptControl for Control<C> {
 /// The innermost middleware of a durable function. It runs the function until that ends or halts.
 pub(crate) async fn replay(context: Context, function: NextAttempt) -> Result<Output, Failure> {
     let attempt = context.journal()?;
-    let returned = tokio::select! {
-        biased;
-        () = attempt.halted.cancelled() => Err(stopped()),
-        returned = function.run() => returned,
+    let (returned, is_raced) = {
+        let mut function = pin!(function.run());
+        tokio::select! {
+            biased;
+            () = attempt.halted.cancelled() => (Err(stopped()), awaits_more(function.as_mut())),
+            returned = &mut function => (returned, false),
+        }
     };
-    let mut state = attempt.state();
-    let outcome = state.halt.take().map_or(returned, Err);
+    let outcome = attempt.state().halt.take().map_or(returned, Err);
     let own = match &outcome {
         Ok(output) => HandlerExit::success(output.json.clone()),
         Err(failure) => failure.error.clone().into(),
     };
-    let exit = state.replay.take().ok_or_else(stopped)?.finish(own.clone());
+    let exit = attempt.state().replay.take().ok_or_else(stopped)?.finish(own.clone());
     if exit == own {
         return outcome;
     }
+    if is_raced && let Some(Suspension::Awaits(name)) = &exit.suspension {
+        let warning = format!(
+            "a timeout or `select!` around the wait `{name}` cannot end it, because a wait drops \
+             the function's future; use the `timeout` of `Flow::event` or of a `Race`"
+        );
+        attempt.warn(name, &warning).await;
+    }
+    let has_yielded = exit.again_after.is_some();
     let failure = match exit.suspension {
+        None if has_yielded => Failure::again_after(Duration::ZERO),
         Some(Suspension::Awaits(_)) => Failure::again_after(Duration::ZERO),
         Some(Suspension::Diverged) | None if exit.retryable => Failure::from(&*exit.error),
         Some(Suspension::Diverged) | None => Failure::for_good(&*exit.error),
     };
-    state.suspended = exit.suspension.is_some().then_some(exit);
+    attempt.state().suspended = (has_yielded || exit.suspension.is_some()).then_some(exit);
     Err(failure)
+}
+
+/// Whether a halted function also awaits something else, such as a timer. Any such future keeps
+/// the waker that it is polled with, and a halted call does not.
+fn awaits_more(function: Pin<&mut impl Future>) -> bool {
+    struct Probe(AtomicBool);
+    impl Wake for Probe {
+        fn wake(self: Arc<Self>) {
+            self.0.store(true, Ordering::Relaxed);
+        }
+    }
+    let probe = Arc::new(Probe(AtomicBool::new(false)));
+    let waker = Waker::from(probe.clone());
+    let has_ended = function.poll(&mut task::Context::from_waker(&waker)).is_ready();
+    drop(waker);
+    has_ended || Arc::strong_count(&probe) > 1 || probe.0.load(Ordering::Relaxed)
 }
 
 impl Attempt {
@@ -128,20 +168,52 @@ impl Attempt {
         stop: &CancellationToken,
     ) -> Answer {
         let mut answer = self.unless_halted(stop, |replay| replay.call(call));
+        let warnings = self.state().replay.as_mut().map(Replay::take_warnings);
+        for warning in warnings.unwrap_or_default() {
+            self.warn(name, &warning).await;
+        }
         while let Some(Answer::Write(mut changes)) = answer {
             changes.entries.iter_mut().for_each(|entry| entry.error_class = class.into());
-            let (sender, written) = oneshot::channel();
-            self.state().answer = Some(sender);
-            let write = self.log.write_journal(changes).then(|()| written);
-            let result = self.complete(name, stop.run_until_cancelled(write)).await;
-            answer = result
-                .and_then(Result::ok)
-                .and_then(|result| self.unless_halted(stop, |replay| replay.written(result)));
+            answer = self.complete(name, self.commit(changes, stop)).await;
         }
         match answer {
             Some(Answer::Halt(_)) | None => self.halt(stopped()).await,
             Some(answer) => answer,
         }
+    }
+
+    /// Records that the running step has its idempotency key, and returns whether it may go on. This
+    /// does not halt, so that a body in progress can finish its cleanup.
+    pub(super) async fn record_start(&self, reads_key: bool, stop: &CancellationToken) -> bool {
+        match self.unless_halted(stop, |replay| replay.record_start(reads_key)) {
+            Some(Some(changes)) => {
+                matches!(self.commit(changes, stop).await, Some(Answer::RunStep(_)))
+            }
+            other => other.is_some(),
+        }
+    }
+
+    async fn commit(&self, changes: JournalChanges, stop: &CancellationToken) -> Option<Answer> {
+        let (sender, written) = oneshot::channel();
+        self.state().answer = Some(sender);
+        let write = self.log.write_journal(changes).then(|()| written);
+        let result = stop.run_until_cancelled(write).await?.ok()?;
+        self.unless_halted(stop, |replay| replay.written(result))
+    }
+
+    /// Returns `None` once the function has ended.
+    pub(super) fn read<T>(&self, read: impl FnOnce(&Replay) -> T) -> Option<T> {
+        self.state().replay.as_ref().map(read)
+    }
+
+    /// [`ReplayedSteps::is_ambiguous`] for a step without an input.
+    pub(super) fn is_ambiguous(&self, answer: &Answer) -> bool {
+        self.state().replayed.is_ambiguous(answer, Fingerprint::NONE)
+    }
+
+    /// Logs a warning about the call `name`, which can be a full name.
+    pub(super) async fn warn(&self, name: &str, message: &str) {
+        self.complete(name, self.warnings.warn(&self.log, event_of(name), message)).await;
     }
 
     /// Awaits a part of the call `name`. The attempt halts if that part panics or is dropped,
@@ -167,11 +239,11 @@ impl Attempt {
         self.halted.cancel();
     }
 
-    fn unless_halted(
+    fn unless_halted<T>(
         &self,
         stop: &CancellationToken,
-        act: impl FnOnce(&mut Replay) -> Answer,
-    ) -> Option<Answer> {
+        act: impl FnOnce(&mut Replay) -> T,
+    ) -> Option<T> {
         let may_continue = !self.halted.is_cancelled() && !stop.is_cancelled();
         self.state().replay.as_mut().filter(|_| may_continue).map(act)
     }
@@ -192,6 +264,6 @@ impl Drop for Unfinished<'_> {
     }
 }
 
-fn stopped() -> Failure {
+pub(super) fn stopped() -> Failure {
     "the durable function was stopped".into()
 }

@@ -3,6 +3,7 @@
 use std::marker::PhantomData;
 use std::time::Duration;
 
+use dtask_core::journal::escape_name;
 use dtask_core::worker::flow::{self, Answer, ChildCall};
 use serde::de::DeserializeOwned;
 
@@ -14,7 +15,24 @@ use crate::{Call, Error, Failure, json};
 #[derive(Debug)]
 pub struct Child<R> {
     name: Box<str>,
+    id: Option<String>,
     result: PhantomData<fn() -> R>,
+}
+
+impl<R> Child<R> {
+    /// Returns the id of the child's task, including any namespace, for example to send it an event.
+    ///
+    /// # Errors
+    /// A non-retryable failure if it was started below feature level 4 or by a worker of 0.3.0.
+    pub fn id(&self) -> Result<&str, Failure> {
+        self.id.as_deref().ok_or_else(|| {
+            Failure::for_good(format!(
+                "the id of the child `{}` is unknown, because it was started below feature level 4 \
+                 or by a worker of 0.3.0; upgrade all nodes and workers",
+                self.name
+            ))
+        })
+    }
 }
 
 /// The 1 to 99 candidates of [`Flow::first`], with distinct keys. Each has a function that converts
@@ -49,9 +67,12 @@ impl Flow {
     /// schedule, `overlap`, `unique`, `after_task`, hooks, `notify` or a trace context.
     pub async fn start<R>(&mut self, name: &str, task: Call<R>) -> Child<R> {
         let task = self.checked(name, task.task.into_child()).await;
-        let answer = self.ask(name, flow::Call::Start { name: name.into(), task }).await;
+        let answer = self
+            .ask(name, flow::Call::Start { name: name.into(), task: self.compared(task) })
+            .await;
         let Answer::Started(name) = answer else { unreachable!("the call started no child") };
-        Child { name, result: PhantomData }
+        let id = self.attempt.read(|replay| replay.child_id(self.context.task_id(), &name));
+        Child { name, id: id.flatten(), result: PhantomData }
     }
 
     /// Returns the result of a child, and waits like [`Flow::sleep`] until it has one. Text that is
@@ -94,7 +115,11 @@ impl Flow {
     /// [timeout](Failure::is_timeout).
     pub async fn first<W>(&mut self, name: &str, race: Race<W>) -> Result<W, Failure> {
         let candidates = race.candidates.into_iter().map(|(key, it)| Ok((key, it.transpose()?)));
-        let candidates = self.checked(name, Result::from_iter(candidates)).await;
+        let mut candidates: Vec<(Box<str>, Option<ChildCall>)> =
+            self.checked(name, Result::from_iter(candidates)).await;
+        for (_, task) in &mut candidates {
+            *task = task.take().map(|task| self.compared(task));
+        }
         let timeout_ms = race.timeout.map(millis);
         let call = flow::Call::First { name: name.into(), candidates, timeout_ms };
         let winner = entry_of(self.ask(name, call).await);
@@ -108,7 +133,17 @@ impl Flow {
     /// never happened. It can have the same options as a child.
     pub async fn undo<R>(&mut self, name: &str, task: Call<R>) {
         let task = self.checked(name, task.task.into_child()).await;
-        self.ask(name, flow::Call::Undo { name: name.into(), task }).await;
+        self.ask(name, flow::Call::Undo { name: name.into(), task: self.compared(task) }).await;
+    }
+
+    /// Removes the newest compensation that [`Flow::undo`] has registered with this name, once its
+    /// work is final. The run fails if there is none. It needs feature level 4.
+    pub async fn release(&mut self, name: &str) {
+        self.ask(name, flow::Call::Release(name.into())).await;
+    }
+
+    fn compared(&self, task: ChildCall) -> ChildCall {
+        ChildCall { compared: (!self.any_input).then(|| json::canonical(&task.payload)), ..task }
     }
 
     async fn checked<T>(&self, name: &str, tasks: Result<T, Error>) -> T {
@@ -159,7 +194,10 @@ impl<W: 'static> Race<W> {
         convert: impl FnOnce(T) -> W + Send + 'static,
     ) -> Self {
         self.candidates.push((key.into(), task));
-        self.readers.push((key.into(), Box::new(|value| json::read_or_text(value).map(convert))));
+        self.readers.push((
+            escape_name(key).into(),
+            Box::new(|value| json::read_or_text(value).map(convert)),
+        ));
         self
     }
 }

@@ -1,5 +1,7 @@
 //! Durable functions against a real scheduler. The conformance suite checks the rules for replay.
 
+mod calls;
+
 use std::future::pending;
 use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex};

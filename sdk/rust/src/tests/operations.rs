@@ -53,7 +53,7 @@ async fn durable_task_accepts_events_and_is_not_given_to_a_worker_without_durabl
     let client = kit.client();
     client.submit(HALVE.with(2).id("release").option("durable", true)).await?;
     client.send_event("release", "approval", &"ada").await?;
-    let error = client.send_event("release", "a/b", &()).await.expect_err("the name has a slash");
+    let error = client.send_event("release", "", &()).await.expect_err("the name is empty");
     assert_eq!(error.kind(), ErrorKind::Invalid);
     kit.advance(HOUR).await?;
     assert_eq!(ran.try_iter().count(), 0);

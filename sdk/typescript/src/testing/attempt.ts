@@ -21,6 +21,7 @@ import { Attempt, AttemptContext, type Halt } from '../worker/attempt.js';
 import { Capture, type CaptureOptions } from '../worker/capture.js';
 import { invoke } from '../worker/invoke.js';
 import { Replay } from '../worker/replay.js';
+import type { Warn } from '../worker/replay/warnings.js';
 import { Scope } from '../worker/scope.js';
 import { STOP_GRACE } from '../worker/timings.js';
 import type { Writes } from '../worker/writes.js';
@@ -170,6 +171,8 @@ export async function runAssignment(
   options: Pick<RunOptions, 'signal' | 'middleware' | keyof CaptureOptions>,
   /** Receives the journal writes of a durable function. */
   writes?: Writes,
+  /** Receives its warnings, instead of the logs. */
+  warn?: Warn,
 ): Promise<{ report: Draft<AttemptReport>; saved: Uint8Array }> {
   const { signal } = options;
   const tried = new Attempt(assignment, 0, 0, 0);
@@ -196,7 +199,7 @@ export async function runAssignment(
     capture.open();
     const context = new AttemptContext(tried);
     const scope = new Scope(capture, tried, () => {}, console.error);
-    const replay = writes && new Replay(task, scope, writes);
+    const replay = writes && new Replay(task, scope, writes, warn);
     const calls = () => callsOf(sharedClient());
     const invoked = invoke(task, context, scope, checkMiddleware(options.middleware), calls, replay);
     const ending = await Promise.race([invoked, late]);

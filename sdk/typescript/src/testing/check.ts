@@ -9,6 +9,7 @@ import { pages } from '../pages.js';
 import type { Runnable } from '../task.js';
 import { TaskService as service, message } from '../wire/schema.js';
 import type { AttemptAssignment, JournalEntry, Run, Task, TaskStatus } from '../wire/schema.js';
+import type { Warn } from '../worker/replay/warnings.js';
 import { Writes, type Write } from '../worker/writes.js';
 import { nextToken, runAssignment } from './attempt.js';
 
@@ -38,11 +39,13 @@ export interface Checked {
   runs: number;
   /** The runs that would diverge, or that the new code cannot replay, for example because it refuses their input. */
   problems: { taskId: string; run: number; error: string }[];
+  /** Present if a worker would log a warning, for example about a call that now has another input. */
+  warnings?: { taskId: string; run: number; warning: string }[];
 }
 
 /**
  * Replays each unfinished durable run without running a step or changing anything. Prints the runs that would
- * diverge and the number of runs, and sets the process's exit code to 1 if any would.
+ * diverge, the warnings and the number of runs, and sets the process's exit code to 1 if any would.
  */
 export async function check(options: CheckOptions): Promise<Checked> {
   checkOptions('check', options, CHECK);
@@ -57,7 +60,17 @@ export async function check(options: CheckOptions): Promise<Checked> {
       const entries = await journalOf(calls, task.id, run.run);
       if (!entries) continue;
       checked.runs++;
-      const error = await replay(code, assignmentOf(task, run, entries), middleware);
+      const warnings = new Map<string, string>();
+      const error = await replay(
+        code,
+        assignmentOf(task, run, entries),
+        middleware,
+        warnings.set.bind(warnings),
+      );
+      for (const warning of warnings.values()) {
+        (checked.warnings ??= []).push({ taskId: task.id, run: run.run, warning });
+        print(`task ${task.id}, run ${run.run}: warning: ${warning}`);
+      }
       if (error === undefined) continue;
       checked.problems.push({ taskId: task.id, run: run.run, error });
       print(`task ${task.id}, run ${run.run}: ${error}`);
@@ -100,7 +113,7 @@ async function journalOf(calls: Calls, taskId: string, run: number): Promise<Jou
     return { ...complete(page, `the journal of task ${taskId}`), items: page.changes };
   });
   const entries = new Map<string, JournalEntry>();
-  for await (const { name, kind, action, value, error, errorClass, childId } of changes) {
+  for await (const { name, kind, action, value, error, errorClass, childId, ...change } of changes) {
     if (action === 'ending') return undefined;
     if (action === 'forgotten') {
       for (const key of entries.keys()) if (key.startsWith(`${name}/`)) entries.delete(key);
@@ -108,7 +121,18 @@ async function journalOf(calls: Calls, taskId: string, run: number): Promise<Jou
       const state = action === 'waiting' ? 'pending' : action;
       const hasError = state === 'failed' || state === 'cancelled';
       const recorded = hasError ? Buffer.from(kind === 'child' ? `${childId}\n${error}` : error) : value;
-      entries.set(name, { name, kind, state, value: recorded, errorClass } as JournalEntry);
+      const earlier = entries.get(name);
+      const fingerprint = change.fingerprint || earlier?.fingerprint;
+      const childNumber = change.childNumber || earlier?.childNumber;
+      entries.set(name, {
+        name,
+        kind,
+        state,
+        value: recorded,
+        errorClass,
+        fingerprint,
+        childNumber,
+      } as JournalEntry);
     }
   }
   return [...entries.values()];
@@ -131,7 +155,10 @@ function assignmentOf(task: Task, run: Run, entries: JournalEntry[]): AttemptAss
     scheduledForUs: run.scheduledFor,
     timezone: task.cronExpr ? task.timezone : '',
     runTimeoutMs: REPLAY_MAX,
-    journal: { entries: entries.map((entry) => ({ ...entry, task: 0, errorClass: entry.errorClass ?? '' })) },
+    journal: {
+      entries: entries.map((entry) => ({ ...entry, task: 0, errorClass: entry.errorClass ?? '' })),
+      keyRun: 0,
+    },
     storesErrorClass: true,
   };
 }
@@ -141,12 +168,15 @@ async function replay(
   code: Runnable,
   assignment: AttemptAssignment,
   middleware: Middleware[],
+  warn: Warn,
 ): Promise<string | undefined> {
   const halt = () => Promise.reject(new Again(0));
   let hasEnded = false;
   const durable: DurableRun<unknown, unknown> = async (input, flow) => {
+    const { step } = flow;
+    flow.step = (name, _, options) => step(name, halt, options && { ...options, timeout: undefined });
     try {
-      return await code.durable!(input, { ...flow, step: (name) => flow.step(name, halt) });
+      return await code.durable!(input, flow);
     } finally {
       hasEnded = true;
     }
@@ -155,13 +185,15 @@ async function replay(
   const reset = new Set(
     assignment.journal?.entries.filter((it) => it.state === 'reset').map((it) => it.name),
   );
-  const send = async ({ entries }: Write) => (reset.has(entries?.[0]?.name ?? '') ? { waits: [] } : halt());
+  const send = async ({ entries }: Write) =>
+    reset.has(entries?.[0]?.name ?? '') ? { waits: [], childNumber: 1 } : halt();
   const writes = Object.assign(new Writes(() => {}), { send });
   const { report } = await runAssignment(
     { ...code, durable: code.durable && durable },
     assignment,
     { middleware },
     writes,
+    warn,
   );
   // A function may fail by its own choice once it has read its whole journal.
   const isProblem = report.diverged || (report.outcome !== 'interrupted' && !hasEnded);

@@ -9,8 +9,10 @@ import type { Context, Runnable, Task } from '../task.js';
 import { clearTimeout, setTimeout } from '../timers.js';
 import { millis, type Duration } from '../times.js';
 import { TaskSpec, type JournalWritten } from '../wire/schema.js';
-import { Diverged } from '../worker/replay.js';
+import { Diverged } from '../worker/replay/halts.js';
+import { escapeName } from '../worker/replay/names.js';
 import { Worker, writesOf } from '../worker/worker.js';
+import { STARTED } from '../worker/replay/entries.js';
 import type { Write } from '../worker/writes.js';
 import { connected, startScheduler, type Scheduler } from './scheduler.js';
 
@@ -59,6 +61,8 @@ export interface Scenario<Output = unknown> {
   fault: 'none' | 'crash before' | 'crash after' | 'cancel after' | 'timeout of';
   /** The full name of the journal entry at which the fault occurs. */
   at: string;
+  /** Set if sleeps returned at once, without a replay. Variables that every other scenario loses then survive. */
+  skippedSleeps?: true;
   /** `stuck` means that the run waits for something that never comes, such as an event that was not given. */
   status: 'succeeded' | 'failed' | 'cancelled' | 'diverged' | 'stuck';
   result: Output | undefined;
@@ -83,7 +87,7 @@ export interface Exploration<Output = unknown> {
   assert(status?: Scenario['status']): void;
 }
 
-type Fault = Pick<Scenario, 'fault' | 'at'>;
+type Fault = Pick<Scenario, 'fault' | 'at' | 'skippedSleeps'>;
 
 /**
  * Runs a durable function, and then again with a crash before and after each record, a cancel after each record,
@@ -126,7 +130,9 @@ export async function explore<Input, Output, Parsed = Input>(
     const faults: Fault[] = [{ fault: 'none', at: '' }];
     for (const fault of faults) {
       const id = `explore-${trials.length}`;
-      const trial = new Trial(client, id, fault, { tasks, events: [...given], maxScenarios });
+      // The crash before the first record replays nothing. A run that has failed may need time to reach a deadline.
+      const skipsSleeps = scenarios.length === 1 && scenarios[0]!.status === 'succeeded';
+      const trial = new Trial(client, id, fault, { tasks, events: [...given], maxScenarios, skipsSleeps });
       trials.push(trial);
       await client.submit(isolated, input, { id, retain: 'forever' });
       const scenario = (await trial.finish(scheduler, timeout)) as Scenario<Json<Output>>;
@@ -174,7 +180,12 @@ class Trial {
     readonly client: Client,
     readonly id: string,
     readonly fault: Fault,
-    readonly plan: { tasks: Runnable[]; events: (readonly [string, unknown?])[]; maxScenarios: number },
+    readonly plan: {
+      tasks: Runnable[];
+      events: (readonly [string, unknown?])[];
+      maxScenarios: number;
+      skipsSleeps: boolean;
+    },
   ) {}
 
   async attempt({ taskId, fencingToken }: Context, next: () => Promise<unknown>): Promise<unknown> {
@@ -192,6 +203,7 @@ class Trial {
   /** Rejecting with `Again` is a crash: the function runs no further code, and another attempt replays it. */
   async write(write: Write, send: (write: Write) => Promise<JournalWritten>): Promise<JournalWritten> {
     const { tasks, events, maxScenarios } = this.plan;
+    if (write.entries?.[0]?.name === STARTED) return send(write);
     this.#count();
     for (const { type } of write.tasks?.map((it) => TaskSpec.decode(it)) ?? []) {
       if (!tasks.some((it) => it.type === type))
@@ -215,11 +227,18 @@ class Trial {
         `the function needs more than ${maxScenarios} scenarios; use a smaller input, or raise maxScenarios`,
       );
     if (fault === 'timeout of') return send({ ...write, tasks: write.tasks?.map(() => NEVER) });
+    // A child may need the time that its parent sleeps.
+    if (entries.some((it) => it.kind === 'child')) this.plan.skipsSleeps = false;
+    if (kind === 'timer' && this.plan.skipsSleeps) {
+      this.fault.skippedSleeps = true;
+      return send({ ...write, entries: [{ ...entries[0], afterMs: 0 }] });
+    }
     // An event that is sent before its wait is recorded wins a race in every scenario.
     const awaited = entries
       .filter((it) => it.kind === 'event')
       .map((it) => /([^/#]+)(#\d+)?$/.exec(it.name!)![1]);
-    const due = fault === 'cancel after' ? -1 : events.findIndex(([name]) => awaited.includes(name));
+    const due =
+      fault === 'cancel after' ? -1 : events.findIndex(([name]) => awaited.includes(escapeName(name)));
     if (due >= 0)
       await this.client
         .send(this.id, ...events.splice(due, 1)[0]!)
@@ -307,12 +326,18 @@ function report<Output>(scenarios: Exploration<Output>['scenarios']): Exploratio
       faulty.size > 0
         ? `${faulty.size} of ${scenarios.length} scenarios diverged, differ or have a failed compensation`
         : `expected the status ${status}`;
-    throw new Error([`explore: ${summary}`, ...[...new Set([first, ...faulty])].map(describe)].join('\n  '));
+    const lines = [...new Set([first, ...faulty])].map(describe);
+    if (differences.some((it) => it.skippedSleeps))
+      lines.push(
+        "a replay restores only a step's result and a loop's state, and no variable that they change",
+      );
+    throw new Error([`explore: ${summary}`, ...lines].join('\n  '));
   };
   return { scenarios, divergences, differences, assert };
 }
 
-function faultText({ fault, at }: Fault): string {
+function faultText({ fault, at, skippedSleeps }: Fault): string {
+  if (skippedSleeps) return `${fault} \`${at}\`, and no replay after a sleep`;
   return fault === 'none' ? 'no fault' : `${fault} \`${at}\``;
 }
 

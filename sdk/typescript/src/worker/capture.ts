@@ -122,6 +122,12 @@ export async function waitingForTask<Result>(wait: Promise<Result>): Promise<Res
   }
 }
 
+/** Calls `work` as code of no attempt. */
+export function outsideAttempts(work: () => void): void {
+  if (owners.getStore()) owners.run(undefined, work);
+  else work();
+}
+
 /** Ends the process, even if the caller runs as code of an attempt. */
 export function exitProcess(code?: number): never {
   return owners.run(undefined, () => process.exit(code));

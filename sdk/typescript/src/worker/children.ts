@@ -122,6 +122,11 @@ export class Children {
     }
   }
 
+  /** Call this after `stop` if the attempt continues, because other processes may get the same ids. */
+  forgetSignalled(): void {
+    this.#signalled.clear();
+  }
+
   /** Kills the children that `stop` has left for later attempts. Returns whether there were any. */
   killShared(): boolean {
     const shared = [...this.#running].filter((it) => it.isShared);

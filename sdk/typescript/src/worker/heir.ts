@@ -27,7 +27,7 @@ export async function speak(
   const unacknowledged = new Set(leftTokens);
   let isHeard = false;
   const speaker: Speaker = {
-    hello: () => ({ name, instance, leaseMs, slots: 1, draining: true, durable: true }),
+    hello: () => ({ name, instance, leaseMs, slots: 1, draining: true, durable: true, readsKeyRun: true }),
     welcomed: () => {
       link.send({ draining: {} });
       // The leader does not resend an attempt whose lease it has stopped extending, so these go out unasked.

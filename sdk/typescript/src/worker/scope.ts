@@ -20,7 +20,10 @@ export class Scope implements Owner {
   failure: Error | undefined;
   exit: Error | undefined;
   awaitedTasks = 0;
+  /** The handler and its middleware. A subprocess that they refer to may be used by later attempts. */
+  roots: object[] = [];
   #children: Children | undefined;
+  #isStoppingStep = false;
   #isEnded = false;
   #hasReturned = false;
   /** The handler's promise, which is released when the attempt fails or is stopped. */
@@ -44,18 +47,28 @@ export class Scope implements Owner {
     opaque.add(this.attempt);
     return (this.#children ??= new Children({
       isOwnCode: () => currentOwner() === this,
-      isStopping: () => Boolean(this.attempt.halt || this.failure),
+      isStopping: () => this.#isStoppingStep || Boolean(this.attempt.halt || this.failure),
       notify: (line) => this.notify(`${this.attempt.describe()}: ${line}`),
     }));
   }
 
   /** Ends the attempt's subprocesses and threads if its signal was aborted. See `Children.stop`. */
-  stopChildren(
-    roots: () => object[],
-    isOverdue: () => boolean,
-    onKill?: () => void,
-  ): Promise<void> | undefined {
-    return this.attempt.halt || this.failure ? this.#children?.stop(roots(), isOverdue, onKill) : undefined;
+  stopChildren(isOverdue: () => boolean, onKill?: () => void): Promise<void> | undefined {
+    return this.attempt.halt || this.failure
+      ? this.#children?.stop(this.roots, isOverdue, onKill)
+      : undefined;
+  }
+
+  /** Aborts a durable step that has timed out, and ends the attempt's subprocesses and threads. */
+  async stopStep(step: { abort(): void; ended(): Promise<void>; isOverdue(): boolean }): Promise<void> {
+    this.#isStoppingStep = true;
+    step.abort();
+    await this.#children?.stop(this.roots, step.isOverdue);
+    await step.ended();
+    // The body may have started others in the meantime.
+    await this.#children?.stop(this.roots, step.isOverdue);
+    this.#children?.forgetSignalled();
+    this.#isStoppingStep = false;
   }
 
   /** Returns whether it has killed a shared subprocess or thread, which the handler may be waiting for. */

@@ -8,7 +8,8 @@ import { skippedRule, verdictOf } from './verdict.js';
 
 const FRAME = /\n +at .*:\d+:\d+\)?/g;
 /** The modules between the worker and a handler. Their stack frames would only lengthen the log. */
-const PLUMBING = /[\\/]dtask[\\/]dist[\\/](worker[\\/](invoke|scope|capture|replay)|middleware)\.js:/;
+const PLUMBING =
+  /[\\/]dtask[\\/]dist[\\/](worker[\\/](invoke|scope|capture|replay([\\/][\w-]+)?)|middleware)\.js:/;
 /** The cluster cuts a class at a control character and at 255 bytes. A name that this matches is kept whole. */
 const STORABLE = /^([ -~]{64,255}|\P{Cc}{0,63})/u;
 
@@ -65,7 +66,8 @@ function classOf(error: unknown): string | undefined {
   return brandOf(error.constructor) ?? String(error.constructor.name);
 }
 
-function tryTo<Result>(read: () => Result): Result | undefined {
+/** Returns `undefined` if `read` throws. */
+export function tryTo<Result>(read: () => Result): Result | undefined {
   try {
     return read();
   } catch {

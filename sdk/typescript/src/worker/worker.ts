@@ -6,7 +6,7 @@ import { syncBuiltinESMExports } from 'node:module';
 import { clusterOf } from '../access.js';
 import { Calls } from '../calls.js';
 import { splitError } from '../error-class.js';
-import { checkMiddleware, withRegistered, type Middleware } from '../middleware.js';
+import { checkMiddleware, type Middleware } from '../middleware.js';
 import type { Runnable } from '../task.js';
 import { clearTimeout, setImmediate, setTimeout, sleep } from '../timers.js';
 import type { AttemptAssignment, AttemptOutcome, LeaderToWorker, WorkerHello } from '../wire/schema.js';
@@ -201,7 +201,8 @@ export class Worker {
     const tokens = this.#attempts.tokens();
     const draining = this.#drain !== undefined;
     const instance = this.#instance;
-    return { name, instance, slots, kinds, queues, labels, tokens, draining, leaseMs, durable: true };
+    const features = { durable: true, readsKeyRun: true };
+    return { name, instance, slots, kinds, queues, labels, tokens, draining, leaseMs, ...features };
   }
 
   #welcomed({ leaseTtlMs, extends: extended }: NonNullable<LeaderToWorker['welcome']>, sent: number): void {
@@ -275,7 +276,7 @@ export class Worker {
     attempt.returned(returnedAt);
     // The subprocesses must be dead before the attempt's deadline, which would end this process.
     const killAt = () => Math.min(returnedAt + STOP_GRACE, attempt.due(this.#attempts.fence)) - KILL_GRACE;
-    const stopping = this.#stopChildren(attempt, () => now() >= killAt());
+    const stopping = scope.stopChildren(() => now() >= killAt());
     if (stopping) await stopping;
     if ((attempt.halt || scope.failure) && this.#capture.errors === 'all') this.#reportStrays();
     this.#sendOutput(attempt);
@@ -290,18 +291,6 @@ export class Worker {
         `${attempt.describe()} ${failure}: ${splitError(error ?? '', errorClass).error}${ending.stack ? `\n${ending.stack}` : ''}`,
       );
     }
-  }
-
-  #stopChildren(
-    { scope, assignment }: Attempt,
-    isOverdue: () => boolean,
-    onKill?: () => void,
-  ): Promise<void> | undefined {
-    const roots = () => {
-      const { durable, run } = this.#tasks.get(assignment.kind)!;
-      return [durable ?? run, ...withRegistered(this.#middleware)];
-    };
-    return scope?.stopChildren(roots, isOverdue, onKill);
   }
 
   /** Somebody reads an attempt's log from an offset on, or nobody any more. */
@@ -439,8 +428,7 @@ export class Worker {
     // A handler that awaits one of its subprocesses or threads ends when that is killed.
     const stopping = overdue.flatMap(
       (attempt) =>
-        this.#stopChildren(
-          attempt,
+        attempt.scope?.stopChildren(
           () => true,
           () => attempt.allowCleanup(now()),
         ) ?? [],

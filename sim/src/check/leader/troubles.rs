@@ -61,7 +61,10 @@ impl<'a> Facts<'a> {
         }
         let wall = self.now.wall;
         self.ledger.s46_calendar_troubles_are_exact(&found, wall)?;
-        found.retain(|it| it.kind != TroubleKind::Calendar);
+        self.ledger.s46_failed_compensations_are_exact(&found)?;
+        found.retain(|it| {
+            !matches!(it.kind, TroubleKind::Calendar | TroubleKind::CompensationFailed)
+        });
         let mut take = |what: &dyn std::fmt::Debug, fits: &dyn Fn(&Trouble) -> bool| {
             let place = found.iter().position(fits);
             hold!("S46", place.is_some(), "at {wall} no trouble describes {what:?}: {found:?}");

@@ -201,6 +201,7 @@ impl Ledger {
         let failed = failed && run.flow.workflow.is_none();
         let key = (run.profile.queue.clone(), run.profile.kind.clone());
         self.defaults.count_failure(&run.profile, failed);
+        let is_unlisted = !self.keeps_next_compensation();
         let results = self.alerts.results.entry(key).or_default();
         results.first_at.get_or_insert(self.at);
         let [a, b, c] = if results.latest.0 == self.index { results.latest.1 } else { [false; 3] };
@@ -208,7 +209,7 @@ impl Ledger {
         results.is_unordered |= results.latest.1 == [true; 3];
         match run.kind {
             _ if !run.id.contains("~undo.") => {}
-            RecordKind::OneOff => results.failed_undos += u32::from(failed),
+            RecordKind::OneOff => results.failed_undos += u32::from(failed && is_unlisted),
             _ => results.failed_undos = results.failed_undos.saturating_sub(succeeded.into()),
         }
         if succeeded {

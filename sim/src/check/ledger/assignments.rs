@@ -59,6 +59,7 @@ impl Ledger {
             saved: _,
             // Checked by S118 below.
             journal: _,
+            key_run: _,
             stores_error_class,
         } = given;
         let Some(known) = self.attempt(*token) else { return Ok(()) };

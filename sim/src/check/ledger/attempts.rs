@@ -103,6 +103,7 @@ impl Ledger {
         };
         self.s12_only_open_token_closes(target, token, close)?;
         let serial = target.serial.0;
+        self.expect_started_step(serial, Some(token));
         let (Some(record), Some(attempt)) =
             (self.records.get_mut(&serial), self.attempts.get_mut(&token))
         else {

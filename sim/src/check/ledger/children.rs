@@ -31,6 +31,8 @@ pub(super) struct Family {
     pub(super) pending: BTreeMap<Box<str>, u64>,
     /// The name and the encoded task of each undo, oldest first.
     pub(super) undos: Vec<(Box<str>, Bytes)>,
+    /// The undos that have left that list.
+    pub(super) released: Vec<(Box<str>, Bytes)>,
     /// The name and the serial of each compensation, in the order in which they started.
     pub(super) compensations: Vec<(Box<str>, u64)>,
     /// The compensation in progress.
@@ -39,6 +41,8 @@ pub(super) struct Family {
     pub(super) failed: String,
     /// The outcome of a run that is ending, and since when it has had it.
     ending: Option<(FinalStatus, Timestamp)>,
+    /// The hash of the payload that a queued retry has kept through an edit.
+    pub(super) kept_payload: Option<u64>,
     /// The first of the runs whose entries this one reuses.
     pub(super) origin: Option<u64>,
 }
@@ -126,14 +130,23 @@ impl Ledger {
     }
 
     /// S122: the command that writes a child's entry creates its task.
-    pub(super) fn add_child(&mut self, run: u64, name: &str, task: StepTask, by: Token) -> Verdict {
+    pub(super) fn add_child(
+        &mut self,
+        run: u64,
+        entry: &JournalEntry,
+        task: StepTask,
+        by: Token,
+    ) -> Verdict {
+        let (name, mut identity) = (&*entry.name, entry.identity);
         let Some(serial) = self.add_relative(run, name, "child", task) else {
             return Err(Violation::new("S122", format!("the child {name} of {by} has no task")));
         };
         let id = self.id_of(serial).as_bytes().to_vec().into();
+        identity.child_number = if identity.fingerprint.bits() == 0 { 0 } else { serial };
         self.put_entry(
             run,
-            JournalEntry::new(name, EntryKind::Child, EntryState::Pending, id),
+            JournalEntry::new(name, EntryKind::Child, EntryState::Pending, id)
+                .with_identity(identity),
             Some(by),
         );
         self.family(run).children.insert(name.into(), serial);
@@ -149,6 +162,11 @@ impl Ledger {
         let next = family.undos.iter().rev().nth(family.compensations.len());
         let task = next.filter(|(own, _)| is_free && **own == *name);
         let task = task.and_then(|(_, task)| child::read(task, "").ok());
+        let root = &self.records[&self.ancestor(run)];
+        let task = task.map(|mut it| {
+            it.profile = super::escalations::with_inherited_urls(it.profile, root, self.level);
+            it
+        });
         let Some(serial) = task.and_then(|task| self.add_relative(run, name, "undo", task)) else {
             let record = &self.records[&run];
             return Err(Violation::new(

@@ -104,6 +104,7 @@ impl Ledger {
         if let Some(url) = url {
             self.expect_notification(serial, number, event, &url, defaults.is_some());
         }
+        self.expect_escalation(serial, event);
     }
 
     /// Expects a notification about run `number` of the task of `source`.

@@ -97,7 +97,8 @@ impl Ledger {
         if is_default {
             notification.name = format!("{id}~{}", event.name());
         } else {
-            notification.id_prefix = format!("{id}~{}.", event.name());
+            let root = id.split('~').next().filter(|_| self.escalates(id)).unwrap_or(id);
+            notification.id_prefix = format!("{root}~{}.", event.name());
             notification.profile.queue = notify_queue(namespace(id)).into();
             notification.profile.about = own.about.clone();
         }

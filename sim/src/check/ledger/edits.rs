@@ -190,6 +190,10 @@ impl Ledger {
         profile: &Profile,
     ) {
         let runs = self.unfinished_runs(serial);
+        let old = self.records.get(&serial).map(|task| task.payload_hash);
+        let old = old.filter(|old| {
+            self.level >= dtask_core::member::LEVEL_4 && *old != xxh3_64(update.payload)
+        });
         if let Some(task) = self.records.get_mut(&serial) {
             let before = (task.spec_hash, task.profile.clone());
             task.former_specs.push(before);
@@ -201,11 +205,21 @@ impl Ledger {
         for run in runs.into_iter().filter(|run| *run != serial) {
             if let Some(run) = self.records.get_mut(&run).filter(|run| run.began.is_none()) {
                 run.set_profile(profile, update.priority);
+                if run.has_entries() && run.own_payload().is_none() {
+                    run.flow.family.kept_payload = old;
+                }
             }
         }
         for run in self.unfinished_runs(serial) {
             self.watch(run);
         }
+    }
+
+    /// The hash of the payload that a run has, or would have if it started now.
+    pub(super) fn payload_hash_of(&self, serial: u64) -> u64 {
+        let run = &self.records[&serial];
+        let own = run.began.map(|(_, payload)| payload).or(run.own_payload());
+        own.unwrap_or_else(|| self.records[&self.task_of(serial)].payload_hash)
     }
 
     /// Fixes a run's revision and payload when its first attempt opens.
@@ -215,7 +229,7 @@ impl Ledger {
             RecordKind::Run { parent } => self.records.get(&parent).unwrap_or(run),
             RecordKind::OneOff | RecordKind::Recurring { .. } | RecordKind::Rerun { .. } => run,
         };
-        let spec = (task.revision, run.payload_override.unwrap_or(task.payload_hash));
+        let spec = (task.revision, run.own_payload().unwrap_or(task.payload_hash));
         if let Some(run) = self.records.get_mut(&serial) {
             run.began.get_or_insert(spec);
         }

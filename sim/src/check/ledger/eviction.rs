@@ -74,7 +74,7 @@ impl Ledger {
         let size = |hash: Option<u64>| hash.map_or(0, |hash| self.payload_sizes[&hash]);
         // A started run keeps its payload when the task is edited.
         let before_edit = run.began.filter(|(revision, _)| *revision != task.revision);
-        let retained = size(run.payload_override.or(before_edit.map(|(_, payload)| payload)));
+        let retained = size(run.own_payload().or(before_edit.map(|(_, payload)| payload)));
         // A manual run has a second copy of its own payload for its history row.
         let recorded = match run.visible.records_payload {
             true => size_of::<u32>() + size(self.stored_payload(run)),

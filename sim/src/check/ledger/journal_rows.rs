@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use dtask_core::id::{RecordRef, RunNumber, Token};
-use dtask_core::journal::{EntryKind, EntryState};
+use dtask_core::journal::{EntryKind, EntryState, Identity};
 use dtask_core::spec::StopReason;
 use dtask_core::state::view::TaskStatus;
 use dtask_core::state::{Changes, JournalAction, JournalChange, State};
@@ -92,6 +92,8 @@ impl Ledger {
             name: name.into(),
             kind,
             action,
+            identity: Identity::default(),
+            payload_hash: None,
             due: None,
             error_class: Box::default(),
             value: Bytes::new(),

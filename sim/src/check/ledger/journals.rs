@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dtask_core::frame::Assignment;
-use dtask_core::id::Token;
+use dtask_core::id::{RunNumber, Token};
 use dtask_core::journal::{
     EntryKind, EntryState, JournalEntry, JournalWrite, JournalWritten, Suspension,
 };
+use dtask_core::member::LEVEL_4;
 use dtask_core::spec::{AttemptOutcome, StopReason, child};
 use dtask_core::state::view::{WaitCode, WaitView};
 use dtask_core::state::{Applied, Close, JournalAction, Refusal, SendEvent};
@@ -33,7 +34,7 @@ pub(super) struct JournalModel {
     /// The pending entries other than children, and their ends. They belong to one call.
     waits: Vec<(Box<str>, Option<Timestamp>)>,
     /// The names and values of the buffered events, oldest first.
-    events: Vec<(Box<str>, Bytes)>,
+    pub(super) events: Vec<(Box<str>, Bytes)>,
     /// The entries that were pending when the latest attempt opened.
     pending_at_open: Vec<Box<str>>,
     /// The entry that the latest attempt awaited. Simulated functions await one at a time.
@@ -42,6 +43,12 @@ pub(super) struct JournalModel {
     diverged: Option<Box<str>>,
     /// The interrupted attempts since an entry was added or settled.
     interruptions: u32,
+    /// The run whose idempotency keys a retry keeps.
+    pub(super) key_run: Option<RunNumber>,
+    /// The entry that names the started step.
+    pub(super) started: Option<JournalEntry>,
+    /// The time of the latest write, from level 4.
+    written_at: Option<Timestamp>,
 }
 
 /// Whether the entry `name` belongs to the loop, map or race `scope`.
@@ -172,10 +179,22 @@ impl Ledger {
 
     /// Adds an entry to a run's journal, or settles the pending one with its name.
     pub(super) fn put_entry(&mut self, run: u64, entry: JournalEntry, token: Option<Token>) {
-        let JournalEntry { name, kind, state, mut value, after_ms, error_class, .. } = entry;
+        let JournalEntry { name, kind, state, mut value, after_ms, error_class, identity, .. } =
+            entry;
+        if name.contains("#released") {
+            let family = self.family(run);
+            let newest =
+                family.undos.iter().rposition(|(it, _)| event_name(it) == event_name(&name));
+            let undo = newest.map(|position| family.undos.remove(position));
+            value = undo.as_ref().map_or("no undo", |(it, _)| it).to_owned().into();
+            family.released.extend(undo);
+        }
+        let is_first = self.level >= LEVEL_4 && !self.records[&run].has_entries();
+        let payload_hash = is_first.then(|| self.payload_hash_of(run) >> 1);
         let due = after_ms.map(|ms| self.at + Duration::from_millis(ms));
         let row = self.expect_row(run, token, action_of(state), (&name, Some(kind)));
         (row.due, row.value, row.error_class) = (due, value.clone(), error_class.clone());
+        (row.identity, row.payload_hash) = (identity, payload_hash);
         let is_pending = state == EntryState::Pending;
         // Only the row has the task of an undo, and the id of a pending child.
         if kind == EntryKind::Undo {
@@ -188,7 +207,7 @@ impl Ledger {
         journal.waits.retain(|(own, _)| *own != name);
         journal.waits.extend((is_pending && kind != EntryKind::Child).then(|| (name.clone(), due)));
         let entry = JournalEntry::new(&*name, kind, state, value).with_error_class(&error_class);
-        if journal.entries.insert(name.clone(), entry).is_none() {
+        if journal.entries.insert(name.clone(), entry.with_identity(identity)).is_none() {
             journal.order.push(name.clone());
             journal.kept.push(name);
         }
@@ -198,7 +217,8 @@ impl Ledger {
     /// candidates are cancelled at once.
     pub(super) fn settle(&mut self, run: u64, entry: JournalEntry) {
         let (name, kind) = (entry.name.clone(), entry.kind);
-        self.put_entry(run, entry, None);
+        let identity = self.records[&run].recorded(&name).map(|it| it.identity);
+        self.put_entry(run, entry.with_identity(identity.unwrap_or_default()), None);
         let record = &self.records[&run];
         let race = record.race_of(&name).map(|race| &race.name);
         if let Some(race) = race.filter(|race| record.flow.journal.wait(race).is_some()) {
@@ -286,6 +306,10 @@ impl Ledger {
         };
         attempt.writes = *sequence;
         let run = attempt.serial;
+        self.journal(run).written_at = (self.level >= LEVEL_4).then_some(self.at);
+        if self.track_started_step(run, changes) {
+            return Ok(LedgerEvent::Nothing);
+        }
         if let Some(scope) = &changes.forget {
             let pending = self.journal(run).pending().find(|it| is_inside(&it.name, scope));
             hold!("S122", pending.is_none(), "token {token} forgets {pending:?}");
@@ -297,7 +321,7 @@ impl Ledger {
             hold!("S119", is_new, "token {token} writes {entry:?} over {known:?}");
             let task = || self.adopted(run, &changes.tasks[entry.task as usize], &entry.value);
             match entry.kind {
-                EntryKind::Child => self.add_child(run, &entry.name, task(), *token)?,
+                EntryKind::Child => self.add_child(run, entry, task(), *token)?,
                 EntryKind::Undo => {
                     let value = child::encode_with_payload(&task(), &entry.value);
                     self.put_entry(run, JournalEntry { value, ..entry.clone() }, Some(*token));
@@ -407,6 +431,21 @@ impl Ledger {
         let committed = self.attempt(written.token).map_or(0, |attempt| attempt.writes);
         let is_true = written.result.is_err() || written.sequence <= committed;
         hold!("S118", is_true, "a worker is told {written:?} after {committed} writes");
+        // P19.9: an attempt is asked to yield under a pause that is older than its write.
+        if let Some((attempt, answer)) =
+            self.attempt(written.token).zip(written.result.as_ref().ok())
+            && attempt.outcome.is_none()
+            && written.sequence == committed
+        {
+            let run = &self.records[&attempt.serial];
+            let own =
+                self.records[&self.task_of(attempt.serial)].pause().filter(|_| !run.is_manual);
+            let others =
+                ["", &run.profile.queue].map(|it| self.queue_pauses.get(it).map(|it| &it.1));
+            let mut pauses = others.into_iter().flatten().chain(own);
+            let is_paused = pauses.any(|it| Some(it.since) < run.flow.journal.written_at);
+            hold!("S118", answer.should_yield || !is_paused, "a paused run is told {written:?}");
+        }
         Ok(())
     }
 
@@ -418,13 +457,17 @@ impl Ledger {
         hold!("S118", is_right, "token {token} of {} has {:?}", run.id, given.journal);
         let is_current = run.open == Some(token) && self.attempts[&token].writes == 0;
         let Some(entries) = given.journal.as_ref().filter(|_| is_current) else { return Ok(()) };
+        hold!("S125", given.key_run == journal.key_run, "{given:?} for {journal:?}");
         let are_given = journal.kept.iter().all(|name| {
             let known = &journal.entries[name];
             let pending = JournalEntry::new(&**name, known.kind, EntryState::Pending, Bytes::new());
             entries.contains(known)
-                || journal.pending_at_open.contains(name) && entries.contains(&pending)
+                || journal.pending_at_open.contains(name)
+                    && entries.contains(&pending.with_identity(known.identity))
         });
-        let is_right = entries.len() == journal.kept.len() && are_given;
+        let is_right = entries.len() == journal.kept.len() + journal.started.iter().count()
+            && journal.started.iter().all(|it| entries.contains(it))
+            && are_given;
         hold!("S118", is_right, "token {token} of {} has {entries:?} for {journal:?}", run.id);
         Ok(())
     }

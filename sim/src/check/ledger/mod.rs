@@ -19,6 +19,7 @@ mod derived;
 mod details;
 mod edits;
 mod error_classes;
+mod escalations;
 mod eviction;
 mod fires;
 mod hooks;
@@ -45,6 +46,7 @@ mod revivals;
 mod runs;
 mod sessions;
 mod settings;
+mod started;
 mod steps;
 mod stops;
 mod troubles;
@@ -139,6 +141,8 @@ pub struct Ledger {
     journals: journal_rows::JournalRows,
     flows: conditions::ConditionsModel,
     alerts: alerts::Alerts,
+    /// When each compensation that needs an operator first failed, by its id.
+    failed_compensations: BTreeMap<Box<str>, Timestamp>,
     hooks: hooks::HooksModel,
     unique: unique::UniqueModel,
     defaults: settings::SettingsModel,
@@ -285,7 +289,10 @@ impl Ledger {
                 Ok(LedgerEvent::Nothing)
             }
             Command::Trouble(notice) => self.record_trouble(notice).map(|()| LedgerEvent::Nothing),
-            Command::Erase { serial, .. } => {
+            Command::Erase { id, serial } => {
+                if answer == Applied::Done {
+                    self.erase_compensations(id);
+                }
                 let is_live = self.record(serial.0).is_some_and(|task| task.done.is_none());
                 hold!(
                     "S117",

@@ -252,7 +252,13 @@ impl Ledger {
             (&run.profile.kind, &run.profile.queue) != (&profile.kind, &profile.queue)
         };
         let moves_payload =
-            runs().any(|it| it.payload_override.is_some() && it.began.is_none() && is_moved(it));
+            runs().any(|it| it.own_payload().is_some() && it.began.is_none() && is_moved(it));
+        // A queued retry must keep the payload of its entries.
+        let is_replaced = self.level >= dtask_core::member::LEVEL_4
+            && task.payload_hash != xxhash_rust::xxh3::xxh3_64(update.payload);
+        let moves_payload = moves_payload
+            || is_replaced
+                && runs().any(|it| it.has_entries() && it.began.is_none() && is_moved(it));
         reasons.must(Refusal::TypeOrQueueChanged, moves_payload);
         reasons.may(Refusal::RetainedPayloadsFull, runs().count() >= 4);
         let keeps_clock = task
@@ -291,9 +297,11 @@ impl Ledger {
         reasons.must(Refusal::NoSuchRun, has_ended.is_none());
         reasons.must(Refusal::Running, has_ended == Some(false));
         let is_first = self.level >= LEVEL_3 && repeated.0 == 1;
+        let reuses = self.level >= dtask_core::member::LEVEL_4 && !rerun.journal().is_empty();
         let is_current = rerun.original.is_some_and(|original| {
             original.run == repeated
-                && (original.payload.is_none() && !is_first || original.revision == task.revision)
+                && (original.payload.is_none() && !is_first && !reuses
+                    || original.revision == task.revision)
         });
         reasons.must(Refusal::Stale, self.level >= LEVEL_2 && !is_current);
     }

@@ -1,6 +1,8 @@
 //! S125: checks the entries that a manual retry reuses against the run that it repeats (P19.8).
 
+use dtask_core::id::RunNumber;
 use dtask_core::journal::{EntryKind, EntryState, JournalEntry};
+use dtask_core::member::LEVEL_4;
 use dtask_core::state::{JournalAction, JournalChange};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -25,6 +27,18 @@ impl LedgerRecord {
         self.flow.family.origin
     }
 
+    /// The hash of a payload that no edit of the task takes from this run, even before it starts.
+    pub(super) fn own_payload(&self) -> Option<u64> {
+        self.payload_override.or(self.flow.family.kept_payload)
+    }
+
+    /// S125: a plain retry is accepted exactly if it has the payload that gave this run's results.
+    pub fn s125_results_keep_their_payload(&self, payload: &[u8], is_accepted: bool) -> Verdict {
+        let is_right = self.began.is_none_or(|(_, own)| is_accepted == (own == xxh3_64(payload)));
+        hold!("S125", is_right, "a retry with {payload:?} (accepted: {is_accepted}) of {self:?}");
+        Ok(())
+    }
+
     /// Whether a retry may start with the entry in `row`. It is recorded and was not compensated, and
     /// only a child without a success changes its state.
     fn can_pass_on(&self, row: &JournalChange, entry: &JournalEntry) -> bool {
@@ -33,7 +47,9 @@ impl LedgerRecord {
         };
         match (entry.kind, entry.state) {
             (EntryKind::Undo, _) => {
-                self.flow.family.undos.contains(&(row.name.clone(), row.value.clone()))
+                let (family, undo) = (&self.flow.family, (row.name.clone(), row.value.clone()));
+                // S123 checks that it is released exactly if its release is reused.
+                (family.undos.contains(&undo) || family.released.contains(&undo))
                     && self.compensations().iter().all(|(name, _)| *name != row.name)
             }
             _ if old == entry => entry.state != EntryState::Pending,
@@ -56,19 +72,49 @@ impl Ledger {
     ) -> Verdict {
         while let Some(row) = self.journals.next().filter(|row| row.action != JournalAction::Copied)
         {
+            if row.action == JournalAction::Started {
+                let started = self.journal(old).started.clone();
+                hold!("S125", started.is_some(), "a retry has {row:?}, but no step had started");
+                self.journal(run).started = started;
+                self.expect_started_step(run, None);
+                continue;
+            } else if row.action == JournalAction::Buffered {
+                self.journal(run).events.push((row.name.clone(), row.value.clone()));
+                self.expect_row(run, None, row.action, (&row.name, row.kind)).value =
+                    row.value.clone();
+                continue;
+            }
             let (Some(kind), Some(state)) = (row.kind, row.action.state()) else {
                 self.forget(run, &row.name, None);
                 continue;
             };
             let entry = JournalEntry::new(&*row.name, kind, state, row.value.clone())
-                .with_error_class(&row.error_class);
+                .with_error_class(&row.error_class)
+                .with_identity(row.identity);
             let old = &self.records[&old];
             if !old.can_pass_on(&row, &entry) {
                 return Err(Violation::new("S125", format!("a retry reuses {row:?} of {old:?}")));
             }
             self.put_entry(run, entry, None);
         }
-        self.expect_row(run, None, JournalAction::Copied, ("", None));
+        let first = self.journal(old).key_run.unwrap_or(RunNumber(self.task_and_number(old).1));
+        let key_run = self.journals.next().filter(|row| !row.value.is_empty()).map(|_| first);
+        self.journal(run).key_run = key_run;
+        // A started step goes with the keys. After another failure, a retry may never reach it.
+        let [had, has] = [old, run].map(|it| &self.records[&it].flow.journal);
+        let is_straight = had.entries.values().all(|it| it.state == EntryState::Succeeded);
+        let is_right = match key_run {
+            Some(_) => has.started == had.started || !is_straight,
+            None => has.started.is_none(),
+        };
+        hold!("S125", is_right, "a retry has the started step {:?} for {had:?}", has.started);
+        self.expect_row(run, None, JournalAction::Copied, ("", None)).value =
+            key_run.map(|it| it.to_string()).unwrap_or_default().into();
+        // The leader leaves keys and events out if it plans the command before the level rises.
+        let [had, has] = [old, run].map(|it| &self.records[&it].flow.journal.events);
+        let is_plain = key_run.is_none() && has.is_empty();
+        let is_right = is_plain || self.level >= LEVEL_4 && had == has;
+        hold!("S120", is_right, "a retry has the events {has:?} for {had:?}");
 
         // The oracle also needs the entries that the reused loops have forgotten.
         let (from, new) = (self.records[&old].flow.clone(), self.journal(run));
@@ -95,8 +141,18 @@ impl Ledger {
     ) -> Verdict {
         let (old, new) = (&self.records[&old], new.map(|run| &self.records[&run]));
         let is_reused = |name: &str| new.is_some_and(|new| new.recorded(name).is_some());
-        if from.is_none() && !old.compensations().is_empty() {
-            hold!("S125", new.is_none(), "a retry of the compensated {old:?} has {new:?}");
+        let keeps_keys = new.is_some_and(|new| new.flow.journal.key_run.is_some());
+        let continues = from.is_none() && old.compensations().is_empty();
+        hold!("S125", continues || !keeps_keys, "repeated steps of {old:?} keep their keys");
+        if from.is_none() && !continues {
+            let is_empty = new.is_none_or(|new| new.flow.journal.entries.is_empty());
+            hold!("S125", is_empty, "a retry of the compensated {old:?} has {new:?}");
+            let kinds = old.flow.journal.order.iter().map(|it| old.flow.journal.entries[it].kind);
+            let mut early = kinds.take_while(|kind| *kind != EntryKind::Undo);
+            // A retry has no rows of the work in iterations that an earlier run has finished.
+            let repeats_work = old.origin().is_none()
+                && early.any(|kind| matches!(kind, EntryKind::Step | EntryKind::Child));
+            hold!("S125", !repeats_work, "a retry repeats work before the first undo of {old:?}");
             return Ok(());
         }
         let has_succeeded =
@@ -116,7 +172,9 @@ impl Ledger {
                         String::from_utf8_lossy(&race.value)
                     ))
             });
+            let delayed = name.rsplit_once("/retry-").map(|(step, _)| step);
             let is_right = match is_asked {
+                _ if delayed.is_some() => delayed.is_some_and(is_reused) == is_reused(name),
                 true => !is_reused(name) || from == Some(name) && entry.kind == EntryKind::Loop,
                 false => {
                     new.is_some_and(|new| new.recorded(name) == Some(entry))

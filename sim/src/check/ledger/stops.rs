@@ -35,6 +35,7 @@ impl Ledger {
         record.flow.outcome.error_class = error_class;
         let outcome = record.flow.outcome.clone();
         self.notify_parent(serial);
+        self.track_compensation(serial, end);
         self.expect_hooks(serial);
         let RecordKind::Run { parent } = self.records[&serial].kind else {
             self.count_kept_task(serial);
@@ -196,6 +197,7 @@ impl Ledger {
         };
         record.deleted = true;
         let id = record.id.clone();
+        self.failed_compensations.remove(&id);
         self.count_kept_id(&id, super::resends::IdKind::Task);
         let running = self.stop(serial, StopReason::Cancelled) == Some(true);
         hold!("S13", cancel || !running, "{id} is deleted while it runs");

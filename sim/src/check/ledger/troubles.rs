@@ -68,9 +68,11 @@ impl Ledger {
                 && troubles.iter().filter(is_queue).map(|it| it.since).eq(pauses.clone());
         hold!("S46", is_right, "{types:?} fail and {pauses:?} are old pauses: {troubles:?}");
         self.check_divergences(&troubles)?;
+        self.s46_failed_compensations_are_exact(&troubles)?;
         self.s46_calendar_troubles_are_exact(&troubles, now)?;
         let (waiting, rest): (Vec<_>, Vec<_>) = (troubles.iter())
             .filter(|it| !is_type(it) && !is_queue(it))
+            .filter(|it| it.kind != TroubleKind::CompensationFailed)
             .filter(|it| !matches!(it.kind, TroubleKind::JournalDiverged | TroubleKind::Calendar))
             .partition(|it| matches!(it.kind, TroubleKind::Late | TroubleKind::NoWorker));
         self.check_waiting(state, now, &waiting)?;

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use dtask_core::id::RunNumber;
 use dtask_core::journal::{EntryKind, EntryState, JournalEntry};
 use dtask_core::spec::child;
-use dtask_core::state::JournalAction::{Buffered, Diverged, Ending, Suspended, Waiting};
+use dtask_core::state::JournalAction::{Buffered, Diverged, Ending, Started, Suspended, Waiting};
 use dtask_core::state::view::TaskView;
 use dtask_core::state::{JournalChange, State};
 
@@ -60,7 +60,7 @@ impl Comparison<'_> {
         let later = self.history.journal().filter(|(number, _)| *number > self.backup.changes());
         later.map(|(_, row)| row).filter(|row| {
             (&row.task_id, row.incarnation) == (&task.id, task.serial)
-                && !matches!(row.action, Suspended | Diverged)
+                && !matches!(row.action, Suspended | Diverged | Started)
         })
     }
 
@@ -68,7 +68,8 @@ impl Comparison<'_> {
     pub(super) fn has_family_changed(&self, task: &TaskView) -> bool {
         let is_about_child =
             |kind| matches!(kind, Some(EntryKind::Child | EntryKind::First | EntryKind::Undo));
-        self.later_rows(task).any(|row| ends(row) || is_about_child(row.kind))
+        self.later_rows(task)
+            .any(|row| ends(row) || is_about_child(row.kind) || row.name.contains("#released"))
     }
 
     /// Whether a run has failed or was cancelled, before or by the restore, and is still ending.
@@ -161,7 +162,8 @@ impl Comparison<'_> {
                 match (old.state, old.kind, rows.next()) {
                     (EntryState::Pending, EntryKind::Child, Some(row)) => same
                         .any(|new| Some(new.state) == row.action.state() && new.value == row.value),
-                    // An ending drops the waits.
+                    // An ending drops the started step and the waits, as no replay follows it.
+                    _ if is_unwinding && old.name.starts_with("#started") => true,
                     (EntryState::Pending, ..) => same.next().is_some() || is_unwinding,
                     _ => same.any(|new| new == old),
                 }

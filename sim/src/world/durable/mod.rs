@@ -49,6 +49,10 @@ struct Function {
     program: Program,
     replay: Replay,
     answers: Vec<Answer>,
+    /// The answer to its latest write has asked it to end.
+    should_yield: bool,
+    /// Its write in flight records the start of a step, which is too late to yield.
+    is_starting: bool,
 }
 
 impl Functions {
@@ -80,7 +84,7 @@ impl World {
     /// Prepares the function of an attempt, if that is durable.
     pub(super) fn start_function(
         &mut self,
-        Assignment { token, task_id, payload, journal, .. }: &Assignment,
+        Assignment { token, task_id, payload, journal, stores_error_class, .. }: &Assignment,
     ) {
         let (Some(journal), Some(attempt)) = (journal, self.chain.ledger().attempt(*token)) else {
             return;
@@ -101,9 +105,21 @@ impl World {
             Code::New
         };
         let payload = functions.payloads.entry(origin).or_insert_with(|| payload.clone());
-        let (program, replay) =
-            (Program::of(task_id, payload, code, self.config.names), Replay::new(journal.clone()));
-        functions.running.insert(*token, Function { run, program, replay, answers: Vec::new() });
+        let (program, replay) = (
+            Program::of(task_id, payload, code, self.config.names),
+            Replay::new(journal.clone()).with_level_4(*stores_error_class),
+        );
+        functions.running.insert(
+            *token,
+            Function {
+                run,
+                program,
+                replay,
+                answers: Vec::new(),
+                should_yield: false,
+                is_starting: false,
+            },
+        );
     }
 
     /// Runs a function until it waits for a step's body or a write, or ends. `answer` is that of
@@ -125,7 +141,7 @@ impl World {
             let answer = match given.take().ok_or_else(|| function.next_call()) {
                 Ok(answer) => answer,
                 Err(Ok(call)) => {
-                    let enters_loop = matches!(call, Call::Loop(_));
+                    let enters_loop = matches!(call, Call::Loop { .. });
                     let answer = function.replay.call(call);
                     if enters_loop && matches!(answer, Answer::Iterate { state: Some(_), .. }) {
                         self.probes.hit(Probe::LoopContinued);
@@ -137,6 +153,19 @@ impl World {
             let is_broken = function.program.code == Code::Broken;
             let acts = matches!(answer, Answer::RunStep(_) | Answer::Write(_));
             hold!("S118", !(is_broken && acts), "the changed code of {token} is told {answer:?}");
+            let warnings = function.replay.take_warnings();
+            hold!(
+                "S118",
+                warnings.is_empty(),
+                "the calls of {token} get the warnings {warnings:?}"
+            );
+            let starts = matches!(answer, Answer::RunStep(_))
+                || matches!(&answer, Answer::Write(it) if it.entries.iter().any(|it| it.kind == EntryKind::Child));
+            hold!(
+                "S118",
+                !(function.should_yield && starts),
+                "{token} does not yield before {answer:?}"
+            );
             match answer {
                 Answer::Write(mut changes) => {
                     // The Python and TypeScript workers record the class of a step's error.
@@ -158,6 +187,14 @@ impl World {
                     return Ok(());
                 }
                 Answer::RunStep(_) => {
+                    // A worker records the start only of a step that may use its idempotency key.
+                    let reads_key = pick(&mut self.functions.rng, &[None, Some(false), Some(true)]);
+                    if let Some(changes) = reads_key.and_then(|it| function.replay.record_start(it))
+                    {
+                        function.is_starting = true;
+                        self.handler_input(who, Input::Write { token, changes });
+                        return Ok(());
+                    }
                     function.answers.push(answer);
                     self.schedule_stage(who, token, STEP);
                     return Ok(());
@@ -187,6 +224,13 @@ impl World {
             return self.violate(violation);
         }
         if !self.healed && self.functions.rng.chance(self.config.worker.fail_permille, 2_000) {
+            let after_ms = pick(&mut self.functions.rng, &[None, None, Some(0), Some(300)]);
+            if let Some((after_ms, function)) = after_ms.zip(self.functions.running.get_mut(&token))
+            {
+                function.answers.pop();
+                let answer = function.replay.call(Call::RetryStep { after_ms });
+                return self.run_function(who, token, Some(answer));
+            }
             let error = super::errors::error_of(token).1;
             return self.end_handler(who, token, HandlerExit::failure(error, true));
         }
@@ -196,7 +240,11 @@ impl World {
     }
 
     pub(super) fn on_written(&mut self, who: usize, token: Token, result: WriteResult) {
-        let answer = self.functions.running.get_mut(&token).map(|it| it.replay.written(result));
+        let answer = self.functions.running.get_mut(&token).map(|function| {
+            function.should_yield = !std::mem::take(&mut function.is_starting)
+                && result.as_ref().is_ok_and(|it| it.should_yield);
+            function.replay.written(result)
+        });
         self.run_function(who, token, answer);
     }
 

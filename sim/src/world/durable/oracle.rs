@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use dtask_core::journal::{EntryKind, EntryState, JournalEntry};
+use dtask_core::journal::{EntryKind, EntryState, Fingerprint, JournalEntry, event_of};
 use dtask_core::worker::flow::{Answer, Call, ChildCall};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -165,15 +165,24 @@ impl Oracle<'_> {
                 self.undos.push((name.into(), xxh3_64(&task.payload)));
                 Answer::Return(entry)
             }
-            Call::Step(name) => {
+            Call::Release(call) => {
+                let name = self.full_name(format!("{call}#released").into())?;
+                let entry = self.settled(&name)?;
+                self.undos.remove(self.undos.iter().rposition(|(it, _)| *event_of(it) == *call)?);
+                Answer::Return(entry)
+            }
+            Call::RetryStep { .. } => return None,
+            Call::Step { name, .. } => {
                 self.step = self.full_name(name)?;
                 Answer::RunStep(self.step.as_str().into())
             }
             Call::EndStep { failed, value } => {
                 let entry = step_entry(&self.step, failed, value);
-                // The program does not choose the class. S65 and S119 check it.
-                let recorded =
-                    self.run.recorded(&self.step).map(|it| it.clone().with_error_class(""));
+                // Only level 4 stores the class and the fingerprint. S65 and S119 check them.
+                let recorded = self
+                    .run
+                    .recorded(&self.step)
+                    .map(|it| it.clone().with_error_class("").with_fingerprint(Fingerprint::NONE));
                 if recorded.as_ref() != Some(&entry) {
                     self.next = Some(Next::Step(entry));
                     return None;
@@ -188,7 +197,7 @@ impl Oracle<'_> {
                 let name = self.full_name(format!("{name}#changed").into())?;
                 Answer::Changed(!self.has_run_old_code || self.run.recorded(&name).is_some())
             }
-            Call::Loop(name) => {
+            Call::Loop { name, .. } => {
                 let name = self.full_name(name)?;
                 self.scopes.push(Scope { name, iteration: 1, used: Vec::new() });
                 Answer::Iterate { number: 1, state: None }

@@ -2,7 +2,7 @@
 //! drawn from its hash. A program folds every result into one number, on which it branches.
 
 use bytes::Bytes;
-use dtask_core::journal::{EntryKind, EntryState, JournalEntry};
+use dtask_core::journal::{EntryKind, EntryState, Fingerprint, JournalEntry};
 use dtask_core::namespace;
 use dtask_core::rng::{Rng, mix};
 use dtask_core::spec::{
@@ -62,6 +62,8 @@ enum Op {
         timeout_ms: Option<u64>,
     },
     Undo(Box<str>, Bytes),
+    /// Registers a compensation, runs the list, and releases the compensation.
+    Guarded(Box<str>, Bytes, Vec<Op>),
 }
 
 /// The version of its code that a worker has deployed.
@@ -183,6 +185,7 @@ impl Generator<'_> {
     fn op_with_tasks(&mut self, name: Box<str>, depth: u64, ms: u64) -> Op {
         let spec = self.spec();
         let op = match self.rng.below(12) {
+            0 if depth < 2 => return Op::Guarded(name, spec, self.ops(depth + 1)),
             0..=3 => return Op::Undo(name, spec),
             4 | 5 => Op::Child(name, spec),
             6..=8 => {
@@ -275,6 +278,11 @@ fn fold(sum: u64, entry: &JournalEntry) -> Result<u64, Stop> {
     }
 }
 
+/// Half of the calls have a fingerprint.
+const fn input_of(sum: u64) -> Fingerprint {
+    Fingerprint::from_bits(if sum & 2 == 0 { sum >> 32 | 1 } else { 0 })
+}
+
 fn encode(sum: u64) -> Bytes {
     Bytes::copy_from_slice(&sum.to_le_bytes())
 }
@@ -302,10 +310,9 @@ impl Interpreter<'_> {
 
     fn perform(&mut self, op: &Op, sum: u64) -> Result<u64, Stop> {
         let ancestors = char::from(GENERATION).to_string().repeat(self.generation + 1);
-        let task = |spec: &Bytes, item: u64| ChildCall {
-            spec: spec.clone(),
-            kind: Box::default(),
-            payload: format!("{ancestors}{} {item}", mix(sum ^ xxh3_64(spec))).into(),
+        let task = |spec: &Bytes, item: u64| {
+            let payload = format!("{ancestors}{} {item}", mix(sum ^ xxh3_64(spec)));
+            ChildCall::new(spec.clone(), Box::default(), payload.into())
         };
         let answer = match op {
             Op::Child(name, spec) => {
@@ -313,6 +320,11 @@ impl Interpreter<'_> {
             }
             Op::Undo(name, spec) => {
                 self.call(Call::Undo { name: name.clone(), task: task(spec, 0) })?
+            }
+            Op::Guarded(name, spec, body) => {
+                self.call(Call::Undo { name: name.clone(), task: task(spec, 0) })?;
+                let sum = self.run(body, sum)?;
+                return self.call(Call::Release(name.clone())).map(|_| sum);
             }
             Op::Start { name, spec, body, joins } => {
                 let started = self.call(Call::Start { name: name.clone(), task: task(spec, 0) })?;
@@ -335,12 +347,14 @@ impl Interpreter<'_> {
                 let candidates = candidates.iter().map(candidate).collect();
                 self.call(Call::First { name: name.clone(), candidates, timeout_ms: *timeout_ms })?
             }
-            Op::Step { name, fails } => match self.call(Call::Step(name.clone()))? {
-                Answer::RunStep(_) => {
-                    self.call(Call::EndStep { failed: *fails, value: encode(mix(sum)) })?
+            Op::Step { name, fails } => {
+                match self.call(Call::Step { name: name.clone(), input: input_of(sum) })? {
+                    Answer::RunStep(_) => {
+                        self.call(Call::EndStep { failed: *fails, value: encode(mix(sum)) })?
+                    }
+                    recorded => recorded,
                 }
-                recorded => recorded,
-            },
+            }
             Op::Wait(call) => self.call(call.clone())?,
             Op::Branch(sides) => return self.run(&sides[(sum & 1) as usize], sum),
             Op::Changed(name, sides) => {
@@ -360,7 +374,7 @@ impl Interpreter<'_> {
     }
 
     fn repeat(&mut self, name: &str, times: u64, body: &[Op], first: u64) -> Result<Answer, Stop> {
-        let mut answer = self.call(Call::Loop(name.into()))?;
+        let mut answer = self.call(Call::Loop { name: name.into(), input: input_of(first) })?;
         while let Answer::Iterate { number, state } = answer {
             answer = match self.run(body, state.map_or(first, |state| decode(&state))) {
                 Ok(sum) if number < times => self.call(Call::Next(encode(sum)))?,

@@ -3,7 +3,8 @@
 use dtask_core::api::{Mutation, Request};
 use dtask_core::id::RunNumber;
 use dtask_core::state::{
-    CopyError, JournalAction, JournalChange, JournalCopy, OwnPayload, RerunKind, RunInput,
+    CopyError, CopyTarget, JournalAction, JournalChange, JournalCopy, OwnPayload, Repeat,
+    RerunKind, RunInput, copy_for_level_3, copy_has_entries,
 };
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -42,15 +43,28 @@ impl World {
         let calls =
             Vec::from_iter(rows.iter().filter(|row| row.kind.is_some()).map(|row| &*row.name));
         let from = (!calls.is_empty() && rng.chance(1, 2)).then(|| pick(rng, &calls));
-        let mut copy = JournalCopy::new(from);
-        rows.iter().for_each(|row| copy.add(row));
+        let copy = || {
+            let mut copy = JournalCopy::new(from.map_or(Repeat::Failed, Repeat::From));
+            rows.iter().for_each(|row| copy.add(row));
+            copy
+        };
         let (_, old) = ledger.run_and_serial(task.serial, number.0)?;
         let record = ledger.record(old)?;
-        let journal = match copy.finish(number.0 == task.runs_count) {
+        // A retry runs the program of its first run here, whatever its payload is.
+        let target = CopyTarget {
+            is_latest: number.0 == task.runs_count,
+            key_run: Some(number),
+            payload: None,
+        };
+        let journal = match copy().finish(target) {
             Ok(journal) => journal,
             Err(CopyError::MapItem(name)) if name.contains('/') => return None,
             Err(CopyError::Superseded(_)) if number.0 < task.runs_count => return None,
-            Err(CopyError::NotUndone(_)) if !record.compensations().is_empty() => return None,
+            Err(
+                CopyError::NotUndone(_) | CopyError::Released(_) | CopyError::MaybeNotUndone { .. },
+            ) if !record.compensations().is_empty() => {
+                return None;
+            }
             Err(CopyError::Restored)
                 if rows.iter().any(|row| row.action == JournalAction::Restored) =>
             {
@@ -65,11 +79,17 @@ impl World {
                 return None;
             }
         };
-        let verdict = match journal.is_empty() {
-            true => ledger.s125_successes_are_reused(old, None, from),
-            false => Ok(()),
+        let verdict = match copy_has_entries(&journal) {
+            false => ledger.s125_successes_are_reused(old, None, from),
+            true if rows.iter().any(|row| row.payload_hash.is_some()) => {
+                let strict = copy().finish(CopyTarget { payload: Some(&task.payload), ..target });
+                record.s125_results_keep_their_payload(&task.payload, strict.is_ok())
+            }
+            true => Ok(()),
         };
-        self.functions.retries.insert((old, xxh3_64(&journal)), from.map(Into::into));
+        for copy in copy_for_level_3(&journal).iter().chain([&journal]) {
+            self.functions.retries.insert((old, xxh3_64(copy)), from.map(Into::into));
+        }
         let is_latest = number.0 == task.runs_count && rng.chance(1, 2);
         *kind = if is_latest { RerunKind::RetryLatest } else { RerunKind::Retry(number) };
         let input = RunInput::of(

@@ -32,6 +32,8 @@ impl History {
     ) {
         let attempt = self.attempts.last().filter(|_| !matches!(action, Succeeded | TimedOut));
         let change = JournalChange {
+            identity: Default::default(),
+            payload_hash: None,
             at: at(second),
             task_id: self.task.id.clone(),
             incarnation: 7,

@@ -11,11 +11,11 @@ use crate::limits;
 use crate::spec::text::shell_operand;
 use crate::state::State;
 
-/// One trouble for each pattern of divergence, and one for all long journals. The state does not
-/// record when either began, so they date from the run's latest start or wait.
+/// One trouble for each pattern of divergence, and for each reason why journals are long. The state
+/// does not record when they began, so they date from the run's latest start or wait.
 pub(super) fn troubles(state: &State) -> Vec<Trouble> {
     let mut diverged: BTreeMap<String, (TroubleGroup, &str)> = BTreeMap::new();
-    let mut long = TroubleGroup::new();
+    let (mut long, mut undos) = (TroubleGroup::new(), TroubleGroup::new());
     for journal in state.troubled_journals().take(SCAN_MAX) {
         let Some((id, run)) = state.id_of(journal.run).zip(state.record(journal.run)) else {
             continue;
@@ -26,12 +26,14 @@ pub(super) fn troubles(state: &State) -> Vec<Trouble> {
                 diverged.entry(pattern(error)).or_insert_with(|| (TroubleGroup::new(), error));
             group.add_run(state, run.updated_at, id);
         }
-        if journal.is_long {
+        if journal.has_many_undos {
+            undos.add_run(state, run.updated_at, id);
+        } else if journal.is_long {
             long.add_run(state, run.updated_at, id);
         }
     }
     let diverged = diverged.into_values().filter_map(|(group, error)| divergence(group, error));
-    diverged.chain(long_journals(long)).collect()
+    diverged.chain(long_journals(long)).chain(many_undos(undos)).collect()
 }
 
 fn divergence(group: TroubleGroup, error: &str) -> Option<Trouble> {
@@ -58,6 +60,24 @@ fn long_journals(group: TroubleGroup) -> Option<Trouble> {
             ),
             "use `loop`, which forgets finished iterations, and store large results elsewhere, \
              because every attempt replays the journal and a full one fails the run",
+        )
+    };
+    group.into_trouble(
+        TroubleKind::LongJournal,
+        |_| text("the durable run has"),
+        |count| text(&format!("{count} durable runs have each")),
+    )
+}
+
+fn many_undos(group: TroubleGroup) -> Option<Trouble> {
+    let text = |runs: &str| {
+        TroubleText::new(
+            format!(
+                "{runs} registered half of the {} compensations that a run can have",
+                limits::UNDOS_MAX
+            ),
+            "call `release` for those that are no longer needed, because a loop keeps them, and one \
+             too many fails the run and starts all of them",
         )
     };
     group.into_trouble(

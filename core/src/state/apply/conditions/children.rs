@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use crate::id::{RecordRef, Slot, Token};
 use crate::invariant::Assume;
-use crate::journal::{EntryKind, EntryState, JournalEntry};
+use crate::journal::{EntryKind, EntryState, Fingerprint, Identity, JournalEntry};
 use crate::limits;
 use crate::seeded_bugs::Bug;
 use crate::spec::steps::StepTask;
@@ -27,10 +27,16 @@ impl State {
     pub(super) fn add_child(
         &mut self,
         slot: Slot,
-        (name, work): (&str, &StepTask),
+        entry: &JournalEntry,
+        work: &StepTask,
         token: Token,
         changes: &mut Changes,
     ) {
+        let (name, fingerprint) = (&*entry.name, entry.identity.fingerprint);
+        let child_number = if fingerprint == Fingerprint::NONE { 0 } else { self.meta.next_serial };
+        let identity = Identity { fingerprint, child_number };
+        // This comes first, because the child's row in history has its identity.
+        self.edit(slot).journal(|journal| journal.identify_child(name, identity));
         if let Some(task) =
             self.spawn_child(slot, (name, EntryKind::Child), work, Some(token), changes)
         {
@@ -57,7 +63,10 @@ impl State {
         let task = made.ok().assume("a checked child with a new id can be created")?;
         let link = ParentLink { run: self.records.reference(slot), name: name.into() };
         self.edit(task.slot).conditions_head(|head| head.parent = Some(Box::new(link)));
+        let journal = self.records.journal(slot).filter(|_| kind == EntryKind::Child);
+        let identity = journal.map(|it| it.identity_of(name)).unwrap_or_default();
         self.append_change(JournalChange {
+            identity,
             name: name.into(),
             kind: Some(kind),
             value: id.into(),

@@ -5,22 +5,39 @@ use alloc::format;
 use core::time::Duration;
 
 use super::message;
-use super::notify::work;
+use super::notify::{OUTCOME_EVENTS, work};
 use crate::id::{RecordRef, Slot};
 use crate::limits;
-use crate::spec::{NotifyEvent, TaskMetadata};
+use crate::member::LEVEL_4;
+use crate::spec::{NotifyEvent, TaskMetadata, child};
 use crate::state::apply::Changes;
 use crate::state::rows::settings::{ClusterFault, FAULTS_MAX, NotifyWindow, SettingsRow};
 use crate::state::{Applied, Refusal, State, TroubleNotice};
 
 impl State {
-    /// The settings, if the default notifications apply to this task or run. They never apply to
-    /// steps and notifications, which alone have a `~` in their ids.
+    /// The settings, if the default notifications apply to this task or run. They do not apply to
+    /// tasks that the cluster created, which have a `~` in their ids, except for
+    /// [`Self::added_default_url`].
     pub(super) fn defaults_for(&self, source: RecordRef) -> Option<&SettingsRow> {
         let row = self.settings().filter(|row| !row.values.notify.tasks.is_empty())?;
         let applies = self.profile_of(source)?.conditions().uses_default_notify()
             && !self.id_of(source)?.contains('~');
         applies.then_some(row)
+    }
+
+    /// The default URL that a hook or a compensation notifies in addition to its own.
+    pub(super) fn added_default_url(&self, source: RecordRef, event: NotifyEvent) -> Option<&str> {
+        let url = self.settings()?.values.notify.url(event)?;
+        let (id, own) = (self.id_of(source)?, self.profile_of(source)?.conditions());
+        // A namespace has its own workers and secrets, so an equal URL can be another receiver.
+        let is_repeat = own.url(event) == Some(url) && crate::namespace::of(id).is_empty();
+        let applies = self.notifies_for_root(id) && OUTCOME_EVENTS.contains(&event);
+        (applies && !own.no_default_notify && !is_repeat).then_some(url)
+    }
+
+    /// Whether a task notifies the receivers of the task from which it descends (P17.7).
+    pub(super) fn notifies_for_root(&self, id: &str) -> bool {
+        self.meta.level >= LEVEL_4 && child::is_hook_or_compensation_id(id)
     }
 
     /// Whether runs without conditions can need an alarm.

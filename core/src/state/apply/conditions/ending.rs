@@ -81,7 +81,10 @@ impl State {
     /// No limit refuses a compensation, because each run has only one at a time.
     fn start_compensation(&mut self, slot: Slot, undo: Undo, changes: &mut Changes) {
         let kind = EntryKind::Compensation;
-        let work = child::read(&undo.task, "").ok();
+        let work = child::read(&undo.task, "").ok().map(|mut work| {
+            work.profile = self.inherit_notify(self.records.reference(slot), work.profile);
+            work
+        });
         match work.and_then(|work| self.spawn_child(slot, (&undo.name, kind), &work, None, changes))
         {
             Some(task) => self.edit_ending(slot, |ending| ending.compensation = Some(task)),

@@ -38,7 +38,7 @@ impl State {
             let work = StepTask {
                 // A hook must not wait for the backlog of its queue.
                 priority: limits::PRIORITY_MAX,
-                profile: hook_profile(own, kind),
+                profile: self.inherit_notify(source, hook_profile(own, kind)),
                 payload: self.outcome_json(slot, task, own, &run).into(),
                 reused_result: None,
             };

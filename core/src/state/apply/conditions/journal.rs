@@ -1,8 +1,11 @@
 //! Changes the journals of durable runs (P19): an attempt writes entries, a timer or an event
 //! settles them, and a suspended run is held until then.
 
+mod fit;
+mod started;
+
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
+use alloc::string::ToString;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -11,13 +14,12 @@ use bytes::Bytes;
 use crate::id::{RecordRef, RunNumber, Slot, Token};
 use crate::invariant::Assume;
 use crate::journal::{
-    self, EntryKind, EntryState, JournalChanges, JournalEntry, JournalWrite, Suspension,
-    entry_bytes, event_of, is_below,
+    self, EntryKind, EntryState, Identity, JournalChanges, JournalEntry, JournalWrite, StartedStep,
+    Suspension, entry_bytes, event_of, is_below,
 };
 use crate::limits;
 use crate::member::LEVEL_4;
 use crate::seeded_bugs::Bug;
-use crate::spec::steps::StepTask;
 use crate::spec::{AttemptOutcome, child};
 use crate::state::apply::Changes;
 use crate::state::journal_copy::{self, CopiedRow};
@@ -49,15 +51,35 @@ impl State {
         if sequence != written + 1 || new.check().is_err() {
             return Err(Refusal::Malformed);
         }
+        if let Some(step) = StartedStep::of_write(new).filter(|_| self.meta.level >= LEVEL_4) {
+            if let Some(tried) = started::displaced(journal, new, journal.bytes()) {
+                self.record_entry(slot, &tried, Some(token));
+            }
+            self.edit(slot).journal(|Journal { head, .. }| {
+                (head.written, head.started) = ((token.0, sequence), Some(Box::new(step)));
+            });
+            return Ok(Applied::Done);
+        }
         let mut tasks = self.tasks_of_write(token, new).or(Err(Refusal::Malformed))?;
-        if check_write(journal, new, &tasks)? > journal.bytes() {
+        let mut releases = new.entries.iter().filter_map(|entry| self.released_call(entry));
+        if releases.any(|call| journal.newest_undo(call).is_none()) {
+            return Err(Refusal::UnknownUndo);
+        }
+        let bytes = fit::check_write(journal, new, &tasks)?;
+        if bytes > journal.bytes() {
             self.check_journal_memory(slot, 2 * limits::JOURNALS_BYTES_MAX)?;
         }
         if new.entries.iter().any(|entry| entry.kind == EntryKind::Child) {
             self.check_live_task_limit()?;
             self.check_record_limit()?;
         }
-        self.edit(slot).journal(|journal| journal.head.written = (token.0, sequence));
+        let started = started::after_write(journal, new);
+        if let Some(tried) = started::displaced(journal, new, bytes) {
+            self.record_entry(slot, &tried, Some(token));
+        }
+        self.edit(slot).journal(|Journal { head, .. }| {
+            (head.written, head.started) = ((token.0, sequence), started);
+        });
         if let Some(scope) = &new.forget {
             self.forget_entries(slot, scope, Some(token));
         }
@@ -65,7 +87,7 @@ impl State {
             match (entry.kind, tasks.get_mut(entry.task as usize)) {
                 (EntryKind::Child, Some(task)) => {
                     task.payload = entry.value.clone();
-                    self.add_child(slot, (&entry.name, task), token, changes);
+                    self.add_child(slot, entry, task, token, changes);
                 }
                 (EntryKind::Undo, Some(task)) => {
                     let value = child::encode_with_payload(task, &entry.value);
@@ -84,11 +106,16 @@ impl State {
         Ok(Applied::Done)
     }
 
+    fn released_call<'a>(&self, entry: &'a JournalEntry) -> Option<&'a str> {
+        entry.released_call().filter(|_| self.meta.level >= LEVEL_4)
+    }
+
     /// Gives the new run of a retry the entries that it reuses (P19.8).
     pub(in crate::state::apply) fn copy_journal(&mut self, slot: Slot, copy: &[u8]) {
         if copy.is_empty() || !self.records.is_durable(slot) {
             return;
         }
+        let mut value = Bytes::new();
         for row in journal_copy::read(copy)
             .ok()
             .assume("a retry's journal was checked")
@@ -97,9 +124,19 @@ impl State {
             match row {
                 CopiedRow::Entry(entry) => self.record_entry(slot, &entry, None),
                 CopiedRow::Forget(scope) => self.forget_entries(slot, &scope, None),
+                CopiedRow::Event { name, value } => self.buffer_event(slot, &name, value),
+                CopiedRow::Started(step) => {
+                    self.edit(slot).journal(|journal| journal.head.started = Some(Box::new(step)));
+                    self.report_started(slot, None);
+                }
+                CopiedRow::KeyRun(run) => {
+                    self.edit(slot).journal(|journal| journal.head.key_run = Some(run));
+                    value = run.to_string().into();
+                }
             }
         }
-        self.append_change(self.journal_change(slot, JournalAction::Copied, None));
+        let row = self.journal_change(slot, JournalAction::Copied, None);
+        self.append_change(JournalChange { value, ..row });
     }
 
     /// Gives an event to a run. Upholds S120: one command either settles a wait with the event or
@@ -148,13 +185,17 @@ impl State {
                 return Err(Refusal::EventsFull);
             }
             self.check_journal_memory(slot, limits::JOURNALS_BYTES_MAX)?;
-            self.edit(slot).journal(|journal| journal.buffer_event(name, &value));
-            let row = self.journal_change(slot, JournalAction::Buffered, None);
-            let (name, kind) = (name.into(), Some(EntryKind::Event));
-            self.append_change(JournalChange { name, kind, value, ..row });
+            self.buffer_event(slot, name, value);
         }
         self.remember_request(key);
         Ok(Applied::EventSent { delivered })
+    }
+
+    fn buffer_event(&mut self, slot: Slot, name: &str, value: Bytes) {
+        self.edit(slot).journal(|journal| journal.buffer_event(name, &value));
+        let row = self.journal_change(slot, JournalAction::Buffered, None);
+        let (name, kind) = (name.into(), Some(EntryKind::Event));
+        self.append_change(JournalChange { name, kind, value, ..row });
     }
 
     /// Settles the waits whose time has come, and lets their run continue.
@@ -281,7 +322,8 @@ impl State {
         entry: &JournalEntry,
         changes: &mut Changes,
     ) {
-        self.record_entry(slot, entry, None);
+        let identity = self.records.journal(slot).map(|it| it.identity_of(&entry.name));
+        self.record_entry(slot, &entry.clone().with_identity(identity.unwrap_or_default()), None);
         let Some(journal) = self.records.journal(slot) else { return };
         if entry.kind == EntryKind::First {
             let waits = journal.waits().iter().filter(|wait| is_below(&wait.name, &entry.name));
@@ -302,25 +344,44 @@ impl State {
 
     /// Stores a settled entry, and its row for history. The value of an undo is its encoded task.
     fn record_entry(&mut self, slot: Slot, entry: &JournalEntry, token: Option<Token>) {
-        let entry = self.at_own_level(entry.clone());
-        let (kind, state) = (entry.kind, entry.state);
+        let mut entry = self.at_own_level(entry.clone());
+        let JournalEntry { kind, state, identity, .. } = entry;
+        let row = self.journal_change(slot, JournalAction::of(state), token);
+        // A release names its undo, so that a retry and a restore know which one it was.
+        if let Some(call) = self.released_call(&entry) {
+            let undo = self.edit(slot).journal(|journal| journal.release_undo(call)).flatten();
+            entry.value = undo.map_or_else(Bytes::new, |undo| undo.name.into_string().into());
+        }
         self.edit(slot).journal(|journal| {
             if kind == EntryKind::Undo {
                 journal.push_undo(Undo { name: entry.name.clone(), task: (*entry.value).into() });
-                journal.settle(&JournalEntry::new(&*entry.name, kind, state, Bytes::new()));
+                journal.settle(
+                    &JournalEntry::new(&*entry.name, kind, state, Bytes::new())
+                        .with_identity(identity),
+                );
             } else {
                 journal.settle(&entry);
             }
             journal.head.interruptions = 0;
         });
-        let row = self.journal_change(slot, JournalAction::of(state), token);
         let JournalEntry { name, value, error_class, .. } = entry;
-        self.append_change(JournalChange { name, kind: Some(kind), value, error_class, ..row });
+        self.append_change(JournalChange {
+            name,
+            kind: Some(kind),
+            value,
+            error_class,
+            identity,
+            ..row
+        });
     }
 
     /// A restore can take an entry from history that was written at a higher feature level.
     pub(in crate::state::apply) fn at_own_level(&self, entry: JournalEntry) -> JournalEntry {
-        if self.meta.level >= LEVEL_4 { entry } else { entry.with_error_class("") }
+        if self.meta.level >= LEVEL_4 {
+            entry
+        } else {
+            entry.with_error_class("").with_identity(Identity::default())
+        }
     }
 
     /// Gives a run that has made progress all its retries again (P19.5).
@@ -358,7 +419,16 @@ impl State {
         let parent = self.records.parent_of(slot);
         let task = parent.unwrap_or_else(|| self.records.reference(slot));
         let run = parent.and_then(|_| self.records.require(slot));
+        let is_first = self.meta.level >= LEVEL_4
+            && action.state().is_some()
+            && self
+                .records
+                .journal(slot)
+                .is_none_or(|it| it.len() == 0 && it.head.ending.is_none());
         JournalChange {
+            payload_hash: is_first
+                .then(|| JournalChange::hash_payload(self.records.payload_of(slot))),
+            identity: Identity::default(),
             error_class: Box::default(),
             at: self.meta.at,
             task_id: self.id_of(task).unwrap_or_default().into(),
@@ -376,50 +446,4 @@ impl State {
     pub(in crate::state::apply) fn append_change(&mut self, change: JournalChange) {
         self.append_row(AppendedRow::Journal(Box::new(change)));
     }
-}
-
-/// Checks a valid write against a journal, and returns the journal's size after it.
-fn check_write(
-    journal: &Journal,
-    new: &JournalChanges,
-    tasks: &[StepTask],
-) -> Result<usize, Refusal> {
-    let is_kept = |name: &str| !new.forget.as_deref().is_some_and(|scope| is_below(name, scope));
-    let (mut len, mut bytes) = (journal.len(), journal.bytes());
-    for (_, size) in new.forget.iter().flat_map(|scope| journal.below(scope)) {
-        (len, bytes) = (len - 1, bytes - size);
-    }
-    let mut waits = journal.waits().iter().filter(|wait| is_kept(&wait.name)).count();
-    let (mut taken, mut undos) = (BTreeMap::<&str, usize>::new(), journal.undos().len());
-    // A forgotten child could outlive its parent.
-    if new.forget.iter().any(|scope| journal.children_below(scope).next().is_some()) {
-        return Err(Refusal::Malformed);
-    }
-    for entry in &new.entries {
-        match journal.state_of(&entry.name).filter(|_| is_kept(&entry.name)) {
-            Some(EntryState::Reset) if entry.kind == EntryKind::Child => continue,
-            Some(_) => return Err(Refusal::Malformed),
-            None => {}
-        }
-        let value = if entry.has_task() { &[] } else { &*entry.value };
-        (len, bytes) = (len + 1, bytes + entry_bytes(&entry.name, value) + entry.error_class.len());
-        waits += usize::from(entry.is_wait());
-        if let Some(task) = tasks.get(entry.task as usize).filter(|_| entry.kind == EntryKind::Undo)
-        {
-            undos += 1;
-            bytes += entry_bytes(&entry.name, &child::encode_with_payload(task, &entry.value));
-        }
-        if entry.kind == EntryKind::Event {
-            let taken = taken.entry(event_of(&entry.name)).or_default();
-            bytes += journal.events_for(&entry.name).nth(*taken).map_or(0, <[u8]>::len);
-            *taken += 1;
-        }
-    }
-    if waits > limits::WAITS_MAX {
-        return Err(Refusal::Malformed);
-    }
-    let fits = len <= limits::JOURNAL_ENTRIES_MAX
-        && bytes <= limits::JOURNAL_BYTES_MAX
-        && undos <= limits::UNDOS_MAX;
-    if fits { Ok(bytes) } else { Err(Refusal::JournalFull) }
 }

@@ -5,6 +5,7 @@ pub(super) mod alarms;
 mod children;
 mod defaults;
 mod ending;
+mod failed_compensations;
 mod hooks;
 mod journal;
 mod message;

@@ -9,13 +9,13 @@ use alloc::vec::Vec;
 use super::message::{self, Notice};
 use crate::id::{RecordRef, Slot};
 use crate::invariant::Assume;
-use crate::member::{LEVEL_2, LEVEL_3};
+use crate::member::{LEVEL_2, LEVEL_3, LEVEL_4};
 use crate::namespace;
 use crate::seeded_bugs::Bug;
 use crate::spec::conditions::{NOTIFY_KIND, NOTIFY_QUEUE};
 use crate::spec::steps::StepTask;
 use crate::spec::task::defaults;
-use crate::spec::{Backoff, Conditions, NotifyEvent, Profile, RetryPolicy, TaskMetadata};
+use crate::spec::{Backoff, Conditions, NotifyEvent, Profile, RetryPolicy, TaskMetadata, child};
 use crate::state::State;
 use crate::state::apply::Changes;
 use crate::state::view::{RunCause, TaskStatus};
@@ -29,8 +29,26 @@ const RETRY: RetryPolicy = RetryPolicy {
     no_retry_exit: Vec::new(),
 };
 const RUN_TIMEOUT_MS: u64 = 30_000;
+/// The events that hooks and compensations notify.
+pub(super) const OUTCOME_EVENTS: [NotifyEvent; 2] = [NotifyEvent::Failure, NotifyEvent::Recovered];
 
 impl State {
+    /// Gives a new hook or compensation of `run` the notification settings of its root. They are
+    /// copied, because the root may have left memory when the task fails or is retried.
+    pub(super) fn inherit_notify(&self, run: RecordRef, mut task: Profile) -> Profile {
+        if self.meta.level >= LEVEL_4
+            && !task.conditions().no_default_notify
+            && let Some(root) = self.root_profile_of(run).map(Profile::conditions)
+        {
+            let mut own = task.conditions().clone();
+            own.notify
+                .extend(root.notify.iter().filter(|it| OUTCOME_EVENTS.contains(&it.0)).cloned());
+            own.no_default_notify = root.no_default_notify;
+            task.conditions = own.boxed();
+        }
+        task
+    }
+
     /// Sends `failure` or `recovered` for a run that has just finished. Call it before the run is
     /// counted in its task's failure streak.
     pub(in crate::state::apply) fn notify_of_finish(
@@ -55,12 +73,19 @@ impl State {
         changes: &mut Changes,
     ) {
         let named = self.records.reference(slot);
-        let Some(url) = self.notify_url(named, event) else { return };
-        let Some(run) = self.run_view(slot).filter(|run| run.cause != RunCause::Backfill) else {
-            return;
-        };
-        let notice = Notice { event, url: url.into(), run, serial: named.serial };
-        self.post_notice(named, &notice, changes);
+        let urls = [
+            self.notify_url(named, event).map(|url| (url, self.defaults_for(named).is_some())),
+            self.added_default_url(named, event).map(|url| (url, true)),
+        ];
+        let urls = urls.map(|it| it.map(|(url, is_default)| (Box::<str>::from(url), is_default)));
+        for (url, is_default) in urls.into_iter().flatten() {
+            let Some(run) = self.run_view(slot).filter(|run| run.cause != RunCause::Backfill)
+            else {
+                return;
+            };
+            let notice = Notice { event, url, run, serial: named.serial };
+            self.post_notice(named, &notice, is_default, changes);
+        }
     }
 
     /// The URL for an event of a task or run: its own, or else the cluster's default.
@@ -77,9 +102,9 @@ impl State {
         &mut self,
         source: RecordRef,
         notice: &Notice,
+        is_default: bool,
         changes: &mut Changes,
     ) -> bool {
-        let is_default = self.defaults_for(source).is_some();
         if is_default && !self.admit_default(source, notice.event) {
             return true;
         }
@@ -100,11 +125,13 @@ impl State {
         });
         let payload = message::run(notice, task, context);
         let (event, serial) = (notice.event.name(), notice.serial);
+        // An id that starts like a hook's or a compensation's would make the notification notify.
+        let root = if self.notifies_for_root(task) { child::root_of(task) } else { task };
         // A default notification is outside the task's namespace, whose tokens and workers must not
         // see the cluster's URL.
         let (home, id, name) = match is_default {
             true => ("", format!("cluster~{event}.{serial}"), format!("{task}~{event}")),
-            false => (namespace::of(task), format!("{task}~{event}.{serial}"), String::new()),
+            false => (namespace::of(task), format!("{root}~{event}.{serial}"), String::new()),
         };
         let about = if is_default { TaskMetadata::default() } else { own.about.clone() };
         let work = work(home, about, own.conditions().retain_ms, payload);

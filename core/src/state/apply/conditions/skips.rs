@@ -109,6 +109,6 @@ impl State {
         let fallback = self.notify_url(skip.task, NotifyEvent::Late).filter(|_| is_late);
         let Some(url) = self.notify_url(skip.task, event).or(fallback) else { return false };
         let notice = Notice { event, url: url.into(), run, serial: skip.serial };
-        self.post_notice(skip.task, &notice, changes)
+        self.post_notice(skip.task, &notice, self.defaults_for(skip.task).is_some(), changes)
     }
 }

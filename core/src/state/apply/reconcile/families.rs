@@ -39,6 +39,8 @@ pub(super) struct Family {
     outcomes: Vec<JournalEntry>,
     /// The compensations that were registered after the backup, oldest first.
     pub(super) undos: Vec<Undo>,
+    /// The compensations of the backup that were released after it.
+    pub(super) released: BTreeSet<Box<str>>,
     /// The task id of each compensation that is unfinished in the backup or started after it.
     started: BTreeMap<Box<str>, Box<str>>,
     ended: BTreeMap<Box<str>, JournalEntry>,
@@ -64,6 +66,15 @@ impl Family {
                 let outcome = row.entry(kind, state);
                 self.ended.insert(name.clone(), outcome);
             }
+            (Some(kind @ EntryKind::Change), Some(state))
+                if row.entry(kind, state).released_call().is_some() =>
+            {
+                match self.undos.iter().rposition(|undo| *undo.name.as_bytes() == **value) {
+                    Some(position) => drop(self.undos.remove(position)),
+                    None => drop(self.released.insert(String::from_utf8_lossy(value).into())),
+                }
+                return false;
+            }
             (Some(EntryKind::Undo), _) => {
                 self.undos.push(Undo { name: name.clone(), task: (**value).into() });
                 return false;
@@ -86,6 +97,7 @@ impl Family {
     /// The compensations that have not finished, given those that the backup has registered.
     pub(super) fn unfinished(&self, registered: &[Undo]) -> Names {
         let undos = registered.iter().chain(&self.undos).map(|undo| &undo.name);
+        let undos = undos.filter(|name| !self.released.contains(*name));
         let all = BTreeSet::from_iter(undos.chain(self.started.keys()));
         all.into_iter().filter(|name| !self.ended.contains_key(*name)).map(|it| &**it).collect()
     }
@@ -172,6 +184,7 @@ impl State {
     /// Continues the ending of a run, and returns the compensations whose outcome is lost.
     pub(super) fn restore_ending(&mut self, slot: Slot, family: &Family, live: &LiveRuns) -> Names {
         let (changes, mut lost) = (&mut Changes::default(), Names::default());
+        self.take_undos(slot, |name| family.released.contains(name));
         for undo in &family.undos {
             self.edit(slot).journal(|journal| {
                 let undos = journal.undos();
@@ -180,7 +193,7 @@ impl State {
                 }
             });
         }
-        if family.ending.is_some() || !family.undos.is_empty() {
+        if family.ending.is_some() || !family.undos.is_empty() || !family.released.is_empty() {
             let token = self.records.require(slot).map_or(0, |run| run.last_token);
             self.interrupt(slot, Token(token), changes);
         }

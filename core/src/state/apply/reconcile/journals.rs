@@ -105,8 +105,10 @@ impl Reconciler {
 
     /// Adds a row of `dtask_journal` with its value, oldest first for each run.
     pub(crate) fn add_journal_row(&mut self, JournalRow { number, change }: &JournalRow) {
-        let changes_entry =
-            !matches!(change.action, JournalAction::Suspended | JournalAction::Diverged);
+        let changes_entry = !matches!(
+            change.action,
+            JournalAction::Suspended | JournalAction::Diverged | JournalAction::Started
+        );
         if *number <= self.after || !changes_entry {
             return;
         }
@@ -157,6 +159,7 @@ impl LaterChanges {
         let buffered = |name: &str| restored.map_or(0, |journal| journal.events_for(name).count());
         let lost = self.events.iter().filter(|(name, taken)| **taken > buffered(name));
         let undos = self.family.undos.iter().map(|undo| &*undo.name);
+        let released = self.family.released.iter().map(|name| &**name);
         let steps = match self.steps.count {
             0 => "no step would run again, but its waits may start again".into(),
             _ => format!("steps that would run again: {}", self.steps),
@@ -166,6 +169,7 @@ impl LaterChanges {
             ("children that count as failed because their outcome was lost", &lost_children),
             ("events that were lost", &lost.map(|(name, _)| &**name).collect()),
             ("compensations that are not registered until it continues", &undos.collect()),
+            ("released compensations that a cancel would run", &released.collect()),
         ];
         let lists = lists.into_iter().filter(|(_, names)| names.count > 0);
         lists.fold(steps, |all, (what, names)| format!("{all}; {what}: {names}"))

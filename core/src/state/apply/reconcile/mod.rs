@@ -230,6 +230,8 @@ impl Reconciler {
                 self.recovery_point = self.recovery_point.max(at.unwrap_or_default());
             }
         }
+        let status = (!row.deleted).then_some(row.view.status);
+        self.state.record_compensation(&id, &row.view.profile, status, row.view.updated_at);
         if row.view.status.is_terminal() {
             self.report.finished += 1;
             if Bug::RestoreRerunsFinishedTask.is_on() && held.is_some() {

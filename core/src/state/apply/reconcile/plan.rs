@@ -247,10 +247,13 @@ impl UnfinishedRun {
         });
         let slot = state.same_task(task);
         let held = slot.and_then(|slot| state.records.series(slot)?.live.get(&view.run.0));
+        let journal = held.and_then(|&run| state.records.journal(run));
+        let has_results =
+            state.level() >= crate::member::LEVEL_4 && journal.is_some_and(|it| it.len() > 0);
         let held = held.and_then(|&run| state.records.require(run));
         let kept = slot.and_then(|slot| state.records.extras(slot)?.retained_for(view.run.0));
-        // Upholds S33: a started run keeps its payload.
-        let begun = slot.filter(|_| held.is_some_and(|run| run.attempts > 0));
+        // Upholds S33: a started run keeps its payload, and so does a retry that reuses results.
+        let begun = slot.filter(|_| held.is_some_and(|run| run.attempts > 0 || has_results));
         let begun = begun.and_then(|slot| state.records.require(slot)).map(|it| it.body.payload());
         let payload = kept.or(begun.filter(|it| *it != &*task.payload));
         // Upholds S22: a recreated run gets its task's current type and queue, for which its

@@ -5,8 +5,8 @@ use alloc::vec::Vec;
 
 use super::{BufferedEvent, Ending, Journal, JournalHead, Settled, Undo, Wait};
 use crate::cursor::{Cursor, DecodeError, Put};
-use crate::id::{RecordRef, Serial, Slot};
-use crate::journal::{EntryKind, EntryState};
+use crate::id::{RecordRef, RunNumber, Serial, Slot};
+use crate::journal::{EntryKind, EntryState, Fingerprint, Identity, StartedStep, check_full_name};
 use crate::limits;
 use crate::spec::error_class;
 use crate::state::view::TaskStatus;
@@ -14,6 +14,15 @@ use crate::state::view::TaskStatus;
 /// The statuses with which a run can be ending. The position is stored.
 const ENDINGS: [TaskStatus; 4] =
     [TaskStatus::Succeeded, TaskStatus::Failed, TaskStatus::Cancelled, TaskStatus::Skipped];
+
+/// Each of these bits announces a part that exists from level 4, so that a journal without those has
+/// the same bytes as at level 3. They are set in an entry's kind, in the number of children, and in
+/// the sequence number of the latest write.
+const HAS_IDENTITY: u8 = 1 << 7;
+const HAS_IDENTITIES: u32 = 1 << 31;
+const HAS_KEY_RUN: u64 = 1 << 63;
+const HAS_STARTED: u64 = 1 << 62;
+pub(super) const IDENTITY_BYTES: u8 = 16;
 
 impl Journal {
     /// Encodes the row of the digest. With `recount`, the sum is computed from the entries again.
@@ -23,10 +32,26 @@ impl Journal {
     }
 
     fn put_head(&self, out: &mut Vec<u8>) {
-        let JournalHead { written, awaits, diverged, interruptions, suspensions, ending } =
-            &self.head;
+        let JournalHead {
+            written,
+            awaits,
+            diverged,
+            interruptions,
+            suspensions,
+            ending,
+            key_run,
+            started,
+        } = &self.head;
         out.put_u64(written.0);
-        out.put_u64(written.1);
+        out.put_u64(
+            written.1
+                | key_run.map_or(0, |_| HAS_KEY_RUN)
+                | started.as_ref().map_or(0, |_| HAS_STARTED),
+        );
+        if let Some(run) = key_run {
+            out.put_u32(run.0);
+        }
+        started.iter().for_each(|step| step.put(out));
         out.put_text(awaits);
         out.put_text(diverged);
         out.put_u16(*interruptions);
@@ -51,14 +76,18 @@ impl Journal {
         for (name, settled) in &self.settled {
             out.put_text(name);
             let (class, value) = settled.class_and_value();
-            out.put_u8(settled.kind as u8);
+            put_kind(out, settled.kind, settled.identity());
             error_class::put_with_tag(out, settled.state as u8, class);
             out.put_bytes(value);
         }
-        out.put_u32(self.children.len() as u32);
+        let flag = if self.identities.is_empty() { 0 } else { HAS_IDENTITIES };
+        out.put_u32(self.children.len() as u32 | flag);
         for (name, task) in &self.children {
             out.put_text(name);
             put_reference(out, *task);
+            if flag != 0 {
+                out.put_option(self.identities.get(name).copied(), put_identity);
+            }
         }
         out.put_list(&self.undos, |out, undo| {
             out.put_text(&undo.name);
@@ -72,8 +101,15 @@ impl Journal {
     }
 
     pub(crate) fn read(from: &mut Cursor<'_>) -> Result<Self, DecodeError> {
+        let (token, sequence) = (from.u64()?, from.u64()?);
         let head = JournalHead {
-            written: (from.u64()?, from.u64()?),
+            written: (token, sequence & !(HAS_KEY_RUN | HAS_STARTED)),
+            key_run: (sequence & HAS_KEY_RUN != 0)
+                .then(|| from.u32().map(RunNumber))
+                .transpose()?,
+            started: (sequence & HAS_STARTED != 0)
+                .then(|| StartedStep::read(from).map(Box::new))
+                .transpose()?,
             awaits: from.text()?.into(),
             diverged: from.text()?.into(),
             interruptions: from.u16()?,
@@ -90,18 +126,26 @@ impl Journal {
             })?,
         };
         let mut waits = from.list(limits::WAITS_MAX, |from| {
-            let (name, kind) = (from.text()?.into(), read_kind(from)?);
+            let (name, kind) =
+                (from.text()?.into(), from.one_of("a wait's kind", &EntryKind::ALL)?);
             Ok(Wait { name, kind, due: from.option(Cursor::time)? })
         })?;
         waits.shrink_to_fit();
         let mut journal = Self { head, waits, ..Self::default() };
         for _ in 0..from.u32()? {
-            let (name, kind) = (from.text()?.into(), read_kind(from)?);
+            let (name, (kind, identity)) = (from.text()?.into(), read_kind(from)?);
             let (state, class) = read_state(from)?;
-            journal.settled.insert(name, Settled::new(kind, state, class, from.bytes()?));
+            journal.settled.insert(name, Settled::new(kind, state, identity, class, from.bytes()?));
         }
-        for _ in 0..from.u32()? {
-            journal.children.insert(from.text()?.into(), read_reference(from)?);
+        let children = from.u32()?;
+        for _ in 0..children & !HAS_IDENTITIES {
+            let name = from.text()?;
+            journal.children.insert(name.into(), read_reference(from)?);
+            if children & HAS_IDENTITIES != 0
+                && let Some(identity) = from.option(read_identity)?
+            {
+                journal.identities.insert(name.into(), identity);
+            }
         }
         journal.undos = from.list(limits::UNDOS_MAX, |from| {
             Ok(Undo { name: from.text()?.into(), task: from.bytes()?.into() })
@@ -115,8 +159,47 @@ impl Journal {
     }
 }
 
-pub(crate) fn read_kind(from: &mut Cursor<'_>) -> Result<EntryKind, DecodeError> {
-    from.one_of("an entry's kind", &EntryKind::ALL)
+impl StartedStep {
+    pub(crate) fn put(&self, out: &mut Vec<u8>) {
+        out.put_text(&self.name);
+        out.put_u64(self.input.bits());
+        out.put_u8(self.reads_key.into());
+    }
+
+    pub(crate) fn read(from: &mut Cursor<'_>) -> Result<Self, DecodeError> {
+        let (name, bits) = (from.text()?, from.u64()?);
+        let input = Fingerprint::from_bits(bits);
+        if input.bits() != bits || check_full_name(name).is_err() {
+            return Err(DecodeError::Range("a started step"));
+        }
+        Ok(Self { name: name.into(), input, reads_key: from.one_of("a flag", &[false, true])? })
+    }
+}
+
+pub(crate) fn put_kind(out: &mut Vec<u8>, kind: EntryKind, identity: Identity) {
+    if identity == Identity::default() {
+        return out.put_u8(kind as u8);
+    }
+    out.put_u8(kind as u8 | HAS_IDENTITY);
+    put_identity(out, identity);
+}
+
+pub(crate) fn read_kind(from: &mut Cursor<'_>) -> Result<(EntryKind, Identity), DecodeError> {
+    let tag = from.u8()?;
+    let kind = Cursor::new(&[tag & !HAS_IDENTITY]).one_of("an entry's kind", &EntryKind::ALL)?;
+    Ok((kind, if tag & HAS_IDENTITY == 0 { Identity::default() } else { read_identity(from)? }))
+}
+
+pub(super) fn put_identity(out: &mut Vec<u8>, identity: Identity) {
+    out.put_u64(identity.fingerprint.bits());
+    out.put_u64(identity.child_number);
+}
+
+pub(super) fn read_identity(from: &mut Cursor<'_>) -> Result<Identity, DecodeError> {
+    let (bits, child_number) = (from.u64()?, from.u64()?);
+    let identity = Identity { fingerprint: Fingerprint::from_bits(bits), child_number };
+    let is_valid = identity.fingerprint.bits() == bits && identity != Identity::default();
+    is_valid.then_some(identity).ok_or(DecodeError::Range("an entry's identity"))
 }
 
 /// Reads an entry's state and the class of its error.

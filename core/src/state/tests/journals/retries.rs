@@ -6,16 +6,21 @@ use super::children::task_entry;
 use super::*;
 use crate::journal::EntryKind::{Child, First, Map, Undo};
 use crate::journal::EntryState::Failed;
-use crate::state::{CopyError, JournalChange, JournalCopy, OriginalRun, Rerun, RerunKind};
+use crate::member::LEVEL_4;
+use crate::state::{
+    CopyError, CopyTarget, JournalChange, JournalCopy, OriginalRun, Repeat, Rerun, RerunKind,
+};
 
 impl Run {
-    fn queue_retry(&mut self, from: Option<&str>) -> Result<(), CopyError> {
+    pub(super) fn queue_retry(&mut self, from: Option<&str>) -> Result<(), CopyError> {
         let target = self.rig.state.find("a").expect("it is in memory");
         let run = RunNumber(self.rig.state.task_brief(target).expect("it exists").runs_count);
-        let mut copy = JournalCopy::new(from);
+        let mut copy = JournalCopy::new(from.map_or(Repeat::Failed, Repeat::From));
         let rows = self.rig.state.journal_changes_after(0).filter(|(_, row)| row.run == run);
         rows.for_each(|(_, row)| copy.add(row));
-        let (journal, scheduled_for) = (&copy.finish(true)?, self.rig.at);
+        let key_run = (self.rig.state.level() >= LEVEL_4).then_some(run);
+        let latest = CopyTarget { is_latest: true, key_run, payload: None };
+        let (journal, scheduled_for) = (&copy.finish(latest)?, self.rig.at);
         let original =
             Some(OriginalRun { run, scheduled_for, payload: None, revision: 1, journal });
         let rerun = Rerun { kind: RerunKind::RetryLatest, original, ..Rerun::default() };
@@ -100,7 +105,8 @@ fn compensated_work_is_never_reused() {
         run.complete(run.spawned("refund"), AttemptOutcome::Succeeded, "");
         run
     };
-    assert_eq!(compensated().retry(None).as_deref(), Ok(""));
+    let (call, undo) = ("quote".into(), "refund".into());
+    assert_eq!(compensated().retry(None), Err(CopyError::MaybeNotUndone { call, undo }));
     assert_eq!(compensated().retry(Some("charge")), Err(CopyError::Compensated("refund".into())));
     assert_eq!(compensated().retry(Some("refund")).as_deref(), Ok("quote:Succeeded"));
     assert_eq!(compensated().retry(Some("ref")), Err(CopyError::UnknownCall("ref".into())));
@@ -128,9 +134,9 @@ fn journal_is_refused_if_it_is_cut_short_restored_or_shares_compensations() {
     run.add(result("charge", Step, ""));
     let rows = Vec::from_iter(run.rig.state.journal_changes_after(0).map(|(_, row)| row.clone()));
     let finish = |rows: &[&JournalChange], is_latest| {
-        let mut copy = JournalCopy::new(None);
+        let mut copy = JournalCopy::new(Repeat::Failed);
         rows.iter().for_each(|row| copy.add(row));
-        copy.finish(is_latest).map(drop)
+        copy.finish(CopyTarget { is_latest, key_run: None, payload: None }).map(drop)
     };
     let (undo, step) = (&rows[0], &rows[1]);
     let marker = |action| JournalChange { action, kind: None, token: None, ..step.clone() };

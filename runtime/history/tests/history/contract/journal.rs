@@ -1,6 +1,6 @@
 //! Contract cases for the table `dtask_journal`.
 
-use dtask_core::journal::EntryKind;
+use dtask_core::journal::{EntryKind, Fingerprint, Identity};
 use dtask_core::spec::Conditions;
 use dtask_core::state::outbox::JournalRow;
 use dtask_core::state::{AuditAction, JournalAction, JournalChange, Retention};
@@ -13,6 +13,11 @@ use super::*;
 fn step(number: u64, task: u64, run: u32) -> JournalRow {
     let change = JournalChange {
         error_class: Box::default(),
+        identity: Identity {
+            fingerprint: Fingerprint::from_bits(u64::MAX),
+            child_number: number % 2,
+        },
+        payload_hash: number.is_multiple_of(2).then_some(u64::MAX >> 1),
         at: at(1),
         task_id: format!("task-{task:06}").into(),
         incarnation: task,

@@ -110,6 +110,7 @@ fn node_troubles(cluster: &v1::Cluster, at: i64) -> Vec<v1::Trouble> {
 fn task_trouble(reported: Trouble) -> v1::Trouble {
     let kind = match reported.kind {
         TroubleKind::Failing => v1::TroubleKind::Failing,
+        TroubleKind::CompensationFailed => v1::TroubleKind::CompensationFailed,
         TroubleKind::Late => v1::TroubleKind::Late,
         TroubleKind::NoWorker => v1::TroubleKind::NoWorker,
         TroubleKind::Overrunning => v1::TroubleKind::Overrunning,

@@ -50,7 +50,7 @@ impl Api {
             ));
         };
         let said = read_acks(said);
-        self.qualify(&mut [&mut first.task_id]);
+        self.qualify_id(&mut first.task_id);
         self.check_task_scope(&first.task_id).await?;
         let (token, place) = (first.execution_id.map(Token), first.offset);
         let id = first.task_id.as_str().into();

@@ -59,6 +59,8 @@ impl Api {
         rows.truncate(limit as usize);
         let last = rows.last().filter(|_| has_more);
         let next = last.map(|row| PagePosition::Journal(incarnation, run, row.number));
+        // Clients take each row of a step for its outcome.
+        rows.retain(|row| row.change.action != JournalAction::Started);
         Ok(v1::ListJournalResponse {
             changes: rows.into_iter().map(view).collect(),
             next_page_token: next.map_or_else(String::new, |place| place.token(fingerprint)),
@@ -89,6 +91,8 @@ fn view(JournalRow { change, .. }: JournalRow) -> v1::JournalChange {
         at: change.at.as_micros(),
         name: change.name.into(),
         error_class: change.error_class.into(),
+        fingerprint: change.identity.fingerprint.bits(),
+        child_number: change.identity.child_number,
         kind: change.kind.map_or("", |kind| kind.name()).to_owned(),
         action: change.action.name().to_owned(),
         due_at: change.due.map(|due| due.as_micros()),
@@ -111,7 +115,8 @@ fn view(JournalRow { change, .. }: JournalRow) -> v1::JournalChange {
                 (view.r#type, view.value) = (task.profile.kind.into(), task.payload);
             }
         }
-        // This includes the fingerprint of a map, which the SDKs' `check` command replays.
+        // This includes the value of a map, which the SDKs' `check` command replays, and
+        // that of `copied`, which is the run whose idempotency keys are kept.
         _ => view.value = change.value,
     }
     view

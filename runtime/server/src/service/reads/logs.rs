@@ -48,7 +48,7 @@ enum LogSource {
 
 impl Api {
     pub async fn logs(&self, mut request: v1::StreamLogsRequest) -> Result<LogReader, ApiError> {
-        self.qualify(&mut [&mut request.task_id]);
+        self.qualify_id(&mut request.task_id);
         let meant = self.selected_attempt(&mut request).await?;
         self.check_task_scope(&request.task_id).await?;
         let token = match meant {

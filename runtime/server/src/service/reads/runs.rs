@@ -92,7 +92,7 @@ impl Api {
     /// One run of a task's latest incarnation. Its cost does not depend on the number of runs.
     pub async fn run(&self, task_id: &str, number: u32, stale: bool) -> Result<v1::Run, ApiError> {
         let task_id = &mut task_id.to_owned();
-        self.qualify(&mut [task_id]);
+        self.qualify_id(task_id);
         let task_id = task_id.as_str();
         self.check_task_scope(task_id).await?;
         let number = RunNumber(number);

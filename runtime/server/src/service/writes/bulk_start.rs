@@ -22,8 +22,8 @@ impl Api {
         &self,
         mut request: v1::ActOnTasksRequest,
     ) -> Result<v1::ActOnTasksResponse, ApiError> {
-        self.qualify(&mut [&mut request.request_id]);
-        self.qualify(&mut Vec::from_iter(&mut request.ids));
+        self.qualify_request_id(&mut request.request_id, REQUEST_ID_OF_BULK_MAX);
+        request.ids.iter_mut().for_each(|id| self.qualify_id(id));
         let IdempotencyKey(key) =
             IdempotencyKey::check(&request.request_id, REQUEST_ID_OF_BULK_MAX)?;
         request.request_id = key.unwrap_or_else(|| {

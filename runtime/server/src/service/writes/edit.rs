@@ -23,7 +23,7 @@ impl Api {
         &self,
         mut request: v1::UpdateTaskRequest,
     ) -> Result<v1::Task, ApiError> {
-        self.qualify_tasks(&mut String::new(), request.task.as_mut_slice());
+        self.qualify_tasks("", request.task.as_mut_slice());
         let remedy = "submit a new task, or restart a cancelled schedule with `dtask task resume`";
         let updated =
             self.update(&request).await.map_err(|no| no.with_remedy(Reason::Terminal, remedy));

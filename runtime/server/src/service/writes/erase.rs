@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use dtask_client::api::{ApiError, Reason};
-use dtask_core::api::{Mutation, Request};
+use dtask_core::api::{Mutation, Request, TroubleKind};
 use dtask_core::id::Serial;
 use dtask_core::spec::{child, steps};
 use dtask_proto::v1::{self, Act, TaskStatus};
@@ -15,7 +15,7 @@ use tonic::Code;
 use super::bulk::needs_finishing;
 use super::selection::owner_of;
 use crate::edge::authz::out_of_scope;
-use crate::service::replies::Applied;
+use crate::service::replies::{Applied, Troubles};
 use crate::service::{Api, NotServed, op};
 
 /// How long a request waits until the data is gone, and how often it looks.
@@ -60,6 +60,23 @@ impl Api {
         self.history_reader().ok_or_else(ApiError::no_history)?;
         self.require_level_3("erasing").await?;
         if self.sync_point().await?.1 { Ok(()) } else { Err(ApiError::history_unavailable()) }
+    }
+
+    /// Dismisses a failed compensation that `dtask troubles` names, but that history does not have,
+    /// and returns whether `id` is one. Only an erase can name a task without its row.
+    pub(super) async fn dismiss_missing_compensation(&self, id: &str) -> Result<bool, NotServed> {
+        let applies = child::is_compensation_id(id) && self.context.scoped_token().is_none();
+        let serial = id.rsplit_once('.').and_then(|(_, serial)| serial.parse().ok());
+        let Some(serial) = serial.filter(|_| applies).map(Serial) else { return Ok(false) };
+        let Troubles { troubles, .. } = self.ask(Request::Troubles).await?;
+        let is_named = troubles.iter().any(|it| {
+            it.kind == TroubleKind::CompensationFailed
+                && it.tasks.iter().any(|task| *task.id == *id)
+        });
+        if is_named {
+            self.ask::<Applied>(Request::Mutate(Mutation::Erase { id: id.into(), serial })).await?;
+        }
+        Ok(is_named)
     }
 
     /// Takes the deleted tasks out of those that were not found. They get no status.

@@ -8,24 +8,31 @@ use dtask_core::id::RunNumber;
 use dtask_core::spec::child;
 use dtask_core::spec::conditions::KEEP_FOREVER;
 use dtask_core::state::view::{RunView, TaskStatus, TaskView};
-use dtask_core::state::{CopyError, JournalCopy, OwnPayload, RunInput, SettingsRow};
-use dtask_history::read::{HistoryRead, JournalQuery};
+use dtask_core::state::{
+    CopyError, CopyTarget, JournalCopy, OwnPayload, Repeat, RunInput, SettingsRow, copy_has_entries,
+};
+use dtask_history::read::{HistoryRead, JournalQuery, RunQuery};
 use tonic::Code;
 
 use super::steps::optional;
 use crate::service::{Api, NotServed};
 
 const PAGE_ROWS: u32 = 2_000;
+/// If this many failed children are plain tasks, the rest of a large map is not looked up.
+const PLAIN_CHILDREN_MAX: usize = 1_000;
+/// The `from_step` that repeats the same calls as a plain retry, even with another payload. No full
+/// name starts with `/`.
+const FROM_FAILED: &str = "/failed";
 const ALL_STEPS: &str = "to run every step again, retry the task with `--all-steps` or `all_steps`";
 
 impl Api {
-    /// The inputs of a finished run, with the entries before the call `from`, or else those that
-    /// need not run again.
+    /// The inputs of a finished run, with the part of its journal that is not repeated.
     pub(super) async fn run_with_journal(
         &self,
         task: &TaskView,
         run: RunNumber,
-        from: Option<&str>,
+        asked: Repeat<'_>,
+        has_new_payload: bool,
     ) -> Result<RunInput, ApiError> {
         let latest = task.last_run.as_ref().filter(|it| it.run == run);
         if latest.is_some_and(|it| !it.status.is_terminal()) {
@@ -42,14 +49,48 @@ impl Api {
         if !view.status.is_terminal() {
             return Err(unfinished());
         }
-        let copy = self.read_journal(task, run, JournalCopy::new(from)).await?;
+        let repeat = if asked == Repeat::From(FROM_FAILED) { Repeat::Failed } else { asked };
+        let copy = self.read_journal(task, run, JournalCopy::new(repeat)).await?;
         if self.may_have_expired(task, view).await? {
             return Err(incomplete(run, "is older than its retention"));
         }
-        let journal = copy.finish(run.0 == task.runs_count).map_err(|error| match error {
+        if asked == Repeat::Failed {
+            self.check_children_can_restart(&copy).await?;
+        }
+        let is_latest = run.0 == task.runs_count;
+        // An earlier retry may have used the keys, and then have been compensated.
+        let keeps_keys = is_latest || !self.may_have_been_retried(task, view).await?;
+        let has_own_payload = matches!(payload, OwnPayload::Given { .. });
+        // With an old key, a receiver could skip the work for a new input.
+        let is_edited =
+            task.edited_at.zip(view.started_at).is_some_and(|(edit, start)| edit > start);
+        let may_have_changed = has_new_payload
+            || asked == Repeat::Failed && is_edited && !has_own_payload && !copy.knows_payload();
+        if may_have_changed && asked == Repeat::Failed && copy.has_open_key() {
+            return Err(other_payload(
+                "a step may have had its effect before the task was changed",
+            ));
+        }
+        let target = CopyTarget {
+            is_latest,
+            key_run: (keeps_keys && !may_have_changed).then_some(run),
+            payload: (asked == Repeat::Failed && !has_own_payload).then_some(&task.payload),
+        };
+        let journal = copy.finish(target).map_err(|error| match &error {
+            CopyError::OtherPayload => other_payload(error.to_string()),
+            CopyError::MaybeNotUndone { undo, .. } => {
+                let undo = dtask_core::spec::text::shell_operand(undo);
+                let hint = format!(
+                    "name the first call that was undone with `--from` or `from_step`, which is \
+                     `--from {undo}` if that `undo` comes before its step, or {ALL_STEPS}"
+                );
+                ApiError::invalid("all_steps", error.to_string(), hint)
+            }
             CopyError::Invalid => incomplete(run, "is too large or damaged"),
             CopyError::Restored => incomplete(run, "has two versions, because of a restore"),
-            CopyError::NotUndone(_) => ApiError::invalid("all_steps", error.to_string(), ALL_STEPS),
+            CopyError::NotUndone(_) | CopyError::Released(_) => {
+                ApiError::invalid("all_steps", error.to_string(), ALL_STEPS)
+            }
             CopyError::UnknownCall(_)
             | CopyError::MapItem(_)
             | CopyError::Compensated(_)
@@ -57,11 +98,69 @@ impl Api {
                 ApiError::invalid("from_step", error.to_string(), ALL_STEPS)
             }
         })?;
-        if view.status == TaskStatus::Succeeded && from.is_none() && !journal.is_empty() {
+        if view.status == TaskStatus::Succeeded
+            && repeat == Repeat::Failed
+            && copy_has_entries(&journal)
+        {
             let detail = format!("run {run} has succeeded, so its retry would only replay results");
             return Err(needs_choice(detail));
         }
-        Ok(RunInput { journal: Some(journal), ..RunInput::of(task.serial, view, payload) })
+        Ok(RunInput {
+            journal: Some(journal),
+            revision: Some(task.revision),
+            ..RunInput::of(task.serial, view, payload)
+        })
+    }
+
+    /// Refuses a plain retry that would repeat the work of a durable child, which starts again with an
+    /// empty journal and new idempotency keys.
+    async fn check_children_can_restart(&self, parent: &JournalCopy) -> Result<(), ApiError> {
+        let is_covered = parent.is_compensated();
+        let mut ids = Vec::from_iter(
+            parent.failed_children(is_covered).map(|id| (id.to_owned(), is_covered)),
+        );
+        let mut plain = 0;
+        while let Some((id, is_covered)) = ids.pop().filter(|_| plain < PLAIN_CHILDREN_MAX) {
+            let child = optional(self.read_task(&id, false).await)?;
+            let Some(child) = child.filter(|it| it.profile.conditions().needs.durable) else {
+                plain += 1;
+                continue;
+            };
+            for run in (1..=child.runs_count).map(RunNumber) {
+                let journal = self.read_journal(&child, run, JournalCopy::default()).await?;
+                if let Some(call) = journal.lasting_work(is_covered) {
+                    let detail = format!(
+                        "the child {id} would start again with new idempotency keys, and so repeat \
+                     `{call}`, which may not have been undone"
+                    );
+                    let hint =
+                        format!("if that is safe, pass `--from {FROM_FAILED}`, or {ALL_STEPS}");
+                    return Err(ApiError::invalid("all_steps", detail, hint));
+                }
+                let is_covered = is_covered || journal.is_compensated();
+                ids.extend(journal.failed_children(true).map(|id| (id.to_owned(), is_covered)));
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether a later run repeats this one. It would have the same due time.
+    async fn may_have_been_retried(
+        &self,
+        task: &TaskView,
+        run: &RunView,
+    ) -> Result<bool, ApiError> {
+        let query = RunQuery {
+            task_id: task.id.clone(),
+            newest_first: false,
+            after: Some((task.serial, run.run)),
+            from: Some(run.scheduled_for),
+            to: Some(run.scheduled_for + std::time::Duration::from_millis(1)),
+            limit: PAGE_ROWS,
+        };
+        let later = self.current_history().await?.runs(query).await;
+        let later = later.map_err(|away| self.history_failed(&away))?;
+        Ok(later.iter().any(|row| row.view.retry_of.is_some()))
     }
 
     /// Refuses to repeat a compensation once its task has run again, because it could undo that work.
@@ -161,13 +260,23 @@ pub(super) fn unusable(task: &TaskView) -> RunInput {
         scheduled_for: task.created_at,
         payload: OwnPayload::Unrecorded,
         journal: Some(Bytes::new()),
+        revision: None,
     }
 }
 
 /// The refusal of a retry that must say which steps run again.
-pub(super) fn needs_choice(detail: impl Into<String>) -> ApiError {
+fn needs_choice(detail: impl Into<String>) -> ApiError {
     let hint =
         format!("name the first step to repeat with `--from` or `from_step`, or {ALL_STEPS}");
+    ApiError::invalid("all_steps", detail, hint)
+}
+
+pub(super) fn other_payload(detail: impl Into<String>) -> ApiError {
+    let hint = format!(
+        "if the results are still valid, pass `--from {FROM_FAILED}`, which keeps the idempotency \
+         keys unless you pass a payload; otherwise name the first step to repeat with `--from` or \
+         `from_step`, or {ALL_STEPS}"
+    );
     ApiError::invalid("all_steps", detail, hint)
 }
 

@@ -11,11 +11,11 @@ use dtask_core::limits;
 use dtask_core::spec::qualify::check_qualified_id;
 use dtask_core::spec::steps;
 use dtask_core::state::view::TaskView;
-use dtask_core::state::{RerunKind, RunInput};
+use dtask_core::state::{Repeat, RerunKind, RunInput};
 use dtask_proto::v1;
 use tonic::Code;
 
-use super::journal_copy::{needs_choice, unusable};
+use super::journal_copy::{other_payload, unusable};
 use super::steps::{optional, repeated_run};
 use crate::convert::check::payload_error;
 use crate::convert::spec::invalid_fields;
@@ -91,7 +91,13 @@ impl Api {
         let mutation = |past| Request::Mutate(Mutation::Delete { id: id.into(), cancel, past });
         let remedy = "cancel it first, or cancel and delete it in one step with `--cancel` or \
                       `?cancel=true`";
-        self.mutate(id, mutation).await.map_err(|no| no.with_remedy(Reason::Running, remedy))
+        let deleted = self.mutate(id, mutation).await;
+        if matches!(&deleted, Err(NotServed::Refused(error)) if error.code() == Code::NotFound)
+            && Box::pin(self.dismiss_missing_compensation(id)).await?
+        {
+            return Ok(v1::Task { id: id.into(), ..v1::Task::default() });
+        }
+        deleted.map_err(|no| no.with_remedy(Reason::Running, remedy))
     }
 
     async fn rerun(
@@ -112,7 +118,8 @@ impl Api {
         }
         let (mut stored_run, mut no_journal) = (None, None);
         if let Some(task) = &task
-            && own.reuses_journal(task)?
+            && kind != RerunKind::Trigger
+            && let Some(repeat) = own.repeated_calls(task)?
         {
             // A journal can be long, so only the leader reads it.
             if !self.status.is_leader()
@@ -121,10 +128,20 @@ impl Api {
             {
                 return Err(NotServed::Forward(leader));
             }
-            let (run, from) = (repeated_run(task, kind), own.from_step.as_deref());
-            let input = Box::pin(self.run_with_journal(task, run, from)).await;
+            let input = Box::pin(self.run_with_journal(
+                task,
+                repeated_run(task, kind),
+                repeat,
+                payload.is_some(),
+            ))
+            .await;
             no_journal = input.as_ref().err().cloned();
-            stored_run = Some(Box::new(input.unwrap_or_else(|_| unusable(task))));
+            stored_run = match repeat {
+                // This takes over only events, and is the way out if history lacks the journal.
+                Repeat::All => input.ok().filter(|it| it.journal.iter().any(|it| !it.is_empty())),
+                Repeat::Failed | Repeat::From(_) => Some(input.unwrap_or_else(|_| unusable(task))),
+            }
+            .map(Box::new);
         }
         let (table, recalled) =
             Box::pin(self.rerun_inputs(task.as_ref(), kind, own.all_steps)).await?;
@@ -343,8 +360,8 @@ struct RunOptions {
 }
 
 impl RunOptions {
-    /// Whether the new run starts with entries of the journal of the run that it repeats.
-    fn reuses_journal(&self, task: &TaskView) -> Result<bool, ApiError> {
+    /// The calls that a retry makes again, if the task is durable.
+    fn repeated_calls(&self, task: &TaskView) -> Result<Option<Repeat<'_>>, ApiError> {
         let is_durable = task.profile.conditions().needs.durable;
         let invalid = |detail, hint| Err(ApiError::invalid("from_step", detail, hint));
         match &self.from_step {
@@ -353,9 +370,12 @@ impl RunOptions {
             }
             Some(_) if !is_durable => invalid("applies only to durable tasks", "omit it"),
             None if is_durable && !self.all_steps && !self.payload.is_empty() => {
-                Err(needs_choice("the recorded results are those of another payload"))
+                Err(other_payload("the recorded results are those of another payload"))
             }
-            Some(_) | None => Ok(is_durable && !self.all_steps),
+            Some(name) => Ok(Some(Repeat::From(name))),
+            None => {
+                Ok(is_durable.then_some(if self.all_steps { Repeat::All } else { Repeat::Failed }))
+            }
         }
     }
 

@@ -55,7 +55,8 @@ impl Api {
         mut request: v1::SubmitTaskRequest,
     ) -> Result<v1::SubmitTaskResponse, ApiError> {
         let draft: &mut v1::TaskSpec = request.task.get_or_insert_default();
-        self.qualify_tasks(&mut request.request_id, std::slice::from_mut(draft));
+        self.qualify_request_id(&mut request.request_id, ID_MAX);
+        self.qualify_tasks(&request.request_id, std::slice::from_mut(draft));
         let key = IdempotencyKey::check(&request.request_id, ID_MAX)
             .map_err(|error| self.count_refusal(error))?;
         key.assign_id(None, draft);
@@ -128,7 +129,8 @@ impl Api {
         check_size(&request).map_err(|error| self.count_refusal(error))?;
         let _charge =
             charge_batch(&self.context, &request).map_err(|error| self.count_refusal(error))?;
-        self.qualify_tasks(&mut request.request_id, &mut request.tasks);
+        self.qualify_request_id(&mut request.request_id, REQUEST_ID_OF_BATCH_MAX);
+        self.qualify_tasks(&request.request_id, &mut request.tasks);
         let key = IdempotencyKey::check(&request.request_id, REQUEST_ID_OF_BATCH_MAX)
             .map_err(|error| self.count_refusal(error))?;
         for (index, task) in request.tasks.iter_mut().enumerate() {

@@ -37,11 +37,9 @@ impl Parent {
         mask: &SecretMask,
     ) -> Result<ChildCall, JournalError> {
         let (spec, kind) = self.spec(&task)?;
-        without_secrets(
-            name,
-            ChildCall { spec, kind, payload: self.payload(&task.input, None) },
-            mask,
-        )
+        let (payload, compared) = self.payload(&task.input, None);
+        let compared = (!task.any_input).then_some(compared);
+        without_secrets(name, ChildCall { spec, kind, payload, compared }, mask)
     }
 
     /// The children of a map: `task` once for each line.
@@ -54,7 +52,7 @@ impl Parent {
     ) -> Result<Vec<ChildCall>, JournalError> {
         let ((spec, kind), mut bytes) = (self.spec(&task)?, 0);
         let item = |line| {
-            let payload = self.payload(&task.input, Some(line));
+            let (payload, compared) = self.payload(&task.input, Some(line));
             bytes += payload.len();
             if bytes > MAP_BYTES_MAX {
                 return Err(JournalError::permanent(format!(
@@ -64,7 +62,12 @@ impl Parent {
             }
             without_secrets(
                 name,
-                ChildCall { spec: spec.clone(), kind: kind.clone(), payload },
+                ChildCall {
+                    spec: spec.clone(),
+                    kind: kind.clone(),
+                    payload,
+                    compared: Some(compared),
+                },
                 mask,
             )
         };
@@ -81,11 +84,13 @@ impl Parent {
         Ok((spec.encode_to_vec().into(), spec.r#type.into()))
     }
 
-    /// The `line` of a map becomes the payload, or the last argument of a command.
-    fn payload(&self, input: &TaskInput, line: Option<String>) -> Bytes {
+    /// Returns the payload, and the part of it that a replay compares. The `line` of a map becomes
+    /// the payload, or the last argument of a command.
+    fn payload(&self, input: &TaskInput, line: Option<String>) -> (Bytes, Bytes) {
         let (mut payload, directory) = match input {
             TaskInput::Payload(payload) => {
-                return line.map_or_else(|| payload.clone().into(), Bytes::from);
+                let payload = line.map_or_else(|| payload.clone().into(), Bytes::from);
+                return (payload.clone(), payload);
             }
             TaskInput::Command { payload, directory } => (payload.clone(), directory),
         };
@@ -93,7 +98,7 @@ impl Parent {
             argv.extend(line.map(Value::from));
         }
         // The start directory can have another path on another worker. The child must still find
-        // it there, and the fingerprint of a map must not change.
+        // it there, and the value of a map's entry must not change.
         if let Some(directory) = directory {
             let is_start = self.start.as_deref() == Some(Path::new(directory));
             match if is_start { self.cwd.as_ref() } else { Some(directory) } {
@@ -101,7 +106,13 @@ impl Parent {
                 None => payload.remove("cwd"),
             };
         }
-        Value::from(payload).to_string().into()
+        let mut payload = Value::from(payload);
+        let whole = Bytes::from(payload.to_string());
+        // A deploy that moves a symbolic link changes the directory of an unchanged script.
+        match payload.as_object_mut().and_then(|fields| fields.shift_remove("cwd")) {
+            Some(_) => (whole, payload.to_string().into()),
+            None => (whole.clone(), whole),
+        }
     }
 }
 

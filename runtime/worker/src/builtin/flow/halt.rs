@@ -1,6 +1,7 @@
 //! Decides how the attempt of a durable command ends, which may be before the command does.
 
 use std::io;
+use std::time::Duration;
 
 use dtask_core::journal::JournalError;
 use dtask_core::worker::HandlerExit;
@@ -9,6 +10,11 @@ use super::Flow;
 use super::output::{CallFailure, step_error, with_line};
 use crate::builtin::attempt_dir::RequestedDelays;
 use crate::builtin::outcome::ending;
+
+/// The status of a pipeline whose writer has got SIGPIPE, under `set -o pipefail`.
+const BROKEN_PIPE: i32 = 141;
+const BROKEN_PIPE_ADVICE: &str = "status 141 means that a pipe was closed before its end, so if \
+                                  the script pipes data into a step, give that step --stdin";
 
 /// Why an attempt ends before its command does.
 pub(super) enum Halt {
@@ -55,6 +61,10 @@ impl Flow {
             {
                 HandlerExit { retryable: false, error: error.into(), ..exit }
             }
+            (None, _) if exit.exit_code == Some(BROKEN_PIPE) => HandlerExit {
+                error: format!("{}; {BROKEN_PIPE_ADVICE}", exit.error).into(),
+                ..exit
+            },
             (None, _) => exit,
         };
         self.replay.finish(exit)
@@ -63,6 +73,11 @@ impl Flow {
 
 pub(super) fn fail(error: impl Into<Box<str>>, retryable: bool) -> Halt {
     Halt::Exit(Box::new(HandlerExit::failure(error, retryable)))
+}
+
+/// Ends an attempt so that the run continues in the next one, without using a retry.
+pub(in crate::builtin) fn yielded() -> HandlerExit {
+    HandlerExit { again_after: Some(Duration::ZERO), ..HandlerExit::failure("", true) }
 }
 
 pub(super) fn overlap() -> Halt {

@@ -16,30 +16,37 @@ use std::task::Poll;
 
 use bytes::Bytes;
 use dtask_core::frame::Assignment;
-use dtask_core::journal::{JournalEntry, WriteResult};
-use dtask_core::worker::flow::{Answer, Call, Replay};
+use dtask_core::journal::{Fingerprint, JournalEntry, WriteResult};
+use dtask_core::worker::flow::{Answer, Call, Replay, StepRetries};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::mpsc;
 
-use super::last_line::StderrTail;
 use super::secrets::SecretMask;
-use crate::runner::AttemptLog;
+use crate::{AttemptLog, CallWarnings, ReplayedSteps};
 use children::Parent;
+pub(super) use halt::yielded;
 use halt::{Halt, fail, lost, overlap};
-use output::{CallFailure, next_state};
+use output::{CallFailure, last_line, next_state, recorded_failure, shell_code};
 pub(super) use socket::{dtask_directory, listen};
 use wire::{Channel, Operation, Reply, Request};
 
 /// The replay of one attempt of a durable command.
 pub(super) struct Flow {
     replay: Replay,
+    task_id: String,
+    warnings: CallWarnings,
+    replayed: ReplayedSteps,
     /// The parts of a step's idempotency key before and after its name.
     key: [String; 2],
+    /// Whether the latest step probably uses that key.
+    uses_key: bool,
     parent: Parent,
     written: mpsc::UnboundedReceiver<WriteResult>,
     is_stopping: Arc<AtomicBool>,
     /// The calls in progress: the enclosing loops, outermost first, and then the current call.
     callers: Vec<Caller>,
+    /// A process that has sent no request yet. It may only have a query, which can overlap a call.
+    connected: Option<Caller>,
     /// Set if the last call returned a recorded failure or a timeout.
     last_failure: Option<CallFailure>,
     halt: Option<Halt>,
@@ -61,8 +68,8 @@ struct Caller {
 
 enum Role {
     Call,
-    /// `dtask flow first`, which prints the key of the winner.
-    Race,
+    /// `dtask flow first`, which prints the key of the winner, with its keys before escaping.
+    Race(Vec<Box<str>>),
     /// A step whose body has started, with its full name.
     Step(Box<str>),
     /// `is_done` is set by `dtask flow done`.
@@ -96,17 +103,24 @@ impl Flow {
         assignment: &mut Assignment,
         cwd: Option<&str>,
     ) -> Option<(Box<Self>, FlowControl)> {
-        let replay = Replay::new(assignment.journal.take()?);
-        let Assignment { task_id, run, scheduled_for, queue, .. } = assignment;
+        let replay =
+            Replay::new(assignment.journal.take()?).with_level_4(assignment.stores_error_class);
+        let run = assignment.key_run.unwrap_or(assignment.run);
+        let Assignment { task_id, scheduled_for, queue, .. } = &*assignment;
         let (sender, written) = mpsc::unbounded_channel();
         let control = FlowControl { written: sender, is_stopping: Arc::default() };
         let flow = Self {
             replay,
+            task_id: task_id.to_string(),
+            warnings: CallWarnings::new(assignment),
+            replayed: ReplayedSteps::default(),
+            uses_key: false,
             key: [format!("{task_id}:{run}:"), format!("@{}", scheduled_for.as_micros())],
             parent: Parent::new(queue, cwd),
             written,
             is_stopping: control.is_stopping.clone(),
             callers: Vec::new(),
+            connected: None,
             last_failure: None,
             halt: None,
         };
@@ -141,6 +155,7 @@ impl Flow {
 
     /// Closes the connections after the process group has ended, which ends any escaped caller.
     pub(super) fn disconnect(&mut self) {
+        self.callers.extend(self.connected.take());
         if !std::mem::take(&mut self.callers).is_empty() && !self.is_stopping() {
             self.halt.get_or_insert(Halt::CallerKilled);
         }
@@ -157,15 +172,16 @@ impl Flow {
         log: &AttemptLog,
         mask: &SecretMask,
     ) -> Result<(), Halt> {
-        let accepts = self.callers.last().is_none_or(|caller| caller.role.is_some());
+        let accepts = self.connected.is_none();
         let readable = std::future::poll_fn(|context| {
-            let found = self.callers.iter_mut().position(|it| it.channel.is_readable(context));
+            let mut callers = self.callers.iter_mut().chain(&mut self.connected);
+            let found = callers.position(|it| it.channel.is_readable(context));
             found.map_or(Poll::Pending, Poll::Ready)
         });
         let answer = tokio::select! {
             // A killed caller is noticed before the script's next call, which is then no overlap.
             biased;
-            index = readable => match self.receive(index, mask).await? {
+            index = readable => match self.receive(index, log, mask).await? {
                 Some(answer) => answer,
                 None => return Ok(()),
             },
@@ -174,7 +190,7 @@ impl Flow {
                 let (stream, _) = accepted.map_err(|error| {
                     fail(format!("cannot accept a connection from `dtask flow`: {error}"), true)
                 })?;
-                self.callers.push(Caller::new(stream));
+                self.connected = Some(Caller::new(stream));
                 return Ok(());
             }
         };
@@ -186,6 +202,10 @@ impl Flow {
             },
             Answer::Started(handle) => self.exit(0, format!("{handle}\n").as_bytes()).await,
             Answer::RunStep(name) => {
+                if let Some(changes) = self.replay.record_start(self.uses_key) {
+                    log.write_journal(changes).await;
+                    return Ok(());
+                }
                 let key = self.key.join(&name);
                 self.reply(Some(Role::Step(name)), Reply::RunStep, key.as_bytes()).await
             }
@@ -205,8 +225,16 @@ impl Flow {
         }
     }
 
-    /// Reads a request of `callers[index]`, and makes its call if it has one.
-    async fn receive(&mut self, index: usize, mask: &SecretMask) -> Result<Option<Answer>, Halt> {
+    /// Reads a request of `callers[index]`, or else of `connected`, and makes its call if it has one.
+    async fn receive(
+        &mut self,
+        index: usize,
+        log: &AttemptLog,
+        mask: &SecretMask,
+    ) -> Result<Option<Answer>, Halt> {
+        if index == self.callers.len() {
+            self.callers.extend(self.connected.take());
+        }
         let (request, data) = self.callers[index].channel.receive().await.map_err(lost)?;
         if self.is_stopping() {
             // The worker adds the reason for the stop.
@@ -218,20 +246,54 @@ impl Flow {
                 return Err(fail(String::from_utf8_lossy(&data), retryable));
             }
             _ if index + 1 < self.callers.len() => return Err(overlap()),
-            Request::Begin { depth, operation } => self.begin(depth, operation, mask).await?,
+            Request::Restart => return Err(Halt::Exit(Box::new(yielded()))),
+            Request::Begin { depth, operation, is_under_timeout } => {
+                let name = operation.name().to_owned();
+                self.check_order(depth, &operation)?;
+                let Some(call) = self.begin(operation, mask).await? else { return Ok(None) };
+                let input =
+                    if let Call::Step { input, .. } = &call { *input } else { Fingerprint::NONE };
+                let answer = self.replay.call(call);
+                let mut warnings = self.replay.take_warnings();
+                if input != Fingerprint::NONE && self.replayed.is_ambiguous(&answer, input) {
+                    warnings.push(format!(
+                        "several steps named `{name}` have the same command, and a replay tells \
+                         them apart only by their order; put the item into the name or an \
+                         argument, or pass --any-input if the order cannot change"
+                    ));
+                }
+                if is_under_timeout {
+                    warnings.push(format!(
+                        "`timeout` does not limit the wait `{name}`, because a wait ends the \
+                         script; use the --timeout of `dtask flow event` or `dtask flow first`"
+                    ));
+                }
+                for warning in warnings {
+                    self.warnings.warn(log, &name, &mask.text(&warning)).await;
+                }
+                return Ok(Some(answer));
+            }
             Request::Exited { code, record_failure } => {
-                Some(self.end_body(code, record_failure, data, mask).await?)
+                self.end_body(code, record_failure, data, mask).await?
+            }
+            Request::TryFailed { code, retries, delay_ms, requested_ms } => {
+                let error = recorded_failure(code, last_line(&data, mask));
+                if let Some(Role::Step(name)) = &self.callers[index].role {
+                    let line = format!("[dtask: a try of {}]\n", output::step_error(name, &error));
+                    log.write(mask.all(line.into())).await;
+                }
+                let retry = self.replay.next_try(StepRetries { retries, delay_ms }, requested_ms);
+                retry.unwrap_or_else(|| Call::EndStep { failed: true, value: error.into() })
             }
         };
-        Ok(call.map(|call| self.replay.call(call)))
+        Ok(Some(self.replay.call(call)))
     }
 
-    async fn begin(
-        &mut self,
-        depth: usize,
-        operation: Operation,
-        mask: &SecretMask,
-    ) -> Result<Option<Call>, Halt> {
+    /// Checks that an operation may follow the earlier ones. A query always may.
+    fn check_order(&mut self, depth: usize, operation: &Operation) -> Result<(), Halt> {
+        if matches!(operation, Operation::Replaying | Operation::Id { .. }) {
+            return Ok(());
+        }
         // A call beside a loop in the background would otherwise become part of its iteration.
         let loops = self.callers.iter().filter(|it| matches!(it.role, Some(Role::Loop { .. })));
         if loops.count() != depth {
@@ -239,23 +301,38 @@ impl Flow {
         }
         // Without `pipefail`, a shell ignores the failure of the call that was to supply the items.
         if let (Some(CallFailure { error, .. }), Operation::Map { name, lines, .. }) =
-            (self.last_failure.take(), &operation)
+            (self.last_failure.take(), operation)
             && lines.is_empty()
         {
             return Err(fail(format!("{error}; the map `{name}` after it got no input"), false));
         }
+        Ok(())
+    }
+
+    /// Converts an operation to its call, or answers it and returns `None`.
+    async fn begin(
+        &mut self,
+        operation: Operation,
+        mask: &SecretMask,
+    ) -> Result<Option<Call>, Halt> {
         let mut roles = self.callers.iter_mut().rev().map(|caller| &mut caller.role);
         if let Some(own) = roles.next() {
-            let is_race = matches!(operation, Operation::First { .. });
-            *own = Some(if is_race { Role::Race } else { Role::Call });
+            *own = Some(if let Operation::First { events, tasks, .. } = &operation {
+                Role::Race(tasks.iter().map(|(key, _)| key).chain(events).cloned().collect())
+            } else {
+                Role::Call
+            });
         }
         let child = |name: &str, task| self.parent.child(name, task, mask);
         Ok(Some(match operation {
-            Operation::Step { name } => Call::Step(name),
+            Operation::Step { name, input, uses_key } => {
+                self.uses_key = uses_key;
+                Call::Step { name, input: fingerprint(input, mask) }
+            }
             Operation::Sleep { name, ms } => Call::Sleep { name, ms },
             Operation::Event { name, timeout_ms } => Call::Event { name, timeout_ms },
             Operation::Changed { name } => Call::Changed(name),
-            Operation::Loop { name } => Call::Loop(name),
+            Operation::Loop { name, input } => Call::Loop { name, input: fingerprint(input, mask) },
             Operation::Call { name, task } => Call::Child { task: child(&name, task)?, name },
             Operation::Start { name, task } => Call::Start { task: child(&name, task)?, name },
             Operation::Join { handle } => Call::Join(handle),
@@ -270,6 +347,12 @@ impl Flow {
                 }
                 Call::First { name, candidates, timeout_ms }
             }
+            Operation::Release { name } => Call::Release(name),
+            Operation::Replaying => {
+                let code = u8::from(!self.replay.is_replaying());
+                return self.exit(code, b"").await.map(|()| None);
+            }
+            Operation::Id { handle } => return self.return_id(&handle).await.map(|()| None),
             Operation::Done => {
                 let Some(Some(Role::Loop { is_done })) = roles.next() else {
                     let error = "`dtask flow done` was called outside a loop or inside a step; \
@@ -290,34 +373,43 @@ impl Flow {
         data: Bytes,
         mask: &SecretMask,
     ) -> Result<Call, Halt> {
-        let shell_code = u8::try_from(if code < 0 { 128 - code } else { code }).unwrap_or(u8::MAX);
         match (self.callers.last().and_then(|caller| caller.role.as_ref()), code) {
             (Some(Role::Loop { is_done: true }), 0) => Ok(Call::Done(data)),
             (Some(Role::Loop { is_done: false }), 0) => next_state(data).map(Call::Next),
-            (Some(Role::Loop { .. }), _) => self.exit(shell_code, b"").await.map(|()| Call::Leave),
+            (Some(Role::Loop { .. }), _) => {
+                self.exit(shell_code(code), b"").await.map(|()| Call::Leave)
+            }
             (Some(Role::Step(name)), ..=-1 | 1..) => {
-                let mut tail = StderrTail::default();
-                tail.push(&data);
-                let line = tail.last_line(|line| mask.text(line));
+                let line = last_line(&data, mask);
                 if !record_failure {
                     return Err(Halt::StepFailed { name: name.clone(), code, line });
                 }
-                Ok(Call::EndStep {
-                    failed: true,
-                    value: output::recorded_failure(shell_code, line),
-                })
+                Ok(Call::EndStep { failed: true, value: recorded_failure(code, line).into() })
             }
             _ => Ok(Call::EndStep { failed: false, value: data }),
         }
     }
 
     async fn return_entry(&mut self, entry: &JournalEntry) -> Result<(), Halt> {
-        let is_race = matches!(self.callers.last(), Some(Caller { role: Some(Role::Race), .. }));
-        match output::failure(entry) {
-            Some(failure) => self.return_failure(failure).await,
-            None if is_race => self.exit(0, &output::winner(entry)).await,
-            None => self.exit(0, &output::value(entry)).await,
+        if let Some(failure) = output::failure(entry) {
+            return self.return_failure(failure).await;
         }
+        let value = match self.callers.last().and_then(|caller| caller.role.as_ref()) {
+            Some(Role::Race(keys)) => Bytes::from(output::winner(entry, keys)),
+            Some(_) | None => output::value(entry),
+        };
+        self.exit(0, &value).await
+    }
+
+    async fn return_id(&mut self, handle: &str) -> Result<(), Halt> {
+        if let Some(id) = self.replay.child_id(&self.task_id, handle) {
+            return self.exit(0, format!("{id}\n").as_bytes()).await;
+        }
+        let error = format!(
+            "the id of the child `{handle}` is unknown; pass the handle of a child that was \
+             started at feature level 4, by a worker of 0.4.0 or later"
+        );
+        self.return_failure(CallFailure { code: 1, error }).await
     }
 
     async fn return_failure(&mut self, failure: CallFailure) -> Result<(), Halt> {
@@ -337,4 +429,9 @@ impl Flow {
         self.callers.pop_if(|caller| caller.role.is_none());
         Ok(())
     }
+}
+
+/// Secrets are left out, so that rotating one changes nothing, and no hash of one is stored.
+fn fingerprint(input: Option<Vec<u8>>, mask: &SecretMask) -> Fingerprint {
+    input.map_or(Fingerprint::NONE, |input| Fingerprint::of_input(&mask.unnoted(input)))
 }

@@ -1,10 +1,12 @@
 //! Converts between journal entries and what scripts have: output, errors and exit codes.
 
 use bytes::Bytes;
-use dtask_core::journal::{EntryKind, EntryState, JournalEntry, child_failure};
+use dtask_core::journal::{EntryKind, EntryState, JournalEntry, child_failure, escape_name};
 use serde::de::IgnoredAny;
 
 use super::halt::{Halt, fail};
+use crate::builtin::last_line::StderrTail;
+use crate::builtin::secrets::SecretMask;
 
 /// The exit code after a child has failed or was cancelled, as for `dtask task wait`.
 const CHILD_FAILED: u8 = 1;
@@ -48,8 +50,19 @@ pub(super) fn failure(entry: &JournalEntry) -> Option<CallFailure> {
 }
 
 /// The value of a step that has failed with this exit code and last line of stderr.
-pub(super) fn recorded_failure(code: u8, line: Option<String>) -> Bytes {
-    with_line(&format!("{RECORDED_CODE}{code}"), line).into()
+pub(super) fn recorded_failure(code: i32, line: Option<String>) -> String {
+    with_line(&format!("{RECORDED_CODE}{}", shell_code(code)), line)
+}
+
+/// The status that a shell gives for an exit code, which is -N for signal N.
+pub(super) fn shell_code(code: i32) -> u8 {
+    u8::try_from(if code < 0 { 128 - code } else { code }).unwrap_or(u8::MAX)
+}
+
+pub(super) fn last_line(stderr: &[u8], mask: &SecretMask) -> Option<String> {
+    let mut tail = StderrTail::default();
+    tail.push(stderr);
+    tail.last_line(|line| mask.text(line))
 }
 
 /// What a call prints. The output of a step or a loop is unchanged. The text of an event or a child
@@ -66,8 +79,10 @@ pub(super) fn value(entry: &JournalEntry) -> Bytes {
 }
 
 /// What a race prints: a line with the key of its winner, and then the winner's value.
-pub(super) fn winner(entry: &JournalEntry) -> Vec<u8> {
-    let key = entry.name.rsplit('/').next().unwrap_or_default();
+pub(super) fn winner(entry: &JournalEntry, keys: &[Box<str>]) -> Vec<u8> {
+    let escaped = entry.name.rsplit('/').next().unwrap_or_default();
+    let key =
+        keys.iter().map(|key| &**key).find(|key| escape_name(key) == escaped).unwrap_or(escaped);
     [key.as_bytes(), b"\n", &value(entry)].concat()
 }
 

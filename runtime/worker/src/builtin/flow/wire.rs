@@ -1,5 +1,8 @@
 //! The messages between `dtask flow` and the worker. Each `dtask flow` process has one connection,
 //! on which every request gets one reply. A halt has no reply, because the process is killed.
+//!
+//! The two ends can have different versions. A new field must be optional and safe to ignore.
+//! Anything else needs a new variant, which an older worker refuses.
 
 use std::io;
 use std::path::Path;
@@ -26,10 +29,21 @@ const PART_BYTES_MAX: usize = 128 << 20;
 #[derive(Debug, Deserialize, Serialize)]
 pub enum Request {
     /// Starts a call. `depth` counts the `dtask flow loop` processes among the caller's ancestors.
-    Begin { depth: usize, operation: Operation },
+    Begin {
+        depth: usize,
+        operation: Operation,
+        /// The call is a wait, and its parent process is the program `timeout`.
+        #[serde(default)]
+        is_under_timeout: bool,
+    },
     /// The body of a step or an iteration has exited with `code`, which is -N for signal N. The
     /// data is its stdout after a success, and otherwise the end of its stderr.
     Exited { code: i32, record_failure: bool },
+    /// Like `Exited`, for the failure of a step that has its own retries. `requested_ms` is the
+    /// `retry_after` that the body has reported.
+    TryFailed { code: i32, retries: u32, delay_ms: u64, requested_ms: Option<u64> },
+    /// Ends the attempt and asks for another, without using a retry.
+    Restart,
     /// Fails the attempt. The data is the error.
     Abort { retryable: bool },
 }
@@ -39,6 +53,11 @@ pub enum Request {
 pub enum Operation {
     Step {
         name: Box<str>,
+        /// The command line, unless the call opts out of comparing it.
+        input: Option<Vec<u8>>,
+        /// Whether the step has its own retries, or its command names its idempotency key.
+        #[serde(default)]
+        uses_key: bool,
     },
     Sleep {
         name: Box<str>,
@@ -53,6 +72,8 @@ pub enum Operation {
     },
     Loop {
         name: Box<str>,
+        /// The initial state, unless the call opts out of comparing it.
+        input: Option<Vec<u8>>,
     },
     Done,
     Call {
@@ -81,6 +102,47 @@ pub enum Operation {
         name: Box<str>,
         task: Task,
     },
+    Release {
+        name: Box<str>,
+    },
+    Replaying,
+    Id {
+        handle: Box<str>,
+    },
+}
+
+impl Operation {
+    /// The name of the call or its handle, if it has one.
+    pub(super) fn name(&self) -> &str {
+        match self {
+            Self::Step { name, .. }
+            | Self::Sleep { name, .. }
+            | Self::Event { name, .. }
+            | Self::Changed { name }
+            | Self::Loop { name, .. }
+            | Self::Call { name, .. }
+            | Self::Start { name, .. }
+            | Self::Map { name, .. }
+            | Self::First { name, .. }
+            | Self::Undo { name, .. }
+            | Self::Release { name }
+            | Self::Join { handle: name }
+            | Self::Id { handle: name } => name,
+            Self::Done | Self::Replaying => "",
+        }
+    }
+
+    pub const fn is_wait(&self) -> bool {
+        matches!(
+            self,
+            Self::Sleep { .. }
+                | Self::Event { .. }
+                | Self::Call { .. }
+                | Self::Join { .. }
+                | Self::Map { .. }
+                | Self::First { .. }
+        )
+    }
 }
 
 /// A child or a compensation, before the worker applies the defaults from its parent.
@@ -89,6 +151,9 @@ pub struct Task {
     /// A protobuf `TaskSpec` without a payload.
     pub(super) spec: Vec<u8>,
     pub(super) input: TaskInput,
+    /// A replay does not compare the task.
+    #[serde(default)]
+    pub any_input: bool,
 }
 
 #[derive(Debug, Deserialize, Serialize)]
@@ -104,7 +169,7 @@ pub enum TaskInput {
 
 impl Task {
     pub fn new(spec: &v1::TaskSpec, input: TaskInput) -> Self {
-        Self { spec: spec.encode_to_vec(), input }
+        Self { spec: spec.encode_to_vec(), input, any_input: false }
     }
 }
 

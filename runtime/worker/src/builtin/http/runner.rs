@@ -31,9 +31,9 @@ impl Runner for HttpRunner {
 
     fn begin(&self, mut assignment: Box<Assignment>, events: AttemptEvents) -> RunnerStart {
         let (shared, stop) = (self.0.clone(), CancellationToken::new());
-        let durable = assignment.journal.as_mut().map(|journal| {
+        let durable = assignment.journal.as_mut().map(std::mem::take).map(|journal| {
             let (sender, written) = mpsc::unbounded_channel();
-            (HttpFlow::new(std::mem::take(journal), written), sender)
+            (HttpFlow::new(&assignment, journal, written), sender)
         });
         let (mut flow, written) = durable.unzip();
         let control = HttpControl { stop: Some(stop.clone().drop_guard()), written };

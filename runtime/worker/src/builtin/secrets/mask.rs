@@ -48,6 +48,14 @@ impl SecretMask {
         self.replace(data, false).0
     }
 
+    /// Masks data that is only hashed, so that the log gets no [`SecretMask::note`] for it.
+    pub(crate) fn unnoted(&self, data: Vec<u8>) -> Vec<u8> {
+        match &self.finder {
+            Some(finder) => finder.replace_all_bytes(&data, &vec![REPLACEMENT; self.texts.len()]),
+            None => data,
+        }
+    }
+
     /// Whether `data` contains a text that would be masked.
     pub(crate) fn is_in(&self, data: &[u8]) -> bool {
         self.finder.as_ref().is_some_and(|finder| finder.is_match(data))

@@ -14,10 +14,13 @@ from dtask.client import Client
 from dtask.clock import monotonic
 from dtask.errors import TaskFailed
 from dtask.model import ENDED, Status, Task
+from dtask.notices import log
 from dtask.spec import Call
+from dtask.testing import hash_seeds as seeds
 from dtask.testing.faults import ExploreError, Fault, Kind, Probe, Trial, too_many
 from dtask.testing.scheduler import Scheduler
 from dtask.times import Duration, seconds
+from dtask.v1 import worker_pb2 as w
 
 R = TypeVar("R")
 
@@ -63,6 +66,8 @@ class Exploration(Generic[R]):
     """The report of `explore`. Print it to see one line for each scenario."""
 
     scenarios: tuple[Scenario[R], ...]
+    warnings: tuple[str, ...] = ()
+    """The warnings of all attempts, and the reason if the hash seed could not be varied. `check` ignores them."""
 
     @property
     def baseline(self) -> Scenario[R]:
@@ -83,7 +88,7 @@ class Exploration(Generic[R]):
             raise AssertionError("\n".join(problems))
 
     def __str__(self) -> str:
-        return "\n".join(map(str, self.scenarios))
+        return "\n".join([*map(str, self.scenarios), *(f"warning: {it}" for it in self.warnings)])
 
 
 def explore(
@@ -96,6 +101,7 @@ def explore(
     after: Callable[[Scenario[R]], object] | None = None,
     max_scenarios: int = 200,
     timeout: Duration = 60,
+    hash_seeds: int = 4,
 ) -> Exploration[R]:
     """Runs a durable function without a fault, and then with a crash before and after each record that this run made,
     a cancel at each wait and after each `undo`, and each timeout expiring. Call `check()` on the report to fail a test.
@@ -104,7 +110,12 @@ def explore(
     tasks. Children and compensations run as tasks of the function's app, or of `apps`, which take precedence.
     `before()` and `after(scenario)` run around each scenario, to reset your fakes and to make assertions about them.
     `timeout` limits the real time of each scenario.
+
+    To find calls that depend on the order of a set, `hash_seeds` new processes then import the function's module and
+    replay the journals. They run the code outside steps without your patches, but no step. Pass 0 to skip that.
     """
+    if seeds.is_replaying:
+        raise SystemExit("its module calls explore when it is imported")
     if not function.signature.is_durable:
         raise TypeError(f"explore needs a durable function, and {function.type} is not one; use dtask.testing.run")
     if interception.cluster is not None:
@@ -118,6 +129,8 @@ def explore(
     options: Any = {name: value for name, value in call.options.items() if name not in _DROPPED_OPTIONS}
     call = replace(call, options=options, when=None)
     scenarios: list[Scenario[R]] = []
+    attempts: list[w.AttemptAssignment] = []
+    warnings: list[str] = []
     faults, unused = [Fault("none")], {name for name, _ in sends}
     with (
         Scheduler(clock=datetime.now(timezone.utc)) as scheduler,
@@ -135,6 +148,8 @@ def explore(
             scenario = _run(scheduler, client, call, trial, seconds(timeout))
             scenario = replace(scenario, problems=(*scenario.problems, *_problems(scenario, scenarios, after)))
             scenarios.append(scenario)
+            attempts += trial.attempts
+            warnings += trial.warnings
             unused -= trial.sent
             if number == 1 and not scenario.divergence:
                 if scenario.status not in ENDED:
@@ -144,7 +159,14 @@ def explore(
                 faults += trial.points
     if unused and not scenarios[0].divergence:
         raise ExploreError(f"no run waited for the event {min(unused)!r}; correct its name, or remove it from events=")
-    return Exploration(tuple(scenarios))
+    if not any(it.divergence for it in scenarios):
+        try:
+            if problem := seeds.find_problem(function, attempts, hash_seeds, seconds(timeout)):
+                scenarios[0] = replace(scenarios[0], problems=(*scenarios[0].problems, problem))
+        except seeds.NotVaried as reason:
+            warnings.append(f"cannot compare {function.type} under other hash seeds, because {reason}")
+            log.warning(warnings[-1])
+    return Exploration(tuple(scenarios), tuple(dict.fromkeys(warnings)))
 
 
 def _probed(function: TaskFunction[..., Any, Any], others: Iterable[App]) -> App:

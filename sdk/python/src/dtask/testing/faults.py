@@ -13,9 +13,11 @@ from typing import Any, Literal, NamedTuple
 from dtask.client import Client
 from dtask.context import Context
 from dtask.durable import DurableSignature
+from dtask.entry_identity import escape_name
 from dtask.errors import Conflict, DTaskError
 from dtask.flow import Flow
-from dtask.replay import Commit, Replay, ReplayError
+from dtask.flow_steps import Steps, now_ms, random_uuid
+from dtask.replay import STARTED, Commit, Replay, ReplayError
 from dtask.task import Ending, Signature
 from dtask.v1 import types_pb2 as t
 from dtask.v1 import worker_pb2 as w
@@ -55,6 +57,9 @@ class Trial:
         self.steps: Counter[tuple[str, str]] = Counter()
         """How often each step's body has started, by task id and full name."""
         self.sent: set[str] = set()
+        self.attempts: list[w.AttemptAssignment] = []
+        """The attempts of the run itself, with their journals."""
+        self.warnings: list[str] = []
         self.divergence = ""
         self.error: Exception | None = None
         self._client, self._types, self._limit = client, types, limit
@@ -70,6 +75,8 @@ class Trial:
 
     async def commit(self, id: str, commit: Commit, write: w.JournalWrite) -> w.JournalWritten:
         first, tasks = write.entries[0], [t.TaskSpec.FromString(it) for it in write.tasks]
+        if first.name == STARTED:
+            return await commit(write)
         if unknown := {it.type for it in tasks if it.type not in self._types}:
             self.abort(f"no app has the task type {min(unknown)!r} of `{first.name}`; pass its app in apps=")
         elif len(self.points) >= self._limit:
@@ -94,7 +101,7 @@ class Trial:
 
     def _choose_event(self, id: str, write: w.JournalWrite) -> bool:
         names = {it.name.rpartition("/")[2].partition("#")[0] for it in write.entries if it.kind == w.ENTRY_KIND_EVENT}
-        index = next((index for index, (name, _) in enumerate(self.events) if name in names), None)
+        index = next((index for index, (name, _) in enumerate(self.events) if escape_name(name) in names), None)
         if index is not None:
             self._unsent[id, write.entries[0].name] = self.events.pop(index)
         return index is not None
@@ -126,7 +133,11 @@ def too_many(limit: int) -> str:
 class _DaemonThreads(Executor):
     """Runs steps in threads that neither the worker nor the interpreter waits for, because one may never return."""
 
+    substitute: Executor | None = None
+
     def submit(self, function: Callable[..., Any], /, *arguments: Any, **named: Any) -> Future[Any]:
+        if self.substitute:
+            return self.substitute.submit(function, *arguments, **named)
         future: Future[Any] = Future()
         future.set_running_or_notify_cancel()
 
@@ -148,22 +159,46 @@ class Probe(DurableSignature):
     def __init__(self, of: Signature) -> None:
         super().__init__(of.function, of.middleware, of.exact, app=of._app)
         self._rules = of._rules
+        self._generated: dict[tuple[object, str], Any] = {}
+        """The results of `now` and `uuid`. Each scenario gets the same ones, so that their outcomes can be equal."""
 
-    def attach(self, context: Context, journal: Iterable[w.JournalEntry], commit: Commit, threads: Executor) -> None:
-        trial = self.trial
+    def attach(
+        self, context: Context, journal: Iterable[w.JournalEntry], commit: Commit, threads: Executor, key_run: int = 0
+    ) -> None:
+        trial, generated, daemons = self.trial, self._generated, _DaemonThreads()
+
+        class CountingSteps(Steps):
+            async def _try(
+                self, name: str, function: Callable[..., Any], arguments: Any, keywords: Any, timeout_ms: int | None
+            ) -> Any:
+                trial.steps[context.task_id, name] += 1
+                # Only the worker's own threads can be stopped.
+                daemons.substitute = threads if timeout_ms else None
+                result = await super()._try(name, function, arguments, keywords, timeout_ms)
+                is_kept = context.task_id == trial.id and function in (now_ms, random_uuid)
+                return generated.setdefault((function, name), result) if is_kept else result
 
         class CountingFlow(Flow):
-            async def _run_body(self, name: str, function: Callable[..., Any], arguments: Any, named: Any) -> Any:
-                trial.steps[context.task_id, name] += 1
-                return await super()._run_body(name, function, arguments, named)
+            _steps_class = CountingSteps
 
-        replay = Replay(context.token, journal, partial(trial.commit, context.task_id, commit))
-        context._flow = CountingFlow(context, replay, self._values, _DaemonThreads(), self._app)
+        if context.task_id == trial.id:
+            trial.attempts.append(_assignment(context, journal))
+        replay = Replay(context, journal, partial(trial.commit, context.task_id, commit), key_run)
+        context._flow = CountingFlow(context, replay, self._values, daemons, self._app)
 
     async def await_(self, context: Context) -> Ending:
         ending = await super().await_(context)
+        self.trial.warnings += context._flow._replay.warnings if context._flow else []
         try:
             self.trial.ended(context.task_id, ending)
         except DTaskError as error:
             self.trial.abort(f"cannot send an event to {context.task_id}: {error}")
         return ending
+
+
+def _assignment(context: Context, journal: Iterable[w.JournalEntry]) -> w.AttemptAssignment:
+    it = w.AttemptAssignment(task_id=context.task_id, task_name=context.task_name, kind=context.type, tags=context.tags)
+    it.run, it.attempt, it.scheduled_for_us = context.run, context.attempt, context._scheduled_for_us
+    it.payload, it.queue = context.body, context.queue
+    it.journal.entries.extend(journal)
+    return it

@@ -368,7 +368,7 @@ class ListJournalResponse(_message.Message):
     def __init__(self, changes: _Optional[_Iterable[_Union[JournalChange, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., partial: _Optional[bool] = ..., run: _Optional[int] = ...) -> None: ...
 
 class JournalChange(_message.Message):
-    __slots__ = ("at", "name", "kind", "action", "value", "error", "due_at", "execution_id", "child_id", "type", "error_class")
+    __slots__ = ("at", "name", "kind", "action", "value", "error", "due_at", "execution_id", "child_id", "type", "error_class", "fingerprint", "child_number")
     AT_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     KIND_FIELD_NUMBER: _ClassVar[int]
@@ -380,6 +380,8 @@ class JournalChange(_message.Message):
     CHILD_ID_FIELD_NUMBER: _ClassVar[int]
     TYPE_FIELD_NUMBER: _ClassVar[int]
     ERROR_CLASS_FIELD_NUMBER: _ClassVar[int]
+    FINGERPRINT_FIELD_NUMBER: _ClassVar[int]
+    CHILD_NUMBER_FIELD_NUMBER: _ClassVar[int]
     at: int
     name: str
     kind: str
@@ -391,7 +393,9 @@ class JournalChange(_message.Message):
     child_id: str
     type: str
     error_class: str
-    def __init__(self, at: _Optional[int] = ..., name: _Optional[str] = ..., kind: _Optional[str] = ..., action: _Optional[str] = ..., value: _Optional[bytes] = ..., error: _Optional[str] = ..., due_at: _Optional[int] = ..., execution_id: _Optional[int] = ..., child_id: _Optional[str] = ..., type: _Optional[str] = ..., error_class: _Optional[str] = ...) -> None: ...
+    fingerprint: int
+    child_number: int
+    def __init__(self, at: _Optional[int] = ..., name: _Optional[str] = ..., kind: _Optional[str] = ..., action: _Optional[str] = ..., value: _Optional[bytes] = ..., error: _Optional[str] = ..., due_at: _Optional[int] = ..., execution_id: _Optional[int] = ..., child_id: _Optional[str] = ..., type: _Optional[str] = ..., error_class: _Optional[str] = ..., fingerprint: _Optional[int] = ..., child_number: _Optional[int] = ...) -> None: ...
 
 class GetGraphRequest(_message.Message):
     __slots__ = ("id", "run")

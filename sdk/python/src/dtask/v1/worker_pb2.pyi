@@ -102,7 +102,7 @@ class WorkerToLeader(_message.Message):
     def __init__(self, session: _Optional[int] = ..., hello: _Optional[_Union[WorkerHello, _Mapping]] = ..., heartbeat: _Optional[_Union[WorkerHeartbeat, _Mapping]] = ..., started: _Optional[_Union[WorkerStarted, _Mapping]] = ..., reports: _Optional[_Union[WorkerReports, _Mapping]] = ..., output: _Optional[_Union[WorkerOutput, _Mapping]] = ..., draining: _Optional[_Union[WorkerDraining, _Mapping]] = ..., save: _Optional[_Union[WorkerSave, _Mapping]] = ..., progress: _Optional[_Union[WorkerProgress, _Mapping]] = ..., writes: _Optional[_Union[WorkerWrites, _Mapping]] = ...) -> None: ...
 
 class WorkerHello(_message.Message):
-    __slots__ = ("name", "instance", "slots", "kinds", "queues", "labels", "tokens", "draining", "lease_ms", "durable")
+    __slots__ = ("name", "instance", "slots", "kinds", "queues", "labels", "tokens", "draining", "lease_ms", "durable", "reads_key_run")
     NAME_FIELD_NUMBER: _ClassVar[int]
     INSTANCE_FIELD_NUMBER: _ClassVar[int]
     SLOTS_FIELD_NUMBER: _ClassVar[int]
@@ -113,6 +113,7 @@ class WorkerHello(_message.Message):
     DRAINING_FIELD_NUMBER: _ClassVar[int]
     LEASE_MS_FIELD_NUMBER: _ClassVar[int]
     DURABLE_FIELD_NUMBER: _ClassVar[int]
+    READS_KEY_RUN_FIELD_NUMBER: _ClassVar[int]
     name: str
     instance: int
     slots: int
@@ -123,7 +124,8 @@ class WorkerHello(_message.Message):
     draining: bool
     lease_ms: int
     durable: bool
-    def __init__(self, name: _Optional[str] = ..., instance: _Optional[int] = ..., slots: _Optional[int] = ..., kinds: _Optional[_Iterable[str]] = ..., queues: _Optional[_Iterable[str]] = ..., labels: _Optional[_Iterable[str]] = ..., tokens: _Optional[_Iterable[int]] = ..., draining: _Optional[bool] = ..., lease_ms: _Optional[int] = ..., durable: _Optional[bool] = ...) -> None: ...
+    reads_key_run: bool
+    def __init__(self, name: _Optional[str] = ..., instance: _Optional[int] = ..., slots: _Optional[int] = ..., kinds: _Optional[_Iterable[str]] = ..., queues: _Optional[_Iterable[str]] = ..., labels: _Optional[_Iterable[str]] = ..., tokens: _Optional[_Iterable[int]] = ..., draining: _Optional[bool] = ..., lease_ms: _Optional[int] = ..., durable: _Optional[bool] = ..., reads_key_run: _Optional[bool] = ...) -> None: ...
 
 class WorkerHeartbeat(_message.Message):
     __slots__ = ("seq", "tokens")
@@ -214,7 +216,7 @@ class JournalWrite(_message.Message):
     def __init__(self, token: _Optional[int] = ..., sequence: _Optional[int] = ..., forget: _Optional[str] = ..., entries: _Optional[_Iterable[_Union[JournalEntry, _Mapping]]] = ..., tasks: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
 class JournalEntry(_message.Message):
-    __slots__ = ("name", "kind", "state", "value", "after_ms", "task", "error_class")
+    __slots__ = ("name", "kind", "state", "value", "after_ms", "task", "error_class", "fingerprint", "child_number")
     NAME_FIELD_NUMBER: _ClassVar[int]
     KIND_FIELD_NUMBER: _ClassVar[int]
     STATE_FIELD_NUMBER: _ClassVar[int]
@@ -222,6 +224,8 @@ class JournalEntry(_message.Message):
     AFTER_MS_FIELD_NUMBER: _ClassVar[int]
     TASK_FIELD_NUMBER: _ClassVar[int]
     ERROR_CLASS_FIELD_NUMBER: _ClassVar[int]
+    FINGERPRINT_FIELD_NUMBER: _ClassVar[int]
+    CHILD_NUMBER_FIELD_NUMBER: _ClassVar[int]
     name: str
     kind: EntryKind
     state: EntryState
@@ -229,7 +233,9 @@ class JournalEntry(_message.Message):
     after_ms: int
     task: int
     error_class: str
-    def __init__(self, name: _Optional[str] = ..., kind: _Optional[_Union[EntryKind, str]] = ..., state: _Optional[_Union[EntryState, str]] = ..., value: _Optional[bytes] = ..., after_ms: _Optional[int] = ..., task: _Optional[int] = ..., error_class: _Optional[str] = ...) -> None: ...
+    fingerprint: int
+    child_number: int
+    def __init__(self, name: _Optional[str] = ..., kind: _Optional[_Union[EntryKind, str]] = ..., state: _Optional[_Union[EntryState, str]] = ..., value: _Optional[bytes] = ..., after_ms: _Optional[int] = ..., task: _Optional[int] = ..., error_class: _Optional[str] = ..., fingerprint: _Optional[int] = ..., child_number: _Optional[int] = ...) -> None: ...
 
 class WorkerSave(_message.Message):
     __slots__ = ("token", "data")
@@ -387,10 +393,12 @@ class AttemptAssignment(_message.Message):
     def __init__(self, token: _Optional[int] = ..., task_id: _Optional[str] = ..., task_name: _Optional[str] = ..., run: _Optional[int] = ..., attempt: _Optional[int] = ..., kind: _Optional[str] = ..., payload: _Optional[bytes] = ..., scheduled_for_us: _Optional[int] = ..., run_timeout_ms: _Optional[int] = ..., step: _Optional[str] = ..., upstreams: _Optional[bytes] = ..., saved: _Optional[bytes] = ..., timezone: _Optional[str] = ..., tags: _Optional[_Mapping[str, str]] = ..., traceparent: _Optional[str] = ..., tracestate: _Optional[str] = ..., queue: _Optional[str] = ..., journal: _Optional[_Union[RunJournal, _Mapping]] = ..., stores_error_class: _Optional[bool] = ...) -> None: ...
 
 class RunJournal(_message.Message):
-    __slots__ = ("entries",)
+    __slots__ = ("entries", "key_run")
     ENTRIES_FIELD_NUMBER: _ClassVar[int]
+    KEY_RUN_FIELD_NUMBER: _ClassVar[int]
     entries: _containers.RepeatedCompositeFieldContainer[JournalEntry]
-    def __init__(self, entries: _Optional[_Iterable[_Union[JournalEntry, _Mapping]]] = ...) -> None: ...
+    key_run: int
+    def __init__(self, entries: _Optional[_Iterable[_Union[JournalEntry, _Mapping]]] = ..., key_run: _Optional[int] = ...) -> None: ...
 
 class SessionWritten(_message.Message):
     __slots__ = ("writes",)
@@ -399,18 +407,22 @@ class SessionWritten(_message.Message):
     def __init__(self, writes: _Optional[_Iterable[_Union[JournalWritten, _Mapping]]] = ...) -> None: ...
 
 class JournalWritten(_message.Message):
-    __slots__ = ("token", "sequence", "waits", "error", "not_retryable")
+    __slots__ = ("token", "sequence", "waits", "error", "not_retryable", "should_yield", "child_number")
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     WAITS_FIELD_NUMBER: _ClassVar[int]
     ERROR_FIELD_NUMBER: _ClassVar[int]
     NOT_RETRYABLE_FIELD_NUMBER: _ClassVar[int]
+    SHOULD_YIELD_FIELD_NUMBER: _ClassVar[int]
+    CHILD_NUMBER_FIELD_NUMBER: _ClassVar[int]
     token: int
     sequence: int
     waits: _containers.RepeatedCompositeFieldContainer[JournalEntry]
     error: str
     not_retryable: bool
-    def __init__(self, token: _Optional[int] = ..., sequence: _Optional[int] = ..., waits: _Optional[_Iterable[_Union[JournalEntry, _Mapping]]] = ..., error: _Optional[str] = ..., not_retryable: _Optional[bool] = ...) -> None: ...
+    should_yield: bool
+    child_number: int
+    def __init__(self, token: _Optional[int] = ..., sequence: _Optional[int] = ..., waits: _Optional[_Iterable[_Union[JournalEntry, _Mapping]]] = ..., error: _Optional[str] = ..., not_retryable: _Optional[bool] = ..., should_yield: _Optional[bool] = ..., child_number: _Optional[int] = ...) -> None: ...
 
 class SessionRenewed(_message.Message):
     __slots__ = ("seq", "extends", "dismissed")

@@ -64,7 +64,8 @@ class Handlers:
             return
         context = attempt.context = Context.of(assignment, attempt.started_us, attempt.write)
         if isinstance(signature, DurableSignature) and self._commit:
-            signature.attach(context, assignment.journal.entries, self._commit, self._step_threads)
+            journal = assignment.journal
+            signature.attach(context, journal.entries, self._commit, self._step_threads, journal.key_run)
         attempt.spawned = spawned.Spawned()
         self._streams.enter()
         if signature.is_async:
@@ -133,7 +134,7 @@ class Handlers:
         """Ends the attempt of a handler that has returned. The work of a stopped one is ended first."""
         stopped = attempt.outcome is not None or attempt.returned_at >= attempt.timeout_at
         flow = attempt.context._flow
-        if stopped or (flow and flow._has_abandoned_step):
+        if stopped or (flow and flow._steps.has_abandoned_step):
             attempt.spawned.name = describe(attempt)
             attempt.spawned.forget_shared()
             self._stop_spawned(attempt, ending)

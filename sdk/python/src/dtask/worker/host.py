@@ -253,6 +253,7 @@ class Host:
             draining=self.draining,
             lease_ms=round(config.lease * 1000),
             durable=True,
+            reads_key_run=True,
         )
 
     def _hear(self, frame: w.LeaderToWorker) -> None:

@@ -23,7 +23,7 @@ from multiprocessing.process import BaseProcess
 from typing import Any
 
 from dtask.errors import Cancelled
-from dtask.flow import _regular
+from dtask.flow_steps import _regular
 from dtask.worker import forks, lease, subprocesses
 from dtask.worker.sharing import Tracked, frames_of, is_resting, shared
 from dtask.worker.subprocesses import Subprocess
@@ -81,6 +81,24 @@ class Spawned(Tracked):
         self._calls[future] = call
         future.add_done_callback(self._calls.pop)
         return future
+
+    def work(self) -> set[Tracked]:
+        return {*self._processes.copy(), *self._calls.copy().values()}
+
+    def without(self, earlier: set[Tracked], name: str) -> Spawned:
+        """The work that was started after `work` returned `earlier`, so that it can be stopped by itself."""
+        later = Spawned()
+        later.name = name
+        later._processes = {it: phase for it, phase in self._processes.copy().items() if it not in earlier}
+        later._calls = {future: it for future, it in self._unfinished().items() if it not in earlier}
+        return later
+
+    def abandon_calls(self) -> bool:
+        """Lets the attempt end although these calls are blocked. Returns whether there are any."""
+        calls = [it for it in self._unfinished().values() if it not in self._shared]
+        for it in calls:
+            it.is_abandoned = True
+        return bool(calls)
 
     @property
     def runs_step(self) -> bool:
@@ -160,7 +178,7 @@ class Spawned(Tracked):
 
     def _unfinished(self) -> dict[Future[Any], _Call]:
         # Cancelled may have kept `submit` from adding the callback that removes a call.
-        return {future: call for future, call in self._calls.copy().items() if not future.done()}
+        return {future: call for future, call in self._calls.copy().items() if not (future.done() or call.is_abandoned)}
 
     def _threads(self, handler: int) -> set[int]:
         return {handler, *(it.thread for it in self._calls.copy().values())} - {0}
@@ -196,6 +214,8 @@ class Spawned(Tracked):
 
 class _Call(Tracked):
     """A function in an executor's thread. That thread runs other functions later, which Cancelled must not reach."""
+
+    is_abandoned = False
 
     def __init__(self, owner: Spawned, function: Callable[[], Any], phase: Phase) -> None:
         self._owner, self._function = owner, function

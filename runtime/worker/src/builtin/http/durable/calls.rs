@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use dtask_client::api::{ApiError, json};
+use dtask_core::journal::{Fingerprint, escape_name};
 use dtask_core::spec::text::parse_duration_ms;
-use dtask_core::worker::flow::{Call, ChildCall};
+use dtask_core::worker::flow::{Call, ChildCall, StepRetries};
 use prost::Message as _;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -15,13 +16,16 @@ use crate::builtin::flow::children::without_secrets;
 use crate::builtin::secrets::SecretMask;
 
 /// The fields that say what a call is. The value of each is the call's name.
-const KINDS: [&str; 9] =
-    ["step", "sleep", "event", "call", "start", "join", "map", "first", "undo"];
+const KINDS: [&str; 10] =
+    ["step", "sleep", "event", "call", "start", "join", "map", "first", "undo", "release"];
 
 pub(super) struct ListedCall {
+    pub(super) name: Box<str>,
     pub(super) call: Call,
     /// For a step that is not recorded yet: whether it has failed, and its result or error.
     pub(super) step_end: Option<(bool, Bytes)>,
+    /// Applies if `step_end` is a failure.
+    pub(super) retries: Option<StepRetries>,
 }
 
 #[derive(Deserialize)]
@@ -52,16 +56,26 @@ pub(super) fn parse(body: &[u8], mask: &SecretMask) -> Result<Vec<ListedCall>, S
 }
 
 impl Fields<'_> {
-    /// `names` has the names of the earlier calls.
+    /// `names` has the escaped names of the earlier calls.
     fn call(mut self, names: &mut BTreeSet<Box<str>>) -> Result<ListedCall, String> {
         let kind = KINDS.into_iter().find(|kind| self.unread.contains_key(*kind));
         let kind = kind.ok_or_else(|| format!(": needs one of the fields {}", KINDS.join(", ")))?;
         let name: Box<str> = self.required(kind)?;
         // The service finds an outcome by its name, so it would mistake a repeat for the first use.
-        if kind != "join" && !names.insert(name.clone()) {
-            return Err(format!(".{kind}: an earlier call is named {name:?}; add a number to it"));
+        let suffix = if kind == "release" { "#released" } else { "" };
+        let escaped = Box::<str>::from(escape_name(&name));
+        if kind != "join" && !names.insert(format!("{escaped}{suffix}").into()) {
+            return Err(format!(
+                ".{kind}: an earlier call is named {escaped:?}; add a number to it"
+            ));
         }
-        let mut step_end = None;
+        let (listed_name, mut step_end, mut retries) = (name.clone(), None, None);
+        let any_input = matches!(kind, "call" | "start" | "undo" | "first")
+            && self.optional::<bool>("any_input")?.unwrap_or(false);
+        let compared = |task: ChildCall| ChildCall {
+            compared: (!any_input).then(|| canonical(&task.payload)),
+            ..task
+        };
         let call = match kind {
             "step" => {
                 let (failed, value) =
@@ -73,16 +87,19 @@ impl Fields<'_> {
                         (None, value) => (false, value.map(|Value(it)| it).unwrap_or_default()),
                     };
                 step_end = Some((failed, self.mask.all(value)));
-                Call::Step(name)
+                retries = self.retries()?;
+                Call::Step { name, input: Fingerprint::NONE }
             }
             "sleep" => Call::Sleep { name, ms: self.duration("for")?.ok_or(".for: is required")? },
             "event" => Call::Event { name, timeout_ms: self.duration("timeout")? },
-            "call" => Call::Child { task: self.task(&name)?, name },
-            "start" => Call::Start { task: self.task(&name)?, name },
-            "join" => Call::Join(name),
-            "undo" => Call::Undo { task: self.task(&name)?, name },
+            "call" => Call::Child { task: compared(self.task(&name)?), name },
+            "start" => Call::Start { task: compared(self.task(&name)?), name },
+            // The name can also be `RACE/KEY`.
+            "join" => Call::Join(if names.contains(&escaped) { escaped } else { name }),
+            "undo" => Call::Undo { task: compared(self.task(&name)?), name },
+            "release" => Call::Release(name),
             "map" => {
-                let ChildCall { spec, kind, payload } = self.task(&name)?;
+                let ChildCall { spec, kind, payload, .. } = self.task(&name)?;
                 if !payload.is_empty() {
                     return Err(".task.payload: a map takes its payloads from `payloads`".into());
                 }
@@ -91,7 +108,7 @@ impl Fields<'_> {
                         self.checked(
                             "payloads",
                             &name,
-                            ChildCall { spec: spec.clone(), kind: kind.clone(), payload },
+                            ChildCall::new(spec.clone(), kind.clone(), payload),
                         )
                     });
                 Call::Map { tasks: items.collect::<Result<_, _>>()?, name }
@@ -103,14 +120,14 @@ impl Fields<'_> {
                 let mut candidates = Vec::from_iter(events.into_iter().map(|key| (key, None)));
                 for (key, task) in tasks {
                     let task = self.child(&format!("tasks.{key}"), &name, &task)?;
-                    candidates.push((key, Some(task)));
+                    candidates.push((key, Some(compared(task))));
                 }
                 Call::First { name, candidates, timeout_ms: self.duration("timeout")? }
             }
         };
         match self.unread.keys().next() {
             Some(field) => Err(format!(".{field:.100}: is not a field of `{kind}`")),
-            None => Ok(ListedCall { call, step_end }),
+            None => Ok(ListedCall { name: listed_name, call, step_end, retries }),
         }
     }
 
@@ -129,6 +146,16 @@ impl Fields<'_> {
         parsed.transpose().map_err(|error| format!(".{error}"))
     }
 
+    fn retries(&mut self) -> Result<Option<StepRetries>, String> {
+        match (self.optional::<u32>("retries")?, self.duration("retry_delay")?) {
+            (None, Some(_)) => Err(".retry_delay: needs `retries`".into()),
+            (retries, delay_ms) => {
+                let delay_ms = delay_ms.unwrap_or(StepRetries::DEFAULT_DELAY_MS);
+                Ok(retries.map(|retries| StepRetries { retries, delay_ms }))
+            }
+        }
+    }
+
     fn task(&mut self, name: &str) -> Result<ChildCall, String> {
         let task: Box<RawValue> = self.required("task")?;
         self.child("task", name, &task)
@@ -142,7 +169,7 @@ impl Fields<'_> {
         self.checked(
             field,
             name,
-            ChildCall { spec: spec.encode_to_vec().into(), kind: spec.r#type.into(), payload },
+            ChildCall::new(spec.encode_to_vec().into(), spec.r#type.into(), payload),
         )
     }
 
@@ -150,6 +177,15 @@ impl Fields<'_> {
         without_secrets(name, task, self.mask)
             .map_err(|error| format!(".{field}: {}", error.message))
     }
+}
+
+/// Sorts the keys of a JSON payload, because a service may write them in any order.
+fn canonical(payload: &Bytes) -> Bytes {
+    let Ok(mut value) = serde_json::from_slice::<serde_json::Value>(payload) else {
+        return payload.clone();
+    };
+    value.sort_all_objects();
+    value.to_string().into()
 }
 
 /// Puts an error from reading the value of `field` below that field's path.

@@ -3,10 +3,13 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use dtask_core::journal::{EntryKind, EntryState, JournalEntry, child_failure};
+use dtask_core::journal::{EntryKind, EntryState, JournalEntry, child_failure, step_of_timer};
+use dtask_core::spec::child::root_of;
 use serde::Serialize;
 
-type Journal = BTreeMap<Box<str>, JournalEntry>;
+use super::names;
+
+pub(super) type Journal = BTreeMap<Box<str>, JournalEntry>;
 
 #[derive(Default, Serialize)]
 pub(super) struct Outcome {
@@ -18,6 +21,9 @@ pub(super) struct Outcome {
     /// The winner of a race.
     #[serde(skip_serializing_if = "Option::is_none")]
     key: Option<String>,
+    /// The task id of a child.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    id: Option<String>,
 }
 
 #[derive(Serialize)]
@@ -28,24 +34,47 @@ enum Value {
 }
 
 /// A reset child is left out, so that the service starts it again.
-pub(super) fn outcomes(journal: &Journal) -> BTreeMap<&str, Outcome> {
-    let calls =
-        journal.values().filter(|it| !it.name.contains('/') && it.state != EntryState::Reset);
+pub(super) fn outcomes(journal: &Journal, task_id: &str) -> BTreeMap<String, Outcome> {
+    let calls = journal.values().filter(|it| {
+        !it.name.contains('/') && !names::holds_name(it) && it.state != EntryState::Reset
+    });
     let outcome = |entry: &JournalEntry| match (entry.kind, entry.state) {
         (EntryKind::Map, _) => map(journal, entry),
         (EntryKind::First, EntryState::Succeeded) => {
             let key = String::from_utf8_lossy(&entry.value).into_owned();
             let winner = journal.get(&*format!("{}/{key}", entry.name));
+            let key = names::of_candidate(journal, &entry.name, &key);
             winner.map(|winner| Outcome { key: Some(key), ..single(winner) })
         }
-        _ => Some(single(entry)),
+        _ => {
+            let number = entry.identity.child_number;
+            let id = (number != 0).then(|| format!("{}~child.{number}", root_of(task_id)));
+            Some(Outcome { id, ..single(entry) })
+        }
     };
-    calls.map(|it| (&*it.name, outcome(it).unwrap_or_else(|| only("pending")))).collect()
+    let calls = calls.map(|it| (&*it.name, outcome(it).unwrap_or_else(|| only("pending"))));
+    // The service must not run a step before its next try is due.
+    let delayed = journal.values().filter(|it| it.is_wait()).filter_map(retried_step);
+    let all = calls.chain(delayed.map(|step| (step, only("pending"))));
+    all.map(|(name, outcome)| (names::of_call(journal, name), outcome)).collect()
+}
+
+/// The number of retries that each step has used.
+pub(super) fn retries(journal: &Journal) -> BTreeMap<String, u32> {
+    let mut counts = BTreeMap::new();
+    for step in journal.values().filter_map(retried_step) {
+        *counts.entry(names::of_call(journal, step)).or_insert(0) += 1;
+    }
+    counts
+}
+
+fn retried_step(entry: &JournalEntry) -> Option<&str> {
+    step_of_timer(&entry.name).filter(|_| entry.kind == EntryKind::Timer)
 }
 
 /// `None` until all items have been written and have finished.
 fn map(journal: &Journal, marker: &JournalEntry) -> Option<Outcome> {
-    // The fingerprint starts with the number of items.
+    // The value starts with the number of items.
     let count: usize = std::str::from_utf8(&marker.value).ok()?.split(':').next()?.parse().ok()?;
     let item = |index| {
         let item = journal.get(&*format!("{}/{index}", marker.name));
@@ -68,8 +97,8 @@ fn single(entry: &JournalEntry) -> Outcome {
     };
     match entry.state {
         EntryState::Succeeded => {
-            let value =
-                if entry.kind == EntryKind::Undo { Bytes::new() } else { entry.value.clone() };
+            let is_internal = matches!(entry.kind, EntryKind::Undo | EntryKind::Change);
+            let value = if is_internal { Bytes::new() } else { entry.value.clone() };
             Outcome { value: Some(Value::One(value)), ..only("succeeded") }
         }
         EntryState::Failed => Outcome { error: error(), ..only("failed") },

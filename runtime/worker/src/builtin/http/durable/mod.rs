@@ -3,8 +3,9 @@
 
 mod calls;
 mod journal;
+mod names;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use dtask_client::api::http::HttpPayload;
@@ -21,8 +22,9 @@ use tokio::sync::mpsc;
 
 use super::HttpResponse;
 use super::with_upstreams;
+use crate::builtin::flow::yielded;
 use crate::builtin::secrets::SecretMask;
-use crate::runner::AttemptLog;
+use crate::{AttemptLog, CallWarnings};
 use calls::ListedCall;
 
 /// The limit for a 202 response, which repeats the payloads of all maps.
@@ -33,6 +35,10 @@ pub(super) struct HttpFlow {
     /// The assignment's journal, with this attempt's committed writes.
     journal: BTreeMap<Box<str>, JournalEntry>,
     written: mpsc::UnboundedReceiver<WriteResult>,
+    is_level_4: bool,
+    warnings: CallWarnings,
+    /// The recorded calls that have had their warning. Every response lists them again.
+    warned: BTreeSet<Box<str>>,
 }
 
 /// The fields of a payload as the task gives them, without defaults or conversion to text.
@@ -47,15 +53,25 @@ struct Given<'a> {
 struct RequestBody<'a> {
     run: String,
     body: Option<&'a RawValue>,
-    journal: BTreeMap<&'a str, journal::Outcome>,
+    journal: BTreeMap<String, journal::Outcome>,
+    /// Also gives the request of each try its own `Idempotency-Key`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    retries: BTreeMap<String, u32>,
 }
 
 impl HttpFlow {
     pub(super) fn new(
+        assignment: &Assignment,
         journal: Vec<JournalEntry>,
         written: mpsc::UnboundedReceiver<WriteResult>,
     ) -> Self {
-        Self { journal: journal.into_iter().map(|it| (it.name.clone(), it)).collect(), written }
+        Self {
+            journal: journal.into_iter().map(|it| (it.name.clone(), it)).collect(),
+            written,
+            is_level_4: assignment.stores_error_class,
+            warnings: CallWarnings::new(assignment),
+            warned: BTreeSet::new(),
+        }
     }
 
     /// Turns the task's request into the next one of the exchange. An error is permanent.
@@ -73,11 +89,13 @@ impl HttpFlow {
         if call.headers.contains_key("idempotency-key") {
             return Err("each request needs its own Idempotency-Key; remove that header".into());
         }
-        let Assignment { task_id, run, scheduled_for, .. } = assignment;
+        let Assignment { task_id, scheduled_for, .. } = assignment;
+        let run = assignment.key_run.unwrap_or(assignment.run);
         let body = RequestBody {
             run: format!("{task_id}:{run}@{}", scheduled_for.as_micros()),
             body: given.body,
-            journal: journal::outcomes(&self.journal),
+            journal: journal::outcomes(&self.journal, task_id),
+            retries: journal::retries(&self.journal),
         };
         let body = serde_json::to_vec(&body).map_err(|error| error.to_string())?;
         call.body =
@@ -106,31 +124,68 @@ impl HttpFlow {
             }
         };
         match calls {
-            Ok(calls) => self.replay(calls, log).await,
+            Ok(calls) => self.replay(calls, mask, log).await,
             Err(wrong) => {
                 Some(HandlerExit::failure(format!("invalid 202 response: {wrong}"), false))
             }
         }
     }
 
-    async fn replay(&mut self, calls: Vec<ListedCall>, log: &AttemptLog) -> Option<HandlerExit> {
-        let mut replay = Replay::new(self.journal.values().cloned().collect());
-        let mut has_written = false;
-        for ListedCall { call, step_end } in calls {
+    async fn replay(
+        &mut self,
+        calls: Vec<ListedCall>,
+        mask: &SecretMask,
+        log: &AttemptLog,
+    ) -> Option<HandlerExit> {
+        let mut replay =
+            Replay::new(self.journal.values().cloned().collect()).with_level_4(self.is_level_4);
+        let (mut has_written, mut should_yield) = (false, false);
+        let last_step = calls.iter().rposition(|it| it.step_end.is_some()).unwrap_or(0);
+        for (index, listed) in calls.into_iter().enumerate() {
+            let ListedCall { name, call, step_end, retries } = listed;
+            let entries = names::missing(&self.journal, &name, &call);
             let mut answer = replay.call(call);
+            for warning in replay.take_warnings() {
+                if self.warned.insert(name.clone()) {
+                    self.warnings.warn(log, &name, &mask.text(&warning)).await;
+                }
+            }
             if let (Answer::RunStep(_), Some((failed, value))) = (&answer, step_end) {
-                answer = replay.call(Call::EndStep { failed, value });
+                let mut retry = None;
+                if let Some(policy) = retries.filter(|_| failed) {
+                    let error = String::from_utf8_lossy(&value);
+                    let line = format!("[dtask: a try of the step `{name}` failed: {error}]\n");
+                    log.write(mask.all(line.into())).await;
+                    retry = replay.next_try(policy, None);
+                }
+                answer = replay.call(retry.unwrap_or(Call::EndStep { failed, value }));
+            }
+            if matches!(answer, Answer::Write(_)) && !entries.is_empty() {
+                let changes = JournalChanges { entries, ..JournalChanges::default() };
+                if let Err(error) = self.write(changes, log).await {
+                    answer = replay.written(Err(error));
+                }
             }
             while let Answer::Write(changes) = answer {
-                has_written = true;
-                answer = replay.written(self.write(changes, log).await);
+                let mut result = self.write(changes, log).await;
+                if let Ok(committed) = &mut result {
+                    (has_written, should_yield) = (true, committed.should_yield);
+                    // The service has already run the later steps, so they must be recorded first.
+                    committed.should_yield &= index >= last_step;
+                }
+                answer = replay.written(result);
             }
             if let Answer::Halt(exit) = answer {
                 return Some(*exit);
             }
+            if let Answer::RunStep(_) = answer {
+                // The step's next try is already due, and needs another request.
+                break;
+            }
         }
         if has_written {
-            return None;
+            // The service may run a step in any request.
+            return should_yield.then(yielded);
         }
         let exit = replay.finish(HandlerExit::success(Bytes::new()));
         let stuck = "the 202 response has no new call and no pending wait, so the next request \
@@ -139,14 +194,19 @@ impl HttpFlow {
     }
 
     async fn write(&mut self, changes: JournalChanges, log: &AttemptLog) -> WriteResult {
+        changes.check()?;
         // A written child holds its payload, which is never shown because the child is pending.
-        let entries = changes.entries.clone();
+        let mut entries = changes.entries.clone();
         log.write_journal(changes).await;
         // The channel closes only when the attempt is cancelled, which drops this future.
         let Some(result) = self.written.recv().await else { return std::future::pending().await };
-        let waits = result?;
-        self.journal
-            .extend(entries.into_iter().chain(waits.clone()).map(|it| (it.name.clone(), it)));
-        Ok(waits)
+        let committed = result?;
+        if let Some(first) = entries.first_mut() {
+            first.identity.child_number = committed.child_number;
+        }
+        self.journal.extend(
+            entries.into_iter().chain(committed.waits.clone()).map(|it| (it.name.clone(), it)),
+        );
+        Ok(committed)
     }
 }

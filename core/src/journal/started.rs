@@ -1,0 +1,69 @@
+//! The record that a step has been given its idempotency key (P19.11). The step may have had its
+//! effect from then on, although it has no entry.
+
+use alloc::boxed::Box;
+use alloc::format;
+use alloc::string::String;
+
+use bytes::Bytes;
+
+use super::{EntryKind, EntryState, Fingerprint, JournalChanges, JournalEntry, step_of_timer};
+
+/// The names of the entry, by [`StartedStep::reads_key`]. No call can have them.
+const READS_KEY: &str = "#started";
+const MAY_READ_KEY: &str = "#started#maybe";
+const TRIED: &str = "#tried";
+
+/// A journal has at most one. Level 4.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StartedStep {
+    /// The step's full name.
+    pub name: Box<str>,
+    pub input: Fingerprint,
+    /// False if the worker has no sign that the step uses its key.
+    pub reads_key: bool,
+}
+
+impl StartedStep {
+    /// Workers and nodes exchange it as an entry of the kind `change`, which 0.3.0 ignores.
+    pub fn entry(&self) -> JournalEntry {
+        let name = if self.reads_key { READS_KEY } else { MAY_READ_KEY };
+        let value = Bytes::copy_from_slice(self.name.as_bytes());
+        JournalEntry::new(name, EntryKind::Change, EntryState::Succeeded, value)
+            .with_fingerprint(self.input)
+    }
+
+    /// The name of the entry that keeps the input of a started step after changed code has passed it.
+    pub fn tried_name(step: &str) -> String {
+        format!("{step}{TRIED}")
+    }
+
+    pub fn is_tried(entry: &JournalEntry) -> bool {
+        entry.kind == EntryKind::Change && entry.name.ends_with(TRIED)
+    }
+
+    pub fn of_entry(entry: &JournalEntry) -> Option<Self> {
+        if entry.kind != EntryKind::Change || ![READS_KEY, MAY_READ_KEY].contains(&&*entry.name) {
+            return None;
+        }
+        let name = core::str::from_utf8(&entry.value).ok()?;
+        super::check_full_name(name).ok()?;
+        let (input, reads_key) = (entry.identity.fingerprint, *entry.name == *READS_KEY);
+        Some(Self { name: name.into(), input, reads_key })
+    }
+
+    pub fn of_write(changes: &JournalChanges) -> Option<Self> {
+        match (&changes.entries[..], &changes.forget) {
+            ([entry], None) => Self::of_entry(entry),
+            _ => None,
+        }
+    }
+
+    /// Whether `entry` is this step's failure, or a timer between its tries.
+    pub fn has_failed_in(&self, entry: &JournalEntry) -> bool {
+        match entry.kind {
+            EntryKind::Timer => step_of_timer(&entry.name) == Some(&self.name),
+            _ => entry.state == EntryState::Failed && entry.name == self.name,
+        }
+    }
+}

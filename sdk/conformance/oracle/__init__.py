@@ -1,0 +1,1 @@
+"""Random durable programs, and the transcript that every worker must produce for them."""

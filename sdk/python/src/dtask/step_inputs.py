@@ -1,0 +1,280 @@
+"""Finds the input of a step: the data that tells it from other calls with its name, and the data that it could change.
+
+The input consists of the arguments, the data of a bound method's object, and the immutable values that a closure reads.
+It leaves out objects that outlive an attempt, such as a module's cache, because other runs change them.
+"""
+
+from __future__ import annotations
+
+import inspect
+import sys
+from collections.abc import Callable, Iterable, Mapping
+from functools import lru_cache, partial
+from types import BuiltinMethodType, CellType, CodeType, FunctionType, MethodType, ModuleType
+from typing import Any, NamedTuple
+
+from dtask import bytecode
+from dtask.call_site import CallSite
+from dtask.entry_identity import of_input
+from dtask.snapshots import (
+    NUMBERS,
+    OPAQUE,
+    SHORT_TEXT_MAX,
+    Snapshot,
+    attribute,
+    attributes,
+    contents,
+    fields,
+    is_immutable,
+    is_row,
+    primary_key,
+)
+
+# These limit the time that a step spends on each large argument, and on each large variable that it captures.
+_COMPARED_ITEMS, _WATCHED_ITEMS = 128, 32
+_ARGUMENTS_MAX = 256
+_SEARCHED_OBJECTS_MAX = 200
+_CALLABLES = (FunctionType, MethodType, BuiltinMethodType, partial)
+_constant_captures = lru_cache(1_024)(bytecode.constant_captures)
+
+
+class Surroundings:
+    """What the steps of one attempt know about their durable function."""
+
+    def __init__(self, function: Callable[..., Any], site: CallSite) -> None:
+        function = inspect.unwrap(function)
+        code = getattr(function, "__code__", None)
+        self.package = str(getattr(function, "__module__", "")).partition(".")[0]
+        self.constant_captures = _constant_captures(code) if code else {}
+        self.outer_cells = {id(it): it for it in getattr(function, "__closure__", None) or ()}
+        self.has_moved = True
+        """The call site may have changed since the last search for shared objects."""
+        self._site, self._owner = site, getattr(function, "__self__", None)
+        self._shared: dict[int, object] = dict(self.outer_cells)
+        self._searched: set[int] = set()
+        self._namespaces: list[Mapping[str, Any]] = []
+        self._variables: list[tuple[Mapping[str, Any], str]] = []
+        self._searched_state: list[int] = []
+
+    def is_shared(self, value: object) -> bool:
+        """Whether the calling code can name this object from outside the attempt, as in `clients.payments`."""
+        if self.has_moved:
+            self.has_moved = False
+            # A client that is created on first use must count as shared in the attempt that creates it, too.
+            if self._state() != self._searched_state:
+                self._searched, self._namespaces, self._variables = set(), [], []
+            for frame in self._site.frames():
+                if id(frame.f_code) not in self._searched:
+                    self._searched.add(id(frame.f_code))
+                    if _is_application(frame.f_globals):
+                        self._search(frame.f_code, frame.f_globals)
+        return id(value) in self._shared
+
+    def _search(self, code: CodeType, variables: Mapping[str, Any]) -> None:
+        names = bytecode.names(code)
+        found = [self._owner, *map(contents, self.outer_cells.values()), *self._named(variables, names)]
+        seen: dict[int, object] = {}
+        for it in found:
+            if id(it) not in seen and len(seen) < _SEARCHED_OBJECTS_MAX:
+                seen[id(it)] = it
+                if type(it) is not FunctionType:
+                    found += self._named(attributes(it), names)
+                elif it.__code__.co_argcount == 0 and _is_application(it.__globals__):
+                    # It may be a function such as `get_cache()`.
+                    found += self._named(it.__globals__, bytecode.names(it.__code__))
+        self._shared |= seen
+        self._searched_state = self._state()
+
+    def _named(self, variables: Mapping[str, Any], names: Iterable[str]) -> list[Any]:
+        found = sorted(variables.keys() & names)
+        self._namespaces.append(variables)
+        self._variables += [(variables, it) for it in found]
+        return [variables[it] for it in found]
+
+    def _state(self) -> list[int]:
+        """Changes when a variable that the search has read is assigned, or one is added beside it."""
+        return [*map(len, self._namespaces), *[id(it.get(name)) for it, name in self._variables]]
+
+
+def _is_application(variables: Mapping[str, Any]) -> bool:
+    return (package := variables.get("__package__")) != __package__ and package not in sys.stdlib_module_names
+
+
+class _Watched(NamedTuple):
+    label: str
+    value: object
+    """An object, or the cell of a variable."""
+    is_compared: bool
+    before: Any
+
+
+class StepInput:
+    """The input of one call. With `will_run`, it can tell afterwards what the function has changed."""
+
+    def __init__(
+        self,
+        surroundings: Surroundings,
+        function: Callable[..., Any],
+        arguments: tuple[Any, ...],
+        named: Mapping[str, Any],
+        will_run: bool,
+    ) -> None:
+        self._surroundings, self._will_run = surroundings, will_run
+        self._immutable: list[Any] = []
+        self._mutable: list[Any] = []
+        self._captured: list[Any] = []
+        self._watched: list[_Watched] = []
+        self.skipped: list[object] = []
+        """The values that the step takes or captures, but that are not compared."""
+        surroundings.has_moved = True
+        self._add_call(function, arguments, named)
+        self.fingerprint = _hash(self._immutable, self._mutable, self._captured)
+
+    def matches(self, recorded: int) -> bool:
+        """Also true if an accumulator was left out of the entry, or if an edit has made the body read 1 more value."""
+        if recorded == self.fingerprint or recorded == self._without_mutable():
+            return True
+        fewer = (self._captured[:it] + self._captured[it + 1 :] for it in range(len(self._captured)))
+        return any(recorded == _hash(self._immutable, self._mutable, it) for it in fewer)
+
+    def find_change(self) -> str:
+        """Names an argument or variable that has changed since the call, or returns an empty string."""
+        changed = ""
+        for label, value, is_compared, before in self._watched:
+            if (after := self._copy(value, is_compared)) != before:
+                changed = changed or label
+                # A collection that changes its size is an accumulator, which may be older than this attempt.
+                if is_compared and (after is OPAQUE or after[0] != before[0]):
+                    self.fingerprint = self._without_mutable() or self.fingerprint
+        return changed
+
+    def _without_mutable(self) -> int:
+        return _hash(self._immutable, None, self._captured)
+
+    def _add_call(self, function: Any, arguments: tuple[Any, ...], named: Mapping[str, Any]) -> None:
+        while issubclass(type(function), partial):
+            function, arguments, named = function.func, function.args + arguments, {**function.keywords, **named}
+        kind = type(function)
+        if kind is FunctionType:
+            # The variables of a decorator are not the step's.
+            function = inspect.unwrap(function) if function.__dict__ else function
+            if type(function) is FunctionType and "<locals>" in function.__qualname__:
+                self._add_closure(function)
+        elif kind is MethodType:
+            self._add_argument("its object", function.__self__)
+        elif kind is not BuiltinMethodType:
+            self._add_argument("its object", function)
+        elif type(function.__self__) is not ModuleType:
+            self._watch("its object", function.__self__)
+        for it in arguments[:_ARGUMENTS_MAX]:
+            if type(it) in NUMBERS or (type(it) is str and len(it) <= SHORT_TEXT_MAX):
+                self._immutable.append(it)
+            else:
+                self._add_argument("an argument", it)
+        for name in sorted(named)[:_ARGUMENTS_MAX] if named else ():
+            self._add_argument(f"its argument `{name}`", named[name])
+
+    def _add_argument(self, label: str, value: object) -> None:
+        if type(value) in _CALLABLES:
+            self._add_call(value, (), {})
+        elif (copy := self._copy(value, True)) is OPAQUE:
+            self._skip(value)
+            self._watch(label, value)
+        elif is_immutable(value):
+            self._immutable.append(copy)
+        else:
+            self._mutable.append(copy)
+            self._watched.append(_Watched(label, value, True, copy))
+            if type(value) not in (dict, list) and primary_key(value) is not None:
+                self._watch(label, value)
+
+    def _add_closure(self, function: FunctionType) -> None:
+        code, surroundings = function.__code__, self._surroundings
+        constant = surroundings.constant_captures.get(code)
+        if constant is None and surroundings.is_shared(function):
+            return
+        defaults = (*(function.__defaults__ or ()), *(function.__kwdefaults__ or {}).values())
+        for it in defaults:
+            self._add_argument("an argument", it)
+        has_index, lists = int in map(type, defaults), {}
+        for name, paths in bytecode.captured_reads(code).items():
+            cell = (function.__closure__ or ())[code.co_freevars.index(name)]
+            if id(cell) in surroundings.outer_cells:
+                continue
+            value = contents(cell)
+            if not paths or not is_immutable(value):
+                self._watch(f"the variable `{name}`", cell)
+            if type(value) in (list, tuple) and () in paths:
+                lists[name] = value
+            # A variable with one value for all calls cannot tell them apart, and may be a timestamp or a password.
+            if constant and name in constant:
+                self._skip(value)
+            elif is_immutable(value):
+                self._captured += [self._copy(value, True)] if paths else []
+                has_index |= type(value) is int
+            elif not surroundings.is_shared(value):
+                for read in dict(_follow(value, it) for it in paths).values():
+                    if is_immutable(read):
+                        self._captured.append(self._copy(read, True))
+                    else:
+                        self._skip(read)
+                        if (key := _key_of(read)) is not None and is_immutable(key):
+                            self._captured.append(self._copy(key, True))
+        # In `rows[i]` or `rows[i : i + 100]`, the number does not identify the rows.
+        for name, value in lists.items() if has_index else ():
+            self._add_argument(f"the variable `{name}`", value)
+
+    def _skip(self, value: object) -> None:
+        if not issubclass(type(value), (type, ModuleType, FunctionType)):
+            self.skipped.append(value)
+
+    def _watch(self, label: str, value: object) -> None:
+        if self._will_run:
+            self._watched.append(_Watched(label, value, False, self._copy(value, False)))
+
+    def _copy(self, value: object, is_compared: bool) -> Any:
+        value = contents(value) if type(value) is CellType else value
+        if type(value) in NUMBERS or (type(value) is str and len(value) <= SHORT_TEXT_MAX):
+            return value
+        budget, package = (_COMPARED_ITEMS, "") if is_compared else (_WATCHED_ITEMS, self._surroundings.package)
+        try:
+            return Snapshot(budget, self._surroundings.is_shared, package).of(value)
+        except Exception:
+            # For example, another thread is changing the value.
+            return OPAQUE
+
+
+def _key_of(row: Any) -> Any:
+    """Identifies a row that a closure uses as a whole, as in `lambda: pay(row)`."""
+    kind: type = type(row)
+    if issubclass(type(row), dict):
+        return dict.get(row, "id")
+    key = primary_key(row)
+    return attribute(row, "id") if key is None and "id" in fields(kind) else key
+
+
+def _follow(value: Any, path: bytecode.Path) -> tuple[bytecode.Path, Any]:
+    """Follows a path as far as that runs no code of the application. Returns that part of it, and the value there."""
+    for depth, (is_attribute, key) in enumerate(path):
+        kind: type = type(value)
+        found = OPAQUE
+        if is_attribute:
+            # The other attributes of an arbitrary object may be the state of a client.
+            if (key == "id" or key in fields(kind)) and primary_key(value) is None:
+                found = attribute(value, key)
+        elif issubclass(kind, dict):
+            found = dict.get(value, key, OPAQUE)
+        elif (kind in (list, tuple) or is_row(kind)) and type(key) is int and 0 <= key < len(value):
+            found = value[key]
+        if found is OPAQUE:
+            return path[:depth], value
+        value = found
+    return path, value
+
+
+def _hash(*parts: list[Any] | None) -> int:
+    try:
+        return of_input(ascii(parts).encode()) if any(parts) else 0
+    except ValueError:
+        # Python refuses to print an integer with thousands of digits.
+        return 0

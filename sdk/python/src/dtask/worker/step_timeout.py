@@ -1,0 +1,70 @@
+"""Runs the body of a durable function's step with a timeout, and stops it as a worker stops a handler."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Coroutine
+from typing import Any
+
+from dtask.context import Context
+from dtask.flow_steps import StepTimeout
+from dtask.worker import lease, spawned
+from dtask.worker.coroutine import Killable
+
+_POLL = 0.02
+# How long a body has to end once it is killed.
+_UNWIND_SECONDS = 0.3
+
+
+async def run(name: str, body: Callable[[], Coroutine[Any, Any, Any]], seconds: float, context: Context) -> Any:
+    """Returns the result of the body, or raises its error or StepTimeout."""
+    attempt = spawned.current.get() or spawned.Spawned()
+    earlier, killable, deadline = attempt.work(), Killable(body), lease.now() + seconds
+    task = asyncio.create_task(_ended(killable))
+
+    def kill() -> None:
+        killable.killed = True
+        task.cancel()
+
+    def started() -> spawned.Spawned:
+        return attempt.without(earlier, f"the step `{name}` of task {context.task_id}")
+
+    try:
+        await asyncio.wait([task], timeout=seconds)
+        if task.done():
+            result, error, ended_at = task.result()
+            # A body that blocks the event loop ends before its timeout is noticed.
+            if ended_at <= deadline:
+                if error is not None:
+                    raise error
+                return result
+        with context._stopping_step():
+            (work := started()).ask(0)
+            task.cancel()
+            if not await _becomes_true(lambda: task.done() and work.stop(), lease.STOP_GRACE):
+                (work := started()).kill(0, kill, is_urgent=True)
+                await _becomes_true(lambda: task.done() and work.stop(), _UNWIND_SECONDS)
+        raise StepTimeout(name, seconds, is_running=work.abandon_calls())
+    except asyncio.CancelledError:
+        if task.cancel():
+            await asyncio.wait([task])
+        raise
+    finally:
+        kill()
+
+
+async def _ended(body: Killable[Any]) -> tuple[Any, BaseException | None, float]:
+    try:
+        return await body, None, lease.now()
+    except BaseException as error:
+        # asyncio would raise SystemExit and KeyboardInterrupt out of the event loop.
+        return None, error, lease.now()
+
+
+async def _becomes_true(condition: Callable[[], bool], seconds: float) -> bool:
+    until = lease.now() + seconds
+    while not condition():
+        if lease.now() >= until:
+            return False
+        await asyncio.sleep(_POLL)
+    return True

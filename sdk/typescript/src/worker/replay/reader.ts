@@ -1,0 +1,186 @@
+// Finds the entry of a call by its name, and checks that the same call has recorded it.
+import { inspect } from 'node:util';
+import { STARTED, type Entry, type Kind } from './entries.js';
+import { difference } from './fingerprint.js';
+import type { Halts } from './halts.js';
+import { escapeName } from './names.js';
+import type { Warn } from './warnings.js';
+
+const FULL_NAME_BYTES_MAX = 512;
+const INPUT_ADVICE =
+  'take the input from a step, or pass { anyInput: true } to the call if the difference does not matter';
+
+/** The calls that have one name and one kind in one level. */
+interface Namesakes {
+  count: number;
+  /** One of them has taken an entry with another input. */
+  isMismatched?: true;
+  /** They are inside a loop statement, even if there is only one of them. */
+  isInLoop: boolean;
+}
+
+/** A call that has been given its full name. */
+export interface Named {
+  /** The escaped name, without loops or a number. */
+  own: string;
+  full: string;
+  kind: Kind;
+  namesakes: Namesakes;
+}
+
+/** The function outside its loops, or one iteration of a loop. */
+export class Level {
+  /** How often each name has been used, in all and by kind. */
+  readonly uses = new Map<string, { count: number } & { [Key in Kind]?: Namesakes }>();
+  /** The latest answer of each guard. */
+  readonly guards = new Map<string, boolean>();
+
+  constructor(
+    readonly prefix: string,
+    readonly outer?: Level,
+  ) {}
+
+  previousAnswer(guard: string): boolean | undefined {
+    return this.guards.get(guard) ?? this.outer?.previousAnswer(guard);
+  }
+}
+
+export class Reader {
+  level = new Level('');
+  /** The recorded entries that no call has reached yet, except those of guards. */
+  readonly #unread = new Map<string, Entry>();
+  readonly #guards = new Map<string, Entry>();
+  /** The names of the recorded entries by the part before their last `/`. It is built on demand. */
+  #byParent: Map<string, string[]> | undefined;
+  readonly #halts: Halts;
+  readonly #warn: Warn;
+  readonly #looped: Set<string>;
+
+  constructor(entries: Entry[], halts: Halts, warn: Warn, looped: Set<string>) {
+    [this.#halts, this.#warn, this.#looped] = [halts, warn, looped];
+    for (const entry of entries) {
+      const isGuard = entry.kind === 'change' && !/#released(#\d+)?$/.test(entry.name);
+      (isGuard ? this.#guards : this.#unread).set(entry.name, entry);
+    }
+  }
+
+  get isReplaying(): boolean {
+    return this.#unread.size > 0;
+  }
+
+  /** The step that an earlier attempt has started, until this one reaches it or a new step. */
+  get startedStep(): string | undefined {
+    const value = this.#guards.get(STARTED)?.value;
+    return value && Buffer.from(value).toString();
+  }
+
+  /** If this is the started step, returns a pending entry with the input that it had. */
+  takeStarted(name: string): Entry | undefined {
+    if (this.#guards.size === 0) return undefined;
+    const key = this.startedStep === name ? STARTED : `${name}#tried`;
+    const started = this.#guards.get(key);
+    this.#guards.delete(key);
+    return started && { ...started, name, kind: 'step', state: 'pending' };
+  }
+
+  /** Call this before a step runs. */
+  abandonStarted({ own, full }: Named): void {
+    const other = this.startedStep;
+    if (other === undefined) return;
+    if (!this.#guards.has(`${other}#tried`)) this.#guards.set(`${other}#tried`, this.#guards.get(STARTED)!);
+    this.#guards.delete(STARTED);
+    this.#warn(
+      `started ${own}`,
+      `the step \`${other}\` has started and may have had its effect, but the code now runs \`${full}\`, ` +
+        'with another idempotency key; guard such a change with `changed`',
+    );
+  }
+
+  /** Names the next call. No other kind of call can have a `suffix`, so adding such a call renumbers none. */
+  name(given: string, kind: Kind, suffix = ''): Named {
+    const { prefix, uses } = this.level;
+    const own = this.escaped(given) + suffix;
+    let used = uses.get(own);
+    if (!used) uses.set(own, (used = { count: 0 }));
+    const namesakes = (used[kind] ??= { count: 0, isInLoop: this.#looped.has(given) });
+    if (namesakes.isMismatched) throw this.#otherInput(kind, prefix + own);
+    namesakes.count++;
+    const full = this.checkLength(++used.count > 1 ? `${prefix}${own}#${used.count}` : prefix + own);
+    return { own, full, kind, namesakes };
+  }
+
+  escaped(name: string): string {
+    if (typeof name === 'string' && name !== '') return escapeName(name);
+    throw this.#halts.fail(`the name ${inspect(name)} is invalid; use a string of at least 1 character`);
+  }
+
+  checkLength(full: string): string {
+    if (Buffer.byteLength(full) <= FULL_NAME_BYTES_MAX) return full;
+    throw this.#halts.fail(
+      `the name \`${full}\` and its loops exceed ${FULL_NAME_BYTES_MAX} bytes; use shorter names`,
+    );
+  }
+
+  /** Reads the recorded entry with this name, which must be of this kind. */
+  take(name: string, kind: Kind): Entry | undefined {
+    const entry = this.#unread.get(name) ?? this.#guards.get(name);
+    this.#unread.delete(name);
+    if (!entry || entry.kind === kind) return entry;
+    throw this.#halts.diverge(
+      `reached the ${kind} \`${name}\`, which is recorded with the kind ${entry.kind}`,
+    );
+  }
+
+  /** A function may do something new only after it has read its whole journal. */
+  checkAllRead(action: string): void {
+    if (this.#unread.size === 0) return;
+    const { name, kind } = [...this.#unread.values()].reduce((a, b) => (a.name < b.name ? a : b));
+    throw this.#halts.diverge(`${action} without reaching the recorded ${kind} \`${name}\``);
+  }
+
+  /** The unread entries directly below a loop or a race. */
+  unreadBelow(parent: string): string[] {
+    if (!this.#byParent) {
+      this.#byParent = new Map();
+      for (const name of this.#unread.keys()) {
+        const key = name.slice(0, name.lastIndexOf('/') + 1);
+        if (!this.#byParent.has(key)) this.#byParent.set(key, []);
+        this.#byParent.get(key)!.push(name);
+      }
+    }
+    return this.#byParent.get(`${parent}/`)?.filter((it) => this.#unread.has(it)) ?? [];
+  }
+
+  /**
+   * Checks that `call` has recorded `entry`. The input of a single call may contain a timestamp, so it only gets
+   * a warning until a second call shows that they are told apart by their order.
+   */
+  compare(call: Named, fingerprint: number, entry: Entry): void {
+    const differs = difference(fingerprint, entry.fingerprint ?? 0);
+    if (!differs || entry.state === 'reset') return;
+    if (differs === 'type' && entry.kind === 'child')
+      throw this.#halts.diverge(`gave the child \`${entry.name}\` another type than before`);
+    if (
+      call.namesakes.count > 1 ||
+      call.namesakes.isInLoop ||
+      this.#unread.get(`${call.full}#2`)?.kind === call.kind
+    )
+      throw this.#otherInput(call.kind, call.full);
+    call.namesakes.isMismatched = true;
+    const isStarted = entry.kind === 'step' && entry.state === 'pending';
+    const outcome = isStarted
+      ? 'first started, but keeps its idempotency key'
+      : 'was recorded, but does not run again';
+    this.#warn(
+      `other input ${call.kind} ${call.own}`,
+      `the ${entry.kind} \`${entry.name}\` has another input than when it ${outcome}; ${INPUT_ADVICE}`,
+    );
+  }
+
+  #otherInput(kind: Kind, name: string): unknown {
+    return this.#halts.diverge(
+      `gave the ${kind} \`${name}\` another input than before, and uses that name more than once, so it could get another call's result`,
+      INPUT_ADVICE,
+    );
+  }
+}

@@ -1,0 +1,148 @@
+// Replays a step, and the timers between its tries.
+import type { StepContext } from '../../durable.js';
+import { joinError } from '../../error-class.js';
+import { encode } from '../../values.js';
+import { describeThrown, type Thrown } from '../thrown.js';
+import { ERROR_MAX } from '../timings.js';
+import type { Engine } from './engine.js';
+import { NOTHING, placeOf, read, STARTED, type Entry } from './entries.js';
+import { ofStepInput } from './fingerprint.js';
+import { optionsOf, type Options } from './options.js';
+import type { Named } from './reader.js';
+import { StepTimeout, withTimeout } from './step-timeout.js';
+import { newWait } from './waits.js';
+
+const RETRY_DELAY = 1_000;
+/** The delay between two tries stops doubling here. */
+const RETRY_DELAY_MAX = 300_000;
+
+type Body = (step: StepContext) => unknown;
+
+export async function step(engine: Engine, given: string, body: Body, extra: unknown): Promise<unknown> {
+  const { task, calls, halts, reader, writer, warn } = engine;
+  const call = reader.name(given, 'step');
+  const name = call.full;
+  const place = placeOf(task, 'steps', given);
+  const options = optionsOf(call, extra, warn);
+  const fingerprint = options.anyInput ? 0 : ofStepInput(options.input);
+  let failures = readTimers(engine, name);
+  const started = reader.takeStarted(name);
+  const recorded = reader.take(name, 'step');
+  if (!fingerprint && !options.anyInput) warnIfMatchedByOrder(engine, call, recorded ?? started);
+  if (recorded) {
+    reader.compare(call, fingerprint, recorded);
+    return read(recorded, place);
+  }
+  if (started) reader.compare(call, fingerprint, started);
+  // The receiver may answer for the input that it first got with this key.
+  const identity = fingerprint ? { fingerprint: started?.fingerprint || fingerprint } : undefined;
+  reader.checkAllRead(`reached the new step \`${name}\``);
+  halts.checkBody(name, body);
+  for (;;) {
+    writer.checkMayStart(name);
+    reader.abandonStarted(call);
+    calls.runningStep = name;
+    if (engine.scope.attempt.assignment.storesErrorClass && mayReadKey(body)) {
+      await writer.write({
+        name: STARTED,
+        kind: 'change',
+        state: 'succeeded',
+        value: Buffer.from(name),
+        ...identity,
+      });
+      halts.checkOpen();
+    }
+    let ended: { value: unknown } | { error: unknown };
+    try {
+      ended = { value: await runBody(engine, call, body, options.timeout) };
+    } catch (error) {
+      ended = { error };
+    }
+    calls.runningStep = undefined;
+    // A body that was aborted may have returned a partial result.
+    halts.checkOpen();
+    if (fingerprint && typeof options.input === 'object' && ofStepInput(options.input) !== fingerprint) {
+      warn(
+        `changed input ${call.own}`,
+        `the step \`${name}\` has changed its input, but a replay restores only its result; return the new value`,
+      );
+    }
+    let entry: Entry | undefined;
+    if ('value' in ended) {
+      const { value } = ended;
+      entry = { name, kind: 'step', state: 'succeeded', value: halts.orFail(() => encode(value, place)) };
+    } else {
+      entry = await afterFailure(engine, name, ended.error, ++failures, options);
+      halts.checkOpen();
+    }
+    if (entry) return read(await writer.write(identity ? { ...entry, ...identity } : entry), place);
+  }
+}
+
+/** False for a body without parameters, or one that takes only `{ signal }`. `length` omits a rest parameter. */
+function mayReadKey(body: Body): boolean {
+  const source = Function.prototype.toString.call(body);
+  if (/\barguments\b|\[native code]/.test(source)) return true;
+  return !(body.length === 0 ? /^[^(]*\(\s*\)/ : /^[\w\s]*\(\s*\{\s*signal\s*\}\s*\)/).test(source);
+}
+
+/** Returns the number of tries that have failed, or suspends until the next one is due. */
+function readTimers({ calls, reader }: Engine, name: string): number {
+  for (let failures = 0; ; failures++) {
+    const timer = reader.isReplaying && reader.take(`${name}/retry-${failures + 1}`, 'timer');
+    if (!timer) return failures;
+    if (timer.state === 'pending') throw calls.suspend(timer.name);
+  }
+}
+
+function warnIfMatchedByOrder({ warn }: Engine, { own, namesakes }: Named, earlier: Entry | undefined): void {
+  if (namesakes.count !== 2 && !(earlier && namesakes.isInLoop)) return;
+  warn(
+    `order ${own}`,
+    `the steps named \`${own}\` are matched by order only, so they take each other's results if their items ` +
+      'change between replays; pass each item as plain data in { input }, or pass { anyInput: true } if the order is fixed',
+  );
+}
+
+async function runBody(
+  engine: Engine,
+  call: Named,
+  body: Body,
+  timeout: number | undefined,
+): Promise<unknown> {
+  const { assignment, signal } = engine.scope.attempt;
+  const { taskId, run, journal, scheduledForUs } = assignment;
+  const idempotencyKey = `${taskId}:${journal?.keyRun || run}:${call.full}@${scheduledForUs}`;
+  if (timeout === undefined) return body({ idempotencyKey, signal });
+  return withTimeout(engine, call, timeout, async (signal) => body({ idempotencyKey, signal }));
+}
+
+/** Returns the entry of a failure that is permanent, or nothing if the next try is due. Otherwise it halts. */
+async function afterFailure(
+  { task, scope, calls, halts, reader, writer }: Engine,
+  name: string,
+  error: unknown,
+  failures: number,
+  { retries, retryDelay = RETRY_DELAY }: Options,
+): Promise<Entry | undefined> {
+  // The task's retry rules cannot make a timeout permanent.
+  const isTimeout = error instanceof StepTimeout;
+  const thrown = describeThrown(error, isTimeout ? {} : task.retryRules, task.type);
+  const { message, details, errorClass, isFinal, againAfter, retryAfter } = thrown;
+  if (!isFinal && (retries === undefined || againAfter !== undefined))
+    throw halts.halt(error, isTimeout ? { output: NOTHING, error: message, errorClass, isFinal } : undefined);
+  scope.print(isFinal ? `${details}\n` : `try ${failures} of the step \`${name}\` failed: ${details}\n`);
+  if (isFinal || failures > retries!) return failed(name, thrown, scope.attempt.assignment.storesErrorClass);
+  const doubled = retryDelay && retryDelay * 2 ** (failures - 1);
+  const delay = retryAfter ?? Math.min(doubled, Math.max(RETRY_DELAY_MAX, retryDelay));
+  const timer = reader.checkLength(`${name}/retry-${failures}`);
+  const { state } = await writer.write(newWait(halts, timer, 'timer', delay));
+  if (state === 'pending') throw calls.suspend(timer);
+  return undefined;
+}
+
+function failed(name: string, { message, errorClass }: Thrown, storesErrorClass: boolean): Entry {
+  const value = Buffer.from(joinError(message.slice(0, ERROR_MAX), errorClass));
+  // The value keeps its suffix for workers of 0.3.0. This pass must read only what a replay will get.
+  return { name, kind: 'step', state: 'failed', value, errorClass: storesErrorClass ? errorClass : '' };
+}

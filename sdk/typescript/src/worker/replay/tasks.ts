@@ -1,0 +1,149 @@
+// Replays the calls that create a single task, and keeps the children that the attempt knows.
+import { inspect } from 'node:util';
+import {
+  ChildTask,
+  type ChildHandle,
+  type ChildOptions,
+  type ChildType,
+  type InputOptions,
+  type StartedChild,
+} from '../../child.js';
+import { ChildFailed, Fail } from '../../errors.js';
+import { resultOf } from '../../views.js';
+import type { Engine } from './engine.js';
+import { NOTHING, type Entry } from './entries.js';
+import { ofTask } from './fingerprint.js';
+import type { Named } from './reader.js';
+
+/** One child or compensation, as the function has described it. */
+export interface Request {
+  type: ChildType;
+  input: unknown;
+  options: (ChildOptions & InputOptions) | undefined;
+}
+
+/** A request whose type is valid, with the full name of its entry. */
+export interface Child {
+  name: string;
+  task: ChildTask;
+  input: unknown;
+  anyInput: boolean;
+}
+
+export class Tasks {
+  readonly #engine: Engine;
+  /** The children of `start` and `first` that no loop has forgotten. */
+  readonly #children = new Map<ChildHandle, { entry: Entry; type: string }>();
+
+  constructor(engine: Engine) {
+    this.#engine = engine;
+  }
+
+  async start(given: string, request: Request): Promise<StartedChild> {
+    const { halts, reader, writer } = this.#engine;
+    const call = reader.name(given, 'child');
+    const name = call.full;
+    let entry = reader.take(name, 'child');
+    if (!entry) reader.checkAllRead(`reached the new child \`${name}\``);
+    const child = this.parse(name, request);
+    if (entry && entry.state !== 'reset') {
+      this.compare(call, child, entry);
+    } else {
+      writer.checkMayStart(name);
+      const entries = [await this.newEntry(child)];
+      const { childNumber } = await writer.commit({
+        entries,
+        tasks: [halts.orFail(() => child.task.spec())],
+      });
+      entry = { name, kind: 'child', state: 'pending', value: NOTHING, childNumber };
+    }
+    return this.add(entry, child.task.type);
+  }
+
+  join(handle: ChildHandle): unknown {
+    const child = this.#children.get(handle);
+    if (child) return this.resultOf(child.entry, child.type);
+    throw this.#engine.halts.fail(
+      `the handle ${inspect(handle, { depth: 0 })} is invalid; pass the result of \`await flow.start(…)\` to join, ` +
+        'and join the children of a loop before their iteration ends',
+    );
+  }
+
+  async undo(given: string, request: Request): Promise<void> {
+    const { halts, reader, writer } = this.#engine;
+    const call = reader.name(given, 'undo');
+    const recorded = reader.take(call.full, 'undo');
+    if (!recorded) reader.checkAllRead(`reached the new undo \`${call.full}\``);
+    const child = this.parse(call.full, request);
+    if (recorded) return this.compare(call, child, recorded);
+    await writer.commit({
+      entries: [{ ...(await this.newEntry(child)), kind: 'undo', state: 'succeeded' }],
+      tasks: [halts.orFail(() => child.task.spec())],
+    });
+  }
+
+  /** Forgets the children of this loop's iteration, or suspends until they have finished. */
+  endIteration(loop: string): void {
+    for (const [handle, { entry }] of this.#children) {
+      if (!entry.name.startsWith(`${loop}/`)) continue;
+      if (entry.state === 'pending') throw this.#engine.calls.suspend(loop);
+      this.#children.delete(handle);
+    }
+  }
+
+  add(entry: Entry, type: string): StartedChild {
+    const handle = handleOf(entry, this.#engine.scope.attempt.assignment.taskId);
+    this.#children.set(handle, { entry, type });
+    return handle;
+  }
+
+  parse(name: string, { type, input, options }: Request): Child {
+    const { anyInput, ...others } = options ?? {};
+    // Options that are not an object stay as they are, so that `spec` refuses them.
+    const task = this.#engine.halts.orFail(
+      () => new ChildTask(name, type, anyInput === undefined ? options : others),
+    );
+    return { name, task, input, anyInput: Boolean(anyInput) };
+  }
+
+  compare(call: Named, { name, task, input, anyInput }: Child, entry: Entry): void {
+    if (anyInput || !entry.fingerprint) return;
+    const fingerprint = ofTask(task.type, () => task.payload(name, input));
+    this.#engine.reader.compare(call, fingerprint, entry);
+  }
+
+  /** The entry that creates a child outside a map. */
+  async newEntry({ name, task, input, anyInput }: Child): Promise<Entry> {
+    const { halts } = this.#engine;
+    const value = halts.orFail(() => task.payload(name, input));
+    await task.check(name, input, value).catch((error: unknown) => Promise.reject(halts.refuse(error)));
+    const fingerprint = ofTask(task.type, () => (anyInput ? undefined : value));
+    return { name, kind: 'child', state: 'pending', value, fingerprint };
+  }
+
+  /** Returns or throws what `Submitted.result` would for a child of this type, or suspends. */
+  resultOf({ name, state, value, errorClass }: Entry, type: string): unknown {
+    if (state === 'succeeded') return resultOf(value, type);
+    if (state === 'failed' || state === 'cancelled') {
+      const [id = '', ...lines] = Buffer.from(value).toString().split('\n');
+      throw new ChildFailed(id, 1, state, lines.join('\n'), errorClass);
+    }
+    if (state !== 'oversized') throw this.#engine.calls.suspend(name);
+    throw this.#engine.halts.fail(
+      `JOURNAL_FULL: the child \`${name}\` succeeded, but the journal has no room for its result; ` +
+        'store large results elsewhere and return references to them, or use a loop',
+    );
+  }
+}
+
+/** `id` is not enumerable, so that logging or encoding a handle cannot throw. */
+function handleOf({ name, childNumber }: Entry, parent: string): StartedChild {
+  const get = () => {
+    if (childNumber) return `${parent.split('~')[0]}~child.${childNumber}`;
+    throw new Fail(
+      `the id of the child \`${name}\` is unknown, because it was started below feature level 4 or by a worker ` +
+        'of 0.3.0; finish the upgrade, or read its childId from client.journal in a step',
+    );
+  };
+  return Object.defineProperty({ name }, 'id', { get }) as StartedChild;
+}

@@ -1,0 +1,39 @@
+// Replays `sleep` and `event`.
+import { checkOptions } from '../../options.js';
+import { millis, optional, type Duration } from '../../times.js';
+import type { Engine } from './engine.js';
+import { NOTHING, placeOf, read, type Entry, type Kind } from './entries.js';
+import type { Halts } from './halts.js';
+
+const WAIT_MAX = 3_650 * 86_400_000;
+
+export async function wait(
+  { task, calls, halts, reader, writer }: Engine,
+  given: string,
+  kind: 'timer' | 'event',
+  duration: () => number | undefined,
+): Promise<unknown> {
+  const name = reader.name(given, kind).full;
+  const entry =
+    reader.take(name, kind) ?? (await writer.write(newWait(halts, name, kind, halts.orFail(duration))));
+  if (entry.state === 'pending') throw calls.suspend(name);
+  return read(entry, placeOf(task, 'events', given));
+}
+
+export function newWait(halts: Halts, name: string, kind: Kind, ms?: number): Entry {
+  if (Number.isNaN(ms)) throw halts.fail(`the wait \`${name}\` has the duration NaN; pass a valid one`);
+  if (ms && ms > WAIT_MAX)
+    throw halts.fail(`the wait \`${name}\` is longer than 10 years; use a shorter one`);
+  return {
+    name,
+    kind,
+    state: 'pending',
+    value: NOTHING,
+    ...(ms !== undefined && { afterMs: Math.max(0, ms) }),
+  };
+}
+
+export function timeoutOf(options: { timeout?: Duration | undefined } | undefined): number | undefined {
+  checkOptions('event', options, { timeout: true });
+  return optional(millis, options?.timeout);
+}

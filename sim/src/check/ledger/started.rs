@@ -1,0 +1,39 @@
+//! Models the step that has started but not succeeded (P19.11). S118 finds it in each assignment.
+
+use dtask_core::id::Token;
+use dtask_core::journal::{EntryKind, EntryState, JournalChanges};
+use dtask_core::state::JournalAction;
+
+use super::Ledger;
+use super::journals::is_inside;
+
+impl Ledger {
+    /// Applies a write to the run's started step. Returns true if the write does nothing else.
+    pub(super) fn track_started_step(&mut self, run: u64, changes: &JournalChanges) -> bool {
+        let (journal, Some(new)) = (self.journal(run), changes.entries.first()) else {
+            return false;
+        };
+        if new.name.starts_with("#started") {
+            journal.started = Some(new.clone());
+            return true;
+        }
+        let was_reset = journal.entries.contains_key(&new.name);
+        journal.started.take_if(|started| {
+            let step = String::from_utf8_lossy(&started.value);
+            let has_failed = *new.name == *step && new.state == EntryState::Failed;
+            !(was_reset || has_failed || is_inside(&new.name, &step))
+        });
+        false
+    }
+
+    /// Expects the row of the run's started step, if it has one.
+    pub(super) fn expect_started_step(&mut self, run: u64, token: Option<Token>) {
+        let journal = self.records.get(&run).map(|it| &it.flow.journal);
+        let Some(entry) = journal.and_then(|it| it.started.clone()) else { return };
+        let step = String::from_utf8_lossy(&entry.value);
+        let row =
+            self.expect_row(run, token, JournalAction::Started, (&step, Some(EntryKind::Step)));
+        row.identity = entry.identity;
+        row.value = if *entry.name == *"#started" { "key" } else { "" }.into();
+    }
+}

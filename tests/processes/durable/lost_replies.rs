@@ -1,0 +1,45 @@
+//! Tests of steps that have had their effect, but have no recorded success.
+
+use anyhow::{Result, ensure};
+
+use crate::durable::script_cluster::Scripts;
+
+/// Pays its argument once for each key, and loses the reply of the first payment.
+const PAY: &str = r#"set -e; touch "$TRACE"
+    pay() { dtask flow step "$1" -- sh -c '
+        grep -qsxF "$DTASK_IDEMPOTENCY_KEY" "$TRACE.keys" && exit
+        echo "$DTASK_IDEMPOTENCY_KEY" >> "$TRACE.keys"; echo "$0" >> "$TRACE"
+        [ "$(wc -l < "$TRACE")" != 1 ]' "$2"; }
+    export TRACE"#;
+
+#[test]
+fn key_goes_to_no_other_item_and_a_guard_keeps_the_started_step() -> Result<()> {
+    let scripts = Scripts::start(3)?;
+    let unpaid = format!("{PAY}\nfor it in a b c; do grep -q $it \"$TRACE\" || pay pay $it; done");
+    scripts.submit("attempt", "", &unpaid)?;
+    scripts.submit("retry", "--max-retries 0", &unpaid)?;
+    let renamed =
+        r#"if [ -s "$TRACE" ] && dtask flow changed v2; then pay new a; else pay old a; fi"#;
+    scripts.submit("guard", "", &format!("{PAY}\n{renamed}"))?;
+    let listed = format!("[ ! -s \"$TRACE\" ] || dtask flow step list -- true\n{unpaid}");
+    scripts.submit("listed", "", &listed)?;
+    scripts.until("retry", "failed")?;
+    scripts.cli("task retry retry")?;
+    for id in ["attempt", "retry", "listed"] {
+        scripts.until(id, "diverged")?;
+    }
+    scripts.succeeds("guard", &["a"])
+}
+
+#[test]
+fn plain_retry_does_not_repeat_the_steps_of_a_durable_child() -> Result<()> {
+    let scripts = Scripts::start(2)?;
+    let script = r#"dtask flow call order --durable --max-retries 0 -- sh -c '
+        dtask flow step pay -- sh -c "echo paid >> $0"; [ "$(wc -l < "$0")" = 2 ]' "$TRACE""#;
+    scripts.submit("parent", "--max-retries 0", script)?;
+    scripts.until("parent", "failed")?;
+    let refusal = format!("{:?}", scripts.cli("task retry parent"));
+    ensure!(refusal.contains("and so repeat `pay`"), "{refusal}");
+    scripts.cli("task retry parent --from /failed")?;
+    scripts.succeeds("parent", &["paid", "paid"])
+}
