@@ -56,6 +56,9 @@ fn run_in_background(command: &Command, line: &str) -> std::io::Result<ExitStatu
     let status = child.wait()?;
     read?;
     let (seconds, output) = (start.elapsed().as_secs(), String::from_utf8_lossy(&output));
+    // Hundreds of Cargo's progress lines would push another lane's failure out of the log's end.
+    let is_progress = |it: &str| it.starts_with("   Compiling ") || it.starts_with("    Checking ");
+    let output: String = output.split_inclusive('\n').filter(|it| !is_progress(it)).collect();
     print!("\n$ {line}  # in the background, {seconds} s\n{output}");
     Ok(status)
 }
