@@ -150,7 +150,8 @@ impl State {
                 }
             }
             Phase::Held => {
-                demand!(is_held(), "S32: nothing holds {name:?}");
+                let cause = self.records.cause_of_hold(slot, record);
+                demand!(cause.is_some(), "S32: nothing holds {name:?}");
             }
             Phase::BehindKey => {
                 demand!(!is_held(), "S32: {name:?} waits, and is held");

@@ -112,6 +112,17 @@ impl Records {
         own.or_else(|| self.blocking_predecessor(slot, record, &head).map(Hold::Previous))
     }
 
+    /// Why a held run is still held. It stays behind a run that begins its ending (P19.7) until that
+    /// run finishes, even if the ending run is paused or has had no attempt and so blocks no new run.
+    pub(in crate::state) fn cause_of_hold(&self, slot: Slot, record: &Record) -> Option<Hold> {
+        self.hold_of(slot, record).or_else(|| {
+            let schedule = self.series(self.parent_of(slot)?.slot)?;
+            let mut runs = self.exclusive_runs(schedule).map(|(run, _)| run);
+            let ending = runs.find(|run| self.ending(*run).is_some())?;
+            (record.attempts == 0 && !schedule.allows_overlap()).then_some(Hold::Previous(ending))
+        })
+    }
+
     /// Whether the task's pause applies to this run. It does not apply to manual runs, because
     /// operators pause a schedule in order to test it manually.
     fn is_held_by_pause(&self, head: &RunHead<'_>) -> bool {

@@ -214,7 +214,7 @@ impl State {
             Phase::Waiting { until, backoff: true, .. } => {
                 Some(self.wait_for_retry(slot, record, until))
             }
-            Phase::Held => match self.records.hold_of(slot, record)? {
+            Phase::Held => match self.records.cause_of_hold(slot, record)? {
                 Hold::Pause => pause.map(|pause| paused(WaitCode::PausedTask, "the task", pause)),
                 Hold::Upstream => self.wait_for_upstream(slot, record.updated_at),
                 Hold::Journal => self.wait_for_entry(slot, record.updated_at),

@@ -32,7 +32,7 @@ fn set_pause<'a>(queue: &'a str, pause: Option<&'static str>) -> Command<'a> {
     Command::SetQueuePause { queue, pause }
 }
 
-fn fire(target: RecordRef, revision: u32) -> Command<'static> {
+pub(super) fn fire(target: RecordRef, revision: u32) -> Command<'static> {
     Command::Fire(Fire {
         target,
         revision,

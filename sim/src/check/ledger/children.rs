@@ -40,7 +40,7 @@ pub(super) struct Family {
     /// The names of the compensations that have not succeeded, as the reason lists them.
     pub(super) failed: String,
     /// The outcome of a run that is ending, and since when it has had it.
-    ending: Option<(FinalStatus, Timestamp)>,
+    pub(super) ending: Option<(FinalStatus, Timestamp)>,
     /// The hash of the payload that a queued retry has kept through an edit.
     pub(super) kept_payload: Option<u64>,
     /// The first of the runs whose entries this one reuses.

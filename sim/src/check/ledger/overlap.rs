@@ -43,6 +43,22 @@ impl Ledger {
         task.is_some_and(|task| self.overlapping_runs(task).any(|(_, other)| goes_on(other)))
     }
 
+    /// Whether a run can still be behind another run, whose ending (P19.7) began while it waited.
+    pub fn may_wait_for_ending(&self, run: &LedgerRecord) -> bool {
+        let is_ahead = |other: &LedgerRecord| {
+            other.flow.family.ending.is_some_and(|(_, since)| run.visible.created_at <= since)
+        };
+        let task = self.waits_within(run).filter(|_| run.ending().is_none());
+        task.is_some_and(|task| self.overlapping_runs(task).any(|(_, other)| is_ahead(other)))
+    }
+
+    /// Whether another run of its task can be the reason why a run is not queued.
+    pub(super) fn may_be_behind(&self, run: &LedgerRecord) -> bool {
+        self.waits_for_previous_run(run)
+            || self.competing_runs(run).len() > 1
+            || self.may_wait_for_ending(run)
+    }
+
     /// The runs of the task, including this one, that could begin now if they did not wait for each
     /// other. Empty if one has begun or overlap is allowed.
     pub fn competing_runs(&self, run: &LedgerRecord) -> Vec<(u64, &LedgerRecord)> {

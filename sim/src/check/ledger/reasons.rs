@@ -86,10 +86,12 @@ impl Ledger {
                     let (own, ahead) = (run.run_number(), other.run_number());
                     own != ahead
                         && !other.beside
-                        && (other.open.is_some() || !self.is_set_aside(other))
+                        && (other.open.is_some()
+                            || other.ending().is_some()
+                            || !self.is_set_aside(other))
                         && says(format!("run {own} is waiting for run {ahead}"))
                 };
-                (self.waits_for_previous_run(run) || self.competing_runs(run).len() > 1)
+                self.may_be_behind(run)
                     && runs.iter().filter_map(|other| self.record(*other)).any(is_ahead)
             }
             WaitCode::KeyLimit => {

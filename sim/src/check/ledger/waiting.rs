@@ -60,7 +60,6 @@ impl Ledger {
         };
         let has_timer = run.due_by > self.at;
         let suspension = run.suspension();
-        let is_behind = self.waits_for_previous_run(run) || self.competing_runs(run).len() > 1;
         let shares_key = self.is_key_full(run) || self.key_peers(run).next().is_some();
         Causes::of([
             (WaitCode::NotDue, has_timer && run.began.is_none()),
@@ -72,7 +71,7 @@ impl Ledger {
             (WaitCode::Compensating, suspension == Some(WaitCode::Compensating)),
             (WaitCode::PausedTask, task.paused.is_some() && !run.is_manual),
             (WaitCode::Dependency, run.awaits_upstream()),
-            (WaitCode::PreviousRun, is_behind),
+            (WaitCode::PreviousRun, self.may_be_behind(run)),
             (WaitCode::KeyLimit, shares_key || self.waits_for_key_rate_or_order(run)),
         ])
     }

@@ -282,3 +282,24 @@ fn attempt_that_an_ending_keeps_is_not_part_of_the_history_backlog() {
     run.complete(child, AttemptOutcome::Succeeded, "");
     assert!(run.rig.state.outbox_bytes() > 1_000);
 }
+
+#[test]
+fn run_behind_a_paused_run_that_compensates_has_a_reason_and_a_consistent_state() {
+    let mut run = Run::new();
+    let start = recurring(Overlap::BufferAll, Some(run.rig.at.plus_micros(60_000_000)));
+    let schedule = Command::Create(Create { start, ..create("s") });
+    run.task = created(run.rig.run_with(&durable(|_| {}), &[schedule])[0]);
+    run.rig.advance(60);
+    let fired = run.rig.one(crate::state::tests::pauses::fire(run.task, 1));
+    let Applied::Fired { run: Some(first), .. } = fired else { panic!("{fired:?}") };
+    run.token = run.rig.start(first, 1);
+    run.spawn(vec![task_entry("refund", Undo)]);
+    run.rig.one(Command::Pause { target: run.task, note: "" });
+    run.rig.one(trigger(run.task, None));
+    run.fail();
+    let refund = run.spawned("refund");
+    run.rig.restart();
+    assert_eq!(run.waits(), Some((WaitCode::PreviousRun, None)));
+    run.complete(refund, AttemptOutcome::Succeeded, "");
+    assert_eq!((run.rig.ready_len(), run.waits()), (1, None));
+}
