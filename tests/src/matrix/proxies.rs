@@ -37,7 +37,9 @@ pub(super) const CASES: &[FaultCase] = &[
         description: "every connection is reset in mid-stream, every 300 ms for 8 s",
         short: true,
         plan: CaseSetup::PROXIES,
-        gap_max: 10,
+        // On a busy machine no session outlasts the 8 s of resets. A worker then backs off for up to
+        // 2 s, and waits up to 3 s for a new leader's welcome.
+        gap_max: 13,
         inject: reset,
     },
     FaultCase {
@@ -95,7 +97,8 @@ fn reset(field: &mut Testbed) -> Result<()> {
         field.proxies.values().for_each(Proxy::reset);
         field.sleep(0.3);
     }
-    field.sleep(2.0);
+    // The gap is measured until the workload ends, which must be later than its limit.
+    field.sleep(5.0);
     Ok(())
 }
 
