@@ -39,7 +39,12 @@ impl StartedStep {
     }
 
     pub fn is_tried(entry: &JournalEntry) -> bool {
-        entry.kind == EntryKind::Change && entry.name.ends_with(TRIED)
+        Self::tried_step(entry).is_some()
+    }
+
+    /// The step whose input `entry` keeps, if it has a [`Self::tried_name`].
+    pub fn tried_step(entry: &JournalEntry) -> Option<&str> {
+        entry.name.strip_suffix(TRIED).filter(|_| entry.kind == EntryKind::Change)
     }
 
     pub fn of_entry(entry: &JournalEntry) -> Option<Self> {

@@ -112,8 +112,8 @@ impl Records {
         own.or_else(|| self.blocking_predecessor(slot, record, &head).map(Hold::Previous))
     }
 
-    /// Why a held run is still held. It stays behind a run that begins its ending (P19.7) until that
-    /// run finishes, even if the ending run is paused or has had no attempt and so blocks no new run.
+    /// Why a held run is still held. Level 3 does not release it when the run before it begins an
+    /// ending (P19.7) that blocks no other run.
     pub(in crate::state) fn cause_of_hold(&self, slot: Slot, record: &Record) -> Option<Hold> {
         self.hold_of(slot, record).or_else(|| {
             let schedule = self.series(self.parent_of(slot)?.slot)?;

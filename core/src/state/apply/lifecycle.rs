@@ -5,7 +5,7 @@
 
 use crate::id::{InstanceId, RunNumber, Slot, Token};
 use crate::invariant::Assume;
-use crate::member::LEVEL_2;
+use crate::member::{LEVEL_2, LEVEL_4};
 use crate::seeded_bugs::Bug;
 use crate::state::State;
 use crate::state::apply::{Changes, Finished};
@@ -104,6 +104,11 @@ impl State {
     pub(super) fn finish(&mut self, slot: Slot, status: TaskStatus, changes: &mut Changes) {
         if !self.begin_ending(slot, status) {
             self.finish_now(slot, status, changes);
+        } else if self.meta.level >= LEVEL_4
+            && let Some(task) = self.records.parent_of(slot)
+        {
+            // If the run is paused or has had no attempt, it now blocks no other run.
+            self.admit_next_run(task.slot, changes);
         }
     }
 

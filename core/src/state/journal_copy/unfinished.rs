@@ -58,9 +58,18 @@ impl JournalCopy {
         (!self.entries.values().any(is_earlier_failure)).then_some(step)
     }
 
+    /// A started step that changed code has passed, and that has not been recorded since.
+    fn displaced_step(&self) -> Option<&str> {
+        let mut steps = self.entries.values().filter_map(|it| StartedStep::tried_step(&it.entry));
+        steps.find(|step| !self.entries.contains_key(*step))
+    }
+
     /// The step that has used its key and may have lost the reply, unless an undo comes right before
     /// it. A new key could repeat its effect, and the old one could skip an effect that was undone.
     pub(super) fn step_in_doubt(&self) -> Option<Box<str>> {
+        if let Some(step) = self.displaced_step() {
+            return Some(step.into());
+        }
         let (_, step) = self.open_step().filter(|(_, step)| step.reads_key)?;
         let others = self.entries.values().filter(|it| !step.has_failed_in(&it.entry));
         let previous = others.filter(|it| !it.entry.is_guard()).max_by_key(|it| it.added);
@@ -89,12 +98,12 @@ impl JournalCopy {
     }
 
     /// A call whose effect would be repeated if this run started over with new idempotency keys.
-    /// With `is_covered`, a compensation of an ancestor has run, so its successes count as undone.
+    /// With `is_covered`, a compensation of an ancestor has run, so its successes count as undone,
+    /// unless their own compensation has failed or was released.
     pub fn lasting_work(&self, is_covered: bool) -> Option<Box<str>> {
-        if is_covered {
-            return self.step_in_doubt();
-        } else if self.is_compensated() {
-            let doubts = [&self.failed_compensation, &self.released, &self.unguarded];
+        if is_covered || self.is_compensated() {
+            let unguarded = if is_covered { &None } else { &self.unguarded };
+            let doubts = [&self.failed_compensation, &self.released, unguarded];
             return doubts.into_iter().flatten().next().cloned().or_else(|| self.step_in_doubt());
         }
         let done = self.entries.values().filter(|Recorded { entry, .. }| {
@@ -102,5 +111,6 @@ impl JournalCopy {
         });
         let last = done.max_by_key(|it| it.added).map(|it| it.entry.name.clone());
         last.or_else(|| self.open_step().map(|(_, step)| step.name.clone()))
+            .or_else(|| self.displaced_step().map(Into::into))
     }
 }

@@ -40,8 +40,8 @@ pub struct JournalChange {
     /// For [`JournalAction::Failed`], the class of the error if that is known. Level 4.
     pub error_class: Box<str>,
     pub identity: Identity,
-    /// If this adds an entry to an empty journal: the [hash](Self::hash_payload) of the run's
-    /// payload. Level 4.
+    /// If this adds an entry to an empty journal, or reports an attempt's started step in one: the
+    /// [hash](Self::hash_payload) of the run's payload. Level 4.
     pub payload_hash: Option<u64>,
 }
 

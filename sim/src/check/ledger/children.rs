@@ -6,6 +6,7 @@ use bytes::Bytes;
 use dtask_core::id::Token;
 use dtask_core::journal::{EntryKind, EntryState, JournalEntry};
 use dtask_core::limits::ERROR_BYTES_MAX;
+use dtask_core::member::LEVEL_4;
 use dtask_core::spec::steps::StepTask;
 use dtask_core::spec::{Conditions, StopReason, child};
 use dtask_core::state::JournalAction;
@@ -40,7 +41,9 @@ pub(super) struct Family {
     /// The names of the compensations that have not succeeded, as the reason lists them.
     pub(super) failed: String,
     /// The outcome of a run that is ending, and since when it has had it.
-    pub(super) ending: Option<(FinalStatus, Timestamp)>,
+    ending: Option<(FinalStatus, Timestamp)>,
+    /// When the ending began, if that was at level 3.
+    pub(super) level_3_ending: Option<Timestamp>,
     /// The hash of the payload that a queued retry has kept through an edit.
     pub(super) kept_payload: Option<u64>,
     /// The first of the runs whose entries this one reuses.
@@ -234,10 +237,15 @@ impl Ledger {
         let end = if is_success && run.cancelled { FinalStatus::Cancelled } else { end };
         self.records.entry(serial).and_modify(|run| {
             run.flow.family.ending = Some((end, at));
+            run.flow.family.level_3_ending = (self.level < LEVEL_4).then_some(at);
             run.flow.outcome.result.take_if(|_| end != FinalStatus::Succeeded);
             run.flow.journal.on_ending();
             (run.not_before, run.due_by) = (run.not_before.min(at), run.due_by.min(at));
         });
+        let run = &self.records[&serial];
+        if self.level >= LEVEL_4 && (run.began.is_none() || self.is_set_aside(run)) {
+            self.release_waiting_runs(self.task_of(serial), at);
+        }
         self.alerts.on_ending();
         self.expect_row(serial, None, JournalAction::Ending, ("", None)).value =
             end.status().name().into();

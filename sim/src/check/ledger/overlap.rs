@@ -43,10 +43,11 @@ impl Ledger {
         task.is_some_and(|task| self.overlapping_runs(task).any(|(_, other)| goes_on(other)))
     }
 
-    /// Whether a run can still be behind another run, whose ending (P19.7) began while it waited.
+    /// Whether a run has waited since another run began its ending (P19.7) at level 3, which does not
+    /// release it.
     pub fn may_wait_for_ending(&self, run: &LedgerRecord) -> bool {
         let is_ahead = |other: &LedgerRecord| {
-            other.flow.family.ending.is_some_and(|(_, since)| run.visible.created_at <= since)
+            other.flow.family.level_3_ending.is_some_and(|since| run.visible.created_at <= since)
         };
         let task = self.waits_within(run).filter(|_| run.ending().is_none());
         task.is_some_and(|task| self.overlapping_runs(task).any(|(_, other)| is_ahead(other)))
@@ -117,7 +118,7 @@ impl Ledger {
         }
     }
 
-    /// A run has finished, so the runs that waited for it are due from `at` on.
+    /// A run no longer blocks others, so the runs that waited for it are due from `at` on.
     pub(super) fn release_waiting_runs(&mut self, task: u64, at: Timestamp) {
         if self.overlap_policy(task) == Overlap::Allow {
             return;

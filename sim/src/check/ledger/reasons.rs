@@ -87,7 +87,7 @@ impl Ledger {
                     own != ahead
                         && !other.beside
                         && (other.open.is_some()
-                            || other.ending().is_some()
+                            || other.flow.family.level_3_ending.is_some()
                             || !self.is_set_aside(other))
                         && says(format!("run {own} is waiting for run {ahead}"))
                 };

@@ -31,9 +31,11 @@ impl Ledger {
         let journal = self.records.get(&run).map(|it| &it.flow.journal);
         let Some(entry) = journal.and_then(|it| it.started.clone()) else { return };
         let step = String::from_utf8_lossy(&entry.value);
+        let is_first = token.is_some() && !self.records[&run].has_entries();
+        let payload_hash = is_first.then(|| self.payload_hash_of(run) >> 1);
         let row =
             self.expect_row(run, token, JournalAction::Started, (&step, Some(EntryKind::Step)));
-        row.identity = entry.identity;
+        (row.identity, row.payload_hash) = (entry.identity, payload_hash);
         row.value = if *entry.name == *"#started" { "key" } else { "" }.into();
     }
 }

@@ -420,7 +420,7 @@ impl State {
         let task = parent.unwrap_or_else(|| self.records.reference(slot));
         let run = parent.and_then(|_| self.records.require(slot));
         let is_first = self.meta.level >= LEVEL_4
-            && action.state().is_some()
+            && (action.state().is_some() || action == JournalAction::Started && token.is_some())
             && self
                 .records
                 .journal(slot)

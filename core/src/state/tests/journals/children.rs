@@ -283,9 +283,12 @@ fn attempt_that_an_ending_keeps_is_not_part_of_the_history_backlog() {
     assert!(run.rig.state.outbox_bytes() > 1_000);
 }
 
-#[test]
-fn run_behind_a_paused_run_that_compensates_has_a_reason_and_a_consistent_state() {
+/// Fails the run of a paused schedule while a manual run waits for it. Also returns the compensation.
+fn compensate_during_a_pause(level: u32) -> (Run, RecordRef) {
     let mut run = Run::new();
+    if level > LEVEL_3 {
+        run.rig = run.rig.at_level(level);
+    }
     let start = recurring(Overlap::BufferAll, Some(run.rig.at.plus_micros(60_000_000)));
     let schedule = Command::Create(Create { start, ..create("s") });
     run.task = created(run.rig.run_with(&durable(|_| {}), &[schedule])[0]);
@@ -299,6 +302,18 @@ fn run_behind_a_paused_run_that_compensates_has_a_reason_and_a_consistent_state(
     run.fail();
     let refund = run.spawned("refund");
     run.rig.restart();
+    (run, refund)
+}
+
+#[test]
+fn manual_run_does_not_wait_for_the_ending_of_a_paused_run() {
+    let (run, _) = compensate_during_a_pause(crate::member::LEVEL_4);
+    assert_eq!((run.rig.ready_len(), run.waits()), (2, None));
+}
+
+#[test]
+fn run_that_level_3_leaves_behind_an_ending_has_a_reason_and_a_consistent_state() {
+    let (mut run, refund) = compensate_during_a_pause(LEVEL_3);
     assert_eq!(run.waits(), Some((WaitCode::PreviousRun, None)));
     run.complete(refund, AttemptOutcome::Succeeded, "");
     assert_eq!((run.rig.ready_len(), run.waits()), (1, None));

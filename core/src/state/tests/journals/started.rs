@@ -3,7 +3,7 @@
 use super::*;
 use crate::journal::{Fingerprint, StartedStep};
 use crate::member::LEVEL_4;
-use crate::state::CopyError;
+use crate::state::{CopyError, JournalCopy};
 
 fn started(name: &str) -> JournalEntry {
     StartedStep { name: name.into(), input: Fingerprint::of_input(b"a"), reads_key: true }.entry()
@@ -85,4 +85,41 @@ fn input_of_a_started_step_outlasts_other_writes_while_the_keys_do() {
             assert_eq!(run.journal().contains(&tried), from.is_none());
         }
     }
+}
+
+fn copy_of(run: &Run) -> JournalCopy {
+    let mut copy = JournalCopy::default();
+    run.rig.state.journal_changes_after(0).for_each(|(_, row)| copy.add(row));
+    copy
+}
+
+#[test]
+fn started_step_alone_identifies_the_payload() {
+    let mut run = at_level_4();
+    run.add(started("pay"));
+    run.fail();
+    assert!(copy_of(&run).knows_payload());
+}
+
+#[test]
+fn step_that_changed_code_has_displaced_stays_in_doubt() {
+    let mut run = at_level_4();
+    run.spawn(vec![children::task_entry("u", EntryKind::Undo)]);
+    for entry in [result("reserve", Step, ""), started("pay"), failed("check", "Fail")] {
+        run.add(entry);
+    }
+    run.fail();
+    run.complete(run.spawned("u"), AttemptOutcome::Succeeded, "");
+    let doubt = CopyError::MaybeNotUndone { call: "pay".into(), undo: "u".into() };
+    assert_eq!(run.retry(None), Err(doubt));
+}
+
+#[test]
+fn compensation_of_an_ancestor_does_not_stand_in_for_a_failed_one() {
+    let mut run = at_level_4();
+    run.spawn(vec![children::task_entry("refund", EntryKind::Undo)]);
+    run.add(result("charge", Step, ""));
+    run.fail();
+    run.complete(run.spawned("refund"), AttemptOutcome::Failed, "down");
+    assert_eq!(copy_of(&run).lasting_work(true).as_deref(), Some("refund"));
 }
