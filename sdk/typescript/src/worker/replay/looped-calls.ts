@@ -1,29 +1,60 @@
-// Finds the calls that a function makes inside `for` and `while` statements. A list that has shrunk from 2 items
-// to 1 leaves no second call, so only the source shows that the name is meant for several.
+// Finds the calls that a function makes inside loop statements. A list that has shrunk from 2 items to 1 leaves no
+// second call, so only the source shows that the name is meant for several.
 
-/** A call with a constant name, the start of a loop, a bracket or semicolon, or else a comment or string to skip. */
-const TOKEN =
-  /\b(?:step|call|start|undo|first|loop)\s*\(\s*(["'`])([^"'`$\\]+)\1\s*,|\b(for|while)\s*(?:await\s*)?\(|[(){};]|\/\/.*|\/\*[^]*?\*\/|(["'`])(?:\\[^]|(?!\4)[^\\])*\4/g;
+import { type AnyNode, type CallExpression, parseExpressionAt } from 'acorn';
+
+const CALLS = new Set(['step', 'call', 'start', 'undo', 'first', 'loop']);
+
+/** The parts of each loop statement that run in every iteration. */
+const REPEATED: Partial<Record<AnyNode['type'], string[]>> = {
+  ForStatement: ['test', 'update', 'body'],
+  ForInStatement: ['body'],
+  ForOfStatement: ['body'],
+  WhileStatement: ['test', 'body'],
+  DoWhileStatement: ['test', 'body'],
+};
 
 const found = new WeakMap<object, Set<string>>();
 
 /** The constant names of those calls. It does not look into the functions that `code` calls. */
 export function loopedCalls(code: object): Set<string> {
   let names = found.get(code);
-  if (names) return names;
-  found.set(code, (names = new Set()));
-  let depth = 0;
-  /** The depth of brackets at which the outermost open loop has started. */
-  let loop = Infinity;
-  /** The list of a `for` statement is computed only once. */
-  let isInHeader = false;
-  for (const [token, , name, keyword] of Function.prototype.toString.call(code).matchAll(TOKEN)) {
-    if (keyword && loop === Infinity) [loop, isInHeader] = [depth, keyword === 'for'];
-    if (name && loop < Infinity && !isInHeader) names.add(name);
-    if (name || keyword || token === '(' || token === '{') depth++;
-    if (token === ')' || token === '}') depth--;
-    if (depth <= loop) isInHeader = false;
-    if (depth <= loop && (token === ';' || token === '}')) loop = Infinity;
-  }
+  if (!names) found.set(code, (names = new Set(loopedNames(parse(code), false))));
   return names;
+}
+
+/** The syntax tree of a function or method. A bound function has none. */
+function parse(code: object): AnyNode | undefined {
+  const source = Function.prototype.toString.call(code);
+  for (const expression of [`(${source})`, `({${source}})`]) {
+    try {
+      return parseExpressionAt(expression, 0, {
+        ecmaVersion: 'latest',
+        // The source lacks its module and its class.
+        allowImportExportEverywhere: true,
+        allowSuperOutsideMethod: true,
+        checkPrivateFields: false,
+      });
+    } catch {
+      continue;
+    }
+  }
+  return undefined;
+}
+
+function* loopedNames(tree: unknown, isRepeated: boolean): Iterable<string> {
+  if (typeof tree !== 'object' || !tree) return;
+  const node = tree as AnyNode;
+  const name = isRepeated && node.type === 'CallExpression' && constantName(node);
+  if (name) yield name;
+  for (const [part, child] of Object.entries(node))
+    yield* loopedNames(child, isRepeated || (REPEATED[node.type]?.includes(part) ?? false));
+}
+
+function constantName({ callee, arguments: [name, second] }: CallExpression): string | undefined {
+  const method = callee.type === 'MemberExpression' ? callee.property : callee;
+  if (method.type !== 'Identifier' || !CALLS.has(method.name) || !second) return undefined;
+  if (name?.type === 'TemplateLiteral' && name.expressions.length === 0)
+    return name.quasis[0]?.value.cooked ?? undefined;
+  return name?.type === 'Literal' && typeof name.value === 'string' ? name.value : undefined;
 }
