@@ -67,10 +67,15 @@ fn is_unsupported(task: &TaskView, restored: &State) -> bool {
     needs_level_3(task) && restored.level() < LEVEL_3
 }
 
-fn is_ending(task: &TaskView) -> bool {
-    task.wait
-        .as_ref()
-        .is_some_and(|it| matches!(it.code, WaitCode::Children | WaitCode::Compensating))
+fn is_ending(backup: &State, task: &TaskView) -> bool {
+    let code = task.wait.as_ref().map(|it| it.code);
+    let is_awaited = |other: &TaskView| {
+        let rest = other.id.strip_prefix(&*task.id).unwrap_or_default();
+        !other.status.is_terminal() && (rest.starts_with("~undo.") || rest.starts_with("~child."))
+    };
+    // A pause of the cluster replaces the wait reason of a schedule.
+    matches!(code, Some(WaitCode::Children | WaitCode::Compensating))
+        || code == Some(WaitCode::PausedCluster) && tasks(backup).iter().any(is_awaited)
 }
 
 /// Whether the task's only open attempts are those of workflows that wait for their steps to stop.
@@ -145,7 +150,8 @@ impl RestoreBaseline {
                 true => held.as_ref().is_none_or(|held| !needs_level_3(held)),
                 // The restore can finish a deleted task that only waited for its children or steps.
                 false if held.is_none() => {
-                    restored.is_deleted(id) && (is_ending(known) || is_stopping_steps(backup, id))
+                    restored.is_deleted(id)
+                        && (is_ending(backup, known) || is_stopping_steps(backup, id))
                 }
                 false => held.as_ref().is_some_and(|held| spec(held) == spec(known)),
             };
