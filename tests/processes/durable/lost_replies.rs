@@ -1,6 +1,6 @@
 //! Tests of steps that have had their effect, but have no recorded success.
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 
 use crate::durable::script_cluster::Scripts;
 
@@ -41,5 +41,34 @@ fn plain_retry_does_not_repeat_the_steps_of_a_durable_child() -> Result<()> {
     let refusal = format!("{:?}", scripts.cli("task retry parent"));
     ensure!(refusal.contains("and so repeat `pay`"), "{refusal}");
     scripts.cli("task retry parent --from /failed")?;
-    scripts.succeeds("parent", &["paid", "paid"])
+    scripts.succeeds("parent", &["paid", "paid"])?;
+
+    scripts.submit("orphan", "--max-retries 0", script)?;
+    scripts.until("orphan", "failed")?;
+    let steps = scripts.cli("task steps orphan")?;
+    let child = steps.split_whitespace().find(|it| it.starts_with("orphan~child."));
+    let child = child.with_context(|| steps.clone())?.trim_end_matches([':', ',', ')']);
+    scripts.cli(&format!("task delete {child}"))?;
+    let refusal = format!("{:?}", scripts.cli("task retry orphan"));
+    ensure!(refusal.contains("no longer has it"), "{refusal}");
+    scripts.cli("task retry orphan --from /failed")?;
+    scripts.succeeds("orphan", &["paid", "paid"])
+}
+
+#[test]
+fn plain_retry_finds_a_durable_child_among_many_plain_ones() -> Result<()> {
+    let scripts = Scripts::start(2)?;
+    // No worker has the type `unserved`, so the cancel ends all children.
+    let script = r#"set -e
+        dtask flow start a --durable -- sh -c 'dtask flow step pay -- sh -c "echo paid >> $0"
+            echo waiting >> "$0"; dtask flow event never' "$TRACE"
+        seq 1001 | dtask flow map b --type unserved"#;
+    scripts.submit("wide", "", script)?;
+    scripts.until_traced("wide", "waiting")?;
+    scripts.until("wide", "children")?;
+    scripts.cli("task cancel wide")?;
+    scripts.until("wide", "cancelled")?;
+    let refusal = format!("{:?}", scripts.cli("task retry wide"));
+    ensure!(refusal.contains("and so repeat `pay`"), "{refusal}");
+    Ok(())
 }

@@ -1,6 +1,8 @@
 //! Reads the journal that the retry of a durable run reuses (P19.8). A missing row would repeat a
 //! step, so the retry is refused unless history provably has all of them.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use dtask_client::api::{ApiError, Reason, when};
 use dtask_core::api::Request;
@@ -18,8 +20,7 @@ use super::steps::optional;
 use crate::service::{Api, NotServed};
 
 const PAGE_ROWS: u32 = 2_000;
-/// If this many failed children are plain tasks, the rest of a large map is not looked up.
-const PLAIN_CHILDREN_MAX: usize = 1_000;
+const CHILDREN_PER_QUERY: usize = 1_000;
 /// The `from_step` that repeats the same calls as a plain retry, even with another payload. No full
 /// name starts with `/`.
 const FROM_FAILED: &str = "/failed";
@@ -112,36 +113,52 @@ impl Api {
         })
     }
 
-    /// Refuses a plain retry that would repeat the work of a durable child, which starts again with an
+    /// Refuses a plain retry that could repeat the work of a durable child, which starts again with an
     /// empty journal and new idempotency keys.
     async fn check_children_can_restart(&self, parent: &JournalCopy) -> Result<(), ApiError> {
         let is_covered = parent.is_compensated();
-        let mut ids = Vec::from_iter(
-            parent.failed_children(is_covered).map(|id| (id.to_owned(), is_covered)),
-        );
-        let mut plain = 0;
-        while let Some((id, is_covered)) = ids.pop().filter(|_| plain < PLAIN_CHILDREN_MAX) {
-            let child = optional(self.read_task(&id, false).await)?;
-            let Some(child) = child.filter(|it| it.profile.conditions().needs.durable) else {
-                plain += 1;
+        let mut unchecked =
+            self.maybe_durable(parent.failed_children(is_covered), is_covered).await?;
+        while let Some((id, is_covered)) = unchecked.pop() {
+            let unknown = || {
+                let detail = "may repeat its steps, but the history database no longer has it";
+                repeats_child(&id, detail)
+            };
+            let child = optional(self.read_task(&id, false).await)?.ok_or_else(unknown)?;
+            let (true, Some(run)) = (child.profile.conditions().needs.durable, &child.last_run)
+            else {
                 continue;
             };
-            for run in (1..=child.runs_count).map(RunNumber) {
-                let journal = self.read_journal(&child, run, JournalCopy::default()).await?;
-                if let Some(call) = journal.lasting_work(is_covered) {
-                    let detail = format!(
-                        "the child {id} would start again with new idempotency keys, and so repeat \
-                     `{call}`, which may not have been undone"
-                    );
-                    let hint =
-                        format!("if that is safe, pass `--from {FROM_FAILED}`, or {ALL_STEPS}");
-                    return Err(ApiError::invalid("all_steps", detail, hint));
-                }
-                let is_covered = is_covered || journal.is_compensated();
-                ids.extend(journal.failed_children(true).map(|id| (id.to_owned(), is_covered)));
+            let journal = self.read_journal(&child, run.run, JournalCopy::default()).await?;
+            if self.may_have_expired(&child, run).await? {
+                return Err(unknown());
+            } else if let Some(call) = journal.lasting_work(is_covered) {
+                let detail = format!("so repeat `{call}`, which may not have been undone");
+                return Err(repeats_child(&id, &detail));
             }
+            let is_covered = is_covered || journal.is_compensated();
+            unchecked.extend(self.maybe_durable(journal.failed_children(true), is_covered).await?);
         }
         Ok(())
+    }
+
+    /// Drops the children that a few queries show to be plain tasks, as those of a large map mostly
+    /// are. Returns the id of each other one, with `is_covered`.
+    async fn maybe_durable(
+        &self,
+        ids: impl Iterator<Item = &str>,
+        is_covered: bool,
+    ) -> Result<Vec<(Box<str>, bool)>, ApiError> {
+        let (ids, mut left) = (Vec::from_iter(ids.map(Box::<str>::from)), Vec::new());
+        for ids in ids.chunks(CHILDREN_PER_QUERY) {
+            let rows = self.current_history().await?.small_tasks(ids.to_vec(), 0).await;
+            let rows = rows.map_err(|away| self.history_failed(&away))?;
+            let plain = rows.iter().filter(|it| !it.profile.conditions().needs.durable);
+            let plain = BTreeSet::from_iter(plain.map(|it| &*it.id));
+            let others = ids.iter().filter(|id| !plain.contains(&***id));
+            left.extend(others.map(|id| (id.clone(), is_covered)));
+        }
+        Ok(left)
     }
 
     /// Whether a later run repeats this one. It would have the same due time.
@@ -268,6 +285,13 @@ pub(super) fn unusable(task: &TaskView) -> RunInput {
 fn needs_choice(detail: impl Into<String>) -> ApiError {
     let hint =
         format!("name the first step to repeat with `--from` or `from_step`, or {ALL_STEPS}");
+    ApiError::invalid("all_steps", detail, hint)
+}
+
+fn repeats_child(id: &str, consequence: &str) -> ApiError {
+    let detail =
+        format!("the child {id} would start again with new idempotency keys, and {consequence}");
+    let hint = format!("if that is safe, pass `--from {FROM_FAILED}`, or {ALL_STEPS}");
     ApiError::invalid("all_steps", detail, hint)
 }
 
