@@ -4,6 +4,7 @@
 use sha2::{Digest, Sha256};
 
 /// A hash of a task's type in 16 bits, and then one of a call's input in 32. An unknown part is 0.
+/// A step or a loop has no type, and can use those bits for its [surroundings](Self::surrounded_by).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Fingerprint(u64);
 
@@ -43,6 +44,18 @@ impl Fingerprint {
 
     pub fn of_task(kind: &str, input: Option<&[u8]>) -> Self {
         Self(leading(&Sha256::digest(kind)[..2]) << 32 | input.map_or(0, |it| Self::of_input(it).0))
+    }
+
+    /// Adds the data that can reach the body of a step or a loop besides its input, such as the
+    /// variables that a script has exported.
+    #[must_use]
+    pub fn surrounded_by(self, surroundings: &[u8]) -> Self {
+        Self(leading(&Sha256::digest(surroundings)[..2]) << 32 | self.input_only().0)
+    }
+
+    #[must_use]
+    pub const fn input_only(self) -> Self {
+        Self(self.0 as u32 as u64)
     }
 
     /// Compares a call's fingerprint with that of its entry.

@@ -141,6 +141,8 @@ pub struct Replay {
     /// The step that an earlier attempt has started, until this one reaches it or a new step.
     started: Option<StartedStep>,
     warnings: Vec<String>,
+    /// A call has had other surroundings than its entry.
+    has_other_surroundings: bool,
 }
 
 #[derive(Debug)]

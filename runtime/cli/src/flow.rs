@@ -39,8 +39,9 @@ pub(crate) enum FlowCommand {
     /// command. The output can have up to 4 MiB, and secrets in it are replaced by ***. Standard
     /// error is not recorded.
     ///
-    /// A replay compares the command and its arguments, but not variables, the directory or
-    /// standard input. A difference is logged, and the run diverges if several steps have this name.
+    /// A replay compares the command and its arguments. A difference is logged, and the run diverges
+    /// if several steps have this name. It only logs a difference in the step's surroundings: the
+    /// variables that the script has exported, the directory and standard input.
     ///
     /// If the command fails, the script is killed and the attempt fails with the command's exit
     /// code. A retry, or a crash before the output is recorded, runs the command again with the
@@ -103,7 +104,7 @@ pub(crate) enum FlowCommand {
         /// State of the first iteration (default: empty)
         #[arg(long, value_name = "STATE", allow_negative_numbers = true)]
         from: Option<OsString>,
-        /// Do not compare --from in a replay
+        /// Do not compare --from, the command and its surroundings in a replay
         #[arg(long)]
         any_input: bool,
         /// Command and arguments to run for each iteration
@@ -229,9 +230,10 @@ impl FlowCommand {
                 Operation::Event { name: name.clone(), timeout_ms }
             }
             Self::Changed { name } => Operation::Changed { name: name.clone() },
-            Self::Loop { name, from, any_input, .. } => {
+            Self::Loop { name, from, any_input, command } => {
                 let input = (!any_input).then(|| input::compared(from.as_slice()));
-                Operation::Loop { name: name.clone(), input }
+                let surroundings = (!any_input).then(|| input::surroundings(command));
+                Operation::Loop { name: name.clone(), input, surroundings }
             }
             Self::Replaying => Operation::Replaying,
             Self::Done => Operation::Done,

@@ -39,6 +39,65 @@ fn other_input_diverges_only_if_calls_share_a_name() -> Result<()> {
 }
 
 #[test]
+fn list_that_shrinks_to_one_item_warns_however_the_item_is_passed() -> Result<()> {
+    let scripts = Scripts::start(4)?;
+    let calls = [
+        ("variable", "ROW=$row dtask flow step pay -- printenv ROW"),
+        ("position", "n=$((n + 1)); ROW=$row dtask flow step pay-$n -- printenv ROW"),
+        ("directory", "mkdir -p $row; (cd $row; dtask flow step pay -- pwd)"),
+        ("pipe", "pay() { dtask flow step pay -- cat; }; echo $row | pay"),
+        ("slow-pipe", "(sleep 1; echo $row) | dtask flow step pay -- cat"),
+        ("file", r#"echo $row > "$TRACE.row"; dtask flow step pay -- cat < "$TRACE.row""#),
+        ("loop", "dtask flow loop pay -- sh -c 'dtask flow done' $row"),
+        // The step has its effect, and the replay would give its key to the next item.
+        ("started", r#"ROW=$row dtask flow step pay -- sh -c '[ $ROW = b ]'"#),
+    ];
+    for (id, call) in calls {
+        // The second list makes the same call as the first.
+        for (suffix, later) in [("", "b"), ("-same", "a")] {
+            let rows = format!(r#"$([ "$DTASK_TASK_ATTEMPT" = 1 ] && echo a b || echo {later})"#);
+            let script = format!("for row in {rows}; do {call}; {REPLAY}; done");
+            scripts.submit(&format!("{id}{suffix}"), "--max-retries 1", &script)?;
+        }
+    }
+    let warns = |id: &str, status| -> Result<bool> {
+        scripts.until(id, status)?;
+        Ok(scripts.cli(&format!("task logs {id}"))?.contains("may get another call's result"))
+    };
+    for (id, _) in calls {
+        ensure!(warns(id, "succeeded")?, "{id}");
+    }
+    // Whether the writer of a pipe finishes in time depends on the load.
+    for id in ["variable", "position", "directory", "file", "loop"] {
+        ensure!(!warns(&format!("{id}-same"), "succeeded")?, "{id}");
+    }
+    ensure!(!warns("started-same", "failed")?);
+    Ok(())
+}
+
+#[test]
+fn values_that_come_from_the_worker_cause_no_warning() -> Result<()> {
+    let scripts = Scripts::start(1)?;
+    let script = format!(
+        r#"export PATH="$PATH:$PWD/bin" REPORT="$DTASK_TASK_REPORT" HEADER="Bearer $PASSWORD"
+        dtask flow step read -- cat >> "$TRACE"; step next; {REPLAY}"#
+    );
+    scripts.deploy("own", &script)?;
+    let payload = serde_json::json!({
+        "argv": ["sh", "own.sh"],
+        "cwd": scripts.0.folder(),
+        "stdin": "payload\n",
+        "secret_env": {"PASSWORD": "PASSWORD"},
+    });
+    scripts
+        .cli(&format!("submit exec --id own --durable --backoff-base 10ms --payload {payload}"))?;
+    scripts.succeeds("own", &["payload", "next", "payload"])?;
+    let log = scripts.cli("task logs own")?;
+    ensure!(!log.contains("[dtask:"), "{log}");
+    Ok(())
+}
+
+#[test]
 fn child_with_text_keeps_the_quotes_of_its_output() -> Result<()> {
     let scripts = Scripts::start(2)?;
     let script = r#"set -e

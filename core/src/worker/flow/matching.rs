@@ -101,9 +101,17 @@ impl Replay {
         entry: &JournalEntry,
     ) -> Result<(), Halt> {
         let (Named { full, kind, is_repeated }, name) = (call, &entry.name);
-        match input.difference(entry.identity.fingerprint) {
+        let recorded = entry.identity.fingerprint;
+        match input.difference(recorded) {
             None => return Ok(()),
             Some(_) if entry.state == EntryState::Reset => return Ok(()),
+            Some(Difference::Type)
+                if matches!(entry.kind, EntryKind::Step | EntryKind::Loop)
+                    && input.input_only().difference(recorded.input_only()).is_none() =>
+            {
+                self.warn_of_surroundings(call);
+                return Ok(());
+            }
             Some(Difference::Type) if entry.kind == EntryKind::Child => {
                 return Err(diverged(&format!("gave the child `{name}` another type than before")));
             }
@@ -127,6 +135,21 @@ impl Replay {
             entry.kind.name()
         ));
         Ok(())
+    }
+
+    /// The surroundings can hold the call's item, but just as well the name of a temporary directory,
+    /// which then differs for every call. So this never diverges, and warns once.
+    fn warn_of_surroundings(&mut self, Named { full, kind, .. }: &Named) {
+        if core::mem::replace(&mut self.has_other_surroundings, true) {
+            return;
+        }
+        let command = if *kind == EntryKind::Loop { "its command, " } else { "" };
+        self.warnings.push(format!(
+            "the {} `{full}` may get another call's result, because {command}its exported \
+             variables, its directory or its standard input may differ from an earlier attempt; \
+             {INPUT_ADVICE}",
+            kind.name()
+        ));
     }
 
     /// A function may do something new only after it has read its whole journal.

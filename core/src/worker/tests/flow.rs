@@ -25,6 +25,23 @@ fn halt(answer: Answer) -> HandlerExit {
 }
 
 #[test]
+fn other_surroundings_warn_once_and_hide_no_other_input() {
+    let of = |input: &[u8], rest: &[u8]| Fingerprint::of_input(input).surrounded_by(rest);
+    let entry = |name| {
+        JournalEntry::new(name, Step, EntryState::Succeeded, Bytes::new())
+            .with_fingerprint(of(b"pay", b"a"))
+    };
+    let mut replay = Replay::new(["pay", "pay#2", "pay#3", "pay#4"].map(entry).into());
+    for (surroundings, warnings) in [(b"a", 0), (b"b", 1), (b"c", 0)] {
+        let input = of(b"pay", surroundings);
+        assert!(matches!(replay.call(Call::Step { name: "pay".into(), input }), Answer::Return(_)));
+        assert_eq!(replay.take_warnings().len(), warnings);
+    }
+    let exit = halt(replay.call(Call::Step { name: "pay".into(), input: of(b"other", b"b") }));
+    assert_eq!(exit.suspension, Some(Suspension::Diverged));
+}
+
+#[test]
 fn unanswered_write_is_resent_and_answered_once() {
     let mut bench = WorkerHarness::joined(1);
     bench.open([5]);

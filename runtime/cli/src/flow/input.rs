@@ -1,14 +1,15 @@
-//! The input of a step or a loop: the arguments that a replay compares, and standard input.
+//! The input of a step or a loop: the data that a replay compares, and standard input.
 
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
 use std::io::{self, Read as _};
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::FileTypeExt as _;
 use std::sync::mpsc;
 use std::time::Duration;
 
+use dtask_client::platform::peek_stdin;
 use dtask_client::platform::relatives::has_own_input_pipe;
-use dtask_worker::flow_wire::SOCKET_VARIABLE;
+use dtask_worker::flow_wire::{SOCKET_VARIABLE, Surroundings};
 
 /// A pipe from `yes` or `tail -f` never ends, so only --stdin reads beyond these limits.
 const DRAIN_BYTES_MAX: u64 = 16 << 20;
@@ -28,6 +29,18 @@ pub(super) fn compared(words: &[impl AsRef<OsStr>]) -> Vec<u8> {
         present.fold(text.to_owned(), |text, (value, by)| text.replace(value, by)).into_bytes()
     };
     Vec::from_iter(words.iter().map(|word| stable(word.as_ref()))).join(&0_u8)
+}
+
+/// The surroundings of this call. `command` is the body of a loop.
+pub(super) fn surroundings(command: &[OsString]) -> Surroundings {
+    let text = |it: OsString| it.to_string_lossy().into_owned();
+    Surroundings {
+        variables: std::env::vars_os().map(|(name, value)| (text(name), text(value))).collect(),
+        directory: text(std::env::current_dir().unwrap_or_default().into()),
+        stdin: peek_stdin(),
+        stdin_inode: rustix::fs::fstat(io::stdin()).map_or(0, |it| it.st_ino),
+        command: compared(command),
+    }
 }
 
 /// Discards up to `bytes` of standard input, so that its writer does not get SIGPIPE.

@@ -39,7 +39,7 @@ pub(crate) struct StepArgs {
     /// failure with exit code 124
     #[arg(long, value_name = "DURATION")]
     timeout: Option<String>,
-    /// Do not compare the command and its arguments in a replay
+    /// Do not compare the command, its arguments and its surroundings in a replay
     #[arg(long)]
     any_input: bool,
     /// Read standard input to its end, also in a replay, so that a pipeline does not fail with
@@ -58,7 +58,8 @@ impl StepArgs {
         let mut words = self.command.iter().map(|word| word.to_string_lossy());
         let uses_key =
             self.retries.is_some() || words.any(|word| word.contains("DTASK_IDEMPOTENCY_KEY"));
-        Operation::Step { name: self.name.clone(), input, uses_key }
+        let surroundings = (!self.any_input).then(|| input::surroundings(&[]));
+        Operation::Step { name: self.name.clone(), input, uses_key, surroundings }
     }
 
     /// Runs the command with this idempotency key, and returns the next request and its data.

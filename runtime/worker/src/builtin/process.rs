@@ -226,6 +226,9 @@ impl ProcessSpec {
         }
         events.started().await;
         let child = group.child();
+        if let Some(flow) = &mut flow {
+            flow.started(&self.env, child.stdin.as_ref());
+        }
         let stdin = write_stdin(child.stdin.take(), std::mem::take(&mut self.stdin));
         let (stdout, stderr) = (child.stdout.take(), child.stderr.take());
         let mut captured = CapturedStdout::new(self.stdout, self.is_text);

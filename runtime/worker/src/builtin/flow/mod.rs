@@ -5,11 +5,14 @@
 
 pub(super) mod children;
 mod halt;
+mod inputs;
 mod output;
 mod socket;
 pub mod wire;
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
+use std::ffi::OsString;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
@@ -19,6 +22,7 @@ use dtask_core::frame::Assignment;
 use dtask_core::journal::{Fingerprint, JournalEntry, WriteResult};
 use dtask_core::worker::flow::{Answer, Call, Replay, StepRetries};
 use tokio::net::{UnixListener, UnixStream};
+use tokio::process::ChildStdin;
 use tokio::sync::mpsc;
 
 use super::secrets::SecretMask;
@@ -26,6 +30,7 @@ use crate::{AttemptLog, CallWarnings, ReplayedSteps};
 use children::Parent;
 pub(super) use halt::yielded;
 use halt::{Halt, fail, lost, overlap};
+use inputs::Inputs;
 use output::{CallFailure, last_line, next_state, recorded_failure, shell_code};
 pub(super) use socket::{dtask_directory, listen};
 use wire::{Channel, Operation, Reply, Request};
@@ -41,6 +46,7 @@ pub(super) struct Flow {
     /// Whether the latest step probably uses that key.
     uses_key: bool,
     parent: Parent,
+    inputs: Inputs,
     written: mpsc::UnboundedReceiver<WriteResult>,
     is_stopping: Arc<AtomicBool>,
     /// The calls in progress: the enclosing loops, outermost first, and then the current call.
@@ -117,6 +123,7 @@ impl Flow {
             uses_key: false,
             key: [format!("{task_id}:{run}:"), format!("@{}", scheduled_for.as_micros())],
             parent: Parent::new(queue, cwd),
+            inputs: Inputs::new(assignment.token, cwd),
             written,
             is_stopping: control.is_stopping.clone(),
             callers: Vec::new(),
@@ -125,6 +132,11 @@ impl Flow {
             halt: None,
         };
         Some((Box::new(flow), control))
+    }
+
+    /// Takes the variables and the standard input with which the command has started.
+    pub(super) fn started(&mut self, env: &BTreeMap<String, OsString>, stdin: Option<&ChildStdin>) {
+        self.inputs.started(env, stdin);
     }
 
     /// Answers calls until one halts the attempt, and then calls `kill`. The connections stay open,
@@ -325,14 +337,16 @@ impl Flow {
         }
         let child = |name: &str, task| self.parent.child(name, task, mask);
         Ok(Some(match operation {
-            Operation::Step { name, input, uses_key } => {
+            Operation::Step { name, input, uses_key, surroundings } => {
                 self.uses_key = uses_key;
-                Call::Step { name, input: fingerprint(input, mask) }
+                Call::Step { name, input: self.inputs.fingerprint(input, surroundings, mask) }
             }
             Operation::Sleep { name, ms } => Call::Sleep { name, ms },
             Operation::Event { name, timeout_ms } => Call::Event { name, timeout_ms },
             Operation::Changed { name } => Call::Changed(name),
-            Operation::Loop { name, input } => Call::Loop { name, input: fingerprint(input, mask) },
+            Operation::Loop { name, input, surroundings } => {
+                Call::Loop { name, input: self.inputs.fingerprint(input, surroundings, mask) }
+            }
             Operation::Call { name, task } => Call::Child { task: child(&name, task)?, name },
             Operation::Start { name, task } => Call::Start { task: child(&name, task)?, name },
             Operation::Join { handle } => Call::Join(handle),
@@ -429,9 +443,4 @@ impl Flow {
         self.callers.pop_if(|caller| caller.role.is_none());
         Ok(())
     }
-}
-
-/// Secrets are left out, so that rotating one changes nothing, and no hash of one is stored.
-fn fingerprint(input: Option<Vec<u8>>, mask: &SecretMask) -> Fingerprint {
-    input.map_or(Fingerprint::NONE, |input| Fingerprint::of_input(&mask.unnoted(input)))
 }

@@ -4,6 +4,7 @@
 //! The two ends can have different versions. A new field must be optional and safe to ignore.
 //! Anything else needs a new variant, which an older worker refuses.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 use std::pin::Pin;
@@ -58,6 +59,8 @@ pub enum Operation {
         /// Whether the step has its own retries, or its command names its idempotency key.
         #[serde(default)]
         uses_key: bool,
+        #[serde(default)]
+        surroundings: Option<Surroundings>,
     },
     Sleep {
         name: Box<str>,
@@ -74,6 +77,8 @@ pub enum Operation {
         name: Box<str>,
         /// The initial state, unless the call opts out of comparing it.
         input: Option<Vec<u8>>,
+        #[serde(default)]
+        surroundings: Option<Surroundings>,
     },
     Done,
     Call {
@@ -143,6 +148,20 @@ impl Operation {
                 | Self::First { .. }
         )
     }
+}
+
+/// The ways in which a script can pass an item to a step or a loop, besides the compared input.
+#[derive(Debug, Default, Deserialize, Serialize)]
+pub struct Surroundings {
+    /// The whole environment. Invalid UTF-8 is replaced.
+    pub variables: BTreeMap<String, String>,
+    /// The current directory, with symbolic links resolved.
+    pub directory: String,
+    /// Identifies the data on standard input. `None` if that cannot be read without consuming it.
+    pub stdin: Option<Vec<u8>>,
+    pub stdin_inode: u64,
+    /// The command of a loop.
+    pub command: Vec<u8>,
 }
 
 /// A child or a compensation, before the worker applies the defaults from its parent.
