@@ -121,6 +121,10 @@ impl Flow {
         let initial = self.encode(name, initial).await;
         let input = if self.any_input { Fingerprint::NONE } else { fingerprint(&initial) };
         let mut answer = self.ask(name, Call::Loop { name: name.into(), input }).await;
+        if !self.any_input {
+            let advice = "pass the item in the loop's state";
+            self.attempt.warn_of_captures(name, size_of_val(&body), advice).await;
+        }
         while let Answer::Iterate { state, .. } = &answer {
             let state = self.or_halt(name, json::read(state.as_ref().unwrap_or(&initial))).await;
             let flow = self.nested();

@@ -42,6 +42,8 @@ struct State {
     /// `None` once the function has ended.
     replay: Option<Replay>,
     replayed: ReplayedSteps,
+    /// An earlier attempt or run may have made calls, and no warning has said that they could differ.
+    may_mistake_calls: bool,
     /// The cause of the first halt. A halt that `replay` has decided overrides it.
     halt: Option<Failure>,
     /// Takes the answer to the write in flight.
@@ -65,8 +67,10 @@ where
 {
     fn begin(&self, mut assignment: Box<Assignment>, events: AttemptEvents) -> RunnerStart {
         let attempt = assignment.journal.take().map(|journal| {
-            let replay = Replay::new(journal).with_level_4(assignment.stores_error_class);
-            let state = Mutex::new(State { replay: Some(replay), ..State::default() });
+            let may_mistake_calls =
+                assignment.attempt > 1 || assignment.key_run.is_some() || !journal.is_empty();
+            let replay = Some(Replay::new(journal).with_level_4(assignment.stores_error_class));
+            let state = Mutex::new(State { replay, may_mistake_calls, ..State::default() });
             Arc::new(Attempt {
                 log: events.log().clone(),
                 warnings: CallWarnings::new(&assignment),
@@ -209,6 +213,23 @@ impl Attempt {
     /// [`ReplayedSteps::is_ambiguous`] for a step without an input.
     pub(super) fn is_ambiguous(&self, answer: &Answer) -> bool {
         self.state().replayed.is_ambiguous(answer, Fingerprint::NONE)
+    }
+
+    /// Warns, once in an attempt that continues a run, if a body has a hidden input.
+    ///
+    /// A list that has shrunk from 2 items to 1 makes the same calls as a function without a loop,
+    /// and Rust can inspect neither the loop nor a closure's values. Only its size shows that it has
+    /// some. A new step counts too, because a crash can leave no record of the use of its key.
+    pub(super) async fn warn_of_captures(&self, name: &str, captured_bytes: usize, advice: &str) {
+        if captured_bytes == 0 || !std::mem::take(&mut self.state().may_mistake_calls) {
+            return;
+        }
+        let warning = format!(
+            "`{name}` captures values that a replay cannot compare, so in a loop over a list that \
+             has changed it could get another item's result; {advice}, or use `Flow::any_input` \
+             if it has no such item"
+        );
+        self.warn(name, &warning).await;
     }
 
     /// Logs a warning about the call `name`, which can be a full name.

@@ -83,6 +83,9 @@ impl Flow {
     /// up to 4 MiB as JSON. A panic or a retryable failure ends the attempt, and the retry runs
     /// `body` again.
     ///
+    /// A replay cannot compare the values that `body` captures, and logs one warning about that. To
+    /// avoid it, name them in [`StepOptions::input`], or use [`Flow::any_input`].
+    ///
     /// # Errors
     /// The recorded failure, if `body` has returned [`Failure::for_good`].
     pub async fn step<T, F>(
@@ -94,7 +97,7 @@ impl Flow {
         T: Serialize + DeserializeOwned,
         F: Future<Output = Result<T, Failure>>,
     {
-        let answer = match self.begin_step(name, Fingerprint::NONE).await {
+        let answer = match self.begin_step(name, Fingerprint::NONE, size_of_val(&body)).await {
             Answer::RunStep(full) => self.try_step(&full, StepOptions::new(), body).await,
             recorded => recorded,
         };
@@ -115,7 +118,7 @@ impl Flow {
         T: Serialize + DeserializeOwned,
         F: Future<Output = Result<T, Failure>>,
     {
-        let mut answer = self.begin_step(name, options.input).await;
+        let mut answer = self.begin_step(name, options.input, size_of_val(&body)).await;
         while let Answer::RunStep(full) = answer {
             answer = self.try_step(&full, options, &body).await;
         }
@@ -144,13 +147,18 @@ impl Flow {
         self.or_halt(name, json::read(&entry_of(answer).value)).await
     }
 
-    async fn begin_step(&self, name: &str, input: Fingerprint) -> Answer {
+    async fn begin_step(&self, name: &str, input: Fingerprint, captured_bytes: usize) -> Answer {
         let input = if self.any_input { Fingerprint::NONE } else { input };
         let answer = self.ask(name, Call::Step { name: name.into(), input }).await;
-        if input == Fingerprint::NONE && !self.any_input && self.attempt.is_ambiguous(&answer) {
+        if input != Fingerprint::NONE || self.any_input {
+            return answer;
+        }
+        let advice = "pass the item to `StepOptions::input`";
+        self.attempt.warn_of_captures(name, captured_bytes, advice).await;
+        if self.attempt.is_ambiguous(&answer) {
             let warning = format!(
                 "several steps are named `{name}`, and a replay tells them apart only by their \
-                 order; put the item into the name or `StepOptions::input`, or use \
+                 order; pass the item to `StepOptions::input`, or use \
                  `Flow::any_input` if the order cannot change"
             );
             self.attempt.warn(name, &warning).await;

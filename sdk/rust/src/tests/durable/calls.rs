@@ -66,6 +66,34 @@ async fn new_step_warns_if_an_earlier_one_with_its_name_was_replayed() -> Result
 }
 
 #[tokio::test]
+async fn list_that_shrinks_to_one_item_warns_unless_nothing_is_hidden() -> Result<(), Error> {
+    let (worker, _) = worker(async |case, mut flow: Flow, _| {
+        let rows = if flow.context().attempt() == 1 { vec![1_u8, 2] } else { vec![2] };
+        for (index, row) in rows.into_iter().enumerate() {
+            let pay = async |_| Ok(row);
+            match case {
+                0 => flow.step("pay", pay).await?,
+                1 => flow.step(&format!("pay-{index}"), pay).await?,
+                2 => flow.repeat("pay", 0, async |_, _| Ok(ControlFlow::Break(row))).await?,
+                3 => flow.any_input().step("pay", pay).await?,
+                4 => flow.step_with("pay", StepOptions::new().input(row), pay).await?,
+                _ => flow.step("pay", async |_| Ok(0)).await?,
+            };
+            flow.sleep("nap", HOUR).await;
+        }
+        Ok(String::new())
+    });
+    let kit = Scheduler::start(NEW_YEAR, worker).await?;
+    for case in 0..6 {
+        outcome(&kit, case).await?;
+        let log = kit.client().log(&format!("main{case}")).await?;
+        assert_eq!(log.contains("captures values"), case < 3, "{case}: {log}");
+        assert_eq!(log.contains("has another input"), case == 4, "{case}: {log}");
+    }
+    Ok(())
+}
+
+#[tokio::test]
 async fn time_uuid_and_child_id_survive_a_replay_and_names_can_be_paths() -> Result<(), Error> {
     let (worker, effects) = worker(async |_, mut flow: Flow, effects: Effects| {
         assert_eq!(flow.is_replaying(), flow.context().attempt() > 1);
