@@ -265,3 +265,23 @@ test('a list that shrinks from 2 items to 1 warns without an input, and diverges
   assert.doesNotMatch(logOf(job), /`before`/);
   await client.cancel(job.id);
 });
+
+test('a list that shrinks from 2 items to 1 warns wherever its call is', async () => {
+  const calls: ((flow: DurableFlow, row: string, index: number) => unknown)[] = [
+    (flow, row) => flow.step('pay', () => row),
+    (flow, row, index) => flow.step(`pay-${index}`, () => row),
+    (flow, row) => flow.loop('pay', 0, () => flow.done(row)),
+  ];
+  for (const call of calls) {
+    const lines: string[] = [];
+    const job = await start(async (flow) => {
+      for (const [index, row] of (flow.context.attempt === 1 ? ['a', 'b'] : ['b']).entries()) {
+        await call(flow, row, index);
+        await flow.sleep('pause', '1s');
+      }
+    });
+    await job.result();
+    for await (const text of client.logs(job.id)) lines.push(String(text));
+    assert.match(lines.join(''), /`pay(-0)?` may be one of several in a loop/, String(call));
+  }
+});

@@ -9,7 +9,6 @@ import { Calls } from './replay/calls.js';
 import { changed, release } from './replay/changes.js';
 import type { Engine } from './replay/engine.js';
 import { Halts } from './replay/halts.js';
-import { loopedCalls } from './replay/looped-calls.js';
 import { loop } from './replay/loops.js';
 import { map } from './replay/maps.js';
 import { first } from './replay/races.js';
@@ -35,12 +34,7 @@ export class Replay {
       this.#reject?.(error);
       this.close();
     });
-    const reader = new Reader(
-      assignment.journal?.entries ?? [],
-      halts,
-      warn,
-      task.durable ? loopedCalls(task.durable) : new Set(),
-    );
+    const reader = new Reader(assignment.journal?.entries ?? [], halts, warn, task.durable);
     const writer = new Writer(token, writes, reader, halts);
     this.#engine = { task, scope, calls: new Calls(reader, halts, warn), halts, reader, writer, warn };
     this.#writes = writes;

@@ -19,14 +19,17 @@ export async function loop(
   const call = reader.name(given, 'loop');
   const name = call.full;
   const place = placeOf(task, 'loops', given);
-  const input = optionsOf(call, options, warn).anyInput ? 0 : ofEncoded(() => serialize(initial, place));
+  const { anyInput } = optionsOf(call, options, warn);
+  const input = anyInput ? 0 : ofEncoded(() => serialize(initial, place));
   const recorded = reader.take(name, 'loop');
+  const below = recorded ? [] : reader.unreadBelow(name);
+  if (!anyInput) reader.checkUncompared(call, body, Boolean(recorded) || below.length > 0);
   if (recorded) {
     reader.compare(call, input, recorded);
     return read(recorded, place);
   }
   halts.checkBody(name, body);
-  const start = reader.unreadBelow(name).find((it) => /\/\d+$/.test(it));
+  const start = below.find((it) => /\/\d+$/.test(it));
   const resumed = start === undefined ? undefined : reader.take(start, 'loop');
   if (resumed) reader.compare(call, input, resumed);
   // The later entries still descend from the recorded initial state.

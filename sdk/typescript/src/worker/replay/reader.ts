@@ -1,5 +1,6 @@
 // Finds the entry of a call by its name, and checks that the same call has recorded it.
 import { inspect } from 'node:util';
+import { CallSites } from './call-sites.js';
 import { STARTED, type Entry, type Kind } from './entries.js';
 import { difference } from './fingerprint.js';
 import type { Halts } from './halts.js';
@@ -21,6 +22,7 @@ interface Namesakes {
 
 /** A call that has been given its full name. */
 export interface Named {
+  given: string;
   /** The escaped name, without loops or a number. */
   own: string;
   full: string;
@@ -54,10 +56,12 @@ export class Reader {
   #byParent: Map<string, string[]> | undefined;
   readonly #halts: Halts;
   readonly #warn: Warn;
-  readonly #looped: Set<string>;
+  readonly #sites: CallSites;
+  #hasUnknownSite = false;
 
-  constructor(entries: Entry[], halts: Halts, warn: Warn, looped: Set<string>) {
-    [this.#halts, this.#warn, this.#looped] = [halts, warn, looped];
+  /** `code` is the durable function. */
+  constructor(entries: Entry[], halts: Halts, warn: Warn, code: object | undefined) {
+    [this.#halts, this.#warn, this.#sites] = [halts, warn, code ? CallSites.of(code) : new CallSites()];
     for (const entry of entries) {
       const isGuard = entry.kind === 'change' && !/#released(#\d+)?$/.test(entry.name);
       (isGuard ? this.#guards : this.#unread).set(entry.name, entry);
@@ -102,11 +106,11 @@ export class Reader {
     const own = this.escaped(given) + suffix;
     let used = uses.get(own);
     if (!used) uses.set(own, (used = { count: 0 }));
-    const namesakes = (used[kind] ??= { count: 0, isInLoop: this.#looped.has(given) });
+    const namesakes = (used[kind] ??= { count: 0, isInLoop: this.#sites.looped.has(given) });
     if (namesakes.isMismatched) throw this.#otherInput(kind, prefix + own);
     namesakes.count++;
     const full = this.checkLength(++used.count > 1 ? `${prefix}${own}#${used.count}` : prefix + own);
-    return { own, full, kind, namesakes };
+    return { given, own, full, kind, namesakes };
   }
 
   escaped(name: string): string {
@@ -174,6 +178,29 @@ export class Reader {
     this.#warn(
       `other input ${call.kind} ${call.own}`,
       `the ${entry.kind} \`${entry.name}\` has another input than when it ${outcome}; ${INPUT_ADVICE}`,
+    );
+  }
+
+  /**
+   * Warns if the body of a step or a loop may work on an item that a replay does not compare. `isKnown` says that
+   * an earlier attempt has recorded or started the call.
+   */
+  checkUncompared({ given, own, kind, namesakes }: Named, body: unknown, isKnown: boolean): void {
+    const isRepeated = kind === 'step' && (namesakes.count === 2 || (isKnown && namesakes.isInLoop));
+    if (!isRepeated && (!isKnown || this.#hasUnknownSite || this.#sites.isDistinct(given, body))) return;
+    const item = kind === 'step' ? 'as plain data in { input }' : "in the loop's state";
+    const advice = `pass each item ${item}, or pass { anyInput: true } if the order is fixed`;
+    if (isRepeated) {
+      const problem = `the steps named \`${own}\` are matched by order only, so they take each other's results`;
+      return this.#warn(`order ${own}`, `${problem} if their items change between replays; ${advice}`);
+    }
+    if (kind === 'step' && namesakes.count > 1) return;
+    // One warning is enough, because the names may be made at run time.
+    this.#hasUnknownSite = true;
+    this.#warn(
+      'unknown site',
+      `the ${kind} \`${own}\` may be one of several in a loop, and a replay cannot compare the values that it ` +
+        `captures, so it gets another item's result if the list has changed; ${advice}`,
     );
   }
 

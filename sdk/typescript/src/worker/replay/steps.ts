@@ -28,7 +28,7 @@ export async function step(engine: Engine, given: string, body: Body, extra: unk
   let failures = readTimers(engine, name);
   const started = reader.takeStarted(name);
   const recorded = reader.take(name, 'step');
-  if (!fingerprint && !options.anyInput) warnIfMatchedByOrder(engine, call, recorded ?? started);
+  if (!fingerprint && !options.anyInput) reader.checkUncompared(call, body, Boolean(recorded ?? started));
   if (recorded) {
     reader.compare(call, fingerprint, recorded);
     return read(recorded, place);
@@ -93,15 +93,6 @@ function readTimers({ calls, reader }: Engine, name: string): number {
     if (!timer) return failures;
     if (timer.state === 'pending') throw calls.suspend(timer.name);
   }
-}
-
-function warnIfMatchedByOrder({ warn }: Engine, { own, namesakes }: Named, earlier: Entry | undefined): void {
-  if (namesakes.count !== 2 && !(earlier && namesakes.isInLoop)) return;
-  warn(
-    `order ${own}`,
-    `the steps named \`${own}\` are matched by order only, so they take each other's results if their items ` +
-      'change between replays; pass each item as plain data in { input }, or pass { anyInput: true } if the order is fixed',
-  );
 }
 
 async function runBody(
