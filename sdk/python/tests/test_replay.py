@@ -307,6 +307,70 @@ def test_repeated_step_without_a_comparable_input_warns(more: tuple[str, ...]) -
     assert run.log.count("warning") == run.log.count("`pay` is repeated, but has no comparable input") == 1
 
 
+class Bill:
+    """A replay cannot compare its instances."""
+
+
+async def object_in_for(flow: Flow) -> None:
+    for bill in [Bill() for _ in unpaid]:
+        await flow.step("pay", pay, bill, "EUR")
+        await flow.sleep("pause", 1)
+
+
+async def object_in_while(flow: Flow) -> None:
+    bills = [Bill() for _ in unpaid]
+    while bills:
+        await flow.step("pay", pay, bills.pop())
+        await flow.sleep("pause", 1)
+
+
+async def object_by_position(flow: Flow) -> None:
+    for index, bill in enumerate(Bill() for _ in unpaid):
+        await flow.step(f"pay-{index}", lambda: pay(bill))
+        await flow.sleep("pause", 1)
+
+
+async def object_in_loop(flow: Flow) -> None:
+    for bill in [Bill() for _ in unpaid]:
+        await flow.loop("pay", 0, lambda _: stop(bill))
+        await flow.sleep("pause", 1)
+
+
+async def value_in_loop(flow: Flow) -> None:
+    for name in unpaid:
+        await flow.loop("pay", 0, lambda _: stop(name))
+        await flow.sleep("pause", 1)
+
+
+@pytest.mark.parametrize("function", [object_in_for, object_in_while, object_by_position, object_in_loop, value_in_loop])
+def test_list_that_shrinks_to_one_hidden_item_warns(function: Callable[..., Any]) -> None:
+    run, unpaid[:] = Run(function), "ab"
+    run.attempt()
+    del unpaid[0]
+    run.result()
+    assert run.log.count("warning") == 1 and "`pay" in run.log
+
+
+def test_object_that_is_no_item_causes_no_warning() -> None:
+    async def pay_all(flow: Flow) -> None:
+        connection = Bill()
+        await flow.step("open", pay, Bill())
+        for name in "ab":
+            await flow.step("pay", pay, connection, name)
+            await flow.step(f"mail {name}", pay, Bill())
+
+            async def poll(tries: int) -> Any:
+                await flow.step("poll", pay, connection, name)
+                await flow.sleep("pause", 1)
+                return flow.done() if tries else 1
+
+            await flow.loop("settle", 0, poll)
+        await flow.sleep("pause", 1)
+
+    (run := Run(pay_all)).result()
+    assert run.log == ""
+
+
 def test_fingerprints_never_change() -> None:
     """Journals hold these numbers, whatever the hash seed and the version of Python are."""
 

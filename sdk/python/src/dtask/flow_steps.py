@@ -182,23 +182,26 @@ class Steps:
         if differs:
             self._replay.compare(call, input.fingerprint, entry)
         if input.skipped:
-            self._warn_if_matched_by_order(call, input)
+            self.warn_if_matched_by_order(call, input)
         return differs
 
-    def _warn_if_matched_by_order(self, call: Named, input: StepInput) -> None:
+    def warn_if_matched_by_order(self, call: Named, input: StepInput) -> None:
+        """Call this for a replayed step or loop whose body has objects that cannot be compared."""
         previous, self._replayed[call.given] = self._replayed.get(call.given), input
         if previous is None:
-            objects = (it for it in input.skipped if not (is_immutable(it) or self.surroundings.is_shared(it)))
-            is_unclear = not input.fingerprint and any(True for _ in objects) and self._replay.is_repeated(call)
+            objects = [it for it in input.skipped if not (is_immutable(it) or self.surroundings.is_shared(it))]
+            if not objects:
+                return
+            is_unclear = not input.fingerprint and self._replay.is_repeated(call)
+            # A list that has shrunk from 2 items to 1 leaves no second call with which to compare the input.
+            is_unclear |= not self._replay.has_second(call) and self._replay.site.may_be_item(call.given, objects)
         else:
             is_alike = call.is_repeated and previous.fingerprint == input.fingerprint
             is_unclear = is_alike and any(map(operator.is_not, previous.skipped, input.skipped))
         if is_unclear:
-            problem = f"the step `{call.given}` is repeated, but has no comparable input, so only their order tells"
-            remedy = (
-                "pass an id as an argument or in the name, or use flow.options(any_input=True) if the order is fixed"
-            )
-            self._replay.warn("order", call.full, f"{problem} its calls apart; {remedy}")
+            problem = f"`{call.given}` is repeated, but has no comparable input, so only their order tells its calls apart"
+            remedy = "pass an id instead of the object, or use flow.options(any_input=True) if the order is fixed"
+            self._replay.warn("order", call.full, f"{problem}; {remedy}")
 
     def _try(
         self, name: str, function: Callable[..., Any], arguments: Any, keywords: Any, timeout_ms: int | None

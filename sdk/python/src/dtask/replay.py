@@ -163,6 +163,12 @@ class Replay:
     def compare(self, call: Named, fingerprint: int, entry: w.JournalEntry) -> None:
         """Checks that `call` has recorded `entry`. The input of a single call may just contain a timestamp."""
         recorded = entry.fingerprint
+        if entry.kind == w.ENTRY_KIND_LOOP:
+            # The body may capture a timestamp instead of an item, so a difference there never diverges.
+            if fingerprint >> INPUT_BITS and recorded >> INPUT_BITS not in (0, fingerprint >> INPUT_BITS):
+                problem = f"the loop `{call.given}` may get another call's result, because its body captures other values"
+                self.warn("captured", call.full, f"{problem} than in an earlier attempt; {_INPUT_ADVICE}")
+            recorded, fingerprint = recorded & INPUT_MASK, fingerprint & INPUT_MASK
         if recorded == fingerprint or not fingerprint & INPUT_MASK or entry.state == w.ENTRY_STATE_RESET:
             return
         has_other_type = recorded >> INPUT_BITS not in (0, fingerprint >> INPUT_BITS)
@@ -183,8 +189,11 @@ class Replay:
 
     def is_repeated(self, call: Named) -> bool:
         """A `for` loop counts too, because a list that has shrunk from 2 items to 1 leaves no second call."""
+        return call.is_repeated or self.has_second(call) or self.site.repeats(call.given)
+
+    def has_second(self, call: Named) -> bool:
         second = self._unread.get(f"{call.full}#2")
-        return call.is_repeated or (second is not None and second.kind == call.kind) or self.site.repeats(call.given)
+        return second is not None and second.kind == call.kind
 
     def recordable(self, fingerprint: int) -> int:
         """The fingerprint for a new entry. After a lost change, a replay may rightly compute another input."""
@@ -300,7 +309,7 @@ class Replay:
         if state := self.take(f"{call.full}/{number}", w.ENTRY_KIND_LOOP):
             self.compare(call, fingerprint, state)
         # The later entries still descend from the recorded initial state.
-        fingerprint = state.fingerprint if state else self.recordable(fingerprint)
+        fingerprint = state.fingerprint if state else 0 if self._has_lost_change else fingerprint
         self.scopes.append(Scope(call.full, number, fingerprint=fingerprint))
         return state
 

@@ -225,7 +225,8 @@ class StepInput:
             self._add_argument(f"the variable `{name}`", value)
 
     def _skip(self, value: object) -> None:
-        if not issubclass(type(value), (type, ModuleType, FunctionType)):
+        # The SDK's own objects, such as the flow, are no items.
+        if not (issubclass(kind := type(value), (type, ModuleType, FunctionType)) or str(kind.__module__).startswith("dtask.")):
             self.skipped.append(value)
 
     def _watch(self, label: str, value: object) -> None:
