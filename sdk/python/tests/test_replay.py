@@ -342,7 +342,9 @@ async def value_in_loop(flow: Flow) -> None:
         await flow.sleep("pause", 1)
 
 
-@pytest.mark.parametrize("function", [object_in_for, object_in_while, object_by_position, object_in_loop, value_in_loop])
+@pytest.mark.parametrize(
+    "function", [object_in_for, object_in_while, object_by_position, object_in_loop, value_in_loop]
+)
 def test_list_that_shrinks_to_one_hidden_item_warns(function: Callable[..., Any]) -> None:
     run, unpaid[:] = Run(function), "ab"
     run.attempt()

@@ -263,6 +263,9 @@ test('a list that shrinks from 2 items to 1 warns without an input, and diverges
   const job = await start(nothing, shrinking);
   assert.match(logOf(job), /`unchecked` are matched by order only[^]*DIVERGED: .* `checked`/);
   assert.doesNotMatch(logOf(job), /`before`/);
+  const { problems } = await check({ tasks: [shrinking], client, print: nothing });
+  process.exitCode = 0;
+  assert.match(problems[0]?.error ?? 'it passed', /DIVERGED: .* `checked`/);
   await client.cancel(job.id);
 });
 

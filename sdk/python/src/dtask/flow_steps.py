@@ -199,7 +199,9 @@ class Steps:
             is_alike = call.is_repeated and previous.fingerprint == input.fingerprint
             is_unclear = is_alike and any(map(operator.is_not, previous.skipped, input.skipped))
         if is_unclear:
-            problem = f"`{call.given}` is repeated, but has no comparable input, so only their order tells its calls apart"
+            problem = (
+                f"`{call.given}` is repeated, but has no comparable input, so only their order tells its calls apart"
+            )
             remedy = "pass an id instead of the object, or use flow.options(any_input=True) if the order is fixed"
             self._replay.warn("order", call.full, f"{problem}; {remedy}")
 

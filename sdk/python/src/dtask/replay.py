@@ -166,7 +166,9 @@ class Replay:
         if entry.kind == w.ENTRY_KIND_LOOP:
             # The body may capture a timestamp instead of an item, so a difference there never diverges.
             if fingerprint >> INPUT_BITS and recorded >> INPUT_BITS not in (0, fingerprint >> INPUT_BITS):
-                problem = f"the loop `{call.given}` may get another call's result, because its body captures other values"
+                problem = (
+                    f"the loop `{call.given}` may get another call's result, because its body captures other values"
+                )
                 self.warn("captured", call.full, f"{problem} than in an earlier attempt; {_INPUT_ADVICE}")
             recorded, fingerprint = recorded & INPUT_MASK, fingerprint & INPUT_MASK
         if recorded == fingerprint or not fingerprint & INPUT_MASK or entry.state == w.ENTRY_STATE_RESET:

@@ -226,7 +226,10 @@ class StepInput:
 
     def _skip(self, value: object) -> None:
         # The SDK's own objects, such as the flow, are no items.
-        if not (issubclass(kind := type(value), (type, ModuleType, FunctionType)) or str(kind.__module__).startswith("dtask.")):
+        if not (
+            issubclass(kind := type(value), (type, ModuleType, FunctionType))
+            or str(kind.__module__).startswith("dtask.")
+        ):
             self.skipped.append(value)
 
     def _watch(self, label: str, value: object) -> None:

@@ -9,7 +9,8 @@ import { pages } from '../pages.js';
 import type { Runnable } from '../task.js';
 import { TaskService as service, message } from '../wire/schema.js';
 import type { AttemptAssignment, JournalEntry, Run, Task, TaskStatus } from '../wire/schema.js';
-import type { Warn } from '../worker/replay/warnings.js';
+import { CallSites } from '../worker/replay/call-sites.js';
+import { UNKNOWN_SITE, type Warn } from '../worker/replay/warnings.js';
 import { Writes, type Write } from '../worker/writes.js';
 import { nextToken, runAssignment } from './attempt.js';
 
@@ -67,6 +68,8 @@ export async function check(options: CheckOptions): Promise<Checked> {
         middleware,
         warnings.set.bind(warnings),
       );
+      // This one says nothing about the new code, and would be repeated for every run.
+      warnings.delete(UNKNOWN_SITE);
       for (const warning of warnings.values()) {
         (checked.warnings ??= []).push({ taskId: task.id, run: run.run, warning });
         print(`task ${task.id}, run ${run.run}: warning: ${warning}`);
@@ -181,6 +184,7 @@ async function replay(
       hasEnded = true;
     }
   };
+  if (code.durable) CallSites.share(code.durable, durable);
   // A child that a retry has reset is written again while later entries are still unread.
   const reset = new Set(
     assignment.journal?.entries.filter((it) => it.state === 'reset').map((it) => it.name),

@@ -53,6 +53,11 @@ export class CallSites {
     return sites;
   }
 
+  /** Makes a wrapper count as the function that it calls. */
+  static share(code: object, wrapper: object): void {
+    found.set(wrapper, CallSites.of(code));
+  }
+
   /** Whether the source shows that this step or loop cannot meet the entry of another item. */
   isDistinct(name: string, body: unknown): boolean {
     const byName = this.#byName.get(name);

@@ -5,7 +5,7 @@ import { STARTED, type Entry, type Kind } from './entries.js';
 import { difference } from './fingerprint.js';
 import type { Halts } from './halts.js';
 import { escapeName } from './names.js';
-import type { Warn } from './warnings.js';
+import { UNKNOWN_SITE, type Warn } from './warnings.js';
 
 const FULL_NAME_BYTES_MAX = 512;
 const INPUT_ADVICE =
@@ -198,7 +198,7 @@ export class Reader {
     // One warning is enough, because the names may be made at run time.
     this.#hasUnknownSite = true;
     this.#warn(
-      'unknown site',
+      UNKNOWN_SITE,
       `the ${kind} \`${own}\` may be one of several in a loop, and a replay cannot compare the values that it ` +
         `captures, so it gets another item's result if the list has changed; ${advice}`,
     );

@@ -6,6 +6,9 @@ import type { Scope } from '../scope.js';
 /** `key` names the cause and the call, without the numbers of its uses and iterations. */
 export type Warn = (key: string, message: string) => void;
 
+/** The key of the warning about a call that may be in a loop, although nothing has differed. */
+export const UNKNOWN_SITE = 'unknown site';
+
 /** Logs each key once in the attempt's log, and once for the task type in the worker's log. */
 export function logWarnings(scope: Scope): Warn {
   const logged = new Set<string>();
