@@ -2,6 +2,7 @@
 //! (P19.8).
 
 mod codec;
+mod coverage;
 mod unfinished;
 
 use alloc::boxed::Box;
@@ -14,6 +15,7 @@ use bytes::Bytes;
 use self::codec::encode;
 pub(crate) use self::codec::{CopiedRow, needs_level_4, read};
 pub use self::codec::{copy_for_level_3, copy_has_entries, copy_without_keys};
+use self::coverage::Coverage;
 use super::{JournalAction, JournalChange};
 use crate::id::RunNumber;
 use crate::journal::{self, EntryKind, EntryState, JournalEntry, StartedStep, is_below};
@@ -41,6 +43,11 @@ pub enum CopyError {
          retry would repeat"
     )]
     MaybeNotUndone { call: Box<str>, undo: Box<str> },
+    #[error(
+        "the run was compensated, but `{0}` has no `undo` right before it, so a retry would repeat \
+         work that may not have been undone"
+    )]
+    WithoutUndo(Box<str>),
     #[error("the recorded results belong to another payload, because the task has been changed")]
     OtherPayload,
     #[error(
@@ -77,10 +84,7 @@ pub struct JournalCopy {
     is_restored: bool,
     has_written_since_restore: bool,
     repeats_all: bool,
-    has_undo: bool,
-    /// A call before the first undo, whose work no compensation covers for certain.
-    /// Programs register an undo before or after its step.
-    unguarded: Option<Box<str>>,
+    coverage: Coverage,
     /// The first undo that was released. It is always copied, so that a later retry knows of it too.
     released: Option<Box<str>>,
     /// The names and values of the events that no wait has taken, oldest first.
@@ -150,7 +154,7 @@ impl JournalCopy {
             (Some(kind), Some(state)) => {
                 let entry = row.entry(kind, state);
                 self.add_entry(entry.clone());
-                self.note_coverage(&entry);
+                self.note_coverage(&entry, row.token.is_none());
             }
             _ if row.action == JournalAction::Forgotten && !self.has_reached_from => {
                 self.forget(&row.name)
@@ -182,11 +186,14 @@ impl JournalCopy {
     }
 
     /// Looks for work that no compensation covers.
-    fn note_coverage(&mut self, entry: &JournalEntry) {
-        self.has_undo |= entry.kind == EntryKind::Undo;
-        if unfinished::is_work(entry) && !self.has_undo {
-            self.unguarded = Some(entry.name.clone());
-        } else if let Some(undo) = entry.released_undo().filter(|_| !self.has_reached_from) {
+    fn note_coverage(&mut self, entry: &JournalEntry, is_copied: bool) {
+        let is_new = self.entries.get(&entry.name).is_some_and(|it| it.added == self.position);
+        let call = journal::event_of(self.call_of(&entry.name));
+        // The steps of a loop have their own rows, unless an earlier run has made them.
+        if entry.kind != EntryKind::Loop || is_copied {
+            self.coverage.add(entry, call, is_new);
+        }
+        if let Some(undo) = entry.released_undo().filter(|_| !self.has_reached_from) {
             self.released.get_or_insert_with(|| undo.into());
         }
     }
@@ -323,17 +330,16 @@ impl JournalCopy {
         } else if let Some(name) = self.failed_compensation.take().filter(|_| self.from.is_none()) {
             return Err(CopyError::NotUndone(name));
         }
-        match (
-            undone.filter(|_| !Bug::RetryReusesUndoneStep.is_on()).cloned(),
-            self.unguarded.take().or_else(|| self.step_in_doubt()),
-        ) {
-            (Some(undo), _) if self.from.is_some() => Err(CopyError::Compensated(undo)),
-            (Some(_), _) if self.released.is_some() => {
-                Err(CopyError::Released(self.released.take().unwrap_or_default()))
-            }
-            (Some(undo), Some(call)) => Err(CopyError::MaybeNotUndone { call, undo }),
-            (Some(_), None) => Ok(Vec::new()),
-            (None, _) => Ok(rows.into_values().collect()),
+        let Some(undo) = undone.filter(|_| !Bug::RetryReusesUndoneStep.is_on()).cloned() else {
+            return Ok(rows.into_values().collect());
+        };
+        let without_undo = self.coverage.without_undo.take().or_else(|| self.step_in_doubt());
+        match (self.released.take(), without_undo, self.coverage.before_undos.take()) {
+            _ if self.from.is_some() => Err(CopyError::Compensated(undo)),
+            (Some(released), ..) => Err(CopyError::Released(released)),
+            (None, Some(call), _) => Err(CopyError::WithoutUndo(call)),
+            (None, None, Some(call)) => Err(CopyError::MaybeNotUndone { call, undo }),
+            (None, None, None) => Ok(Vec::new()),
         }
     }
 

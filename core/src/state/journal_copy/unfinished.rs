@@ -87,24 +87,29 @@ impl JournalCopy {
     }
 
     /// The task ids of the children without a success that a plain retry starts again. With `all`,
-    /// also those whose failure it would reuse.
-    pub fn failed_children(&self, all: bool) -> impl Iterator<Item = &str> {
+    /// also those whose failure it would reuse. Each comes with whether a compensation has covered it.
+    pub fn failed_children(&self, all: bool) -> impl Iterator<Item = (&str, bool)> {
         let failed = self.entries.values().filter(move |it| {
             it.entry.kind == EntryKind::Child
                 && matches!(it.entry.state, EntryState::Failed | EntryState::Cancelled)
                 && (all || self.reused(it).is_none_or(|it| it.state == EntryState::Reset))
         });
-        failed.map(|it| child_failure(&it.entry.value).0).filter(|id| !id.is_empty())
+        let children = failed.map(|Recorded { entry, .. }| {
+            let has_undo = self.coverage.covers(event_of(self.call_of(&entry.name)));
+            (child_failure(&entry.value).0, has_undo && self.is_compensated())
+        });
+        children.filter(|(id, _)| !id.is_empty())
     }
 
     /// A call whose effect would be repeated if this run started over with new idempotency keys.
-    /// With `is_covered`, a compensation of an ancestor has run, so its successes count as undone,
+    /// With `is_covered`, the compensation of an ancestor covers it, so its successes count as undone,
     /// unless their own compensation has failed or was released.
     pub fn lasting_work(&self, is_covered: bool) -> Option<Box<str>> {
         if is_covered || self.is_compensated() {
-            let unguarded = if is_covered { &None } else { &self.unguarded };
-            let doubts = [&self.failed_compensation, &self.released, unguarded];
-            return doubts.into_iter().flatten().next().cloned().or_else(|| self.step_in_doubt());
+            let uncovered = [&self.coverage.before_undos, &self.coverage.without_undo];
+            let doubts = [&self.failed_compensation, &self.released].into_iter();
+            let doubts = doubts.chain(uncovered.into_iter().filter(|_| !is_covered));
+            return doubts.flatten().next().cloned().or_else(|| self.step_in_doubt());
         }
         let done = self.entries.values().filter(|Recorded { entry, .. }| {
             is_work(entry) && entry.state == EntryState::Succeeded

@@ -88,7 +88,7 @@ pub(super) async fn note_reused(client: &Client, task: &v1::Task) {
     }
     // The value of that row is the number of the run whose keys are kept.
     out::note(match copied.is_some_and(|row| !journal.changes[row].value.is_empty()) {
-        true => "steps keep their idempotency keys, but the steps of a repeated child get new ones",
+        true => "steps keep their idempotency keys",
         false => "steps get new idempotency keys, so an effect that was not undone happens again",
     });
     if let Some(v1::JournalChange { name, .. }) = failure {
@@ -101,7 +101,7 @@ pub(super) async fn note_reused(client: &Client, task: &v1::Task) {
 
 /// Names the recorded steps and children of a run that its retry has not reused.
 fn note_repeated(old: &[v1::JournalChange], reused: &BTreeSet<&str>) {
-    let mut repeated = Vec::new();
+    let (mut repeated, mut has_child) = (Vec::new(), false);
     for (v1::JournalChange { name, kind, action, .. }, before) in
         old.iter().zip([None].into_iter().chain(old.iter().map(Some)))
     {
@@ -114,6 +114,7 @@ fn note_repeated(old: &[v1::JournalChange], reused: &BTreeSet<&str>) {
             && !is_reused
         {
             repeated.push(name);
+            has_child |= kind == "child";
         }
     }
     let more = match repeated.len().saturating_sub(FAILURES_MAX) {
@@ -123,6 +124,11 @@ fn note_repeated(old: &[v1::JournalChange], reused: &BTreeSet<&str>) {
     repeated.truncate(FAILURES_MAX);
     if !repeated.is_empty() {
         out::note(&format!("these calls run again: `{}`{more}", repeated.join("`, `")));
+    }
+    if has_child {
+        out::note(
+            "a child that runs again has a new id, so a key that it derives from that is new",
+        );
     }
 }
 

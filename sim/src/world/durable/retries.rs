@@ -61,7 +61,10 @@ impl World {
             Err(CopyError::MapItem(name)) if name.contains('/') => return None,
             Err(CopyError::Superseded(_)) if number.0 < task.runs_count => return None,
             Err(
-                CopyError::NotUndone(_) | CopyError::Released(_) | CopyError::MaybeNotUndone { .. },
+                CopyError::NotUndone(_)
+                | CopyError::Released(_)
+                | CopyError::MaybeNotUndone { .. }
+                | CopyError::WithoutUndo(_),
             ) if !record.compensations().is_empty() => {
                 return None;
             }

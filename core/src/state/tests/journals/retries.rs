@@ -95,6 +95,25 @@ fn race_is_repeated_as_a_whole_only_if_its_winner_failed() {
 }
 
 #[test]
+fn undo_covers_only_the_calls_with_the_name_of_the_next_one() {
+    for (later, refused) in [
+        (&["reserve", "reserve#2", "uuid"][..], None),
+        (&["l/1/reserve", "l/2/reserve"], None),
+        (&["reserve", "charge", "mail"], Some("charge")),
+    ] {
+        let mut run = Run::new();
+        run.spawn(vec![task_entry("unreserve", Undo)]);
+        later.iter().for_each(|name| run.add(result(name, Step, "")));
+        // A child that has failed is the reason for the retry.
+        let ship = run.spawn(vec![task_entry("ship", Child)])[0];
+        run.complete(ship, AttemptOutcome::Failed, "");
+        run.fail();
+        run.complete(run.spawned("unreserve"), AttemptOutcome::Succeeded, "");
+        assert_eq!(run.retry(None).err(), refused.map(|it| CopyError::WithoutUndo(it.into())));
+    }
+}
+
+#[test]
 fn compensated_work_is_never_reused() {
     let compensated = || {
         let mut run = Run::new();

@@ -53,7 +53,7 @@ fn failure_is_reused_if_a_step_has_used_its_key_since() {
 
 #[test]
 fn compensated_run_needs_a_choice_if_a_step_without_an_undo_may_have_lost_its_reply() {
-    let doubt = CopyError::MaybeNotUndone { call: "pay".into(), undo: "u".into() };
+    let doubt = CopyError::WithoutUndo("pay".into());
     for (has_other_step, class, refusal) in [
         (true, "TimeoutError", Some(doubt)),
         (true, "dtask.Fail", None),
@@ -110,7 +110,7 @@ fn step_that_changed_code_has_displaced_stays_in_doubt() {
     }
     run.fail();
     run.complete(run.spawned("u"), AttemptOutcome::Succeeded, "");
-    let doubt = CopyError::MaybeNotUndone { call: "pay".into(), undo: "u".into() };
+    let doubt = CopyError::WithoutUndo("pay".into());
     assert_eq!(run.retry(None), Err(doubt));
 }
 

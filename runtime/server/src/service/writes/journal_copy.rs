@@ -87,6 +87,10 @@ impl Api {
                 );
                 ApiError::invalid("all_steps", error.to_string(), hint)
             }
+            CopyError::WithoutUndo(_) => {
+                let hint = format!("if that is safe, or once you have undone it: {ALL_STEPS}");
+                ApiError::invalid("all_steps", error.to_string(), hint)
+            }
             CopyError::Invalid => incomplete(run, "is too large or damaged"),
             CopyError::Restored => incomplete(run, "has two versions, because of a restore"),
             CopyError::NotUndone(_) | CopyError::Released(_) => {
@@ -116,9 +120,8 @@ impl Api {
     /// Refuses a plain retry that could repeat the work of a durable child, which starts again with an
     /// empty journal and new idempotency keys.
     async fn check_children_can_restart(&self, parent: &JournalCopy) -> Result<(), ApiError> {
-        let is_covered = parent.is_compensated();
         let mut unchecked =
-            self.maybe_durable(parent.failed_children(is_covered), is_covered).await?;
+            self.maybe_durable(parent.failed_children(parent.is_compensated())).await?;
         while let Some((id, is_covered)) = unchecked.pop() {
             let unknown = || {
                 let detail = "may repeat its steps, but the history database no longer has it";
@@ -136,27 +139,29 @@ impl Api {
                 let detail = format!("so repeat `{call}`, which may not have been undone");
                 return Err(repeats_child(&id, &detail));
             }
-            let is_covered = is_covered || journal.is_compensated();
-            unchecked.extend(self.maybe_durable(journal.failed_children(true), is_covered).await?);
+            let children = Vec::from_iter(journal.failed_children(true));
+            let children = children.into_iter().map(|(id, has_undo)| (id, has_undo || is_covered));
+            unchecked.extend(self.maybe_durable(children).await?);
         }
         Ok(())
     }
 
     /// Drops the children that a few queries show to be plain tasks, as those of a large map mostly
-    /// are. Returns the id of each other one, with `is_covered`.
+    /// are. Each child is an id, and whether a compensation covers it.
     async fn maybe_durable(
         &self,
-        ids: impl Iterator<Item = &str>,
-        is_covered: bool,
+        children: impl Iterator<Item = (&str, bool)>,
     ) -> Result<Vec<(Box<str>, bool)>, ApiError> {
-        let (ids, mut left) = (Vec::from_iter(ids.map(Box::<str>::from)), Vec::new());
-        for ids in ids.chunks(CHILDREN_PER_QUERY) {
-            let rows = self.current_history().await?.small_tasks(ids.to_vec(), 0).await;
+        let children =
+            Vec::from_iter(children.map(|(id, covered)| (Box::<str>::from(id), covered)));
+        let mut left = Vec::new();
+        for children in children.chunks(CHILDREN_PER_QUERY) {
+            let ids = children.iter().map(|(id, _)| id.clone()).collect();
+            let rows = self.current_history().await?.small_tasks(ids, 0).await;
             let rows = rows.map_err(|away| self.history_failed(&away))?;
             let plain = rows.iter().filter(|it| !it.profile.conditions().needs.durable);
             let plain = BTreeSet::from_iter(plain.map(|it| &*it.id));
-            let others = ids.iter().filter(|id| !plain.contains(&***id));
-            left.extend(others.map(|id| (id.clone(), is_covered)));
+            left.extend(children.iter().filter(|(id, _)| !plain.contains(&**id)).cloned());
         }
         Ok(left)
     }
