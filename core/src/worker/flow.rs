@@ -141,8 +141,8 @@ pub struct Replay {
     /// The step that an earlier attempt has started, until this one reaches it or a new step.
     started: Option<StartedStep>,
     warnings: Vec<String>,
-    /// A call has had other surroundings than its entry.
-    has_other_surroundings: bool,
+    /// The surroundings of the calls that have got a warning about them, and those of their entries.
+    other_surroundings: Vec<[u64; 2]>,
 }
 
 #[derive(Debug)]

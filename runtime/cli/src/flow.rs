@@ -4,6 +4,7 @@
 mod body;
 mod children;
 mod input;
+mod key;
 mod step;
 
 use std::ffi::{OsStr, OsString};
@@ -45,7 +46,8 @@ pub(crate) enum FlowCommand {
     ///
     /// If the command fails, the script is killed and the attempt fails with the command's exit
     /// code. A retry, or a crash before the output is recorded, runs the command again with the
-    /// same DTASK_IDEMPOTENCY_KEY.
+    /// same DTASK_IDEMPOTENCY_KEY. Only the command has that variable, so the script cannot pass it
+    /// as an argument.
     #[command(after_help = "Examples:
   image=$(dtask flow step build -- ./build.sh)
   dtask flow step deploy -- ./deploy.sh \"$image\"
@@ -232,7 +234,7 @@ impl FlowCommand {
             Self::Changed { name } => Operation::Changed { name: name.clone() },
             Self::Loop { name, from, any_input, command } => {
                 let input = (!any_input).then(|| input::compared(from.as_slice()));
-                let surroundings = (!any_input).then(|| input::surroundings(command));
+                let surroundings = (!any_input).then(|| input::surroundings(command, true));
                 Operation::Loop { name: name.clone(), input, surroundings }
             }
             Self::Replaying => Operation::Replaying,

@@ -48,6 +48,7 @@ fn list_that_shrinks_to_one_item_warns_however_the_item_is_passed() -> Result<()
         ("pipe", "pay() { dtask flow step pay -- cat; }; echo $row | pay"),
         ("slow-pipe", "(sleep 1; echo $row) | dtask flow step pay -- cat"),
         ("file", r#"echo $row > "$TRACE.row"; dtask flow step pay -- cat < "$TRACE.row""#),
+        ("descriptor", r#"bash -c 'dtask flow step pay -- cat <(echo $0)' $row"#),
         ("loop", "dtask flow loop pay -- sh -c 'dtask flow done' $row"),
         // The step has its effect, and the replay would give its key to the next item.
         ("started", r#"ROW=$row dtask flow step pay -- sh -c '[ $ROW = b ]'"#),
@@ -80,6 +81,7 @@ fn values_that_come_from_the_worker_cause_no_warning() -> Result<()> {
     let scripts = Scripts::start(1)?;
     let script = format!(
         r#"export PATH="$PATH:$PWD/bin" REPORT="$DTASK_TASK_REPORT" HEADER="Bearer $PASSWORD"
+        export SOCKET="$DTASK_TASK_FLOW" SAVED="$DTASK_TASK_SAVED"
         dtask flow step read -- cat >> "$TRACE"; step next; {REPLAY}"#
     );
     scripts.deploy("own", &script)?;

@@ -72,3 +72,53 @@ fn plain_retry_finds_a_durable_child_among_many_plain_ones() -> Result<()> {
     ensure!(refusal.contains("and so repeat `pay`"), "{refusal}");
     Ok(())
 }
+
+#[test]
+fn plain_retry_does_not_repeat_a_charge_that_has_no_undo() -> Result<()> {
+    let scripts = Scripts::start(3)?;
+    let charge = r#"echo "charge $DTASK_IDEMPOTENCY_KEY" >> "$TRACE"; exit $1"#;
+    std::fs::write(scripts.0.folder().join("charge.sh"), charge)?;
+    let reserve = "set -e; dtask flow undo unreserve -- true; step reserve";
+    let ship = "dtask flow step ship -- false";
+    for (id, status) in [("paid", 0), ("lost", 1)] {
+        let script =
+            format!("{reserve}; dtask flow step charge -- sh -e charge.sh {status}; {ship}");
+        scripts.submit(id, "--max-retries 0", &script)?;
+        scripts.until(id, "failed")?;
+        let refusal = format!("{:?}", scripts.cli(&format!("task retry {id}")));
+        ensure!(refusal.contains("`charge` has no `undo`"), "{id}: {refusal}");
+    }
+    let child = "dtask flow call pay --durable --max-retries 0 -- \
+                 sh -c 'dtask flow step charge -- true; exit 1'";
+    let empty = "dtask flow undo unreserve -- true; true | dtask flow map reserve -- true";
+    let idle = "dtask flow loop idle -- dtask flow done";
+    for (id, script, expected) in [
+        ("child", format!("{reserve}; {child}"), "so repeat `charge`"),
+        ("empty", format!("{empty}; step charge; {ship}"), "`charge` has no `undo`"),
+        ("covered", format!("dtask flow undo refund -- true; {child}"), "run again: `pay`"),
+        ("undone", format!("{idle}; {reserve}; {ship}"), "run again: `reserve`"),
+    ] {
+        scripts.submit(id, "--max-retries 0", &script)?;
+        scripts.until(id, "failed")?;
+        let output = format!("{:?}", scripts.cli(&format!("task retry {id}")));
+        ensure!(output.contains(expected), "{id}: {output}");
+    }
+    Ok(())
+}
+
+#[test]
+fn key_that_is_read_outside_a_step_gets_a_warning() -> Result<()> {
+    let scripts = Scripts::start(2)?;
+    for (id, call, warns) in [
+        ("argument", r#"step pay -- echo "$DTASK_IDEMPOTENCY_KEY""#, true),
+        ("header", r#"step pay -- echo "Idempotency-Key: $DTASK_IDEMPOTENCY_KEY""#, true),
+        ("child", "call pay -- sh -c 'echo $DTASK_IDEMPOTENCY_KEY'", true),
+        ("inside", "step pay -- sh -c 'echo $DTASK_IDEMPOTENCY_KEY'", false),
+    ] {
+        scripts.submit(id, "", &format!("dtask flow {call}"))?;
+        scripts.until(id, "succeeded")?;
+        let log = scripts.cli(&format!("task logs {id} --all-attempts"))?;
+        ensure!(log.contains("DTASK_IDEMPOTENCY_KEY") == warns, "{id}: {log}");
+    }
+    Ok(())
+}

@@ -9,6 +9,9 @@ use super::{Halt, Replay, diverged, misuse};
 use crate::journal::{self, Difference, EntryKind, EntryState, Fingerprint, JournalEntry};
 use crate::seeded_bugs::Bug;
 
+/// A changed list can give each of its many items other surroundings.
+const SURROUNDINGS_WARNINGS_MAX: usize = 10;
+
 /// The names that one iteration, or the code outside loops, has used.
 #[derive(Debug, Default)]
 pub(super) struct Scope {
@@ -109,7 +112,7 @@ impl Replay {
                 if matches!(entry.kind, EntryKind::Step | EntryKind::Loop)
                     && input.input_only().difference(recorded.input_only()).is_none() =>
             {
-                self.warn_of_surroundings(call);
+                self.warn_of_surroundings(call, [input, recorded]);
                 return Ok(());
             }
             Some(Difference::Type) if entry.kind == EntryKind::Child => {
@@ -138,11 +141,14 @@ impl Replay {
     }
 
     /// The surroundings can hold the call's item, but just as well the name of a temporary directory,
-    /// which then differs for every call. So this never diverges, and warns once.
-    fn warn_of_surroundings(&mut self, Named { full, kind, .. }: &Named) {
-        if core::mem::replace(&mut self.has_other_surroundings, true) {
+    /// which then differs for every call. So this never diverges, and warns once for each difference.
+    fn warn_of_surroundings(&mut self, Named { full, kind, .. }: &Named, both: [Fingerprint; 2]) {
+        let difference = both.map(|it| it.bits() ^ it.input_only().bits());
+        let known = &mut self.other_surroundings;
+        if known.len() == SURROUNDINGS_WARNINGS_MAX || known.contains(&difference) {
             return;
         }
+        known.push(difference);
         let command = if *kind == EntryKind::Loop { "its command, " } else { "" };
         self.warnings.push(format!(
             "the {} `{full}` may get another call's result, because {command}its exported \

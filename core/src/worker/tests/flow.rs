@@ -25,14 +25,14 @@ fn halt(answer: Answer) -> HandlerExit {
 }
 
 #[test]
-fn other_surroundings_warn_once_and_hide_no_other_input() {
+fn other_surroundings_warn_once_each_and_hide_no_other_input() {
     let of = |input: &[u8], rest: &[u8]| Fingerprint::of_input(input).surrounded_by(rest);
     let entry = |name| {
         JournalEntry::new(name, Step, EntryState::Succeeded, Bytes::new())
             .with_fingerprint(of(b"pay", b"a"))
     };
-    let mut replay = Replay::new(["pay", "pay#2", "pay#3", "pay#4"].map(entry).into());
-    for (surroundings, warnings) in [(b"a", 0), (b"b", 1), (b"c", 0)] {
+    let mut replay = Replay::new(["pay", "pay#2", "pay#3", "pay#4", "pay#5"].map(entry).into());
+    for (surroundings, warnings) in [(b"a", 0), (b"b", 1), (b"b", 0), (b"c", 1)] {
         let input = of(b"pay", surroundings);
         assert!(matches!(replay.call(Call::Step { name: "pay".into(), input }), Answer::Return(_)));
         assert_eq!(replay.take_warnings().len(), warnings);

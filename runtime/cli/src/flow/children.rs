@@ -7,9 +7,11 @@ use dtask_client::api::exec::EXEC;
 use dtask_proto::v1;
 use dtask_worker::flow_wire::{Operation, Task, TaskInput};
 
+use super::key::{self, KEY_VARIABLE};
 use super::optional_ms;
 use crate::failure::Failure;
 use crate::files::input;
+use crate::show::out;
 use crate::task::options::{self, SCHEDULE, SpecOptions};
 
 /// Separates the tasks of `dtask flow first`.
@@ -23,6 +25,9 @@ pub(crate) enum ChildCommand {
     /// does not inherit the script's variables, secrets or placement. Its result is its standard
     /// output, which can have up to 1 MiB. A result that is a JSON string is printed without its
     /// quotes. A task that contains the value of a secret is refused, so use --secret-env.
+    ///
+    /// A child has no DTASK_IDEMPOTENCY_KEY, and gets a new id in a manual retry of the run. Pass it
+    /// a key as an argument, for example from `dtask flow step uuid -- uuidgen`.
     ///
     /// Exits with status 1 if the child has failed after its own retries, or was cancelled. If the
     /// script then exits with status 1, the run fails without a retry.
@@ -242,6 +247,13 @@ impl TaskArgs {
             (Some(_), None) => TaskInput::Payload(payload),
             (None, _) => {
                 let mut payload = self.options.exec_payload(&self.command)?;
+                if !self.options.spec(crate::now())?.durable && key::is_named_in(&self.command) {
+                    out::note(&format!(
+                        "warning: `{}` names {KEY_VARIABLE}, which only a step has; pass a child or \
+                         a compensation its key as an argument",
+                        self.command[0]
+                    ));
+                }
                 if self.text {
                     payload.insert("text".to_owned(), true.into());
                 }

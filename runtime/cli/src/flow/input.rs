@@ -9,11 +9,13 @@ use std::time::Duration;
 
 use dtask_client::platform::peek_stdin;
 use dtask_client::platform::relatives::has_own_input_pipe;
+use dtask_core::journal::Fingerprint;
 use dtask_worker::flow_wire::{SOCKET_VARIABLE, Surroundings};
 
 /// A pipe from `yes` or `tail -f` never ends, so only --stdin reads beyond these limits.
 const DRAIN_BYTES_MAX: u64 = 16 << 20;
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(1);
+const SENT_BYTES_MAX: usize = 4 << 10;
 
 /// Joins arguments, without the paths and the deadline that differ in each attempt. The attempt's
 /// number and fencing token remain, because they look like any other number.
@@ -31,16 +33,27 @@ pub(super) fn compared(words: &[impl AsRef<OsStr>]) -> Vec<u8> {
     Vec::from_iter(words.iter().map(|word| stable(word.as_ref()))).join(&0_u8)
 }
 
-/// The surroundings of this call. `command` is the body of a loop.
-pub(super) fn surroundings(command: &[OsString]) -> Surroundings {
+/// The surroundings of a call whose body is `command`. A step compares that as its input instead.
+pub(super) fn surroundings(command: &[OsString], is_loop: bool) -> Surroundings {
     let text = |it: OsString| it.to_string_lossy().into_owned();
+    // A shell passes `<(echo $row)` as such a path.
+    let has_other_pipe = command.iter().any(|it| it.to_string_lossy().contains("/dev/fd/"));
     Surroundings {
         variables: std::env::vars_os().map(|(name, value)| (text(name), text(value))).collect(),
         directory: text(std::env::current_dir().unwrap_or_default().into()),
-        stdin: peek_stdin(),
+        stdin: peek_stdin().map(shortened),
         stdin_inode: rustix::fs::fstat(io::stdin()).map_or(0, |it| it.st_ino),
-        command: compared(command),
+        has_other_pipe,
+        command: if is_loop { compared(command) } else { Vec::new() },
     }
+}
+
+/// Replaces long data with its hash. The worker needs short data whole, to mask a secret in it.
+fn shortened(data: Vec<u8>) -> Vec<u8> {
+    if data.len() <= SENT_BYTES_MAX {
+        return data;
+    }
+    Fingerprint::of_input(&data).bits().to_be_bytes().into()
 }
 
 /// Discards up to `bytes` of standard input, so that its writer does not get SIGPIPE.

@@ -12,6 +12,7 @@ use dtask_worker::flow_wire::{Operation, Request};
 use serde_json::Value;
 
 use super::body::{body, run_body};
+use super::key::{self, KEY_VARIABLE};
 use super::{input, optional_ms};
 use crate::failure::Failure;
 
@@ -55,10 +56,8 @@ pub(crate) struct StepArgs {
 impl StepArgs {
     pub(super) fn operation(&self) -> Operation {
         let input = (!self.any_input).then(|| input::compared(&self.command));
-        let mut words = self.command.iter().map(|word| word.to_string_lossy());
-        let uses_key =
-            self.retries.is_some() || words.any(|word| word.contains("DTASK_IDEMPOTENCY_KEY"));
-        let surroundings = (!self.any_input).then(|| input::surroundings(&[]));
+        let uses_key = self.retries.is_some() || key::is_named_in(&self.command);
+        let surroundings = (!self.any_input).then(|| input::surroundings(&self.command, false));
         Operation::Step { name: self.name.clone(), input, uses_key, surroundings }
     }
 
@@ -68,8 +67,9 @@ impl StepArgs {
         let delay_ms = optional_ms("--retry-delay", self.retry_delay.as_deref())?;
         let report = std::env::var_os("DTASK_TASK_REPORT").unwrap_or_default();
         let start = fs::metadata(&report).map_or(0, |it| it.len());
+        key::warn_if_expanded(&self.name, &self.command);
         let mut body = body(&self.command);
-        body.env("DTASK_IDEMPOTENCY_KEY", key).stderr(Stdio::piped());
+        body.env(KEY_VARIABLE, key).stderr(Stdio::piped());
         let (code, data) = run_body(&self.name, body, timeout_ms).await?;
         let Some(retries) = self.retries.filter(|_| code != 0) else {
             return Ok((Request::Exited { code, record_failure: self.record_failure }, data));

@@ -33,16 +33,43 @@ pub fn peek_stdin() -> Option<Vec<u8>> {
 }
 
 fn peek_pipe(pipe: &File) -> Option<Vec<u8>> {
+    let length = || rustix::io::ioctl_fionread(pipe).ok();
+    // The writer of a pipe that is nearly full is probably blocked.
+    let time = if length()? < BYTES_MAX / 2 { WRITER_TIME } else { Timespec::default() };
     // Without `IN`, `poll` waits only for the last writer to close the pipe.
     let mut polled = [PollFd::new(pipe, PollFlags::HUP)];
-    poll(&mut polled, Some(&WRITER_TIME)).ok()?;
+    poll(&mut polled, Some(&time)).ok()?;
     if !polled[0].revents().contains(PollFlags::HUP) {
         return None;
     }
-    let length = usize::try_from(rustix::io::ioctl_fionread(pipe).ok()?).ok()?;
+    let length = usize::try_from(length()?).ok()?;
     #[cfg(target_os = "linux")]
     if length > 0 && !super::is_portable() {
         return super::linux::copy_of_pipe(pipe, length).ok();
     }
     (length == 0).then(Vec::new)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{Read as _, Write as _};
+    use std::os::fd::OwnedFd;
+
+    use super::*;
+
+    #[test]
+    fn pipe_is_known_once_its_writer_has_finished_and_keeps_its_data() -> io::Result<()> {
+        let (reader, mut writer) = io::pipe()?;
+        let (mut reader, mut kept) = (File::from(OwnedFd::from(reader)), Vec::new());
+        writer.write_all(b"row")?;
+        assert_eq!(peek_pipe(&reader), None);
+        drop(writer);
+        // A child that another test has forked holds the writer until it runs its program.
+        poll(&mut [PollFd::new(&reader, PollFlags::HUP)], None)?;
+        let expected = (!crate::platform::is_portable()).then(|| b"row".to_vec());
+        assert_eq!(peek_pipe(&reader), expected);
+        reader.read_to_end(&mut kept)?;
+        assert_eq!((kept, peek_pipe(&reader)), (b"row".to_vec(), Some(Vec::new())));
+        Ok(())
+    }
 }

@@ -45,34 +45,38 @@ impl Inputs {
     ) -> Fingerprint {
         let Some(input) = input else { return Fingerprint::NONE };
         let input = Fingerprint::of_input(&mask.unnoted(input));
-        surroundings.map_or(input, |it| input.surrounded_by(&mask.unnoted(self.changes(it))))
+        surroundings.map_or(input, |it| input.surrounded_by(&self.changes(it, mask)))
     }
 
-    fn changes(&self, surroundings: Surroundings) -> Vec<u8> {
-        let Surroundings { variables, directory, stdin, stdin_inode, command } = surroundings;
+    fn changes(&self, surroundings: Surroundings, mask: &SecretMask) -> Vec<u8> {
+        let Surroundings { variables, directory, stdin, stdin_inode, has_other_pipe, command } =
+            surroundings;
         let directory = Path::new(&directory);
         let directory = directory.strip_prefix(&self.directory).unwrap_or(directory);
         let mut text = format!("{}\0", directory.display());
         for (name, value) in &variables {
             if !SHELL_VARIABLES.contains(&&**name) && self.variables.get(name) != Some(value) {
-                text += &format!("{name}={}\0", self.stable(value));
+                let masked = mask.unnoted(value.clone().into());
+                text += &format!("{name}={}\0", self.stable(&String::from_utf8_lossy(&masked)));
             }
         }
-        let stdin = match stdin {
-            // If a step has read from the payload, a replay has more of it left.
-            _ if self.stdin == Some(stdin_inode) => Vec::new(),
-            Some(known) => known,
-            // This differs in every attempt.
-            None => format!("unknown {}", self.token).into_bytes(),
-        };
-        [text.into_bytes(), command, stdin].join(&0)
+        // If a step has read from the payload, a replay has more of it left.
+        let stdin = if self.stdin == Some(stdin_inode) { Some(Vec::new()) } else { stdin };
+        // Unknown data must differ in every attempt.
+        let unknown = || format!("unknown {}", self.token).into_bytes();
+        let stdin = stdin.filter(|_| !has_other_pipe).unwrap_or_else(unknown);
+        [text.into_bytes(), mask.unnoted(command), mask.unnoted(stdin)].join(&0)
     }
 
     /// Replaces the parts of a value that come from the worker, as in `PATH=$PATH:./bin`.
     fn stable(&self, value: &str) -> String {
         let start = self.directory.to_str().filter(|it| it.len() > 1);
-        let parts = ["DTASK_TASK_REPORT", "DTASK_TASK_DEADLINE", "PATH"];
-        let parts = parts.iter().filter_map(|name| self.variables.get(*name).map(String::as_str));
+        // The attempt's other variables are short, so they could be a part of any item.
+        let parts = self.variables.iter().filter(|(name, value)| {
+            ["PATH", "DTASK_TASK_DEADLINE"].contains(&&***name)
+                || name.starts_with("DTASK_TASK_") && value.starts_with('/')
+        });
+        let parts = parts.map(|(_, value)| &**value);
         let parts = parts.chain(start).filter(|it| !it.is_empty());
         parts.fold(value.to_owned(), |value, part| value.replace(part, "\0"))
     }

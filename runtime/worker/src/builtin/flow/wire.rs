@@ -160,6 +160,8 @@ pub struct Surroundings {
     /// Identifies the data on standard input. `None` if that cannot be read without consuming it.
     pub stdin: Option<Vec<u8>>,
     pub stdin_inode: u64,
+    /// The command names another descriptor, whose data is unknown.
+    pub has_other_pipe: bool,
     /// The command of a loop.
     pub command: Vec<u8>,
 }
