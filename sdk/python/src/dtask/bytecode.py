@@ -80,20 +80,6 @@ def for_operands(code: CodeType, offset: int) -> frozenset[str] | None:
     return frozenset(it.argval for it in loads if type(it.argval) is str)
 
 
-@lru_cache(_CACHED)
-def loop_variables(code: CodeType, offset: int) -> frozenset[str] | None:
-    """The variables that the loops around the `await` at this offset assign, or None if there are no such loops."""
-    instructions, predecessors = list(dis.get_instructions(code)), _predecessors(code)
-    # The instructions after this one form a cycle of their own.
-    start = max((it.offset for it in instructions if it.offset <= offset and it.opname == "GET_AWAITABLE"), default=-1)
-    if start not in (before := _leading_to(start, predecessors)):
-        return None
-    stores = (it for it in instructions if it.offset in before and it.opname.startswith(("STORE_FAST", "STORE_DEREF")))
-    # From Python 3.13, one instruction can name 2 variables.
-    names = (it.argval for it in stores if start in _leading_to(it.offset, predecessors))
-    return frozenset(name for it in names for name in ([it] if type(it) is str else it))
-
-
 def constant_captures(code: CodeType) -> dict[CodeType, frozenset[str]]:
     """For each inner function, the captured variables that `code` assigns only outside its loops."""
     predecessors = _predecessors(code)

@@ -1,23 +1,20 @@
-"""Inspects the stack of a durable function, to find the loop or the timeout around its current call."""
+"""Inspects the stack of a durable function, to find the `for` loop or the timeout around its current call."""
 
 from __future__ import annotations
 
 import asyncio
 import inspect
-import re
 import sys
-from collections.abc import Awaitable, Callable, Iterable, Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from enum import Enum
 from types import FrameType
 from typing import Any
 
-from dtask.bytecode import for_operands, loop_variables
+from dtask.bytecode import for_operands
 
 _ASYNC = inspect.CO_COROUTINE | inspect.CO_ASYNC_GENERATOR
 # The context managers of asyncio, async-timeout and AnyIO.
 _TIMEOUTS = frozenset({"timeout", "timeout_at", "fail_after", "move_on_after"})
-# The number in the first of several numbered names, such as `pay-0` or `pay 001`.
-_FIRST_POSITION = re.compile(r"(?<!\d)0*[01](?!\d)")
 
 
 async def run_iteration(body: Callable[[Any], Awaitable[Any]], state: object) -> Any:
@@ -46,39 +43,22 @@ class CallSite:
             coroutine = coroutine.cr_await
         yield from reversed(waiting)
 
-    def _own_frames(self) -> Iterator[FrameType]:
-        """The application's frames, up to the current iteration of a `flow.loop`, which has its own names."""
-        for frame in self.frames():
-            if frame.f_code is run_iteration.__code__:
-                return
-            if frame.f_globals.get("__package__") not in (__package__, "asyncio"):
-                yield frame
-
-    def may_be_item(self, name: str, objects: Iterable[object]) -> bool:
-        """Whether a loop around the call may give it other objects in each iteration, without naming them."""
-        frames = list(self._own_frames())
-        for frame in reversed(frames):
-            if (assigned := loop_variables(frame.f_code, frame.f_lasti)) is not None:
-                fixed = {id(value) for key, value in frame.f_locals.items() if key not in assigned}
-                is_constant = any(name == it for each in frames for it in each.f_code.co_consts if type(it) is str)
-                lacks_item = is_constant or bool(_FIRST_POSITION.search(name)) or self.repeats(name)
-                return lacks_item and any(id(it) not in fixed for it in objects)
-        return False
-
     def repeats(self, name: str) -> bool:
         """Whether the call's name is a constant inside a `for` loop, unlike `f"pay {id}"` or the loop's own item."""
         is_constant = False
-        for frame in self._own_frames():
-            code = frame.f_code
-            looped = for_operands(code, frame.f_lasti)
-            strings = [it for it in code.co_consts if type(it) is str and (looped is None or it in looped)]
-            names = [it for it in code.co_names if looped is None or it in looped]
-            constants = [*strings, *map(frame.f_globals.get, names)]
-            constants += [vars(it).get(key) for it in constants if _is_namespace(it) for key in names]
-            is_constant |= any(issubclass(type(it), str) and it == name for it in constants)
-            is_constant |= isinstance(name, Enum) and name.name in names
-            if is_constant and looped is not None:
-                return True
+        for frame in self.frames():
+            if (code := frame.f_code) is run_iteration.__code__:
+                break
+            if frame.f_globals.get("__package__") not in (__package__, "asyncio"):
+                looped = for_operands(code, frame.f_lasti)
+                strings = [it for it in code.co_consts if type(it) is str and (looped is None or it in looped)]
+                names = [it for it in code.co_names if looped is None or it in looped]
+                constants = [*strings, *map(frame.f_globals.get, names)]
+                constants += [vars(it).get(key) for it in constants if _is_namespace(it) for key in names]
+                is_constant |= any(issubclass(type(it), str) and it == name for it in constants)
+                is_constant |= isinstance(name, Enum) and name.name in names
+                if is_constant and looped is not None:
+                    return True
         return False
 
     def has_timeout(self) -> bool:

@@ -42,6 +42,6 @@ def of_task(type: str, payload: bytes | None) -> int:
     return leading(sha256(utf8(type)).digest(), 2) << INPUT_BITS | (0 if payload is None else of_input(payload))
 
 
-def surrounded_by(input: int, captured: int) -> int:
-    """A loop has no type, so those bits identify the values that its body captures, given as their hash."""
-    return (captured and (captured & 0xFFFF or 1)) << INPUT_BITS | input
+def surrounded_by(input: int, surroundings: int) -> int:
+    """A step or a loop has no type, so those bits identify the other data that its body gets, given as a hash."""
+    return (surroundings and (surroundings & 0xFFFF or 1)) << INPUT_BITS | input

@@ -14,7 +14,7 @@ from uuid import UUID
 from dtask.call_site import run_iteration
 from dtask.children import Child, Children
 from dtask.context import Context
-from dtask.entry_identity import of_input, surrounded_by
+from dtask.entry_identity import of_input
 from dtask.errors import Fail, TimedOut
 from dtask.flow_calls import Calls
 from dtask.flow_steps import CallOptions, Steps, now_ms, random_uuid
@@ -229,15 +229,11 @@ class Flow:
 
         async def enter() -> Any:
             call = self._replay.name(name, w.ENTRY_KIND_LOOP)
-            captured, fingerprint = StepInput(self._steps.surroundings, body, (), {}, will_run=False), 0
-            if not self._options.any_input:
-                fingerprint = surrounded_by(_state_fingerprint(initial), captured.fingerprint)
-            result = self._replay.take_matching(call, fingerprint)
-            entry = result or self._replay.enter_loop(call, fingerprint)
-            if entry and captured.skipped and not self._options.any_input:
-                self._steps.warn_if_matched_by_order(call, captured)
-            if result:
-                return Done(decode(result, lambda: guard(is_result=True)))
+            captured = StepInput(self._steps.surroundings, body, (), {}, will_run=False)
+            fingerprint = 0 if self._options.any_input else captured.of_loop(_state_fingerprint(initial))
+            if entry := self._replay.take_matching(call, fingerprint):
+                return Done(decode(entry, lambda: guard(is_result=True)))
+            entry = self._replay.enter_loop(call, fingerprint)
             return decode(entry, lambda: guard(is_result=False)) if entry else initial
 
         async def advance(returned: object) -> Any:
@@ -256,6 +252,9 @@ class Flow:
                 except BaseException:
                     self._replay.leave_loop()
                     raise
+                if captured.has_iterator():
+                    problem = f"the body of the loop `{name}` captures an iterator, but a replay loses its position"
+                    self._replay.warn("iterator", name, f"{problem}; keep the position in the loop's state")
                 if changed := captured.find_change():
                     problem = f"the body of the loop `{name}` has changed {changed}, but a replay loses that change"
                     self._replay.note_lost_change(name, f"{problem}; keep the value in the loop's state")

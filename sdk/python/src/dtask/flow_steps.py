@@ -15,6 +15,7 @@ from functools import cached_property, partial
 from typing import Any, NamedTuple
 
 from dtask import step_keys
+from dtask.entry_identity import INPUT_MASK
 from dtask.errors import Fail, class_name
 from dtask.flow_calls import Calls, Halted
 from dtask.flow_values import FlowValues, decode, encode
@@ -126,7 +127,7 @@ class Steps:
             replay.warn("delay", name, f"the retry_delay of the step `{call.given}` has no effect without retries=")
         while True:
             key = step_keys.StepKey(
-                replay, name, 0 if options.any_input else earlier or replay.recordable(input.fingerprint)
+                replay, name, 0 if options.any_input else earlier or replay.recordable_body(input.of_step)
             )
             # A coroutine could have its effect before the event loop sends the write.
             if "idempotency_key" in getattr(getattr(function, "__code__", None), "co_names", ()) and (
@@ -142,7 +143,7 @@ class Steps:
                     await write
                     # A replay must not compare an accumulator.
                     if input.find_change() and not options.any_input:
-                        await replay.record_start(name, earlier or replay.recordable(input.fingerprint))
+                        await replay.record_start(name, earlier or replay.recordable_body(input.of_step))
                 failures += 1
                 if (entry := self._after_error(name, error, failures, options)) is None:
                     raise
@@ -165,7 +166,7 @@ class Steps:
             self._pass(await replay.write(entry))
             replay.check_may_start(name, call.kind)
         changed = input.find_change()
-        entry.fingerprint = 0 if options.any_input else earlier or replay.recordable(input.fingerprint)
+        entry.fingerprint = 0 if options.any_input else earlier or replay.recordable_body(input.of_step)
         if changed:
             problem = f"the step `{call.given}` has changed {changed}, but a replay loses that change"
             replay.note_lost_change(name, f"{problem}; return the new value, because only a step's result is recorded")
@@ -178,32 +179,32 @@ class Steps:
 
     def _compare(self, call: Named, input: StepInput, entry: w.JournalEntry) -> bool:
         """Returns whether the input differs, unless that makes the run diverge."""
-        differs = bool(entry.fingerprint) and not input.matches(entry.fingerprint)
+        recorded = entry.fingerprint & INPUT_MASK
+        differs = bool(recorded) and not input.matches(recorded)
         if differs:
             self._replay.compare(call, input.fingerprint, entry)
+        elif recorded != entry.fingerprint:
+            self._replay.compare_surroundings(call, input.of_step, entry)
         if input.skipped:
-            self.warn_if_matched_by_order(call, input)
+            self._warn_if_matched_by_order(call, input)
         return differs
 
-    def warn_if_matched_by_order(self, call: Named, input: StepInput) -> None:
-        """Call this for a replayed step or loop whose body has objects that cannot be compared."""
+    def _warn_if_matched_by_order(self, call: Named, input: StepInput) -> None:
         previous, self._replayed[call.given] = self._replayed.get(call.given), input
         if previous is None:
-            objects = [it for it in input.skipped if not (is_immutable(it) or self.surroundings.is_shared(it))]
-            if not objects:
-                return
-            is_unclear = not input.fingerprint and self._replay.is_repeated(call)
-            # A list that has shrunk from 2 items to 1 leaves no second call with which to compare the input.
-            is_unclear |= not self._replay.has_second(call) and self._replay.site.may_be_item(call.given, objects)
+            objects = (it for it in input.skipped if not (is_immutable(it) or self.surroundings.is_shared(it)))
+            # Only a second call can show that the compared part of the input tells the calls apart.
+            lacks_input = not input.fingerprint or (input.has_closed_object and not self._replay.has_second(call))
+            is_unclear = lacks_input and any(True for _ in objects) and self._replay.is_repeated(call)
         else:
             is_alike = call.is_repeated and previous.fingerprint == input.fingerprint
             is_unclear = is_alike and any(map(operator.is_not, previous.skipped, input.skipped))
         if is_unclear:
-            problem = (
-                f"`{call.given}` is repeated, but has no comparable input, so only their order tells its calls apart"
+            problem = f"the step `{call.given}` is repeated, but has no comparable input, so only their order tells"
+            remedy = (
+                "pass an id as an argument or in the name, or use flow.options(any_input=True) if the order is fixed"
             )
-            remedy = "pass an id instead of the object, or use flow.options(any_input=True) if the order is fixed"
-            self._replay.warn("order", call.full, f"{problem}; {remedy}")
+            self._replay.warn("order", call.full, f"{problem} its calls apart; {remedy}")
 
     def _try(
         self, name: str, function: Callable[..., Any], arguments: Any, keywords: Any, timeout_ms: int | None

@@ -29,6 +29,7 @@ _INPUT_ADVICE = "take the input from a step, or use flow.options(any_input=True)
 # A name can contain an item, so there is no other limit to the number of distinct warnings.
 _ATTEMPT_WARNINGS_MAX, _WORKER_WARNINGS_MAX = 100, 1_000
 _logged: set[tuple[str, str, str]] = set()
+_WITH_BODY = (w.ENTRY_KIND_STEP, w.ENTRY_KIND_LOOP)
 _KINDS = {it: name.removeprefix("ENTRY_KIND_").lower() for name, it in vars(w).items() if "ENTRY_KIND_" in name}
 
 Commit = Callable[[w.JournalWrite], Awaitable[w.JournalWritten]]
@@ -163,13 +164,9 @@ class Replay:
     def compare(self, call: Named, fingerprint: int, entry: w.JournalEntry) -> None:
         """Checks that `call` has recorded `entry`. The input of a single call may just contain a timestamp."""
         recorded = entry.fingerprint
-        if entry.kind == w.ENTRY_KIND_LOOP:
-            # The body may capture a timestamp instead of an item, so a difference there never diverges.
-            if fingerprint >> INPUT_BITS and recorded >> INPUT_BITS not in (0, fingerprint >> INPUT_BITS):
-                problem = (
-                    f"the loop `{call.given}` may get another call's result, because its body captures other values"
-                )
-                self.warn("captured", call.full, f"{problem} than in an earlier attempt; {_INPUT_ADVICE}")
+        if entry.kind in _WITH_BODY:
+            if recorded & INPUT_MASK in (0, fingerprint & INPUT_MASK):
+                self.compare_surroundings(call, fingerprint, entry)
             recorded, fingerprint = recorded & INPUT_MASK, fingerprint & INPUT_MASK
         if recorded == fingerprint or not fingerprint & INPUT_MASK or entry.state == w.ENTRY_STATE_RESET:
             return
@@ -189,6 +186,13 @@ class Replay:
         problem = f"the {_word(entry.kind)} `{entry.name}` has another input than when it {outcome}"
         self.warn("input", call.full, f"{problem}; {_INPUT_ADVICE}")
 
+    def compare_surroundings(self, call: Named, fingerprint: int, entry: w.JournalEntry) -> None:
+        """They may hold a timestamp instead of the call's item, so a difference never diverges."""
+        if fingerprint >> INPUT_BITS and entry.fingerprint >> INPUT_BITS not in (0, fingerprint >> INPUT_BITS):
+            problem = f"the {_word(call.kind)} `{call.given}` may get another call's result"
+            cause = "the objects that its body takes or captures differ from an earlier attempt"
+            self.warn("surroundings", call.full, f"{problem}, because {cause}; {_INPUT_ADVICE}")
+
     def is_repeated(self, call: Named) -> bool:
         """A `for` loop counts too, because a list that has shrunk from 2 items to 1 leaves no second call."""
         return call.is_repeated or self.has_second(call) or self.site.repeats(call.given)
@@ -200,6 +204,10 @@ class Replay:
     def recordable(self, fingerprint: int) -> int:
         """The fingerprint for a new entry. After a lost change, a replay may rightly compute another input."""
         return fingerprint & ~INPUT_MASK if self._has_lost_change else fingerprint
+
+    def recordable_body(self, fingerprint: int) -> int:
+        """Like `recordable`, for a step or a loop, which has no type."""
+        return 0 if self._has_lost_change else fingerprint
 
     def note_lost_change(self, name: str, problem: str) -> None:
         """Code that a replay skips has changed a value that the function can see."""
@@ -311,7 +319,7 @@ class Replay:
         if state := self.take(f"{call.full}/{number}", w.ENTRY_KIND_LOOP):
             self.compare(call, fingerprint, state)
         # The later entries still descend from the recorded initial state.
-        fingerprint = state.fingerprint if state else 0 if self._has_lost_change else fingerprint
+        fingerprint = state.fingerprint if state else self.recordable_body(fingerprint)
         self.scopes.append(Scope(call.full, number, fingerprint=fingerprint))
         return state
 

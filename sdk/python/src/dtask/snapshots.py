@@ -12,13 +12,14 @@ import decimal
 import enum
 import math
 import pathlib
+import sys
 import uuid
 import zlib
 from collections import deque
 from collections.abc import Callable, Collection, Mapping
 from functools import lru_cache
 from itertools import islice
-from types import FunctionType, MemberDescriptorType
+from types import FunctionType, MemberDescriptorType, SimpleNamespace
 from typing import Any
 
 from dtask.entry_identity import utf8
@@ -84,6 +85,34 @@ def fields(kind: type) -> tuple[str, ...]:
     return tuple(sorted(it for it in found if not it.startswith("_")))
 
 
+@lru_cache(1_024)
+def is_resource(kind: type) -> bool:
+    """Whether it is a context manager, as connections, sessions and most clients are."""
+    return any(name in vars(base) for base in kind.__mro__ for name in ("__enter__", "__aenter__"))
+
+
+@lru_cache(1_024)
+def _record_slots(kind: type) -> tuple[str, ...] | None:
+    """None for a class, a resource and most of the standard library's objects."""
+    package = str(getattr(kind, "__module__", "")).partition(".")[0]
+    is_standard = package in sys.stdlib_module_names and kind is not SimpleNamespace
+    if is_standard or issubclass(kind, type) or is_resource(kind):  # type: ignore[arg-type]
+        return None
+    members = (name for base in kind.__mro__ for name, it in vars(base).items() if type(it) is MemberDescriptorType)
+    return tuple(name for name in members if not name.startswith("__"))
+
+
+def state_of(value: object) -> list[Any]:
+    """The variables of a closure, or the attributes of an object that may be a record."""
+    if type(value) is FunctionType:
+        return [contents(it) for it in value.__closure__ or ()]
+    if (slots := _record_slots(type(value))) is None:  # type: ignore[arg-type]
+        return []
+    found = {**attributes(value), **{name: attribute(value, name) for name in slots}}
+    # Beside public attributes, the private ones are usually caches and counters.
+    return [it for name, it in found.items() if not str(name).startswith("_")] or [*found.values()]
+
+
 class Snapshot:
     """Copies about `budget` items. An object for which `is_shared` is true counts as opaque.
 
@@ -92,6 +121,8 @@ class Snapshot:
 
     def __init__(self, budget: int, is_shared: Callable[[object], bool], package: str = "") -> None:
         self._budget, self._is_shared, self._package = budget, is_shared, package
+        self.left_out: list[object] = []
+        """The objects that were not copied because of their class."""
 
     def of(self, value: Any, depth: int = 0) -> Any:
         kind: type = type(value)
@@ -104,8 +135,8 @@ class Snapshot:
         if self._is_shared(value):
             return OPAQUE
         if issubclass(kind, dict):
-            keys, copies = self._sorted(value, depth)
-            return [len(value), copies, self._each([dict.get(value, it) for it in keys], depth)]
+            keys, copies = self._sorted(dict.keys(value), depth)
+            return [dict.__len__(value), copies, self._each([dict.get(value, it) for it in keys], depth)]
         if issubclass(kind, (list, deque)):
             return self._sequence(value, depth)
         if issubclass(kind, (set, frozenset)):
@@ -121,9 +152,15 @@ class Snapshot:
             return self._text(value)
         if kind is FunctionType and self._package:
             return self._each([contents(it) for it in value.__closure__ or () if not self._is_shared(it)], depth)
-        if kind.__module__.partition(".")[0] == self._package:
+        if self._package and str(getattr(kind, "__module__", "")).partition(".")[0] == self._package:
             return self._each([it for name, it in attributes(value).items() if not name.startswith("_")], depth)
+        if key is None:
+            self.left_out.append(value)
         return OPAQUE if key is None else self.of(key, depth + 1)
+
+    def of_each(self, items: Collection[Any]) -> list[Any]:
+        """Copies every scalar among them, however little of the budget is left."""
+        return [self.of(it) for it in items]
 
     def _each(self, items: Collection[Any], depth: int) -> list[Any]:
         self._budget -= len(items) + 1
@@ -133,6 +170,9 @@ class Snapshot:
         ]
 
     def _sequence(self, items: Any, depth: int) -> list[Any]:
+        # A subclass may load or consume its items in `__iter__`.
+        if type(items) is not list and issubclass(type(items), list):
+            items = list.copy(items)
         if (size := len(items)) > 2 * _LIST_END:
             end = _LIST_END if issubclass(type(items[0]), _SCALARS) else _ROWS_END
             items = [*islice(items, end), *islice(reversed(items), end)]

@@ -2,20 +2,25 @@
 
 The input consists of the arguments, the data of a bound method's object, and the immutable values that a closure reads.
 It leaves out objects that outlive an attempt, such as a module's cache, because other runs change them.
+
+Its surroundings are the other objects that it takes or captures. They may hold its item or the state of a client, so a
+difference in them only gets a warning.
 """
 
 from __future__ import annotations
 
 import inspect
 import sys
-from collections.abc import Callable, Iterable, Mapping
+from collections import deque
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping
+from datetime import datetime
 from functools import lru_cache, partial
 from types import BuiltinMethodType, CellType, CodeType, FunctionType, MethodType, ModuleType
 from typing import Any, NamedTuple
 
 from dtask import bytecode
 from dtask.call_site import CallSite
-from dtask.entry_identity import of_input
+from dtask.entry_identity import of_input, surrounded_by
 from dtask.snapshots import (
     NUMBERS,
     OPAQUE,
@@ -26,14 +31,19 @@ from dtask.snapshots import (
     contents,
     fields,
     is_immutable,
+    is_resource,
     is_row,
     primary_key,
+    state_of,
 )
 
 # These limit the time that a step spends on each large argument, and on each large variable that it captures.
 _COMPARED_ITEMS, _WATCHED_ITEMS = 128, 32
 _ARGUMENTS_MAX = 256
+_OTHER_OBJECTS_MAX, _OPENED_OBJECTS_MAX = 8, 4
 _SEARCHED_OBJECTS_MAX = 200
+_HOLDERS = (list, deque, dict, set, FunctionType)
+_TIMES = (float, datetime)
 _CALLABLES = (FunctionType, MethodType, BuiltinMethodType, partial)
 _constant_captures = lru_cache(1_024)(bytecode.constant_captures)
 
@@ -126,9 +136,28 @@ class StepInput:
         self._watched: list[_Watched] = []
         self.skipped: list[object] = []
         """The values that the step takes or captures, but that are not compared."""
+        self.has_closed_object = False
+        """It gets an object that could be an item, but shows none of its state."""
+        self._others: list[object] = []
+        self._constants: list[object] = []
         surroundings.has_moved = True
         self._add_call(function, arguments, named)
         self.fingerprint = _hash(self._immutable, self._mutable, self._captured)
+        self._others_hash = self._hash_objects(self._others) if self._others else 0
+
+    @property
+    def of_step(self) -> int:
+        """The whole fingerprint of a step's entry."""
+        return surrounded_by(self.fingerprint, self._others_hash)
+
+    def of_loop(self, state: int) -> int:
+        """The whole fingerprint of a loop's entry. Its iterations may take their items from any value that it captures."""
+        return surrounded_by(state, _hash([it for it in (self.of_step, self._hash_objects(self._constants)) if it]))
+
+    def has_iterator(self) -> bool:
+        """Whether it captures a generator or a built-in iterator, whose position no copy shows."""
+        kinds = (it for it in map(type, self.skipped) if issubclass(it, (Iterator, AsyncIterator)))
+        return any(getattr(it, "__module__", "") in ("builtins", "itertools") for it in kinds)
 
     def matches(self, recorded: int) -> bool:
         """Also true if an accumulator was left out of the entry, or if an edit has made the body read 1 more value."""
@@ -147,6 +176,23 @@ class StepInput:
                 if is_compared and (after is OPAQUE or after[0] != before[0]):
                     self.fingerprint = self._without_mutable() or self.fingerprint
         return changed
+
+    def _hash_objects(self, objects: list[object]) -> int:
+        """Opens each object, but none of those that it refers to."""
+        found, is_shared = [], self._surroundings.is_shared
+        try:
+            for it in objects[:_OTHER_OBJECTS_MAX]:
+                found.append((outer := Snapshot(_WATCHED_ITEMS, is_shared)).of(it))
+                for inner in outer.left_out[:_OPENED_OBJECTS_MAX]:
+                    if state := state_of(inner):
+                        found += Snapshot(_WATCHED_ITEMS, is_shared).of_each(state[:_WATCHED_ITEMS])
+                    else:
+                        kind: type = type(inner)
+                        self.has_closed_object |= not (callable(inner) or is_resource(kind))
+        except Exception:
+            # For example, another thread is changing an object.
+            return 0
+        return _hash([it for it in found if it is not OPAQUE])
 
     def _without_mutable(self) -> int:
         return _hash(self._immutable, None, self._captured)
@@ -209,6 +255,9 @@ class StepInput:
             # A variable with one value for all calls cannot tell them apart, and may be a timestamp or a password.
             if constant and name in constant:
                 self._skip(value)
+                self._constants += [value] if paths and not (type(value) in _TIMES or _is_sdk_handle(value)) else []
+                # The loop around the call can change what it holds, as in `rows.pop(0)`.
+                self._others += [value] if issubclass(type(value), _HOLDERS) else []
             elif is_immutable(value):
                 self._captured += [self._copy(value, True)] if paths else []
                 has_index |= type(value) is int
@@ -218,6 +267,7 @@ class StepInput:
                         self._captured.append(self._copy(read, True))
                     else:
                         self._skip(read)
+                        self._others += [] if _is_sdk_handle(read) else [read]
                         if (key := _key_of(read)) is not None and is_immutable(key):
                             self._captured.append(self._copy(key, True))
         # In `rows[i]` or `rows[i : i + 100]`, the number does not identify the rows.
@@ -225,11 +275,7 @@ class StepInput:
             self._add_argument(f"the variable `{name}`", value)
 
     def _skip(self, value: object) -> None:
-        # The SDK's own objects, such as the flow, are no items.
-        if not (
-            issubclass(kind := type(value), (type, ModuleType, FunctionType))
-            or str(kind.__module__).startswith("dtask.")
-        ):
+        if not (issubclass(type(value), (type, ModuleType, FunctionType)) or _is_sdk_handle(value)):
             self.skipped.append(value)
 
     def _watch(self, label: str, value: object) -> None:
@@ -242,10 +288,18 @@ class StepInput:
             return value
         budget, package = (_COMPARED_ITEMS, "") if is_compared else (_WATCHED_ITEMS, self._surroundings.package)
         try:
-            return Snapshot(budget, self._surroundings.is_shared, package).of(value)
+            copy = (snapshot := Snapshot(budget, self._surroundings.is_shared, package)).of(value)
         except Exception:
             # For example, another thread is changing the value.
             return OPAQUE
+        if is_compared and snapshot.left_out:
+            self._others += [it for it in snapshot.left_out if not _is_sdk_handle(it)]
+        return copy
+
+
+def _is_sdk_handle(value: object) -> bool:
+    """Whether it is the flow or the attempt's context, which are never an item. Their modules import this one."""
+    return any(vars(it).get("__module__") in ("dtask.flow", "dtask.context") for it in type(value).__mro__)
 
 
 def _key_of(row: Any) -> Any:
