@@ -27,13 +27,19 @@ const shrinking = durable('shrinking', async (_: void, flow): Promise<unknown> =
   }
   return null;
 });
+const forgetful = durable('forgetful', async (_: void, flow): Promise<unknown> => {
+  const rows: string[] = [];
+  await flow.step('list', () => rows.push('a'));
+  const left = await flow.step('copy', () => rows);
+  return flow.loop('each', 0, () => (left.shift() ? 0 : flow.done(null)));
+});
 
 const scheduler = await startScheduler({ clock: '2080-01-01T00:00:00Z' });
 const client = new Client(scheduler);
 const logged: string[] = [];
 const worker = new Worker({
   servers: scheduler.servers,
-  tasks: [anything, note, listen, shrinking],
+  tasks: [anything, note, listen, shrinking, forgetful],
   notify: (line) => logged.push(line),
 });
 void worker.run();
@@ -287,4 +293,12 @@ test('a list that shrinks from 2 items to 1 warns wherever its call is', async (
     for await (const text of client.logs(job.id)) lines.push(String(text));
     assert.match(lines.join(''), /`pay(-0)?` may be one of several in a loop/, String(call));
   }
+});
+
+test('a step and a loop that change a variable of their function get a warning', async () => {
+  const log = logOf(await start(nothing, forgetful));
+  assert.match(
+    log,
+    /^.*step `list` changes the variable `rows`.*\n.*loop `each` changes the variable `left`.*$/,
+  );
 });

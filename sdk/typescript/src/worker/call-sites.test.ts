@@ -41,16 +41,17 @@ test('a bound function has no source to read', () => {
 });
 
 /** `BODY` stands for the body of the call `pay`, or of one whose name is not constant. */
-function isDistinct(code: string): boolean {
+function isDistinct(code: string, name = 'pay'): boolean {
   const body = '() => pay(row)';
   const sites = CallSites.of(runInNewContext(`async () => { ${code.replaceAll('BODY', body)} }`) as object);
-  return sites.isDistinct('pay', runInNewContext(body));
+  return sites.isDistinct(name, runInNewContext(`const pay = ${body}; pay`));
 }
 
 test('a call is distinct outside loops, or if its name has the item of each loop', () => {
   for (const code of [
     "if (a) try { await flow.step('pay', pay) } catch {}",
     'await flow.step(NAME, BODY)',
+    'await flow.step(`pay ${order.id}`, pay)',
     "await flow.loop('month', 0, async () => flow.step('pay', pay))",
     "for (const row of rows) await flow.loop('pay', { row }, BODY)",
     'for (const row of rows) await flow.step(`pay ${row.id}`, BODY)',
@@ -58,7 +59,8 @@ test('a call is distinct outside loops, or if its name has the item of each loop
     'for (const [i, row] of rows.entries()) await flow.step(`pay ${row}`, BODY)',
     'for (const [key, row] of Object.entries(rows)) await flow.step(key, BODY)',
     'for (let i = 0; i < n; i++) { const row = rows[i]; await flow.step(row.id, BODY) }',
-    'for (const shop of shops) for (const row of shop.rows) await flow.step(row.id, BODY)',
+    'for (const shop of shops) for (const row of shop.rows) await flow.step(shop.id + row.id, BODY)',
+    "const rows = await flow.step('list', list); await flow.loop('pay', 0, (i) => flow.step('one', () => rows[i]))",
   ])
     assert.ok(isDistinct(code), code);
 });
@@ -73,10 +75,53 @@ test('a call is not distinct in another function, or if its name is only a posit
     "async function next([row, ...rest]) { await flow.step('pay', BODY); await next(rest) }",
     'for (const row of rows) await flow.step(NAME, BODY)',
     'for (const row of rows) await flow.step(`pay ${n++} ${order.row}`, BODY)',
-    'for (const [i, row] of rows.entries()) { const n = i + 1; await flow.step(`pay ${n}`, BODY) }',
-    'for (const i of rows.keys()) await flow.step(`pay ${i}`, BODY)',
+    'for (const row of rows) await flow.step(`pay ${row.currency}`, BODY)',
+    'for (const row of rows) await flow.step(`pay ${row.customerId}`, BODY)',
+    "await flow.loop('pay', 0, payNext)",
+    'for (const { currency } of rows) await flow.step(currency, BODY)',
+    'for (const row of rows) await flow.step(`pay ${rows.indexOf(row)}`, BODY)',
+    "for (const row of rows) await flow.step(row.id ? 'pay' : 'refund', BODY)",
+    'for (const row of rows) await flow.step(NAMES[mode], BODY)',
+    "const rows = await unpaid(); await flow.loop('pay', 0, (i) => flow.step('one', () => payNth(rows, i)))",
+    "await flow.loop('each', 0, async () => { const [row] = await unpaid(); await flow.step('pay', BODY) })",
+    'for (const [i, row] of rows.entries()) await flow.step(`pay ${i} of ${order.id}`, BODY)',
+    'for (const row of rows) for (const phase of row.phases) await flow.step(phase.name, BODY)',
     'for (let i = 0; i < n; i++) await flow.step(`pay ${i}`, BODY)',
     'for (const row of rows) for (const part of PARTS) await flow.step(part, BODY)',
   ])
     assert.ok(!isDistinct(code), code);
+});
+
+test('an item that looks like the first position is not distinct', () => {
+  const code = 'for (const [i, row] of Object.entries(rows)) await flow.step(`pay-${i}`, BODY)';
+  const names = ['pay-0', 'pay 001', 'part 1 of all', 'pay-17', 'pay 2027-01-02'];
+  assert.deepEqual(
+    names.map((it) => isDistinct(code, it)),
+    [false, false, false, true, true],
+  );
+});
+
+test('long formulas and chains neither hang nor throw', () => {
+  const formulas = Array.from({ length: 60 }, (_, n) => `const v${n + 1} = v${n} + v${n};`).join('');
+  assert.ok(isDistinct(`for (const v0 of rows) { ${formulas} await flow.step(v60, BODY) }`));
+  assert.ok(!isDistinct(`a${'.b()'.repeat(2_000)}; for (;;) await flow.step('pay', BODY)`));
+});
+
+test("a body's changes to the variables of its function are found", () => {
+  for (const [body, variable] of [
+    ['() => (total -= 10)', 'total'],
+    ['() => order.items[0].count++', 'order'],
+    ['async () => pay(rows.shift())', 'rows'],
+    ['() => seen.add(1)', 'seen'],
+    ['() => redis.set(total, rows[0]).push()', undefined],
+    ['() => redis.push(1)', undefined],
+    ['() => moduleLevel.push(rows.length)', undefined],
+    ['(total) => { const { rows = seen } = get(); rows.push(total++) }', undefined],
+  ]) {
+    const variables = 'let total = 0, [rows] = get(), seen = new Set(), redis = connect()';
+    const sites = CallSites.of(
+      runInNewContext(`async (order) => { ${variables}; await flow.step('a', ${body}) }`),
+    );
+    assert.equal(sites.changedBy(runInNewContext(body!)), variable, body);
+  }
 });

@@ -8,9 +8,16 @@
 //     }
 //     await flow.step('close', close);                   // distinct: it is outside all loops
 
-import { type AnyNode, type CallExpression, parseExpressionAt } from 'acorn';
+import type { AnyNode, CallExpression, MemberExpression } from 'acorn';
+import { children, isFunction, nameOf, outermostFunction, parse } from './syntax.js';
+import { Variables } from './variables.js';
 
 const CALLS = new Set(['step', 'call', 'start', 'undo', 'first', 'loop']);
+
+/** The properties that usually identify a row, unlike `currency` or `customerId`. */
+const ID = /^(_?id|uuid|key|name|number|path|url)$/;
+/** The number in the first of several counted names, such as `pay-0` or `page 001`. */
+const FIRST_POSITION = /(?<!\d)0*[01](?!\d)\D*$/;
 
 /** The parts of each loop statement that run in every iteration. */
 const REPEATED: Partial<Record<AnyNode['type'], string[]>> = {
@@ -26,18 +33,34 @@ interface Place {
   /** The enclosing loop statements. Each nested function counts as one, because any code could call it again. */
   loops: AnyNode[];
   isInStatement: boolean;
+  /** It is in the body of a `loop`. */
+  isInIteration: boolean;
   /** For each variable that identifies an item, the loops whose item that is. */
   items: Map<string, AnyNode[]>;
 }
+
+const outermost = (isInIteration: boolean): Place => ({
+  loops: [],
+  isInStatement: false,
+  isInIteration,
+  items: new Map(),
+});
+
+/** What the source shows about the calls with one name or body. */
+type Site = 'single' | 'named after its item' | 'unknown';
 
 const found = new WeakMap<object, CallSites>();
 
 export class CallSites {
   /** The constant names of the calls inside loop statements. */
   readonly looped = new Set<string>();
-  /** By a call's constant name, or else by the source of its body: whether all such calls are distinct. */
-  readonly #byName = new Map<string, boolean>();
-  readonly #byBody = new Map<string, boolean>();
+  /** The steps and loops with a constant name. */
+  readonly #byName = new Map<string, Site>();
+  /** The others, by the source of their body. */
+  readonly #byBody = new Map<string, Site>();
+  /** By the source of a body, a variable of the function that it changes. */
+  readonly #changed = new Map<string, string>();
+  #variables = new Variables();
   #text = '';
 
   /** It does not look into the functions that `code` calls. */
@@ -48,8 +71,14 @@ export class CallSites {
     const parsed = parse(Function.prototype.toString.call(code));
     if (!parsed) return sites;
     sites.#text = parsed.text;
-    const own = descendants(parsed.tree).find(isFunction);
-    if (own) sites.#visit(own.body, { loops: [], isInStatement: false, items: new Map() });
+    try {
+      const own = outermostFunction(parsed.tree);
+      sites.#variables = new Variables(parsed.tree);
+      if (own) sites.#visit(own.body, outermost(false));
+    } catch {
+      // A chain of thousands of terms overflows the stack. No call then counts as distinct.
+      found.set(code, (sites = new CallSites()));
+    }
     return sites;
   }
 
@@ -60,21 +89,31 @@ export class CallSites {
 
   /** Whether the source shows that this step or loop cannot meet the entry of another item. */
   isDistinct(name: string, body: unknown): boolean {
-    const byName = this.#byName.get(name);
-    if (byName !== undefined || typeof body !== 'function') return byName ?? false;
-    return this.#byBody.get(Function.prototype.toString.call(body)) ?? false;
+    const source = typeof body === 'function' ? Function.prototype.toString.call(body) : '';
+    // A body can also be passed by its name.
+    const site =
+      this.#byName.get(name) ??
+      this.#byBody.get(source) ??
+      (source && this.#byBody.get((body as Function).name));
+    // The items of a list may be positions themselves, as in `rows.keys()`.
+    return site === 'single' || (site === 'named after its item' && !FIRST_POSITION.test(name));
+  }
+
+  /** A variable of the function that the body of a step or a loop changes. */
+  changedBy(body: unknown): string | undefined {
+    if (this.#changed.size === 0 || typeof body !== 'function') return undefined;
+    return this.#changed.get(Function.prototype.toString.call(body));
   }
 
   #visit(node: AnyNode, place: Place): void {
     if (node.type === 'VariableDeclarator') {
       const loops = node.init ? loopsOf(node.init, place) : [];
-      for (const name of variables(node.id)) place.items.set(name, loops);
+      for (const name of idVariables(node.id)) place.items.set(name, loops);
     }
     const ownScope = node.type === 'CallExpression' ? this.#addCall(node, place) : undefined;
     const inner = isFunction(node) || REPEATED[node.type] ? inside(node, place) : place;
     for (const [part, child] of children(node)) {
-      if (child === ownScope && isFunction(child))
-        this.#visit(child.body, { loops: [], isInStatement: false, items: new Map() });
+      if (child === ownScope && isFunction(child)) this.#visit(child.body, outermost(true));
       else this.#visit(child, REPEATED[node.type]?.includes(part) === false ? place : inner);
     }
   }
@@ -88,14 +127,19 @@ export class CallSites {
     const isLoop = method.name === 'loop';
     const body = isLoop ? third : method.name === 'step' ? second : undefined;
     if (!body) return undefined;
+    const source = this.#text.slice(body.start, body.end);
+    const changed = this.#variables.changedIn(body);
+    if (changed !== undefined) this.#changed.set(source, changed);
     // A replay compares the initial state of a loop, so that can identify the item too.
     const identified = [name, ...(isLoop ? [second] : [])].flatMap((it) => loopsOf(it, place));
-    const isDistinct = place.loops.every((it) => identified.includes(it));
-    const [calls, key] =
-      constant === undefined
-        ? [this.#byBody, this.#text.slice(body.start, body.end)]
-        : [this.#byName, constant];
-    calls.set(key, isDistinct && calls.get(key) !== false);
+    // The iterations of a loop may take their items from a list that is read outside a step.
+    const hasHiddenItem =
+      (isLoop && !isFunction(body)) ||
+      ((isLoop || place.isInIteration) && this.#variables.isUnrecordedIn(body));
+    const isKnown = !hasHiddenItem && place.loops.every((it) => identified.includes(it));
+    const site = !isKnown ? 'unknown' : place.loops.length === 0 ? 'single' : 'named after its item';
+    const [calls, key] = constant === undefined ? [this.#byBody, source] : [this.#byName, constant];
+    calls.set(key, (calls.get(key) ?? site) === site ? site : 'unknown');
     return isLoop ? body : undefined;
   }
 }
@@ -105,31 +149,66 @@ function inside(node: AnyNode, outer: Place): Place {
   const items = new Map(outer.items);
   if (node.type === 'ForOfStatement' && node.left.type === 'VariableDeclaration') {
     const pattern = node.left.declarations[0]!.id;
-    // The `i` in `const [i, row] of rows.entries()` is a position.
-    const first =
-      pattern.type === 'ArrayPattern' && methodOf(node.right) === 'entries' && pattern.elements[0];
-    const positions = first ? variables(first) : [];
-    const loops = methodOf(node.right) === 'keys' ? [] : [node, ...loopsOf(node.right, outer)];
-    for (const name of variables(pattern)) items.set(name, positions.includes(name) ? [] : loops);
+    const method = methodOf(node.right);
+    // The `i` in `[i, row] of rows.entries()` or in `i of rows.keys()` is a position.
+    const isPair = method === 'entries' && pattern.type === 'ArrayPattern';
+    const patterns = isPair ? pattern.elements.slice(1) : method === 'keys' ? [] : [pattern];
+    for (const name of patterns.flatMap(idVariables)) items.set(name, [node]);
   }
-  return { loops: [...outer.loops, node], isInStatement: outer.isInStatement || !isFunction(node), items };
+  return {
+    ...outer,
+    loops: [...outer.loops, node],
+    isInStatement: outer.isInStatement || !isFunction(node),
+    items,
+  };
 }
 
-/** The loops whose item an expression contains. `rows[i]` counts as the item of the innermost one. */
-function loopsOf(expression: AnyNode, { loops, items }: Place): AnyNode[] {
-  return descendants(expression).flatMap((it) => {
-    if (it.type === 'Identifier') return items.get(it.name) ?? [];
-    const isLookup = it.type === 'MemberExpression' && it.computed && it.property.type !== 'Literal';
-    return isLookup ? loops.slice(-1) : [];
-  });
+/** The loops whose item an expression identifies. Any form that is not listed here identifies none. */
+function loopsOf(node: AnyNode, place: Place): AnyNode[] {
+  const ofAll = (parts: AnyNode[]) => [...new Set(parts.flatMap((it) => loopsOf(it, place)))];
+  switch (node.type) {
+    case 'Identifier':
+      return place.items.get(node.name) ?? [];
+    case 'TemplateLiteral':
+      return ofAll(node.expressions);
+    case 'BinaryExpression':
+      return node.operator === '+' ? ofAll([node.left, node.right]) : [];
+    case 'ObjectExpression':
+      return ofAll(node.properties.flatMap((it) => (it.type === 'Property' ? [it.value] : [])));
+    case 'MemberExpression': {
+      if (!node.computed) return isId(node.property) ? loopsOf(node.object, place) : [];
+      // `rows[i]` is the item of the loop that declares `i`.
+      const { property } = node;
+      const declares = (it: AnyNode) =>
+        it.type === 'ForStatement' &&
+        it.init?.type === 'VariableDeclaration' &&
+        it.init.declarations.some(({ id }) => nameOf(id) !== undefined && nameOf(id) === nameOf(property));
+      return place.loops.filter(declares);
+    }
+    default:
+      return [];
+  }
+}
+
+/** The variables of a pattern that hold the whole value, an element or an id. */
+function idVariables(pattern: AnyNode | null): string[] {
+  if (pattern?.type === 'ArrayPattern') return pattern.elements.flatMap(idVariables);
+  if (pattern?.type === 'ObjectPattern')
+    return pattern.properties.flatMap((it) =>
+      it.type === 'Property' && isId(it.key) ? idVariables(it.value) : [],
+    );
+  return pattern?.type === 'Identifier' ? [pattern.name] : [];
+}
+
+function isId(property: AnyNode): boolean {
+  return ID.test(nameOf(property) ?? '');
 }
 
 /** The name of the method that an expression calls without arguments. */
 function methodOf(node: AnyNode): string | undefined {
-  if (node.type !== 'CallExpression' || node.arguments.length > 0) return undefined;
-  const { callee } = node;
-  return callee.type === 'MemberExpression' && callee.property.type === 'Identifier'
-    ? callee.property.name
+  const isMethod = node.type === 'CallExpression' && node.callee.type === 'MemberExpression';
+  return isMethod && node.arguments.length === 0
+    ? nameOf((node.callee as MemberExpression).property)
     : undefined;
 }
 
@@ -137,44 +216,4 @@ function constantOf(name: AnyNode): string | undefined {
   if (name.type === 'TemplateLiteral' && name.expressions.length === 0)
     return name.quasis[0]?.value.cooked ?? undefined;
   return name.type === 'Literal' && typeof name.value === 'string' ? name.value : undefined;
-}
-
-function variables(pattern: AnyNode): string[] {
-  return descendants(pattern).flatMap((it) => (it.type === 'Identifier' ? [it.name] : []));
-}
-
-function isFunction(node: AnyNode): node is AnyNode & { body: AnyNode } {
-  return node.type.includes('Function');
-}
-
-/** The nodes directly below this one, each with its part's name. The `id` in `row.id` is no variable, and is left out. */
-function children(node: AnyNode): [string, AnyNode][] {
-  const label =
-    'computed' in node && !node.computed && (node.type === 'MemberExpression' ? 'property' : 'key');
-  return Object.entries(node).flatMap(([part, value]) =>
-    [part === label ? [] : value].flat().flatMap((it): [string, AnyNode][] => (it?.type ? [[part, it]] : [])),
-  );
-}
-
-function descendants(node: AnyNode): AnyNode[] {
-  return [node, ...children(node).flatMap(([, it]) => descendants(it))];
-}
-
-/** The syntax tree of a function or method. A bound function has none. */
-function parse(source: string): { tree: AnyNode; text: string } | undefined {
-  for (const text of [`(${source})`, `({${source}})`]) {
-    try {
-      const tree = parseExpressionAt(text, 0, {
-        ecmaVersion: 'latest',
-        // The source lacks its module and its class.
-        allowImportExportEverywhere: true,
-        allowSuperOutsideMethod: true,
-        checkPrivateFields: false,
-      });
-      return { tree, text };
-    } catch {
-      continue;
-    }
-  }
-  return undefined;
 }

@@ -29,6 +29,7 @@ export async function loop(
     return read(recorded, place);
   }
   halts.checkBody(name, body);
+  reader.checkChanges(call, body);
   const start = below.find((it) => /\/\d+$/.test(it));
   const resumed = start === undefined ? undefined : reader.take(start, 'loop');
   if (resumed) reader.compare(call, input, resumed);

@@ -204,6 +204,17 @@ export class Reader {
     );
   }
 
+  /** Warns if the source of a step or a loop changes a variable of the function. */
+  checkChanges({ own, kind }: Named, body: unknown): void {
+    const variable = this.#sites.changedBy(body);
+    if (variable === undefined) return;
+    const advice = kind === 'step' ? 'return the new value' : "keep the value in the loop's state";
+    this.#warn(
+      `changed variable ${variable}`,
+      `the ${kind} \`${own}\` changes the variable \`${variable}\`, but a replay loses that change; ${advice}`,
+    );
+  }
+
   #otherInput(kind: Kind, name: string): unknown {
     return this.#halts.diverge(
       `gave the ${kind} \`${name}\` another input than before, and uses that name more than once, so it could get another call's result`,

@@ -38,6 +38,7 @@ export async function step(engine: Engine, given: string, body: Body, extra: unk
   const identity = fingerprint ? { fingerprint: started?.fingerprint || fingerprint } : undefined;
   reader.checkAllRead(`reached the new step \`${name}\``);
   halts.checkBody(name, body);
+  reader.checkChanges(call, body);
   for (;;) {
     writer.checkMayStart(name);
     reader.abandonStarted(call);
