@@ -122,7 +122,7 @@ impl Flow {
         let input = if self.any_input { Fingerprint::NONE } else { fingerprint(&initial) };
         let mut answer = self.ask(name, Call::Loop { name: name.into(), input }).await;
         if !self.any_input {
-            let advice = "pass the item in the loop's state";
+            let advice = "take any such list from a step, and then use `Flow::any_input`";
             self.attempt.warn_of_captures(name, size_of_val(&body), advice).await;
         }
         while let Answer::Iterate { state, .. } = &answer {

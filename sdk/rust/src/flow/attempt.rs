@@ -226,8 +226,7 @@ impl Attempt {
         }
         let warning = format!(
             "`{name}` captures values that a replay cannot compare, so in a loop over a list that \
-             has changed it could get another item's result; {advice}, or use `Flow::any_input` \
-             if it has no such item"
+             has changed it could get another item's result; {advice}"
         );
         self.warn(name, &warning).await;
     }

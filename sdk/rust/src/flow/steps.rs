@@ -153,7 +153,8 @@ impl Flow {
         if input != Fingerprint::NONE || self.any_input {
             return answer;
         }
-        let advice = "pass the item to `StepOptions::input`";
+        let advice =
+            "pass the item to `StepOptions::input`, or use `Flow::any_input` if there is none";
         self.attempt.warn_of_captures(name, captured_bytes, advice).await;
         if self.attempt.is_ambiguous(&answer) {
             let warning = format!(
