@@ -416,6 +416,18 @@ def test_item_that_hides_its_state_warns(arguments: Callable[[str], Any]) -> Non
     assert "has no comparable input" in run.log
 
 
+def test_rows_that_are_compared_whole_cause_no_warning() -> None:
+    async def pay_all(flow: Flow) -> None:
+        for name in "ab":
+            row = {"name": name}
+            await flow.step("pay", lambda: pay(row))
+            await flow.step("mail", pay, Record(name))
+            await flow.sleep("pause", 1)
+
+    (run := Run(pay_all)).result()
+    assert run.log == ""
+
+
 def test_lazy_list_of_an_object_is_not_consumed() -> None:
     class Lazy(list):
         def __iter__(self) -> Any:

@@ -194,10 +194,10 @@ class Steps:
         if previous is None:
             objects = (it for it in input.skipped if not (is_immutable(it) or self.surroundings.is_shared(it)))
             # Only a second call can show that the compared part of the input tells the calls apart.
-            lacks_input = not input.fingerprint or (input.has_closed_object and not self._replay.has_second(call))
+            lacks_input = not input.telling or (input.has_closed_object and not self._replay.has_second(call))
             is_unclear = lacks_input and any(True for _ in objects) and self._replay.is_repeated(call)
         else:
-            is_alike = call.is_repeated and previous.fingerprint == input.fingerprint
+            is_alike = call.is_repeated and previous.telling == input.telling
             is_unclear = is_alike and any(map(operator.is_not, previous.skipped, input.skipped))
         if is_unclear:
             problem = f"the step `{call.given}` is repeated, but has no comparable input, so only their order tells"

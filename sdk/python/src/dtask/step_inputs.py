@@ -138,6 +138,7 @@ class StepInput:
         """The values that the step takes or captures, but that are not compared."""
         self.has_closed_object = False
         """It gets an object that could be an item, but shows none of its state."""
+        self._is_partial = False
         self._others: list[object] = []
         self._constants: list[object] = []
         surroundings.has_moved = True
@@ -149,6 +150,11 @@ class StepInput:
     def of_step(self) -> int:
         """The whole fingerprint of a step's entry."""
         return surrounded_by(self.fingerprint, self._others_hash)
+
+    @property
+    def telling(self) -> int:
+        """The part that tells calls apart. A partial copy of an object may lack the very attribute that does."""
+        return self.fingerprint if self._is_partial else self.of_step
 
     def of_loop(self, state: int) -> int:
         """The whole fingerprint of a loop's entry. Its iterations may take their items from any value that it captures."""
@@ -184,11 +190,11 @@ class StepInput:
             for it in objects[:_OTHER_OBJECTS_MAX]:
                 found.append((outer := Snapshot(_WATCHED_ITEMS, is_shared)).of(it))
                 for inner in outer.left_out[:_OPENED_OBJECTS_MAX]:
-                    if state := state_of(inner):
-                        found += Snapshot(_WATCHED_ITEMS, is_shared).of_each(state[:_WATCHED_ITEMS])
-                    else:
-                        kind: type = type(inner)
-                        self.has_closed_object |= not (callable(inner) or is_resource(kind))
+                    kind: type = type(inner)
+                    state, snapshot = state_of(inner), Snapshot(_WATCHED_ITEMS, is_shared)
+                    found += snapshot.of_each(state[:_WATCHED_ITEMS])
+                    self.has_closed_object |= not (state or callable(inner) or is_resource(kind))
+                    self._is_partial |= not state or bool(snapshot.left_out) or len(state) < len(attributes(inner))
         except Exception:
             # For example, another thread is changing an object.
             return 0
