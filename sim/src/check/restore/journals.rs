@@ -8,7 +8,7 @@ use dtask_core::id::RunNumber;
 use dtask_core::journal::{EntryKind, EntryState, JournalEntry};
 use dtask_core::spec::child;
 use dtask_core::state::JournalAction::{Buffered, Diverged, Ending, Started, Suspended, Waiting};
-use dtask_core::state::view::TaskView;
+use dtask_core::state::view::{TaskView, WaitCode};
 use dtask_core::state::{JournalChange, State};
 
 use super::fields::Comparison;
@@ -104,7 +104,11 @@ impl Comparison<'_> {
             .filter(|it| child::is_child_id(&it.id) && !it.status.is_terminal())
         {
             let attempts = restored.find(&task.id).map(|it| restored.attempt_briefs(it, |_| false));
+            // A gap in history can hide the rows of an ending that began before the backup.
+            let old = self.backup.find(&task.id).and_then(|it| self.backup.task_brief(it));
+            let old_wait = old.and_then(|it| it.wait).map(|it| it.code);
             let is_stopping = attempts.iter().flatten().any(|it| it.stop_requested)
+                || old_wait == Some(WaitCode::Compensating)
                 || self.is_unwinding(task, RunNumber(1));
             let is_awaited = awaited.contains(&*task.name)
                 || hidden.iter().any(|id| child::root_of(id) == child::root_of(&task.id));
