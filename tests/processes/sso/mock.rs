@@ -29,6 +29,8 @@ pub(crate) const FIRST_KEY: &str = "first";
 /// The ID of a key that the provider does not publish at first.
 pub(crate) const SECOND_KEY: &str = "second";
 
+const JWK_SET: &str = "application/jwk-set+json";
+
 /// How the provider treats a connection.
 #[derive(Clone, Copy, Default)]
 pub(crate) enum Health {
@@ -99,14 +101,9 @@ impl MockProvider {
         lock(&self.state).jwks.clone()
     }
 
-    /// Makes `key` the only signing key. Like Entra ID's keys, it names no algorithm. Like
-    /// Keycloak, the provider also lists a key for encryption.
+    /// Makes `key` the only signing key.
     pub(crate) fn publish(&self, key: &str) -> Result<()> {
-        let public = RsaPublicKeyComponents::<Vec<u8>>::from(key_pair(key)?.public());
-        let modulus = URL_SAFE_NO_PAD.encode(public.n);
-        let signing = json!({"kty": "RSA", "use": "sig", "kid": key, "n": modulus, "e": "AQAB"});
-        let other = merged(&signing, &json!({"use": "enc", "kid": "enc", "alg": "RSA-OAEP"}));
-        lock(&self.state).jwks = json!({"keys": [other, signing]});
+        lock(&self.state).jwks = key_set(key)?;
         Ok(())
     }
 
@@ -180,6 +177,16 @@ pub(crate) fn jwt(header: &Value, claims: &Value, signature: Signature<'_>) -> R
     Ok(format!("{text}.{}", URL_SAFE_NO_PAD.encode(signature)))
 }
 
+/// Like Entra ID's keys, `key` names no algorithm. Like Keycloak's set, this one also has a key for
+/// encryption.
+fn key_set(key: &str) -> Result<Value> {
+    let public = RsaPublicKeyComponents::<Vec<u8>>::from(key_pair(key)?.public());
+    let modulus = URL_SAFE_NO_PAD.encode(public.n);
+    let signing = json!({"kty": "RSA", "use": "sig", "kid": key, "n": modulus, "e": "AQAB"});
+    let other = merged(&signing, &json!({"use": "enc", "kid": "enc", "alg": "RSA-OAEP"}));
+    Ok(json!({"keys": [other, signing]}))
+}
+
 fn key_pair(key: &str) -> Result<RsaKeyPair> {
     RsaKeyPair::from_pkcs8(&std::fs::read(key_file(key, "der"))?).map_err(anyhow::Error::msg)
 }
@@ -220,8 +227,17 @@ fn respond(stream: TcpStream, base: &str, state: &Mutex<State>) -> Result<()> {
     let (status, body) =
         if let Some(issuer) = path.strip_suffix("/.well-known/openid-configuration") {
             (200, discovery(&format!("{base}{issuer}")))
-        } else if path.ends_with("/keys") {
+        } else if path == "/api-server/keys" && !header("accept").contains(JWK_SET) {
+            // The Kubernetes API server produces no other type.
+            (406, json!({"reason": "NotAcceptable"}))
+        } else if path == "/own-key/keys" {
+            // Entra ID lists an application's own signing key only if the query names it.
+            (200, key_set(SECOND_KEY)?)
+        } else if path.ends_with("/keys") || path.ends_with("/keys?appid=CLIENT_ID") {
             (200, lock(state).jwks.clone())
+        } else if path == "/post-only/token" && !header("authorization").is_empty() {
+            // The discovery document cannot say which method a single client has registered.
+            (401, json!({"error": "invalid_client"}))
         } else if path.ends_with("/token") {
             redeem(&parameters(&form), header("authorization"), state)?
         } else if path.ends_with("/userinfo") && header("authorization") == "Bearer opaque" {
@@ -256,6 +272,10 @@ fn redeem(
     state: &Mutex<State>,
 ) -> Result<(u16, Value)> {
     let field = |name: &str| form.get(name).cloned().unwrap_or_default();
+    // Okta refuses a client that identifies itself both in the header and in the body.
+    if authorization.is_empty() != form.contains_key("client_id") {
+        return Ok((401, json!({"error": "invalid_request"})));
+    }
     // HTTP Basic credentials are form-encoded first (RFC 6749, section 2.3.1).
     let basic = STANDARD.decode(authorization.trim_start_matches("Basic "))?;
     let basic = parameters(String::from_utf8(basic)?.replacen(':', "=", 1).as_bytes());

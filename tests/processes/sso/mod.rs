@@ -151,10 +151,11 @@ fn logins_through_a_mock_provider() -> Result<()> {
         provider_entry(&mock, "corp", ""),
         provider_entry(&mock, "brief", "lifetime = \"2s\""),
         provider_entry(&mock, "named", "name_claim = \"nick\""),
+        providers::special_entries(&mock),
         providers::documented_entries(&site, &mock)?,
     ];
     site.start(&config.concat())?;
-    let scenarios: [(&str, Scenario); 21] = [
+    let scenarios: [(&str, Scenario); 24] = [
         ("faulty ID tokens", refusals::faulty_id_token_is_refused),
         ("faulty workload JWTs", refusals::faulty_workload_jwt_is_refused),
         ("state", refusals::callback_needs_the_state_and_cookie_of_its_login),
@@ -175,6 +176,9 @@ fn logins_through_a_mock_provider() -> Result<()> {
         ("Keycloak", providers::keycloak),
         ("GitHub Actions", providers::github_actions),
         ("Kubernetes", providers::kubernetes),
+        ("client_secret_post", providers::secret_can_be_sent_in_the_body),
+        ("own signing key", providers::application_can_have_its_own_key),
+        ("API server", providers::keys_come_from_an_api_server),
         // This one replaces the key that the others sign with.
         ("key rotation", sessions::rotated_key_replaces_the_old_one),
     ];

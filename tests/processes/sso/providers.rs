@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::sso::client::Client;
 use crate::sso::mock::{CLIENT_ID, CLIENT_SECRET, MockProvider, valid_now};
 use crate::sso::sessions::lasting;
-use crate::sso::{Site, merged, stdout};
+use crate::sso::{Site, merged, person, provider_entry, stdout};
 
 const NO_RULE: &str = "no rule admits";
 
@@ -231,4 +231,43 @@ pub(crate) fn kubernetes(site: &Site, mock: &MockProvider) -> Result<()> {
     let error = String::from_utf8_lossy(&refused.stderr);
     ensure!(!refused.status.success() && error.contains("is limited to"), "{error}");
     Ok(())
+}
+
+/// The issuers that need a setting, because their discovery document is absent or incomplete.
+pub(crate) fn special_entries(mock: &MockProvider) -> String {
+    let (api_server, own_key) = (mock.issuer("api-server"), mock.issuer("own-key"));
+    let workload = format!(
+        r#"
+        [[workload]]
+        name = "api-server"
+        issuer = "{api_server}"
+        audience = "dtask"
+        jwks_url = "{api_server}/keys"
+        rule = [{{ match.sub = "id-job", role = "submit" }}]
+        "#
+    );
+    provider_entry(mock, "post-only", "client_auth = \"client_secret_post\"")
+        + &provider_entry(
+            mock,
+            "own-key",
+            &format!("jwks_url = \"{own_key}/keys?appid=CLIENT_ID\""),
+        )
+        + &workload
+}
+
+pub(crate) fn secret_can_be_sent_in_the_body(site: &Site, mock: &MockProvider) -> Result<()> {
+    check_logins((site, mock), "post-only", &person("alice"), &[(json!({}), Ok("operate"))])
+}
+
+pub(crate) fn application_can_have_its_own_key(site: &Site, mock: &MockProvider) -> Result<()> {
+    check_logins((site, mock), "own-key", &person("alice"), &[(json!({}), Ok("operate"))])
+}
+
+pub(crate) fn keys_come_from_an_api_server(site: &Site, mock: &MockProvider) -> Result<()> {
+    let jwt =
+        mock.sign(&merged(&valid_now(&mock.issuer("api-server"), "dtask"), &person("job")))?;
+    Client::new(site)
+        .post("/v1/sso/exchange", &json!({"jwt": jwt}))?
+        .require(200, "secret")
+        .map(drop)
 }

@@ -12,7 +12,7 @@ use serde::Deserialize;
 use tokio::sync::Semaphore;
 
 use super::Sso;
-use super::issuer::{Issuer, KeySource, OidcClient, REDEMPTIONS_MAX};
+use super::issuer::{ClientAuth, Issuer, KeySource, OidcClient, REDEMPTIONS_MAX};
 use super::jwt::Keys;
 use super::rules::RuleEntry;
 use crate::edge::authn::rate::LoginRate;
@@ -46,6 +46,7 @@ struct IssuerEntry {
     rule: Vec<RuleEntry>,
     client_id: Option<String>,
     client_secret_file: Option<PathBuf>,
+    client_auth: Option<ClientAuth>,
     label: Option<String>,
     scopes: Option<Vec<String>>,
     userinfo: Option<bool>,
@@ -137,10 +138,12 @@ impl IssuerEntry {
             path.map(|path| read_secret(&path).map(|_| path)).transpose()
         };
         let keys = match (self.jwks_file, self.jwks_url, secret(self.bearer_token_file)?) {
-            (None, None, None) => {
+            // A provider's other addresses always come from its discovery document.
+            (None, keys, None) if keys.is_none() || for_people => {
                 let base = self.issuer.trim_end_matches('/');
                 let address = format!("{base}/.well-known/openid-configuration");
-                KeySource::Discovery(secure_url("issuer", &address, true)?)
+                let keys = keys.map(|url| secure_url("jwks_url", &url, true)).transpose()?;
+                KeySource::Discovery(secure_url("issuer", &address, true)?, keys)
             }
             (None, Some(url), bearer) => {
                 KeySource::Url(secure_url("jwks_url", &url, true)?, bearer)
@@ -155,7 +158,11 @@ impl IssuerEntry {
         let mut scopes = self.scopes.unwrap_or_else(|| vec!["email".into(), "profile".into()]);
         scopes.retain(|scope| scope != "openid");
         scopes.insert(0, "openid".to_owned());
+        if self.client_auth.is_some() && self.client_secret_file.is_none() {
+            return Err("client_auth needs a client_secret_file".to_owned());
+        }
         let client = OidcClient {
+            auth: self.client_auth,
             label: self.label.unwrap_or_else(|| self.name.clone()),
             secret_file: secret(self.client_secret_file)?,
             scope: scopes.join(" "),
@@ -188,12 +195,12 @@ impl IssuerEntry {
         let keys = [
             ("client_id", self.client_id.is_some(), true),
             ("client_secret_file", self.client_secret_file.is_some(), true),
+            ("client_auth", self.client_auth.is_some(), true),
             ("label", self.label.is_some(), true),
             ("scopes", self.scopes.is_some(), true),
             ("userinfo", self.userinfo.is_some(), true),
             ("audience", self.audience.is_some(), false),
             ("jwks_file", self.jwks_file.is_some(), false),
-            ("jwks_url", self.jwks_url.is_some(), false),
             ("bearer_token_file", self.bearer_token_file.is_some(), false),
         ];
         let other = if for_people { "workload" } else { "provider" };

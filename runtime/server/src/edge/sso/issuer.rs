@@ -9,6 +9,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use dtask_client::api::{ApiError, Reason};
 use dtask_client::net::http::{TlsConnector, Url, fetch};
+use serde::Deserialize;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep_until, timeout};
 use tonic::Code;
@@ -27,6 +28,9 @@ const KEYS_AGE_MAX: Duration = Duration::from_secs(300);
 const FETCH_INTERVAL: Duration = Duration::from_secs(1);
 /// The requests to one provider's token and UserInfo endpoints that a node has open at once.
 pub(super) const REDEMPTIONS_MAX: usize = 32;
+const JSON: &str = "application/json";
+/// The Kubernetes API server produces only the second.
+const KEY_SET_TYPES: &str = "application/json, application/jwk-set+json";
 
 pub(super) struct Issuer {
     pub(super) name: String,
@@ -51,13 +55,24 @@ pub(super) struct Issuer {
 pub(super) struct OidcClient {
     pub(super) label: String,
     pub(super) secret_file: Option<PathBuf>,
+    /// `None` to follow the discovery document.
+    pub(super) auth: Option<ClientAuth>,
     pub(super) scope: String,
     pub(super) userinfo: bool,
 }
 
+/// Where a token request carries the client's secret.
+#[derive(Clone, Copy, Deserialize, PartialEq, Eq)]
+pub(super) enum ClientAuth {
+    #[serde(rename = "client_secret_basic")]
+    Header,
+    #[serde(rename = "client_secret_post")]
+    Body,
+}
+
 pub(super) enum KeySource {
-    /// The address of the discovery document.
-    Discovery(Url),
+    /// The address of the discovery document, and one that replaces its `jwks_uri`.
+    Discovery(Url, Option<Url>),
     /// The address of the keys, and the file of a bearer token for it.
     Url(Url, Option<PathBuf>),
     File(PathBuf),
@@ -132,7 +147,7 @@ impl Issuer {
             return Ok(claims);
         }
         let url = self.endpoint("userinfo_endpoint").await?;
-        let body = self.get(&url, text(&tokens, "access_token")).await;
+        let body = self.get(&url, JSON, text(&tokens, "access_token")).await;
         let more = body.and_then(|body| object(&url, &body)).map_err(|why| self.unusable(&why))?;
         if more.get("sub") != claims.get("sub") {
             return Err(self.unusable("its UserInfo response describes another user"));
@@ -152,19 +167,23 @@ impl Issuer {
         let takes_basic = methods
             .and_then(|methods| methods.as_array())
             .is_none_or(|methods| methods.iter().any(|it| it == "client_secret_basic"));
+        let takes_basic = client.auth.map_or(takes_basic, |it| it == ClientAuth::Header);
         let mut form = grant.to_vec();
-        form.extend([("grant_type", "authorization_code"), ("client_id", &self.audience)]);
+        form.push(("grant_type", "authorization_code"));
         let mut headers = vec![("content-type", "application/x-www-form-urlencoded")];
         let basic;
         match &secret {
+            // Okta refuses these credentials if the body names the client too.
             Some(secret) if takes_basic => {
                 let [id, secret] = [&self.audience, secret]
                     .map(|it| String::from_iter(form_urlencoded::byte_serialize(it.as_bytes())));
                 basic = format!("Basic {}", STANDARD.encode(format!("{id}:{secret}")));
                 headers.push(("authorization", &basic));
             }
-            Some(secret) => form.push(("client_secret", secret)),
-            None => {}
+            Some(secret) => {
+                form.extend([("client_id", &*self.audience), ("client_secret", secret)])
+            }
+            None => form.push(("client_id", &self.audience)),
         }
         let body = form_urlencoded::Serializer::new(String::new()).extend_pairs(form).finish();
         let sent = fetch(&self.tls, &url, &headers, Some(body), REQUEST_MAX).await;
@@ -220,29 +239,34 @@ impl Issuer {
             KeySource::Url(url, file) => {
                 (url.clone(), file.as_deref().map(read_secret).transpose()?)
             }
-            KeySource::Discovery(url) => {
-                metadata = object(url, &self.get(url, None).await?)?;
+            KeySource::Discovery(url, keys) => {
+                metadata = object(url, &self.get(url, JSON, None).await?)?;
                 let named = text(&metadata, "issuer").unwrap_or_default();
                 if named != self.id {
                     let own = &self.id;
                     return Err(format!("it names the issuer `{named:.200}`, not `{own}`"));
                 }
-                (self.address_in(&metadata, "jwks_uri")?, None)
+                (keys.clone().map_or_else(|| self.address_in(&metadata, "jwks_uri"), Ok)?, None)
             }
         };
-        let keys = Keys::parse(&self.get(&url, bearer.as_deref()).await?);
+        let keys = Keys::parse(&self.get(&url, KEY_SET_TYPES, bearer.as_deref()).await?);
         Ok(Published { as_of, keys: keys.map_err(|why| format!("{url}: {why}"))?, metadata })
     }
 
     fn address_in(&self, metadata: &Claims, key: &str) -> Result<Url, String> {
         let address = text(metadata, key).ok_or_else(|| format!("it publishes no {key}"))?;
         // A remote issuer must not direct the node to a plain HTTP service on the node's machine.
-        secure_url(key, address, matches!(&self.keys, KeySource::Discovery(at) if is_loopback(at)))
+        secure_url(
+            key,
+            address,
+            matches!(&self.keys, KeySource::Discovery(at, _) if is_loopback(at)),
+        )
     }
 
-    async fn get(&self, url: &Url, bearer: Option<&str>) -> Result<Vec<u8>, String> {
+    async fn get(&self, url: &Url, accept: &str, bearer: Option<&str>) -> Result<Vec<u8>, String> {
         let bearer = bearer.map(|token| format!("Bearer {token}"));
-        let headers = Vec::from_iter(bearer.as_deref().map(|value| ("authorization", value)));
+        let mut headers = vec![("accept", accept)];
+        headers.extend(bearer.as_deref().map(|value| ("authorization", value)));
         match fetch(&self.tls, url, &headers, None, REQUEST_MAX).await {
             Ok((200, body)) => Ok(body),
             Ok((status, _)) => Err(format!("{url} returned the status {status}")),

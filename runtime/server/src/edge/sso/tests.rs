@@ -53,6 +53,8 @@ fn invalid_provider_is_refused_with_its_cause() {
         (ISSUER, "ca_file = 'ca.pem'", "/nonexistent/ca.pem"),
         (ISSUER, "lifetime = '2d'", "from 1s to 24h"),
         (ISSUER, "audience = 'a'", "audience applies only to a [[workload]]"),
+        (ISSUER, "client_auth = 'post'", "expected `client_secret_basic` or `client_secret_post`"),
+        (ISSUER, "jwks_url = 'http://example.com/keys'", "jwks_url must use HTTPS"),
     ] {
         assert_refused(&file(issuer, keys, &[ADMINS]), expected);
     }
