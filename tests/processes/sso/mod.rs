@@ -155,7 +155,7 @@ fn logins_through_a_mock_provider() -> Result<()> {
         providers::documented_entries(&site, &mock)?,
     ];
     site.start(&config.concat())?;
-    let scenarios: [(&str, Scenario); 24] = [
+    let scenarios: [(&str, Scenario); 25] = [
         ("faulty ID tokens", refusals::faulty_id_token_is_refused),
         ("faulty workload JWTs", refusals::faulty_workload_jwt_is_refused),
         ("state", refusals::callback_needs_the_state_and_cookie_of_its_login),
@@ -177,6 +177,7 @@ fn logins_through_a_mock_provider() -> Result<()> {
         ("GitHub Actions", providers::github_actions),
         ("Kubernetes", providers::kubernetes),
         ("client_secret_post", providers::secret_can_be_sent_in_the_body),
+        ("client_id in the body", providers::provider_can_need_the_client_id_twice),
         ("own signing key", providers::application_can_have_its_own_key),
         ("API server", providers::keys_come_from_an_api_server),
         // This one replaces the key that the others sign with.

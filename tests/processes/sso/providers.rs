@@ -233,7 +233,7 @@ pub(crate) fn kubernetes(site: &Site, mock: &MockProvider) -> Result<()> {
     Ok(())
 }
 
-/// The issuers that need a setting, because their discovery document is absent or incomplete.
+/// The issuers whose discovery document is absent or incomplete.
 pub(crate) fn special_entries(mock: &MockProvider) -> String {
     let (api_server, own_key) = (mock.issuer("api-server"), mock.issuer("own-key"));
     let workload = format!(
@@ -252,11 +252,19 @@ pub(crate) fn special_entries(mock: &MockProvider) -> String {
             "own-key",
             &format!("jwks_url = \"{own_key}/keys?appid=CLIENT_ID\""),
         )
+        + &provider_entry(mock, "id-in-body", "")
         + &workload
 }
 
 pub(crate) fn secret_can_be_sent_in_the_body(site: &Site, mock: &MockProvider) -> Result<()> {
     check_logins((site, mock), "post-only", &person("alice"), &[(json!({}), Ok("operate"))])
+}
+
+pub(crate) fn provider_can_need_the_client_id_twice(
+    site: &Site,
+    mock: &MockProvider,
+) -> Result<()> {
+    check_logins((site, mock), "id-in-body", &person("alice"), &[(json!({}), Ok("operate"))])
 }
 
 pub(crate) fn application_can_have_its_own_key(site: &Site, mock: &MockProvider) -> Result<()> {
