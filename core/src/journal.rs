@@ -18,7 +18,7 @@ pub use self::fingerprint::{Difference, Fingerprint};
 pub use self::names::{
     check_full_name, check_name, escape_name, event_of, is_below, retry_timer, step_of_timer,
 };
-pub use self::started::StartedStep;
+pub use self::started::{KeptKey, StartedStep};
 use crate::id::Token;
 use crate::limits;
 

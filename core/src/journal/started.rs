@@ -3,16 +3,18 @@
 
 use alloc::boxed::Box;
 use alloc::format;
-use alloc::string::String;
+use alloc::string::{String, ToString as _};
 
 use bytes::Bytes;
 
 use super::{EntryKind, EntryState, Fingerprint, JournalChanges, JournalEntry, step_of_timer};
+use crate::id::RunNumber;
 
 /// The names of the entry, by [`StartedStep::reads_key`]. No call can have them.
 const READS_KEY: &str = "#started";
 const MAY_READ_KEY: &str = "#started#maybe";
 const TRIED: &str = "#tried";
+const KEPT_KEY: &str = "#key";
 
 /// A journal has at most one. Level 4.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -70,5 +72,44 @@ impl StartedStep {
             EntryKind::Timer => step_of_timer(&entry.name) == Some(&self.name),
             _ => entry.state == EntryState::Failed && entry.name == self.name,
         }
+    }
+}
+
+/// An idempotency key that one step takes over from an earlier run, while all others get new ones.
+/// A retry after a compensation gives it to a step that may have had an effect that nothing undid.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KeptKey {
+    /// The step's full name.
+    pub step: Box<str>,
+    /// The step has the key only with this fingerprint, because another input is another request.
+    pub input: Fingerprint,
+    pub run: RunNumber,
+}
+
+impl KeptKey {
+    pub fn name_for(step: &str) -> String {
+        format!("{step}{KEPT_KEY}")
+    }
+
+    /// Whether a call with this fingerprint has the key. Surroundings count if the entry has any.
+    pub fn is_for(&self, input: Fingerprint) -> bool {
+        [input.bits(), input.bits() & u64::from(u32::MAX)].contains(&self.input.bits())
+    }
+
+    /// The inverse of [`Self::name_for`].
+    pub fn step_of(name: &str) -> Option<&str> {
+        name.strip_suffix(KEPT_KEY)
+    }
+
+    pub fn entry(&self) -> JournalEntry {
+        let (name, run) = (Self::name_for(&self.step), self.run.to_string().into());
+        JournalEntry::new(name, EntryKind::Change, EntryState::Succeeded, run)
+            .with_fingerprint(self.input)
+    }
+
+    pub fn of_entry(entry: &JournalEntry) -> Option<Self> {
+        let step = Self::step_of(&entry.name).filter(|_| entry.kind == EntryKind::Change)?;
+        let run = RunNumber(core::str::from_utf8(&entry.value).ok()?.parse().ok()?);
+        Some(Self { step: step.into(), input: entry.identity.fingerprint, run })
     }
 }

@@ -3,6 +3,7 @@
 
 mod codec;
 mod coverage;
+mod risks;
 mod unfinished;
 
 use alloc::boxed::Box;
@@ -16,6 +17,7 @@ use self::codec::encode;
 pub(crate) use self::codec::{CopiedRow, needs_level_4, read};
 pub use self::codec::{copy_for_level_3, copy_has_entries, copy_without_keys};
 use self::coverage::Coverage;
+pub use self::risks::RepeatedWork;
 use super::{JournalAction, JournalChange};
 use crate::id::RunNumber;
 use crate::journal::{self, EntryKind, EntryState, JournalEntry, StartedStep, is_below};
@@ -45,7 +47,7 @@ pub enum CopyError {
     MaybeNotUndone { call: Box<str>, undo: Box<str> },
     #[error(
         "the run was compensated, but `{0}` has no `undo` right before it, so a retry would repeat \
-         work that may not have been undone"
+         its effect with a new idempotency key"
     )]
     WithoutUndo(Box<str>),
     #[error("the recorded results belong to another payload, because the task has been changed")]
@@ -144,6 +146,8 @@ impl JournalCopy {
         self.is_restored |= row.action == JournalAction::Restored;
         self.has_written_since_restore |= self.is_restored && is_entry && row.token.is_some();
         self.note_inputs(row);
+        let has_used_key = row.action == JournalAction::Succeeded
+            && self.started.as_ref().is_some_and(|(_, it)| it.reads_key && it.name == row.name);
         self.note_started(row);
         match (row.kind, row.action.state()) {
             (Some(EntryKind::Compensation), Some(EntryState::Failed | EntryState::Cancelled)) => {
@@ -155,6 +159,9 @@ impl JournalCopy {
                 let entry = row.entry(kind, state);
                 self.add_entry(entry.clone());
                 self.note_coverage(&entry, row.token.is_none());
+                if has_used_key {
+                    self.coverage.add_keyed(&entry.name);
+                }
             }
             _ if row.action == JournalAction::Forgotten && !self.has_reached_from => {
                 self.forget(&row.name)
@@ -281,16 +288,16 @@ impl JournalCopy {
         }
         // The failed step may have had its effect, and only lost the reply. No later step has run,
         // so those can have the old keys too.
-        if self.from.is_none()
-            && self.compensated.is_empty()
-            && !self.repeats_all
-            && !has_other_payload
-            && let Some(own) = target.key_run
-        {
-            rows.push(CopiedRow::KeyRun(self.key_run.unwrap_or(own)));
-            rows.extend(self.resumed_step().cloned().map(CopiedRow::Started));
-        } else {
-            rows.retain(|row| !row.entry().is_some_and(StartedStep::is_tried));
+        let is_plain = self.from.is_none() && !self.repeats_all && !has_other_payload;
+        match target.key_run.filter(|_| is_plain).map(|own| self.key_run.unwrap_or(own)) {
+            Some(run) if self.is_compensated() => {
+                rows.extend(self.kept_keys(run).map(|it| CopiedRow::Entry(it.entry())));
+            }
+            Some(run) => {
+                rows.push(CopiedRow::KeyRun(run));
+                rows.extend(self.resumed_step().cloned().map(CopiedRow::Started));
+            }
+            None => rows.retain(|row| !row.belongs_to_keys()),
         }
         let entries = rows.len();
         rows.extend(self.events.into_iter().map(|(name, value)| CopiedRow::Event { name, value }));
@@ -333,7 +340,7 @@ impl JournalCopy {
         let Some(undo) = undone.filter(|_| !Bug::RetryReusesUndoneStep.is_on()).cloned() else {
             return Ok(rows.into_values().collect());
         };
-        let without_undo = self.coverage.without_undo.take().or_else(|| self.step_in_doubt());
+        let without_undo = self.coverage.keyed_without_undo.take();
         match (self.released.take(), without_undo, self.coverage.before_undos.take()) {
             _ if self.from.is_some() => Err(CopyError::Compensated(undo)),
             (Some(released), ..) => Err(CopyError::Released(released)),

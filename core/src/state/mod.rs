@@ -45,7 +45,7 @@ pub use command::{
 pub use index::keys::{KeyId, KeyWaiters};
 pub use index::queues::{ClassId, QueueId};
 pub use index::ready::{ReadyClass, ReadyRun};
-pub use journal_copy::{CopyError, JournalCopy};
+pub use journal_copy::{CopyError, JournalCopy, RepeatedWork};
 pub use journal_copy::{CopyTarget, Repeat, copy_for_level_3, copy_has_entries, copy_without_keys};
 pub use read::calendars::{CalendarUse, CalendarUser};
 pub use read::due::{DueBackfill, DueSchedule};

@@ -3,6 +3,7 @@
 
 mod body;
 mod children;
+mod hidden_item;
 mod input;
 mod key;
 mod step;

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 from ..case import Case, check
 from ..fingerprints import Opaque, of_number, of_task
-from ..flow import DIVERGES, Operation, Replay, replay_all
+from ..flow import DIVERGES, DUE_US, RUN, Operation, Replay, replay_all
 from ..journal import STARTED, Child, Encodings, Entry
 from .children import call, registered, reset, running, start, succeeded, undo
 from .durable import awaits, despite, finished, iteration, loop, pending, result, returns, sleep, step
@@ -154,8 +154,18 @@ COMPARED = [
 
 PAYING = Entry("change", STARTED, b"a", fingerprint=Opaque(1))
 RENAMED = {"changed": "v2", "then": [step("b")], "else": [pay(1)]}
+KEPT_KEY = Entry("change", "a#key", b"1", fingerprint=Opaque(1))
+
+
+def with_kept_key(title: str, row: int, run: int) -> Replay:
+    key = f"flow-task:{run}:a@{DUE_US}"
+    written = replace(result("a", key), fingerprint=Opaque(row))
+    return Replay(title, [{**pay(row), "key": True}], returns(key), [KEPT_KEY], ["a"], writes=[written])
+
 
 RESUMED = [
+    with_kept_key("a step keeps its key after a compensation", 1, run=1),
+    with_kept_key("a kept key goes to no other input", 2, run=RUN),
     Replay(
         "a new step before a started one",
         [step("b"), pay(2), pay(3)],

@@ -355,6 +355,31 @@ def test_retry_reuses_the_journal_unless_it_forks_or_starts_empty(start: Start, 
         client.retry(client.submit(plain.call()).id, from_step="a")
 
 
+lost_keys: list[str] = []
+
+
+def lose_reply() -> None:
+    lost_keys.append(dtask.idempotency_key())
+    raise KeyError("lost reply")
+
+
+def test_retry_after_a_compensation_keeps_the_failed_key_and_warns(
+    start: Start, client: dtask.Client, caplog: pytest.LogCaptureFixture
+) -> None:
+    async def program(flow: dtask.Flow) -> None:
+        await flow.undo("unreserve", plain.call())
+        await flow.step("reserve", int)
+        await flow.step("charge", lose_reply)
+
+    job = start(program)
+    for retry in (lambda: client.retry(job.id), lambda: client.bulk("retry", ids=[job.id]), int):
+        with pytest.raises(dtask.TaskFailed, match="lost reply"):
+            client.result(job.id, 30)
+        retry()
+    assert lost_keys == [lost_keys[0]] * 3
+    assert caplog.text.count("`charge` may have had its effect") == 2
+
+
 @pytest.mark.parametrize(("is_connected", "number"), [(True, 2), (False, 1)])
 def test_worker_that_ignores_key_run_agrees_on_the_keys(
     monkeypatch: pytest.MonkeyPatch, is_connected: bool, number: int

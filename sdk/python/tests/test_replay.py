@@ -669,3 +669,88 @@ def test_key_of_an_unrecorded_step_goes_to_no_other_item(body):
     assert "ConnectionError" in run.attempt().error
     assert run.attempt().diverged
     assert unpaid == ["b"]
+
+
+current = SimpleNamespace(row="")
+
+
+def pay_current(*_: object) -> None:
+    unpaid.remove(current.row)
+
+
+def select(row: str) -> None:
+    current.row = row
+
+
+async def item_in_attribute(flow: Flow) -> None:
+    for row in list(unpaid):
+        current.row = row
+        await flow.step("pay", pay_current)
+        await flow.sleep("pause", 1)
+
+
+async def item_in_connection(flow: Flow) -> None:
+    account = "main"
+    for row in list(unpaid):
+        name = row.lower()
+        select(name)
+        await flow.step(
+            "pay",
+            pay_current,
+            account,
+        )
+        await flow.sleep("pause", 1)
+
+
+async def item_also_in_argument(flow: Flow) -> None:
+    for row in await flow.step("list", lambda: list(unpaid)):
+        select(row)
+        await flow.step("pay", lambda: pay_current(row))
+        await flow.sleep("pause", 1)
+
+
+async def item_only_in_other_steps(flow: Flow) -> None:
+    for row in await flow.step("list", lambda: list(unpaid)):
+        await flow.step("select", select, row)
+        await flow.step("pay", pay_current)
+        await flow.sleep("pause", 1)
+
+
+@pytest.mark.parametrize(
+    ("function", "warns"),
+    [
+        (item_in_attribute, True),
+        (item_in_connection, True),
+        (item_also_in_argument, False),
+        (item_only_in_other_steps, False),
+    ],
+)
+def test_item_that_goes_around_its_step_warns(function: Callable[..., Any], warns: bool) -> None:
+    unpaid[:] = ["a", "b"]
+    (run := Run(function)).result()
+    assert ("does not take its loop's item" in run.log) == warns, run.log
+    assert unpaid == (["b"] if warns else [])
+
+
+def test_step_has_one_key_in_all_attempts_although_it_could_keep_another() -> None:
+    keys = []
+
+    def charge(amount: int) -> None:
+        keys.append(dtask.idempotency_key())
+        raise OSError("lost reply")
+
+    async def order(flow: Flow) -> None:
+        notes: list[str] = []
+        # This makes the input of `charge` unknown, but only in the attempt that runs it.
+        await flow.step("reserve", notes.append, "reserved")
+        await flow.step("charge", charge, 9)
+
+    first, second = Run(order), Run(order)
+    first.attempt()
+    first.attempt()
+    kept = first.journal["#started"]
+    kept.name, kept.value = "charge#key", b"7"
+    second.journal = {kept.name: kept}
+    for _ in range(3):
+        second.attempt()
+    assert len(keys) == 5 and len(set(keys[2:])) == 1

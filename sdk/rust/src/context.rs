@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
+use dtask_core::id::RunNumber;
 use dtask_core::limits::SAVED_BYTES_MAX;
 use dtask_worker::TaskHandle;
 use serde::Serialize;
@@ -50,9 +51,9 @@ impl Context {
     }
 
     /// The idempotency key of the step with this full name.
-    pub(crate) fn idempotency_key(&self, step: &str) -> String {
+    pub(crate) fn idempotency_key(&self, step: &str, kept_run: Option<RunNumber>) -> String {
         let due = self.handle.assignment.scheduled_for.as_micros();
-        let run = self.handle.assignment.key_run.unwrap_or(self.handle.assignment.run);
+        let run = kept_run.or(self.handle.assignment.key_run).unwrap_or(self.handle.assignment.run);
         format!("{}:{run}:{step}@{due}", self.task_id())
     }
 

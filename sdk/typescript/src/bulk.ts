@@ -225,6 +225,12 @@ export async function act(
   do {
     const page = await send({ seen, asOf, pageToken });
     add(page);
+    if (page.warned > 0) {
+      const first = page.retryWarnings.join('; ');
+      process.emitWarning(`${page.warned} of the retried tasks may repeat an effect: ${first}`, {
+        code: 'REPEATED_WORK',
+      });
+    }
     await report();
     pageToken = page.nextPageToken;
   } while (pageToken);

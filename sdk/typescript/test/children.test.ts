@@ -160,12 +160,24 @@ test('a retry reuses the journal, and from runs a call and those after it again'
   });
   await assert.rejects(job.result(), TaskFailed);
   isBroken = false;
+  const warned = once(process, 'warning');
   await client.retry(job.id);
+  assert.match((await warned)[0].message, /^retry of .* starts again with a new id/);
   assert.equal(await client.result(job.id), 2);
   await client.retry(job.id, { from: 'b' });
   await client.result(job.id);
   assert.deepEqual(ran, ['a', 'b', 'b']);
   await assert.rejects(client.retry(job.id, { from: '' }), /from is empty/);
+});
+
+test('a bulk retry warns about a child that gets a new id', async () => {
+  bodies.set('bulk', (flow) => flow.call('double', double, -1));
+  const job = await client.submit(parent, undefined, { id: 'bulk', name: 'bulk' });
+  await assert.rejects(job.result(), TaskFailed);
+  const warned = once(process, 'warning');
+  assert.equal((await client.bulk('retry', { name: 'bulk' })).done, 1);
+  assert.match((await warned)[0].message, /^1 of the retried tasks may repeat an effect/);
+  await assert.rejects(client.result(job.id), TaskFailed);
 });
 
 test('a map yields to the event loop, and is written in several batches', async () => {

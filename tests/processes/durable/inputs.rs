@@ -50,6 +50,7 @@ fn list_that_shrinks_to_one_item_warns_however_the_item_is_passed() -> Result<()
         ("file", r#"echo $row > "$TRACE.row"; dtask flow step pay -- cat < "$TRACE.row""#),
         ("descriptor", r#"bash -c 'dtask flow step pay -- cat <(echo $0)' $row"#),
         ("loop", "dtask flow loop pay -- sh -c 'dtask flow done' $row"),
+        ("hidden", r#"echo $row > "$TRACE.row"; dtask flow step pay -- cat "$TRACE.row""#),
         // The step has its effect, and the replay would give its key to the next item.
         ("started", r#"ROW=$row dtask flow step pay -- sh -c '[ $ROW = b ]'"#),
     ];

@@ -46,5 +46,18 @@ pub(super) fn journal(ui: &UiFixture) -> Result<()> {
     )?;
     ui.browser.click(".journal .item a", "ship/0")?;
     ui.shows("Child in")?;
+    retry_warning(ui)?;
     ui.check_no_errors("a durable run")
+}
+
+fn retry_warning(ui: &UiFixture) -> Result<()> {
+    let script = r#""$0" flow call pay --max-retries 0 -- test "$DTASK_TASK_RUN" = 2"#;
+    let payload = json!({"argv": ["sh", "-c", script, binary("dtask")]});
+    let task = json!({"id": "pay", "type": "exec", "durable": true, "payload": payload});
+    sample_data::post(&ui.cluster, "/v1/tasks", &task)?;
+    ui.go("/tasks/pay/runs/1")?;
+    ui.browser.click("button", "Retry this run")?;
+    ui.shows("Retry run 1 of pay?")?;
+    ui.browser.click("dialog button", "Retry")?;
+    ui.shows("Retrying pay. Warning: the child pay~child.")
 }

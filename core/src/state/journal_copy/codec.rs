@@ -7,7 +7,9 @@ use bytes::Bytes;
 
 use crate::cursor::{Cursor, DecodeError, Put};
 use crate::id::RunNumber;
-use crate::journal::{self, EntryKind, EntryState, JournalEntry, StartedStep, entry_bytes};
+use crate::journal::{
+    self, EntryKind, EntryState, JournalEntry, KeptKey, StartedStep, entry_bytes,
+};
 use crate::limits;
 use crate::spec::error_class;
 use crate::state::rows::journal::{put_kind, read_kind, read_state};
@@ -38,6 +40,15 @@ pub(crate) enum CopiedRow {
 impl CopiedRow {
     pub(super) const fn entry(&self) -> Option<&JournalEntry> {
         if let Self::Entry(entry) = self { Some(entry) } else { None }
+    }
+
+    /// Whether the row means something only to a run that keeps idempotency keys.
+    pub(super) fn belongs_to_keys(&self) -> bool {
+        match self {
+            Self::Entry(it) => StartedStep::is_tried(it) || KeptKey::of_entry(it).is_some(),
+            Self::KeyRun(_) | Self::Started(_) => true,
+            Self::Forget(_) | Self::Event { .. } => false,
+        }
     }
 
     fn needs_level_4(&self) -> bool {
@@ -96,15 +107,14 @@ pub fn copy_has_entries(copy: &[u8]) -> bool {
 /// A copy whose run gets idempotency keys of its own.
 pub fn copy_without_keys(copy: &Bytes) -> Bytes {
     let Ok(mut rows) = read(copy) else { return copy.clone() };
-    rows.retain(|row| !matches!(row, CopiedRow::KeyRun(_) | CopiedRow::Started(_)));
-    rows.retain(|row| !row.entry().is_some_and(StartedStep::is_tried));
+    rows.retain(|row| !row.belongs_to_keys());
     encode(&rows)
 }
 
 /// A copy without its events and keys. `None` if one of its entries needs level 4.
 pub fn copy_for_level_3(copy: &Bytes) -> Option<Bytes> {
     let Ok(mut rows) = read(copy) else { return Some(copy.clone()) };
-    rows.retain(|row| matches!(row, CopiedRow::Entry(_) | CopiedRow::Forget(_)));
+    rows.retain(|row| !row.belongs_to_keys() && !matches!(row, CopiedRow::Event { .. }));
     (!rows.iter().any(CopiedRow::needs_level_4)).then(|| encode(&rows))
 }
 

@@ -13,7 +13,7 @@ use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 
 use super::unfinished::is_work;
-use crate::journal::{EntryKind, EntryState, JournalEntry};
+use crate::journal::{EntryKind, EntryState, JournalEntry, event_of};
 
 #[derive(Debug, Default)]
 pub(super) struct Coverage {
@@ -21,9 +21,13 @@ pub(super) struct Coverage {
     pub(super) before_undos: Option<Box<str>>,
     /// The first later call that has succeeded and is not covered.
     pub(super) without_undo: Option<Box<str>>,
+    /// The first such step that has used its idempotency key, and so has probably had an effect.
+    pub(super) keyed_without_undo: Option<Box<str>>,
+    /// The first step that has used its key and succeeded, whether or not it is covered.
+    pub(super) keyed: Option<Box<str>>,
     has_undo: bool,
     /// No work has followed the latest undo.
-    is_undo_unused: bool,
+    pub(super) is_undo_unused: bool,
     covered: BTreeSet<Box<str>>,
 }
 
@@ -44,6 +48,14 @@ impl Coverage {
             if is_work(entry) && entry.state == EntryState::Succeeded && !self.covers(call) {
                 self.without_undo.get_or_insert_with(|| entry.name.clone());
             }
+        }
+    }
+
+    /// Takes a step that has used its key and succeeded, after [`Self::add`] has.
+    pub(super) fn add_keyed(&mut self, step: &str) {
+        self.keyed.get_or_insert_with(|| step.into());
+        if self.has_undo && !self.covers(event_of(step)) {
+            self.keyed_without_undo.get_or_insert_with(|| step.into());
         }
     }
 

@@ -1,11 +1,11 @@
 //! Finds the work that has no recorded success, but may have had its effect: a step that has
 //! started, and the steps of a child that has failed.
 
-use alloc::boxed::Box;
-
 use super::{JournalCopy, Recorded};
+use crate::id::RunNumber;
 use crate::journal::{
-    EntryKind, EntryState, JournalEntry, StartedStep, child_failure, event_of, retry_timer,
+    self, EntryKind, EntryState, JournalEntry, KeptKey, StartedStep, child_failure, event_of,
+    retry_timer,
 };
 use crate::state::{JournalAction, JournalChange};
 
@@ -41,7 +41,7 @@ impl JournalCopy {
     }
 
     /// The started step, unless its first try has ended with a deliberate failure.
-    fn open_step(&self) -> Option<&(u64, StartedStep)> {
+    pub(super) fn open_step(&self) -> Option<&(u64, StartedStep)> {
         self.started.as_ref().filter(|(_, step)| {
             let class = self.entries.get(&step.name).map(|it| &*it.entry.error_class);
             class.is_none_or(|class| !DELIBERATE_FAILURES.contains(&class))
@@ -59,22 +59,40 @@ impl JournalCopy {
     }
 
     /// A started step that changed code has passed, and that has not been recorded since.
-    fn displaced_step(&self) -> Option<&str> {
+    pub(super) fn displaced_step(&self) -> Option<&str> {
         let mut steps = self.entries.values().filter_map(|it| StartedStep::tried_step(&it.entry));
         steps.find(|step| !self.entries.contains_key(*step))
     }
 
-    /// The step that has used its key and may have lost the reply, unless an undo comes right before
-    /// it. A new key could repeat its effect, and the old one could skip an effect that was undone.
-    pub(super) fn step_in_doubt(&self) -> Option<Box<str>> {
-        if let Some(step) = self.displaced_step() {
-            return Some(step.into());
-        }
-        let (_, step) = self.open_step().filter(|(_, step)| step.reads_key)?;
+    /// The step that may have lost its reply, unless it is the first work after an undo.
+    pub(super) fn open_step_without_undo(&self) -> Option<&StartedStep> {
+        let (_, step) = self.open_step()?;
         let others = self.entries.values().filter(|it| !step.has_failed_in(&it.entry));
         let previous = others.filter(|it| !it.entry.is_guard()).max_by_key(|it| it.added);
         let has_undo = previous.is_some_and(|it| it.entry.kind == EntryKind::Undo);
-        (!has_undo).then(|| step.name.clone())
+        (!has_undo && !self.coverage.is_undo_unused).then_some(step)
+    }
+
+    /// The keys that a plain retry keeps after a compensation. `own` is the run in this run's keys.
+    pub(super) fn kept_keys(&self, own: RunNumber) -> impl Iterator<Item = KeptKey> {
+        let inherited = || self.entries.values().filter_map(|it| KeptKey::of_entry(&it.entry));
+        // A loop would forget the entry between two attempts of the step.
+        let open = self.open_step_without_undo().filter(|step| {
+            !step.name.contains('/')
+                && !self.coverage.covers(event_of(&step.name))
+                && journal::check_full_name(&KeptKey::name_for(&step.name)).is_ok()
+        });
+        let open = open.map(|step| {
+            let kept = inherited().find(|it| it.step == step.name && it.is_for(step.input));
+            let run = kept.map_or(own, |it| it.run);
+            KeptKey { step: step.name.clone(), input: step.input, run }
+        });
+        // This run may have failed before it reached a step whose key it had kept.
+        let is_unreached = |kept: &KeptKey| {
+            !self.entries.contains_key(&kept.step)
+                && self.started.as_ref().is_none_or(|(_, step)| step.name != kept.step)
+        };
+        inherited().filter(is_unreached).chain(open)
     }
 
     /// Whether a step has used its key, and neither its outcome nor a compensation has followed.
@@ -99,23 +117,5 @@ impl JournalCopy {
             (child_failure(&entry.value).0, has_undo && self.is_compensated())
         });
         children.filter(|(id, _)| !id.is_empty())
-    }
-
-    /// A call whose effect would be repeated if this run started over with new idempotency keys.
-    /// With `is_covered`, the compensation of an ancestor covers it, so its successes count as undone,
-    /// unless their own compensation has failed or was released.
-    pub fn lasting_work(&self, is_covered: bool) -> Option<Box<str>> {
-        if is_covered || self.is_compensated() {
-            let uncovered = [&self.coverage.before_undos, &self.coverage.without_undo];
-            let doubts = [&self.failed_compensation, &self.released].into_iter();
-            let doubts = doubts.chain(uncovered.into_iter().filter(|_| !is_covered));
-            return doubts.flatten().next().cloned().or_else(|| self.step_in_doubt());
-        }
-        let done = self.entries.values().filter(|Recorded { entry, .. }| {
-            is_work(entry) && entry.state == EntryState::Succeeded
-        });
-        let last = done.max_by_key(|it| it.added).map(|it| it.entry.name.clone());
-        last.or_else(|| self.open_step().map(|(_, step)| step.name.clone()))
-            .or_else(|| self.displaced_step().map(Into::into))
     }
 }

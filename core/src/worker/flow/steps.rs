@@ -6,8 +6,10 @@ use alloc::format;
 use bytes::Bytes;
 
 use super::{Answer, Call, Halt, Progress, Replay, Then};
+use crate::id::RunNumber;
 use crate::journal::{
-    EntryKind, EntryState, Fingerprint, JournalChanges, JournalEntry, StartedStep, retry_timer,
+    EntryKind, EntryState, Fingerprint, JournalChanges, JournalEntry, KeptKey, StartedStep,
+    retry_timer,
 };
 
 /// The delay between two tries stops doubling here.
@@ -56,6 +58,14 @@ impl Replay {
         let step = RunningStep { is_start_recorded: true, ..step.clone() };
         self.progress = Progress::Writing(Then::Run(step));
         Some(JournalChanges { entries: alloc::vec![entry], ..JournalChanges::default() })
+    }
+
+    /// The run number in the running step's idempotency key, if it has a [`KeptKey`].
+    pub fn kept_key_run(&self) -> Option<RunNumber> {
+        let Progress::InStep(step) = &self.progress else { return None };
+        let changes = Some(&self.changes).filter(|it| !it.is_empty())?;
+        let kept = KeptKey::of_entry(changes.get(&*KeptKey::name_for(&step.name))?)?;
+        kept.is_for(step.input).then_some(kept.run)
     }
 
     pub(super) fn step(&mut self, name: &str, mut input: Fingerprint) -> Result<Answer, Halt> {

@@ -26,11 +26,16 @@ fn program(name: &Path) -> Option<PathBuf> {
 }
 
 fn is_named_in_file(path: &Path) -> bool {
+    read_script(path).is_some_and(|text| text.contains(KEY_VARIABLE))
+}
+
+/// The text of a file, if that may be a script.
+pub(super) fn read_script(path: &Path) -> Option<String> {
     // Reading `/dev/stdin` can move its offset, and reading an empty file of `/proc` can block.
-    !path.starts_with("/dev")
+    let is_script = !path.starts_with("/dev")
         && fs::metadata(path)
-            .is_ok_and(|it| it.is_file() && (1..=SCRIPT_BYTES_MAX).contains(&it.len()))
-        && fs::read_to_string(path).is_ok_and(|text| text.contains(KEY_VARIABLE))
+            .is_ok_and(|it| it.is_file() && (1..=SCRIPT_BYTES_MAX).contains(&it.len()));
+    is_script.then(|| fs::read_to_string(path).ok())?
 }
 
 /// Warns if the script seems to have expanded the variable, which is set only inside the step.

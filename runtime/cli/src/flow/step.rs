@@ -13,7 +13,7 @@ use serde_json::Value;
 
 use super::body::{body, run_body};
 use super::key::{self, KEY_VARIABLE};
-use super::{input, optional_ms};
+use super::{hidden_item, input, optional_ms};
 use crate::failure::Failure;
 
 /// `EX_TEMPFAIL`, the exit code of a command that requests a later attempt.
@@ -58,7 +58,8 @@ impl StepArgs {
         let input = (!self.any_input).then(|| input::compared(&self.command));
         let uses_key = self.retries.is_some() || key::is_named_in(&self.command);
         let surroundings = (!self.any_input).then(|| input::surroundings(&self.command, false));
-        Operation::Step { name: self.name.clone(), input, uses_key, surroundings }
+        let hides_item = !self.any_input && hidden_item::is_hidden_from(&self.name);
+        Operation::Step { name: self.name.clone(), input, uses_key, hides_item, surroundings }
     }
 
     /// Runs the command with this idempotency key, and returns the next request and its data.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 
 use dtask_core::client::ResendPolicy;
-use dtask_core::journal::event_of;
+use dtask_core::journal::{KeptKey, event_of};
 use dtask_proto::v1;
 
 use super::wait;
@@ -69,8 +69,12 @@ pub(super) async fn note_reused(client: &Client, task: &v1::Task) {
     let journal = fetch(client, &task.id, Some(task.runs_count)).await;
     let Some(journal) = journal.ok().filter(|journal| !journal.partial) else { return };
     let copied = journal.changes.iter().position(|change| change.action == "copied");
-    let reused = journal.changes[..copied.unwrap_or(0)].iter().filter(|change| {
-        !["reset", "forgotten", "buffered"].contains(&&*change.action) && change.kind != "map"
+    let taken_over = journal.changes[..copied.unwrap_or(0)].iter();
+    let kept_keys = taken_over.clone().filter_map(step_of_kept_key);
+    let reused = taken_over.filter(|change| {
+        !["reset", "forgotten", "buffered"].contains(&&*change.action)
+            && change.kind != "map"
+            && step_of_kept_key(change).is_none()
     });
     let failure =
         reused.clone().rfind(|change| !["succeeded", "cancelled"].contains(&&*change.action));
@@ -91,6 +95,11 @@ pub(super) async fn note_reused(client: &Client, task: &v1::Task) {
         true => "steps keep their idempotency keys",
         false => "steps get new idempotency keys, so an effect that was not undone happens again",
     });
+    for step in kept_keys {
+        out::note(&format!(
+            "`{step}` keeps the key with which it failed, if its input is the same"
+        ));
+    }
     if let Some(v1::JournalChange { name, .. }) = failure {
         out::note(&format!(
             "that includes the failure of `{name}`, because a later call was recorded; to run it \
@@ -99,9 +108,13 @@ pub(super) async fn note_reused(client: &Client, task: &v1::Task) {
     }
 }
 
+fn step_of_kept_key(change: &v1::JournalChange) -> Option<&str> {
+    KeptKey::step_of(&change.name).filter(|_| change.kind == "change")
+}
+
 /// Names the recorded steps and children of a run that its retry has not reused.
 fn note_repeated(old: &[v1::JournalChange], reused: &BTreeSet<&str>) {
-    let (mut repeated, mut has_child) = (Vec::new(), false);
+    let mut repeated = Vec::new();
     for (v1::JournalChange { name, kind, action, .. }, before) in
         old.iter().zip([None].into_iter().chain(old.iter().map(Some)))
     {
@@ -114,7 +127,6 @@ fn note_repeated(old: &[v1::JournalChange], reused: &BTreeSet<&str>) {
             && !is_reused
         {
             repeated.push(name);
-            has_child |= kind == "child";
         }
     }
     let more = match repeated.len().saturating_sub(FAILURES_MAX) {
@@ -124,11 +136,6 @@ fn note_repeated(old: &[v1::JournalChange], reused: &BTreeSet<&str>) {
     repeated.truncate(FAILURES_MAX);
     if !repeated.is_empty() {
         out::note(&format!("these calls run again: `{}`{more}", repeated.join("`, `")));
-    }
-    if has_child {
-        out::note(
-            "a child that runs again has a new id, so a key that it derives from that is new",
-        );
     }
 }
 

@@ -16,6 +16,13 @@ pub fn parent_is(program: &str) -> bool {
             .is_ok_and(|name| name.trim_end() == program)
 }
 
+/// The parent's arguments after its program, or nothing if they are unknown.
+pub fn parent_arguments() -> Vec<String> {
+    let line = (!is_portable()).then(|| fs::read(format!("/proc/{}/cmdline", parent_id())).ok());
+    let line = line.flatten().unwrap_or_default();
+    String::from_utf8_lossy(&line).split_terminator('\0').skip(1).map(str::to_owned).collect()
+}
+
 /// Whether standard input is known to be an anonymous pipe that the parent does not have open.
 pub fn has_own_input_pipe() -> bool {
     if is_portable() {

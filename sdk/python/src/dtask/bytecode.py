@@ -63,8 +63,8 @@ def _leading_to(offset: int, predecessors: Mapping[int, list[int]], without: int
 
 
 @lru_cache(_CACHED)
-def for_operands(code: CodeType, offset: int) -> frozenset[str] | None:
-    """The strings and names in the `for` loops or comprehensions that repeat this offset, or None if there are none."""
+def _for_body(code: CodeType, offset: int) -> tuple[dis.Instruction, ...]:
+    """The instructions of the `for` loops or comprehensions that repeat this offset."""
     # In Python 3.10, each iteration of an `async for` starts with SETUP_FINALLY.
     instructions = [it for it in dis.get_instructions(code) if it.opname not in ("EXTENDED_ARG", "SETUP_FINALLY")]
     offset = max(it.offset for it in instructions if it.offset <= offset)
@@ -74,10 +74,41 @@ def for_operands(code: CodeType, offset: int) -> frozenset[str] | None:
         for entry, head in pairwise(instructions)
         if head.opname in ("FOR_ITER", "GET_ANEXT")
     )
-    if not (body := {it for loop in loops if offset in loop for it in loop}):
+    body = {it for loop in loops if offset in loop for it in loop}
+    return tuple(it for it in instructions if it.offset in body)
+
+
+@lru_cache(_CACHED)
+def for_operands(code: CodeType, offset: int) -> frozenset[str] | None:
+    """The strings and names in the `for` loops or comprehensions that repeat this offset, or None if there are none."""
+    if not (body := _for_body(code, offset)):
         return None
-    loads = (it for it in instructions if it.offset in body and it.opname in ("LOAD_CONST", "LOAD_GLOBAL", "LOAD_ATTR"))
+    loads = (it for it in body if it.opname in ("LOAD_CONST", "LOAD_GLOBAL", "LOAD_ATTR"))
     return frozenset(it.argval for it in loads if type(it.argval) is str)
+
+
+@lru_cache(_CACHED)
+def hides_item(code: CodeType, offset: int) -> bool:
+    """Whether a `for` loop gives its item to a plain call or a global variable, but not to the call at this offset."""
+    items: set[str] = set()
+    has_given = reads_item = has_await = False
+    for it in _for_body(code, offset):
+        if it.offset >= offset:
+            break
+        # From Python 3.13, one instruction can store a variable and load the next.
+        variables = list(it.argval) if type(it.argval) is tuple else [it.argval]
+        if it.opname.startswith(("STORE_FAST", "STORE_DEREF")):
+            items.add(variables.pop(0))
+            if "LOAD" not in it.opname:
+                items.update(variables)
+            reads_item = has_await = False
+        if any(load in it.opname for load in ("LOAD_FAST", "LOAD_DEREF", "LOAD_CLOSURE")):
+            reads_item |= not items.isdisjoint(variables)
+        elif it.opname in ("POP_TOP", "STORE_GLOBAL", "STORE_ATTR", "STORE_SUBSCR"):
+            has_given |= (reads_item and not has_await) or it.opname == "STORE_GLOBAL"
+            reads_item = has_await = False
+        has_await |= it.opname == "GET_AWAITABLE"
+    return has_given and not reads_item
 
 
 def constant_captures(code: CodeType) -> dict[CodeType, frozenset[str]]:

@@ -10,7 +10,7 @@ from enum import Enum
 from types import FrameType
 from typing import Any
 
-from dtask.bytecode import for_operands
+from dtask.bytecode import for_operands, hides_item
 
 _ASYNC = inspect.CO_COROUTINE | inspect.CO_ASYNC_GENERATOR
 # The context managers of asyncio, async-timeout and AnyIO.
@@ -60,6 +60,13 @@ class CallSite:
                 if is_constant and looped is not None:
                     return True
         return False
+
+    def hides_item(self) -> bool:
+        """Whether a loop around the call seems to pass its item through a file, a connection or a global variable."""
+        own = (__package__, "asyncio")
+        return any(
+            hides_item(it.f_code, it.f_lasti) for it in self.frames() if it.f_globals.get("__package__") not in own
+        )
 
     def has_timeout(self) -> bool:
         """Whether the function has put a timeout of the event loop around the call."""

@@ -125,10 +125,12 @@ class Steps:
             raise ReplayError(f"cannot record `{name}`: {error}") from None
         if options.retries is None and options.delay_ms is not None:
             replay.warn("delay", name, f"the retry_delay of the step `{call.given}` has no effect without retries=")
+        # The fingerprint of the step's first start decides whether it has a kept key, so later ones must repeat it.
+        has_kept_key, fingerprint = replay.has_kept_key(name), started.fingerprint if started else None
         while True:
-            key = step_keys.StepKey(
-                replay, name, 0 if options.any_input else earlier or replay.recordable_body(input.of_step)
-            )
+            if fingerprint is None or not has_kept_key:
+                fingerprint = 0 if options.any_input else earlier or replay.recordable_body(input.of_step)
+            key = step_keys.StepKey(replay, name, fingerprint)
             # A coroutine could have its effect before the event loop sends the write.
             if "idempotency_key" in getattr(getattr(function, "__code__", None), "co_names", ()) and (
                 write := key.record()
@@ -142,7 +144,7 @@ class Steps:
                 if isinstance(error, Exception) and (write := key.close()) and not self._context.cancelled:
                     await write
                     # A replay must not compare an accumulator.
-                    if input.find_change() and not options.any_input:
+                    if input.find_change() and not (options.any_input or has_kept_key):
                         await replay.record_start(name, earlier or replay.recordable_body(input.of_step))
                 failures += 1
                 if (entry := self._after_error(name, error, failures, options)) is None:
@@ -187,6 +189,11 @@ class Steps:
             self._replay.compare_surroundings(call, input.of_step, entry)
         if input.skipped:
             self._warn_if_matched_by_order(call, input)
+        # The calls with one name mostly have one site, so only the first one pays for this.
+        if not call.is_repeated and self._replay.site.hides_item() and self._replay.is_repeated(call):
+            problem = f"the step `{call.given}` may get another call's result, because it does not take its loop's item"
+            remedy = "pass the item as an argument, or use flow.options(any_input=True) if the order is fixed"
+            self._replay.warn("item", call.full, f"{problem}; {remedy}")
         return differs
 
     def _warn_if_matched_by_order(self, call: Named, input: StepInput) -> None:

@@ -83,7 +83,7 @@ class Scope:
 class Replay:
     def __init__(self, context: Context, entries: Iterable[w.JournalEntry], commit: Commit, key_run: int = 0) -> None:
         self.context, self._commit = context, commit
-        self.key_run = key_run or context.run
+        self._key_run = key_run or context.run
         self.site = CallSite()
         self.warnings: list[str] = []
         self.mismatched_input = 0
@@ -142,6 +142,16 @@ class Replay:
         elif not self._changes or (started := self._changes.get(f"{name}#tried")) is None:
             return None
         return pending(name, w.ENTRY_KIND_STEP, fingerprint=started.fingerprint)
+
+    def has_kept_key(self, name: str) -> bool:
+        return bool(self._changes) and f"{name}#key" in self._changes
+
+    def key_run_of(self, name: str, fingerprint: int) -> int:
+        """The run number in a step's idempotency key. After a compensation, single steps keep an earlier one."""
+        kept = self._changes.get(f"{name}#key")
+        if kept is not None and kept.fingerprint in (fingerprint, fingerprint & INPUT_MASK):
+            return int(kept.value)
+        return self._key_run
 
     def abandon_started(self, name: str) -> None:
         """Call this before a step runs."""

@@ -41,7 +41,8 @@ class StepKey:
             self._loop.call_soon_threadsafe(self._record_and_set, written)
             written.wait(_THREAD_WAIT_SECONDS)
         context = self._replay.context
-        return f"{context.task_id}:{self._replay.key_run}:{self._name}@{context._scheduled_for_us}"
+        run = self._replay.key_run_of(self._name, self._fingerprint)
+        return f"{context.task_id}:{run}:{self._name}@{context._scheduled_for_us}"
 
     def record(self) -> asyncio.Task[None] | None:
         if self._may_write and not self._replay.context.cancelled:

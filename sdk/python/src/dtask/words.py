@@ -19,7 +19,7 @@ from dtask.context import current
 from dtask.errors import DTaskError, FieldError, outdated, refusal, task_failure
 from dtask.middleware import Middleware
 from dtask.model import JournalChange, Progress, Run, Status, Step, Task, status_numbers
-from dtask.notices import warn_once
+from dtask.notices import log, warn_once
 from dtask.operations import Operations
 from dtask.option_values import choice, flag, named, nonempty
 from dtask.pushed import Push
@@ -434,7 +434,10 @@ class Words(Operations):
             # A node before 0.3.0 has no durable tasks, and would ignore the field.
             if not (await self.get(id)).message.durable:
                 raise ValueError(f"from_step applies only to durable tasks, and task {id} is not one; leave it out")
-        return await self._task("RetryTask", request)
+        task = await self._task("RetryTask", request)
+        for warning in task.message.retry_warnings:
+            log.warning("retry of %s: %s", id, warning)
+        return task
 
     async def pause(self, id: str, note: str = "") -> Task:
         """Holds a task's runs and its clock until `resume`."""

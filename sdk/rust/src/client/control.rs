@@ -227,7 +227,10 @@ impl Client {
                 .retry_task(v1::RetryTaskRequest { retry: to.is_resend, ..request.clone() })
                 .await
         });
-        retried.await.map(drop)
+        for warning in retried.await?.retry_warnings {
+            tracing::warn!(task = request.id, "{warning}");
+        }
+        Ok(())
     }
 
     async fn send_cancel(&self, id: &str, run: Option<u32>) -> Result<(), Error> {

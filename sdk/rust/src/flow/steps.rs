@@ -7,7 +7,7 @@ use bytes::Bytes;
 use dtask_core::journal::Fingerprint;
 use dtask_core::limits::STOP_GRACE;
 use dtask_core::spec::error_class;
-use dtask_core::worker::flow::{Answer, Call, StepRetries};
+use dtask_core::worker::flow::{Answer, Call, Replay, StepRetries};
 use dtask_worker::TaskError;
 use futures_util::FutureExt as _;
 use serde::Serialize;
@@ -227,7 +227,8 @@ impl Flow {
         limit: Option<Duration>,
         body: impl FnOnce(StepContext) -> F,
     ) -> Result<T, Failure> {
-        let idempotency_key = self.context.idempotency_key(name);
+        let kept_run = self.attempt.read(Replay::kept_key_run).flatten();
+        let idempotency_key = self.context.idempotency_key(name, kept_run);
         let Some(limit) = limit else {
             return body(StepContext { idempotency_key, context: self.context.clone() }).await;
         };

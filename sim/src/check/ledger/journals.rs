@@ -307,7 +307,7 @@ impl Ledger {
         attempt.writes = *sequence;
         let run = attempt.serial;
         self.journal(run).written_at = (self.level >= LEVEL_4).then_some(self.at);
-        if self.track_started_step(run, changes) {
+        if self.track_started_step(run, changes, *token) {
             return Ok(LedgerEvent::Nothing);
         }
         if let Some(scope) = &changes.forget {

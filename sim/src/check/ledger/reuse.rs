@@ -63,6 +63,27 @@ impl LedgerRecord {
 }
 
 impl Ledger {
+    /// Whether `entry` gives a step the key with which it has started in the compensated run `old`,
+    /// without a success or an undo right before it.
+    fn may_keep_key(&self, old: u64, entry: &JournalEntry) -> bool {
+        let (record, Some(step)) = (&self.records[&old], entry.name.strip_suffix("#key")) else {
+            return false;
+        };
+        let journal = &record.flow.journal;
+        let is_open = journal.started.as_ref().is_some_and(|started| {
+            started.value == step.as_bytes() && started.identity == entry.identity
+        });
+        let mut others = journal.order.iter().rev().map(|name| &journal.entries[name]);
+        let previous = others.find(|it| {
+            it.kind != EntryKind::Change && *it.name != *step && !is_inside(&it.name, step)
+        });
+        let run = journal.key_run.unwrap_or(RunNumber(self.task_and_number(old).1)).to_string();
+        !record.compensations().is_empty()
+            && is_open
+            && previous.is_none_or(|it| it.kind != EntryKind::Undo)
+            && entry.value == run.as_bytes()
+    }
+
     /// Gives the new `run` the entries that its rows show, if the run `old` can pass them on.
     pub(super) fn s125_reused_entries_are_true(
         &mut self,
@@ -91,8 +112,9 @@ impl Ledger {
             let entry = JournalEntry::new(&*row.name, kind, state, row.value.clone())
                 .with_error_class(&row.error_class)
                 .with_identity(row.identity);
+            let keeps_key = self.may_keep_key(old, &entry);
             let old = &self.records[&old];
-            if !old.can_pass_on(&row, &entry) {
+            if !keeps_key && !old.can_pass_on(&row, &entry) {
                 return Err(Violation::new("S125", format!("a retry reuses {row:?} of {old:?}")));
             }
             self.put_entry(run, entry, None);
@@ -145,7 +167,8 @@ impl Ledger {
         let continues = from.is_none() && old.compensations().is_empty();
         hold!("S125", continues || !keeps_keys, "repeated steps of {old:?} keep their keys");
         if from.is_none() && !continues {
-            let is_empty = new.is_none_or(|new| new.flow.journal.entries.is_empty());
+            let mut names = new.iter().flat_map(|new| new.flow.journal.entries.keys());
+            let is_empty = names.all(|name| name.ends_with("#key"));
             hold!("S125", is_empty, "a retry of the compensated {old:?} has {new:?}");
             let kinds = old.flow.journal.order.iter().map(|it| old.flow.journal.entries[it].kind);
             let mut early = kinds.take_while(|kind| *kind != EntryKind::Undo);
@@ -172,6 +195,11 @@ impl Ledger {
                         String::from_utf8_lossy(&race.value)
                     ))
             });
+            if name.ends_with("#key") {
+                let is_right = new.is_none() || is_reused(name) == keeps_keys;
+                hold!("S125", is_right, "a retry is wrong about {name}: {old:?} gives {new:?}");
+                continue;
+            }
             let delayed = name.rsplit_once("/retry-").map(|(step, _)| step);
             let is_right = match is_asked {
                 _ if delayed.is_some() => delayed.is_some_and(is_reused) == is_reused(name),

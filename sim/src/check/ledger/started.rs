@@ -9,7 +9,12 @@ use super::journals::is_inside;
 
 impl Ledger {
     /// Applies a write to the run's started step. Returns true if the write does nothing else.
-    pub(super) fn track_started_step(&mut self, run: u64, changes: &JournalChanges) -> bool {
+    pub(super) fn track_started_step(
+        &mut self,
+        run: u64,
+        changes: &JournalChanges,
+        token: Token,
+    ) -> bool {
         let (journal, Some(new)) = (self.journal(run), changes.entries.first()) else {
             return false;
         };
@@ -17,6 +22,16 @@ impl Ledger {
             journal.started = Some(new.clone());
             return true;
         }
+        let has_used_key = journal.started.as_ref().is_some_and(|started| {
+            *started.name == *"#started"
+                && started.value == new.name.as_bytes()
+                && new.state == EntryState::Succeeded
+        });
+        let is_child = self.records[&self.task_of(run)].id.contains("~child.");
+        if has_used_key && (is_child || !self.family(run).undos.is_empty()) {
+            self.expect_started_step(run, Some(token));
+        }
+        let journal = self.journal(run);
         let was_reset = journal.entries.contains_key(&new.name);
         journal.started.take_if(|started| {
             let step = String::from_utf8_lossy(&started.value);

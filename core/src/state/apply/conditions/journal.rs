@@ -77,6 +77,7 @@ impl State {
         if let Some(tried) = started::displaced(journal, new, bytes) {
             self.record_entry(slot, &tried, Some(token));
         }
+        self.report_used_key(slot, new, token);
         self.edit(slot).journal(|Journal { head, .. }| {
             (head.written, head.started) = ((token.0, sequence), started);
         });

@@ -8,10 +8,18 @@ use crate::journal::EntryKind::{Child, First, Map, Undo};
 use crate::journal::EntryState::Failed;
 use crate::member::LEVEL_4;
 use crate::state::{
-    CopyError, CopyTarget, JournalChange, JournalCopy, OriginalRun, Repeat, Rerun, RerunKind,
+    CopyError, CopyTarget, JournalChange, JournalCopy, OriginalRun, Repeat, RepeatedWork, Rerun,
+    RerunKind,
 };
 
 impl Run {
+    /// The rows of all runs.
+    pub(super) fn rows(&self) -> JournalCopy {
+        let mut copy = JournalCopy::default();
+        self.rig.state.journal_changes_after(0).for_each(|(_, row)| copy.add(row));
+        copy
+    }
+
     pub(super) fn queue_retry(&mut self, from: Option<&str>) -> Result<(), CopyError> {
         let target = self.rig.state.find("a").expect("it is in memory");
         let run = RunNumber(self.rig.state.task_brief(target).expect("it exists").runs_count);
@@ -96,7 +104,7 @@ fn race_is_repeated_as_a_whole_only_if_its_winner_failed() {
 
 #[test]
 fn undo_covers_only_the_calls_with_the_name_of_the_next_one() {
-    for (later, refused) in [
+    for (later, uncovered) in [
         (&["reserve", "reserve#2", "uuid"][..], None),
         (&["l/1/reserve", "l/2/reserve"], None),
         (&["reserve", "charge", "mail"], Some("charge")),
@@ -109,7 +117,10 @@ fn undo_covers_only_the_calls_with_the_name_of_the_next_one() {
         run.complete(ship, AttemptOutcome::Failed, "");
         run.fail();
         run.complete(run.spawned("unreserve"), AttemptOutcome::Succeeded, "");
-        assert_eq!(run.retry(None).err(), refused.map(|it| CopyError::WithoutUndo(it.into())));
+        let repeated = run.rows().repeated_work(false);
+        assert_eq!(repeated, Vec::from_iter(uncovered.map(|it| RepeatedWork::Done(it.into()))));
+        // Release 0.3.0 accepted this retry, and nothing shows that the steps have effects.
+        assert_eq!(run.retry(None).as_deref(), Ok(""));
     }
 }
 

@@ -1,9 +1,9 @@
 //! Tests of the step that has started but not succeeded.
 
 use super::*;
-use crate::journal::{Fingerprint, StartedStep};
+use crate::journal::{Fingerprint, KeptKey, StartedStep};
 use crate::member::LEVEL_4;
-use crate::state::{CopyError, JournalCopy};
+use crate::state::{CopyError, RepeatedWork};
 
 fn started(name: &str) -> JournalEntry {
     StartedStep { name: name.into(), input: Fingerprint::of_input(b"a"), reads_key: true }.entry()
@@ -51,24 +51,76 @@ fn failure_is_reused_if_a_step_has_used_its_key_since() {
     assert_eq!(run.retry(None).as_deref(), Ok("ship:Failed #started:Succeeded"));
 }
 
+/// Registers an undo, makes these writes, fails and compensates.
+fn compensate(run: &mut Run, entries: &[JournalEntry]) {
+    run.spawn(vec![children::task_entry("u", EntryKind::Undo)]);
+    entries.iter().for_each(|it| run.add(it.clone()));
+    run.fail();
+    run.complete(run.spawned("u"), AttemptOutcome::Succeeded, "");
+}
+
+fn kept_key(run: u32) -> JournalEntry {
+    let input = started("pay").identity.fingerprint;
+    KeptKey { step: "pay".into(), input, run: RunNumber(run) }.entry()
+}
+
 #[test]
-fn compensated_run_needs_a_choice_if_a_step_without_an_undo_may_have_lost_its_reply() {
-    let doubt = CopyError::WithoutUndo("pay".into());
-    for (has_other_step, class, refusal) in [
-        (true, "TimeoutError", Some(doubt)),
-        (true, "dtask.Fail", None),
-        (false, "TimeoutError", None),
+fn step_that_may_have_lost_its_reply_keeps_its_key_unless_an_undo_covers_it() {
+    for (earlier, class, is_in_doubt) in [
+        (Some("reserve"), "TimeoutError", true),
+        (Some("reserve"), "dtask.Fail", false),
+        (None, "TimeoutError", false),
     ] {
         let mut run = at_level_4();
-        run.spawn(vec![children::task_entry("u", EntryKind::Undo)]);
-        if has_other_step {
-            run.add(result("reserve", Step, ""));
+        let mut entries = Vec::from_iter(earlier.map(|name| result(name, Step, "")));
+        entries.extend([started("pay"), failed("pay", class)]);
+        compensate(&mut run, &entries);
+        let doubt = is_in_doubt.then(|| RepeatedWork::InDoubt("pay".into()));
+        assert_eq!(run.rows().repeated_work(false), Vec::from_iter(doubt));
+        run.retry(None).expect("no success is repeated");
+        assert_eq!(run.journal(), Vec::from_iter(is_in_doubt.then(|| kept_key(1))));
+    }
+}
+
+#[test]
+fn no_key_is_kept_in_a_loop_or_for_the_first_work_after_an_undo() {
+    for entries in [
+        [result("uuid", Step, ""), started("pay")],
+        [result("reserve", Step, ""), started("l/2/pay")],
+    ] {
+        let mut run = at_level_4();
+        compensate(&mut run, &entries);
+        assert_eq!(run.retry(None).as_deref(), Ok(""));
+    }
+}
+
+#[test]
+fn kept_key_lasts_until_its_step_has_an_outcome_or_another_input() {
+    let (reserve, input) = (result("reserve", Step, ""), Fingerprint::of_input(b"b"));
+    let other = KeptKey { step: "pay".into(), input, run: RunNumber(2) };
+    for (later, kept) in [
+        (vec![], Some(kept_key(1))),
+        (vec![started("pay")], Some(kept_key(1))),
+        (vec![started("pay").with_fingerprint(input)], Some(other.entry())),
+        (vec![started("pay"), failed("pay", "Fail")], None),
+    ] {
+        let mut run = at_level_4();
+        for last in [vec![started("pay")], later] {
+            compensate(&mut run, &[vec![reserve.clone()], last].concat());
+            run.retry(None).expect("no success is repeated");
         }
-        run.add(started("pay"));
-        run.add(failed("pay", class));
-        run.fail();
-        run.complete(run.spawned("u"), AttemptOutcome::Succeeded, "");
-        assert_eq!(run.retry(None).err(), refusal);
+        assert_eq!(run.journal(), Vec::from_iter(kept));
+    }
+}
+
+#[test]
+fn success_that_has_used_its_key_is_repeated_only_after_its_undo() {
+    for (earlier, refusal) in [(Some("reserve"), Some("pay")), (None, None)] {
+        let mut run = at_level_4();
+        let mut entries = Vec::from_iter(earlier.map(|name| result(name, Step, "")));
+        entries.extend([started("pay"), result("pay", Step, "")]);
+        compensate(&mut run, &entries);
+        assert_eq!(run.retry(None).err(), refusal.map(|it| CopyError::WithoutUndo(it.into())));
     }
 }
 
@@ -87,18 +139,12 @@ fn input_of_a_started_step_outlasts_other_writes_while_the_keys_do() {
     }
 }
 
-fn copy_of(run: &Run) -> JournalCopy {
-    let mut copy = JournalCopy::default();
-    run.rig.state.journal_changes_after(0).for_each(|(_, row)| copy.add(row));
-    copy
-}
-
 #[test]
 fn started_step_alone_identifies_the_payload() {
     let mut run = at_level_4();
     run.add(started("pay"));
     run.fail();
-    assert!(copy_of(&run).knows_payload());
+    assert!(run.rows().knows_payload());
 }
 
 #[test]
@@ -110,8 +156,7 @@ fn step_that_changed_code_has_displaced_stays_in_doubt() {
     }
     run.fail();
     run.complete(run.spawned("u"), AttemptOutcome::Succeeded, "");
-    let doubt = CopyError::WithoutUndo("pay".into());
-    assert_eq!(run.retry(None), Err(doubt));
+    assert_eq!(run.rows().repeated_work(false), [RepeatedWork::InDoubt("pay".into())]);
 }
 
 #[test]
@@ -121,5 +166,5 @@ fn compensation_of_an_ancestor_does_not_stand_in_for_a_failed_one() {
     run.add(result("charge", Step, ""));
     run.fail();
     run.complete(run.spawned("refund"), AttemptOutcome::Failed, "down");
-    assert_eq!(copy_of(&run).lasting_work(true).as_deref(), Some("refund"));
+    assert_eq!(run.rows().repeated_work(true), [RepeatedWork::Harmful("refund".into())]);
 }

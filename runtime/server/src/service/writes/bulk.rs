@@ -228,8 +228,8 @@ impl Api {
             actions.push(async move {
                 // This future is large, and most tasks do not need it.
                 let done = match batched {
-                    Batched::Done => Ok(true),
-                    Batched::Changed => Ok(false),
+                    Batched::Done => Ok(Some(Vec::new())),
+                    Batched::Changed => Ok(None),
                     Batched::Skipped | Batched::Unknown => {
                         Box::pin(self.act_with_retries(request, &task, batched, until)).await
                     }
@@ -240,12 +240,13 @@ impl Api {
         let (mut actions, mut transient) = (stream::iter(actions).buffered(CONCURRENCY), None);
         while let Some((done, task)) = actions.next().await {
             let api_error = match done {
-                Ok(true) => {
+                Ok(Some(warnings)) => {
                     response.done += 1;
+                    warn(response, &task.id, &warnings);
                     count_schedule(&task, response);
                     continue;
                 }
-                Ok(false) => {
+                Ok(None) => {
                     erased.remove(&task.id);
                     (response.count, response.left) = (response.count - 1, response.left + 1);
                     continue;
@@ -325,28 +326,28 @@ impl Api {
     }
 
     /// Applies the action to one task, and retries transient errors, which the request id makes
-    /// safe. Returns false if the task was left alone, because it has changed since its selection.
+    /// safe. Returns its warnings, or `None` if the task has changed since its selection.
     async fn act_with_retries(
         &self,
         request: &v1::ActOnTasksRequest,
         task: &v1::Task,
         batched: Batched,
         until: Instant,
-    ) -> Result<bool, ApiError> {
+    ) -> Result<Option<Vec<String>>, ApiError> {
         // After a try with an unknown outcome, a change may be this action's own.
         let mut was_tried = batched == Batched::Unknown;
         loop {
             let again = request.retry || was_tried;
             let act = async {
                 if !was_tried && self.has_changed(request.act(), task).await? {
-                    return Ok(false);
+                    return Ok(None);
                 }
-                self.act_on_one(request, task, again).await.map(|()| true)
+                self.act_on_one(request, task, again).await.map(Some)
             };
             let error = match act.await {
                 Ok(done) => return Ok(done),
                 // An earlier try deleted it, and the reply was lost.
-                Err(error) if again && is_gone(request, &error.0) => return Ok(true),
+                Err(error) if again && is_gone(request, &error.0) => return Ok(Some(Vec::new())),
                 Err(error) => error,
             };
             match retry_delay(&error) {
@@ -366,7 +367,7 @@ impl Api {
         request: &v1::ActOnTasksRequest,
         task: &v1::Task,
         retry: bool,
-    ) -> Result<(), ApiError> {
+    ) -> Result<Vec<String>, ApiError> {
         let id = task.id.clone();
         let request_id = archived::request_id(request, task);
         let done = match request.act() {
@@ -383,7 +384,7 @@ impl Api {
                 let cancel = request.cancel;
                 self.call::<op::DeleteTask>(v1::DeleteTaskRequest { id, cancel }).await
             }
-            Act::Erase => return Box::pin(self.erase_task(task)).await,
+            Act::Erase => return Box::pin(self.erase_task(task)).await.map(|()| Vec::new()),
             Act::Pause => {
                 let note = request.note.clone();
                 self.call::<op::PauseTask>(v1::PauseTaskRequest { id, note }).await
@@ -393,7 +394,7 @@ impl Api {
                 self.call::<op::ResumeTask>(v1::ResumeTaskRequest { id, missed }).await
             }
         };
-        done.map(drop)
+        done.map(|task| task.retry_warnings)
     }
 }
 
@@ -460,4 +461,11 @@ fn refuse(response: &mut v1::ActOnTasksResponse, refused: v1::RefusedTask) {
     if response.faults.len() < NAMED_MAX {
         response.faults.push(refused);
     }
+}
+
+/// Counts a task with warnings, and lists them if it is among the first.
+fn warn(response: &mut v1::ActOnTasksResponse, id: &str, warnings: &[String]) {
+    response.warned += u32::from(!warnings.is_empty());
+    let room = NAMED_MAX - response.retry_warnings.len();
+    response.retry_warnings.extend(warnings.iter().take(room).map(|it| format!("{id}: {it}")));
 }

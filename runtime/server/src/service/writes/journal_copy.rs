@@ -1,8 +1,6 @@
 //! Reads the journal that the retry of a durable run reuses (P19.8). A missing row would repeat a
 //! step, so the retry is refused unless history provably has all of them.
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
 use dtask_client::api::{ApiError, Reason, when};
 use dtask_core::api::Request;
@@ -20,21 +18,22 @@ use super::steps::optional;
 use crate::service::{Api, NotServed};
 
 const PAGE_ROWS: u32 = 2_000;
-const CHILDREN_PER_QUERY: usize = 1_000;
 /// The `from_step` that repeats the same calls as a plain retry, even with another payload. No full
 /// name starts with `/`.
-const FROM_FAILED: &str = "/failed";
-const ALL_STEPS: &str = "to run every step again, retry the task with `--all-steps` or `all_steps`";
+pub(super) const FROM_FAILED: &str = "/failed";
+pub(super) const ALL_STEPS: &str =
+    "to run every step again, retry the task with `--all-steps` or `all_steps`";
 
 impl Api {
-    /// The inputs of a finished run, with the part of its journal that is not repeated.
+    /// The inputs of a finished run, with the part of its journal that is not repeated, and the
+    /// retry's warnings.
     pub(super) async fn run_with_journal(
         &self,
         task: &TaskView,
         run: RunNumber,
         asked: Repeat<'_>,
         has_new_payload: bool,
-    ) -> Result<RunInput, ApiError> {
+    ) -> Result<(RunInput, Vec<String>), ApiError> {
         let latest = task.last_run.as_ref().filter(|it| it.run == run);
         if latest.is_some_and(|it| !it.status.is_terminal()) {
             return Err(unfinished());
@@ -55,9 +54,10 @@ impl Api {
         if self.may_have_expired(task, view).await? {
             return Err(incomplete(run, "is older than its retention"));
         }
-        if asked == Repeat::Failed {
-            self.check_children_can_restart(&copy).await?;
-        }
+        let warnings = match asked {
+            Repeat::Failed => self.check_repeated_work(&copy).await?,
+            Repeat::From(_) | Repeat::All => Vec::new(),
+        };
         let is_latest = run.0 == task.runs_count;
         // An earlier retry may have used the keys, and then have been compensated.
         let keeps_keys = is_latest || !self.may_have_been_retried(task, view).await?;
@@ -110,60 +110,8 @@ impl Api {
             let detail = format!("run {run} has succeeded, so its retry would only replay results");
             return Err(needs_choice(detail));
         }
-        Ok(RunInput {
-            journal: Some(journal),
-            revision: Some(task.revision),
-            ..RunInput::of(task.serial, view, payload)
-        })
-    }
-
-    /// Refuses a plain retry that could repeat the work of a durable child, which starts again with an
-    /// empty journal and new idempotency keys.
-    async fn check_children_can_restart(&self, parent: &JournalCopy) -> Result<(), ApiError> {
-        let mut unchecked =
-            self.maybe_durable(parent.failed_children(parent.is_compensated())).await?;
-        while let Some((id, is_covered)) = unchecked.pop() {
-            let unknown = || {
-                let detail = "may repeat its steps, but the history database no longer has it";
-                repeats_child(&id, detail)
-            };
-            let child = optional(self.read_task(&id, false).await)?.ok_or_else(unknown)?;
-            let (true, Some(run)) = (child.profile.conditions().needs.durable, &child.last_run)
-            else {
-                continue;
-            };
-            let journal = self.read_journal(&child, run.run, JournalCopy::default()).await?;
-            if self.may_have_expired(&child, run).await? {
-                return Err(unknown());
-            } else if let Some(call) = journal.lasting_work(is_covered) {
-                let detail = format!("so repeat `{call}`, which may not have been undone");
-                return Err(repeats_child(&id, &detail));
-            }
-            let children = Vec::from_iter(journal.failed_children(true));
-            let children = children.into_iter().map(|(id, has_undo)| (id, has_undo || is_covered));
-            unchecked.extend(self.maybe_durable(children).await?);
-        }
-        Ok(())
-    }
-
-    /// Drops the children that a few queries show to be plain tasks, as those of a large map mostly
-    /// are. Each child is an id, and whether a compensation covers it.
-    async fn maybe_durable(
-        &self,
-        children: impl Iterator<Item = (&str, bool)>,
-    ) -> Result<Vec<(Box<str>, bool)>, ApiError> {
-        let children =
-            Vec::from_iter(children.map(|(id, covered)| (Box::<str>::from(id), covered)));
-        let mut left = Vec::new();
-        for children in children.chunks(CHILDREN_PER_QUERY) {
-            let ids = children.iter().map(|(id, _)| id.clone()).collect();
-            let rows = self.current_history().await?.small_tasks(ids, 0).await;
-            let rows = rows.map_err(|away| self.history_failed(&away))?;
-            let plain = rows.iter().filter(|it| !it.profile.conditions().needs.durable);
-            let plain = BTreeSet::from_iter(plain.map(|it| &*it.id));
-            left.extend(children.iter().filter(|(id, _)| !plain.contains(&**id)).cloned());
-        }
-        Ok(left)
+        let input = RunInput::of(task.serial, view, payload);
+        Ok((RunInput { journal: Some(journal), revision: Some(task.revision), ..input }, warnings))
     }
 
     /// Whether a later run repeats this one. It would have the same due time.
@@ -214,7 +162,7 @@ impl Api {
         .into())
     }
 
-    async fn read_journal(
+    pub(super) async fn read_journal(
         &self,
         task: &TaskView,
         run: RunNumber,
@@ -240,7 +188,7 @@ impl Api {
     }
 
     /// The history database, once it has every committed change.
-    async fn current_history(&self) -> Result<&dyn HistoryRead, ApiError> {
+    pub(super) async fn current_history(&self) -> Result<&dyn HistoryRead, ApiError> {
         match self.synced_history(false).await? {
             (Some(history), false) => Ok(history),
             (None, false) => {
@@ -259,7 +207,11 @@ impl Api {
     }
 
     /// Whether a sweep may have deleted rows of the journal, which it does before it deletes the run.
-    async fn may_have_expired(&self, task: &TaskView, run: &RunView) -> Result<bool, ApiError> {
+    pub(super) async fn may_have_expired(
+        &self,
+        task: &TaskView,
+        run: &RunView,
+    ) -> Result<bool, ApiError> {
         let is_kept = task.finished_at.is_none() && run.run.0 == task.runs_count;
         let Some(end) = run.finished_at.or(task.finished_at).filter(|_| !is_kept) else {
             return Ok(false);
@@ -290,13 +242,6 @@ pub(super) fn unusable(task: &TaskView) -> RunInput {
 fn needs_choice(detail: impl Into<String>) -> ApiError {
     let hint =
         format!("name the first step to repeat with `--from` or `from_step`, or {ALL_STEPS}");
-    ApiError::invalid("all_steps", detail, hint)
-}
-
-fn repeats_child(id: &str, consequence: &str) -> ApiError {
-    let detail =
-        format!("the child {id} would start again with new idempotency keys, and {consequence}");
-    let hint = format!("if that is safe, pass `--from {FROM_FAILED}`, or {ALL_STEPS}");
     ApiError::invalid("all_steps", detail, hint)
 }
 

@@ -11,6 +11,7 @@ mod events;
 mod journal_copy;
 mod late_cancel;
 pub(super) mod order;
+mod repeated_work;
 mod resend;
 mod seen;
 mod selection;

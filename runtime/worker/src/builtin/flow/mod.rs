@@ -19,7 +19,9 @@ use std::task::Poll;
 
 use bytes::Bytes;
 use dtask_core::frame::Assignment;
+use dtask_core::id::RunNumber;
 use dtask_core::journal::{Fingerprint, JournalEntry, WriteResult};
+use dtask_core::time::Timestamp;
 use dtask_core::worker::flow::{Answer, Call, Replay, StepRetries};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::process::ChildStdin;
@@ -41,10 +43,12 @@ pub(super) struct Flow {
     task_id: String,
     warnings: CallWarnings,
     replayed: ReplayedSteps,
-    /// The parts of a step's idempotency key before and after its name.
-    key: [String; 2],
+    /// The run number and the due time in the idempotency keys of steps.
+    key: (RunNumber, Timestamp),
     /// Whether the latest step probably uses that key.
     uses_key: bool,
+    /// The attempt has warned about a step that does not get its loop's item.
+    has_hidden_item: bool,
     parent: Parent,
     inputs: Inputs,
     written: mpsc::UnboundedReceiver<WriteResult>,
@@ -121,7 +125,8 @@ impl Flow {
             warnings: CallWarnings::new(assignment),
             replayed: ReplayedSteps::default(),
             uses_key: false,
-            key: [format!("{task_id}:{run}:"), format!("@{}", scheduled_for.as_micros())],
+            has_hidden_item: false,
+            key: (run, *scheduled_for),
             parent: Parent::new(queue, cwd),
             inputs: Inputs::new(assignment.token, cwd),
             written,
@@ -218,7 +223,8 @@ impl Flow {
                     log.write_journal(changes).await;
                     return Ok(());
                 }
-                let key = self.key.join(&name);
+                let run = self.replay.kept_key_run().unwrap_or(self.key.0);
+                let key = format!("{}:{run}:{name}@{}", self.task_id, self.key.1.as_micros());
                 self.reply(Some(Role::Step(name)), Reply::RunStep, key.as_bytes()).await
             }
             Answer::Iterate { state, .. } => {
@@ -261,6 +267,7 @@ impl Flow {
             Request::Restart => return Err(Halt::Exit(Box::new(yielded()))),
             Request::Begin { depth, operation, is_under_timeout } => {
                 let name = operation.name().to_owned();
+                let hides_item = matches!(operation, Operation::Step { hides_item: true, .. });
                 self.check_order(depth, &operation)?;
                 let Some(call) = self.begin(operation, mask).await? else { return Ok(None) };
                 let input =
@@ -272,6 +279,13 @@ impl Flow {
                         "several steps named `{name}` have the same command, and a replay tells \
                          them apart only by their order; put the item into the name or an \
                          argument, or pass --any-input if the order cannot change"
+                    ));
+                }
+                if hides_item && !std::mem::replace(&mut self.has_hidden_item, true) {
+                    warnings.push(format!(
+                        "the step `{name}` may get another call's result in a replay, because its \
+                         command does not have its loop's item; put the item into an argument, or \
+                         pass --any-input if the order cannot change"
                     ));
                 }
                 if is_under_timeout {
@@ -337,7 +351,7 @@ impl Flow {
         }
         let child = |name: &str, task| self.parent.child(name, task, mask);
         Ok(Some(match operation {
-            Operation::Step { name, input, uses_key, surroundings } => {
+            Operation::Step { name, input, uses_key, surroundings, .. } => {
                 self.uses_key = uses_key;
                 Call::Step { name, input: self.inputs.fingerprint(input, surroundings, mask) }
             }

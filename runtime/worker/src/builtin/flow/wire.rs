@@ -59,6 +59,9 @@ pub enum Operation {
         /// Whether the step has its own retries, or its command names its idempotency key.
         #[serde(default)]
         uses_key: bool,
+        /// Whether the step is in a loop that seems to pass its item through a file or a database.
+        #[serde(default)]
+        hides_item: bool,
         #[serde(default)]
         surroundings: Option<Surroundings>,
     },

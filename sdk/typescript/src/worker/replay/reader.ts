@@ -87,6 +87,13 @@ export class Reader {
     return started && { ...started, name, kind: 'step', state: 'pending' };
   }
 
+  /** The run whose idempotency key this step keeps after a compensation, if its input is the same. */
+  keptKeyRun(name: string, fingerprint: number): string | undefined {
+    const kept = this.#guards.size > 0 ? this.#guards.get(`${name}#key`) : undefined;
+    const isSame = kept?.value && (kept.fingerprint ?? 0) === fingerprint;
+    return isSame ? Buffer.from(kept.value!).toString() : undefined;
+  }
+
   /** Call this before a step runs. */
   abandonStarted({ own, full }: Named): void {
     const other = this.startedStep;

@@ -28,7 +28,9 @@ export async function step(engine: Engine, given: string, body: Body, extra: unk
   let failures = readTimers(engine, name);
   const started = reader.takeStarted(name);
   const recorded = reader.take(name, 'step');
-  if (!fingerprint && !options.anyInput) reader.checkUncompared(call, body, Boolean(recorded ?? started));
+  if (!fingerprint && !options.anyInput) {
+    reader.checkUncompared(call, body, Boolean(recorded ?? started ?? reader.keptKeyRun(name, 0)));
+  }
   if (recorded) {
     reader.compare(call, fingerprint, recorded);
     return read(recorded, place);
@@ -55,7 +57,7 @@ export async function step(engine: Engine, given: string, body: Body, extra: unk
     }
     let ended: { value: unknown } | { error: unknown };
     try {
-      ended = { value: await runBody(engine, call, body, options.timeout) };
+      ended = { value: await runBody(engine, call, body, options.timeout, identity?.fingerprint ?? 0) };
     } catch (error) {
       ended = { error };
     }
@@ -101,10 +103,12 @@ async function runBody(
   call: Named,
   body: Body,
   timeout: number | undefined,
+  fingerprint: number,
 ): Promise<unknown> {
   const { assignment, signal } = engine.scope.attempt;
   const { taskId, run, journal, scheduledForUs } = assignment;
-  const idempotencyKey = `${taskId}:${journal?.keyRun || run}:${call.full}@${scheduledForUs}`;
+  const keyRun = engine.reader.keptKeyRun(call.full, fingerprint) ?? (journal?.keyRun || run);
+  const idempotencyKey = `${taskId}:${keyRun}:${call.full}@${scheduledForUs}`;
   if (timeout === undefined) return body({ idempotencyKey, signal });
   return withTimeout(engine, call, timeout, async (signal) => body({ idempotencyKey, signal }));
 }

@@ -1,5 +1,5 @@
 //! Keeps the step that has started but not succeeded (P19.11). It is not an entry: it counts against
-//! no limit, is no progress, and reaches history only if it outlives an attempt.
+//! no limit, is no progress, and reaches history only if a manual retry can need it.
 
 use alloc::boxed::Box;
 
@@ -10,6 +10,7 @@ use crate::journal::{
     self, EntryKind, EntryState, Fingerprint, Identity, JournalChanges, JournalEntry, StartedStep,
 };
 use crate::limits;
+use crate::spec::child;
 use crate::state::rows::journal::Journal;
 use crate::state::{JournalAction, JournalChange, State};
 
@@ -46,6 +47,21 @@ pub(super) fn displaced(
 }
 
 impl State {
+    /// Tells history that a step which succeeds in `new` has used its key, if a plain retry could
+    /// repeat it with another one. That happens after a compensation, and in a child.
+    pub(super) fn report_used_key(&mut self, slot: Slot, new: &JournalChanges, token: Token) {
+        let Some(journal) = self.records.journal(slot) else { return };
+        let Some(step) = journal.head.started.as_deref().filter(|it| it.reads_key) else { return };
+        let is_success =
+            |it: &JournalEntry| it.name == step.name && it.state == EntryState::Succeeded;
+        let task = self.records.parent_of(slot).unwrap_or_else(|| self.records.reference(slot));
+        if new.entries.iter().any(is_success)
+            && (!journal.undos().is_empty() || self.id_of(task).is_some_and(child::is_child_id))
+        {
+            self.report_started(slot, Some(token));
+        }
+    }
+
     /// Gives history the run's started step, if it has one, because a manual retry needs it.
     pub(in crate::state::apply) fn report_started(&mut self, slot: Slot, token: Option<Token>) {
         let journal = self.records.journal(slot);
