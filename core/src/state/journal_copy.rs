@@ -146,8 +146,8 @@ impl JournalCopy {
         self.is_restored |= row.action == JournalAction::Restored;
         self.has_written_since_restore |= self.is_restored && is_entry && row.token.is_some();
         self.note_inputs(row);
-        let has_used_key = row.action == JournalAction::Succeeded
-            && self.started.as_ref().is_some_and(|(_, it)| it.reads_key && it.name == row.name);
+        let has_used_key =
+            self.started.as_ref().is_some_and(|(_, it)| it.reads_key && it.name == row.name);
         self.note_started(row);
         match (row.kind, row.action.state()) {
             (Some(EntryKind::Compensation), Some(EntryState::Failed | EntryState::Cancelled)) => {
@@ -159,8 +159,10 @@ impl JournalCopy {
                 let entry = row.entry(kind, state);
                 self.add_entry(entry.clone());
                 self.note_coverage(&entry, row.token.is_none());
-                if has_used_key {
+                if has_used_key && state == EntryState::Succeeded {
                     self.coverage.add_keyed(&entry.name);
+                } else if has_used_key && !self.has_given_up(&entry.name) {
+                    self.coverage.add_keyed_failure(&entry.name);
                 }
             }
             _ if row.action == JournalAction::Forgotten && !self.has_reached_from => {

@@ -363,21 +363,37 @@ def lose_reply() -> None:
     raise KeyError("lost reply")
 
 
-def test_retry_after_a_compensation_keeps_the_failed_key_and_warns(
-    start: Start, client: dtask.Client, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_retry_after_a_compensation_can_keep_the_failed_key(start: Start, client: dtask.Client) -> None:
     async def program(flow: dtask.Flow) -> None:
         await flow.undo("unreserve", plain.call())
         await flow.step("reserve", int)
         await flow.step("charge", lose_reply)
 
     job = start(program)
-    for retry in (lambda: client.retry(job.id), lambda: client.bulk("retry", ids=[job.id]), int):
+    for _ in range(2):
         with pytest.raises(dtask.TaskFailed, match="lost reply"):
             client.result(job.id, 30)
-        retry()
+        with pytest.raises(dtask.DTaskError, match="`charge` may have had its effect"):
+            client.retry(job.id)
+        client.retry(job.id, from_step="/failed")
+    with pytest.raises(dtask.TaskFailed, match="lost reply"):
+        client.result(job.id, 30)
     assert lost_keys == [lost_keys[0]] * 3
-    assert caplog.text.count("`charge` may have had its effect") == 2
+
+
+def test_retry_logs_its_warnings(start: Start, client: dtask.Client, caplog: pytest.LogCaptureFixture) -> None:
+    async def program(flow: dtask.Flow) -> None:
+        await flow.undo("unreserve", plain.call())
+        await flow.step("reserve", int)
+        await flow.step("mail", int)
+        raise dtask.Fail("no stock")
+
+    job = start(program)
+    for retry in (lambda: client.retry(job.id), lambda: client.bulk("retry", ids=[job.id]), int):
+        with pytest.raises(dtask.TaskFailed, match="no stock"):
+            client.result(job.id, 30)
+        retry()
+    assert caplog.text.count("`mail` has succeeded and has no `undo`") == 2
 
 
 @pytest.mark.parametrize(("is_connected", "number"), [(True, 2), (False, 1)])

@@ -702,6 +702,14 @@ async def item_in_connection(flow: Flow) -> None:
         await flow.sleep("pause", 1)
 
 
+async def item_in_while_loop(flow: Flow) -> None:
+    todo = list(unpaid)
+    while todo:
+        current.row = todo.pop(0)
+        await flow.step("pay", pay_current)
+        await flow.sleep("pause", 1)
+
+
 async def item_also_in_argument(flow: Flow) -> None:
     for row in await flow.step("list", lambda: list(unpaid)):
         select(row)
@@ -721,6 +729,7 @@ async def item_only_in_other_steps(flow: Flow) -> None:
     [
         (item_in_attribute, True),
         (item_in_connection, True),
+        (item_in_while_loop, True),
         (item_also_in_argument, False),
         (item_only_in_other_steps, False),
     ],

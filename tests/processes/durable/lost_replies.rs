@@ -96,6 +96,12 @@ fn plain_retry_after_a_compensation_stops_at_a_charge_and_warns_about_other_work
     for (id, script, outcome, expected) in [
         ("paid", format!("{RESERVE}; {charge}; {ship}"), "Err", "`charge` has no `undo`"),
         ("child", format!("{RESERVE}; {child}"), "Err", "so repeat `charge`"),
+        (
+            "done",
+            format!("{RESERVE}; {}; {ship}", child.replace("exit 1", ":")),
+            "Err",
+            "so repeat `charge`",
+        ),
         ("empty", format!("{empty}; {charge}; {ship}"), "Err", "`charge` has no `undo`"),
         ("mail", format!("{RESERVE}; step mail; {ship}"), "Ok", "warning: `mail` has succeeded"),
         ("covered", format!("{refund}; {child}"), "Ok", "run again: `pay`"),
@@ -111,7 +117,7 @@ fn plain_retry_after_a_compensation_stops_at_a_charge_and_warns_about_other_work
 }
 
 #[test]
-fn last_step_of_a_compensated_run_keeps_its_key_for_the_same_input() -> Result<()> {
+fn last_step_of_a_compensated_run_can_keep_its_key_for_the_same_input() -> Result<()> {
     let scripts = Scripts::start(2)?;
     let reserve = "dtask flow undo unreserve -- true; dtask flow step reserve -- true";
     // The retry can only succeed, because the receiver knows the key or has paid before.
@@ -120,7 +126,8 @@ fn last_step_of_a_compensated_run_keeps_its_key_for_the_same_input() -> Result<(
         scripts.submit(id, "--max-retries 0", &format!("{PAY}\n{reserve}; pay pay {input}"))?;
         scripts.until(id, "failed")?;
         let notes = retry(&scripts, id);
-        ensure!(notes.contains("warning: `pay` may have had its effect"), "{notes}");
+        ensure!(notes.starts_with("Err") && notes.contains("`pay` may have had its"), "{notes}");
+        scripts.cli(&format!("task retry {id} --from /failed"))?;
         scripts.succeeds(id, paid)?;
     }
     Ok(())

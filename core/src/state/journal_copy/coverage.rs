@@ -25,9 +25,12 @@ pub(super) struct Coverage {
     pub(super) keyed_without_undo: Option<Box<str>>,
     /// The first step that has used its key and succeeded, whether or not it is covered.
     pub(super) keyed: Option<Box<str>>,
+    /// The first step that is not covered, has used its key, and has failed without knowing whether
+    /// it had its effect.
+    pub(super) keyed_failure: Option<Box<str>>,
     has_undo: bool,
-    /// No work has followed the latest undo.
-    pub(super) is_undo_unused: bool,
+    /// How many undos no work has followed. Each of several in a row covers one of the next calls.
+    pub(super) unused_undos: u32,
     covered: BTreeSet<Box<str>>,
 }
 
@@ -36,13 +39,15 @@ impl Coverage {
     /// function has given it, or its map or race.
     pub(super) fn add(&mut self, entry: &JournalEntry, call: &str, is_new: bool) {
         if entry.kind == EntryKind::Undo {
-            (self.has_undo, self.is_undo_unused) = (true, true);
+            self.has_undo = true;
+            self.unused_undos += 1;
         } else if is_work(entry) && !self.has_undo {
             self.before_undos = Some(entry.name.clone());
         } else if entry.kind != EntryKind::Loop {
             // A map uses its undo even if it has no items.
             let uses_undo = is_new && (is_work(entry) || entry.kind == EntryKind::Map);
-            if uses_undo && core::mem::take(&mut self.is_undo_unused) {
+            if uses_undo && self.unused_undos > 0 {
+                self.unused_undos -= 1;
                 self.covered.insert(call.into());
             }
             if is_work(entry) && entry.state == EntryState::Succeeded && !self.covers(call) {
@@ -56,6 +61,13 @@ impl Coverage {
         self.keyed.get_or_insert_with(|| step.into());
         if self.has_undo && !self.covers(event_of(step)) {
             self.keyed_without_undo.get_or_insert_with(|| step.into());
+        }
+    }
+
+    /// Like [`Self::add_keyed`], for a step that may have lost its reply.
+    pub(super) fn add_keyed_failure(&mut self, step: &str) {
+        if !self.covers(event_of(step)) {
+            self.keyed_failure.get_or_insert_with(|| step.into());
         }
     }
 

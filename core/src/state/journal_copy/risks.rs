@@ -7,14 +7,17 @@ use super::unfinished::is_work;
 use super::{JournalCopy, Recorded};
 use crate::journal::EntryState;
 
-/// A call, by its full name.
+/// A call, by its full name. A plain retry is refused for the first two kinds, and warns otherwise.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RepeatedWork {
-    /// Its effect would very probably happen twice, so a plain retry is refused.
+    /// Its effect would very probably happen twice.
     Harmful(Box<str>),
-    /// It has succeeded, but may have no effect or be safe to repeat. A plain retry warns.
+    /// It has used its idempotency key, and may have lost the reply. A new key could repeat its
+    /// effect, and the old one could skip an effect that a compensation has undone.
+    KeyInDoubt(Box<str>),
+    /// It has succeeded, but may have no effect or be safe to repeat.
     Done(Box<str>),
-    /// It has no recorded success, but may have lost its reply. A plain retry warns.
+    /// It has no recorded success, and nothing shows that it has an effect.
     InDoubt(Box<str>),
 }
 
@@ -26,7 +29,7 @@ impl JournalCopy {
         let coverage = &self.coverage;
         let not_undone = self.failed_compensation.as_ref().or(self.released.as_ref());
         let (harmful, done, open) = if is_covered {
-            (not_undone, None, self.open_step_without_undo())
+            (not_undone, None, None)
         } else if self.is_compensated() {
             let uncovered = coverage.before_undos.as_ref().or(coverage.keyed_without_undo.as_ref());
             (
@@ -41,11 +44,15 @@ impl JournalCopy {
             let last = done.max_by_key(|it| it.added).map(|it| &it.entry.name);
             (coverage.keyed.as_ref(), last, self.open_step().map(|(_, step)| step))
         };
-        let open = self.displaced_step().or(open.map(|step| &*step.name));
+        let keyed = (open.filter(|step| step.reads_key).map(|step| step.name.clone()))
+            .or_else(|| coverage.keyed_failure.clone().filter(|_| !is_covered))
+            .or_else(|| self.unused_keys().next().map(|it| it.step));
+        let other = self.displaced_step().or(open.filter(|it| !it.reads_key).map(|it| &*it.name));
         let found = [
             harmful.cloned().map(RepeatedWork::Harmful),
+            keyed.map(RepeatedWork::KeyInDoubt),
             done.cloned().map(RepeatedWork::Done),
-            open.map(|step| RepeatedWork::InDoubt(step.into())),
+            other.map(|step| RepeatedWork::InDoubt(step.into())),
         ];
         found.into_iter().flatten().collect()
     }

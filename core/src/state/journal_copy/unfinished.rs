@@ -40,13 +40,17 @@ impl JournalCopy {
         }
     }
 
-    /// The started step, unless its first try has ended with a deliberate failure.
+    /// Whether the first try of a step has ended with a deliberate failure.
+    pub(super) fn has_given_up(&self, step: &str) -> bool {
+        self.entries
+            .get(step)
+            .is_some_and(|it| DELIBERATE_FAILURES.contains(&&*it.entry.error_class))
+            && !self.entries.contains_key(&*retry_timer(step, 1))
+    }
+
+    /// The started step, unless it knows its outcome.
     pub(super) fn open_step(&self) -> Option<&(u64, StartedStep)> {
-        self.started.as_ref().filter(|(_, step)| {
-            let class = self.entries.get(&step.name).map(|it| &*it.entry.error_class);
-            class.is_none_or(|class| !DELIBERATE_FAILURES.contains(&class))
-                || self.entries.contains_key(&*retry_timer(&step.name, 1))
-        })
+        self.started.as_ref().filter(|(_, step)| !self.has_given_up(&step.name))
     }
 
     /// The open step, unless an earlier failure runs again and the retry may take another path.
@@ -64,35 +68,46 @@ impl JournalCopy {
         steps.find(|step| !self.entries.contains_key(*step))
     }
 
-    /// The step that may have lost its reply, unless it is the first work after an undo.
+    /// The step that may have lost its reply, unless an undo covers it.
     pub(super) fn open_step_without_undo(&self) -> Option<&StartedStep> {
         let (_, step) = self.open_step()?;
         let others = self.entries.values().filter(|it| !step.has_failed_in(&it.entry));
         let previous = others.filter(|it| !it.entry.is_guard()).max_by_key(|it| it.added);
         let has_undo = previous.is_some_and(|it| it.entry.kind == EntryKind::Undo);
-        (!has_undo && !self.coverage.is_undo_unused).then_some(step)
+        let is_covered = self.coverage.unused_undos > 0 && !self.entries.contains_key(&step.name)
+            || self.coverage.covers(event_of(&step.name));
+        (!has_undo && !is_covered).then_some(step)
     }
 
-    /// The keys that a plain retry keeps after a compensation. `own` is the run in this run's keys.
+    fn inherited_keys(&self) -> impl Iterator<Item = KeptKey> {
+        self.entries.values().filter_map(|it| KeptKey::of_entry(&it.entry))
+    }
+
+    /// The keys that this run has kept for steps that it did not reach.
+    pub(super) fn unused_keys(&self) -> impl Iterator<Item = KeptKey> {
+        self.inherited_keys().filter(|kept| {
+            !self.entries.contains_key(&kept.step)
+                && self.started.as_ref().is_none_or(|(_, step)| step.name != kept.step)
+        })
+    }
+
+    /// The keys that a retry can keep after a compensation. `own` is the run in this run's keys.
     pub(super) fn kept_keys(&self, own: RunNumber) -> impl Iterator<Item = KeptKey> {
-        let inherited = || self.entries.values().filter_map(|it| KeptKey::of_entry(&it.entry));
         // A loop would forget the entry between two attempts of the step.
         let open = self.open_step_without_undo().filter(|step| {
             !step.name.contains('/')
-                && !self.coverage.covers(event_of(&step.name))
                 && journal::check_full_name(&KeptKey::name_for(&step.name)).is_ok()
         });
         let open = open.map(|step| {
-            let kept = inherited().find(|it| it.step == step.name && it.is_for(step.input));
-            let run = kept.map_or(own, |it| it.run);
-            KeptKey { step: step.name.clone(), input: step.input, run }
+            let kept =
+                self.inherited_keys().find(|it| it.step == step.name && it.is_for(step.input));
+            KeptKey {
+                step: step.name.clone(),
+                input: step.input,
+                run: kept.map_or(own, |it| it.run),
+            }
         });
-        // This run may have failed before it reached a step whose key it had kept.
-        let is_unreached = |kept: &KeptKey| {
-            !self.entries.contains_key(&kept.step)
-                && self.started.as_ref().is_none_or(|(_, step)| step.name != kept.step)
-        };
-        inherited().filter(is_unreached).chain(open)
+        self.unused_keys().chain(open)
     }
 
     /// Whether a step has used its key, and neither its outcome nor a compensation has followed.
@@ -117,5 +132,16 @@ impl JournalCopy {
             (child_failure(&entry.value).0, has_undo && self.is_compensated())
         });
         children.filter(|(id, _)| !id.is_empty())
+    }
+
+    /// The numbers of the children that have succeeded, and that no compensation has covered.
+    pub fn uncovered_successes(&self) -> impl Iterator<Item = u64> {
+        let children = self.entries.values().map(|it| &it.entry).filter(|it| {
+            (it.kind, it.state) == (EntryKind::Child, EntryState::Succeeded)
+                && !(self.is_compensated()
+                    && self.coverage.covers(event_of(self.call_of(&it.name))))
+        });
+        // It is 0 below level 4.
+        children.map(|it| it.identity.child_number).filter(|number| *number > 0)
     }
 }

@@ -44,34 +44,41 @@ struct Loop<'a> {
 
 fn hides_item(script: &str, step: &str) -> bool {
     let mut loops = Vec::<Loop<'_>>::new();
+    // The latest function that the script has defined, and the one that makes the call.
+    let (mut function, mut wrapper) = (None, None);
     for command in commands(script) {
         let words = command.split_whitespace().skip_while(|it| KEYWORDS.contains(it));
         let words = Vec::from_iter(words.map(|it| it.trim_matches(['"', '\''])));
         let after = |word| words.iter().position(|it| *it == word).map(|at| &words[at + 1..]);
-        let has_item = loops.iter().flat_map(|it| &it.items).any(|it| expands(command, it));
-        if words.first() == Some(&"for") {
+        let first = words.first().copied().unwrap_or_default();
+        function = first.strip_suffix("()").or(function.filter(|_| first != "}"));
+        let is_step = after("flow").and_then(<[_]>::split_first).is_some_and(|(call, rest)| {
+            *call == "step" && rest.iter().take_while(|it| **it != "--").any(|it| *it == step)
+        });
+        wrapper = function.filter(|_| is_step).map(|name| (name, command)).or(wrapper);
+        let inner = wrapper.filter(|(name, _)| *name == first).map(|(_, call)| call);
+        let texts = || [command].into_iter().chain(inner);
+        let mut items = loops.iter().flat_map(|it| &it.items);
+        let has_item = items.any(|item| texts().any(|text| expands(text, item)));
+        if first == "for" {
             loops.push(Loop { items: Vec::from_iter(words.get(1).copied()), ..Loop::default() });
         } else if after("while").or(after("until")).is_some() {
             loops.push(Loop { items: after("read").unwrap_or_default().into(), ..Loop::default() });
-        } else if words.first() == Some(&"done") {
+        } else if first == "done" {
             loops.pop();
-        } else if let Some(call) = after("flow") {
-            let is_hidden = loops.iter().any(|it| it.has_given && !it.is_compared);
-            let own = call.iter().take_while(|it| **it != "--");
-            let is_step = call.first() == Some(&"step") && own.skip(1).any(|it| *it == step);
+        } else if is_step || inner.is_some() {
             // A replay compares standard input too.
-            if is_step && is_hidden && !has_item && !command.contains(['<', '|']) {
+            let is_compared = has_item || texts().any(|text| text.contains(['<', '|']));
+            if !is_compared && loops.iter().any(|it| it.has_given && !it.is_compared) {
                 return true;
             }
-        } else if let (true, Some(first), Some(inner)) = (has_item, words.first(), loops.last_mut())
+        } else if let Some(inner) = loops.last_mut().filter(|_| has_item && after("flow").is_none())
         {
             let is_redirected = command.replace(">&", "").contains('>');
-            inner.is_compared |= ["cd", "export"].contains(first);
-            inner.has_given |= is_redirected || !(HARMLESS.contains(first) || first.contains('='));
+            inner.is_compared |= ["cd", "export"].contains(&first);
+            inner.has_given |= is_redirected || !(HARMLESS.contains(&first) || first.contains('='));
         }
-        if let (Some((name, _)), Some(inner)) =
-            (words.first().and_then(|it| it.split_once('=')), loops.last_mut())
-        {
+        if let (Some((name, _)), Some(inner)) = (first.split_once('='), loops.last_mut()) {
             inner.items.push(name);
         }
     }
@@ -134,6 +141,8 @@ mod tests {
                 true,
             ),
             (format!("for f in *; do\n n=$(basename $f)\n cp $n cur\n x=$({pay} $s)\ndone"), true),
+            (format!("f() {{\n {pay}\n}}\nfor i in a b; do echo $i > cur; f; done"), true),
+            (format!("f() {{ {pay} $i; }}; for i in a b; do echo $i > cur; f; done"), false),
             (format!("for i in a b; do echo $i >> log; {pay} \\\n \"$i\"; done"), false),
             (format!("for i in a b; do n=$(f $i); echo $i > log; {pay} $n; done"), false),
             (format!("for i in a b; do echo \"try $i\" >&2; {pay}; done"), false),

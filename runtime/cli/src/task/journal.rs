@@ -92,12 +92,12 @@ pub(super) async fn note_reused(client: &Client, task: &v1::Task) {
     }
     // The value of that row is the number of the run whose keys are kept.
     out::note(match copied.is_some_and(|row| !journal.changes[row].value.is_empty()) {
-        true => "steps keep their idempotency keys",
+        true => "its own steps keep their idempotency keys",
         false => "steps get new idempotency keys, so an effect that was not undone happens again",
     });
     for step in kept_keys {
         out::note(&format!(
-            "`{step}` keeps the key with which it failed, if its input is the same"
+            "`{step}` keeps the key with which it failed, if its input and its surroundings are the same"
         ));
     }
     if let Some(v1::JournalChange { name, .. }) = failure {

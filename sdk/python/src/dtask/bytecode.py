@@ -63,8 +63,8 @@ def _leading_to(offset: int, predecessors: Mapping[int, list[int]], without: int
 
 
 @lru_cache(_CACHED)
-def _for_body(code: CodeType, offset: int) -> tuple[dis.Instruction, ...]:
-    """The instructions of the `for` loops or comprehensions that repeat this offset."""
+def for_operands(code: CodeType, offset: int) -> frozenset[str] | None:
+    """The strings and names in the `for` loops or comprehensions that repeat this offset, or None if there are none."""
     # In Python 3.10, each iteration of an `async for` starts with SETUP_FINALLY.
     instructions = [it for it in dis.get_instructions(code) if it.opname not in ("EXTENDED_ARG", "SETUP_FINALLY")]
     offset = max(it.offset for it in instructions if it.offset <= offset)
@@ -74,27 +74,28 @@ def _for_body(code: CodeType, offset: int) -> tuple[dis.Instruction, ...]:
         for entry, head in pairwise(instructions)
         if head.opname in ("FOR_ITER", "GET_ANEXT")
     )
-    body = {it for loop in loops if offset in loop for it in loop}
-    return tuple(it for it in instructions if it.offset in body)
-
-
-@lru_cache(_CACHED)
-def for_operands(code: CodeType, offset: int) -> frozenset[str] | None:
-    """The strings and names in the `for` loops or comprehensions that repeat this offset, or None if there are none."""
-    if not (body := _for_body(code, offset)):
+    if not (body := {it for loop in loops if offset in loop for it in loop}):
         return None
-    loads = (it for it in body if it.opname in ("LOAD_CONST", "LOAD_GLOBAL", "LOAD_ATTR"))
+    loads = (it for it in instructions if it.offset in body and it.opname in ("LOAD_CONST", "LOAD_GLOBAL", "LOAD_ATTR"))
     return frozenset(it.argval for it in loads if type(it.argval) is str)
 
 
 @lru_cache(_CACHED)
 def hides_item(code: CodeType, offset: int) -> bool:
-    """Whether a `for` loop gives its item to a plain call or a global variable, but not to the call at this offset."""
+    """Whether a loop gives its item to a plain call or stores something, but gives none to the call at this offset."""
+    instructions = [it for it in dis.get_instructions(code) if it.offset < offset]
+    # The earlier instructions to which the call leads back are in a loop with it.
+    successors: dict[int, list[int]] = defaultdict(list)
+    for target, sources in _predecessors(code).items():
+        for source in sources:
+            successors[source].append(target)
+    awaits = [it.offset for it in instructions if it.opname == "GET_AWAITABLE"]
+    repeated = _leading_to(awaits[-1], successors) if awaits else set()
     items: set[str] = set()
     has_given = reads_item = has_await = False
-    for it in _for_body(code, offset):
-        if it.offset >= offset:
-            break
+    for it in instructions:
+        if it.offset not in repeated:
+            continue
         # From Python 3.13, one instruction can store a variable and load the next.
         variables = list(it.argval) if type(it.argval) is tuple else [it.argval]
         if it.opname.startswith(("STORE_FAST", "STORE_DEREF")):
@@ -105,7 +106,7 @@ def hides_item(code: CodeType, offset: int) -> bool:
         if any(load in it.opname for load in ("LOAD_FAST", "LOAD_DEREF", "LOAD_CLOSURE")):
             reads_item |= not items.isdisjoint(variables)
         elif it.opname in ("POP_TOP", "STORE_GLOBAL", "STORE_ATTR", "STORE_SUBSCR"):
-            has_given |= (reads_item and not has_await) or it.opname == "STORE_GLOBAL"
+            has_given |= not has_await and (reads_item or it.opname != "POP_TOP")
             reads_item = has_await = False
         has_await |= it.opname == "GET_AWAITABLE"
     return has_given and not reads_item

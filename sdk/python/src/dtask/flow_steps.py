@@ -190,7 +190,7 @@ class Steps:
         if input.skipped:
             self._warn_if_matched_by_order(call, input)
         # The calls with one name mostly have one site, so only the first one pays for this.
-        if not call.is_repeated and self._replay.site.hides_item() and self._replay.is_repeated(call):
+        if not call.is_repeated and self._replay.site.hides_item():
             problem = f"the step `{call.given}` may get another call's result, because it does not take its loop's item"
             remedy = "pass the item as an argument, or use flow.options(any_input=True) if the order is fixed"
             self._replay.warn("item", call.full, f"{problem}; {remedy}")

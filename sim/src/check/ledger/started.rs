@@ -23,9 +23,7 @@ impl Ledger {
             return true;
         }
         let has_used_key = journal.started.as_ref().is_some_and(|started| {
-            *started.name == *"#started"
-                && started.value == new.name.as_bytes()
-                && new.state == EntryState::Succeeded
+            *started.name == *"#started" && started.value == new.name.as_bytes()
         });
         let is_child = self.records[&self.task_of(run)].id.contains("~child.");
         if has_used_key && (is_child || !self.family(run).undos.is_empty()) {

@@ -75,7 +75,7 @@ fn step_that_may_have_lost_its_reply_keeps_its_key_unless_an_undo_covers_it() {
         let mut entries = Vec::from_iter(earlier.map(|name| result(name, Step, "")));
         entries.extend([started("pay"), failed("pay", class)]);
         compensate(&mut run, &entries);
-        let doubt = is_in_doubt.then(|| RepeatedWork::InDoubt("pay".into()));
+        let doubt = is_in_doubt.then(|| RepeatedWork::KeyInDoubt("pay".into()));
         assert_eq!(run.rows().repeated_work(false), Vec::from_iter(doubt));
         run.retry(None).expect("no success is repeated");
         assert_eq!(run.journal(), Vec::from_iter(is_in_doubt.then(|| kept_key(1))));
@@ -91,6 +91,23 @@ fn no_key_is_kept_in_a_loop_or_for_the_first_work_after_an_undo() {
         let mut run = at_level_4();
         compensate(&mut run, &entries);
         assert_eq!(run.retry(None).as_deref(), Ok(""));
+    }
+}
+
+#[test]
+fn caught_failure_of_a_step_that_has_used_its_key_stays_in_doubt_unless_it_has_an_undo() {
+    for has_undo in [false, true] {
+        let mut run = at_level_4();
+        if has_undo {
+            run.spawn(vec![children::task_entry("first", EntryKind::Undo)]);
+        }
+        run.spawn(vec![children::task_entry("u", EntryKind::Undo)]);
+        let calls = [result("reserve", Step, ""), started("pay"), failed("pay", "TimeoutError")];
+        calls.into_iter().chain([result("now", Step, "")]).for_each(|it| run.add(it));
+        run.fail();
+        run.complete(run.spawned("u"), AttemptOutcome::Succeeded, "");
+        let doubt = (!has_undo).then(|| RepeatedWork::KeyInDoubt("pay".into()));
+        assert_eq!(run.rows().repeated_work(false), Vec::from_iter(doubt));
     }
 }
 

@@ -54,13 +54,21 @@ impl Api {
         if self.may_have_expired(task, view).await? {
             return Err(incomplete(run, "is older than its retention"));
         }
-        let warnings = match asked {
-            Repeat::Failed => self.check_repeated_work(&copy).await?,
+        let mut warnings = match asked {
+            Repeat::Failed => self.check_repeated_work(&task.id, &copy).await?,
             Repeat::From(_) | Repeat::All => Vec::new(),
         };
         let is_latest = run.0 == task.runs_count;
         // An earlier retry may have used the keys, and then have been compensated.
         let keeps_keys = is_latest || !self.may_have_been_retried(task, view).await?;
+        if !keeps_keys && asked == Repeat::Failed && copy.has_open_key() {
+            warnings.push(format!(
+                "a later run already repeats run {run}, so the step that failed gets a new \
+                 idempotency key, and its effect may happen twice"
+            ));
+        }
+        // After a compensation, only the caller can know that an old key is still right.
+        let keeps_keys = keeps_keys && !(asked == Repeat::Failed && copy.is_compensated());
         let has_own_payload = matches!(payload, OwnPayload::Given { .. });
         // With an old key, a receiver could skip the work for a new input.
         let is_edited =

@@ -47,15 +47,13 @@ pub(super) fn displaced(
 }
 
 impl State {
-    /// Tells history that a step which succeeds in `new` has used its key, if a plain retry could
+    /// Tells history that a step which ends in `new` has used its key, if a plain retry could
     /// repeat it with another one. That happens after a compensation, and in a child.
     pub(super) fn report_used_key(&mut self, slot: Slot, new: &JournalChanges, token: Token) {
         let Some(journal) = self.records.journal(slot) else { return };
         let Some(step) = journal.head.started.as_deref().filter(|it| it.reads_key) else { return };
-        let is_success =
-            |it: &JournalEntry| it.name == step.name && it.state == EntryState::Succeeded;
         let task = self.records.parent_of(slot).unwrap_or_else(|| self.records.reference(slot));
-        if new.entries.iter().any(is_success)
+        if new.entries.iter().any(|it| it.name == step.name)
             && (!journal.undos().is_empty() || self.id_of(task).is_some_and(child::is_child_id))
         {
             self.report_started(slot, Some(token));
