@@ -70,6 +70,7 @@ pub enum Bug {
     RunOverlapsStoppingRun,
     SessionOutlivesRotation,
     ShortestLeaseAfterElection,
+    SlowVotersDeferToEachOther,
     SnapshotDropsWaiters,
     SnapshotLosesOpenCount,
     SnapshotOutrunsDisk,

@@ -34,8 +34,15 @@ const APPENDS_MAX: usize = 256;
 /// Committed entry bytes in one `Ready`. A drain can process several.
 const COMMITTED_BYTES_MAX: u64 = 4 << 20;
 
-/// The extra wait of a node that defers elections, in minimum election timeouts.
-const DEFER_TIMEOUTS: usize = 8;
+/// How much longer than usual a node waits before it campaigns, in minimum election timeouts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ElectionDelay {
+    None = 0,
+    /// Enough for one campaign of a fitter voter.
+    Short = 2,
+    /// Enough for several.
+    Long = 8,
+}
 
 /// An outgoing message that depends on state that is not durable yet.
 pub(super) struct HeldMessage {
@@ -55,8 +62,8 @@ pub(super) struct RaftGroup {
     incarnation: Incarnation,
     election_ticks: usize,
     campaigns: u64,
-    /// Let other nodes campaign first.
-    pub(super) defer_elections: bool,
+    /// Lets other nodes campaign first.
+    pub(super) election_delay: ElectionDelay,
     /// Set once the node's state has diverged (P5.3).
     pub(super) never_campaign: bool,
     /// Ticks skipped to defer an election since this node last had a leader.
@@ -116,7 +123,7 @@ impl RaftGroup {
             incarnation: config.incarnation,
             election_ticks: config.election_ticks,
             campaigns: 0,
-            defer_elections: false,
+            election_delay: ElectionDelay::None,
             never_campaign: false,
             deferred_ticks: 0,
             tick: 0,
@@ -170,10 +177,10 @@ impl RaftGroup {
         let raft = &self.raw.raft;
         let waits = raft.state != StateRole::Leader && raft.promotable();
         let elects = waits && raft.election_elapsed + 1 >= raft.randomized_election_timeout();
-        if self.defer_elections && waits && (elects || raft.leader_id == 0) {
+        if self.election_delay != ElectionDelay::None && waits && (elects || raft.leader_id == 0) {
             // Count from the moment the leader is lost. Otherwise all nodes that defer for the same
             // reason would campaign together when the reason ends.
-            if self.deferred_ticks < DEFER_TIMEOUTS * self.election_ticks {
+            if self.deferred_ticks < self.election_delay as usize * self.election_ticks {
                 self.deferred_ticks += 1;
                 return;
             }

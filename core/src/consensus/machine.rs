@@ -154,11 +154,11 @@ impl Consensus {
         self.envelope(to, EnvelopeBody::Raft(Vec::new()))
     }
 
-    /// While `defer` is set, this node lets others campaign first. It starts an election only after
-    /// several election timeouts without a leader.
-    pub fn set_defer_elections(&mut self, defer: bool) {
+    /// With a `delay`, this node lets others campaign first. It still starts an election if none of
+    /// them becomes the leader.
+    pub fn set_election_delay(&mut self, delay: super::ElectionDelay) {
         if let ConsensusStage::Running(group) = &mut self.stage {
-            group.defer_elections = defer;
+            group.election_delay = delay;
         }
     }
 

@@ -32,6 +32,7 @@ mod tests;
 
 pub use bootstrap::{cluster_id, incarnation_mismatch_message};
 pub use config::ConsensusConfig;
+pub use group::ElectionDelay;
 pub use machine::Consensus;
 pub use membership::{ConfChangeEntry, MemberStatus, Membership, MembershipChange, Place, quorum};
 pub use message::{

@@ -10,7 +10,7 @@ use super::clocks;
 use super::digests::DigestChecker;
 use super::disk::SyncLatency;
 use super::vitals::{LocalVitals, PeerVitals};
-use crate::consensus::{Consensus, Envelope, EnvelopeBody, PeerProgress, RaftRole};
+use crate::consensus::{Consensus, ElectionDelay, Envelope, EnvelopeBody, PeerProgress, RaftRole};
 use crate::effect::{Effect, LogEvent, UnfitReason};
 use crate::id::NodeId;
 use crate::machine::Outbox;
@@ -73,9 +73,18 @@ impl Fitness {
         self.clock_error = clocks::correction(&mut ahead, voters);
         let sync_max = sync_max(consensus);
         self.syncs.excuse_if(|| self.vitals.are_all_disks_slow(now, sync_max));
-        let slow = self.syncs.slowest(now.mono) > sync_max;
-        let unsettled = !self.vitals.is_settled(now);
-        consensus.set_defer_elections(self.clock_error != 0 || slow || unsettled);
+        let is_slow = self.syncs.slowest(now.mono) > sync_max;
+        let is_unsure = self.clock_error != 0 || !self.vitals.is_settled(now);
+        consensus.set_election_delay(
+            if is_unsure || is_slow && Bug::SlowVotersDeferToEachOther.is_on() {
+                ElectionDelay::Long
+            } else if is_slow && self.vitals.has_fast_voter(now, sync_max) {
+                // After a stall of a disk that all nodes share, there is nobody to wait for.
+                ElectionDelay::Short
+            } else {
+                ElectionDelay::None
+            },
+        );
         let why = if self.digests.has_diverged() {
             UnfitReason::State
         } else if self.clock_error != 0 {

@@ -206,6 +206,11 @@ impl PeerVitals {
         self.is_responsive(now, peer) && self.sync(now, peer).is_some_and(|sync| sync <= max)
     }
 
+    /// Whether any other voter [has a fast disk](Self::has_fast_disk).
+    pub(super) fn has_fast_voter(&self, now: Now, max: Duration) -> bool {
+        self.voters.iter().any(|voter| self.has_fast_disk(now, *voter, max))
+    }
+
     /// Whether no other voter is known to have a disk whose fsyncs take at most `max`.
     pub(super) fn are_all_disks_slow(&self, now: Now, max: Duration) -> bool {
         self.voters.iter().all(|voter| self.sync(now, *voter).is_none_or(|sync| sync > max))

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant, SystemTime};
 use anyhow::{Context as _, Result};
 use dtask_client::ClientConfig;
 use dtask_proto::v1::task_service_client::TaskServiceClient;
-use dtask_proto::v1::{ListExecutionsRequest, SubmitTaskRequest, TaskSpec};
+use dtask_proto::v1::{ListExecutionsRequest, SubmitTaskRequest, TaskSpec, WaitTaskRequest};
 
 use crate::KIND;
 use crate::leader::connect;
@@ -14,8 +14,8 @@ use crate::local::LocalCluster;
 /// The interval between submits.
 const FAILOVER_EVERY: Duration = Duration::from_millis(5);
 
-/// Attempts at one submit, 10 ms apart.
-const TRIES_MAX: usize = 400;
+/// Attempts at one submit, 10 ms apart. A slow failover must give a figure too.
+const TRIES_MAX: usize = 3_000;
 
 /// Kills the leader with SIGKILL under a light load, and returns the longest pause between two
 /// handler starts around that time, in milliseconds.
@@ -72,10 +72,14 @@ async fn trickle(config: ClientConfig, servers: Vec<String>, time: Duration) -> 
             None
         }));
     }
-    tokio::time::sleep(Duration::from_secs(1)).await;
-    let mut starts = Vec::new();
+    let mut ids = Vec::new();
     for call in calls {
-        let id = call.await?.context("the cluster did not accept a task after the failover")?;
+        ids.push(call.await?.context("the cluster did not accept a task after the failover")?);
+    }
+    let mut starts = Vec::new();
+    for id in ids {
+        // A worker can reconnect long after the new leader has accepted the task.
+        clients[0].wait_task(WaitTaskRequest { id: id.clone(), ..Default::default() }).await?;
         let request = ListExecutionsRequest {
             task_id: id,
             view: dtask_proto::v1::View::Brief.into(),

@@ -26,6 +26,7 @@ catalog! {
     SnapshotLosesOpenCount: "Loading a snapshot does not count a queue's open attempts.",
     SnapshotOutrunsDisk: "A snapshot is buffered in memory when the disk is slow.",
     SnapshotDropsWaiters: "Installing a snapshot never replies to clients whose task finished.",
+    SlowVotersDeferToEachOther: "After a stall of all disks, every voter defers its election.",
     WrongClockStampsEntries: "A leader with a wrong clock stamps entries with it.",
     PruningDropsNeededSegment: "Pruning the kept log deletes a segment that a snapshot needs.",
     DivergenceIgnored: "A node ignores that its digest differs from the majority's.",

@@ -5,6 +5,7 @@
 use super::World;
 use super::config::log_uniform;
 use super::event::{OperatorAction, SimEvent};
+use super::failover::Failover;
 use crate::check::{Violation, hold};
 
 /// The quiet time between the healing and the fault, in which the nodes reconnect.
@@ -26,6 +27,8 @@ pub enum DegradationKind {
     Split,
     /// Each sync takes longer than an election timeout (P3.9).
     Disk,
+    /// All disks stall for a moment, and then the leader dies (L25). This one does not last.
+    Stall,
 }
 
 /// A permanent fault, and what the checkers track about it.
@@ -50,6 +53,7 @@ pub struct Degradation {
     pub restored: bool,
     /// How many attempts had been opened when all nodes had to know of the split.
     pub opened: Option<u64>,
+    pub failover: Failover,
 }
 
 impl World {
@@ -58,18 +62,20 @@ impl World {
         let voters = self.config.nodes;
         // L9 needs new work, which is eventually refused while history is unavailable.
         let refusing = self.config.history.outage_after_heal > 0;
-        if self.has_membership_changes()
-            || voters < 3
-            || self.core.len() < voters
-            || refusing
-            || self.rng.degradation.chance(1, 4)
-        {
+        if self.has_membership_changes() || voters < 3 || self.core.len() < voters || refusing {
+            return;
+        }
+        let is_mild = self.rng.degradation.chance(1, 4);
+        if is_mild && self.rng.degradation.chance(1, 2) {
             return;
         }
         let mut kind = [DegradationKind::Clock, DegradationKind::State, DegradationKind::Disk]
             [self.rng.degradation.below(3) as usize];
         let after = AFTER_MICROS + self.rng.degradation.below(4_000_000);
-        if kind == DegradationKind::State && voters == 3 && self.rng.degradation.chance(1, 3) {
+        if is_mild {
+            kind = DegradationKind::Stall;
+        } else if kind == DegradationKind::State && voters == 3 && self.rng.degradation.chance(1, 3)
+        {
             kind = DegradationKind::Split;
         }
         self.degradation = Some(Degradation {
@@ -83,6 +89,7 @@ impl World {
             asked: 0,
             restored: false,
             opened: None,
+            failover: Failover::Before,
         });
         self.agenda.push(self.at + after, SimEvent::Fault(OperatorAction::Degrade));
     }
@@ -103,7 +110,7 @@ impl World {
         let who = match kind {
             // A leader receives no entries that could be corrupted.
             DegradationKind::State if leader == Some(other) => (other + 1) % self.config.nodes,
-            DegradationKind::State | DegradationKind::Split => other,
+            DegradationKind::State | DegradationKind::Split | DegradationKind::Stall => other,
             DegradationKind::Clock | DegradationKind::Disk if hits_leader => {
                 leader.unwrap_or(other)
             }
@@ -124,6 +131,7 @@ impl World {
                 self.note(who as u32 + 1, "disk goes slow", [slow, 0, 0]);
                 self.nodes[who].log.slow_micros = slow;
             }
+            DegradationKind::Stall => self.stall_all_disks(),
         }
         if let Some(odd) = &mut self.degradation {
             odd.injected = Some((who, self.at));
@@ -136,6 +144,9 @@ impl World {
         let Some(odd) = self.degradation else { return Ok(true) };
         let Some((who, since)) = odd.injected else { return Ok(false) };
         let kind = odd.kind;
+        if kind == DegradationKind::Stall {
+            return self.l25_failover_is_quick(since, odd.failover);
+        }
         let led = self.nodes[who].leads_since.map_or(0, |from| self.at - from.max(since));
         let limit = BOUND_MICROS + if kind == DegradationKind::Disk { SUSTAINED_MICROS } else { 0 };
         hold!(
@@ -146,7 +157,9 @@ impl World {
             led / 1_000_000
         );
         let over = match kind {
-            DegradationKind::Clock | DegradationKind::Disk => self.at - since > limit,
+            DegradationKind::Clock | DegradationKind::Disk | DegradationKind::Stall => {
+                self.at - since > limit
+            }
             DegradationKind::State => self.l9_divergence_is_detected(who, &odd)?,
             DegradationKind::Split => self.l9_split_cluster_dispatches_nothing()?,
         };

@@ -284,7 +284,7 @@ impl Degradation {
     /// The mask of the bit that this node flips, if it is affected.
     fn flips(&self, who: usize) -> Option<u8> {
         match self.kind {
-            DegradationKind::Clock | DegradationKind::Disk => None,
+            DegradationKind::Clock | DegradationKind::Disk | DegradationKind::Stall => None,
             DegradationKind::State | DegradationKind::Split
                 if self.injected.is_some_and(|(node, _)| node == who) =>
             {

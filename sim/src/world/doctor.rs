@@ -120,6 +120,7 @@ impl World {
             }
             DegradationKind::Clock => certain.push(Diagnosis::Clock(who)),
             DegradationKind::Disk => certain.push(Diagnosis::Disk),
+            DegradationKind::Stall => arguable.push(Diagnosis::Disk),
             DegradationKind::State | DegradationKind::Split => {
                 certain.extend(odd.reported.map(|(who, _)| Diagnosis::Diverged(who)));
                 certain
