@@ -38,6 +38,16 @@ function users({ schedules, schedule_count: all }) {
   return all ? html`${schedules.map((id, i) => html`${i ? ', ' : ''}${taskLink({ id })}`)}${more}` : 'none';
 }
 
+/** @param {import('../schema.js').Calendar} calendar */
+function closedWeekdays({ weekdays, dates, windows }) {
+  const all = ['mon', 'tue', 'wed', 'thu', 'fri', 'sat', 'sun'];
+  const closed = all.filter((day) => !weekdays.includes(day)).join(', ');
+  const isOnlyFreeze = closed === 'sat, sun' && !dates.length && windows.length > 0;
+  const advice =
+    ', which is the default. If this calendar is only for freezes, set its working days to mon-sun.';
+  return `${closed || 'none'}${isOnlyFreeze ? advice : ''}`;
+}
+
 /** @type {import('../app.js').Page} */
 export default {
   title: (at) => plain(at.params.name),
@@ -57,6 +67,7 @@ export default {
     return html`${head(html`<bdi>${plain(name)}</bdi> <span class="muted">calendar</span>`, acts)}
       <dl class="facts summary">
         ${fact('Working days', plain(calendar.weekdays.join(', ')))}
+        ${fact('Closed weekdays', closedWeekdays(calendar))}
         ${fact('Dates run out', last ? `after ${last}` : 'never')} ${fact('Owner', plain(calendar.owner))}
         ${fact('Changed', when(calendar.updated_at, at))} ${fact('Schedules', users(calendar))}
       </dl>

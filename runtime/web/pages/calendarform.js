@@ -111,7 +111,7 @@ export default {
       <form class="edit" @submit=${(/** @type {Event} */ event) => save(at, event)}>
         <div class="pair">${field(at, 'name', 'Name', 'bank')}${field(at, 'owner', 'Owner', '')}</div>
         <div class="pair">
-          ${field(at, 'weekdays', 'Working days', 'mon-fri')}
+          ${field(at, 'weekdays', 'Working days (all others are closed; mon-sun for freezes alone)', 'mon-fri')}
           ${field(at, 'covers_until', 'Dates are complete until (a date, or forever)', 'the end of the last year with a date')}
         </div>
         ${field(at, 'dates', 'Closed dates, one per line: DATE or FIRST .. LAST, then # NAME', DATES, 12)}

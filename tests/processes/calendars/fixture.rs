@@ -4,9 +4,10 @@ use std::io::{BufRead as _, BufReader, Lines, Write as _};
 use std::ops::Deref;
 use std::path::PathBuf;
 use std::process::{Child, ChildStdout, Stdio};
+use std::sync::Arc;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use dtask_tests::process::{dtask, free_port};
+use dtask_tests::process::{dtask, free_port, run_cli};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -17,13 +18,38 @@ pub(crate) struct Dev {
     http: Http,
     child: Child,
     output: Lines<BufReader<ChildStdout>>,
-    _folder: TempDir,
+    server: String,
+    folder: Arc<TempDir>,
 }
 
 impl Dev {
     /// Starts a node whose clock stands at `time`.
     pub(crate) fn start(time: &str) -> Result<Self> {
-        let folder = tempfile::tempdir()?;
+        Self::start_in(Arc::new(tempfile::tempdir()?), time)
+    }
+
+    /// Kills the node, and starts it again on its data.
+    pub(crate) fn restart(self, time: &str) -> Result<Self> {
+        let folder = self.folder.clone();
+        drop(self);
+        Self::start_in(folder, time)
+    }
+
+    /// Applies a file with this text, and returns the command's output and notes.
+    pub(crate) fn apply(&self, text: &str, options: &[&str]) -> Result<String> {
+        let file = self.folder.path().join("file.yaml").display().to_string();
+        std::fs::write(&file, text)?;
+        self.cli(&[&["apply", "-f", &file], options].concat())
+    }
+
+    /// Runs a command that must succeed, and returns its output and notes.
+    pub(crate) fn cli(&self, words: &[&str]) -> Result<String> {
+        let (status, text) = run_cli(&self.server, words)?;
+        ensure!(status == 0, "{words:?}: {text}");
+        Ok(text)
+    }
+
+    fn start_in(folder: Arc<TempDir>, time: &str) -> Result<Self> {
         let port = free_port()?;
         let [server, http] = [free_port()?, port].map(|port| format!("127.0.0.1:{port}"));
         let mut child = dtask()
@@ -35,7 +61,7 @@ impl Dev {
             .spawn()?;
         let output = BufReader::new(child.stdout.take().context("it is piped")?).lines();
         let http = Http::new(port, None);
-        let mut dev = Self { http, child, output, _folder: folder };
+        let mut dev = Self { http, child, output, server, folder };
         dev.advance(time)?;
         Ok(dev)
     }

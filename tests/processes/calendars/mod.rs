@@ -2,6 +2,7 @@
 
 mod api;
 mod cli;
-mod fixture;
+mod edits;
+pub(crate) mod fixture;
 mod operating;
 mod schedules;

@@ -132,7 +132,5 @@ impl ScheduleEvaluator {
 /// The advice for a schedule whose calendar does not exist.
 pub(in crate::leader) fn missing(name: &str) -> alloc::string::String {
     let name = crate::namespace::local_name(crate::namespace::of(name), name);
-    format!(
-        "calendar {name} does not exist; create it with `dtask apply` or `dtask calendar import`"
-    )
+    format!("calendar {name} does not exist; create it with `dtask apply`")
 }

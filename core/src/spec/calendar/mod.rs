@@ -110,11 +110,13 @@ impl Calendar {
     }
 
     /// The day after which holidays are probably missing: `covers_until`, or else the end of the
-    /// last year that has a date. `None` if the dates never run out.
+    /// last year that has a date. A list that ends in January, as with next New Year's Day, says
+    /// nothing about the rest of that year. `None` if the dates never run out.
     pub fn runs_out_after(&self) -> Option<ExcludedDate> {
-        let year = self.dates.last().map(|last| last.date.year).filter(|year| *year > 0);
-        let end_of_year = year.map(|year| ExcludedDate { year, ..FOREVER });
-        self.covers_until.or(end_of_year).filter(|day| *day != FOREVER)
+        let last = self.dates.last().map(|last| last.date).filter(|last| last.year > 0);
+        let end = last
+            .map(|it| if it.month == 1 { it } else { ExcludedDate { year: it.year, ..FOREVER } });
+        self.covers_until.or(end).filter(|day| *day != FOREVER)
     }
 
     /// An upper bound on the size of the encoding.

@@ -83,7 +83,8 @@ impl CalendarRuleDraft<'_> {
             return if *self == Self::default() { Ok(None) } else { Err(error) };
         }
         let Some(RecurrenceRule::Cron { expr, zone, gap, fold }) = rule else {
-            let hint = "set cron_expr, such as \"0 * * * *\" for every hour";
+            let hint =
+                "set cron_expr, such as \"0 * * * *\" for every hour, or remove the calendars";
             return Err(FieldError::invalid("calendars", "requires cron_expr", hint));
         };
         let (on_closed, business_day) = (self.on_closed.unwrap_or_default(), self.business_day);

@@ -2,6 +2,7 @@
 //! calendars.
 
 pub(crate) mod calls;
+pub(crate) mod effects;
 pub(crate) mod options;
 
 use clap::Subcommand;

@@ -50,6 +50,22 @@ pub(super) fn problems(cluster: &v1::Cluster) -> Vec<ClusterProblem> {
     found
 }
 
+/// Whether the node answers that it has no history database.
+pub(super) async fn lacks_history(client: &crate::client::Client) -> bool {
+    use dtask_client::api::{ApiError, Reason};
+
+    let request = v1::ListAuditRequest { stale: true, page_size: Some(1), ..Default::default() };
+    let is_missing = |status: &tonic::Status| {
+        status.code() == tonic::Code::Unimplemented
+            && ApiError::from_status(status).is_some_and(|it| it.is(Reason::HistoryUnavailable))
+    };
+    let asked = client.call(dtask_core::client::ResendPolicy::Read, async |mut to| {
+        let listed = to.overview.list_audit(request.clone()).await;
+        Ok(tonic::Response::new(listed.is_err_and(|status| is_missing(&status))))
+    });
+    asked.await.unwrap_or(false)
+}
+
 /// The clients that the next step of a key rotation would lock out, and notes about the tokens
 /// for which that is uncertain.
 pub(super) fn key_rotation(

@@ -383,6 +383,12 @@ async fn diagnose(client: &Client, out: &Printer) -> Result<(), Failure> {
     } else if cluster.closed && out.is_table() {
         out::note("note: a key rotation was not checked, which needs a leader and an admin token");
     }
+    if timeout(STATUS_TIMEOUT, doctor::lacks_history(client)).await == Ok(true) {
+        out::note(
+            "note: the node has no history database, so finished tasks and their logs are soon \
+             forgotten; to keep them, start it with --history",
+        );
+    }
     out.show(&cluster, |_| match findings.is_empty() {
         true => "no problems found".to_owned(),
         false => {
@@ -404,7 +410,7 @@ pub(super) async fn note_if_paused(client: &Client, out: &Printer) {
     }
 }
 
-async fn status(client: &Client) -> Result<v1::Cluster, Failure> {
+pub(crate) async fn status(client: &Client) -> Result<v1::Cluster, Failure> {
     client
         .call(ResendPolicy::Read, async |mut to| {
             to.cluster.get_cluster(v1::GetClusterRequest {}).await

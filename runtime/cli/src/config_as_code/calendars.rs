@@ -11,7 +11,7 @@ use serde_json::Value;
 use super::apply::with_retry_hint;
 use super::prune;
 use super::row::{ApplyResult, ApplyRow};
-use crate::calendar::calls;
+use crate::calendar::{calls, effects};
 use crate::client::Client;
 use crate::failure::{Failure, code};
 use crate::files::calendar::{checked, date_fields, ranges, weekday_ranges, window_fields};
@@ -67,8 +67,19 @@ async fn apply(
     dry_run: bool,
 ) -> Result<ApplyRow, Failure> {
     let current = calls::fetch(client, &wanted.name).await?;
-    let row = plan(current.as_ref(), wanted, owner)?;
-    if !dry_run && matches!(row.result, ApplyResult::Created | ApplyResult::Updated) {
+    let mut row = plan(current.as_ref(), wanted, owner)?;
+    if !matches!(row.result, ApplyResult::Created | ApplyResult::Updated) {
+        return Ok(row);
+    }
+    let weekdays = effects::closed_weekdays(&wanted.name, &checked(wanted)?);
+    row.messages.extend(weekdays.map(|text| format!("note: {text}")));
+    if let Some(current) = &current {
+        let unknown = |why: Failure| vec![format!("cannot check which runs move: {}", why.message)];
+        let moved = effects::moved_runs(client, current, wanted).await.unwrap_or_else(unknown);
+        let label = row.label();
+        row.messages.extend(moved.iter().map(|text| format!("warning: {label}: {text}")));
+    }
+    if !dry_run {
         calls::put(client, wanted, current.map_or(0, |it| it.revision)).await?;
     }
     Ok(row)

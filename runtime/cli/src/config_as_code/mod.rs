@@ -4,5 +4,5 @@ pub(super) mod apply;
 pub(super) mod calendars;
 pub(super) mod export;
 mod pause;
-pub(super) mod prune;
+pub(crate) mod prune;
 mod row;

@@ -86,6 +86,10 @@ pub(crate) fn lines(spec: &v1::TaskSpec, timing: Timing, calendars: &Calendars) 
         let (time, ago) = (time(spec, at), times::relative(timing.now, at));
         notes.push(format!("{time} is in the past ({ago}), so the task is due immediately"));
     }
+    for name in calendar::calls::names_of(spec) {
+        let stored = calendars.get(&*name);
+        notes.extend(stored.and_then(|it| calendar::effects::closed_weekdays(&name, &it.calendar)));
+    }
     let sentence =
         sentence(spec, timing, calendars).map(|it| format!("schedule of {}: {it}", spec.id));
     sentence.into_iter().chain(notes.iter().map(|it| note(&spec.id, it))).collect()
@@ -147,7 +151,7 @@ fn first_open(fires: CalendarFires, next: Timestamp) -> Option<Timestamp> {
 }
 
 /// Formats a time to the second, in the task's zone if it has one.
-fn time(spec: &v1::TaskSpec, micros: i64) -> String {
+pub(crate) fn time(spec: &v1::TaskSpec, micros: i64) -> String {
     let seconds = Timestamp::from_seconds(micros.div_euclid(1_000_000));
     let name = Some(&spec.timezone).filter(|name| !name.is_empty());
     match name.and_then(|name| zone::find("timezone", name).ok()) {

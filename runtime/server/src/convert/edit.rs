@@ -57,6 +57,8 @@ pub fn merge_update(
     // that validation reports them.
     let is_replaced = |field: &Field| match field.role {
         Role::Overlap => recurred != (every || cron),
+        // Without them, the schedule would run during a freeze. Validation refuses them instead.
+        _ if field.name == "calendars" => false,
         _ => field.applies != Applies::Once && !field.applies.to(every, cron),
     };
     current.retain(|name, _| !named(name).is_some_and(is_replaced));

@@ -1,0 +1,94 @@
+//! Describes what a calendar does to schedules, where that may not be what its author expects.
+
+use dtask_core::spec::calendar::{Calendar, CalendarFires, Calendars, Position, WEEKDAYS};
+use dtask_core::time::Timestamp;
+use dtask_proto::v1;
+use dtask_server::convert::edit::spec_of;
+
+use super::calls;
+use crate::client::Client;
+use crate::config_as_code::prune::schedules_of;
+use crate::failure::Failure;
+use crate::show::schedule::{calendar_fires, time};
+
+const MONDAY_TO_FRIDAY: u8 = 0b1_1111;
+/// The most schedules that one change names.
+const NAMED_MAX: usize = 20;
+
+/// Names the weekdays that a calendar closes, if there are any.
+pub(crate) fn closed_weekdays(name: &str, calendar: &Calendar) -> Option<String> {
+    let closed = (0_u8..).zip(WEEKDAYS).filter(|(bit, _)| calendar.weekdays >> bit & 1 == 0);
+    let closed = Vec::from_iter(closed.map(|(_, day)| &day[..3]));
+    let is_only_freeze = calendar.dates().is_empty() && !calendar.windows().is_empty();
+    let advice = match is_only_freeze && calendar.weekdays == MONDAY_TO_FRIDAY {
+        true => ", which is the default; if it is only for freezes, give it `weekdays: [mon-sun]`",
+        false => "",
+    };
+    (!closed.is_empty())
+        .then(|| format!("calendar {name} closes the weekdays {}{advice}", closed.join(", ")))
+}
+
+/// Names the schedules whose next run moves if the calendar `current` becomes `wanted`.
+pub(crate) async fn moved_runs(
+    client: &Client,
+    current: &v1::Calendar,
+    wanted: &v1::Calendar,
+) -> Result<Vec<String>, Failure> {
+    if current.schedule_count == 0 {
+        return Ok(Vec::new());
+    }
+    let now = Timestamp::from_micros(crate::cluster::status(client).await?.at);
+    let (mut before, mut lines) = (Calendars::new(), Vec::new());
+    calls::insert(&mut before, &current.name, current)?;
+    let mut after = Calendars::new();
+    calls::insert(&mut after, &current.name, wanted)?;
+    for task in schedules_of(client, "").await? {
+        // The list has no payloads, without which a task of a built-in type is not valid.
+        let spec = v1::TaskSpec { r#type: "any".into(), steps: Vec::new(), ..spec_of(&task)? };
+        if !calls::names_of(&spec).any(|name| name == current.name) {
+            continue;
+        }
+        for name in calls::names_of(&spec) {
+            if !before.contains_key(&*name)
+                && let Some(other) = calls::fetch(client, &name).await?
+            {
+                calls::insert(&mut before, &name, &other)?;
+                calls::insert(&mut after, &name, &other)?;
+            }
+        }
+        let fires = calendar_fires(&spec, &before).zip(calendar_fires(&spec, &after));
+        let Some(next) = task.next_run_at else { continue };
+        let Some((old, new)) = fires else {
+            lines.push(format!("cannot check whether the next run of {} moves", task.id));
+            continue;
+        };
+        let [old, new] = next_runs(old, new, Timestamp::from_micros(next), now);
+        let show =
+            |at: Option<Timestamp>| at.map_or("none".into(), |at| time(&spec, at.as_micros()));
+        if old != new {
+            lines.push(format!(
+                "the next run of {} moves from {} to {}",
+                task.id,
+                show(old),
+                show(new)
+            ));
+        }
+    }
+    if lines.len() > NAMED_MAX {
+        let more = lines.split_off(NAMED_MAX).len();
+        lines.push(format!("the next runs of {more} more schedules move too"));
+    }
+    Ok(lines)
+}
+
+/// The next open fire time before and after an edit at `now`, as the leader will plan it.
+fn next_runs(
+    old: CalendarFires,
+    new: CalendarFires,
+    next: Timestamp,
+    now: Timestamp,
+) -> [Option<Timestamp>; 2] {
+    let old = old.resumed(next, &Position::default());
+    let new = new.resumed(next, old.position()).replan(now, None);
+    [old, new].map(|mut fires| fires.next_open(Timestamp::MAX).map(|fire| fire.at))
+}
