@@ -169,6 +169,7 @@ function ask(act, cluster, first) {
             : nothing
         }
         ${busy && act.total ? html`<p role="status">${number(changed)} of ${count(act.total, 'task')} done</p>` : nothing}
+        ${busy && !act.total ? html`<p role="status">Waiting for the cluster…</p>` : nothing}
         ${problem ? refusal(problem) : nothing}
         <div class="buttons">
           <button type="submit" class=${act.grave ? 'grave' : 'main'} aria-disabled=${busy}>

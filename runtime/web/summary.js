@@ -59,7 +59,7 @@ const calendars = ({ calendars: names, on_closed: policy }) =>
 export function summary(task, at) {
   const tags = Object.entries(task.tags).map(([name, value]) => similar('tag', `${name}=${value}`, 'tag'));
   // A hook's payload includes that of its task.
-  const types = [task.type, task.id.includes('~on_') && task.payload?.type];
+  const types = [task.type, /^[^~]+~on_(finish|failure)\.\d+$/.test(task.id) && task.payload?.type];
   const trace = task.traceparent?.split('-')[1];
   return html`<dl class="facts summary">
     ${fact('Schedule', (task.cron_expr || task.every || task.at) && rule(task, at, true))}

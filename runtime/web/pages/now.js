@@ -44,20 +44,16 @@ const heard = (at, call) => at.got[call] || at.wrong[call];
 /** @param {At} at */
 function sentence(at) {
   const rows = worstFirst(troubles(at.got));
-  /** @type {Map<string, {count: number, errors: Set<string>}>} */
+  /** @type {Map<string, number>} */
   const sums = new Map();
-  for (const { kind, count, error, message } of rows) {
-    const sum = sums.get(kind) ?? { count: 0, errors: new Set() };
-    sums.set(kind, { count: sum.count + count, errors: sum.errors.add(error || message) });
-  }
+  for (const { kind, count } of rows) sums.set(kind, (sums.get(kind) ?? 0) + count);
+  // These are the groups under "Recent failures".
+  const groups = at.got.errors?.errors.length ?? 0;
   const said = [...sums].flatMap(([kind, sum]) => {
     const words = KINDS[kind];
     if (!words) return [];
-    const why =
-      kind === 'failing' && sum.errors.size > 1 && sum.errors.size < sum.count
-        ? ` with ${sum.errors.size} different errors`
-        : '';
-    return [`${number(sum.count)} ${words[sum.count === 1 ? 1 : 2]}${why}`];
+    const why = kind === 'failing' && groups > 1 && groups < sum ? ` with ${groups} different errors` : '';
+    return [`${number(sum)} ${words[sum === 1 ? 1 : 2]}${why}`];
   });
   const others = rows.filter(({ kind }) => !KINDS[kind]).length;
   if (others) said.push(`${count(others, 'cluster problem')} ${others === 1 ? 'needs' : 'need'} attention`);
