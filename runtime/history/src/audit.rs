@@ -128,6 +128,13 @@ pub(super) fn page(query: &AuditQuery, is_migrated: bool, has_copies: bool) -> S
     page_of(&format!("{} FROM dtask_audit", AUDIT.readable(is_migrated)), query, has_copies)
 }
 
+pub(super) fn bulk_count(id: u64, act: &str) -> Sql {
+    let mut sql =
+        Sql::new(format!("SELECT count FROM dtask_bulk_actions WHERE id = {}", signed(id)));
+    sql.push(" AND act = ").text(act);
+    sql
+}
+
 /// A page of the bulk actions or, for a target, of its parts in them.
 pub(super) fn bulk_page(query: &AuditQuery) -> Sql {
     let entries = match query.target {

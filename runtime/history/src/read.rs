@@ -373,6 +373,10 @@ pub trait HistoryRead: Send + Sync + 'static {
     fn audit(&self, _query: AuditQuery) -> QueryFuture<'_, Vec<AuditRow>> {
         Box::pin(async { Ok(Vec::new()) })
     }
+    /// How many tasks the bulk action `id` has changed with the audited action `act`.
+    fn bulk_count(&self, _id: u64, _act: &str) -> QueryFuture<'_, Option<u64>> {
+        Box::pin(async { Ok(None) })
+    }
     /// Counts what a cleanup would delete of the next tasks after the id `after`. Returns the last
     /// of their ids, and the tasks by status. The empty status stands for runs of unfinished tasks.
     fn count_expired(

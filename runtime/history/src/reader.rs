@@ -276,6 +276,10 @@ impl<S: ReadBackend> HistoryRead for HistoryReader<S> {
         })
     }
 
+    fn bulk_count(&self, id: u64, act: &str) -> QueryFuture<'_, Option<u64>> {
+        self.first(audit::bulk_count(id, act), |row| rows::number(row, "count"))
+    }
+
     fn count_expired(
         &self,
         now: Timestamp,

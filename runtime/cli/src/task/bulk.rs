@@ -160,14 +160,14 @@ pub(crate) async fn run(
     }
     if act == Act::Erase && done.done > 0 {
         out::note(
-            "note: copies remain in the nodes' logs and in backups, and trouble notifications can \
-             still quote an error",
+            "note: copies remain in the nodes' logs and in backups, and the workers' logs and \
+             trouble notifications can still quote an error",
         );
     }
     let gone = counted_tasks.saturating_sub(done.count + done.left);
     if gone > 0 {
         let cause = match act {
-            Act::Retry => "been retried by someone else",
+            Act::Retry => "been retried by someone else, or by a request whose reply was lost",
             Act::Erase => "been erased with a workflow or another task that created them",
             _ => "started meanwhile; to prevent that, pause the queue first",
         };

@@ -9,20 +9,23 @@ use dtask_client::api::{ApiError, Reason};
 use dtask_core::state::view::TaskView;
 use dtask_proto::v1::{self, Act, TaskStatus};
 use futures_util::{StreamExt as _, stream};
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep_until};
 use tonic::Code;
 
-use super::archived::{self, Batched};
+use super::archived::Batched;
+use super::bulk_cursor::BulkCursor;
+use super::bulk_one::{RETRY_MAX, is_gone, is_unknown, retry_delay};
+use super::dependents::{is_dependent, may_cancel_dependents, waiting_newest_first, waves};
 use super::erase::ErasedWorkflows;
 use super::seen::{ONE_OFF, SeenRevisions};
 use super::selection::{
-    Selection, count_schedule, is_kept_hook, is_one_off, merge_schedules, missing_action, owner_of,
+    Selection, count_schedule, is_kept_hook, is_one_off, merge_schedules, owner_of,
 };
 use crate::convert::spec::task_filter;
 use crate::convert::views::{self, is_schedule};
+use crate::service::Api;
 use crate::service::idempotency::ID_MAX;
 use crate::service::reads::one::CATCH_UP_MAX;
-use crate::service::{Api, op};
 
 /// Single operations in flight. They share one sync of the log, and leave most of the leader's
 /// inbox to other clients.
@@ -40,8 +43,6 @@ const WORK_MAX: Duration = Duration::from_secs(20);
 const SCHEDULE_SEARCH_MAX: Duration = Duration::from_secs(5);
 /// That search stops at this many schedules.
 const SCHEDULES_MAX: u32 = 10_000;
-/// How long the actions of a page are retried while there is no leader. An election takes less.
-const RETRY_MAX: Duration = Duration::from_secs(5);
 /// The suffix that a task adds to the request id: a dot and its incarnation in hexadecimal.
 const SUFFIX_CHARS_MAX: usize = 17;
 /// The longest request id of a bulk action, in characters.
@@ -63,9 +64,13 @@ impl Api {
         mut request: v1::ActOnTasksRequest,
         mut which: Selection,
     ) -> Result<v1::ActOnTasksResponse, ApiError> {
-        let mut cursor = std::mem::take(&mut request.page_token);
         let mut seen = SeenRevisions::decode(&request.seen)?;
         let (now, level) = self.sync_point().await?;
+        let mut cursor = BulkCursor::read(
+            std::mem::take(&mut request.page_token),
+            self.cluster().await?.level,
+            may_cancel_dependents(&request, &which),
+        );
         let as_of = request.as_of.unwrap_or(now);
         let mut response =
             v1::ActOnTasksResponse { as_of, schedule_count: Some(0), ..Default::default() };
@@ -82,41 +87,59 @@ impl Api {
             (false, None | Some(0)) => (page, u32::MAX),
             (false, Some(wanted)) => (page, wanted),
         };
-        loop {
+        let over = loop {
             let (size, page_begun, before) =
                 (page.min(wanted - scanned), Instant::now(), response.count);
-            let some = (&which, &mut cursor, size);
-            let some =
-                self.act_on_page(&request, some, &mut seen, &mut erased, &mut response).await;
+            let is_first_stage = cursor.has_only_dependents;
+            let chosen =
+                self.choose(&request, (&which, &cursor, size), &mut seen, &mut erased, &response);
+            // The cursor stays before a page that could not be read, so the next request repeats it.
+            let (over, acted) = match chosen.await {
+                Ok((chosen, next, counted)) => {
+                    response = counted;
+                    let acted =
+                        self.act_on_chosen(&request, chosen, &mut erased, &mut response).await;
+                    (cursor.advance(next), acted)
+                }
+                Err(error) if cursor.position.is_empty() && !cursor.skips_dependents => {
+                    return Err(error);
+                }
+                Err(error) => (false, Err(error)),
+            };
             // The last page of a request waits too, so that the next request keeps to the rate.
-            if let Some(rate) = request.rate.filter(|_| !request.dry_run && !cursor.is_empty()) {
+            if let Some(rate) = request.rate.filter(|_| !request.dry_run && !over) {
                 sleep_until(page_begun + Duration::from_secs(1) * (response.count - before) / rate)
                     .await;
             }
-            let transient = some.is_err();
+            let transient = acted.is_err();
             // Report the work that is done. An error that persists recurs on the next page.
             if response.done == 0 {
-                some?;
+                acted?;
             }
-            scanned += size;
+            scanned += if is_first_stage { response.count - before } else { size };
             let enough = scanned >= wanted || request.dry_run && seen.is_full();
-            let over = cursor.is_empty();
             if over || transient || enough || begun.elapsed() > WORK_MAX {
-                if request.dry_run {
-                    if !over && !is_one_off(&request) {
-                        let rest = Box::pin(self.count_schedules(&request, which, &mut seen));
-                        merge_schedules(&mut response, rest.await?);
-                    }
-                    (response.capped, response.seen) = (!over, seen.encode(!over));
-                    if is_one_off(&request) {
-                        response.seen.insert(0, ONE_OFF);
-                    }
-                } else {
-                    response.next_page_token = cursor;
-                }
-                return Ok(response);
+                break over;
             }
+        };
+        if request.dry_run {
+            if !over && !is_one_off(&request) {
+                let rest = Box::pin(self.count_schedules(&request, which, &mut seen));
+                merge_schedules(&mut response, rest.await?);
+            }
+            (response.capped, response.seen) = (!over, seen.encode(!over));
+            if is_one_off(&request) {
+                response.seen.insert(0, ONE_OFF);
+            }
+            return Ok(response);
         }
+        if request.retry && matches!(which, Selection::Matching { .. }) {
+            Box::pin(self.count_earlier_try(request.act(), &cursor, &mut response)).await;
+        }
+        if !over {
+            response.next_page_token = cursor.token(response.done);
+        }
+        Ok(response)
     }
 
     /// A dry run over only the unfinished schedules of a selection. They may all come after the
@@ -130,12 +153,14 @@ impl Api {
         let mut found = v1::ActOnTasksResponse::default();
         let Selection::Matching { filter, .. } = &mut which else { return Ok(found) };
         (filter.recurring, filter.order_by) = (true, String::new());
-        let (begun, mut cursor) = (Instant::now(), String::new());
+        let (begun, mut cursor) = (Instant::now(), BulkCursor::default());
         loop {
-            let page = (&which, &mut cursor, DRY_RUN_PAGE);
-            self.act_on_page(request, page, seen, &mut Default::default(), &mut found).await?;
+            let next;
+            let page = (&which, &cursor, DRY_RUN_PAGE);
+            (_, next, found) =
+                self.choose(request, page, seen, &mut Default::default(), &found).await?;
             let enough = found.count >= SCHEDULES_MAX || begun.elapsed() > SCHEDULE_SEARCH_MAX;
-            if cursor.is_empty() || enough {
+            if cursor.advance(next) || enough {
                 return Ok(found);
             }
         }
@@ -154,23 +179,33 @@ impl Api {
         Ok((at, level))
     }
 
-    /// Applies the action to one page, or counts it, and advances the page token. An error is not
-    /// specific to one task, so later pages would get it too.
-    async fn act_on_page(
+    /// Reads one page. Returns the tasks to change, the next page's position, and `counted` with
+    /// this page's tasks. A dry run only counts.
+    async fn choose(
         &self,
         request: &v1::ActOnTasksRequest,
-        (which, cursor, size): (&Selection, &mut String, u32),
+        (which, cursor, size): (&Selection, &BulkCursor, u32),
         seen: &mut SeenRevisions,
         erased: &mut ErasedWorkflows,
-        response: &mut v1::ActOnTasksResponse,
-    ) -> Result<(), ApiError> {
-        let found = match which {
-            Selection::Ids(ids) => self.page_by_ids(request.act(), ids, cursor, size).await?,
+        counted: &v1::ActOnTasksResponse,
+    ) -> Result<(Vec<v1::Task>, String, v1::ActOnTasksResponse), ApiError> {
+        let (position, mut counted) = (&cursor.position, counted.clone());
+        let response = &mut counted;
+        let mut found = match which {
+            Selection::Ids(ids) => self.page_by_ids(request.act(), ids, position, size).await?,
+            Selection::Matching { filter, level } if cursor.has_only_dependents => {
+                self.page_by_filter(&waiting_newest_first(filter), *level, position, size).await?
+            }
             Selection::Matching { filter, level } => {
-                self.page_by_filter(filter, *level, cursor, size).await?
+                self.page_by_filter(filter, *level, position, size).await?
             }
         };
-        *cursor = found.next;
+        if cursor.has_only_dependents {
+            found.missing.clear();
+        }
+        if cursor.has_only_dependents || cursor.skips_dependents {
+            found.tasks.retain(|task| is_dependent(task, which) == cursor.has_only_dependents);
+        }
         response.partial |= found.partial;
         for missing in found.missing {
             match &missing.error {
@@ -219,6 +254,35 @@ impl Api {
             if !request.dry_run {
                 chosen.push(task);
             }
+        }
+        Ok((chosen, found.next, counted))
+    }
+
+    /// Changes the tasks of a page. An error is not specific to one task, so later pages would get
+    /// it too.
+    async fn act_on_chosen(
+        &self,
+        request: &v1::ActOnTasksRequest,
+        chosen: Vec<v1::Task>,
+        erased: &mut ErasedWorkflows,
+        response: &mut v1::ActOnTasksResponse,
+    ) -> Result<(), ApiError> {
+        let mut acted = Ok(());
+        for wave in if request.act() == Act::Cancel { waves(chosen) } else { vec![chosen] } {
+            acted = acted.and(self.act_together(request, wave, erased, response).await);
+        }
+        acted
+    }
+
+    async fn act_together(
+        &self,
+        request: &v1::ActOnTasksRequest,
+        mut chosen: Vec<v1::Task>,
+        erased: &mut ErasedWorkflows,
+        response: &mut v1::ActOnTasksResponse,
+    ) -> Result<(), ApiError> {
+        if chosen.is_empty() {
+            return Ok(());
         }
         erased.add(request.act(), &chosen);
         let steps = Vec::from_iter(chosen.extract_if(.., |task| erased.has_step(&task.id)));
@@ -324,89 +388,6 @@ impl Api {
         let (tasks, next, partial) = (page.tasks, page.next_page_token, page.partial);
         Ok(SelectedPage { tasks, next, partial, missing: Vec::new() })
     }
-
-    /// Applies the action to one task, and retries transient errors, which the request id makes
-    /// safe. Returns its warnings, or `None` if the task has changed since its selection.
-    async fn act_with_retries(
-        &self,
-        request: &v1::ActOnTasksRequest,
-        task: &v1::Task,
-        batched: Batched,
-        until: Instant,
-    ) -> Result<Option<Vec<String>>, ApiError> {
-        // After a try with an unknown outcome, a change may be this action's own.
-        let mut was_tried = batched == Batched::Unknown;
-        loop {
-            let again = request.retry || was_tried;
-            let act = async {
-                if !was_tried && self.has_changed(request.act(), task).await? {
-                    return Ok(None);
-                }
-                self.act_on_one(request, task, again).await.map(Some)
-            };
-            let error = match act.await {
-                Ok(done) => return Ok(done),
-                // An earlier try deleted it, and the reply was lost.
-                Err(error) if again && is_gone(request, &error.0) => return Ok(Some(Vec::new())),
-                Err(error) => error,
-            };
-            match retry_delay(&error) {
-                Some(wait) if Instant::now() < until => {
-                    was_tried |= is_unknown(&error);
-                    sleep(wait).await;
-                }
-                // An earlier try may have been applied, and no leader can confirm it.
-                Some(_) if again => return Err(ApiError::outcome_unknown()),
-                Some(_) | None => return Err(error),
-            }
-        }
-    }
-
-    async fn act_on_one(
-        &self,
-        request: &v1::ActOnTasksRequest,
-        task: &v1::Task,
-        retry: bool,
-    ) -> Result<Vec<String>, ApiError> {
-        let id = task.id.clone();
-        let request_id = archived::request_id(request, task);
-        let done = match request.act() {
-            Act::Unspecified => return Err(missing_action()),
-            Act::Cancel => {
-                let cancel = v1::CancelTaskRequest { id, run: None, request_id, retry };
-                self.call::<op::CancelTask>(cancel).await
-            }
-            Act::Retry => {
-                let again = v1::RetryTaskRequest { id, request_id, retry, ..Default::default() };
-                self.call::<op::RetryTask>(again).await
-            }
-            Act::Delete => {
-                let cancel = request.cancel;
-                self.call::<op::DeleteTask>(v1::DeleteTaskRequest { id, cancel }).await
-            }
-            Act::Erase => return Box::pin(self.erase_task(task)).await.map(|()| Vec::new()),
-            Act::Pause => {
-                let note = request.note.clone();
-                self.call::<op::PauseTask>(v1::PauseTaskRequest { id, note }).await
-            }
-            Act::Resume => {
-                let missed = request.missed;
-                self.call::<op::ResumeTask>(v1::ResumeTaskRequest { id, missed }).await
-            }
-        };
-        done.map(|task| task.retry_warnings)
-    }
-}
-
-/// The delay before a retry, if the error is transient: there is no leader, or history is down. A
-/// longer delay means that the error is the task's own, such as too many unfinished runs.
-fn retry_delay(error: &ApiError) -> Option<Duration> {
-    let wait = Duration::from_millis(error.0.retry_after?.unsigned_abs());
-    (wait < RETRY_MAX).then_some(wait)
-}
-
-fn is_unknown(error: &ApiError) -> bool {
-    error.is(Reason::OutcomeUnknown)
 }
 
 fn invalid_page_token() -> ApiError {
@@ -448,11 +429,6 @@ pub(super) fn needs_finishing(act: Act, task: &v1::Task) -> Option<ApiError> {
     let refusal =
         || ApiError::new(Code::FailedPrecondition, Reason::Running, "it has not finished");
     (needs && is_unfinished).then(refusal)
-}
-
-/// Whether the error means that a task to be deleted is already gone.
-fn is_gone(request: &v1::ActOnTasksRequest, error: &v1::Error) -> bool {
-    request.act() == Act::Delete && error.reason == Reason::NotFound.word()
 }
 
 /// Counts a refused task, and lists it if it is among the first.

@@ -3,8 +3,11 @@
 mod archived;
 mod backfill;
 pub(super) mod bulk;
+mod bulk_cursor;
+mod bulk_one;
 mod bulk_start;
 mod delayed;
+mod dependents;
 pub(super) mod edit;
 mod erase;
 mod events;
