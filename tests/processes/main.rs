@@ -13,6 +13,7 @@ mod explain;
 mod incident;
 mod kill;
 mod members;
+mod operating;
 mod public_api;
 mod releases;
 mod request;

@@ -248,3 +248,30 @@ fn column(markdown: &str, number: usize) -> Names {
 fn code_spans(cell: &str) -> impl Iterator<Item = &str> {
     cell.split('`').skip(1).step_by(2)
 }
+
+#[test]
+fn every_field_that_an_older_node_would_ignore_is_listed_with_its_release() {
+    let schema = dtask_proto::schema::ApiSchema::client_api();
+    let releases = [("dc315614", "0.2.0"), ("807a88ed", "0.3.0")].map(|(commit, release)| {
+        (text(&root().join(format!("tests/baselines/{commit}.txt"))).1, release)
+    });
+    let mut expected = BTreeSet::new();
+    for (method, rpc) in &schema.rpcs {
+        // An older node refuses a call that it does not have.
+        let known = releases.iter().position(|(it, _)| it.contains(&format!("Service/{method} |")));
+        let fields = schema.types[&rpc.request]["properties"].as_object().into_iter().flatten();
+        for (field, _) in fields.filter(|_| known.is_some()) {
+            let line = format!("proto dtask.v1.{}.{field} |", rpc.request);
+            let first = releases.iter().position(|(baseline, _)| baseline.contains(&line));
+            if first.is_none() || first > known {
+                let release = first.map_or(env!("CARGO_PKG_VERSION"), |at| releases[at].1);
+                expected.insert((&*rpc.request, release, &**field));
+            }
+        }
+    }
+    let listed =
+        dtask_proto::newer_fields::NEWER_FIELDS.iter().flat_map(|(request, release, fields)| {
+            fields.iter().map(move |field| (*request, *release, *field))
+        });
+    assert_eq!(BTreeSet::from_iter(listed), expected);
+}

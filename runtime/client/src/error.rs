@@ -97,6 +97,10 @@ pub(crate) fn classify(status: &Status) -> (TryResult, SendError) {
         | Code::Internal
         | Code::Aborted
         | Code::DataLoss => (TryResult::Unknown, SendError::ConnectionLost(message)),
+        // An older node gives no message, unlike a proxy or another kind of server.
+        Code::Unimplemented if message.is_empty() => {
+            (TryResult::Replied, SendError::Api(level::unknown_operation("node")))
+        }
         Code::Ok
         | Code::InvalidArgument
         | Code::NotFound
@@ -116,6 +120,12 @@ mod tests {
 
     fn verdict(error: ApiError) -> TryResult {
         classify(&error.into_status()).0
+    }
+
+    #[test]
+    fn call_that_an_older_node_lacks_needs_an_upgrade() {
+        let (_, error) = classify(&Status::unimplemented(""));
+        assert!(matches!(error, SendError::Api(it) if it.is(Reason::FeatureLevelTooLow)));
     }
 
     #[test]

@@ -28,4 +28,5 @@ pub mod run;
 pub mod scheduler;
 pub mod specs;
 mod startup;
-pub mod worker;
+pub mod tokens;
+mod worker;

@@ -93,6 +93,8 @@ pub struct Monitor {
     pub read_back: bool,
     /// The clients have finished reading back.
     pub read: bool,
+    /// The number of the newest access token that the cluster has acknowledged, or 0.
+    pub newest_token: u8,
     /// The node that was leader most recently.
     leader: Option<usize>,
     wire: RaftTraffic,
@@ -122,6 +124,7 @@ impl MonitorHandle {
             fresh_done: 0,
             read_back: false,
             read: false,
+            newest_token: 0,
             leader: None,
             wire: RaftTraffic::default(),
             draw,

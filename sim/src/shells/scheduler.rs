@@ -5,6 +5,7 @@ use std::sync::Arc;
 use dtask_core::id::NodeId;
 use dtask_core::node::{Addresses, Node, NodeConfig};
 use dtask_core::rng::Rng;
+use dtask_server::edge::authn::Authenticator;
 use dtask_server::history::HistoryHandle;
 use dtask_server::host::event_loop::StopReason;
 use dtask_server::host::inbox::inbox;
@@ -16,7 +17,7 @@ use super::clock::SkewedClock;
 use super::cluster::SimCluster;
 use super::observed::ObservedNode;
 use super::reader::SimReader;
-use super::{cluster, coverage, disk, relay};
+use super::{cluster, coverage, disk, relay, tokens};
 use crate::check::Violation;
 
 /// Runs the node at `place` until it shuts down, halts or its disk fails.
@@ -48,6 +49,13 @@ pub async fn run_scheduler(cluster: Arc<SimCluster>, place: usize) {
             return witness.books().record_verdict(Err(Violation::new("L7", error.to_string())));
         }
     };
+    let authenticator = Authenticator::unauthenticated();
+    tokio::spawn(tokens::check_tokens(
+        witness.clone(),
+        place,
+        handle.clone(),
+        authenticator.clone(),
+    ));
     let ended = run_node(
         NodeParts {
             id: NodeId(place as u64 + 1),
@@ -60,6 +68,7 @@ pub async fn run_scheduler(cluster: Arc<SimCluster>, place: usize) {
             history_unspecified: false,
             handle,
             inbox,
+            authenticator,
             grpc: own,
             http: cluster::http(place),
             names: AllowedHosts::default(),

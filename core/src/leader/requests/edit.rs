@@ -14,7 +14,7 @@ use crate::leader::origin::Origin;
 use crate::machine::Outbox;
 use crate::spec::calendar::Position;
 use crate::spec::{NewTask, Recurrence, Schedule};
-use crate::state::view::BackfillView;
+use crate::state::view::{BackfillView, TaskStatus};
 use crate::state::{Command, MissedFires, ResumePoint, SkippedFires, Start, State, Update};
 use crate::time::Timestamp;
 
@@ -46,6 +46,11 @@ impl Leader {
                 let same = !state.edit_reschedules(target, recurrence);
                 let skipped = match same {
                     true => DueFireAction::NotDue,
+                    false if self.is_cancelled(target, at, state) => {
+                        DueFireAction::Refused(Rejection::Terminal {
+                            status: TaskStatus::Cancelled,
+                        })
+                    }
                     false if !self.firing.knows(&recurrence.rule) => {
                         DueFireAction::Refused(unknown_zone())
                     }

@@ -2,6 +2,7 @@
 
 use super::replies::require_level;
 use crate::api::Rejection;
+use crate::id::RecordRef;
 use crate::leader::Leader;
 use crate::member::{LEVEL_2, LEVEL_3};
 use crate::spec::calendar::{CalendarFires, Position};
@@ -10,6 +11,13 @@ use crate::state::view::{RunCause, TaskStatus, TaskView};
 use crate::time::Timestamp;
 
 impl Leader {
+    /// Whether a schedule was cancelled, although a manual run may make it look active. It has
+    /// stopped firing, but its rule has fire times left. Only a resume may reactivate it.
+    pub(super) fn is_cancelled(&mut self, target: RecordRef, at: Timestamp, state: &State) -> bool {
+        let stopped = state.has_stopped_firing(target).then(|| state.task_brief(target)).flatten();
+        stopped.is_some_and(|task| matches!(self.revival(&task, at, state), Ok(Some(_))))
+    }
+
     /// The next fire time and position of a schedule that has stopped firing. `None` if `task` has
     /// no schedule or no fire time left. Fails if a cancelled schedule cannot be reactivated.
     pub(super) fn revival(

@@ -82,7 +82,8 @@ pub(crate) struct DevArgs {
     #[arg(long, help_heading = "Network")]
     insecure: bool,
     /// Stop the clock at this time. Each line on standard input, such as 90s, advances it, and
-    /// the process exits when standard input closes. The SDKs' test kits use this option
+    /// the process exits when standard input closes. With existing data, it starts no earlier than
+    /// the last change. The SDKs' test kits use this option
     #[arg(long, value_name = "TIME")]
     clock: Option<String>,
 }

@@ -79,10 +79,8 @@ const DRAIN: Duration = Duration::from_secs(3);
 /// Fails if a node cannot start or stops by itself.
 pub async fn run(config: DevConfig, shutdown: impl Future<Output = ()>) -> Result<(), ServeError> {
     let new = directory::prepare(&config.dir, config.nodes, config.fresh)?;
-    if config.clock.is_some() && (!new || config.nodes > 1) {
-        let remedy =
-            "--clock requires a single node and a new directory; pass --fresh and omit --nodes";
-        return Err(ServeError::Data(remedy.to_owned()));
+    if config.clock.is_some() && config.nodes > 1 {
+        return Err(ServeError::Data("--clock requires a single node; omit --nodes".to_owned()));
     }
     let (mut nodes, clock) = start_nodes(&config)?;
     let servers: Vec<String> = nodes.iter().map(|node| node.grpc.to_string()).collect();

@@ -14,7 +14,6 @@ use tokio::sync::Semaphore;
 use tonic::transport::Server;
 use tonic::transport::server::Router;
 
-use super::authn::Authenticator;
 use super::context::RequestContext;
 use crate::operations::Permission;
 use crate::threads::Spawners;
@@ -28,10 +27,6 @@ pub(crate) fn generate_token() -> Option<String> {
 
 pub(crate) fn sha256(_: &str) -> [u8; 32] {
     unreachable!("only a secured node hashes access tokens")
-}
-
-pub fn authenticator(_: &Socket) -> Arc<Authenticator> {
-    Authenticator::unauthenticated()
 }
 
 pub fn proxy_permits(_: &Socket) -> Arc<Semaphore> {

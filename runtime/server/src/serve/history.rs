@@ -20,6 +20,13 @@ pub(super) struct HistoryPorts {
 
 /// Does not connect yet. The leader opens the database (P9.2).
 pub(super) fn choose(choice: &HistoryChoice, node: NodeHandle) -> std::io::Result<HistoryPorts> {
+    if matches!(choice, HistoryChoice::Unspecified) {
+        tracing::warn!(
+            "this node has no history database, so finished tasks and their logs are soon \
+             forgotten; pass --history sqlite:PATH for a single node, a PostgreSQL URL for \
+             several, or --history none"
+        );
+    }
     match choice {
         HistoryChoice::None | HistoryChoice::Unspecified => {
             Ok(HistoryPorts { write: Box::new(NoHistory::new(node)), read: None })

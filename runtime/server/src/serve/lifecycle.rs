@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dtask_client::clock::Clock;
+use dtask_core::api::{Reply, Request};
 use dtask_core::effect::Effect;
 use dtask_core::id::NodeId;
 use dtask_core::machine::Machine;
@@ -13,6 +14,7 @@ use dtask_core::node::Input;
 use dtask_history::read::HistoryRead;
 use tokio::sync::watch;
 
+use crate::edge::authn::Authenticator;
 use crate::edge::listener::{self, Socket};
 use crate::grpc::port;
 use crate::host::event_loop;
@@ -45,6 +47,8 @@ pub struct NodeParts<M, C, D, H> {
     /// The sending end of `inbox`.
     pub handle: NodeHandle,
     pub inbox: Inbox,
+    /// The one that the sockets use.
+    pub authenticator: Arc<Authenticator>,
     pub grpc: Socket,
     pub http: Socket,
     pub names: AllowedHosts,
@@ -64,7 +68,15 @@ where
 {
     let NodeParts { id, machine, clock, disk, durable, mut history, read, .. } = parts;
     let (handle, inbox) = (parts.handle, parts.inbox);
-    let status = Arc::new(NodeStatus::with_authenticator(listener::authenticator(&parts.grpc), id));
+    let node = handle.clone();
+    parts.authenticator.attach(Box::new(move || {
+        let node = node.clone();
+        Box::pin(async move {
+            matches!(node.request(Request::Barrier).await, Ok(Reply::Applied { .. }))
+        })
+    }));
+    let status = Arc::new(NodeStatus::with_authenticator(parts.authenticator, id));
+    status.set_level_may_rise(true);
     let reporter = status.clone();
     history.report_to(Box::new(move |trouble| reporter.troubles().report_now(trouble)));
     let streams = listener::proxy_permits(&parts.grpc);

@@ -63,11 +63,13 @@ pub(super) struct ManualClockNode {
     goal: Option<ClockTarget>,
     /// The time that the node last saw.
     last_now: Now,
+    /// The node has applied the log with which it started.
+    has_caught_up: bool,
 }
 
 impl ManualClockNode {
     pub(super) fn new(node: Node, control: ClockControl) -> Self {
-        Self { node, control, goal: None, last_now: Now::default() }
+        Self { node, control, goal: None, last_now: Now::default(), has_caught_up: false }
     }
 
     fn advance(&mut self) {
@@ -90,6 +92,12 @@ impl Machine for ManualClockNode {
     type Effect = Effect;
 
     fn step(&mut self, now: Now, input: Input, out: &mut Outbox<Effect>) {
+        // After a restart, the log can be ahead of the clock's start, and time never goes back.
+        let logged = self.node.state().at();
+        if !self.has_caught_up && logged > *self.control.wall.borrow() {
+            self.control.wall.send_replace(logged);
+        }
+        self.has_caught_up |= self.node.is_leading();
         self.last_now = Now { wall: *self.control.wall.borrow(), ..now };
         let ends_turn = matches!(input, Input::Flush);
         self.node.step(self.last_now, input, out);

@@ -264,6 +264,7 @@ async fn drive<M: Machine<Input = Input, Effect = Effect>>(
     lifecycle::run_node(
         NodeParts {
             id,
+            authenticator: crate::edge::listener::authenticator(&parts.grpc),
             machine: machine(Node::new(node, opened.recovered)),
             clock: SystemClock,
             disk: opened.store,

@@ -4,10 +4,11 @@ use std::collections::HashMap;
 use std::future::Future;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use dtask_client::api::{ApiError, Reason};
+use dtask_client::api::{ApiError, Reason, level};
 use dtask_client::net::{Channel, ClientConfig};
 use dtask_core::api::{Reply, Request as Ask};
 use dtask_core::limits;
+use dtask_proto::newer_fields::NewerField;
 use dtask_proto::v1;
 use dtask_proto::v1::cluster_service_client::ClusterServiceClient;
 use dtask_proto::v1::task_service_client::TaskServiceClient;
@@ -37,6 +38,9 @@ pub(super) enum ForwardKind {
 pub(super) trait Forwarded: Operation {
     const KIND: ForwardKind;
 
+    /// The newest field in the request that an older leader would ignore.
+    fn newer_field(request: &Self::Request) -> Option<NewerField>;
+
     fn send(to: Channel, request: tonic::Request<Self::Request>) -> LeaderCall<Self>;
 }
 
@@ -65,6 +69,9 @@ impl Api {
     ) -> Result<O::Response, ApiError> {
         // Boxed, or every request's future, even on the leader, would have to fit a TLS handshake.
         let channel = Box::pin(self.leaders.channel(address)).await?;
+        if let Some(field) = O::newer_field(&request) {
+            Box::pin(super::levels::check_leader_knows(channel.clone(), &field)).await?;
+        }
         let result = O::send(channel, self.forwarded_request(request)).await;
         self.leaders.map_result(address, O::KIND, result)
     }
@@ -137,9 +144,7 @@ impl LeaderPool {
             return api_error;
         }
         if status.code() == Code::Unimplemented {
-            let detail = "the leader runs an older version of DTask that lacks this operation; \
-                          finish upgrading the cluster";
-            return ApiError::new(Code::FailedPrecondition, Reason::FeatureLevelTooLow, detail);
+            return level::unknown_operation("leader");
         }
         // This is a transport error, so a write may have reached the log.
         self.channels.lock().unwrap_or_else(PoisonError::into_inner).remove(address);

@@ -7,6 +7,7 @@ mod calendars;
 mod cluster;
 mod forward;
 mod idempotency;
+mod levels;
 mod names;
 pub(crate) mod op;
 mod overview;
@@ -27,7 +28,6 @@ use std::sync::{Arc, OnceLock};
 use dtask_client::api::{ApiError, Reason};
 use dtask_core::api::{Mutation, Rejection, Reply, Request};
 use dtask_core::grant::Principal;
-use dtask_core::member::LEVEL_3;
 use dtask_history::read::HistoryRead;
 use futures_util::FutureExt as _;
 use tokio::sync::Semaphore;
@@ -208,14 +208,6 @@ impl Api {
         Ok(self.context.actor())
     }
 
-    /// Fails unless every node knows `feature`, which needs feature level 3.
-    async fn require_level_3(&self, feature: &'static str) -> Result<(), ApiError> {
-        self.read_barrier().await?;
-        let level = self.cluster().await?.level;
-        let too_low = Rejection::NeedsLevel { feature, needed: LEVEL_3, level };
-        if level < LEVEL_3 { Err(rejected(too_low)) } else { Ok(()) }
-    }
-
     /// Sends a request under one of the token's permits, because a request of 100 bytes can make
     /// the event loop build a reply of 1 MB.
     async fn ask_with_permit(
@@ -263,6 +255,9 @@ impl Api {
     async fn ask_as(&self, forwarded: bool, request: Request) -> Result<Reply, NotServed> {
         has_memory_for(&request)?;
         let (by, reads) = (self.checked_principal(&request)?, !request.is_write());
+        if !reads && self.status.level_may_rise() {
+            Box::pin(self.wait_for_first_rise()).await;
+        }
         // The replies to these are small.
         let is_light = match &request {
             Request::Mutate(Mutation::Claim { .. }) | Request::Cluster => true,

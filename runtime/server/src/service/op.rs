@@ -4,6 +4,7 @@
 use dtask_client::api::ApiError;
 use dtask_client::net::Channel;
 use dtask_core::limits::MESSAGE_BYTES_MAX;
+use dtask_proto::newer_fields::NewerField;
 use dtask_proto::v1;
 
 use super::forward::{ForwardKind, Forwarded, LeaderCall};
@@ -54,7 +55,7 @@ macro_rules! operation_types {
             }
         }
 
-        forwarded!($forward, $name, $client, $method);
+        forwarded!($forward, $name, ($needs, $request), $client, $method);
     )*)*};
 }
 
@@ -83,12 +84,27 @@ macro_rules! handle {
     };
 }
 
+macro_rules! newer_field {
+    // The requests between nodes are not a part of the client API, and have no JSON form.
+    ((Node, $message:ident), $request:ident) => {{
+        let _ = $request;
+        None
+    }};
+    (($needs:ident, $message:ident), $request:ident) => {
+        NewerField::newest_in(stringify!($message), $request)
+    };
+}
+
 macro_rules! forwarded {
     (Never, $($rest:tt)*) => {};
     (Auto, $($rest:tt)*) => { forwarded!(Write, $($rest)*); };
-    ($kind:ident, $name:ident, ($module:ident::$client:ident), $method:ident) => {
+    ($kind:ident, $name:ident, $checked:tt, ($module:ident::$client:ident), $method:ident) => {
         impl Forwarded for $name {
             const KIND: ForwardKind = ForwardKind::$kind;
+
+            fn newer_field(request: &Self::Request) -> Option<NewerField> {
+                newer_field!($checked, request)
+            }
 
             fn send(to: Channel, request: tonic::Request<Self::Request>) -> LeaderCall<Self> {
                 let mut client = v1::$module::$client::new(to)

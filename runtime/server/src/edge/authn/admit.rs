@@ -6,7 +6,7 @@ use hyper::HeaderMap;
 use hyper::header::{AUTHORIZATION, COOKIE as COOKIES, HeaderValue};
 use tonic::Code;
 
-use super::Authenticator;
+use super::{Authenticator, Freshness};
 use crate::edge::authz::out_of_scope;
 use crate::edge::context::{CALLER_HEADER, Caller, Credential, TokenIdentity};
 use crate::edge::listener;
@@ -18,12 +18,14 @@ pub const COOKIE: &str = "__Host-dtask";
 impl Authenticator {
     /// Identifies the caller and checks that it has the required permission. `is_node` means that
     /// the connection presented a node certificate, and `forwarded` that this node sends the
-    /// request on a client's behalf.
+    /// request on a client's behalf. After `NO_LEADER`, call it again with the result of
+    /// [`Self::catch_up`].
     pub(crate) fn admit(
         &self,
         (is_node, forwarded): (bool, bool),
         needs: Permission,
         headers: &HeaderMap,
+        freshness: Freshness,
     ) -> Result<Caller, ApiError> {
         if self.tls().is_none() {
             return Ok(Caller::Anonymous);
@@ -39,11 +41,11 @@ impl Authenticator {
                 Credential::ClusterKey => return Ok(Caller::ClusterKey),
                 Credential::Token(hash) => hash,
             };
-        let found = self.identify(&hash).filter(|holder| holder.grant.is_valid(when::now()));
-        // A node that has just started knows no tokens yet, so the client should try another node.
-        let holder = found.ok_or_else(|| {
-            if self.has_loaded() { unauthenticated() } else { ApiError::no_leader() }
-        })?;
+        // A browser must get to the login page, which also works without a quorum.
+        let is_cookie = !forwarded && !headers.contains_key(AUTHORIZATION);
+        let is_final = is_cookie && freshness == Freshness::Unknown;
+        let holder =
+            self.valid_holder(&hash, if is_final { Freshness::Current } else { freshness })?;
         let session = holder.grant.session.as_ref().map(|session| session.kind);
         if session == Some(SessionKind::Browser) && headers.contains_key(AUTHORIZATION) {
             return Err(unauthenticated());

@@ -5,6 +5,7 @@
 //! because the follower may not have applied a revocation yet.
 
 mod admit;
+mod catch_up;
 pub(crate) mod local;
 pub(crate) mod rate;
 mod usage;
@@ -18,6 +19,7 @@ use dtask_core::grant::{Principal, TokenGrant, TokenGrants};
 use tokio::sync::watch;
 
 pub use self::admit::{COOKIE, cookies, presented_hash, unauthenticated};
+pub(crate) use self::catch_up::Freshness;
 use super::context::TokenIdentity;
 use super::tls::ServerTls;
 
@@ -31,6 +33,7 @@ pub struct Authenticator {
     known: RwLock<KnownTokens>,
     /// Signals that access tokens were created or revoked.
     changed: watch::Sender<()>,
+    barriers: catch_up::Barriers,
     usage: usage::Usage,
     local: local::LocalSessions,
     /// The new sessions of each subject, each of which adds an audit record. The leader counts all.
@@ -45,8 +48,6 @@ pub struct Authenticator {
 struct KnownTokens {
     by_name: TokenGrants,
     by_hash: HashMap<[u8; 32], Arc<TokenIdentity>>,
-    /// False until the node has loaded the tokens for the first time.
-    loaded: bool,
 }
 
 impl Authenticator {
@@ -60,6 +61,7 @@ impl Authenticator {
             client: ClientConfig::default(),
             known: RwLock::default(),
             changed: watch::Sender::new(()),
+            barriers: catch_up::Barriers::default(),
             usage: usage::Usage::default(),
             local: local::LocalSessions::default(),
             // The burst lets all jobs of a CI pipeline start together.
@@ -97,13 +99,9 @@ impl Authenticator {
                 by_hash.insert(hash, Arc::new(TokenIdentity { principal, grant }));
             }
         }
-        let known = KnownTokens { by_hash, by_name: grants, loaded: true };
+        let known = KnownTokens { by_hash, by_name: grants };
         *self.known.write().unwrap_or_else(PoisonError::into_inner) = known;
         self.changed.send_replace(());
-    }
-
-    fn has_loaded(&self) -> bool {
-        self.known.read().unwrap_or_else(PoisonError::into_inner).loaded
     }
 
     pub(crate) fn changes(&self) -> watch::Receiver<()> {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
+use dtask_client::api::Reason;
 use dtask_core::grant::Role;
 use dtask_proto::Rpc;
 use futures_util::future::BoxFuture;
@@ -14,6 +15,7 @@ use tower::{Layer, Service};
 
 use super::request::overloaded_status;
 use super::{AdmittedRequest, Connection, RequestBody, ResponseBody};
+use crate::edge::authn::Freshness;
 use crate::edge::context::RequestContext;
 use crate::operations::{self, Permission, RequestClass};
 
@@ -34,7 +36,7 @@ impl<S> Layer<S> for AdmissionLayer {
 
 impl<S, A> Service<Request<tonic::body::Body>> for Admission<S>
 where
-    S: Service<Request<tonic::body::Body>, Response = Response<A>> + 'static,
+    S: Service<Request<tonic::body::Body>, Response = Response<A>> + Clone + Send + 'static,
     S::Future: Send + 'static,
     A: Body<Data = Bytes> + Default + Unpin + 'static,
 {
@@ -46,7 +48,22 @@ where
         self.0.poll_ready(context)
     }
 
-    fn call(&mut self, mut request: Request<tonic::body::Body>) -> Self::Future {
+    fn call(&mut self, request: Request<tonic::body::Body>) -> Self::Future {
+        self.admit(request, Freshness::Unchecked)
+    }
+}
+
+impl<S, A> Admission<S>
+where
+    S: Service<Request<tonic::body::Body>, Response = Response<A>> + Clone + Send + 'static,
+    S::Future: Send + 'static,
+    A: Body<Data = Bytes> + Default + Unpin + 'static,
+{
+    fn admit(
+        &mut self,
+        mut request: Request<tonic::body::Body>,
+        freshness: Freshness,
+    ) -> BoxFuture<'static, Result<Response<ResponseBody<A>>, S::Error>> {
         let connection = request.extensions().get::<Arc<Connection>>();
         let connection = connection
             .expect("every accepted stream provides its connection as connect info")
@@ -67,8 +84,18 @@ where
         let admitted = if request.version() < Version::HTTP_2 {
             Ok(RequestContext::anonymous())
         } else {
-            connection.admit(permission, &request)
+            connection.admit(permission, &request, freshness)
         };
+        if freshness == Freshness::Unchecked
+            && admitted.as_ref().is_err_and(|error| error.is(Reason::NoLeader))
+        {
+            let mut again = self.clone();
+            return Box::pin(async move {
+                let freshness = connection.catch_up().await;
+                std::future::poll_fn(|context| again.0.poll_ready(context)).await?;
+                again.admit(request, freshness).await
+            });
+        }
         let call = admitted.and_then(|context| {
             let call = AdmittedRequest::new(connection.clone(), kind, context)?;
             if kind == RequestClass::Internal {

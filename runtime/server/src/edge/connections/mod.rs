@@ -23,14 +23,14 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::Instant;
 
-use dtask_client::api::ApiError;
+use dtask_client::api::{ApiError, Reason};
 use dtask_core::grant::Role;
 use dtask_core::limits::{CONNECTIONS_MAX, FILES_RESERVED};
 use futures_util::task::AtomicWaker;
 use tokio::sync::{Notify, Semaphore};
 
 use crate::edge::account::{Account, NodeBudget};
-use crate::edge::authn::Authenticator;
+use crate::edge::authn::{Authenticator, Freshness};
 use crate::edge::context::{Caller, FORWARDED, RequestContext};
 use crate::edge::quota::ConnectionQuota;
 use crate::operations::Permission;
@@ -312,17 +312,27 @@ impl Connection {
         }
     }
 
+    pub(crate) async fn catch_up(&self) -> Freshness {
+        self.limiter.authenticator.catch_up().await
+    }
+
     pub(crate) fn admit<B>(
         &self,
         permission: Permission,
         request: &hyper::Request<B>,
+        freshness: Freshness,
     ) -> Result<RequestContext, ApiError> {
         let (headers, method, path) = (request.headers(), request.method(), request.uri().path());
         let path = &path[..path.floor_char_boundary(200)];
         let shows_key = self.is_node.load(Ordering::Relaxed);
         // Only a node can forward requests, so the header is ignored for other clients.
         let forwarded = shows_key && headers.contains_key(FORWARDED);
-        let caller = self.limiter.authenticator.admit((shows_key, forwarded), permission, headers);
+        let caller = self.limiter.authenticator.admit(
+            (shows_key, forwarded),
+            permission,
+            headers,
+            freshness,
+        );
         let context = caller.and_then(|caller| match forwarded {
             true => Ok(RequestContext::new(caller)),
             false => RequestContext::with_namespace(caller, permission, headers),
@@ -331,7 +341,8 @@ impl Connection {
             // The CLI asks for the settings with every submit, even with a restricted token.
             let is_routine = fault.code() == tonic::Code::PermissionDenied
                 && path == "/dtask.v1.ClusterService/GetSettings";
-            if !is_routine && self.limiter.may_log() {
+            let is_checked_again = freshness == Freshness::Unchecked && fault.is(Reason::NoLeader);
+            if !is_routine && !is_checked_again && self.limiter.may_log() {
                 tracing::warn!(%method, path, why = fault.0.detail, "request denied");
             }
         })?;

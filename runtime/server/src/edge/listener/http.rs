@@ -9,7 +9,7 @@ use axum::extract::Request;
 use axum::http::header::ACCEPT_ENCODING;
 use axum::middleware::Next;
 use axum::response::Response;
-use dtask_client::api::ApiError;
+use dtask_client::api::{ApiError, Reason};
 use dtask_core::limits::HEADERS_TIMEOUT;
 use dtask_proto::Rpc;
 use hyper::body::Incoming;
@@ -21,6 +21,7 @@ use tower_http::compression::predicate::{DefaultPredicate, NotForContentType, Pr
 use super::Socket;
 use super::distribute::distribute;
 use super::drain::DrainOnDrop;
+use crate::edge::authn::Freshness;
 use crate::edge::connections::{
     self, AdmittedRequest, Connection, LimitedStream, RequestBody, ResponseBody,
 };
@@ -54,7 +55,13 @@ pub(crate) async fn admit_http(
     };
     // Public routes are served even under overload, and do not protect their connection.
     let Some((needs, rpc)) = route else { return Ok(next.run(request).await) };
-    let context = connection.admit(needs, &request)?;
+    let context = match connection.admit(needs, &request, Freshness::Unchecked) {
+        Err(error) if error.is(Reason::NoLeader) => {
+            let freshness = Box::pin(connection.catch_up()).await;
+            connection.admit(needs, &request, freshness)?
+        }
+        admitted => admitted?,
+    };
     let kind = match rpc.map(operations::admission) {
         Some((_, RequestClass::Stream)) => RequestClass::Stream,
         // Each route limits the size of its own body.

@@ -82,6 +82,10 @@ impl Api {
             cut(rows, limit, |((serial, run), _)| PagePosition::Run(*serial, *run));
         let is_live = |number| live.iter().flat_map(|live| &live.runs).any(|run| run.run == number);
         rows.retain(|((serial, run), _)| !losses.has_run(*serial, *run) || is_live(*run));
+        for ((serial, _), run) in &mut rows {
+            let added = add_lost_attempt(history, (&task_id, *serial), run).await;
+            partial |= added.is_err();
+        }
         Ok(v1::ListRunsResponse {
             runs: rows.into_iter().map(|(_, run)| views::run(&task_id, run)).collect(),
             next_page_token: next.map_or_else(String::new, |place| place.token(fingerprint)),
@@ -97,10 +101,17 @@ impl Api {
         self.check_task_scope(task_id).await?;
         let number = RunNumber(number);
         let shown = |run| views::run(task_id, run);
+        let completed = async |serial, mut run| {
+            if lacks_attempt(&run) {
+                let added = add_lost_attempt(self.history().await?, (task_id, serial), &mut run);
+                added.await.map_err(|away| self.history_failed(&away))?;
+            }
+            Ok::<_, ApiError>(shown(run))
+        };
         let live = self.live(task_id, stale).await?;
-        let found = live.iter().flat_map(|live| &live.runs).find(|run| run.run == number);
-        if let Some(run) = found {
-            return Ok(shown(run.clone()));
+        let found = live.iter().flat_map(LiveTask::keyed_runs).find(|(_, run)| run.run == number);
+        if let Some((serial, run)) = found {
+            return Ok(completed(serial, run.clone()).await.unwrap_or_else(|_| shown(run)));
         }
         let missing = || ApiError::not_found("this task's run", &number.to_string());
         let Some(history) = self.history().await? else { return Err(missing()) };
@@ -138,7 +149,7 @@ impl Api {
         if row.is_none() {
             losses.check_task()?;
         }
-        row.map(|row| shown(row.view)).ok_or_else(missing)
+        completed(serial, row.ok_or_else(missing)?.view).await
     }
 
     /// The only run of a one-off task that has left memory, built from its row and latest attempt.
@@ -223,4 +234,26 @@ pub(super) fn in_order<K, V>(rows: BTreeMap<K, V>, newest_first: bool) -> Vec<(K
         rows.reverse();
     }
     rows
+}
+
+/// When a one-off task gets a second run, its first one becomes a row of its own. If that run's
+/// attempt has left memory by then, the row does not name it.
+fn lacks_attempt(run: &RunView) -> bool {
+    run.run == RunNumber(1)
+        && run.attempts > 0
+        && run.finished_at.is_some()
+        && run.started_at.is_none()
+}
+
+async fn add_lost_attempt(
+    history: Option<&dyn HistoryRead>,
+    (task_id, serial): (&str, u64),
+    run: &mut RunView,
+) -> Result<(), HistoryUnavailable> {
+    let Some(history) = history.filter(|_| lacks_attempt(run)) else { return Ok(()) };
+    let latest = history.latest_execution(task_id, Some(run.run)).await?;
+    if let Some(row) = latest.filter(|row| row.incarnation == serial) {
+        (run.token, run.started_at) = (Some(row.view.token), Some(row.view.opened_at));
+    }
+    Ok(())
 }

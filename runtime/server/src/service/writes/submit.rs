@@ -161,10 +161,14 @@ impl Api {
                     return Err(self.count_refusal(ApiError::no_leader()));
                 };
                 request.tasks.iter_mut().for_each(level::mark);
-                return match turn {
-                    Some(turn) => Box::pin(self.forward_in_order(address, request, turn)).await,
-                    None => self.forward::<op::SubmitTasks>(&address, request).await,
+                let mut response = match turn {
+                    Some(turn) => Box::pin(self.forward_in_order(address, request, turn)).await?,
+                    None => self.forward::<op::SubmitTasks>(&address, request).await?,
                 };
+                for result in &mut response.results {
+                    result.error = result.error.take().map(|it| level::explain(it.into()).0);
+                }
+                return Ok(response);
             }
         };
         let mut outcomes = outcomes.into_iter();
