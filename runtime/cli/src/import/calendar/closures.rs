@@ -3,14 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dtask_core::limits::{CALENDAR_DATES_MAX, CALENDAR_WINDOWS_MAX};
-use dtask_core::spec::calendar::{CalendarDraft, ClosedWindow, DateDraft};
+use dtask_core::spec::calendar::{Calendar, CalendarDraft, ClosedWindow, DateDraft};
 use dtask_core::spec::zone;
 use dtask_core::time::Timestamp;
 use dtask_proto::v1;
 use jiff::civil::{Date, date};
 use jiff::tz::TimeZone;
 
-use super::{CalendarImportArgs, DAY_SECONDS, date_of, day_of};
+use super::table::Condition;
+use super::{CalendarImportArgs, DAY_SECONDS, date_of, day_of, printable, review};
 use crate::failure::Failure;
 use crate::import::report::{Rendered, comment};
 use crate::show::out::counted;
@@ -20,6 +21,15 @@ const LABELS_MAX: usize = 50;
 /// Limits the time spent on recurrence rules, in days examined: 1,000 rules for 10 years.
 const WORK_MAX: i64 = 4_000_000;
 const NARROW_HINT: &str = "import fewer events with --from, --through, --only or --exclude";
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Level {
+    Note,
+    /// A warning that the calendar file repeats in a comment.
+    Warning,
+    /// A warning about a result that may well be right, which stays out of the calendar file.
+    Advice,
+}
 
 pub(super) struct Closures<'a> {
     pub args: &'a CalendarImportArgs,
@@ -42,8 +52,10 @@ pub(super) struct Closures<'a> {
     work: i64,
     /// The options that select by name and have matched no event yet.
     unmatched: BTreeSet<(&'static str, &'a str)>,
+    /// The columns of `--where` that no file has had yet.
+    unknown_columns: BTreeSet<&'a str>,
     /// The events to which each level and message applies.
-    messages: BTreeMap<(&'static str, String), BTreeSet<String>>,
+    messages: BTreeMap<(Level, String), BTreeSet<String>>,
 }
 
 impl<'a> Closures<'a> {
@@ -78,6 +90,7 @@ impl<'a> Closures<'a> {
             is_cut: false,
             work: 0,
             unmatched: patterns.into_iter().flatten().collect(),
+            unknown_columns: args.conditions.iter().map(|it| it.column.as_str()).collect(),
             messages: BTreeMap::new(),
         })
     }
@@ -87,19 +100,49 @@ impl<'a> Closures<'a> {
     }
 
     pub(super) fn note(&mut self, label: &str, message: &str) {
-        self.report("note", label, message);
+        self.report(Level::Note, label, message);
     }
 
     pub(super) fn warn(&mut self, label: &str, message: &str) {
-        self.report("warning", label, message);
+        self.report(Level::Warning, label, message);
     }
 
-    fn report(&mut self, level: &'static str, label: &str, message: &str) {
+    pub(super) fn advise(&mut self, label: &str, message: &str) {
+        self.report(Level::Advice, label, message);
+    }
+
+    /// Warns if `text`, which is a closed day's name or type, says that it is no full holiday.
+    pub(super) fn review(&mut self, name: &str, text: &str) {
+        for reason in review::doubts(text) {
+            self.advise(name, &format!("closed, but {reason} (see --exclude and --where)"));
+        }
+    }
+
+    fn report(&mut self, level: Level, label: &str, message: &str) {
         let labels = self.messages.entry((level, format!("{}: {message}", self.file))).or_default();
         labels.insert(if label.is_empty() { "(no name)" } else { label }.to_owned());
     }
 
-    /// Whether the options select the event with this name.
+    /// Whether `--where` selects a row or event, which needs one of the values for each column.
+    /// `has` returns `None` if the file lacks the column.
+    pub(super) fn meets_conditions(
+        &mut self,
+        name: &str,
+        has: impl Fn(&Condition) -> Option<bool>,
+    ) -> bool {
+        let mut columns = BTreeMap::<_, bool>::new();
+        for (condition, has) in self.args.conditions.iter().filter_map(|it| Some((it, has(it)?))) {
+            self.unknown_columns.remove(condition.column.as_str());
+            *columns.entry(&condition.column).or_default() |= has;
+        }
+        let is_met = columns.values().all(|has| *has);
+        if !is_met {
+            self.note(&printable(name), "omitted by --where");
+        }
+        is_met
+    }
+
+    /// Whether the options select the event with this name, which must not be shortened.
     pub(super) fn selects(&mut self, name: &str, is_observance: bool) -> bool {
         let fold = |text: &str| text.to_lowercase().replace('’', "'");
         let (args, folded) = (self.args, fold(name));
@@ -117,7 +160,7 @@ impl<'a> Closures<'a> {
         } else {
             return true;
         };
-        self.note(name, reason);
+        self.note(&printable(name), reason);
         false
     }
 
@@ -150,9 +193,17 @@ impl<'a> Closures<'a> {
         self.insert((date_of(first).to_string(), through, name.to_owned()), last - first + 1)
     }
 
-    pub(super) fn close_yearly(&mut self, day: Date, name: &str) -> Result<(), String> {
-        let day = format!("{:02}-{:02}", day.month(), day.day());
-        self.insert((day, String::new(), name.to_owned()), 1)
+    pub(super) fn close_yearly(
+        &mut self,
+        first: Date,
+        last: Date,
+        name: &str,
+    ) -> Result<(), String> {
+        let text = |day: Date| format!("{:02}-{:02}", day.month(), day.day());
+        let through = if last == first { String::new() } else { text(last) };
+        // Both dates are in one leap year, and the range may continue into January.
+        let days = (day_of(last) - day_of(first)).rem_euclid(366) + 1;
+        self.insert((text(first), through, name.to_owned()), days)
     }
 
     fn insert(&mut self, entry: (String, String, String), days: i64) -> Result<(), String> {
@@ -176,12 +227,33 @@ impl<'a> Closures<'a> {
         ends.chain(self.is_cut.then(|| date_of(self.through))).min()
     }
 
+    fn messages(&self, level: Level) -> impl Iterator<Item = String> {
+        let prefix = if level == Level::Note { "note" } else { "warning" };
+        let messages = self.messages.iter().filter(move |((own, _), _)| *own == level);
+        messages.map(move |((_, text), labels)| format!("{prefix}: {text}: {}", listed(labels)))
+    }
+
+    /// The messages that help to judge whether `calendar` closes the right days.
+    fn advice(&self, calendar: &Calendar) -> Vec<String> {
+        let mut messages: Vec<_> = self.messages(Level::Advice).collect();
+        messages.extend(review::summary(calendar, date_of(self.from)..=date_of(self.through)));
+        if self.dates.is_empty() && self.args.weekdays.is_empty() {
+            let message = "warning: the input closes only windows, which do not change business \
+                days, and the calendar closes weekends; for freezes, pass --weekdays mon-sun";
+            messages.push(message.to_owned());
+        }
+        messages
+    }
+
     pub(super) fn render(self) -> Result<Rendered, Failure> {
+        if let Some(column) = self.unknown_columns.first() {
+            return Err(Failure::usage(format!("--where: no file has the column {column:?}"))
+                .hint("use a column's header or its number from 1, or type for iCalendar events"));
+        }
         let (args, end) = (self.args, self.covers_until());
         let period = format!("from {} through {}", date_of(self.from), date_of(self.through));
-        let mut messages: Vec<_> = (self.messages.iter())
-            .map(|((level, message), labels)| format!("{level}: {message}: {}", listed(labels)))
-            .collect();
+        let mut messages: Vec<_> =
+            self.messages(Level::Note).chain(self.messages(Level::Warning)).collect();
         let unmatched = self.unmatched.iter();
         messages.extend(
             unmatched.map(|(flag, it)| format!("warning: --{flag} {it:?} matches nothing")),
@@ -189,6 +261,7 @@ impl<'a> Closures<'a> {
         if self.dates.is_empty() && self.windows.is_empty() {
             // An empty calendar would open every holiday, and `troubles` would never warn.
             messages.insert(0, format!("the input closes no day or time {period}"));
+            messages.extend(self.messages(Level::Advice));
             return Err(Failure::usage(messages.join("\n"))
                 .hint("use a current file, or change --from, --through, --only or --exclude"));
         }
@@ -209,12 +282,16 @@ impl<'a> Closures<'a> {
             windows: self.windows.iter().cloned().collect(),
             covers_until: &covers_until,
         };
-        let runs_out = draft.check(self.now)?.runs_out_after();
+        let checked = draft.check(self.now)?;
+        let runs_out = checked.runs_out_after();
+        let warnings = messages.iter().filter(|it| it.starts_with("warning")).map(|it| comment(it));
+        let header = comment("Written by `dtask calendar import`.") + &warnings.collect::<String>();
 
         let names = self.dates.iter().map(|(_, _, name)| name.as_str());
         let names = names.chain(self.windows.iter().map(|window| &*window.name));
         let names: BTreeSet<_> = names.filter(|it| !it.is_empty()).map(str::to_owned).collect();
         messages.extend((!names.is_empty()).then(|| format!("note: closed: {}", listed(&names))));
+        messages.extend(self.advice(&checked));
         messages.push(format!(
             "wrote {} and {} {period}{}",
             counted(self.days, "closed day"),
@@ -237,8 +314,6 @@ impl<'a> Closures<'a> {
             covers_until,
             ..Default::default()
         };
-        let warnings = messages.iter().filter(|it| it.starts_with("warning")).map(|it| comment(it));
-        let header = comment("Written by `dtask calendar import`.") + &warnings.collect::<String>();
         Ok(Rendered { file: header + &crate::files::calendar::document(&calendar)?, messages })
     }
 }

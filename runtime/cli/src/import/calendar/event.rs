@@ -26,12 +26,18 @@ const RULE_VALUES_MAX: usize = 64;
 const FRUITLESS_DAYS: i64 = 3_000_000;
 /// A rule without a match in this many further days is taken to have none.
 const PROBE_DAYS: i64 = 3_000;
+/// An event that starts or ends this close to midnight, such as at 23:59, has the whole day.
+const SLACK_SECONDS: i64 = 60;
+/// A longer event with times stays a window, which does not count against the limit on dates.
+const WHOLE_DAYS_MAX: i64 = 100;
 
 /// The time zones of one file.
 pub(super) struct Zones<'a> {
     aliases: TzResolver<&'a str>,
     /// The zone of times that have none.
     default: TimeZone,
+    /// The zone in which a time in UTC can be midnight. It is never this machine's.
+    home: Option<TimeZone>,
 }
 
 /// A date or time as the file has it.
@@ -49,11 +55,24 @@ struct Length {
     seconds: i64,
 }
 
+/// What a series says about one of its occurrences.
+pub(super) enum Occurrence {
+    Present,
+    /// An EXDATE names it, or the series ends before it.
+    Deleted,
+    /// The series has moved to other days.
+    Unmatched,
+}
+
 pub(super) struct Event<'a> {
     name: &'a str,
     start: i64,
     zone: TimeZone,
     is_all_day: bool,
+    /// Outlook marks the event as all-day.
+    is_marked: bool,
+    /// The zone in which an occurrence from midnight to midnight closes dates.
+    home: Option<TimeZone>,
     length: Length,
     /// Each rule with the last local time of its UNTIL.
     rules: Vec<(&'a Rule, Option<i64>)>,
@@ -67,18 +86,38 @@ pub(super) struct Event<'a> {
 impl<'a> Zones<'a> {
     pub(super) fn new(calendar: &'a ICalendar, named: &str, closures: &Closures<'_>) -> Self {
         let named = zone::find("", named).ok().filter(|_| closures.args.timezone.is_none());
+        let given = closures.args.timezone.as_ref().map(|_| closures.zone.clone());
+        let home = given.or_else(|| named.clone().filter(|zone| *zone != TimeZone::UTC));
         let default = named.unwrap_or_else(|| closures.zone.clone());
-        Self { aliases: calendar.build_tz_resolver(), default }
+        Self { aliases: calendar.build_tz_resolver(), default, home }
+    }
+
+    /// The Unix time of the occurrence that an event replaces in its series.
+    pub(super) fn instance(&self, event: &Component) -> Option<i64> {
+        let entry = event.property(&Property::RecurrenceId)?;
+        let time = entry.values.first()?.as_partial_date_time()?.to_date_time()?;
+        let local = time.date_time.and_utc().timestamp();
+        if let Some(offset) = time.offset {
+            return Some(local - i64::from(offset.local_minus_utc()));
+        }
+        let zone = entry.tz_id().and_then(|id| self.known(id));
+        Some(instant(local, zone.as_ref().unwrap_or(&self.default)))
+    }
+
+    fn known(&self, id: &str) -> Option<TimeZone> {
+        zone::find("", id).ok().or_else(|| {
+            let alias = self.aliases.resolve(id).and_then(|zone| zone.name());
+            // For an unknown "(UTC+01:00) City", `calcard` guesses a zone without daylight saving.
+            let alias = alias.filter(|name| !(id.starts_with('(') && name.starts_with("Etc/GMT")));
+            zone::find("", &alias?).ok()
+        })
     }
 
     fn find(&self, id: &str, closures: &mut Closures<'_>) -> Result<TimeZone, String> {
         zone::find("", id).or_else(|_| {
-            let alias = self.aliases.resolve(id).and_then(|zone| zone.name());
-            // For an unknown "(UTC+01:00) City", `calcard` guesses a zone without daylight saving.
-            let alias = alias.filter(|name| !(id.starts_with('(') && name.starts_with("Etc/GMT")));
             let given = || closures.args.timezone.as_ref().map(|_| self.default.clone());
+            let zone = self.known(id).or_else(given);
             let id = printable(id);
-            let zone = alias.and_then(|name| zone::find("", &name).ok()).or_else(given);
             let zone = zone.ok_or(format!("the time zone {id:?} is unknown (pass --timezone)"))?;
             closures.note(&format!("{id} as {}", zone::canonical_name(&zone)), "time zones read");
             Ok(zone)
@@ -143,16 +182,26 @@ impl<'a> Event<'a> {
         } else if is_all_day {
             let days = ((on_clock + DAY_SECONDS - 1) / DAY_SECONDS).max(1);
             length = Length { days, seconds: 0 };
-        } else if is_marked {
-            closures.warn(name, "all-day events that do not start at midnight became windows");
-        } else if start.zone.is_none() {
+        } else if start.zone.is_none() && !is_marked {
             closures.note(name, &format!("times read in {}", zone::canonical_name(&zone)));
+        }
+        let home = if zone == TimeZone::UTC && start.zone.is_some() {
+            zones.home.clone()
+        } else {
+            Some(zone.clone())
+        };
+        let days = whole_days(start.local, start.local + on_clock);
+        if let Some((first, last)) = days.filter(|_| !is_all_day && home.as_ref() == Some(&zone)) {
+            // Each occurrence has whole days, also if the clocks change during one of them.
+            length = Length { days: last - first + 1, seconds: 0 };
         }
         let mut parsed = Self {
             name,
             start: start.local,
             zone,
             is_all_day,
+            is_marked,
+            home,
             length,
             rules: Vec::new(),
             listed: BTreeMap::from([(start.local, length)]),
@@ -243,20 +292,18 @@ impl<'a> Event<'a> {
         }
     }
 
-    /// Fails if a limit is exceeded.
-    pub(super) fn close(mut self, closures: &mut Closures<'_>) -> Result<(), String> {
-        if self.is_fixed_yearly(closures.today) {
-            return closures.close_yearly(date_of(self.start.div_euclid(DAY_SECONDS)), self.name);
-        }
+    /// Adds the occurrences of the rules up to the end of the period. Returns whether there are
+    /// later ones, or `None` if a rule is invalid. Fails if a limit is exceeded.
+    pub(super) fn expand_rules(
+        &mut self,
+        closures: &mut Closures<'_>,
+    ) -> Result<Option<bool>, String> {
         let horizon = (closures.through + 1) * DAY_SECONDS - 1;
         let mut continues = false;
         for (rule, until) in std::mem::take(&mut self.rules) {
             let end = until.map_or(horizon, |until| until.min(horizon));
             closures.spend((end - self.start) / DAY_SECONDS)?;
-            let Some(starts) = expand(rule, self.start, end) else {
-                closures.warn(self.name, "not carried over, because its RRULE is invalid");
-                return Ok(());
-            };
+            let Some(starts) = expand(rule, self.start, end) else { return Ok(None) };
             if starts.is_empty() && end > self.start {
                 let later = expand(rule, self.start, end + PROBE_DAYS * DAY_SECONDS);
                 let is_fruitless = later.is_none_or(|later| later.is_empty());
@@ -266,23 +313,85 @@ impl<'a> Event<'a> {
                 && rule.count.is_none_or(|count| starts.len() < count as usize);
             self.listed.extend(starts.into_iter().map(|start| (start, self.length)));
         }
-        for (start, Length { days, seconds }) in self.listed {
+        Ok(Some(continues))
+    }
+
+    /// Looks up a RECURRENCE-ID in an expanded series, which `continues` after the period or not.
+    pub(super) fn find(
+        &self,
+        id: &ICalendarEntry,
+        continues: bool,
+        zones: &Zones<'_>,
+        closures: &mut Closures<'_>,
+    ) -> Occurrence {
+        let value = id.values.first().and_then(Value::as_partial_date_time);
+        let Ok(moment) = zones.moment(id, value, closures) else { return Occurrence::Present };
+        let day = self.local(&moment).div_euclid(DAY_SECONDS);
+        let next = self.listed.range(day * DAY_SECONDS..).next().map(|(start, _)| *start);
+        match next.filter(|start| start.div_euclid(DAY_SECONDS) == day) {
+            _ if self.excluded_days.contains(&day) => Occurrence::Deleted,
+            Some(at) if self.excluded_times.contains(&instant(at, &self.zone)) => {
+                Occurrence::Deleted
+            }
+            Some(_) => Occurrence::Present,
+            None if next.is_none() && !continues => Occurrence::Deleted,
+            None if day > closures.through => Occurrence::Present,
+            None => Occurrence::Unmatched,
+        }
+    }
+
+    /// Fails if a limit is exceeded.
+    pub(super) fn close(mut self, closures: &mut Closures<'_>) -> Result<(), String> {
+        if self.is_fixed_yearly(closures.today) {
+            let date = date_of(self.start.div_euclid(DAY_SECONDS));
+            return closures.close_yearly(date, date, self.name);
+        }
+        let Some(continues) = self.expand_rules(closures)? else {
+            closures.warn(self.name, "not carried over, because its RRULE is invalid");
+            return Ok(());
+        };
+        for (&start, &Length { days, seconds }) in &self.listed {
             let day = start.div_euclid(DAY_SECONDS);
             let from = instant(start, &self.zone);
             if self.excluded_days.contains(&day) || self.excluded_times.contains(&from) {
                 continue;
-            } else if self.is_all_day {
-                if !continues {
-                    closures.lists(day);
+            }
+            let until = instant(start + days * DAY_SECONDS, &self.zone) + seconds;
+            let dates = match &self.home {
+                _ if self.is_all_day => Some((day, day + days - 1)),
+                Some(home) if *home == self.zone && seconds == 0 => {
+                    whole_days(start, start + days * DAY_SECONDS)
                 }
-                closures.close_days(day, day + days - 1, self.name)?;
+                Some(home) => whole_days(local_at(from, home), local_at(until, home)),
+                None => None,
+            };
+            if let Some((first, last)) = dates {
+                if !continues {
+                    closures.lists(first);
+                }
+                if !self.is_all_day && closures.admits(first, last) {
+                    closures.note(self.name, "whole days in a time zone became dates");
+                }
+                closures.close_days(first, last, self.name)?;
             } else if closures.admits(day, day + days + seconds / DAY_SECONDS + 1) {
-                let until = instant(start + days * DAY_SECONDS, &self.zone) + seconds;
+                self.review_window(until - from, closures);
                 closures.close_window(from, until, self.name)?;
             }
         }
         closures.is_cut |= continues;
         Ok(())
+    }
+
+    /// Warns if a window seems to be a holiday: it has whole days, give or take an hour.
+    fn review_window(&self, seconds: i64, closures: &mut Closures<'_>) {
+        let stretched = seconds + 3600;
+        if self.is_marked {
+            closures.warn(self.name, "all-day events that do not start at midnight became windows");
+        } else if stretched >= DAY_SECONDS && stretched % DAY_SECONDS <= 2 * 3600 {
+            let message = "closed as windows, which do not change business days; to close dates, \
+                pass the --timezone in which they start at midnight";
+            closures.advise(self.name, message);
+        }
     }
 
     /// Whether the event closes the same date in every year from today on.
@@ -305,8 +414,7 @@ impl<'a> Event<'a> {
 impl Moment {
     fn local_in(&self, zone: &TimeZone) -> i64 {
         let Some(own) = self.zone.as_ref().filter(|own| *own != zone) else { return self.local };
-        let at = instant(self.local, own);
-        at + i64::from(zone.to_offset(stamp(at)).seconds())
+        local_at(instant(self.local, own), zone)
     }
 }
 
@@ -326,6 +434,19 @@ impl Length {
 fn instant(local: i64, zone: &TimeZone) -> i64 {
     let time = zone.to_timestamp(Offset::UTC.to_datetime(stamp(local)));
     time.unwrap_or(stamp(local)).as_second()
+}
+
+fn local_at(instant: i64, zone: &TimeZone) -> i64 {
+    instant + i64::from(zone.to_offset(stamp(instant)).seconds())
+}
+
+/// The first and the last day between two local times, if both are midnight.
+fn whole_days(start: i64, end: i64) -> Option<(i64, i64)> {
+    let (first, next) =
+        (start.div_euclid(DAY_SECONDS), (end + SLACK_SECONDS).div_euclid(DAY_SECONDS));
+    let is_whole =
+        start - first * DAY_SECONDS <= SLACK_SECONDS && end <= next * DAY_SECONDS + SLACK_SECONDS;
+    (is_whole && (1..=WHOLE_DAYS_MAX).contains(&(next - first))).then_some((first, next - 1))
 }
 
 fn stamp(second: i64) -> jiff::Timestamp {

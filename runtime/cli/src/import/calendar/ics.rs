@@ -10,14 +10,17 @@ use calcard::icalendar::{
 use calcard::{Entry, Parser};
 
 use super::closures::Closures;
-use super::event::{Event, Zones};
-use super::printable;
+use super::event::{Event, Occurrence, Zones};
+use super::table::{Condition, fold};
+use super::{one_line, printable};
 use crate::files::input;
 
 /// Limits the parser's memory, which is far larger than a file of tiny values.
 const VALUES_MAX: usize = 1_000_000;
 /// The parser copies a parameter's name for each of its values, so parameters must end by here.
 const PARAMETER_BYTES_MAX: usize = 512;
+/// A description that starts with at most this many words, such as `State Holiday`, names a type.
+const TYPE_WORDS_MAX: usize = 5;
 const RULE_PARTS: &str = "FREQ UNTIL BYSECOND BYMINUTE BYHOUR BYDAY BYMONTHDAY BYYEARDAY BYWEEKNO \
      BYMONTH BYSETPOS WKST";
 
@@ -108,43 +111,63 @@ fn is_rule_part(part: &str) -> bool {
 
 fn read_calendar(calendar: &ICalendar, closures: &mut Closures<'_>) -> Result<(), String> {
     let Some(root) = calendar.components.first() else { return Ok(()) };
+    if text(root, "X-CALENDAR-TYPE").trim().eq_ignore_ascii_case("DEFAULT_CLOSED") {
+        return Err("its type is DEFAULT_CLOSED, so its events are the only open times, which a \
+            calendar cannot express; list the closed times in a calendar of type DEFAULT_OPEN"
+            .to_owned());
+    }
     let zones = Zones::new(calendar, text(root, "X-WR-TIMEZONE"), closures);
-    let is_google = text(root, "PRODID").contains("Google");
-    let is_apple = !text(root, "X-APPLE-REGION").is_empty();
     let is_cancellation = text(root, "METHOD").eq_ignore_ascii_case("CANCEL");
 
-    // The latest SEQUENCE of each event, and the RECURRENCE-IDs that replace parts of each series.
+    // The latest revision of each event, and the RECURRENCE-IDs that replace parts of each series.
     let (mut latest, mut replaced) = (HashMap::new(), HashMap::<_, Vec<_>>::new());
     for event in calendar.components.iter().filter(|it| it.component_type == Kind::VEvent) {
         let Some(uid) = event.uid() else { continue };
-        let known = latest.entry((uid, instance(event))).or_insert(0);
-        *known = sequence(event).max(*known);
+        let known = latest.entry((uid, zones.instance(event))).or_insert(event);
+        *known = std::cmp::max_by_key(*known, event, |it| sequence(it));
         replaced.entry(uid).or_default().extend(event.property(&Property::RecurrenceId));
     }
+    let mut expanded = HashMap::new();
     for event in &calendar.components {
         let name = printable(text(event, "SUMMARY"));
-        let description = text(event, "DESCRIPTION");
-        let newest = event.uid().and_then(|uid| latest.get(&(uid, instance(event))));
+        let newest = event.uid().and_then(|uid| latest.get(&(uid, zones.instance(event))));
+        let id = event.property(&Property::RecurrenceId);
+        // The series of an edited occurrence, if the series was changed afterwards.
+        let revised = id.and(event.uid()).and_then(|uid| latest.get(&(uid, None)).copied());
+        let revised = revised.filter(|series| sequence(series) > sequence(event));
         if matches!(event.component_type, Kind::VTodo | Kind::VJournal | Kind::VFreebusy) {
             closures.warn(&name, "not carried over, because only events (VEVENT) close time");
         } else if event.component_type != Kind::VEvent {
             continue;
-        } else if newest.is_some_and(|newest| sequence(event) < *newest) {
+        } else if newest.is_some_and(|newest| sequence(event) < sequence(newest)) {
             closures.warn(&name, "omitted, because a later revision has the same UID");
-        } else if is_cancellation || event.status() == Some(&ICalendarStatus::Cancelled) {
+        } else if is_cancellation || is_cancelled(event) || revised.is_some_and(is_cancelled) {
             closures.note(&name, "omitted as cancelled");
         } else if text(event, "X-APPLE-SPECIAL-DAY") == "ALTERNATE-WORKDAY" {
             closures.warn(&name, "not carried over, because a calendar cannot add working days");
-        } else if closures.selects(&name, is_google && is_observance(description)) {
-            // The UID of Google's holidays starts with a date. Old files have no descriptions.
-            let is_holiday = is_google && event.uid().is_some_and(|uid| uid.find('_') == Some(8));
-            let is_unmarked = is_apple || is_holiday && description.is_empty();
-            if is_google && description.starts_with("Public holiday in") {
-                closures.warn(&name, "closed, but a holiday only in some regions (see --exclude)");
-            } else if is_unmarked && closures.args.only.is_empty() {
-                closures.warn(&name, "closed, but these may include observances (see --only)");
+        } else if is_selected(root, event, &name, closures) {
+            if let Some((series, id)) = revised.zip(id) {
+                let series = expanded.entry(series.uid()).or_insert_with(|| {
+                    let mut series = Event::new(series, "", &[], &zones, closures).ok()?;
+                    let continues = series.expand_rules(closures).ok()??;
+                    Some((series, continues))
+                });
+                match series
+                    .as_ref()
+                    .map(|(it, continues)| it.find(id, *continues, &zones, closures))
+                {
+                    Some(Occurrence::Deleted) => {
+                        closures.note(&name, "omitted, because a later revision deleted it");
+                        continue;
+                    }
+                    Some(Occurrence::Unmatched) => {
+                        closures
+                            .advise(&name, "closed, but its series was later moved to other days");
+                    }
+                    Some(Occurrence::Present) | None => {}
+                }
             }
-            let series = event.uid().filter(|_| instance(event).is_none());
+            let series = event.uid().filter(|_| zones.instance(event).is_none());
             let replaced = series.and_then(|uid| replaced.get(uid)).map_or(&[][..], Vec::as_slice);
             closures.spend(replaced.len() as i64)?;
             match Event::new(event, &name, replaced, &zones, closures) {
@@ -154,6 +177,46 @@ fn read_calendar(calendar: &ICalendar, closures: &mut Closures<'_>) -> Result<()
         }
     }
     Ok(())
+}
+
+/// Applies the options to an event, and warns if its publisher does not count it as a holiday.
+fn is_selected(
+    root: &Component,
+    event: &Component,
+    name: &str,
+    closures: &mut Closures<'_>,
+) -> bool {
+    let (product, description) = (text(root, "PRODID"), text(event, "DESCRIPTION"));
+    let is_google = product.contains("Google");
+    let label = description.lines().next().and_then(|it| it.split(" - ").next()).map(fold);
+    let label = label.filter(|it| it.split(' ').count() <= TYPE_WORDS_MAX).unwrap_or_default();
+    let is_observance = is_google && is_observance(description)
+        || product.contains("Mozilla") && label.ends_with("observance");
+    let categories = event.entries.iter().filter(|it| it.name == Property::Categories);
+    let categories = categories.flat_map(|it| &it.values).filter_map(|it| it.as_text());
+    let types: Vec<_> = categories.map(fold).chain([label]).collect();
+    let has = |it: &Condition| (it.column == "type").then(|| types.contains(&it.value));
+    let summary = one_line(text(event, "SUMMARY"), usize::MAX);
+    if !closures.meets_conditions(name, has) || !closures.selects(&summary, is_observance) {
+        return false;
+    }
+    // The UID of Google's holidays starts with a date. Old files have no descriptions.
+    let is_holiday = is_google && event.uid().is_some_and(|uid| uid.find('_') == Some(8));
+    let is_apple = !text(root, "X-APPLE-REGION").is_empty();
+    let is_unmarked = is_apple || is_holiday && description.is_empty();
+    if is_google && description.starts_with("Public holiday in") {
+        closures.warn(name, "closed, but a holiday only in some regions (see --exclude)");
+    } else if is_unmarked && closures.args.only.is_empty() {
+        closures.warn(name, "closed, but these may include observances (see --only)");
+    }
+    if !is_observance {
+        types.iter().chain([&summary]).for_each(|text| closures.review(name, text));
+    }
+    true
+}
+
+fn is_cancelled(event: &Component) -> bool {
+    event.status() == Some(&ICalendarStatus::Cancelled)
 }
 
 /// In every language, an observance's second line points to "Google Calendar Settings > Holidays".
@@ -172,9 +235,4 @@ pub(super) fn text<'a>(component: &'a Component, name: &str) -> &'a str {
 fn sequence(event: &Component) -> i64 {
     let value = event.property(&Property::Sequence).and_then(|it| it.values.first());
     value.and_then(|value| value.as_integer()).unwrap_or(0)
-}
-
-/// The occurrence that an event replaces in its series.
-fn instance(event: &Component) -> Option<&calcard::common::PartialDateTime> {
-    event.property(&Property::RecurrenceId)?.values.first()?.as_partial_date_time()
 }

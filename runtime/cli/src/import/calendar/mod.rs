@@ -2,17 +2,21 @@
 //! `dtask apply` (docs/guides/calendar-import.md).
 //!
 //! `ics` and `list` read the two formats, `event` finds the occurrences of an iCalendar event, and
-//! `closures` collects them. A *day* is a local date, counted from 1970-01-01.
+//! `table` looks at the columns of a list. `closures` collects the result, and `review` checks that
+//! it is plausible. A *day* is a local date, counted from 1970-01-01.
 
 mod closures;
 mod event;
 mod ics;
 mod list;
+mod review;
+mod table;
 #[cfg(test)]
 mod tests;
 
 use std::path::PathBuf;
 
+use chardetng::{EncodingDetector, Iso2022JpDetection, Utf8Detection};
 use clap::Args;
 use dtask_core::spec::draft::check_id;
 use dtask_core::time::Timestamp;
@@ -26,6 +30,8 @@ use crate::files::input;
 use crate::show::out;
 
 const DAY_SECONDS: i64 = 86_400;
+/// Limits the time for guessing an encoding.
+const SAMPLE_BYTES: usize = 64 << 10;
 const EPOCH: Date = date(1970, 1, 1);
 
 /// `dtask calendar import`
@@ -49,7 +55,11 @@ pub(crate) struct CalendarImportArgs {
     /// Omit events whose name contains this text; can be repeated
     #[arg(long, value_name = "TEXT")]
     exclude: Vec<String>,
-    /// Also import Google's observances whose name contains this text; can be repeated
+    /// Import only rows with this value in a column, given by its header or number, or events of
+    /// this type, as in type=holiday; can be repeated
+    #[arg(long = "where", value_name = "COLUMN=VALUE")]
+    conditions: Vec<table::Condition>,
+    /// Also import the observances whose name contains this text; can be repeated
     #[arg(long, value_name = "TEXT")]
     observance: Vec<String>,
     /// First day to import [default: January 1 of last year]
@@ -93,10 +103,14 @@ impl CalendarImportArgs {
         for file in files {
             let (name, bytes) = file?;
             closures.start_file(&name);
-            let read = ics::decode(bytes).and_then(|text| match ics::is_icalendar(&text) {
-                true => ics::read(&text, &mut closures),
-                false => list::read(&text, &mut closures),
-            });
+            let read =
+                decode(&bytes, &mut closures).and_then(|text| match ics::is_icalendar(&text) {
+                    true => ics::read(&text, &mut closures),
+                    false if is_json(&text) => Err("it is JSON, which is not supported; use the \
+                    publisher's iCalendar or CSV file, or write one date on each line with jq -r"
+                        .to_owned()),
+                    false => list::read(&text, &mut closures),
+                });
             read.map_err(|error| Failure::usage(format!("{name}: {error}")))?;
         }
         closures.render()
@@ -109,6 +123,36 @@ pub(super) fn import_bytes(bytes: &[u8], zone: &str, now: Timestamp) -> Result<R
     args.import([Ok(("input".to_owned(), bytes.to_vec()))], zone, now)
 }
 
+/// Decodes Unicode, or else guesses the encoding. A wrong guess can only garble names, because
+/// dates and separators are ASCII.
+fn decode(bytes: &[u8], closures: &mut Closures<'_>) -> Result<String, String> {
+    ics::decode(bytes.to_vec()).or_else(|error| {
+        if bytes.contains(&0) || encoding_rs::Encoding::for_bom(bytes).is_some() {
+            return Err(error);
+        }
+        let start = encoding_rs::Encoding::ascii_valid_up_to(bytes).saturating_sub(2);
+        let end = bytes.len().min(start + SAMPLE_BYTES);
+        let mut detector = EncodingDetector::new(Iso2022JpDetection::Deny);
+        detector.feed(&bytes[start..end], end == bytes.len());
+        let encoding = match bytes.iter().filter(|byte| !byte.is_ascii()).count() {
+            // Too few to tell, so the most common encoding is the best guess.
+            0..4 => encoding_rs::WINDOWS_1252,
+            _ => detector.guess(None, Utf8Detection::Deny),
+        };
+        let message = "it is not UTF-8; if names look wrong, save it as UTF-8. Guessed encoding";
+        closures.advise(encoding.name(), message);
+        input::decode(encoding.decode_without_bom_handling(bytes).0.as_bytes())
+    })
+}
+
+/// Also recognizes JSON Lines and a download that was cut short, but not a title in brackets.
+fn is_json(text: &str) -> bool {
+    let mut chars = text.chars().filter(|c| !c.is_whitespace());
+    matches!(chars.next(), Some('[' | '{'))
+        && (matches!(chars.next(), Some('"' | '{'))
+            || serde_json::from_str::<serde::de::IgnoredAny>(text).is_ok())
+}
+
 fn day_of(date: Date) -> i64 {
     date.duration_since(EPOCH).as_secs() / DAY_SECONDS
 }
@@ -119,8 +163,12 @@ fn date_of(day: i64) -> Date {
 
 /// Text from a file as one printable line that is short enough for a name.
 fn printable(text: &str) -> String {
+    one_line(text, dtask_core::limits::NAME_CHARS_MAX)
+}
+
+fn one_line(text: &str, chars_max: usize) -> String {
     let is_space = |c: char| c.is_whitespace() || c.is_control() || c == '\u{feff}';
     let words = text.split(is_space).filter(|word| !word.is_empty());
     let chars = words.flat_map(|word| word.chars().chain([' ']));
-    chars.take(dtask_core::limits::NAME_CHARS_MAX).collect::<String>().trim_end().to_owned()
+    chars.take(chars_max).collect::<String>().trim_end().to_owned()
 }

@@ -1,5 +1,7 @@
 //! Tests the import of iCalendar files and lists, through the command's arguments and its output.
 
+mod misreads;
+
 use clap::Parser;
 
 use super::*;
@@ -15,6 +17,7 @@ struct Command {
 struct Output {
     closed: Vec<String>,
     covers_until: String,
+    stdout: String,
     stderr: String,
 }
 
@@ -34,6 +37,7 @@ fn import(flags: &str, files: &[&[u8]]) -> Result<Output, String> {
     Ok(Output {
         closed: lists.flatten().map(line).collect(),
         covers_until: calendar["covers_until"].as_str().unwrap_or_default().to_owned(),
+        stdout: file,
         stderr: messages.join("\n"),
     })
 }
@@ -294,7 +298,7 @@ fn lists_are_read_as_people_and_spreadsheets_write_them() {
 
 #[test]
 fn list_with_a_doubtful_row_is_refused() {
-    assert_refused("", "25/12/2027\n03/04/2027", "line 2: 03/04/2027 is ambiguous");
+    assert_refused("", "25/12/2027\n03/04/2027\n12/26/2027", "line 2: 03/04/2027 is ambiguous");
     assert_refused("", "27-12-25", "ambiguous");
     assert_refused("--date-order mdy", "25/12/2027", "not a valid date");
     assert_refused("", "2027-02-29", "line 1: 2027-02-29 is not a valid date");
@@ -308,7 +312,7 @@ fn list_with_a_doubtful_row_is_refused() {
     for first in ["1 January,New Year", "Jan 1,New Year", "46388,New Year", "01.05.;Maifeiertag"] {
         assert_refused("", &format!("{first}\n2027-12-25,Christmas"), "line 1");
     }
-    assert_refused("", "2027-12-24..2027-12-31 Shutdown\n2028-01-01", "line 1");
+    assert_refused("", "2027-12-24/2027-12-31 Shutdown\n2028-01-01", "line 1");
     assert_refused("", "2027-12-24 13:00 Half day", "has the time 13:00");
     assert_refused("", "2027-01-01,\"New Year\n2027-12-25,Christmas", "not closed");
 }

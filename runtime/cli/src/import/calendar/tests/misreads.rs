@@ -1,0 +1,274 @@
+//! Tests files that are valid but easy to misread, and legitimate files that resemble them.
+
+use super::*;
+
+#[track_caller]
+fn list(flags: &str, text: &str) -> Output {
+    import(flags, &[text.as_bytes()]).expect(text)
+}
+
+#[track_caller]
+fn assert_no_warning(output: &Output) {
+    assert!(!output.stderr.contains("warning"), "{}", output.stderr);
+}
+
+/// One row for each of the first `count` days of 2029.
+fn rows(count: i64, row: impl Fn(Date) -> String) -> String {
+    (0..count).map(|n| row(date_of(day_of(date(2029, 1, 1)) + n)) + "\n").collect()
+}
+
+fn is_may_day(day: Date) -> bool {
+    (day.month(), day.day()) == (5, 1)
+}
+
+#[test]
+fn table_of_all_days_is_refused_until_a_column_selects_rows() {
+    for [yes, no] in [["2", "0"], ["TRUE", "FALSE"], ["x", ""], ["Feiertag", "Werktag"]] {
+        let row = |day| format!("{day};a, b;{}", if is_may_day(day) { yes } else { no });
+        let table = format!("Date;Note;Off\n{}", rows(365, row));
+        assert_refused("", &table, "--where");
+        for column in ["off", "3"] {
+            let output = list(&format!("--where {column}={yes}"), &table);
+            assert_eq!(output.closed, [format!("2029-05-01 a, b, {yes}")]);
+            assert_no_warning(&output);
+        }
+        assert_refused("--where of=1", &table, "no file has the column \"of\"");
+    }
+}
+
+#[test]
+fn short_table_with_a_flag_or_with_regions_gets_a_warning() {
+    for (table, column) in [
+        ("date,holiday\n2027-05-03,yes\n2027-05-04,no", "holiday"),
+        ("2027-05-03,1\n2027-05-04,0", "2"),
+        ("Date,State\n2027-05-03,qld\n2027-05-04,vic", "State"),
+    ] {
+        assert_has(&list("", table).stderr, &["warning", &format!("--where '{column}=")]);
+    }
+    let month = rows(31, |day| format!("{day},{}", if day.day() == 1 { "H" } else { "W" }));
+    assert_has(&list("", &month).stderr, &["one for every day from: 2029-01-01"]);
+    assert_no_warning(&list("", "1,2027-05-03,A\n2,2027-05-04,B"));
+}
+
+#[test]
+fn implausible_count_is_a_warning_that_leaves_the_file_unchanged() {
+    let shutdown = list("", &rows(84, |day| format!("{day},Shutdown")));
+    assert_has(&shutdown.stderr, &["warning: more than 30", "60 in 2029"]);
+    let weekends = list("", "2027-05-01\n2027-05-02");
+    assert_has(&weekends.stderr, &["warning: no working weekday is closed in 2027"]);
+    let gap = list("", "2027-05-03\n2029-05-03");
+    assert_has(&gap.stderr, &["warning: no working weekday is closed in 2028"]);
+    let window = ["DTSTART:20270701T090000Z | DURATION:PT2H"];
+    assert_has(&events("", &window).stderr, &["warning: the input closes only windows"]);
+    for output in [shutdown, weekends, gap, events("", &window)] {
+        assert!(!output.stdout.contains("warning"), "{}", output.stdout);
+    }
+    assert_no_warning(&events("--weekdays mon-sun", &window));
+    let output = list("--weekdays sun-thu", "2027-05-02\n2027-05-02 Again\n2027-05-07\n05-03");
+    assert_has(&output.stderr, &["note: closed working weekdays: 1 in 2026, 2 in 2027"]);
+    assert_no_warning(&output);
+}
+
+#[test]
+fn event_from_midnight_to_midnight_closes_dates() {
+    let berlin = |start: &str, end: &str| {
+        format!("DTSTART;TZID=Europe/Berlin:{start} | DTEND;TZID=Europe/Berlin:{end}")
+    };
+    for (flags, event) in [
+        ("", berlin("20270328T000000", "20270329T000000")),
+        ("", berlin("20270328T000000", "20270328T235959")),
+        ("", berlin("20270328T000100", "20270328T235900")),
+        ("", "DTSTART;TZID=Europe/Berlin:20270328T000000 | DURATION:PT24H".to_owned()),
+        ("", "DTSTART:20270328T000000 | DTEND:20270328T235959".to_owned()),
+        ("--timezone Asia/Seoul", "DTSTART:20270327T150000Z | DTEND:20270328T150000Z".to_owned()),
+    ] {
+        assert_eq!(events(flags, &[&event]).closed, ["2027-03-28"], "{event}");
+    }
+    let series = berlin("20270321T000000", "20270322T000000")
+        + " | RRULE:FREQ=WEEKLY;UNTIL=20270410T200000Z | EXDATE:20270320T230000Z";
+    assert_eq!(events("", &[&series]).closed, ["2027-03-28", "2027-04-04"]);
+    let in_utc = events("--weekdays mon-sun", &["DTSTART:20270301T000000Z | DURATION:P1D"]);
+    assert_eq!(in_utc.closed, ["2027-03-01T00:00:00Z 2027-03-02T00:00:00Z"]);
+    assert_has(&in_utc.stderr, &["warning: file1: closed as windows"]);
+}
+
+#[test]
+fn leading_row_with_an_unreadable_date_is_no_title() {
+    for cell in ["3-5 January 2027", "Mon 4 Jan", "4 janvier 2027", "46391", "2027年1月4日"] {
+        for header in ["", "Holiday,Date\n"] {
+            assert_refused("", &format!("{header}Winter,{cell}\nSpring,2027-03-22"), "Winter");
+        }
+    }
+    for rows in [
+        "Holiday,Date\nWinter,first Monday\nSpring,2027-03-22",
+        "Winter 4 January\n2027-03-22 Spring",
+        "Holiday,Date\nWinter,\nSpring,2027-03-22",
+        "Winter,early January\nSpring,2027-03-22",
+        "Winter,TBD\nSpring,2027-03-22",
+        "Winter: 4 January 2027\n2027-03-22 Spring",
+    ] {
+        assert_has(&list("", rows).stderr, &["warning: file1: skipped as titles", "Winter"]);
+    }
+    assert_no_warning(&list("", "Holidays 2027/28,\nName,Date 2027\nSpring,2027-03-22"));
+    assert_eq!(list("", "Name,1st day\nSpring,2027-03-22").closed.len(), 1);
+    assert_eq!(list("", "Printed,5 Jan\nName,Date\nSpring,2027-03-22").closed.len(), 1);
+}
+
+#[test]
+fn selection_sees_the_whole_name() {
+    let name = format!("{} north", "x".repeat(200));
+    let table = format!("2027-03-01,{name}\n2027-03-02,south");
+    let file = ics(&[&format!("DTSTART:20270301 | SUMMARY:{name}"), "DTSTART:20270302"]);
+    for file in [table, file] {
+        assert_eq!(list("--only north", &file).closed, [format!("2027-03-01 {}", &name[..128])]);
+        assert_eq!(list("--exclude north", &file).closed.len(), 1);
+    }
+}
+
+#[test]
+fn type_of_an_event_tells_observances_and_regional_holidays() {
+    let file = ics(&[
+        "DTSTART:20270301 | SUMMARY:A | DESCRIPTION:National - For everyone",
+        "DTSTART:20270302 | SUMMARY:B | DESCRIPTION:State Observance - For some",
+        "DTSTART:20270303 | SUMMARY:C | DESCRIPTION:State Holiday - For some",
+        "DTSTART:20270304 | SUMMARY:D | DESCRIPTION:Observance of May Day",
+    ]);
+    let thunderbird = file.replace("Google Inc", "Mozilla.org");
+    let output = list("", &thunderbird);
+    assert_eq!(output.closed, ["2027-03-01 A", "2027-03-03 C", "2027-03-04 D"]);
+    assert_has(&output.stderr, &["--observance): B", "regional", "--where): C"]);
+    assert_eq!(list("--where type=national", &thunderbird).closed, ["2027-03-01 A"]);
+    for other in [&file.replace("Google Inc", "Other"), "2027-03-02,B,Observance"] {
+        assert_has(&list("", other).stderr, &["warning: file1: closed, but marked as observances"]);
+    }
+}
+
+#[test]
+fn calendar_whose_events_are_the_open_times_is_refused() {
+    let with =
+        |kind| ics(&[ANCHOR]).replace("PRODID", &format!("X-CALENDAR-TYPE:{kind}\r\nPRODID"));
+    assert_refused("", &with("DEFAULT_CLOSED"), "DEFAULT_CLOSED");
+    assert_eq!(list("", &with("DEFAULT_OPEN")).closed.len(), 1);
+}
+
+#[test]
+fn json_is_refused_by_name() {
+    for json in [
+        r#"["2027-01-04","2027-03-22","2027-05-03"]"#,
+        r#"["2027-01-04","2027-03-22","2027-0"#,
+        "[20270104,20270322,20270503]",
+        "{\"date\":\"2027-01-04\"}\n{\"date\":\"2027-03-22\"}",
+        " {\n  \"events\": []\n}",
+    ] {
+        assert_refused("", json, "JSON");
+    }
+    assert_eq!(list("", "[2027]\n2027-01-04").closed, ["2027-01-04"]);
+    for text in [
+        r#"days = ["2027-01-04","2027-03-22","2027-05-03"]"#,
+        "From,To\n2027-03-22,24.3.",
+        "March 21, March 22, 2027",
+    ] {
+        assert_has(&list("", text).stderr, &["warning: file1: only one date"]);
+    }
+}
+
+#[test]
+fn later_revision_of_a_series_deletes_an_edited_occurrence() {
+    let edited = "UID:a | SEQUENCE:1 | RECURRENCE-ID:20270308 | DTSTART:20270310";
+    for (series, is_closed) in [
+        ("SEQUENCE:2 | RRULE:FREQ=WEEKLY;COUNT=3 | EXDATE:20270308", false),
+        ("SEQUENCE:2 | RRULE:FREQ=WEEKLY;UNTIL=20270307", false),
+        ("SEQUENCE:2 | RRULE:FREQ=WEEKLY;COUNT=3 | STATUS:CANCELLED", false),
+        ("SEQUENCE:2 | RRULE:FREQ=WEEKLY;COUNT=3 | EXDATE:20270315", true),
+        ("SEQUENCE:2 | RRULE:FREQ=WEEKLY;COUNT=3;INTERVAL=2", true),
+        ("SEQUENCE:1 | RRULE:FREQ=WEEKLY;COUNT=3 | EXDATE:20270308", true),
+    ] {
+        let output = events("", &[ANCHOR, edited, &format!("UID:a | DTSTART:20270301 | {series}")]);
+        assert_eq!(output.stdout.contains("2027-03-10"), is_closed, "{series}");
+    }
+    let edited = "UID:a | RECURRENCE-ID;TZID=Europe/Berlin:20270308T100000 | DTSTART:20270310";
+    let cancelled = "UID:a | SEQUENCE:1 | RECURRENCE-ID:20270308T090000Z | STATUS:CANCELLED";
+    assert_eq!(events("", &[ANCHOR, edited, cancelled]).closed.len(), 1);
+}
+
+#[test]
+fn ranges_of_the_web_ui_and_unquoted_dates_are_read() {
+    for (text, closed) in [
+        ("2027-03-26 .. 2027-03-29 # Easter", "2027-03-26 2027-03-29 Easter"),
+        ("2027-03-26 # was 2027-03-25", "2027-03-26 was 2027-03-25"),
+        ("2027-03-26..2027-03-29", "2027-03-26 2027-03-29"),
+        ("12-24 .. 01-02 # Winter", "12-24 01-02 Winter"),
+        ("March 26, 2027 to March 29, 2027, Easter", "2027-03-26 2027-03-29 Easter"),
+        ("Easter,Friday, Mar. 26th, 2027", "2027-03-26 Easter"),
+        ("2027-05-01,May 1,2027", "2027-05-01 May 1, 2027"),
+    ] {
+        assert_eq!(list("", text).closed, [closed]);
+    }
+    assert_refused("", "2027-03-26 .. 29", "not a range");
+    assert_refused("", "2027-03-26 to March 29", "not a range");
+    assert_refused("", "Printed 25/12/2026\n03/04/2027", "ambiguous");
+}
+
+#[test]
+fn list_in_one_format_is_read_exactly_or_is_ambiguous() {
+    let mut seed = 1_u64;
+    let mut random = |count: u64| {
+        seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        (seed >> 33) % count
+    };
+    let formats = ["%d/%m/%Y", "%m/%d/%Y", "%-d-%-m-%Y", "%d.%m.%Y", "%B %-d, %Y", "%a, %-d %b %Y"];
+    for _ in 0..300 {
+        let format = formats[random(6) as usize];
+        let separator = [",", ";", "\t"][random(3) as usize];
+        let mut days: Vec<_> = (0..=random(4)).map(|_| random(700) as i64).collect();
+        days.sort_unstable();
+        days.dedup();
+        let days: Vec<_> = days.iter().map(|n| date_of(day_of(date(2027, 1, 1)) + n)).collect();
+        let row = |day: &Date| format!("N{}{separator}{}\n", day_of(*day), day.strftime(format));
+        let text = format!("Name{separator}Date\n{}", days.iter().map(row).collect::<String>());
+        let expected: Vec<_> = days.iter().map(|day| format!("{day} N{}", day_of(*day))).collect();
+        match import("", &[text.as_bytes()]) {
+            Ok(output) => assert_eq!(output.closed, expected, "{text}"),
+            Err(error) => {
+                assert_has(&error, &["ambiguous"]);
+                assert!(days.iter().all(|day| day.day() <= 12), "{text}");
+            }
+        }
+    }
+    assert_eq!(list("", "05.03.2027\n12.24.2027").closed, ["2027-05-03", "2027-12-24"]);
+}
+
+#[test]
+fn legacy_encoding_is_read_and_named() {
+    for (encoding, name) in [
+        (encoding_rs::WINDOWS_1252, "Fête de la Libération"),
+        (encoding_rs::WINDOWS_1252, "Fête"),
+        (encoding_rs::SHIFT_JIS, "みどりの日と振替休日"),
+        (encoding_rs::WINDOWS_1251, "День защитника Отечества"),
+    ] {
+        let event = format!("DTSTART:20270503 | SUMMARY:{name}");
+        for text in [format!("2027-05-03;{name}\r\n"), ics(&[&event])] {
+            let output = import("", &[&encoding.encode(&text).0]).expect(name);
+            assert_eq!(output.closed, [format!("2027-05-03 {name}")]);
+            assert_has(&output.stderr, &["warning", encoding.name()]);
+        }
+    }
+    assert_has(&import("", &[b"PK\x03\x04\0\xff"]).expect_err("binary"), &["UTF-8"]);
+}
+
+#[test]
+fn working_weekend_day_gets_a_warning() {
+    for name in ["春节 补班", "Working day", "Рабочий день"] {
+        let file = ics(&[ANCHOR, &format!("DTSTART:20270206 | SUMMARY:{name}")]);
+        for file in [file, format!("2027-01-01\n2027-02-06,{name}")] {
+            assert_has(&list("", &file).stderr, &["cannot add working days", name]);
+        }
+    }
+    assert_no_warning(&list(
+        "",
+        "2027-01-01\n2027-02-06,Non-working day\n2027-02-07,Нерабочий день",
+    ));
+    let is_off = |day: Date| day.weekday().to_monday_one_offset() > 5 && day != date(2029, 2, 3);
+    let table = rows(365, |day| format!("{day},{}", is_off(day) || is_may_day(day)));
+    assert_has(&list("--where 2=true", &table).stderr, &["cannot add working days", "2029-02-03"]);
+}
