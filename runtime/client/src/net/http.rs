@@ -16,12 +16,15 @@ use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 pub use tokio_rustls::TlsConnector;
-use tokio_rustls::rustls::pki_types::ServerName;
+use tokio_rustls::rustls::client::WebPkiServerVerifier;
+use tokio_rustls::rustls::pki_types::pem::PemObject as _;
+use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 use tower::Service as _;
 use url::Position;
 pub use url::Url;
 
+use super::self_signed::Verifier;
 use crate::cause::cause;
 use crate::credentials::tls::ring_provider;
 use crate::credentials::trust::parse_cas;
@@ -36,21 +39,36 @@ trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
-/// Like [`tls_connector`], with the CAs in a PEM file, if there is one.
+/// Like [`tls_connector_trusting`], with the certificates in a PEM file, if there is one.
 pub fn tls_connector_for(ca_file: Option<&std::path::Path>) -> Result<TlsConnector, String> {
-    let Some(path) = ca_file else { return Ok(tls_connector(RootCertStore::empty())) };
+    let Some(path) = ca_file else { return Ok(tls_connector()) };
     let pem = std::fs::read_to_string(path).map_err(|error| error.to_string());
-    let cas = pem.and_then(|pem| parse_cas(&pem));
-    cas.map(tls_connector).map_err(|why| format!("{}: {why}", path.display()))
+    pem.and_then(|pem| tls_connector_trusting(&pem))
+        .map_err(|why| format!("{}: {why}", path.display()))
 }
 
-/// Creates a TLS connector that trusts the public CAs and these.
-pub fn tls_connector(mut authorities: RootCertStore) -> TlsConnector {
+/// Creates a TLS connector that trusts the public CAs.
+pub fn tls_connector() -> TlsConnector {
+    connector(RootCertStore::empty(), Vec::new())
+}
+
+/// Creates a TLS connector that trusts the public CAs and the certificates in `pem`. Each is a
+/// CA's, or a server's own self-signed one.
+pub fn tls_connector_trusting(pem: &str) -> Result<TlsConnector, String> {
+    let listed = CertificateDer::pem_slice_iter(pem.as_bytes()).flatten().collect();
+    Ok(connector(parse_cas(pem)?, listed))
+}
+
+fn connector(mut authorities: RootCertStore, listed: Vec<CertificateDer<'static>>) -> TlsConnector {
     authorities.extend(webpki_roots::TLS_SERVER_ROOTS.iter().cloned());
-    let config = ClientConfig::builder_with_provider(Arc::new(ring_provider()))
+    let provider = Arc::new(ring_provider());
+    let chains = WebPkiServerVerifier::builder_with_provider(authorities.into(), provider.clone());
+    let chains = chains.build().expect("there are public CAs");
+    let config = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .expect("ring has ciphers for the default versions")
-        .with_root_certificates(authorities)
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(Verifier { chains, listed }))
         .with_no_client_auth();
     Arc::new(config).into()
 }

@@ -7,6 +7,8 @@ mod activity;
 mod connect;
 #[cfg(all(feature = "http-task", not(madsim)))]
 pub mod http;
+#[cfg(all(feature = "http-task", not(madsim)))]
+mod self_signed;
 mod settings;
 #[cfg_attr(madsim, path = "simulated.rs")]
 mod transport;

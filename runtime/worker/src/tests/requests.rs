@@ -149,12 +149,21 @@ async fn endless_response_is_read_only_up_to_the_limit() {
 
 #[tokio::test]
 async fn https_needs_a_trusted_certificate_for_the_host() {
-    for (name, version, fits) in [
-        ("127.0.0.1", &version::TLS13, true),
-        ("127.0.0.1", &version::TLS12, true),
-        ("other.example", &version::TLS13, false),
+    // `openssl req -x509` marks a certificate as a CA.
+    let (plain, ca) = (rcgen::IsCa::NoCa, rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained));
+    for (name, version, is_ca, last_year, fits) in [
+        ("127.0.0.1", &version::TLS13, plain, 4000, true),
+        ("127.0.0.1", &version::TLS12, plain, 4000, true),
+        ("other.example", &version::TLS13, plain, 4000, false),
+        ("127.0.0.1", &version::TLS13, ca, 4000, true),
+        ("127.0.0.1", &version::TLS13, ca, 2020, false),
+        ("other.example", &version::TLS13, ca, 4000, false),
     ] {
-        let made = rcgen::generate_simple_self_signed([name.to_owned()]).expect("a certificate");
+        let mut params = rcgen::CertificateParams::new([name.to_owned()]).expect("a name");
+        (params.is_ca, params.not_after) = (is_ca, rcgen::date_time_ymd(last_year, 1, 1));
+        let signing_key = rcgen::KeyPair::generate().expect("a key");
+        let cert = params.self_signed(&signing_key).expect("a certificate");
+        let made = rcgen::CertifiedKey { cert, signing_key };
         let key = PrivateKeyDer::Pkcs8(made.signing_key.serialize_der().into());
         let config = ServerConfig::builder_with_protocol_versions(&[version]).with_no_client_auth();
         let config = config.with_single_cert(vec![made.cert.der().clone()], key);

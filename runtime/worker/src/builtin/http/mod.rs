@@ -13,7 +13,7 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use dtask_client::api::http::{EXAMPLE, HttpPayload, UrlSource, parse, parse_url};
 use dtask_client::cause::cause;
-use dtask_client::net::http::{HttpResponse, send, tls_connector};
+use dtask_client::net::http::{HttpResponse, send, tls_connector, tls_connector_trusting};
 use dtask_core::frame::Assignment;
 use dtask_core::limits;
 use dtask_core::spec::child::{is_child_id, is_compensation_id};
@@ -23,7 +23,6 @@ use hyper::header::{CONTENT_TYPE, HeaderValue, LOCATION};
 use hyper::{Method, StatusCode};
 use ring::hmac;
 use tokio_rustls::TlsConnector;
-use tokio_rustls::rustls::RootCertStore;
 use tokio_util::sync::CancellationToken;
 use url::Url;
 
@@ -50,7 +49,7 @@ pub struct HttpSettings {
 impl HttpSettings {
     /// Allows unsigned requests to these URL prefixes only.
     pub fn allowing(allowed: Vec<UrlPrefix>) -> Self {
-        Self { allowed, keys: Vec::new(), tls: tls_connector(RootCertStore::empty()) }
+        Self { allowed, keys: Vec::new(), tls: tls_connector() }
     }
 
     /// Signs requests with each of these base64 secrets, which are given one per line.
@@ -60,10 +59,7 @@ impl HttpSettings {
 
     /// Trusts these CA certificates (PEM) in addition to the public ones.
     pub fn trusting(self, authorities: &str) -> Result<Self, String> {
-        Ok(Self {
-            tls: tls_connector(dtask_client::credentials::trust::parse_cas(authorities)?),
-            ..self
-        })
+        Ok(Self { tls: tls_connector_trusting(authorities)?, ..self })
     }
 
     /// Makes a request, and returns how the attempt ends, or `None` if a durable task repeats the
