@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use url::{Url, form_urlencoded};
 
 use crate::request::Request;
-use crate::sso::mock::{CLIENT_ID, MockProvider, valid_now};
+use crate::sso::mock::{CLIENT_ID, MockProvider, issuer_of, sends_iss, valid_now};
 use crate::sso::{PATIENCE, Site, merged};
 
 pub(crate) const SESSION_COOKIE: &str = "__Host-dtask";
@@ -47,7 +47,7 @@ impl Login {
 
     /// The claims of a valid ID token for this login.
     pub(crate) fn claims(&self, person: &Value) -> Value {
-        let issuer = self.0.as_str().split("/authorize?").next().unwrap_or_default();
+        let issuer = issuer_of(&self.0);
         let nonce = json!({"nonce": self.parameter("nonce")});
         merged(&merged(&valid_now(issuer, CLIENT_ID), &nonce), person)
     }
@@ -55,7 +55,10 @@ impl Login {
     /// The path to which the provider sends the browser, with a code that is worth `id_token`.
     pub(crate) fn callback_with(&self, mock: &MockProvider, id_token: String) -> Result<String> {
         let code = mock.issue_code(&self.0, id_token)?;
-        Ok(format!("/v1/sso/callback?code={code}&state={}", encode(&self.parameter("state"))))
+        let (issuer, state) = (issuer_of(&self.0), encode(&self.parameter("state")));
+        let iss =
+            if sends_iss(issuer) { format!("&iss={}", encode(issuer)) } else { String::new() };
+        Ok(format!("/v1/sso/callback?code={code}{iss}&state={state}"))
     }
 
     /// Like [`Self::callback_with`], for a valid ID token of `person`.
@@ -112,8 +115,12 @@ impl<'a> Client<'a> {
     }
 
     pub(crate) fn start_login(&mut self, provider: &str, next: &str) -> Result<Login> {
-        let path = format!("/v1/sso/login?provider={provider}&next={}", encode(next));
-        let response = self.get(&path)?.require(303, "")?;
+        self.follow_to_provider(&format!("/v1/sso/login?provider={provider}&next={}", encode(next)))
+    }
+
+    /// Starts the login of a link.
+    pub(crate) fn follow_to_provider(&mut self, path: &str) -> Result<Login> {
+        let response = self.get(path)?.require(303, "")?;
         Ok(Login(response.header("location").context("no location")?.parse()?))
     }
 
@@ -157,10 +164,13 @@ impl<'a> Client<'a> {
 
     fn send(&mut self, method: &str, path: &str, json: Option<&str>) -> Result<Response> {
         let mut headers = self.headers.clone();
-        headers.push(format!("host: 127.0.0.1:{}", self.site.cluster.http_port(1)));
+        headers.push(format!("host: 127.0.0.1:{}", self.site.port()));
         let cookies: Vec<String> = self.cookies.iter().map(|(k, v)| format!("{k}={v}")).collect();
         headers.extend((!cookies.is_empty()).then(|| format!("cookie: {}", cookies.join("; "))));
-        let (port, ca) = (self.site.cluster.http_port(self.node), self.site.path("ca.pem"));
+        let (port, ca) = match self.site.proxy_port {
+            Some(port) => (port, self.site.path("site.pem")),
+            None => (self.site.cluster.http_port(self.node), self.site.path("ca.pem")),
+        };
         let request =
             Request { port, ca: Some(ca.as_ref()), method, path, headers: &headers, json };
         let (head, body) = request.send()?.into_parts();

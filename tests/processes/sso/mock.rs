@@ -134,12 +134,32 @@ impl MockProvider {
                 && has("code_challenge_method", "S256"),
             "not an authorization code request with PKCE: {url}"
         );
+        // Some providers refuse the optional value `select_account`.
+        let prompts = &discovery(issuer_of(url))["prompt_values_supported"];
+        let is_listed = |it: &str| prompts.as_array().is_some_and(|all| all.contains(&it.into()));
+        ensure!(request.get("prompt").is_none_or(|it| it == "login" || is_listed(it)), "{url}");
         let mut state = lock(&self.state);
         state.codes_issued += 1;
         let code = format!("code-{}", state.codes_issued);
         state.codes.insert(code.clone(), Code { request, id_token });
         Ok(code)
     }
+}
+
+/// The issuer of the authorization request at `url`.
+pub(crate) fn issuer_of(url: &Url) -> &str {
+    url.as_str().split("/authorize?").next().unwrap_or_default()
+}
+
+/// Whether the issuer's discovery document promises the `iss` parameter of RFC 9207.
+fn promises_iss(issuer: &str) -> bool {
+    !["microsoftonline", "okta"].iter().any(|it| issuer.contains(it))
+}
+
+/// Whether the issuer sends that parameter. Keycloak can omit it for one client, and still
+/// promises it.
+pub(crate) fn sends_iss(issuer: &str) -> bool {
+    promises_iss(issuer) && !issuer.ends_with("/lenient")
 }
 
 /// The claims that make a token of `issuer` valid for 10 minutes.
@@ -259,7 +279,12 @@ fn respond(stream: TcpStream, base: &str, state: &Mutex<State>) -> Result<()> {
 }
 
 fn discovery(issuer: &str) -> Value {
-    json!({
+    let prompts = issuer.ends_with("/named").then_some(["none", "login", "select_account"]);
+    let optional = json!({
+        "authorization_response_iss_parameter_supported": promises_iss(issuer).then_some(true),
+        "prompt_values_supported": prompts,
+    });
+    let required = json!({
         "issuer": issuer,
         "authorization_endpoint": format!("{issuer}/authorize"),
         "token_endpoint": format!("{issuer}/token"),
@@ -269,7 +294,8 @@ fn discovery(issuer: &str) -> Value {
         "subject_types_supported": ["public"],
         // A node must refuse the last 2, whatever the provider claims to support.
         "id_token_signing_alg_values_supported": ["RS256", "HS256", "none"],
-    })
+    });
+    merged(&required, &optional)
 }
 
 /// The token endpoint. A code works once, with the client secret and its PKCE verifier.

@@ -2,6 +2,7 @@
 //! HTTP requests against a mock provider that can issue faulty tokens. All are on loopback.
 
 mod client;
+mod limits;
 mod mock;
 mod outage;
 mod providers;
@@ -25,16 +26,23 @@ const PATIENCE: Duration = Duration::from_secs(30);
 /// A secured cluster with single sign-on.
 struct Site {
     cluster: Cluster,
+    /// The port of a reverse proxy in front of the nodes. Its certificate is in `site.pem`.
+    proxy_port: Option<u16>,
 }
 
 impl Site {
     fn new(nodes: usize) -> Result<Self> {
-        Ok(Self { cluster: Cluster::new(nodes)? })
+        Ok(Self { cluster: Cluster::new(nodes)?, proxy_port: None })
+    }
+
+    /// The web UI's port.
+    fn port(&self) -> u16 {
+        self.proxy_port.unwrap_or_else(|| self.cluster.http_port(1))
     }
 
     /// The web UI's address.
     fn url(&self) -> String {
-        format!("https://127.0.0.1:{}", self.cluster.http_port(1))
+        format!("https://127.0.0.1:{}", self.port())
     }
 
     fn path(&self, name: &str) -> String {
@@ -48,8 +56,8 @@ impl Site {
         std::fs::write(self.path("client.secret"), format!("{CLIENT_SECRET}\n"))?;
         stdout(&dtask().args(["cluster", "key", &key]).output()?)?;
         for id in self.cluster.ids() {
-            self.cluster.options(id).args =
-                ["--cluster-key", &key, "--sso", &file].map(str::to_owned).into();
+            let args = ["--cluster-key", &key, "--sso", &file];
+            self.cluster.options(id).args.extend(args.map(str::to_owned));
         }
         self.cluster.start_all()?;
         self.wait_until_ready()?;
@@ -155,7 +163,7 @@ fn logins_through_a_mock_provider() -> Result<()> {
         providers::documented_entries(&site, &mock)?,
     ];
     site.start(&config.concat())?;
-    let scenarios: [(&str, Scenario); 25] = [
+    let scenarios: [(&str, Scenario); 30] = [
         ("faulty ID tokens", refusals::faulty_id_token_is_refused),
         ("faulty workload JWTs", refusals::faulty_workload_jwt_is_refused),
         ("state", refusals::callback_needs_the_state_and_cookie_of_its_login),
@@ -163,6 +171,11 @@ fn logins_through_a_mock_provider() -> Result<()> {
         ("email", refusals::email_rule_needs_a_verified_address_of_its_domain),
         ("next", refusals::login_never_leads_to_another_site),
         ("error page", refusals::provider_error_is_shown_as_text),
+        ("response issuer", refusals::response_must_name_its_issuer),
+        ("another account", refusals::refused_person_can_choose_another_account),
+        ("Back button", sessions::finished_login_leads_to_the_web_ui),
+        ("new address", sessions::subject_is_revoked_under_all_its_addresses),
+        ("audiences", providers::id_token_can_have_further_audiences),
         ("nodes", sessions::login_and_session_span_nodes),
         ("tabs", sessions::logins_in_two_tabs_both_finish),
         ("revocation", sessions::session_and_subject_can_be_revoked),

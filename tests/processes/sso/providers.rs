@@ -253,6 +253,7 @@ pub(crate) fn special_entries(mock: &MockProvider) -> String {
             &format!("jwks_url = \"{own_key}/keys?appid=CLIENT_ID\""),
         )
         + &provider_entry(mock, "id-in-body", "")
+        + &provider_entry(mock, "lenient", "require_iss = false\ntrusted_audiences = ['project']")
         + &workload
 }
 
@@ -278,4 +279,21 @@ pub(crate) fn keys_come_from_an_api_server(site: &Site, mock: &MockProvider) -> 
         .post("/v1/sso/exchange", &json!({"jwt": jwt}))?
         .require(200, "secret")
         .map(drop)
+}
+
+/// Zitadel lists the project and all its applications as audiences.
+pub(crate) fn id_token_can_have_further_audiences(site: &Site, mock: &MockProvider) -> Result<()> {
+    let project = json!({"aud": ["another-app", CLIENT_ID, "project"], "azp": CLIENT_ID});
+    let cases = [(project, Ok("operate")), (json!({"aud": [CLIENT_ID]}), Ok("operate"))];
+    check_logins((site, mock), "corp", &person("alice"), &cases)?;
+    let trusted = json!({"aud": ["project", CLIENT_ID]});
+    check_logins((site, mock), "lenient", &person("alice"), &[(trusted, Ok("operate"))])?;
+    for changes in [
+        json!({"aud": ["project", CLIENT_ID, "another-app"]}),
+        json!({"aud": ["project", CLIENT_ID], "azp": "project"}),
+    ] {
+        let claims = merged(&person("alice"), &changes);
+        Client::new(site).try_login(mock, "lenient", &claims)?.require(401, "azp")?;
+    }
+    Ok(())
 }

@@ -5,7 +5,9 @@ use serde_json::{Value, json};
 use url::Url;
 
 use crate::sso::client::{Client, encode};
-use crate::sso::mock::{CLIENT_SECRET, FIRST_KEY, MockProvider, SECOND_KEY, Signature, jwt};
+use crate::sso::mock::{
+    CLIENT_ID, CLIENT_SECRET, FIRST_KEY, MockProvider, SECOND_KEY, Signature, jwt,
+};
 use crate::sso::{Site, merged, person, providers};
 
 const WRONG_STATE: &str = "does not belong to a login in this browser";
@@ -70,6 +72,9 @@ pub(crate) fn faulty_id_token_is_refused(site: &Site, mock: &MockProvider) -> Re
     let mut faults = Fault::all(mock)?;
     faults.push((Fault::Claims(json!({"nonce": other_nonce})), "nonce"));
     faults.push((Fault::Claims(json!({"nonce": null})), "nonce"));
+    faults.push((Fault::Claims(json!({"iat": null})), "iat"));
+    faults.push((Fault::Claims(json!({"iat": "today"})), "not valid"));
+    faults.push((Fault::Claims(json!({"aud": [CLIENT_ID, "other"]})), "trusted_audiences"));
     for (fault, text) in faults {
         let mut client = Client::new(site);
         let login = client.start_login("corp", "/")?;
@@ -239,5 +244,38 @@ pub(crate) fn provider_error_is_shown_as_text(site: &Site, _: &MockProvider) -> 
     let page = client.refused(&callback, 401, "the provider refused the login")?;
     let is_html = page.header("content-type").is_some_and(|it| it.starts_with("text/html"));
     ensure!(is_html && !page.body.contains("<img"), "{page:?}");
+    Ok(())
+}
+
+pub(crate) fn response_must_name_its_issuer(site: &Site, mock: &MockProvider) -> Result<()> {
+    let named = |provider| format!("&iss={}", encode(&mock.issuer(provider)));
+    let mut client = Client::new(site);
+    let callback = client.start_login("corp", "/")?.callback(mock, &person("alice"))?;
+    client.clone().refused(&callback.replace(&named("corp"), ""), 401, "require_iss")?;
+    client.clone().refused(&callback.replace(&named("corp"), &named("brief")), 401, "issuer")?;
+    client.admitted(&callback)?;
+
+    let started = client.post("/v1/sso/start", &json!({"provider": "corp"}))?.json()?;
+    let body = json!({"provider": "corp", "code": "any", "verifier": started["verifier"]});
+    client.post("/v1/sso/exchange", &body)?.require(401, "require_iss").map(drop)
+}
+
+pub(crate) fn refused_person_can_choose_another_account(
+    site: &Site,
+    mock: &MockProvider,
+) -> Result<()> {
+    let visitor = json!({"sub": "visitor"});
+    for (provider, prompt) in [("corp", "login"), ("named", "select_account")] {
+        let mut client = Client::new(site);
+        client.headers.push("accept: text/html".to_owned());
+        let login = client.start_login(provider, "/tasks?a=\"b\"")?;
+        ensure!(login.parameter("prompt").is_empty(), "a first login has a prompt");
+        let page = client.refused(&login.callback(mock, &visitor)?, 403, "another account")?;
+        let link = page.body.split('"').find(|it| it.starts_with("/v1/sso/login"));
+        let login = client.follow_to_provider(&link.context("no link")?.replace("&amp;", "&"))?;
+        ensure!(login.parameter("prompt") == prompt, "{provider} does not get {prompt}");
+        let response = client.admitted(&login.callback(mock, &person("alice"))?)?;
+        ensure!(response.header("location") == Some("/tasks?a=\"b\""), "{response:?}");
+    }
     Ok(())
 }

@@ -1,6 +1,8 @@
 //! Logs in to the web UI and the CLI with a real browser, through `oidc-provider` from npm. The
 //! provider is at `localhost` and DTask at `127.0.0.1`, which are different sites for a browser.
 
+mod proxy;
+
 use std::net::TcpStream;
 use std::process::{Child, Command};
 
@@ -132,6 +134,7 @@ fn logins_through_a_real_provider() -> Result<()> {
     for (name, step) in [
         ("refusal", person_without_a_rule_is_refused as fn(&Fixture) -> Result<()>),
         ("login", login_returns_to_the_requested_page),
+        ("Back button", finished_login_leads_to_the_web_ui_from_the_provider),
         ("role", group_gives_a_role_and_the_audit_log_names_the_person),
         ("logout", cookie_is_no_token_and_ends_at_logout),
         ("ended session", ended_session_keeps_an_open_form),
@@ -154,6 +157,10 @@ fn person_without_a_rule_is_refused(fixture: &Fixture) -> Result<()> {
     fixture.shows("body", "no rule admits")?;
     ensure!(fixture.session_cookie()?.is_none(), "a refused login set the cookie");
     fixture.check_accessibility()?;
+    fixture.browser.click("a", "Log in with another account")?;
+    fixture.browser.until("the provider's page", "return location.hostname === 'localhost'")?;
+    fixture.browser.click("a", "bob")?;
+    fixture.shows("body", "no rule admits")?;
     // The page offers a way back, and nothing starts another login by itself.
     fixture.browser.click("a", "")?;
     fixture.shows(".login", BUTTON)
@@ -171,6 +178,17 @@ fn login_returns_to_the_requested_page(fixture: &Fixture) -> Result<()> {
     fixture.browser.click("button.account", "")?;
     fixture.shows("#account", &format!("Logged in as {ALICE} Role: operate Session ends"))?;
     fixture.check_accessibility()
+}
+
+/// After the Back button, a provider repeats its response. That navigation comes from another site,
+/// so it lacks the session's cookie.
+fn finished_login_leads_to_the_web_ui_from_the_provider(fixture: &Fixture) -> Result<()> {
+    let Fixture { site, browser, .. } = fixture;
+    browser.navigate(&format!("{}/v1/sso/login", site.url()))?;
+    browser.until("the provider's page", "return location.hostname === 'localhost'")?;
+    browser.run(&format!("location = '{}/v1/sso/callback?code=used&state=used'", site.url()))?;
+    browser.until("the web UI", "return location.pathname === '/'")?;
+    fixture.shows("main", "Upcoming runs")
 }
 
 fn group_gives_a_role_and_the_audit_log_names_the_person(fixture: &Fixture) -> Result<()> {
@@ -241,6 +259,7 @@ fn cli_logs_in_through_the_browser(fixture: &Fixture) -> Result<()> {
     let log_in_as = |account: &str| -> Result<(bool, String)> {
         let log = site.path(&format!("login-{account}.log"));
         let line = format!("login {} --ca {} --no-browser", site.url(), site.path("ca.pem"));
+        let line = if account == "alice" { line + " --other-account" } else { line };
         std::fs::write(&log, "")?;
         let mut login = Process(spawn(site.user(&line), log.as_ref())?);
         let address = site.cluster.until("the address to open", PATIENCE, |_| {
@@ -249,6 +268,7 @@ fn cli_logs_in_through_the_browser(fixture: &Fixture) -> Result<()> {
             let mut words = lines.split_whitespace();
             Ok(words.find(|it| it.starts_with("http://localhost:")).map(str::to_owned))
         })?;
+        ensure!(address.contains("prompt=login") == (account == "alice"), "{address}");
         browser.navigate(&address)?;
         browser.click("a", account)?;
         let status =
@@ -258,6 +278,7 @@ fn cli_logs_in_through_the_browser(fixture: &Fixture) -> Result<()> {
     let file = site.cluster.folder().join("config/dtask/login.access");
     let (succeeded, output) = log_in_as("bob")?;
     ensure!(!succeeded && output.contains("no rule admits") && !file.exists(), "{output}");
+    ensure!(output.contains("--other-account"), "the refusal has no hint: {output}");
     let (succeeded, output) = log_in_as("alice")?;
     ensure!(succeeded && output.contains(ALICE), "{output}");
 

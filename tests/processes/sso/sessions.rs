@@ -207,3 +207,38 @@ pub(crate) fn rotated_key_replaces_the_old_one(site: &Site, mock: &MockProvider)
     ensure!(earlier.status()? == 200, "the rotation ended a session");
     Ok(())
 }
+
+pub(crate) fn subject_is_revoked_under_all_its_addresses(
+    site: &Site,
+    mock: &MockProvider,
+) -> Result<()> {
+    let mut colleague = Client::new(site);
+    colleague.log_in(mock, "corp", &person("alice"))?;
+    let (earlier, unverified) =
+        (json!({"email": "before@example.com"}), json!({"email_verified": false}));
+    for subject in ["corp:ann@example.com", "corp:id-ann"] {
+        let mut clients = [(); 3].map(|()| Client::new(site));
+        for (client, changes) in clients.iter_mut().zip([&earlier, &unverified, &json!({})]) {
+            client.log_in(mock, "corp", &merged(&person("ann"), changes))?;
+        }
+        site.admin(&format!("token revoke --subject {subject}"))?;
+        let left = site.admin("token sessions")?;
+        ensure!(
+            !["corp:before@", "corp:id-ann", "corp:ann@"].iter().any(|it| left.contains(it)),
+            "{left}"
+        );
+        clients.iter_mut().try_for_each(|client| client.wait_for_status(401))?;
+    }
+    colleague.wait_for_status(200)
+}
+
+pub(crate) fn finished_login_leads_to_the_web_ui(site: &Site, mock: &MockProvider) -> Result<()> {
+    let mut client = Client::new(site);
+    client.headers.push("accept: text/html".to_owned());
+    let callback = client.start_login("corp", "/tasks")?.callback(mock, &person("alice"))?;
+    client.admitted(&callback)?;
+    let again = client.get(&callback)?.require(303, "")?;
+    ensure!(again.header("location") == Some("/"), "{again:?}");
+    client.post("/v1/logout", &json!({}))?.require(204, "")?;
+    client.refused(&callback, 400, "Login failed").map(drop)
+}

@@ -30,7 +30,7 @@ use crate::show::times;
 
 /// A node may need several requests to the provider, of up to 10 s each.
 const REQUEST_MAX: Duration = Duration::from_secs(60);
-/// How often a request is sent, a second apart, during an election or a burst of logins.
+/// How often a request is sent, a second apart, during an election, a restart or a burst of logins.
 const ATTEMPTS_MAX: u32 = 30;
 /// How long a login waits to revoke the session that it replaces, whose cluster may be gone.
 const REPLACED_WAIT: Duration = Duration::from_secs(5);
@@ -60,6 +60,9 @@ pub(crate) struct LoginArgs {
     /// Print the address of the login page without opening a browser
     #[arg(long)]
     no_browser: bool,
+    /// Ask the provider to let you choose another account than the one that is logged in there
+    #[arg(long)]
+    other_account: bool,
     /// Access file to write, or with --logout to delete [default: ~/.config/dtask/login.access]
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
@@ -87,9 +90,10 @@ impl LoginArgs {
                 .hint("pass the address of the web UI, such as https://dtask.example.com"));
             }
         };
-        let site = Site::new(&url, ca.as_deref())?;
+        let mut site = Site::new(&url, ca.as_deref())?;
         let request =
             ExchangeRequest { namespace: options.namespace.clone(), ..self.prove(&site).await? };
+        site.is_person = request.jwt.is_none();
         // A provider accepts a code only once.
         let attempts = if request.jwt.is_some() { ATTEMPTS_MAX } else { 1 };
         let Exchanged { secret, session, authority, servers } =
@@ -140,8 +144,8 @@ impl LoginArgs {
             }
             return Ok(ExchangeRequest { jwt: Some(jwt), provider, ..Default::default() });
         }
-        let login: Started =
-            site.call("v1/sso/start", &StartRequest { provider }, ATTEMPTS_MAX).await?;
+        let start = StartRequest { provider, other_account: self.other_account };
+        let login: Started = site.call("v1/sso/start", &start, ATTEMPTS_MAX).await?;
         let mut reply = browser::authorize(&login, !self.no_browser).await?;
         let (code, iss) = (reply.remove("code"), reply.remove("iss"));
         if code.is_none() {
@@ -190,6 +194,8 @@ async fn revoke(
 struct Site {
     url: Url,
     tls: TlsConnector,
+    /// Whether the requests finish a person's login.
+    is_person: bool,
 }
 
 impl Site {
@@ -200,7 +206,7 @@ impl Site {
                 .hint("use https://HOST[:PORT], such as https://dtask.example.com")
         })?;
         let tls = tls_connector_for(ca).map_err(|why| Failure::usage(format!("--ca: {why}")))?;
-        Ok(Self { url, tls })
+        Ok(Self { url, tls, is_person: false })
     }
 
     async fn call<T: DeserializeOwned>(
@@ -234,14 +240,37 @@ impl Site {
             if (200..300).contains(&status) {
                 return Ok(reply);
             }
-            let error = problem(&reply).filter(|it| !it.is(Reason::NotFound));
-            let error = error.ok_or_else(|| self.not_dtask())?;
-            let passing = [Reason::QueueFull, Reason::NoLeader, Reason::OutcomeUnknown];
+            let (failure, is_temporary) = self.failure(status, &reply);
             attempts -= 1;
-            if attempts == 0 || !passing.into_iter().any(|reason| error.is(reason)) {
-                return Err(error.into());
+            if attempts == 0 || !is_temporary {
+                return Err(failure);
             }
             tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+    }
+
+    /// Explains an error response of a node or of a proxy, and says whether a retry can succeed.
+    fn failure(&self, status: u16, body: &[u8]) -> (Failure, bool) {
+        let returned = format!("{} returned the status {status}", self.url);
+        match (problem(body), status) {
+            (_, 404) | (None, 405) => (self.not_dtask(), false),
+            (Some(error), _) if self.is_person && error.is(Reason::Forbidden) => {
+                let hint = "to log in with another account, pass --other-account";
+                (Failure::from(error).hint(hint), false)
+            }
+            (Some(error), _) => {
+                let temporary = [Reason::QueueFull, Reason::NoLeader, Reason::OutcomeUnknown];
+                let is_temporary = temporary.into_iter().any(|reason| error.is(reason));
+                (error.into(), is_temporary)
+            }
+            (None, 429 | 502..=504) => {
+                let hint = "try again; if that fails, check that the proxy can reach a node";
+                (Failure::new(code::UNREACHABLE, returned).hint(hint), true)
+            }
+            (None, _) => {
+                let hint = "the response is not from DTask; check the address and any proxy";
+                (Failure::new(code::REFUSED, returned).hint(hint), false)
+            }
         }
     }
 

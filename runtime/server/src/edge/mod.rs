@@ -3,7 +3,7 @@
 //! `listener` accepts connections, `tls` encrypts them, and `connections` limits them. `authn`
 //! identifies the caller and `authz` decides what it may do; the result is a `context`. `account`
 //! and `quota` limit the memory that one caller can use, and `gate` and `turns` divide time. `sso`
-//! verifies the logins that lead to sessions.
+//! verifies the logins that lead to sessions, and `users` relates sessions to users.
 //!
 //! Overload handling is frozen: fix its faults, but add no defense against hostile clients, which
 //! need separate clusters (decision 59).
@@ -26,3 +26,4 @@ pub mod sso;
 #[cfg_attr(madsim, path = "tls/simulated.rs")]
 pub mod tls;
 pub(crate) mod turns;
+pub(crate) mod users;

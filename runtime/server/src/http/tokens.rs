@@ -24,6 +24,7 @@ use crate::convert::grant::view;
 use crate::edge::authn::{COOKIE, cookies, local, presented_hash};
 use crate::edge::context::TokenIdentity;
 use crate::edge::listener::{generate_token, sha256};
+use crate::edge::users::Proof;
 use crate::service::{Api, op};
 
 /// A login with an access token lasts for a working day.
@@ -104,7 +105,8 @@ async fn replicated_cookie(
     let end = when::now() + COOKIE_LIFETIME;
     let expires_at = Some(holder.grant.expires_at.unwrap_or(end).min(end).as_micros());
     let grant = v1::CreateTokenRequest { name, role, types, queues, expires_at, children: false };
-    let created = state.service.log_in(grant, SessionKind::Browser, holder.principal.hash);
+    let created =
+        state.service.log_in(grant, SessionKind::Browser, Proof::Token(holder.principal.hash));
     Ok(session_cookie(&created.await?))
 }
 

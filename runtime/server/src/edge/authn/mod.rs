@@ -38,6 +38,8 @@ pub struct Authenticator {
     local: local::LocalSessions,
     /// The new sessions of each subject, each of which adds an audit record. The leader counts all.
     pub(crate) logins: rate::LoginRate,
+    /// Held while a session is created in a table that is nearly full.
+    pub(crate) crowded_login: tokio::sync::Mutex<()>,
     /// Set when the node starts, if it has single sign-on.
     #[cfg(not(madsim))]
     pub(crate) sso: std::sync::OnceLock<super::sso::Sso>,
@@ -66,6 +68,7 @@ impl Authenticator {
             local: local::LocalSessions::default(),
             // The burst lets all jobs of a CI pipeline start together.
             logins: rate::LoginRate::new(100, Duration::from_secs(1)),
+            crowded_login: tokio::sync::Mutex::new(()),
             #[cfg(not(madsim))]
             sso: std::sync::OnceLock::new(),
         }

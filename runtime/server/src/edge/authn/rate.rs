@@ -25,13 +25,18 @@ impl LoginRate {
 
     /// Counts a login, or fails if `name` has had too many.
     pub(crate) fn count(&self, name: &str) -> Result<(), ApiError> {
-        self.count_at(name, Instant::now())
+        self.count_as(name, name)
     }
 
-    fn count_at(&self, name: &str, now: Instant) -> Result<(), ApiError> {
+    /// Like [`Self::count`] for the bucket `key`, which the error calls `name`.
+    pub(crate) fn count_as(&self, key: &str, name: &str) -> Result<(), ApiError> {
+        self.count_at(key, name, Instant::now())
+    }
+
+    fn count_at(&self, key: &str, name: &str, now: Instant) -> Result<(), ApiError> {
         let mut all = self.full_at.lock().unwrap_or_else(PoisonError::into_inner);
         all.retain(|_, full_at| *full_at > now);
-        let full_at = all.entry(name.into()).or_insert(now);
+        let full_at = all.entry(key.into()).or_insert(now);
         if *full_at + self.interval > now + self.interval * self.burst {
             let detail = format!("too many logins for {name}; try again in a few seconds");
             let error = ApiError::new(Code::ResourceExhausted, Reason::QueueFull, detail);
@@ -51,7 +56,7 @@ mod tests {
         let (rate, start) = (LoginRate::new(3, Duration::from_secs(1)), Instant::now());
         let allowed = |name, seconds| {
             let at = start + Duration::from_secs(seconds);
-            (0..10).filter(|_| rate.count_at(name, at).is_ok()).count()
+            (0..10).filter(|_| rate.count_at(name, name, at).is_ok()).count()
         };
         assert_eq!(
             [allowed("a", 0), allowed("b", 0), allowed("a", 1), allowed("a", 60)],

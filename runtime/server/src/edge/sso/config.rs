@@ -9,11 +9,11 @@ use dtask_client::net::http::{Url, tls_connector_for};
 use dtask_core::spec::qualify::check_namespace;
 use dtask_core::spec::text::parse_duration_ms;
 use serde::Deserialize;
-use tokio::sync::Semaphore;
 
 use super::Sso;
-use super::issuer::{ClientAuth, Issuer, KeySource, OidcClient, REDEMPTIONS_MAX};
+use super::issuer::{ClientAuth, Issuer, KeySource, OidcClient};
 use super::jwt::Keys;
+use super::redemptions::Redemptions;
 use super::rules::RuleEntry;
 use crate::edge::authn::rate::LoginRate;
 
@@ -50,6 +50,8 @@ struct IssuerEntry {
     label: Option<String>,
     scopes: Option<Vec<String>>,
     userinfo: Option<bool>,
+    require_iss: Option<bool>,
+    trusted_audiences: Option<Vec<String>>,
     audience: Option<String>,
     jwks_file: Option<PathBuf>,
     jwks_url: Option<String>,
@@ -105,7 +107,8 @@ impl Sso {
             url,
             cli_redirect,
             issuers,
-            attempts: LoginRate::new(200, Duration::from_millis(50)),
+            user_logins: LoginRate::new(100, Duration::from_secs(1)),
+            issuer_logins: LoginRate::new(200, Duration::from_millis(50)),
             warnings: LoginRate::new(1, Duration::from_secs(1)),
         })
     }
@@ -167,6 +170,8 @@ impl IssuerEntry {
             secret_file: secret(self.client_secret_file)?,
             scope: scopes.join(" "),
             userinfo: self.userinfo.unwrap_or(false),
+            require_iss: self.require_iss,
+            trusted_audiences: self.trusted_audiences.unwrap_or_default(),
         };
         if self.rule.is_empty() {
             return Err("it has no rule, so it would admit nobody".to_owned());
@@ -185,7 +190,7 @@ impl IssuerEntry {
             client: for_people.then_some(client),
             keys,
             cache: Default::default(),
-            redemptions: Semaphore::new(REDEMPTIONS_MAX),
+            redemptions: Redemptions::new(),
             warnings: LoginRate::new(1, Duration::from_secs(1)),
         })
     }
@@ -199,6 +204,8 @@ impl IssuerEntry {
             ("label", self.label.is_some(), true),
             ("scopes", self.scopes.is_some(), true),
             ("userinfo", self.userinfo.is_some(), true),
+            ("require_iss", self.require_iss.is_some(), true),
+            ("trusted_audiences", self.trusted_audiences.is_some(), true),
             ("audience", self.audience.is_some(), false),
             ("jwks_file", self.jwks_file.is_some(), false),
             ("bearer_token_file", self.bearer_token_file.is_some(), false),

@@ -10,14 +10,14 @@ use base64::engine::general_purpose::STANDARD;
 use dtask_client::api::{ApiError, Reason};
 use dtask_client::net::http::{TlsConnector, Url, fetch};
 use serde::Deserialize;
-use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep_until, timeout};
 use tonic::Code;
 
 use super::config::{is_loopback, read_keys, read_secret, secure_url};
 use super::jwt::{self, Claims, Keys, text};
-use super::refused_by_provider;
-use super::rules::{Rule, with_verified_email};
+use super::redemptions::Redemptions;
+use super::rules::{Rule, entries, with_verified_email};
+use super::{printable, refused_by_provider};
 use crate::edge::authn::rate::LoginRate;
 
 const REQUEST_MAX: Duration = Duration::from_secs(10);
@@ -26,8 +26,6 @@ const REQUEST_MAX: Duration = Duration::from_secs(10);
 const KEYS_AGE_MAX: Duration = Duration::from_secs(300);
 /// The shortest time between two fetches of the keys, which any client can cause.
 const FETCH_INTERVAL: Duration = Duration::from_secs(1);
-/// The requests to one provider's token and UserInfo endpoints that a node has open at once.
-pub(super) const REDEMPTIONS_MAX: usize = 32;
 const JSON: &str = "application/json";
 /// The Kubernetes API server produces only the second.
 const KEY_SET_TYPES: &str = "application/json, application/jwk-set+json";
@@ -46,7 +44,7 @@ pub(super) struct Issuer {
     pub(super) keys: KeySource,
     pub(super) tls: TlsConnector,
     pub(super) cache: Cache,
-    pub(super) redemptions: Semaphore,
+    pub(super) redemptions: Redemptions,
     /// Limits the log lines about its failures.
     pub(super) warnings: LoginRate,
 }
@@ -59,6 +57,10 @@ pub(super) struct OidcClient {
     pub(super) auth: Option<ClientAuth>,
     pub(super) scope: String,
     pub(super) userinfo: bool,
+    /// Whether a response must name its issuer. `None` to follow the discovery document.
+    pub(super) require_iss: Option<bool>,
+    /// The further audiences that an ID token without `azp` may have.
+    pub(super) trusted_audiences: Vec<String>,
 }
 
 /// Where a token request carries the client's secret.
@@ -123,36 +125,98 @@ impl Issuer {
         self.address_in(&published.metadata, key).map_err(|why| self.unusable(&why))
     }
 
+    /// The `prompt` parameter that lets a person choose another account. Every provider must
+    /// support `login`, while some refuse `select_account`. Google documents only the latter.
+    pub(super) async fn account_prompt(&self) -> Result<&'static str, ApiError> {
+        let published = self.recent().await?;
+        let supported = published.metadata.get("prompt_values_supported").map(entries);
+        let is_listed = supported.is_some_and(|all| all.iter().any(|it| it == "select_account"));
+        Ok(if is_listed || self.id == jwt::GOOGLE { "select_account" } else { "login" })
+    }
+
+    /// Checks the `iss` parameter of an authorization response. Otherwise one provider could obtain
+    /// a code that another has issued (RFC 9207, section 2.4).
+    pub(super) async fn check_response_issuer(
+        &self,
+        client: &OidcClient,
+        named: Option<&str>,
+    ) -> Result<(), ApiError> {
+        let published = self.recent().await?;
+        let promise = published.metadata.get("authorization_response_iss_parameter_supported");
+        let is_required = client.require_iss.unwrap_or(promise.is_some_and(|it| it == true));
+        let detail = match named {
+            Some(named) if named != self.id => format!("its issuer is not {}", self.id),
+            None if is_required => format!(
+                "it has no iss parameter; have the provider send one, or set require_iss = false \
+                 for the provider {}",
+                self.name
+            ),
+            Some(_) | None => return Ok(()),
+        };
+        let detail = format!("the provider's response is not valid: {detail}");
+        Err(ApiError::new(Code::Unauthenticated, Reason::Unauthenticated, detail))
+    }
+
     /// Redeems an authorization code, and returns the person's claims. `grant` has the parameters
-    /// of the token request that belong to this login.
+    /// of the token request that belong to this login, and `sender` names the client that sent it.
     pub(super) async fn redeem(
         &self,
         client: &OidcClient,
         grant: &[(&str, &str)],
         nonce: &str,
+        sender: &str,
     ) -> Result<Claims, ApiError> {
-        let turn = timeout(REQUEST_MAX, self.redemptions.acquire()).await;
-        let _turn = turn.map_err(|_| self.unusable("too many logins are waiting for it"))?;
+        let slot = timeout(REQUEST_MAX, self.redemptions.enter(sender)).await;
+        let slot = slot.map_err(|_| self.unusable("too many logins are waiting for it"))?;
         let tokens = self.request_tokens(client, grant).await?;
-        let id_token =
-            text(&tokens, "id_token").ok_or_else(|| self.unusable("it sent no ID token"));
+        self.identify(client, &tokens, nonce).await.inspect(|_| slot.release())
+    }
+
+    /// Returns the claims of the person for whom the provider has issued `tokens`.
+    async fn identify(
+        &self,
+        client: &OidcClient,
+        tokens: &Claims,
+        nonce: &str,
+    ) -> Result<Claims, ApiError> {
+        let id_token = text(tokens, "id_token").ok_or_else(|| self.unusable("it sent no ID token"));
         let claims = self.verify(id_token?).await?;
         if text(&claims, "nonce") != Some(nonce) {
             return Err(jwt::invalid("its nonce belongs to another login"));
         }
-        if text(&claims, "azp").is_some_and(|party| party != self.audience) {
-            return Err(jwt::invalid("its audience includes this client, but its azp is another"));
+        if !claims.get("iat").is_some_and(serde_json::Value::is_number) {
+            return Err(jwt::invalid("its claim iat is missing or malformed"));
         }
+        self.check_audiences(client, &claims)?;
         if !client.userinfo {
             return Ok(claims);
         }
         let url = self.endpoint("userinfo_endpoint").await?;
-        let body = self.get(&url, JSON, text(&tokens, "access_token")).await;
+        let body = self.get(&url, JSON, text(tokens, "access_token")).await;
         let more = body.and_then(|body| object(&url, &body)).map_err(|why| self.unusable(&why))?;
         if more.get("sub") != claims.get("sub") {
             return Err(self.unusable("its UserInfo response describes another user"));
         }
         Ok(with_verified_email(more).into_iter().chain(claims).collect())
+    }
+
+    /// Fails unless an ID token was issued to this client (OpenID Connect Core, section 3.1.3.7).
+    /// `azp` settles that, so a provider such as Zitadel can list all applications of a project.
+    fn check_audiences(&self, client: &OidcClient, claims: &Claims) -> Result<(), ApiError> {
+        let mut audiences = claims.get("aud").into_iter().flat_map(entries);
+        let trusted = || client.trusted_audiences.iter().chain([&self.audience]);
+        match (text(claims, "azp"), audiences.find(|it| !trusted().any(|own| *it == own))) {
+            (Some(party), _) if party != self.audience => {
+                Err(jwt::invalid("its audience includes this client, but its azp is another"))
+            }
+            (None, Some(other)) => Err(jwt::invalid(format!(
+                "it has no azp, and the further audience {}; if you trust that audience, add it to \
+                 trusted_audiences of the provider {}",
+                printable(&other.to_string()),
+                self.name
+            ))),
+            (Some(_), _) | (None, None) => Ok(()),
+        }
     }
 
     async fn request_tokens(

@@ -8,6 +8,7 @@ mod config;
 mod issuer;
 mod jwt;
 pub mod messages;
+mod redemptions;
 mod rules;
 #[cfg(test)]
 mod tests;
@@ -21,10 +22,11 @@ use tonic::Code;
 
 use self::issuer::{Issuer, OidcClient};
 use self::jwt::Claims;
-use self::messages::Started;
+use self::messages::{StartRequest, Started};
 pub(crate) use self::rules::Purpose;
 use super::authn::rate::LoginRate;
 use super::listener::{generate_token, sha256};
+use super::users::user_hash;
 
 /// The issuers that a node trusts.
 pub(crate) struct Sso {
@@ -32,8 +34,9 @@ pub(crate) struct Sso {
     pub(crate) url: Option<Url>,
     cli_redirect: String,
     issuers: Vec<Issuer>,
-    /// Limits the signature checks and requests that unauthenticated clients cause, by issuer.
-    attempts: LoginRate,
+    /// The admitted logins of each user, whose subject can change, and of each issuer.
+    user_logins: LoginRate,
+    issuer_logins: LoginRate,
     warnings: LoginRate,
 }
 
@@ -44,6 +47,16 @@ pub(crate) struct Callback<'a> {
     pub(crate) verifier: &'a str,
     /// The issuer that the response names, if any.
     pub(crate) iss: Option<&'a str>,
+    /// Tells the client that sent the response from other clients.
+    pub(crate) sender: &'a str,
+}
+
+/// A login that a rule has admitted.
+pub(crate) struct Admitted {
+    /// The session's permissions. The name is its subject.
+    pub(crate) grant: v1::CreateTokenRequest,
+    /// The hash of the `sub` claim.
+    pub(crate) user: String,
 }
 
 impl Sso {
@@ -58,6 +71,11 @@ impl Sso {
         self.issuers.iter().any(|issuer| Some(&*issuer.name) == prefix)
     }
 
+    /// The `iss` claim of the provider or workload issuer with this name.
+    pub(crate) fn issuer_id(&self, name: &str) -> Option<&str> {
+        self.issuers.iter().find(|it| it.name == name).map(|it| &*it.id)
+    }
+
     /// Logs a refused login, unless that would flood the log.
     pub(crate) fn report(&self, error: &ApiError) {
         if self.warnings.count("").is_ok() {
@@ -68,11 +86,15 @@ impl Sso {
     /// Begins a person's login.
     pub(crate) async fn start(
         &self,
-        provider: Option<&str>,
+        StartRequest { provider, other_account }: &StartRequest,
         purpose: Purpose<'_>,
     ) -> Result<Started, ApiError> {
-        let (issuer, client) = self.provider(provider)?;
+        let (issuer, client) = self.provider(provider.as_deref())?;
         let mut url = issuer.endpoint("authorization_endpoint").await?;
+        if *other_account {
+            let prompt = issuer.account_prompt().await?;
+            url.query_pairs_mut().append_pair("prompt", prompt);
+        }
         let random = generate_token();
         let random = random.ok_or_else(|| ApiError::internal("cannot generate a random number"))?;
         let verifier = derive("verifier", &random);
@@ -93,17 +115,15 @@ impl Sso {
     /// Finishes a person's login, and returns the subject and permissions of the session.
     pub(crate) async fn finish(
         &self,
-        Callback { provider, code, verifier, iss }: Callback<'_>,
+        Callback { provider, code, verifier, iss, sender }: Callback<'_>,
         purpose: Purpose<'_>,
-    ) -> Result<v1::CreateTokenRequest, ApiError> {
+    ) -> Result<Admitted, ApiError> {
         let (issuer, client) = self.provider(provider)?;
-        // Otherwise one provider could obtain a code that another has issued (RFC 9207).
-        if iss.is_some_and(|named| named != issuer.id) {
-            return Err(jwt::invalid(format!("the response's issuer is not {}", issuer.id)));
-        }
+        issuer.check_response_issuer(client, iss).await?;
         let redirect = self.redirect(purpose);
         let grant = [("code", code), ("code_verifier", verifier), ("redirect_uri", &redirect)];
-        admit(issuer, &issuer.redeem(client, &grant, &derive("nonce", verifier)).await?, purpose)
+        let claims = issuer.redeem(client, &grant, &derive("nonce", verifier), sender).await?;
+        self.admit(issuer, &claims, purpose)
     }
 
     /// Verifies a workload's JWT, and returns the subject and permissions of the session.
@@ -112,7 +132,7 @@ impl Sso {
         name: Option<&str>,
         jwt: &str,
         purpose: Purpose<'_>,
-    ) -> Result<v1::CreateTokenRequest, ApiError> {
+    ) -> Result<Admitted, ApiError> {
         let claims = jwt::unverified_claims(jwt)?;
         let workloads = self.issuers.iter().filter(|issuer| issuer.client.is_none());
         let trusted = Vec::from_iter(workloads.filter(|it| jwt::is_from(&claims, &it.id)));
@@ -120,21 +140,39 @@ impl Sso {
             let named = printable(jwt::text(&claims, "iss").unwrap_or_default());
             return Err(jwt::invalid(format!("no [[workload]] has its issuer, `{named}`")));
         }
-        let issuer = self.choose(&trusted, name)?;
-        admit(issuer, &issuer.verify(jwt).await?, purpose)
+        let issuer = Self::choose(&trusted, name)?;
+        self.admit(issuer, &issuer.verify(jwt).await?, purpose)
+    }
+
+    /// Applies the rules and the rate limits to verified claims. Only admitted logins count, and
+    /// the user's smaller limit comes first, so that no client or user can use up the issuer's.
+    fn admit(
+        &self,
+        issuer: &Issuer,
+        claims: &Claims,
+        purpose: Purpose<'_>,
+    ) -> Result<Admitted, ApiError> {
+        let name = rules::subject(&issuer.name, issuer.name_claim.as_deref(), claims);
+        let rule = rules::select(&issuer.rules, claims, &name, purpose)?;
+        let user = user_hash(jwt::text(claims, "sub").unwrap_or_default());
+        self.user_logins.count_as(&format!("{}:{user}", issuer.name), &name)?;
+        self.issuer_logins.count(&issuer.name)?;
+        let expires_at = Some((when::now() + issuer.lifetime).as_micros());
+        let grant = v1::CreateTokenRequest { name, expires_at, ..rule.request.clone() };
+        Ok(Admitted { grant, user })
     }
 
     fn provider(&self, name: Option<&str>) -> Result<(&Issuer, &OidcClient), ApiError> {
         let providers = Vec::from_iter(self.issuers.iter().filter(|it| it.client.is_some()));
-        let issuer = self.choose(&providers, name)?;
+        let issuer = Self::choose(&providers, name)?;
         Ok((issuer, issuer.client.as_ref().expect("only providers were candidates")))
     }
 
-    /// Returns the candidate with this name, or the only one, and counts a login attempt there.
-    fn choose<'a>(&self, all: &[&'a Issuer], name: Option<&str>) -> Result<&'a Issuer, ApiError> {
+    /// Returns the candidate with this name, or the only one.
+    fn choose<'a>(all: &[&'a Issuer], name: Option<&str>) -> Result<&'a Issuer, ApiError> {
         let is_meant = |it: &&&Issuer| name.map_or(all.len() == 1, |name| it.name == name);
         if let Some(issuer) = all.iter().find(is_meant) {
-            return self.attempts.count(&issuer.name).map(|()| *issuer);
+            return Ok(issuer);
         }
         let hint = match Vec::from_iter(all.iter().map(|it| &*it.name)).join(", ") {
             names if names.is_empty() => "add a [[provider]] to the nodes' --sso file".to_owned(),
@@ -157,17 +195,6 @@ impl std::fmt::Debug for Sso {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_list().entries(self.issuers.iter().map(|issuer| &issuer.name)).finish()
     }
-}
-
-fn admit(
-    issuer: &Issuer,
-    claims: &Claims,
-    purpose: Purpose<'_>,
-) -> Result<v1::CreateTokenRequest, ApiError> {
-    let name = rules::subject(&issuer.name, issuer.name_claim.as_deref(), claims);
-    let rule = rules::select(&issuer.rules, claims, &name, purpose)?;
-    let expires_at = Some((when::now() + issuer.lifetime).as_micros());
-    Ok(v1::CreateTokenRequest { name, expires_at, ..rule.request.clone() })
 }
 
 /// The `state` parameter of the login with this PKCE verifier.

@@ -14,7 +14,7 @@ use tonic::Code;
 
 use super::jwt::{Claims, GOOGLE, text};
 use crate::convert::grant::requested_grant;
-use crate::edge::listener::sha256;
+use crate::edge::users::user_hash;
 
 /// Claims that do not tell the users of an issuer apart.
 const SHARED_CLAIMS: [&str; 7] = ["iss", "aud", "azp", "email_verified", "typ", "ver", "token_use"];
@@ -146,7 +146,7 @@ fn is_pattern(value: &str) -> bool {
     !fixed.is_empty() && !fixed.contains('*')
 }
 
-fn entries(value: &Value) -> &[Value] {
+pub(super) fn entries(value: &Value) -> &[Value] {
     value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice)
 }
 
@@ -199,7 +199,7 @@ pub(super) fn subject(issuer: &str, name_claim: Option<&str>, claims: &Claims) -
     if is_unique && name.len() <= NAME_CHARS_MAX {
         return format!("{issuer}:{name}");
     }
-    format!("{issuer}:{name:.NAME_CHARS_MAX$}~{}", hex::encode(&sha256(id)[..8]))
+    format!("{issuer}:{name:.NAME_CHARS_MAX$}~{}", user_hash(id))
 }
 
 /// The rule that admits `subject`.

@@ -32,8 +32,8 @@ fn outcome(rules: &[&str], mut claims: Value, purpose: Purpose<'_>) -> String {
     let sso = Sso::parse(&file(ISSUER, "", rules), Path::new("")).expect("the file is valid");
     claims["sub"] = "u1".into();
     let claims = rules::with_verified_email(serde_json::from_value(claims).expect("an object"));
-    match admit(&sso.issuers[0], &claims, purpose) {
-        Ok(grant) => format!("{:?} {:?}", grant.role(), grant.queues),
+    match sso.admit(&sso.issuers[0], &claims, purpose) {
+        Ok(Admitted { grant, .. }) => format!("{:?} {:?}", grant.role(), grant.queues),
         Err(error) => error.0.detail,
     }
 }
@@ -240,7 +240,7 @@ async fn rotated_key_works_at_once_and_replaces_the_old_one() {
     let sso = Sso::read(&folder.path().join("sso.toml")).expect("the file is valid");
     let exchange = async |signer: &Signer| {
         let grant = sso.exchange(None, &signer.jwt("ES256", &json!({})), Purpose::Any).await;
-        grant.map_or_else(|error| error.0.detail, |grant| grant.name)
+        grant.map_or_else(|error| error.0.detail, |it| it.grant.name)
     };
     assert_eq!(exchange(&old).await, "ci:job");
     write("keys", new.jwks());

@@ -4,27 +4,44 @@
 use dtask_client::api::{ApiError, Reason, when};
 use dtask_core::api::{Mutation, Request};
 use dtask_core::grant::{Session, SessionKind, TokenGrant};
-use dtask_core::member::LEVEL_3;
+use dtask_core::limits::SESSIONS_MAX;
+use dtask_core::member::{LEVEL_3, LEVEL_4};
 use dtask_proto::v1;
 use futures_util::future::try_join_all;
+use tokio::sync::MutexGuard;
 use tonic::Code;
 
 use crate::convert::grant::{requested_grant, view};
 use crate::edge::context::{Caller, RequestContext};
 use crate::edge::listener;
+use crate::edge::users::{self, Proof};
 use crate::service::replies::Applied;
 use crate::service::{Api, NotServed, Service, op};
+
+/// From this many sessions on, logins take turns, so that one cannot take the place that another
+/// has freed. The margin is for the logins that are already in progress.
+const CROWDED: usize = SESSIONS_MAX - 500;
 
 impl Service {
     /// Creates a session for a login that this node has verified. The grant's name is the subject.
     pub(crate) async fn log_in(
         self: &std::sync::Arc<Self>,
-        grant: v1::CreateTokenRequest,
+        mut grant: v1::CreateTokenRequest,
         kind: SessionKind,
-        parent: Option<[u8; 32]>,
+        proof: Proof,
     ) -> Result<v1::CreateTokenResponse, ApiError> {
         let api = self.api(RequestContext::new(Caller::ClusterKey));
         api.require_level_3("logging in").await?;
+        let parent = match proof {
+            Proof::Token(hash) => hash,
+            Proof::User(user) => {
+                // A leader of 0.3.0 would take the user's hash for a part of the subject.
+                if api.cluster().await?.level >= LEVEL_4 {
+                    grant.name = format!("{}#{user}", grant.name);
+                }
+                None
+            }
+        };
         let request = v1::CreateSessionRequest {
             grant: Some(grant),
             kind: kind.name().to_owned(),
@@ -75,8 +92,13 @@ impl Api {
         let (Some(asked), Some(kind)) = (&request.grant, kind) else {
             return Err(ApiError::internal("a node asked for a malformed session").into());
         };
-        let (subject, authenticator) = (&asked.name, self.status.authenticator());
+        let authenticator = self.status.authenticator();
         let parent = request.parent.as_deref().map(hash_of).transpose()?;
+        // Only an access token's name can contain a `#` of its own.
+        let (subject, prefix) = match asked.name.split_once('#').filter(|_| parent.is_none()) {
+            Some((subject, _)) => (subject, format!("{}-", asked.name)),
+            None => (&*asked.name, format!("{}#", asked.name)),
+        };
         if parent.is_none() && authenticator.has_grant(subject) {
             let detail = format!(
                 "an access token is named {subject}, so the audit log could not tell it from this \
@@ -85,11 +107,46 @@ impl Api {
             return Err(ApiError::new(Code::PermissionDenied, Reason::Forbidden, detail).into());
         }
         authenticator.logins.count(subject)?;
-        let session = Some(Box::new(Session { kind, subject: subject.as_str().into(), parent }));
+        let session = Session { kind, subject: subject.into(), parent };
         let random = listener::generate_token().map(|it| listener::sha256(&it));
-        let name = format!("{subject}#{}", hex::encode(&random.unwrap_or_default()[..8]));
-        let grant = |hash| Ok(TokenGrant { hash, session, ..requested_grant(asked)? });
+        let name = prefix + &hex::encode(&random.unwrap_or_default()[..8]);
+        let grant =
+            requested_grant(&v1::CreateTokenRequest { name: subject.to_owned(), ..asked.clone() })?;
+        let _turn = self.make_room_for(&name, &session).await?;
+        let grant = |hash| Ok(TokenGrant { hash, session: Some(Box::new(session)), ..grant });
         self.issue_secret(&name, grant, || ApiError::busy("the session's name is taken")).await
+    }
+
+    /// If the session table is full, ends a session of its largest holder. The guard reserves the
+    /// free place.
+    async fn make_room_for(
+        &self,
+        name: &str,
+        session: &Session,
+    ) -> Result<Option<MutexGuard<'_, ()>>, NotServed> {
+        let authenticator = self.status.authenticator();
+        let (grants, now) = (authenticator.grants(), when::now());
+        if grants.values().filter(|it| it.session.is_some() && it.is_valid(now)).count() < CROWDED {
+            return Ok(None);
+        }
+        drop(grants);
+        let turn = authenticator.crowded_login.lock().await;
+        self.read_barrier().await?;
+        let grants = authenticator.grants();
+        if let Some(displaced) = users::displaced_by(&grants, (name, session), when::now()) {
+            self.remove_grant(displaced).await?;
+            tracing::warn!(displaced, "the session table is full, so a login has ended a session");
+        }
+        Ok(Some(turn))
+    }
+
+    /// The `iss` claim of the issuer with this name, or the name if this node has no such issuer.
+    fn issuer_id(&self, name: &str) -> String {
+        #[cfg(not(madsim))]
+        if let Some(id) = self.status.authenticator().sso.get().and_then(|it| it.issuer_id(name)) {
+            return id.to_owned();
+        }
+        name.to_owned()
     }
 
     /// The session revokes itself, so that the audit log names its subject.
@@ -114,24 +171,23 @@ impl Api {
     ) -> Result<v1::ListSessionsResponse, ApiError> {
         self.read_barrier().await?;
         let (grants, now) = (self.status.authenticator().grants(), when::now());
+        let selected = users::sessions_of(&grants, &request.subject, |it| self.issuer_id(it));
         let sessions = grants.iter().filter_map(|(name, grant)| {
             let session = grant.session.as_deref().filter(|_| grant.is_valid(now))?;
             let v1::AccessToken { name, role, types, queues, created_at, expires_at, .. } =
                 view(name, grant);
             let (subject, kind) = (session.subject.to_string(), session.kind.name().to_owned());
             let expires_at = expires_at?;
-            (request.subject.is_empty() || belongs_to(session, &request.subject)).then_some(
-                v1::LoginSession {
-                    name,
-                    subject,
-                    kind,
-                    role,
-                    types,
-                    queues,
-                    created_at,
-                    expires_at,
-                },
-            )
+            (request.subject.is_empty() || selected.contains(&*name)).then_some(v1::LoginSession {
+                name,
+                subject,
+                kind,
+                role,
+                types,
+                queues,
+                created_at,
+                expires_at,
+            })
         });
         Ok(v1::ListSessionsResponse { sessions: sessions.collect() })
     }
@@ -160,15 +216,6 @@ impl Api {
         let mutation = Mutation::SetTokenGrant { name: name.into(), pass: None };
         self.ask::<Applied>(Request::Mutate(mutation)).await.map(drop)
     }
-}
-
-/// The subjects `ISSUER:NAME~HASH` of one user differ in `NAME` after a rename.
-fn belongs_to(session: &Session, subject: &str) -> bool {
-    fn user(subject: &str) -> Option<(&str, &str)> {
-        Some((subject.split_once(':')?.0, subject.rsplit_once('~')?.1))
-    }
-    let own = user(&session.subject).filter(|_| session.parent.is_none());
-    *session.subject == *subject || own.is_some() && own == user(subject)
 }
 
 fn hash_of(bytes: &[u8]) -> Result<[u8; 32], ApiError> {
