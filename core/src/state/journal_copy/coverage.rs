@@ -23,14 +23,14 @@ pub(super) struct Coverage {
     pub(super) without_undo: Option<Box<str>>,
     /// The first such step that has used its idempotency key, and so has probably had an effect.
     pub(super) keyed_without_undo: Option<Box<str>>,
-    /// The first step that has used its key and succeeded, whether or not it is covered.
+    /// The first step that has used its key and may have had its effect, covered or not.
     pub(super) keyed: Option<Box<str>>,
     /// The first step that is not covered, has used its key, and has failed without knowing whether
     /// it had its effect.
     pub(super) keyed_failure: Option<Box<str>>,
     has_undo: bool,
-    /// How many undos no work has followed. Each of several in a row covers one of the next calls.
-    pub(super) unused_undos: u32,
+    /// No work has followed the latest undo. Several in a row may all belong to one call.
+    pub(super) is_undo_unused: bool,
     covered: BTreeSet<Box<str>>,
 }
 
@@ -39,15 +39,13 @@ impl Coverage {
     /// function has given it, or its map or race.
     pub(super) fn add(&mut self, entry: &JournalEntry, call: &str, is_new: bool) {
         if entry.kind == EntryKind::Undo {
-            self.has_undo = true;
-            self.unused_undos += 1;
+            (self.has_undo, self.is_undo_unused) = (true, true);
         } else if is_work(entry) && !self.has_undo {
             self.before_undos = Some(entry.name.clone());
         } else if entry.kind != EntryKind::Loop {
             // A map uses its undo even if it has no items.
             let uses_undo = is_new && (is_work(entry) || entry.kind == EntryKind::Map);
-            if uses_undo && self.unused_undos > 0 {
-                self.unused_undos -= 1;
+            if uses_undo && core::mem::take(&mut self.is_undo_unused) {
                 self.covered.insert(call.into());
             }
             if is_work(entry) && entry.state == EntryState::Succeeded && !self.covers(call) {
@@ -66,6 +64,7 @@ impl Coverage {
 
     /// Like [`Self::add_keyed`], for a step that may have lost its reply.
     pub(super) fn add_keyed_failure(&mut self, step: &str) {
+        self.keyed.get_or_insert_with(|| step.into());
         if !self.covers(event_of(step)) {
             self.keyed_failure.get_or_insert_with(|| step.into());
         }

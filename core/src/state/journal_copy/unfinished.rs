@@ -74,7 +74,7 @@ impl JournalCopy {
         let others = self.entries.values().filter(|it| !step.has_failed_in(&it.entry));
         let previous = others.filter(|it| !it.entry.is_guard()).max_by_key(|it| it.added);
         let has_undo = previous.is_some_and(|it| it.entry.kind == EntryKind::Undo);
-        let is_covered = self.coverage.unused_undos > 0 && !self.entries.contains_key(&step.name)
+        let is_covered = self.coverage.is_undo_unused && !self.entries.contains_key(&step.name)
             || self.coverage.covers(event_of(&step.name));
         (!has_undo && !is_covered).then_some(step)
     }

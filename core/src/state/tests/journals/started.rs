@@ -95,20 +95,19 @@ fn no_key_is_kept_in_a_loop_or_for_the_first_work_after_an_undo() {
 }
 
 #[test]
-fn caught_failure_of_a_step_that_has_used_its_key_stays_in_doubt_unless_it_has_an_undo() {
-    for has_undo in [false, true] {
+fn caught_failure_of_a_step_that_has_used_its_key_stays_in_doubt_until_it_is_undone() {
+    let calls = [started("pay"), failed("pay", "TimeoutError"), result("now", Step, "")];
+    for has_other_step in [true, false] {
         let mut run = at_level_4();
-        if has_undo {
-            run.spawn(vec![children::task_entry("first", EntryKind::Undo)]);
-        }
-        run.spawn(vec![children::task_entry("u", EntryKind::Undo)]);
-        let calls = [result("reserve", Step, ""), started("pay"), failed("pay", "TimeoutError")];
-        calls.into_iter().chain([result("now", Step, "")]).for_each(|it| run.add(it));
-        run.fail();
-        run.complete(run.spawned("u"), AttemptOutcome::Succeeded, "");
-        let doubt = (!has_undo).then(|| RepeatedWork::KeyInDoubt("pay".into()));
+        let other = Vec::from_iter(has_other_step.then(|| result("reserve", Step, "")));
+        compensate(&mut run, &[&other[..], &calls].concat());
+        let doubt = has_other_step.then(|| RepeatedWork::KeyInDoubt("pay".into()));
         assert_eq!(run.rows().repeated_work(false), Vec::from_iter(doubt));
     }
+    let mut run = at_level_4();
+    run.spawn(vec![children::task_entry("u", EntryKind::Undo)]);
+    calls.into_iter().for_each(|it| run.add(it));
+    assert_eq!(run.rows().repeated_work(false), [RepeatedWork::Harmful("pay".into())]);
 }
 
 #[test]
