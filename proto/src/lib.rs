@@ -21,6 +21,7 @@ mod codec;
 pub mod fields;
 #[cfg(feature = "json")]
 pub mod json;
+#[cfg(feature = "json")]
 pub mod newer_fields;
 #[cfg(feature = "json")]
 pub mod schema;

@@ -73,6 +73,9 @@ function calendars(at) {
   return at.ui.rule === 'cron_expr' ? list(names).map((it) => (it.includes('/') ? it : namespace + it)) : [];
 }
 
+/** Whether an edit changes a schedule that has calendars to an interval. @param {At} at */
+const keepsCalendars = (at) => at.ui.rule === 'every' && !!at.ui.seen?.calendars?.length;
+
 /** Whether one of the rarer fields means something beside the others. @param {At} at @param {string} name */
 function matters(at, name) {
   if (name === 'overlap') return recurs(at) || !!form(at).key;
@@ -90,6 +93,8 @@ function wanted(at) {
   for (const [rule] of RULES) if (rule && rule !== at.ui.rule) delete fields[rule];
   if (at.ui.rule !== 'cron_expr') delete fields.timezone;
   if (!calendars(at).length) for (const field of CALENDAR) delete fields[field];
+  // The server then refuses the interval, so that the schedule does not lose a freeze unnoticed.
+  if (keepsCalendars(at)) fields.calendars = form(at).calendars;
   for (const field of RARE) if (!matters(at, field)) delete fields[field];
   if (!recurs(at) && !OF_KEYS.includes(fields.overlap)) delete fields.overlap;
   if (fields.type === 'exec' && fields.command !== undefined) delete fields.payload;
@@ -212,6 +217,7 @@ function when(at) {
             </datalist>`
         : nothing
     }
+    ${keepsCalendars(at) ? field(at, 'calendars', 'Calendars (an interval cannot have any, so clear this field)') : nothing}
   </fieldset>`;
 }
 

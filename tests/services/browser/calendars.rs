@@ -41,7 +41,9 @@ pub(super) fn pages_and_fire_times(ui: &UiFixture) -> Result<()> {
     ensure!(http::get(&ui.cluster, 1, "/v1/calendars/unused")?.status == 404);
     // The browser logs each refused request.
     let mut errors = ui.browser.console_errors()?;
-    errors.retain(|it| !(it.contains("/v1/c") && it.contains("status of 4")));
+    errors.retain(|it| {
+        !((it.contains("/v1/c") || it.contains("/deploy")) && it.contains("status of 4"))
+    });
     ensure!(errors.is_empty(), "{errors:#?}");
     Ok(())
 }
@@ -58,6 +60,7 @@ fn create_and_edit(ui: &UiFixture) -> Result<()> {
     // The browser is west of UTC, where that midnight is still on Thursday.
     ui.shows("2089-04-01\tFri\t<b>Easter</b>")?;
     ui.shows("after 2089-12-31")?;
+    ui.shows("sat, sun")?;
 
     // Neither a new calendar with the same name nor an outdated form replaces a calendar.
     ui.go("/new-calendar")?;
@@ -111,6 +114,14 @@ fn use_in_schedules(ui: &UiFixture) -> Result<()> {
     save(ui, "Submit", "/tasks/month-end")?;
     ui.shows("last business day")?;
     ensure!(ui.task("month-end")?["business_day"] == -1);
+
+    // An interval cannot have calendars, and the form does not remove them by itself.
+    ui.go("/tasks/deploy/edit")?;
+    ui.browser.click("label", "At an interval")?;
+    fill(ui, "[placeholder='1h30m']", "30m")?;
+    ui.browser.click("button", "Save")?;
+    ui.shows("remove the calendars")?;
+    ensure!(ui.task("deploy")?["calendars"] == json!(["bank"]));
 
     put(ui, "outdated", &json!({"dates": [{"date": "2020-01-01"}]}))?;
     let task = json!({"id": "old", "type": "a", "cron_expr": "@yearly", "calendars": ["outdated"]});

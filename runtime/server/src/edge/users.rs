@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dtask_core::grant::{Session, TokenGrant, TokenGrants};
-use dtask_core::limits::SESSIONS_MAX;
+use dtask_core::limits::{SESSIONS_MAX, SESSIONS_PER_SUBJECT_MAX};
 use dtask_core::time::Timestamp;
 
 use super::listener::sha256;
@@ -96,7 +96,11 @@ pub(crate) fn displaced_by<'a>(
         issuers.entry(issuer).or_default().entry(user).or_default().push((grant.created_at, name));
     }
     let total = |users: &BTreeMap<String, Vec<_>>| users.values().map(Vec::len).sum::<usize>();
-    if issuers.values().map(total).sum::<usize>() < SESSIONS_MAX {
+    // A subject that is at its own limit gives up its oldest session anyway.
+    let own = sessions(grants).filter(|it| it.2.subject == new.subject && it.1.is_valid(now));
+    if issuers.values().map(total).sum::<usize>() < SESSIONS_MAX
+        || own.count() >= SESSIONS_PER_SUBJECT_MAX
+    {
         return None;
     }
     let (issuer, user) = holder(name, new);

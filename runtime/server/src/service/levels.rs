@@ -22,27 +22,29 @@ impl Api {
     /// Fails unless every node knows `feature`, which needs feature level 3.
     pub(super) async fn require_level_3(&self, feature: &'static str) -> Result<(), ApiError> {
         self.read_barrier().await?;
-        self.wait_for_first_rise().await;
+        self.wait_for_first_rise().await?;
         let level = self.cluster().await?.level;
         let too_low = Rejection::NeedsLevel { feature, needed: LEVEL_3, level };
         if level < LEVEL_3 { Err(rejected(too_low)) } else { Ok(()) }
     }
 
     /// A new cluster elects its leader at level 1, and would refuse newer features for a moment.
-    pub(super) async fn wait_for_first_rise(&self) {
+    pub(super) async fn wait_for_first_rise(&self) -> Result<(), ApiError> {
         let until = Instant::now() + RISE_MAX;
-        while self.status.level_may_rise() && self.status.leader().is_some() {
-            let Ok(Reply::Cluster(view)) = self.node.request(Request::Cluster).await else {
-                return;
-            };
+        while self.status.level_may_rise() {
+            let Ok(Reply::Cluster(view)) = self.node.request(Request::Cluster).await else { break };
             let highest = view.nodes.iter().filter_map(|node| Some(node.levels?.max));
             let highest = highest.fold(FeatureLevels::SUPPORTED.max, u32::min);
-            if view.level >= highest || Instant::now() >= until {
+            if view.leader.is_none() {
+                // If the request went on, it could meet a leader that was elected just now.
+                return Err(ApiError::no_leader());
+            } else if view.level >= highest || Instant::now() >= until {
                 self.status.set_level_may_rise(false);
             } else {
                 sleep(RISE_POLL).await;
             }
         }
+        Ok(())
     }
 }
 

@@ -256,7 +256,7 @@ impl Api {
         has_memory_for(&request)?;
         let (by, reads) = (self.checked_principal(&request)?, !request.is_write());
         if !reads && self.status.level_may_rise() {
-            Box::pin(self.wait_for_first_rise()).await;
+            Box::pin(self.wait_for_first_rise()).await?;
         }
         // The replies to these are small.
         let is_light = match &request {

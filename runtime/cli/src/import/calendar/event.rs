@@ -38,6 +38,8 @@ pub(super) struct Zones<'a> {
     default: TimeZone,
     /// The zone in which a time in UTC can be midnight. It is never this machine's.
     home: Option<TimeZone>,
+    /// The file or the options show that the events are freezes, and not holidays.
+    pub(super) are_freezes: bool,
 }
 
 /// A date or time as the file has it.
@@ -89,7 +91,8 @@ impl<'a> Zones<'a> {
         let given = closures.args.timezone.as_ref().map(|_| closures.zone.clone());
         let home = given.or_else(|| named.clone().filter(|zone| *zone != TimeZone::UTC));
         let default = named.unwrap_or_else(|| closures.zone.clone());
-        Self { aliases: calendar.build_tz_resolver(), default, home }
+        let are_freezes = closures.args.weekdays == ["mon-sun"];
+        Self { aliases: calendar.build_tz_resolver(), default, home, are_freezes }
     }
 
     /// The Unix time of the occurrence that an event replaces in its series.
@@ -185,7 +188,10 @@ impl<'a> Event<'a> {
         } else if start.zone.is_none() && !is_marked {
             closures.note(name, &format!("times read in {}", zone::canonical_name(&zone)));
         }
-        let home = if zone == TimeZone::UTC && start.zone.is_some() {
+        let home = if zones.are_freezes {
+            // A freeze has the same instants for all schedules, unless --timezone asks for dates.
+            zones.home.clone().filter(|_| closures.args.timezone.is_some())
+        } else if zone == TimeZone::UTC && start.zone.is_some() {
             zones.home.clone()
         } else {
             Some(zone.clone())

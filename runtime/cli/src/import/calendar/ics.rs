@@ -116,7 +116,8 @@ fn read_calendar(calendar: &ICalendar, closures: &mut Closures<'_>) -> Result<()
             calendar cannot express; list the closed times in a calendar of type DEFAULT_OPEN"
             .to_owned());
     }
-    let zones = Zones::new(calendar, text(root, "X-WR-TIMEZONE"), closures);
+    let mut zones = Zones::new(calendar, text(root, "X-WR-TIMEZONE"), closures);
+    zones.are_freezes |= text(root, "X-CALENDAR-TYPE").trim().eq_ignore_ascii_case("DEFAULT_OPEN");
     let is_cancellation = text(root, "METHOD").eq_ignore_ascii_case("CANCEL");
 
     // The latest revision of each event, and the RECURRENCE-IDs that replace parts of each series.

@@ -250,7 +250,12 @@ impl Row {
                 Err(format!("a range that ends at midnight is ambiguous; {advice}"))
             }
             [first, last] if is_range && first <= last && first.year() > 0 => Ok((first, last)),
-            [first, last] if is_range && [first.year(), last.year()] == [EVERY_YEAR; 2] => {
+            // A range can wrap around New Year, but a long one is more probably reversed.
+            [first, last]
+                if is_range
+                    && [first.year(), last.year()] == [EVERY_YEAR; 2]
+                    && (first <= last || first.month() - last.month() > 6) =>
+            {
                 Ok((first, last))
             }
             _ => {
@@ -386,6 +391,12 @@ fn date(text: &str, order: &Order) -> Result<Option<Date>, String> {
             let is_day_first = match (named, order.or(shown)) {
                 _ if year < 100 && order.is_none() => return Err(ambiguous()),
                 (Some(position), _) => position > 0,
+                // Dots usually mean day first, so one row must not turn the others around.
+                (None, Some(DateOrder::Mdy))
+                    if order.is_none() && text.contains('.') && two <= 12 && one != two =>
+                {
+                    return Err(ambiguous());
+                }
                 (None, Some(order)) => order == DateOrder::Dmy,
                 (None, None) if text.contains('.') || one > 12 || two > 12 || one == two => {
                     two <= 12

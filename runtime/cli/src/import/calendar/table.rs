@@ -47,6 +47,8 @@ pub(super) struct Table {
     /// Other separators are part of a column's text.
     separator: char,
     header: Vec<String>,
+    /// The most columns that the header or a row so far has.
+    width: usize,
     /// Some of the values that each column has in the selected rows.
     values: Vec<BTreeSet<String>>,
     /// For each year, the days that a selected row closes by itself.
@@ -79,8 +81,12 @@ impl Table {
             let cell = cells.get(column).filter(|_| is_row).map_or("", String::as_str);
             let is_date = starts_like_a_date(cell) && cell.len() > 2;
             // A header can start with a digit too, as in `1st day`.
-            let is_sure =
-                cell.bytes().filter(u8::is_ascii_digit).count() > 2 || mentions_a_day(cell);
+            // So can an address, as in `100 Main Street`.
+            let has_digits = cell.bytes().filter(u8::is_ascii_digit).count() > 2;
+            let is_one_number =
+                cell.split(|c: char| !c.is_ascii_digit()).filter(|it| !it.is_empty()).count() == 1
+                    && cell.contains(char::is_alphabetic);
+            let is_sure = has_digits && !is_one_number || mentions_a_day(cell);
             if is_date && is_sure && header.is_none() && cells.len() >= width {
                 let (number, cell) = (title.number, printable(cell));
                 return Err(format!(
@@ -113,6 +119,7 @@ impl Table {
         }
         Ok(Self {
             separator,
+            width: header.as_ref().map_or(0, Vec::len),
             header: header.unwrap_or_default(),
             values: Vec::new(),
             days: BTreeMap::new(),
@@ -132,9 +139,11 @@ impl Table {
         closures: &mut Closures<'_>,
     ) -> Result<bool, String> {
         let cells = line.columns(self.separator);
+        self.width = self.width.max(cells.len());
         let has = |it: &Condition| {
             let named = self.header.iter().position(|name| fold(name) == it.column);
-            let index = named.or_else(|| it.column.parse::<usize>().ok()?.checked_sub(1))?;
+            let numbered = it.column.parse::<usize>().ok().and_then(|it| it.checked_sub(1));
+            let index = named.or(numbered.filter(|index| *index < self.width))?;
             Some(fold(cells.get(index).map_or("", String::as_str)) == it.value)
         };
         if !closures.meets_conditions(name, has) {

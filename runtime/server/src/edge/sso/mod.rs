@@ -71,9 +71,10 @@ impl Sso {
         self.issuers.iter().any(|issuer| Some(&*issuer.name) == prefix)
     }
 
-    /// The `iss` claim of the provider or workload issuer with this name.
+    /// The `iss` claim of the provider with this name. That of a workload identifies nothing,
+    /// because unrelated Kubernetes clusters have the same.
     pub(crate) fn issuer_id(&self, name: &str) -> Option<&str> {
-        self.issuers.iter().find(|it| it.name == name).map(|it| &*it.id)
+        self.issuers.iter().find(|it| it.name == name && it.client.is_some()).map(|it| &*it.id)
     }
 
     /// Logs a refused login, unless that would flood the log.

@@ -140,7 +140,7 @@ impl Api {
         Ok(Some(turn))
     }
 
-    /// The `iss` claim of the issuer with this name, or the name if this node has no such issuer.
+    /// The `iss` claim of the provider with this name, or else the name.
     fn issuer_id(&self, name: &str) -> String {
         #[cfg(not(madsim))]
         if let Some(id) = self.status.authenticator().sso.get().and_then(|it| it.issuer_id(name)) {

@@ -15,7 +15,9 @@ use tonic::Code;
 use super::archived::Batched;
 use super::bulk_cursor::BulkCursor;
 use super::bulk_one::{RETRY_MAX, is_gone, is_unknown, retry_delay};
-use super::dependents::{is_dependent, may_cancel_dependents, waiting_newest_first, waves};
+use super::dependents::{
+    after_first_stage, may_cancel_dependents, waiting_newest_first, was_in_first_stage, waves,
+};
 use super::erase::ErasedWorkflows;
 use super::seen::{ONE_OFF, SeenRevisions};
 use super::selection::{
@@ -95,6 +97,16 @@ impl Api {
                 self.choose(&request, (&which, &cursor, size), &mut seen, &mut erased, &response);
             // The cursor stays before a page that could not be read, so the next request repeats it.
             let (over, acted) = match chosen.await {
+                Ok((chosen, next, mut counted)) if is_first_stage => {
+                    let acted = self.act_on_chosen(&request, chosen, &mut erased, &mut counted);
+                    match acted.await {
+                        // The client repeats the request, so that no upstream task goes first.
+                        Err(_) if counted.done > 0 => return Err(ApiError::outcome_unknown()),
+                        acted => acted?,
+                    }
+                    response = after_first_stage(response, counted, &which);
+                    (cursor.advance(next), Ok(()))
+                }
                 Ok((chosen, next, counted)) => {
                     response = counted;
                     let acted =
@@ -194,7 +206,15 @@ impl Api {
         let mut found = match which {
             Selection::Ids(ids) => self.page_by_ids(request.act(), ids, position, size).await?,
             Selection::Matching { filter, level } if cursor.has_only_dependents => {
-                self.page_by_filter(&waiting_newest_first(filter), *level, position, size).await?
+                // Most waiting tasks depend on none, so the size limits only a page with many.
+                let filter = waiting_newest_first(filter);
+                let page = self.page_by_filter(&filter, *level, position, PAGE).await?;
+                match page.tasks.iter().filter(|it| !it.after_task.is_empty()).count()
+                    > size as usize
+                {
+                    true => self.page_by_filter(&filter, *level, position, size).await?,
+                    false => page,
+                }
             }
             Selection::Matching { filter, level } => {
                 self.page_by_filter(filter, *level, position, size).await?
@@ -202,9 +222,9 @@ impl Api {
         };
         if cursor.has_only_dependents {
             found.missing.clear();
-        }
-        if cursor.has_only_dependents || cursor.skips_dependents {
-            found.tasks.retain(|task| is_dependent(task, which) == cursor.has_only_dependents);
+            found.tasks.retain(|task| !task.after_task.is_empty());
+        } else if cursor.skips_dependents {
+            found.tasks.retain(|task| !was_in_first_stage(task, which));
         }
         response.partial |= found.partial;
         for missing in found.missing {
@@ -267,9 +287,15 @@ impl Api {
         erased: &mut ErasedWorkflows,
         response: &mut v1::ActOnTasksResponse,
     ) -> Result<(), ApiError> {
-        let mut acted = Ok(());
+        let mut acted: Result<(), ApiError> = Ok(());
         for wave in if request.act() == Act::Cancel { waves(chosen) } else { vec![chosen] } {
-            acted = acted.and(self.act_together(request, wave, erased, response).await);
+            match &acted {
+                Ok(()) => acted = self.act_together(request, wave, erased, response).await,
+                // Cancelling these could start a task of the wave that has failed.
+                Err(error) => wave.into_iter().for_each(|v1::Task { id, .. }| {
+                    refuse(response, v1::RefusedTask { id, error: Some(error.0.clone()) });
+                }),
+            }
         }
         acted
     }

@@ -31,11 +31,25 @@ pub(super) fn waiting_newest_first(filter: &v1::ListTasksRequest) -> v1::ListTas
     v1::ListTasksRequest { status, order_by, ..filter.clone() }
 }
 
-/// Whether a task belongs to the first stage.
-pub(super) fn is_dependent(task: &v1::Task, which: &Selection) -> bool {
+/// Whether the second stage must skip a task. By a filter, it also gets those that the first stage
+/// has missed, for example because they were running then.
+pub(super) fn was_in_first_stage(task: &v1::Task, which: &Selection) -> bool {
     !task.after_task.is_empty()
-        && (matches!(which, Selection::Ids(_))
-            || matches!(task.status(), TaskStatus::Waiting | TaskStatus::Cancelled))
+        && (matches!(which, Selection::Ids(_)) || task.status() == TaskStatus::Cancelled)
+}
+
+/// The counts after a page of the first stage. By a filter, the second stage meets the tasks that
+/// were refused or left again, and counts them then.
+pub(super) fn after_first_stage(
+    before: v1::ActOnTasksResponse,
+    after: v1::ActOnTasksResponse,
+    which: &Selection,
+) -> v1::ActOnTasksResponse {
+    if matches!(which, Selection::Ids(_)) {
+        return after;
+    }
+    let v1::ActOnTasksResponse { count, done, refused, left, faults, .. } = before;
+    v1::ActOnTasksResponse { count: count + after.done - done, refused, left, faults, ..after }
 }
 
 /// Divides tasks into groups to cancel one after the other. No task comes before one that waits

@@ -235,7 +235,10 @@ fn list_in_one_format_is_read_exactly_or_is_ambiguous() {
             }
         }
     }
-    assert_eq!(list("", "05.03.2027\n12.24.2027").closed, ["2027-05-03", "2027-12-24"]);
+    assert_eq!(
+        list("--date-order mdy", "05.03.2027\n12.24.2027").closed,
+        ["2027-05-03", "2027-12-24"]
+    );
 }
 
 #[test]
@@ -271,4 +274,33 @@ fn working_weekend_day_gets_a_warning() {
     let is_off = |day: Date| day.weekday().to_monday_one_offset() > 5 && day != date(2029, 2, 3);
     let table = rows(365, |day| format!("{day},{}", is_off(day) || is_may_day(day)));
     assert_has(&list("--where 2=true", &table).stderr, &["cannot add working days", "2029-02-03"]);
+}
+
+#[test]
+fn freeze_in_a_time_zone_keeps_its_instants() {
+    let freeze = ["DTSTART;TZID=America/New_York:20271220T000000 | DURATION:P3D"];
+    let window = "2027-12-20T05:00:00Z 2027-12-23T05:00:00Z";
+    assert_eq!(events("--weekdays mon-sun", &freeze).closed, [window]);
+    let as_dates = events("--weekdays mon-sun --timezone America/New_York", &freeze);
+    assert_eq!(as_dates.closed, ["2027-12-20 2027-12-22"]);
+}
+
+#[test]
+fn one_row_turns_around_no_other_date_and_no_range_is_reversed() {
+    for (text, error) in
+        [("01.05.2027\n12.25.2027", "is ambiguous"), ("12-31 to 12-24", "not a range")]
+    {
+        assert_has(&import("", &[text.as_bytes()]).expect_err(text), &[error]);
+    }
+}
+
+#[test]
+fn address_is_a_title_and_a_file_without_a_numbered_column_is_kept() {
+    assert_eq!(list("", "Office,100 Main Street\nXmas,2027-12-24").closed, ["2027-12-24 Xmas"]);
+    let files = ["2027-10-04,Unity", "2027-01-06,Epiphany,BY\n2027-03-08,Women,BE"];
+    let output = import("--where 3=BY", &files.map(str::as_bytes)).expect("both are valid");
+    assert_eq!(
+        Vec::from_iter(output.closed.iter().map(|it| &it[..10])),
+        ["2027-01-06", "2027-10-04"]
+    );
 }
