@@ -28,5 +28,5 @@ pub mod run;
 pub mod scheduler;
 pub mod specs;
 mod startup;
-pub mod tokens;
-mod worker;
+mod tokens;
+pub mod worker;

@@ -141,10 +141,12 @@ impl Ledger {
 
 /// The end in UTC of the last day that a calendar's dates cover, unless they never run out.
 fn end_of_dates(calendar: &Calendar) -> Option<Timestamp> {
-    let last_year = calendar.dates().iter().map(|it| it.date.year).max().filter(|year| *year > 0);
+    let dates = calendar.dates().iter().map(|it| (it.date.year, it.date.month, it.date.day));
+    // A last date in January does not stand for its whole year.
+    let last =
+        dates.max().filter(|it| it.0 > 0).map(|it| if it.1 == 1 { it } else { (it.0, 12, 31) });
     let given = calendar.covers_until.map(|it| (it.year, it.month, it.day));
-    let (year, month, day) =
-        given.or(last_year.map(|year| (year, 12, 31))).filter(|it| it.0 < 9999)?;
+    let (year, month, day) = given.or(last).filter(|it| it.0 < 9999)?;
     let month = months(0).find(|it| (it.year, it.number) == (year.into(), month.into()))?;
     Some(Timestamp::from_micros((month.first + i64::from(day)) * DAY))
 }

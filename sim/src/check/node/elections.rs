@@ -19,8 +19,10 @@ pub(super) struct Elections {
     led_at: Option<Instant>,
     /// The latest term in which a leader has told this node to campaign.
     asked_in: Option<u64>,
-    /// The node certainly had a wrong clock or a slow disk in its previous turn.
-    was_unfit: bool,
+    /// The node had a wrong clock in its previous turn.
+    had_wrong_clock: bool,
+    /// It certainly had a slow disk then, and knew a voter with a fast one (P3.9).
+    had_slower_disk: bool,
     /// The run time from which nothing has kept the node from campaigning.
     free_since: Duration,
     /// The term that it must leave once its log is synced, because its leader has told it to.
@@ -54,9 +56,12 @@ impl Elections {
         if (before.role, turn.role.role) == (RaftRole::Follower, RaftRole::Candidate)
             && self.asked_in < Some(before.term)
         {
-            // An unfit node lets the others try for 8 election timeouts.
-            let (since, least) =
-                if self.was_unfit { (self.led_at, 4_000) } else { (self.heard_at, 450) };
+            // An unfit node lets the others try, for 8 election timeouts or for 2.
+            let (since, least) = match (self.had_wrong_clock, self.had_slower_disk) {
+                (true, _) => (self.led_at, 4_000),
+                (false, true) => (self.led_at, 1_000),
+                (false, false) => (self.heard_at, 450),
+            };
             let waited = since.map(|at| now.since(at));
             let is_due = waited.is_none_or(|waited| waited >= millis(least)) && !turn.has_diverged;
             hold!("S68", is_due, "node {own} campaigns after {waited:?}, not {least} ms");
@@ -66,10 +71,12 @@ impl Elections {
             self.led_at = self.heard_at.filter(has_ticked).or(self.led_at);
         }
         let (has_wrong_clock, [least, most]) = (peers.clock_error != 0, peers.syncs.bounds(now));
-        self.was_unfit = has_wrong_clock || least > SYNC_MAX;
+        let has_fast_voter = peers.has_fast_voter(turn.now);
+        self.had_wrong_clock = has_wrong_clock;
+        self.had_slower_disk = least > SYNC_MAX && has_fast_voter;
         let may_wait = turn.role.role != RaftRole::Follower
             || has_wrong_clock
-            || most > SYNC_MAX
+            || most > SYNC_MAX && has_fast_voter
             || turn.has_diverged
             || !peers.syncs.pending.is_empty()
             || peers.began.is_none_or(|began| now.since(began) < millis(2_000));

@@ -182,6 +182,15 @@ impl Peers {
         self.voters.iter().filter_map(move |id| self.known.get(id)?.offset(now))
     }
 
+    /// Whether another voter responds, and reports a fast disk.
+    pub(super) fn has_fast_voter(&self, now: Now) -> bool {
+        self.voters.iter().filter_map(|id| self.known.get(id)).any(|peer| {
+            peer.silence(now).is_some_and(|silence| silence <= 2 * INTERVAL)
+                && peer.offset(now).is_some()
+                && peer.fresh(now).is_some_and(|vitals| vitals.sync <= SYNC_MAX)
+        })
+    }
+
     /// Compares the node's clock (P6.2) and disk (P3.9) with those of the other voters.
     pub(super) fn assess(&mut self, now: Now) {
         let is_proven = |error: &i64| {
