@@ -231,7 +231,7 @@ fn compare_answers(site: &Deployment) -> Result<()> {
             let list = path.split('?').next().unwrap_or_default();
             for run in runs.iter().filter(|run| !is_moving(run)) {
                 let path = format!("{list}/{}", run["run"]);
-                compare(&path, run, &site.json(leader, &path)?)?;
+                compare(&path, &with_lost_attempt(run, &answers), &site.json(leader, &path)?)?;
             }
         } else if !is_moving(old) {
             let mut old = old.clone();
@@ -252,6 +252,22 @@ fn compare_answers(site: &Deployment) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// Releases up to 807a88ed forgot the attempt of a one-off task's first run when it got a second
+/// one. The right values are those of the execution, which they still answered.
+fn with_lost_attempt(run: &Value, answers: &Map<String, Value>) -> Value {
+    let mut run = run.clone();
+    let last = answers.values().find(|execution| {
+        execution["task_id"] == run["task_id"]
+            && execution["run"] == 1
+            && execution["attempt"] == run["attempts"]
+    });
+    if let Some(last) = last.filter(|_| run["run"] == 1 && run["execution_id"].is_null()) {
+        run["execution_id"] = last["id"].clone();
+        run["started_at"] = last["opened_at"].clone();
+    }
+    run
 }
 
 /// Returns whether this is a run or an execution that can change without a worker.

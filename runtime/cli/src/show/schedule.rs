@@ -177,11 +177,13 @@ mod tests {
 
     #[test]
     fn schedule_with_calendars_is_described_with_its_next_open_fire_time() {
-        let with = |fields: &str| announced(&format!(r#""calendars":["bank"],{fields}"#)).concat();
+        let with =
+            |fields: &str| announced(&format!(r#""calendars":["bank"],{fields}"#)).join("\n");
         assert_eq!(
             with(r#""cron_expr":"0 7 * * *""#),
             "schedule of a: at 07:00 (UTC), skipped if calendar bank is closed; \
-             next open fire time 2026-01-07T07:00:00Z (in 46h)"
+             next open fire time 2026-01-07T07:00:00Z (in 46h)\n\
+             note: a: calendar bank closes the weekdays sat, sun"
         );
         for (fields, expected) in [
             (r#""cron_expr":"0 7 * * *","business_day":-1"#, "time 2026-01-30T07"),
