@@ -93,8 +93,10 @@ def hides_item(code: CodeType, offset: int) -> bool:
     repeated = _leading_to(awaits[-1], successors) if awaits else set()
     items: set[str] = set()
     has_given = reads_item = has_await = False
-    for it in instructions:
-        if it.offset not in repeated:
+    for previous, it in pairwise(instructions):
+        # From Python 3.12, `a or b` also discards a value, but only the result of a call ends a statement.
+        is_inside_expression = it.opname == "POP_TOP" and not (has_await or previous.opname.startswith("CALL"))
+        if it.offset not in repeated or is_inside_expression:
             continue
         # From Python 3.13, one instruction can store a variable and load the next.
         variables = list(it.argval) if type(it.argval) is tuple else [it.argval]

@@ -241,7 +241,7 @@ pub(super) fn in_order<K, V>(rows: BTreeMap<K, V>, newest_first: bool) -> Vec<(K
 fn lacks_attempt(run: &RunView) -> bool {
     run.run == RunNumber(1)
         && run.attempts > 0
-        && run.finished_at.is_some()
+        && run.status.fate(&run.reason).is_some()
         && run.started_at.is_none()
 }
 
