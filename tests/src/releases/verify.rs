@@ -263,7 +263,8 @@ fn with_lost_attempt(run: &Value, answers: &Map<String, Value>) -> Value {
             && execution["run"] == 1
             && execution["attempt"] == run["attempts"]
     });
-    if let Some(last) = last.filter(|_| run["run"] == 1 && run["execution_id"].is_null()) {
+    let is_lost = run["run"] == 1 && run["status"] == "failed" && run["execution_id"].is_null();
+    if let Some(last) = last.filter(|_| is_lost) {
         run["execution_id"] = last["id"].clone();
         run["started_at"] = last["opened_at"].clone();
     }
