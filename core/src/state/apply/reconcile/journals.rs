@@ -76,7 +76,7 @@ impl Reconciler {
         let recreated = self.plans.values().filter(|plan| {
             let task = &plan.row.view;
             task.profile.conditions().needs.durable
-                || task.revision > 1 && self.state.level() >= LEVEL_3
+                || task.revision > 1 && !self.unsupported.contains(&task.id)
         });
         recreated.flat_map(|TaskPlan { row, runs, finished, .. }| {
             let failed = finished.iter().filter(|run| run.view.status != TaskStatus::Succeeded);
