@@ -1,4 +1,4 @@
-//! Makes sure that this node knows every access token before it refuses one for good (P12.12).
+//! Makes sure that this node knows every access token before it refuses one permanently (P12.12).
 //!
 //! Workers exit on `UNAUTHENTICATED`, and a node that is behind lacks the newest tokens. An unknown
 //! token therefore waits for a read barrier. Requests share barriers, and only one is in flight, so
