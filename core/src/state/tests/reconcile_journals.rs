@@ -236,3 +236,20 @@ fn durable_task_is_cancelled_below_level_3() {
     let task = &rows.tasks[0].view;
     assert_eq!((task.status, task.profile.is_plain()), (TaskStatus::Cancelled, true));
 }
+
+#[test]
+fn run_that_got_an_event_and_became_plain_is_paused_at_every_level() {
+    let mut lost = StateFixture::new().at_level(LEVEL_3);
+    let task = submit(&mut lost, Start::Ready);
+    send(&mut lost, task, "approval");
+    let plain = Command::Update(super::edit(&lost, task, create("a")).into());
+    assert_eq!(lost.run_with(&profile(1), &[plain]), [Applied::Done]);
+    for level in [LEVEL_2, LEVEL_3] {
+        let (restored, warnings) = restore(StateFixture::new().at_level(level).state, &lost);
+        assert!(warnings.contains("events that were lost: approval"), "{level:?}: {warnings}");
+        assert!(view(&restored).1.paused.is_some());
+        // A cluster below level 3 has no journals, so it writes no row for one.
+        let rows = restored.state.history_batch(restored.state.stored(), 100).expect("it changed");
+        assert_eq!(rows.journal.len(), usize::from(level == LEVEL_3));
+    }
+}

@@ -282,7 +282,10 @@ impl State {
             }
         }
         if is_held {
-            self.append_change(self.journal_change(slot, JournalAction::Restored, None));
+            // A state below level 3 cannot hold a journal's row.
+            if self.level() >= LEVEL_3 {
+                self.append_change(self.journal_change(slot, JournalAction::Restored, None));
+            }
             let cause = format!("the journal of run {number} changed after the backup");
             let effects = later.effects(self.records.journal(slot), lost);
             if let Some(warning) = self.hold_run(run, is_manual, &format!("{cause}; {effects}")) {
