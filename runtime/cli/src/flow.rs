@@ -236,7 +236,8 @@ impl FlowCommand {
             Self::Loop { name, from, any_input, command } => {
                 let input = (!any_input).then(|| input::compared(from.as_slice()));
                 let surroundings = (!any_input).then(|| input::surroundings(command, true));
-                Operation::Loop { name: name.clone(), input, surroundings }
+                let list = (!any_input).then(|| hidden_item::list_of(name, command)).flatten();
+                Operation::Loop { name: name.clone(), input, list, surroundings }
             }
             Self::Replaying => Operation::Replaying,
             Self::Done => Operation::Done,

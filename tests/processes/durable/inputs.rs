@@ -78,6 +78,19 @@ fn list_that_shrinks_to_one_item_warns_however_the_item_is_passed() -> Result<()
 }
 
 #[test]
+fn loop_warns_about_a_list_that_each_replay_writes_again() -> Result<()> {
+    let scripts = Scripts::start(2)?;
+    for (id, writer) in [("plain", "date"), ("recorded", "dtask flow step list -- date")] {
+        let pay = r#"dtask flow loop pay -- sh -c 'dtask flow done' "$TRACE.rows""#;
+        scripts.submit(id, "", &format!(r#"{writer} > "$TRACE.rows"; {pay}; true"#))?;
+        scripts.until(id, "succeeded")?;
+        let log = scripts.cli(&format!("task logs {id}"))?;
+        ensure!(log.contains("may skip or repeat items") == (id == "plain"), "{id}: {log}");
+    }
+    Ok(())
+}
+
+#[test]
 fn values_that_come_from_the_worker_cause_no_warning() -> Result<()> {
     let scripts = Scripts::start(1)?;
     let script = format!(

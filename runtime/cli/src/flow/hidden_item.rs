@@ -8,8 +8,12 @@
 //! done
 //! ```
 //!
+//! It also finds a `flow loop` that reads a list which each replay writes again, so that the loop's
+//! state points at another item.
+//!
 //! The result only causes a warning, so this reads no more of the shell's grammar than it needs.
 
+use std::ffi::OsString;
 use std::path::Path;
 
 use dtask_client::platform::relatives::parent_arguments;
@@ -23,13 +27,70 @@ const HARMLESS: [&str; 7] = ["echo", "printf", "[", "[[", "test", "case", "sleep
 
 /// Whether the calling script has such a step with this name.
 pub(super) fn is_hidden_from(step: &str) -> bool {
+    calling_script().is_some_and(|script| hides_item(&script, step))
+}
+
+/// A file that the calling script writes outside a step before this loop, and that the loop's
+/// command or its script names.
+pub(super) fn list_of(name: &str, command: &[OsString]) -> Option<String> {
+    let body = command.iter().take(2).filter_map(|word| read_script(Path::new(word)));
+    rewritten_list(&calling_script()?, name, &String::from_iter(body)).map(str::to_owned)
+}
+
+fn calling_script() -> Option<String> {
     let arguments = parent_arguments();
-    let inline = arguments.iter().position(|it| it.starts_with('-') && it.ends_with('c'));
-    match inline {
-        Some(flag) => arguments.get(flag + 1).is_some_and(|script| hides_item(script, step)),
-        None => (arguments.iter().find_map(|it| read_script(Path::new(it))))
-            .is_some_and(|script| hides_item(&script, step)),
+    match arguments.iter().position(|it| it.starts_with('-') && it.ends_with('c')) {
+        Some(flag) => arguments.get(flag + 1).cloned(),
+        None => arguments.iter().find_map(|it| read_script(Path::new(it))),
     }
+}
+
+fn rewritten_list<'a>(script: &'a str, name: &str, body: &str) -> Option<&'a str> {
+    let mut files = Vec::<&str>::new();
+    for command in commands(script) {
+        let words = words(command);
+        if is_call(&words, "loop", name) {
+            return files.into_iter().find(|file| names(command, file) || names(body, file));
+        }
+        // A replay gives a step's output again, and `echo` repeats its constant arguments.
+        let is_constant = words.first().is_some_and(|it| HARMLESS.contains(it) || *it == ":");
+        if !words.contains(&"flow") && (!is_constant || command.contains("$(")) {
+            files.extend(output_file(command));
+        }
+    }
+    None
+}
+
+/// The target of a command's `>`, unless that appends, or redirects standard error or to a device.
+fn output_file(command: &str) -> Option<&str> {
+    command.match_indices('>').find_map(|(at, _)| {
+        let (before, after) = (&command[..at], &command[at + 1..]);
+        let file = after.split_whitespace().next()?.trim_matches(['"', '\'']);
+        let is_other = before.ends_with('>')
+            || before.ends_with(" 2")
+            || file.starts_with(['>', '&'])
+            || file.starts_with("/dev/");
+        (!is_other).then_some(file)
+    })
+}
+
+/// Whether the text has the last part of a file's path as a word.
+fn names(text: &str, file: &str) -> bool {
+    let parts = |text| str::split(text, |c: char| !c.is_alphanumeric() && !"._-".contains(c));
+    let last = parts(file).rfind(|it| !it.is_empty());
+    last.is_some_and(|last| parts(text).any(|it| it == last))
+}
+
+/// The words of a command, without quotes and the keywords before it.
+fn words(command: &str) -> Vec<&str> {
+    let words = command.split_whitespace().skip_while(|it| KEYWORDS.contains(it));
+    words.map(|it| it.trim_matches(['"', '\''])).collect()
+}
+
+/// Whether the command is this subcommand of `dtask flow`, with this name.
+fn is_call(words: &[&str], subcommand: &str, name: &str) -> bool {
+    let mut call = words.iter().skip_while(|it| **it != "flow").skip(1);
+    call.next() == Some(&subcommand) && call.take_while(|it| **it != "--").any(|it| *it == name)
 }
 
 #[derive(Default)]
@@ -47,14 +108,11 @@ fn hides_item(script: &str, step: &str) -> bool {
     // The latest function that the script has defined, and the one that makes the call.
     let (mut function, mut wrapper) = (None, None);
     for command in commands(script) {
-        let words = command.split_whitespace().skip_while(|it| KEYWORDS.contains(it));
-        let words = Vec::from_iter(words.map(|it| it.trim_matches(['"', '\''])));
+        let words = words(command);
         let after = |word| words.iter().position(|it| *it == word).map(|at| &words[at + 1..]);
         let first = words.first().copied().unwrap_or_default();
         function = first.strip_suffix("()").or(function.filter(|_| first != "}"));
-        let is_step = after("flow").and_then(<[_]>::split_first).is_some_and(|(call, rest)| {
-            *call == "step" && rest.iter().take_while(|it| **it != "--").any(|it| *it == step)
-        });
+        let is_step = is_call(&words, "step", step);
         wrapper = function.filter(|_| is_step).map(|name| (name, command)).or(wrapper);
         let inner = wrapper.filter(|(name, _)| *name == first).map(|(_, call)| call);
         let texts = || [command].into_iter().chain(inner);
@@ -153,6 +211,23 @@ mod tests {
             ("for é in a; do f $é; dtask flow step é -- pay; done \\".to_owned(), false),
         ] {
             assert_eq!(hides_item(&script, "pay"), is_hidden, "{script}");
+        }
+    }
+
+    #[test]
+    fn only_a_list_that_a_replay_can_change_is_reported() {
+        let pay = "dtask flow loop pay --from 1 -- ./next.sh";
+        for (script, body, list) in [
+            (format!("unpaid > rows.txt; {pay} rows.txt"), "", Some("rows.txt")),
+            (format!("unpaid 2>err >\"$d/rows\"\n{pay}"), "sed -n 1p $d/rows", Some("$d/rows")),
+            (format!("echo \"$(unpaid)\" > $LIST; {pay} \"${{LIST}}\""), "", Some("$LIST")),
+            (format!("dtask flow step list -- unpaid > rows; {pay} rows"), "", None),
+            (format!("printf 'a\\nb' > rows; {pay} rows"), "", None),
+            (format!("date >> log; date >&2; f >/dev/null; {pay} log null 2"), "", None),
+            (format!("unpaid > rows; {pay}"), "cat arrows", None),
+            (format!("{pay} rows; unpaid > rows"), "", None),
+        ] {
+            assert_eq!(rewritten_list(&script, "pay", body), list, "{script}");
         }
     }
 }

@@ -268,6 +268,8 @@ impl Flow {
             Request::Begin { depth, operation, is_under_timeout } => {
                 let name = operation.name().to_owned();
                 let hides_item = matches!(operation, Operation::Step { hides_item: true, .. });
+                let list =
+                    if let Operation::Loop { list, .. } = &operation { list.clone() } else { None };
                 self.check_order(depth, &operation)?;
                 let Some(call) = self.begin(operation, mask).await? else { return Ok(None) };
                 let input =
@@ -288,6 +290,13 @@ impl Flow {
                          pass --any-input if the order cannot change"
                     ));
                 }
+                warnings.extend(list.map(|list| {
+                    format!(
+                        "the loop `{name}` may skip or repeat items in a replay, because the script \
+                         writes {list} again; use `dtask flow step list -- COMMAND > {list}`, or \
+                         pass --any-input if the file cannot change"
+                    )
+                }));
                 if is_under_timeout {
                     warnings.push(format!(
                         "`timeout` does not limit the wait `{name}`, because a wait ends the \
@@ -358,7 +367,7 @@ impl Flow {
             Operation::Sleep { name, ms } => Call::Sleep { name, ms },
             Operation::Event { name, timeout_ms } => Call::Event { name, timeout_ms },
             Operation::Changed { name } => Call::Changed(name),
-            Operation::Loop { name, input, surroundings } => {
+            Operation::Loop { name, input, surroundings, .. } => {
                 Call::Loop { name, input: self.inputs.fingerprint(input, surroundings, mask) }
             }
             Operation::Call { name, task } => Call::Child { task: child(&name, task)?, name },

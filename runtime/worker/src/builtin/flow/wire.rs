@@ -80,6 +80,9 @@ pub enum Operation {
         name: Box<str>,
         /// The initial state, unless the call opts out of comparing it.
         input: Option<Vec<u8>>,
+        /// A file that the loop seems to read, and that each replay of the script writes again.
+        #[serde(default)]
+        list: Option<String>,
         #[serde(default)]
         surroundings: Option<Surroundings>,
     },
