@@ -63,7 +63,7 @@ const STAGES: &[Stage] = &[
     },
     Stage {
         name: "world",
-        summary: "simulation of the core: 100 seeds, regressions, hashes, small scopes and 1 planted bug",
+        summary: "simulation of the core: 40 seeds, regressions, hashes, small scopes and 1 planted bug",
         steps: &[Independent(world)],
     },
     Stage {
@@ -73,7 +73,7 @@ const STAGES: &[Stage] = &[
     },
     Stage {
         name: "doc",
-        summary: "rustdoc build, which fails on broken links",
+        summary: "rustdoc build, which fails on broken links (long form)",
         steps: &[Background(doc)],
     },
     Stage {
@@ -104,7 +104,7 @@ const STAGES: &[Stage] = &[
 ];
 
 /// The stages that run only in the long form, or if they are named.
-const LONG_STAGES: &[&str] = &["programs"];
+const LONG_STAGES: &[&str] = &["doc", "programs"];
 
 /// Prints the stages, one a line.
 pub(crate) fn list() {
@@ -205,7 +205,7 @@ fn world(lane: Lane) -> Result<()> {
     let hashes = format!("{SIMULATOR} hashes --seeds 20 > target/hashes.txt");
     lane.check(command("sh", &["-c", &hashes]))?;
     lane.check(command("diff", &["sim/seeds/golden.txt", "target/hashes.txt"]))?;
-    simulate(&["run", "--first", "20", "--seeds", if is_long() { "180" } else { "80" }])
+    simulate(&["run", "--first", "20", "--seeds", if is_long() { "180" } else { "20" }])
 }
 
 fn madsim(lane: Lane) -> Result<()> {

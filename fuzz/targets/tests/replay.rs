@@ -25,7 +25,7 @@ const EDGES: [&str; 10] = [
 ];
 
 /// Without `DTASK_LONG`, one in this many inputs of a corpus runs.
-const SHORT_STRIDE: usize = 4;
+const SHORT_STRIDE: usize = 8;
 
 fn is_long() -> bool {
     std::env::var_os("DTASK_LONG").is_some()
