@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use dtask_core::id::{RecordRef, RunNumber};
 use dtask_core::limits;
+use dtask_core::state::OwnPayload;
 use dtask_core::state::view::{RunView, TaskStatus, TaskView};
 
 use super::Source;
@@ -29,7 +30,14 @@ impl Comparison<'_> {
                 continue;
             };
             self.same_run(known, source, &row, run)?;
-            let inputs = old.and_then(|old| backup.run_input(old, row.run));
+            let mut inputs = old.and_then(|old| backup.run_input(old, row.run));
+            // S22: a recreated run has its task's type and queue, and no payload for other ones.
+            if let Some(input) = inputs.as_mut().filter(|_| source == Source::History)
+                && let OwnPayload::Given { kind, queue, .. } = &input.payload
+                && (kind, queue) != (&known.profile.kind, &known.profile.queue)
+            {
+                input.payload = OwnPayload::Unrecorded;
+            }
             // An update may have moved the task to a type or queue that the payload is not for.
             if inputs.is_some() && old.is_some_and(|old| backup.revision_of(old) == *revision) {
                 let restored = restored.run_input(task, row.run);
