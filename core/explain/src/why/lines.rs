@@ -10,6 +10,7 @@ use alloc::vec::Vec;
 
 use dtask_core::limits::WAIT_AGE_MAX;
 use dtask_core::seeded_bugs::Bug;
+use dtask_core::spec::Rate;
 use dtask_core::state::outbox::WaitRow;
 use dtask_core::state::view::WaitCode;
 use dtask_core::state::{LineDetail, LineReason, WaitEvent, key_line_name};
@@ -139,6 +140,20 @@ pub(super) fn key_wait(spec: &Spec<'_>) -> Span {
     Span::wait(WaitCode::KeyLimit, message)
 }
 
+/// A wait for a concurrency key that has room, but is at its rate limit or waits for `first`.
+fn paced_key_wait(spec: &Spec<'_>, rate: Option<Rate>, first: Option<Box<str>>) -> Span {
+    let key = spec.key;
+    let order = first.iter().map(|task| {
+        format!("runs of concurrency key {key} start in order, and task {task} was ahead of it")
+    });
+    let rate = rate.map(|rate| format!("concurrency key {key} was at its rate limit of {rate}"));
+    let clauses = Vec::from_iter(order.chain(rate));
+    if clauses.is_empty() {
+        return key_wait(spec);
+    }
+    Span { tasks: Vec::from_iter(first), ..Span::wait(WaitCode::KeyLimit, clauses.join("; ")) }
+}
+
 fn describe(question: &Question<'_>, spec: &Spec<'_>, reason: &LineReason) -> Span {
     // Only the code of a row without a detail is reliable.
     let bare = LineReason::new(reason.code);
@@ -180,7 +195,11 @@ fn describe(question: &Question<'_>, spec: &Spec<'_>, reason: &LineReason) -> Sp
             let all = if all.is_empty() { "a slot".into() } else { all.join(" and ") };
             format!("no available worker for type {kind} in queue {queue} had {all}")
         }
-        WaitCode::KeyLimit if tasks.is_empty() => return key_wait(spec),
+        WaitCode::KeyLimit if tasks.is_empty() => {
+            // The first run of the same task may be this one.
+            let first = reserved_for.filter(|task| *task != question.task.id);
+            return paced_key_wait(spec, *rate, first.and_then(|task| question.task_name(&task)));
+        }
         WaitCode::KeyLimit => format!("concurrency key {} was at its limit{held}", spec.key),
         WaitCode::PausedQueue => format!("queue {queue} was paused"),
         code => format!("it waited for {}", words::cause(*code)),

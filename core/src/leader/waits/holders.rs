@@ -7,6 +7,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 
+use crate::member::LEVEL_4;
 use crate::state::view::WaitCode;
 use crate::state::{LineDetail, LineReason, OpenAttempt, SlotHolder, State, key_line_name};
 use crate::time::Timestamp;
@@ -73,7 +74,7 @@ impl<'a> Holders<'a> {
         tally.largest()
     }
 
-    /// The samples of the full concurrency keys that runs wait for, by the names of their lines.
+    /// The samples of the concurrency keys that runs wait for, by the names of their lines.
     pub(super) fn of_keys(&self) -> BTreeMap<Box<str>, LineReason> {
         let keys = self.state.contended_keys(ATTEMPTS_MAX).take(KEYS_MAX);
         let mut keys: BTreeMap<_, _> = keys.map(|key| (key, Tally::default())).collect();
@@ -89,6 +90,17 @@ impl<'a> Holders<'a> {
             detail: Some(LineDetail::default()),
             ..LineReason::new(WaitCode::KeyLimit)
         };
-        keys.into_iter().map(|((queue, key), it)| (key_line_name(queue, key), reason(it))).collect()
+        let full =
+            keys.into_iter().map(|((queue, key), it)| (key_line_name(queue, key), reason(it)));
+        let scanned = if self.state.level() >= LEVEL_4 { ATTEMPTS_MAX } else { 0 };
+        let paced = self.state.paced_keys(scanned).map(|it| {
+            let detail = LineDetail { reserved_for: it.first.map(Box::from), ..Default::default() };
+            let reason = LineReason::new(WaitCode::KeyLimit);
+            (
+                key_line_name(it.queue, it.key),
+                LineReason { rate: it.rate, detail: Some(detail), ..reason },
+            )
+        });
+        full.chain(paced).take(KEYS_MAX).collect()
     }
 }

@@ -11,7 +11,7 @@ use crate::leader::fixture::{LeaderFixture, WORKER};
 use crate::leader::tests::{at, create};
 use crate::limits;
 use crate::machine::Outbox;
-use crate::member::{LEVEL_1, LEVEL_2, LEVEL_3};
+use crate::member::{LEVEL_1, LEVEL_2, LEVEL_3, LEVEL_4};
 use crate::spec::{AttemptOutcome, Conditions, WorkerRequirements};
 use crate::state::{
     Applied, Close, Command, Create, LimitsPatch, LineDetail, Patch, Start, WaitEvent,
@@ -210,6 +210,21 @@ fn holder_of_a_concurrency_key_is_recorded_from_level_3() {
         run_until(&mut rig, 4);
         let held = entries(&rig).into_iter().filter(|it| it.ends_with("KeyLimit 0/0 a=1"));
         assert_eq!(held.count(), expected, "{:?}", entries(&rig));
+    }
+}
+
+#[test]
+fn first_task_of_an_ordered_key_is_recorded_from_level_4() {
+    for (level, expected) in [(LEVEL_3, 0), (LEVEL_4, 1)] {
+        let mut rig = LeaderFixture::at_level(level);
+        rig.profile.key = "customer".into();
+        let new = LimitsPatch { ordered: Some(true), ..LimitsPatch::default() };
+        rig.apply(&Command::Limit { queue: "default", new });
+        submit(&mut rig, "a", None);
+        submit(&mut rig, "b", None);
+        run_until(&mut rig, 4);
+        let first = entries(&rig).into_iter().filter(|it| it.ends_with("KeyLimit 0/0 for a"));
+        assert_eq!(first.count(), expected, "{:?}", entries(&rig));
     }
 }
 

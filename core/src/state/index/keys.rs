@@ -314,6 +314,15 @@ impl KeyIndex {
         keys.filter(move |key| last.replace(*key) != Some(*key))
     }
 
+    /// The keys that have a waiting run.
+    pub(crate) fn with_waiters(&self) -> impl Iterator<Item = KeyId> + '_ {
+        let first = |from| {
+            let ((group, _), _) = self.waiters.range(((KeyId(from), ClassId(0), 0), 0)..).next()?;
+            Some(group.0)
+        };
+        core::iter::successors(first(0), move |key| first(key.0.checked_add(1)?))
+    }
+
     /// The keys of a queue that have an open attempt, sorted by name so that all nodes agree.
     pub(crate) fn running_in(&self, queue: QueueId) -> Vec<KeyId> {
         let named = self.running().filter_map(|key| {

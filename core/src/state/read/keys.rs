@@ -8,6 +8,7 @@ use xxhash_rust::xxh3::{xxh3_64_with_seed, xxh3_128_with_seed};
 use crate::id::Slot;
 use crate::member::LEVEL_3;
 use crate::seeded_bugs::Bug;
+use crate::spec::Rate;
 use crate::state::index::keys::KeyId;
 use crate::state::index::queues::ClassId;
 use crate::state::rows::key_rates::{KeyRate, KeyRateId};
@@ -15,6 +16,16 @@ use crate::state::rows::limits::{QueueLimits, UNLIMITED};
 use crate::state::view::{WaitCode, WaitView};
 use crate::state::{State, digest};
 use crate::time::Timestamp;
+
+/// A concurrency key that has room for a run, but whose rate or order keeps runs waiting.
+pub(crate) struct PacedKey<'a> {
+    pub(crate) queue: &'a str,
+    pub(crate) key: &'a str,
+    /// The rate limit, if it has closed the key.
+    pub(crate) rate: Option<Rate>,
+    /// The task whose run must start next, if the queue is ordered.
+    pub(crate) first: Option<&'a str>,
+}
 
 impl State {
     /// How many more attempts with this concurrency key one plan may start.
@@ -73,6 +84,19 @@ impl State {
         let retry = keys.first_retry(key).filter(|_| !Bug::OrderedKeyFreedInBackoff.is_on());
         let serial = |slot: &Slot| self.records.reference(*slot).serial;
         retry.or_else(|| keys.firsts(key).min_by_key(serial))
+    }
+
+    /// Those of the first `scanned` keys with waiting runs that a rate or an order holds back.
+    pub(crate) fn paced_keys(&self, scanned: usize) -> impl Iterator<Item = PacedKey<'_>> {
+        let keys = self.classes.keys.with_waiters().take(scanned);
+        keys.filter(|id| self.free_in_key(*id) > 0).filter_map(|id| {
+            let limit = self.limits_of_key(id)?.key_rate;
+            let rate = limit.filter(|_| self.key_closed_until(id).is_some());
+            let first =
+                self.next_in_order(id).and_then(|it| self.id_of(self.records.reference(it)));
+            let (queue, key) = self.names_of_key(id)?;
+            (rate.is_some() || first.is_some()).then_some(PacedKey { queue, key, rate, first })
+        })
     }
 
     /// How many runs of a key may execute now: the queue's limit, or 1 while a debounced task runs.

@@ -68,7 +68,7 @@ pub struct LineReason {
     pub used: u32,
     /// The total number of those slots, or the queue's concurrency limit. 0 if the numbers varied.
     pub limit: u32,
-    /// The queue's rate limit, for `RateLimit`.
+    /// The queue's rate limit for `RateLimit`. From level 4, also that of a key which it has closed.
     pub rate: Option<Rate>,
     /// The tasks that hold the largest parts of `used`, largest first.
     pub holders: Vec<SlotHolder>,
@@ -82,7 +82,8 @@ pub struct LineReason {
 pub struct LineDetail {
     /// The names of matching workers that do not respond or have disconnected, sorted.
     pub silent: Vec<Box<str>>,
-    /// The task for which a matching worker keeps its free slots (P17.8).
+    /// The task for which a matching worker keeps its free slots (P17.8). From level 4, the line of
+    /// a key in an ordered queue has the task that must start next.
     pub reserved_for: Option<Box<str>>,
     /// The priority of a queued run that goes before those of the line with a lower one, or 0.
     pub priority: u8,

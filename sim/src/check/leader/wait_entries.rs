@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use dtask_core::id::InstanceId;
 use dtask_core::id::{RecordRef, Serial};
-use dtask_core::member::{LEVEL_2, LEVEL_3};
+use dtask_core::member::{LEVEL_2, LEVEL_3, LEVEL_4};
 use dtask_core::spec::steps;
 use dtask_core::state::view::WaitCode;
 use dtask_core::state::{
@@ -19,6 +19,7 @@ use super::Facts;
 use super::lines::Line;
 use super::plans::{Plan, Plans};
 use super::sessions::{Session, SessionModel};
+use crate::check::ledger::LedgerRecord;
 use crate::check::{Verdict, hold};
 
 /// The time between two samples of the leader.
@@ -142,9 +143,35 @@ impl<'a> Facts<'a> {
                 let detail = Some(LineDetail::default());
                 let reason = LineReason { holders, detail, ..LineReason::new(WaitCode::KeyLimit) };
                 reasons.insert(name, reason);
+            } else if !reasons.contains_key(&name) {
+                reasons.extend(self.paced_key(run).map(|reason| (name, reason)));
             }
         }
         reasons
+    }
+
+    /// The reason of a key that has room, if its rate or its order keeps this run waiting.
+    fn paced_key(&self, run: &LedgerRecord) -> Option<LineReason> {
+        let (ledger, state) = (self.ledger, self.state);
+        state
+            .key_waiter(run.slot)
+            .filter(|_| state.level() >= LEVEL_4 && !ledger.is_key_full(run))?;
+        let same_key = ledger.unfinished().filter(|(_, it)| {
+            (&it.profile.queue, &it.profile.key) == (&run.profile.queue, &run.profile.key)
+        });
+        let due = same_key.filter(|(serial, it)| {
+            let target = RecordRef { slot: it.slot, serial: Serial(*serial) };
+            it.began.is_some() || state.is_ready(target) || state.key_waiter(it.slot).is_some()
+        });
+        let due = Vec::from_iter(due.map(|(_, it)| it));
+        let is_due = |run: &LedgerRecord| due.iter().any(|it| it.slot == run.slot);
+        let first = due.iter().find(|it| ledger.is_first_in_order(it, is_due));
+        let (rate, reserved_for) = (ledger.closing_key_rate(run), first.map(|it| it.id.clone()));
+        (rate.is_some() || reserved_for.is_some()).then(|| LineReason {
+            rate,
+            detail: Some(LineDetail { reserved_for, ..LineDetail::default() }),
+            ..LineReason::new(WaitCode::KeyLimit)
+        })
     }
 
     fn reason(&self, line: &Line<'_>) -> Option<LineReason> {

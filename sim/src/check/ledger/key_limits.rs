@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use dtask_core::spec::Rate;
+use dtask_core::spec::{Profile, Rate};
 use dtask_core::state::view::WaitView;
 use dtask_core::time::Timestamp;
 
@@ -96,6 +96,24 @@ impl Ledger {
     fn key_closed_until(&self, run: &LedgerRecord) -> Option<Timestamp> {
         let pace = self.limits.get(&run.profile.queue)?.key_starts.get(&run.profile.key)?;
         Some(pace.closed_until).filter(|until| *until > self.at)
+    }
+
+    /// The rate limit of the run's key, if it has closed the key.
+    pub fn closing_key_rate(&self, run: &LedgerRecord) -> Option<Rate> {
+        self.key_closed_until(run).and(self.limits.get(&run.profile.queue)?.key_rate)
+    }
+
+    /// Whether the run's queue is ordered, and no run that `is_due` accepts goes before it.
+    pub fn is_first_in_order(
+        &self,
+        run: &LedgerRecord,
+        is_due: impl Fn(&LedgerRecord) -> bool,
+    ) -> bool {
+        let Profile { queue, key, .. } = &run.profile;
+        !key.is_empty()
+            && self.limits.get(queue).is_some_and(|it| it.ordered)
+            && run.open.is_none()
+            && self.runs_ahead(run, &is_due).next().is_none()
     }
 
     /// Whether the rate or the order of the run's key can keep it out of its ready queue.

@@ -26,6 +26,12 @@ fn between<'a>(text: &'a str, prefix: &str, suffix: &str) -> Option<&'a str> {
     text.strip_prefix(prefix)?.strip_suffix(suffix)
 }
 
+/// The task that a claim puts first among the runs with the profile's key.
+fn first_in_order<'a>(profile: &Profile, claim: &'a str) -> Option<&'a str> {
+    let start = format!("runs of concurrency key {} start in order, and task ", profile.key);
+    between(claim, &start, " was ahead of it")
+}
+
 impl World {
     /// A part of a span's text that was not true of the run with this serial. It may name a
     /// leader or a holder from `since` on.
@@ -172,6 +178,7 @@ impl World {
                 return Some(claim.into());
             }
             named.extend(between(claim, "free slots were reserved for task ", ""));
+            named.extend(first_in_order(profile, claim));
             for holder in holders.split_terminator(", ") {
                 let parsed =
                     holder.rsplit_once(' ').and_then(|(id, n)| Some((id, n.parse::<u32>().ok()?)));
@@ -203,6 +210,14 @@ impl World {
         } else if let Some(text) = after("rate limit of ") {
             let is_named = |rate: Option<Rate>| rate.is_some_and(|it| format!("{it}") == text);
             throughout(&|facts| facts.limits.iter().any(|it| it.0 == *queue && is_named(it.2)))
+        } else if let Some(text) =
+            between(claim, &format!("concurrency key {key} was at its rate limit of "), "")
+        {
+            let own = (queue.clone(), key.clone());
+            throughout(&|facts| facts.key_rates.get(&own).is_some_and(|it| format!("{it}") == text))
+        } else if let Some(id) = first_in_order(profile, claim) {
+            let first = ((queue.clone(), key.clone()), id.into());
+            throughout(&|facts| facts.firsts.contains(&first))
         } else if let Some(numbers) = between(claim, "", " slots taken") {
             let parsed =
                 numbers.split_once(" of ").map(|(a, b)| (a.parse::<u32>(), b.parse::<u32>()));

@@ -38,6 +38,8 @@ pub(super) struct WorkerFacts {
     pub(super) used: (u32, u32),
 }
 
+type QueueAndKey = (Box<str>, Box<str>);
+
 /// One sample.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Facts {
@@ -48,6 +50,10 @@ pub(super) struct Facts {
     pub(super) queued: Vec<(Box<str>, u8)>,
     /// The tasks among them that need several slots.
     pub(super) large: Vec<Box<str>>,
+    /// The rate limits that have closed a key.
+    pub(super) key_rates: BTreeMap<QueueAndKey, Rate>,
+    /// The tasks that may have to start next in an ordered queue.
+    pub(super) firsts: BTreeSet<(QueueAndKey, Box<str>)>,
 }
 
 /// The facts of a whole seed.
@@ -137,6 +143,13 @@ impl World {
         facts.limits.extend(ledger.queue_limits().map(|(queue, a, b)| (queue.into(), a, b)));
         let (mut queued, mut large) = (BTreeSet::new(), BTreeSet::new());
         for (_, run) in ledger.unfinished() {
+            let key = || (run.profile.queue.clone(), run.profile.key.clone());
+            facts.key_rates.extend(ledger.closing_key_rate(run).map(|rate| (key(), rate)));
+            if ledger.is_first_in_order(run, |other| ledger.is_queued(other).1)
+                && (run.began.is_some() || ledger.is_queued(run).0)
+            {
+                facts.firsts.insert((key(), run.id.clone()));
+            }
             if run.open.is_none() && run.not_before <= ledger.at() {
                 queued.insert((&run.profile.queue, run.priority));
                 large.extend((run.profile.conditions().needs.extra_slots > 0).then_some(&run.id));

@@ -121,6 +121,26 @@ fn key_is_named_with_its_holder() {
 }
 
 #[test]
+fn rate_and_order_of_a_key_are_told_apart() {
+    let mut history = History::new(TaskDraft { key: "customer", ..one_off() });
+    let rate = Some(dtask_core::spec::Rate { starts: 5, period_ms: 60_000 });
+    let own = history.task.id.clone();
+    for (second, rate, first) in [(0, None, Some("a".into())), (10, rate, Some(own))] {
+        let detail = Some(LineDetail { reserved_for: first, ..LineDetail::default() });
+        let reason = Some(LineReason { rate, detail, ..LineReason::new(KeyLimit) });
+        let line = key_line_name("reports", "customer");
+        history.wait(second, WaitEvent::Line { line, reason });
+    }
+    history.wait(20, WaitEvent::Line { line: key_line_name("reports", "customer"), reason: None });
+    history.success(0, Some(20), 20, 30);
+    let expected = [
+        "0..10 key_limit: runs of concurrency key customer start in order, and task a was ahead of it",
+        "10..20 key_limit: concurrency key customer was at its rate limit of 5/1m",
+    ];
+    assert_eq!(spans(&history.ask(Select::Latest))[..2], expected);
+}
+
+#[test]
 fn time_between_a_stopped_attempt_and_a_cancel_is_unknown() {
     let mut history = History::new(one_off());
     history.attempt(None, 0, 10, Failed);
