@@ -13,6 +13,7 @@ const { hasWait } = await import(`${WEB}/runs.js`);
 const { attemptStatus } = await import(`${WEB}/shape.js`);
 const { withTimes } = await import(`${WEB}/parts.js`);
 const { ticks, timeAxis } = await import(`${WEB}/axis.js`);
+const { sentence } = await import(`${WEB}/pages/now.js`);
 const { intervals } = await import(`${WEB}/timeline.js`);
 
 const UUID = '01a2b3b9-5fb6-7761-a2a0-4632a3b5e946';
@@ -108,4 +109,14 @@ test('a timestamp in a message is shown in the zone of the page', () => {
   const [text, time] = withTimes('sleeping until 2030-01-01T01:30:00.123456Z', at);
   assert.equal(text, 'sleeping until ');
   assert.match(time.values[1], /10:30/);
+});
+
+test('the headline counts the groups of errors, not their messages', () => {
+  const troubles = ['row 1', 'row 2', 'row 3'].map((error) => ({ kind: 'failing', count: 2, error }));
+  const headline = (/** @type {number} */ groups) => {
+    const got = { troubles: { troubles }, errors: { errors: Array(groups).fill({}) } };
+    return JSON.stringify(sentence({ got }).values);
+  };
+  assert.doesNotMatch(headline(1), /different errors/);
+  assert.match(headline(2), /with 2 different errors/);
 });

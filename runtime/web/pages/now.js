@@ -42,7 +42,7 @@ const alone = (trouble) => trouble.count === 1 && trouble.task_ids.length === 1;
 const heard = (at, call) => at.got[call] || at.wrong[call];
 
 /** @param {At} at */
-function sentence(at) {
+export function sentence(at) {
   const rows = worstFirst(troubles(at.got));
   /** @type {Map<string, number>} */
   const sums = new Map();

@@ -15,6 +15,7 @@ fn old(id: &str, status: TaskStatus) -> TaskView {
 }
 
 /// A fake node that has these tasks, and rejects a retry or cancel if `refuse` returns a reason.
+/// For the read of a task, `refuse` gets `read ID`.
 async fn node(
     mut inbox: Inbox,
     tasks: Vec<TaskView>,
@@ -41,7 +42,10 @@ async fn node(
                 };
                 Reply::Tasks { tasks, deleted: Vec::new(), next }
             }
-            Request::Task { id, .. } => Reply::Task(Box::new(named(&id).expect("it was found"))),
+            Request::Task { id, .. } => match refuse(&format!("read {id}")) {
+                Some(why) => Reply::Rejected(why),
+                None => Reply::Task(Box::new(named(&id).expect("it was found"))),
+            },
             Request::Mutate(Mutation::Trigger { id, .. } | Mutation::Cancel { id, .. }) => {
                 match refuse(&id) {
                     Some(why) => Reply::Rejected(why),
@@ -92,6 +96,23 @@ async fn task_that_finishes_just_before_its_cancel_is_left_alone() {
     let ended = move |id: &str| (id == "b").then(|| ended.clone());
     let done = act(&api(tasks.into(), None, ended), all(Act::Cancel)).await;
     assert_eq!((done.done, done.refused, done.left), (1, 0, 1));
+}
+
+#[tokio::test]
+async fn page_that_fails_before_its_tasks_are_changed_is_repeated() {
+    let ids = (0..600).map(|n| if n == 550 { "t000~7~step".into() } else { format!("t{n:03}") });
+    let tasks = ids.map(|id| old(&id, TaskStatus::Running)).collect();
+    // The step is on the second page, and the first lookup of its workflow fails.
+    let mut fails = true;
+    let calls = api(tasks, None, move |id: &str| {
+        (id == "read t000" && std::mem::take(&mut fails)).then_some(Rejection::NoLeader)
+    });
+    let filter = Some(v1::ListTasksRequest { one_off: true, ..Default::default() });
+    let request = v1::ActOnTasksRequest { filter, ..all(Act::Cancel) };
+    let first = act(&calls, request.clone()).await;
+    assert_eq!((first.done, first.next_page_token.is_empty()), (500, false));
+    let rest = v1::ActOnTasksRequest { page_token: first.next_page_token, ..request };
+    assert_eq!(act(&calls, rest).await.done, 100);
 }
 
 #[tokio::test]
