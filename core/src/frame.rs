@@ -308,6 +308,8 @@ pub struct Assignment {
     pub payload: Bytes,
     /// The fire time, or the time at which the run was requested.
     pub scheduled_for: Timestamp,
+    /// The time from which calendars have moved the run.
+    pub moved_from: Option<Timestamp>,
     /// The handler's time limit, measured by the worker's clock.
     pub run_timeout_ms: u64,
     /// The step's name. Empty unless the task is a workflow.

@@ -306,6 +306,7 @@ fn assignment(task: &str, run: u32, token: Token) -> Assignment {
         kind: "effect".into(),
         payload: Bytes::new(),
         scheduled_for: Timestamp::default(),
+        moved_from: None,
         run_timeout_ms: 0,
         step: "".into(),
         upstreams: Bytes::new(),

@@ -266,7 +266,8 @@ impl ScheduleEvaluator {
             return None;
         };
         let next = next.filter(|next| *next < cursor.end);
-        Some(Fire { next, is_backfill: true, ..Fire::new(task, revision, cursor.next) })
+        let moved_from = self.backfill_origin(recurrence, state, cursor.next);
+        Some(Fire { next, is_backfill: true, moved_from, ..Fire::new(task, revision, cursor.next) })
     }
 
     /// The schedule's first fire time at or after `from`, but not before its configured start.

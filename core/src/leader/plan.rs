@@ -286,7 +286,9 @@ impl Leader {
                     {
                         let fires =
                             self.firing.calendar_fires(recurrence, state).map(|it| it.starting(at));
-                        fires.map(|it| (it.peek(), it.position().clone())).unwrap_or_default()
+                        fires
+                            .map(|it| (it.peek(), it.position().for_level(state.level())))
+                            .unwrap_or_default()
                     }
                     Some(_) => {
                         self.firing.start_with_calendars(recurrence, state, |it| it.starting(at))?

@@ -326,6 +326,8 @@ pub struct RunView {
     pub cause: RunCause,
     /// The fire time, or the time at which the run was requested.
     pub scheduled_for: Timestamp,
+    /// The time from which calendars have moved the run. Level 4. Lists from history leave it out.
+    pub moved_from: Option<Timestamp>,
     pub status: TaskStatus,
     /// Why the run was skipped or failed.
     pub reason: Box<str>,

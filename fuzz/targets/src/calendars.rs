@@ -78,7 +78,8 @@ fn position(u: &mut Unstructured<'_>) -> Result<Position> {
     for _ in 0..u.int_in_range(0..=2)? {
         let second = *u.choose(&[60, 120, 86_399])?;
         let done = *u.choose(&[-1, 0, 40, i32::MIN, i32::MAX])?;
-        lanes.push(Lane { second, done, at: u.ratio(7, 8)?.then_some(time(u)?) });
+        let shared_after = (second == 120).then(|| done.wrapping_sub(3));
+        lanes.push(Lane { second, done, at: u.ratio(7, 8)?.then_some(time(u)?), shared_after });
     }
     Ok(Position(lanes))
 }

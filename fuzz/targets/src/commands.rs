@@ -318,6 +318,7 @@ fn fire(u: &mut Unstructured<'_>, state: &State) -> Result<Fire<'static>> {
         also_missed,
         open: maybe_instance(u)?,
         is_backfill: false,
+        moved_from: None,
         calendar: None,
     })
 }

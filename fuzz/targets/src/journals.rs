@@ -73,7 +73,14 @@ pub(crate) fn reuse<'a>(command: &mut Command<'a>, state: &State, journal: &'a [
         RerunKind::Retry(run) => run,
     };
     let (scheduled_for, revision) = (task.created_at, task.revision);
-    rerun.original = Some(OriginalRun { run, scheduled_for, payload: None, revision, journal });
+    rerun.original = Some(OriginalRun {
+        run,
+        scheduled_for,
+        moved_from: None,
+        payload: None,
+        revision,
+        journal,
+    });
 }
 
 pub(crate) fn suspension(u: &mut Unstructured<'_>) -> Result<Suspension<&'static str>> {

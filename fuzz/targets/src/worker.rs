@@ -343,6 +343,7 @@ impl WorkerFuzzer {
                 kind: if u.ratio(7, 8)? { "exec".into() } else { "other".into() },
                 payload: Bytes::new(),
                 scheduled_for: Timestamp::default(),
+                moved_from: None,
                 run_timeout_ms: *u.choose(&[0, 1, 5_000, u64::MAX])?,
                 step: "".into(),
                 upstreams: Bytes::new(),

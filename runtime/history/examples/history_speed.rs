@@ -80,6 +80,7 @@ fn task(number: u64, ordered: bool) -> TaskRow {
         run: RunNumber(1),
         cause: RunCause::Submit,
         scheduled_for: at,
+        moved_from: None,
         status: TaskStatus::Succeeded,
         reason: "".into(),
         attempts: 1,

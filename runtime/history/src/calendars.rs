@@ -24,6 +24,8 @@ pub(super) struct StoredLane {
     second: u32,
     done: i32,
     at: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    shared_after: Option<i32>,
 }
 
 impl StoredRule {
@@ -45,16 +47,21 @@ impl StoredRule {
 }
 
 pub(super) fn write_position(position: &Position) -> Vec<StoredLane> {
-    let stored =
-        |&Lane { second, done, at }| StoredLane { second, done, at: at.map(Timestamp::as_micros) };
+    let stored = |&Lane { second, done, at, shared_after }| StoredLane {
+        second,
+        done,
+        at: at.map(Timestamp::as_micros),
+        shared_after,
+    };
     position.0.iter().map(stored).collect()
 }
 
 pub(super) fn read_position(lanes: &[StoredLane]) -> Result<Position> {
-    let lane = |&StoredLane { second, done, at }| Lane {
+    let lane = |&StoredLane { second, done, at, shared_after }| Lane {
         second,
         done,
         at: at.map(Timestamp::from_micros),
+        shared_after,
     };
     let position = Position(lanes.iter().map(lane).collect());
     if position.is_valid() { Ok(position) } else { Err(invalid("position")) }

@@ -42,6 +42,7 @@ const POSTGRES_FILES: &[MigrationFile] = files!("postgres":
     "0021_bulk_tasks_in_audit"
     "0022_indexes_of_audit"
     "0023_journal_identities"
+    "0024_moved_runs"
 );
 
 const SQLITE_FILES: &[MigrationFile] = files!("sqlite":
@@ -71,6 +72,7 @@ const SQLITE_FILES: &[MigrationFile] = files!("sqlite":
     "0024_journal_error_class"
     "0025_bulk_tasks_in_audit"
     "0026_journal_identities"
+    "0027_moved_runs"
 );
 
 pub static POSTGRES: LazyLock<Migrator> = LazyLock::new(|| migrator(POSTGRES_FILES));

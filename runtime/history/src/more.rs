@@ -40,6 +40,8 @@ pub(super) struct MoreColumn {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) spec_changed_at: Option<i64>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) last_run_moved_from: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     counted_runs: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     phase: Option<i64>,
@@ -140,6 +142,10 @@ impl MoreColumn {
             }),
             failing_since: task.streak_start.map(Timestamp::as_micros),
             spec_changed_at: task.edited_at.map(Timestamp::as_micros),
+            last_run_moved_from: task
+                .last_run
+                .as_ref()
+                .and_then(|it| Some(it.moved_from?.as_micros())),
             counted_runs: task.progress.counted_runs,
             phase: task.progress.phase.map(Timestamp::as_micros),
             position: write_position(&task.progress.position),

@@ -127,10 +127,12 @@ pub(super) fn runs(query: RunQuery) -> Sql {
     sql
 }
 
-/// One run with its own payload.
-pub(super) fn run(task_id: &str, incarnation: u64, run: RunNumber) -> Sql {
+/// One run with its own payload, and with `moved_from` if the database has that column.
+pub(super) fn run(task_id: &str, incarnation: u64, run: RunNumber, has_moves: bool) -> Sql {
+    let (common, moved_from) = (RUNS.common(), if has_moves { "moved_from" } else { "NULL" });
     let mut sql = Sql::new(format!(
-        "SELECT {RUNS}, length(payload) AS payload_bytes FROM runs WHERE task_id = "
+        "SELECT {common}, {moved_from} AS moved_from, payload_type, payload_queue, payload, \
+         length(payload) AS payload_bytes FROM runs WHERE task_id = "
     ));
     sql.bind(SqlValue::Text(task_id.into()));
     sql.push(" AND incarnation = ").bind(SqlValue::Number(signed(incarnation)));

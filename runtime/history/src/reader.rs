@@ -242,7 +242,10 @@ impl<S: ReadBackend> HistoryRead for HistoryReader<S> {
         incarnation: u64,
         run: RunNumber,
     ) -> QueryFuture<'a, Option<RunRow>> {
-        self.first(queries::run(task_id, incarnation, run), rows::run_with_payload)
+        Box::pin(async move {
+            let query = queries::run(task_id, incarnation, run, self.has_moves().await?);
+            self.first(query, rows::run_with_payload).await
+        })
     }
 
     fn latest_runs(&self, task_ids: Vec<Box<str>>, latest: u32) -> QueryFuture<'_, Vec<RunRow>> {

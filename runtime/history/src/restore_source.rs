@@ -246,9 +246,9 @@ impl RestoreSource for SurvivingHistory {
     async fn runs(&self, task: &TaskView, first: RunNumber) -> Result<Vec<RunRow>> {
         let (mut runs, mut from) = (Vec::new(), Some(u64::from(first.0)));
         while let Some(run) = from {
-            let mut sql = rows_of(task, &RUNS.common(), "runs");
+            let mut sql = rows_of(task, &(RUNS.common() + ", moved_from"), "runs");
             sql.push(format_args!(" AND run >= {run} ORDER BY run LIMIT {WINDOW}"));
-            let page = self.query(sql, rows::run).await?;
+            let page = self.query(sql, rows::moved_run).await?;
             from = page.get(WINDOW - 1).map(|last| u64::from(last.view.run.0) + 1);
             runs.extend(page);
         }

@@ -47,7 +47,7 @@ pub(super) fn task_brief(row: &dyn Columns) -> Result<TaskView> {
         at: row.time("at")?,
         status: choice(row, "status", &STATUSES)?,
         wait: wait(row)?,
-        last_run: last_run(row)?,
+        last_run: last_run(row, &more)?,
         runs_count: number(row, "runs_count")?,
         last_success_at: row.time("last_success_at")?,
         last_failure_at: row.time("last_failure_at")?,
@@ -78,6 +78,7 @@ pub(super) fn run(row: &dyn Columns) -> Result<RunRow> {
             run: RunNumber(number(row, "run")?),
             cause: choice(row, "cause", &CAUSES)?,
             scheduled_for: time(row, "scheduled_for")?,
+            moved_from: None,
             status: choice(row, "status", &STATUSES)?,
             reason: text(row, "reason")?,
             attempts: number(row, "attempts")?,
@@ -87,6 +88,13 @@ pub(super) fn run(row: &dyn Columns) -> Result<RunRow> {
             finished_at: row.time("finished_at")?,
         },
     })
+}
+
+/// A row of `runs` with the column `moved_from`.
+pub(super) fn moved_run(row: &dyn Columns) -> Result<RunRow> {
+    let mut run = run(row)?;
+    run.view.moved_from = row.time("moved_from")?;
+    Ok(run)
 }
 
 pub(super) fn run_with_payload(row: &dyn Columns) -> Result<RunRow> {
@@ -99,7 +107,7 @@ pub(super) fn run_with_payload(row: &dyn Columns) -> Result<RunRow> {
             queue: text(row, "payload_queue")?,
         },
     };
-    Ok(RunRow { payload, ..run(row)? })
+    Ok(RunRow { payload, ..moved_run(row)? })
 }
 
 pub(super) fn attempt(row: &dyn Columns) -> Result<AttemptRow> {
@@ -319,7 +327,7 @@ fn wait(row: &dyn Columns) -> Result<Option<WaitView>> {
     }))
 }
 
-fn last_run(row: &dyn Columns) -> Result<Option<RunView>> {
+fn last_run(row: &dyn Columns, more: &MoreColumn) -> Result<Option<RunView>> {
     if row.number("last_run")?.is_none() {
         return Ok(None);
     }
@@ -327,6 +335,7 @@ fn last_run(row: &dyn Columns) -> Result<Option<RunView>> {
         run: RunNumber(number(row, "last_run")?),
         cause: choice(row, "last_run_cause", &CAUSES)?,
         scheduled_for: time(row, "last_run_scheduled_for")?,
+        moved_from: more.last_run_moved_from.map(Timestamp::from_micros),
         status: choice(row, "last_run_status", &STATUSES)?,
         reason: text(row, "last_run_reason")?,
         attempts: number(row, "last_run_attempts")?,

@@ -27,7 +27,7 @@ pub(super) struct TableSchema {
 pub(super) struct ColumnSchema {
     pub name: &'static str,
     pub kind: ColumnType,
-    /// True if the column is NULL for a simple one-off task or a scheduled run.
+    /// True if the column is NULL for a simple one-off task or a plain scheduled run.
     pub rare: bool,
 }
 
@@ -126,6 +126,7 @@ pub(super) static RUNS: TableSchema = TableSchema {
         rare("payload_type", Text),
         rare("payload_queue", Text),
         rare("payload", Bytes),
+        rare("moved_from", Time),
     ],
     newer: "excluded.change >= runs.change",
 };
@@ -406,6 +407,7 @@ pub(super) fn run<'r>(row: &mut impl BindRow<'r>, run: &'r RunRow) {
         OwnPayload::Absent => row.nulls(2).bytes(&[]),
         OwnPayload::Given { bytes, kind, queue } => row.text(kind).text(queue).bytes(bytes),
     };
+    row.maybe_time(view.moved_from);
 }
 
 pub(super) fn attempt<'r>(row: &mut impl BindRow<'r>, attempt: &'r AttemptRow) {

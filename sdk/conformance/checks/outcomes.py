@@ -206,3 +206,15 @@ async def handler_gets_the_time_zone_of_its_schedule(it: Case) -> None:
     await session.say(open=p.SessionOpen(assignments=[assignment]))
     report = await session.report(assignment.token)
     must(report.output == b'"Europe/Paris"', f"the handler saw {report.output!r}")
+
+
+@check("notes")
+async def handler_gets_the_time_from_which_its_run_has_moved(it: Case) -> None:
+    """`moved_from_us` reaches the handler, and 0 means that the run has not moved."""
+    _, session = await it.begin("moved")
+    for seconds, expected in [(1_800_000_000, [b"1800000000"]), (0, [b"null", b""])]:
+        assignment = session.assignment("moved")
+        assignment.moved_from_us = seconds * 1_000_000
+        await session.say(open=p.SessionOpen(assignments=[assignment]))
+        report = await session.report(assignment.token)
+        must(report.output in expected, f"the handler saw {report.output!r}")

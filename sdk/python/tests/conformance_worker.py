@@ -75,6 +75,11 @@ async def zone(context: dtask.Context) -> str:
     return context.timezone
 
 
+@app.task()
+async def moved(context: dtask.Context) -> int | None:
+    return int(context.moved_from.timestamp()) if context.moved_from else None
+
+
 @app.durable("flow")
 async def interpret(file: str, program: list[Any], flow: dtask.Flow) -> list[Any]:
     return await Interpreter(flow, file, in_threads=bool(sys.argv[1:])).each(program)
@@ -156,6 +161,10 @@ if in_processes:
     @app.task("zone")
     def zone_(context: dtask.Context) -> str:
         return context.timezone
+
+    @app.task("moved")
+    def moved_(context: dtask.Context) -> int | None:
+        return int(context.moved_from.timestamp()) if context.moved_from else None
 
 
 if in_processes or sys.argv[1:] == ["threads"]:

@@ -128,6 +128,11 @@ impl Context {
         system_time(self.handle.assignment.scheduled_for)
     }
 
+    /// Returns the run's original fire time, if calendars have moved it to [`Self::scheduled_for`].
+    pub fn moved_from(&self) -> Option<SystemTime> {
+        self.handle.assignment.moved_from.map(system_time)
+    }
+
     /// Returns the IANA time zone of the task's schedule, such as `Europe/Paris`, if it has one.
     pub fn timezone(&self) -> Option<&str> {
         Some(&*self.handle.assignment.timezone).filter(|zone| !zone.is_empty())

@@ -43,6 +43,8 @@ export interface Context {
   fencingToken: number;
   /** The fire time, or when the run was asked for. Retries keep it. */
   scheduledFor: Date;
+  /** The run's original fire time, if calendars have moved it to `scheduledFor`. */
+  movedFrom?: Date | undefined;
   /** The IANA time zone of the task's schedule, such as "Europe/Paris"; empty if it has none. */
   timezone: string;
   /** When its timeout will have passed. */

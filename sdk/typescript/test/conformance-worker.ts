@@ -83,6 +83,7 @@ const hang = task('hang', async (life: Life) => {
   await sleep(1_000 * life.seconds);
 });
 const zone = task('zone', (_: null, { timezone }) => timezone);
+const moved = task('moved', (_: null, { movedFrom }) => (movedFrom ? movedFrom.getTime() / 1_000 : null));
 const throws = task('throw', ({ index }: { index: number }) => {
   const all = Object.values(THROWABLES);
   throw all[index % all.length]![0]();
@@ -113,6 +114,7 @@ const tasks = [
   block,
   hang,
   zone,
+  moved,
   throws,
   spawns,
   flow,

@@ -118,6 +118,10 @@ impl<'a> MovingRule<'a> {
         })
     }
 
+    pub fn moves_ahead(&self) -> bool {
+        self.on_closed == OnClosed::Previous
+    }
+
     /// The times of day, in order.
     pub fn seconds(&self) -> Vec<u32> {
         let each = |bits: u64| (0..60).filter(move |value| bits >> value & 1 == 1);
@@ -190,6 +194,21 @@ impl<'a> MovingRule<'a> {
 
     pub fn is_after_end(&self, nominal: i64, second: u32) -> bool {
         self.recurrence.details.ends_at.is_some_and(|end| self.original(nominal, second) > end)
+    }
+
+    /// The original times of the occurrences that land on `at`, if no calendar had ever changed.
+    pub fn originals_at(&self, at: Timestamp) -> Vec<Timestamp> {
+        let of = |second| {
+            let days = self.days_after(self.open.day_of(at) - MOVE_DAYS_MAX - 32, second);
+            let days = days.take_while(move |day| self.landing(*day, second) <= at);
+            let days = days.filter(move |day| {
+                self.landing(*day, second) == at
+                    && !self.is_before_start(*day, second)
+                    && !self.is_after_end(*day, second)
+            });
+            days.map(move |day| self.original(day, second))
+        };
+        self.seconds().into_iter().flat_map(of).collect()
     }
 
     /// The first open fire time after `after` and before `end`, if no calendar had ever changed.

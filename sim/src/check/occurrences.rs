@@ -24,6 +24,8 @@ struct Series {
     passed: i64,
     /// The next one and its planned time, unless it is after the schedule's end.
     next: Option<(i64, Timestamp)>,
+    /// The consumed ones after this one have moved ahead into its run, and return if they can.
+    shared_after: Option<i64>,
 }
 
 /// An edit of a schedule's fire times.
@@ -40,7 +42,37 @@ impl Series {
             consumed: self.consumed.min(other.consumed),
             passed: self.passed.min(other.passed),
             next: self.next.into_iter().chain(other.next).min(),
+            shared_after: Some(self.last_with_run().min(other.last_with_run()))
+                .filter(|_| self.shared_after.or(other.shared_after).is_some()),
         }
+    }
+
+    /// The latest occurrence that must never return.
+    fn last_with_run(self) -> i64 {
+        self.shared_after.unwrap_or(self.consumed)
+    }
+
+    /// The series in which the occurrences from `day` on are not consumed any more.
+    fn returned_from(self, day: i64) -> Self {
+        Self {
+            consumed: self.consumed.min(day - 1),
+            passed: self.passed.min(day - 1),
+            shared_after: self.shared_after.filter(|own| *own < day - 1),
+            ..self
+        }
+    }
+
+    /// P20.4: the series once an occurrence that only shared a run lands in the future, and
+    /// apart from the occurrence whose run it shared.
+    fn reopened(self, rule: &MovingRule<'_>, second: u32, now: Timestamp) -> Option<Self> {
+        let (own, (next, _)) = self.shared_after.zip(self.next)?;
+        let day = rule.days_after(own, second).take_while(|day| *day < next).find(|day| {
+            rule.landing(*day, second) > now.max(rule.landing(own, second))
+                && rule.original(*day, second) > now
+                && !rule.is_before_start(*day, second)
+                && !rule.is_after_end(*day, second)
+        })?;
+        Some(Self { next: Some((day, rule.landing(day, second))), ..self.returned_from(day) })
     }
 
     /// P20.4: the next occurrence and its time under the current calendars.
@@ -86,6 +118,13 @@ impl Occurrences {
             let is_inside =
                 |day| !rule.is_before_start(day, second) && !rule.is_after_end(day, second);
             let first = rule.days_after(lane.done.into(), second).next().unwrap_or(i64::MAX);
+            let shared_after = lane.shared_after.map(i64::from);
+            let may_repeat = shared_after.is_some_and(|own| own < old.last_with_run());
+            hold!("S127", !may_repeat, "{lane:?} can repeat an occurrence of {old:?}");
+            let returns = old.shared_after.filter(|_| lane.at.is_some()).is_some_and(|own| {
+                first > own && rule.landing(first, second) > rule.landing(own, second)
+            });
+            let old = if returns { old.returned_from(first) } else { old };
             let is_late = |day| {
                 edit.and_then(|it| it.late).is_some_and(|late| rule.original_day(day) >= late)
             };
@@ -114,7 +153,7 @@ impl Occurrences {
             }
             let passed = passed.max(rule.last_past_day(now, second).min(first - 1));
             let next = lane.at.map(|at| (first, at));
-            new.0.insert(second, Series { consumed: old.consumed, passed, next });
+            new.0.insert(second, Series { consumed: old.consumed, passed, next, shared_after });
         }
         Ok(new)
     }
@@ -165,7 +204,8 @@ impl Occurrences {
         let mut new = self.clone();
         for (second, series) in &mut new.0 {
             if series.next.map(|it| it.1) > keep_through {
-                series.next = series.replanned(rule, *second, now);
+                let moved = Series { next: series.replanned(rule, *second, now), ..*series };
+                *series = series.reopened(rule, *second, now).unwrap_or(moved);
             }
         }
         new
@@ -176,6 +216,7 @@ impl Occurrences {
         let mut originals = Vec::new();
         for (&second, series) in &mut self.0 {
             let Some((first, _)) = series.next.filter(|it| it.1 <= through) else { continue };
+            let mut days = Vec::new();
             for day in rule.days_after(first - 1, second) {
                 let at = rule.landing(day, second);
                 let is_inside = day == first || !rule.is_after_end(day, second);
@@ -186,13 +227,26 @@ impl Occurrences {
                     break;
                 }
                 series.passed = series.passed.max(day);
+                days.push(day);
                 if is_inside {
                     series.consumed = day;
                     originals.push(rule.original(day, second));
                 }
             }
+            // The last run belongs to the first occurrence on or after its day.
+            let ahead = days.pop().filter(|last| rule.original(*last, second) > through);
+            series.shared_after = ahead.filter(|_| rule.moves_ahead()).and_then(|last| {
+                let at = rule.landing(last, second);
+                days.into_iter().find(|day| rule.original(*day, second) >= at)
+            });
         }
         originals
+    }
+
+    /// The occurrences as a cluster below level 4 stores them.
+    pub fn without_shared(mut self) -> Self {
+        self.0.values_mut().for_each(|series| series.shared_after = None);
+        self
     }
 
     /// The fire times from the next one on, if no calendar changes.
@@ -212,10 +266,13 @@ impl Occurrences {
         now: Timestamp,
         also_missed: u32,
     ) -> Verdict {
-        let later = self.fire_times(rule).take_while(|at| *at <= now).skip(1);
-        let count = later.take(FIRES_COUNTED_MAX as usize).count();
+        let due = self.fire_times(rule).take_while(|at| *at <= now);
+        let due = Vec::from_iter(due.take(1 + FIRES_COUNTED_MAX as usize));
+        let count = due.len().saturating_sub(1);
         hold!("S127", count == also_missed as usize, "{also_missed} of {count} skips are recorded");
-        self.consume(rule, now);
+        for at in due.into_iter().chain([now]) {
+            self.consume(rule, at);
+        }
         Ok(())
     }
 
@@ -227,9 +284,12 @@ impl Occurrences {
         next: Option<Timestamp>,
     ) -> Verdict {
         let found = claim.0.iter().map(|lane| {
-            (lane.second, rule.days_after(lane.done.into(), lane.second).next().zip(lane.at))
+            let next = rule.days_after(lane.done.into(), lane.second).next().zip(lane.at);
+            (lane.second, next, next.and(lane.shared_after).map(i64::from))
         });
-        let is_right = found.eq(self.0.iter().map(|(second, it)| (*second, it.next)));
+        let own =
+            self.0.iter().map(|(second, it)| (*second, it.next, it.next.and(it.shared_after)));
+        let is_right = found.eq(own);
         hold!("S127", is_right && next == self.next(), "{next:?} and {claim:?} are not {self:?}");
         Ok(())
     }

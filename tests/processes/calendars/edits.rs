@@ -59,3 +59,33 @@ fn apply_and_its_dry_run_name_each_next_run_that_moves() -> Result<()> {
     assert_eq!(dev.runs("month-end")?, ["04-01T09:00 succeeded"]);
     Ok(())
 }
+
+#[test]
+fn apply_says_that_a_time_zone_does_not_apply_to_dates() -> Result<()> {
+    let dev = Dev::start("2089-03-01T00:00:00Z")?;
+    let zoned = "calendar: c\ntimezone: Asia/Tokyo\ndates: [12-25]\n";
+    let window = "windows: [{from: 2089-11-24T18:00, until: 2089-11-29T06:00}]";
+    for (text, has_note) in [(zoned.to_owned(), true), (format!("{zoned}{window}"), false)] {
+        let notes = dev.apply(&text, &[])?;
+        ensure!(notes.contains("applies only to windows") == has_note, "{notes}");
+    }
+    Ok(())
+}
+
+#[test]
+fn lifted_freeze_brings_a_daily_schedule_back() -> Result<()> {
+    let (mut dev, open) =
+        (Dev::start("2089-03-01T00:00:00Z")?, "calendar: bank\nweekdays: [mon-sun]");
+    let freeze = "windows: [{from: 2089-03-02T00:00:00Z, until: 2089-04-01T00:00:00Z}]";
+    dev.apply(&format!("{open}\n{freeze}"), &[])?;
+    dev.submit("daily", "0 9 * * *", &json!({"on_closed": "previous"}))?;
+    dev.advance("2089-03-02T12:00:00Z")?;
+    let notes = dev.apply(open, &[])?;
+    ensure!(notes.contains("the next run of daily moves from 2089-04-01"), "{notes}");
+    dev.advance("2089-03-04T12:00:00Z")?;
+    assert_eq!(
+        dev.runs("daily")?,
+        ["01", "03", "04"].map(|day| format!("03-{day}T09:00 succeeded"))
+    );
+    Ok(())
+}

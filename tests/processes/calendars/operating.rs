@@ -111,11 +111,10 @@ fn closed_and_moved_runs_are_explained_forecast_replayed_and_restored() -> Resul
     apply(&cluster, &json!([freeze, bank(json!([]))]))?;
     until_more_runs(&cluster, "deploy", runs)?;
 
-    // Tomorrow is open again, but its fire time has already run.
+    // Tomorrow is open again, and its fire time has only shared today's run, so it returns.
     run(&cluster, "task resume pay")?;
-    expect(&cluster, &original, &moved)?;
     let fires = run(&cluster, "fires pay --page-size 100 -o json")?;
     let listed = [1, 2].map(|days| fires.contains(&(due + DAY * days).to_string()));
-    ensure!(listed == [false, true], "{fires}");
+    ensure!(listed == [true, true], "{fires}");
     Ok(())
 }

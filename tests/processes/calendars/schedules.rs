@@ -194,3 +194,41 @@ fn dates_that_run_out_are_a_trouble_until_they_are_extended() -> Result<()> {
     assert_eq!(troubles(&dev)?, json!([]));
     Ok(())
 }
+
+#[test]
+fn list_shows_the_next_open_fire_time() -> Result<()> {
+    let dev = Dev::start("2089-04-01T00:00:00Z")?;
+    dev.put_calendar("bank", &good_friday())?;
+    dev.submit("deploy", DAILY, NONE)?;
+    for query in ["", "?recurring=true", "?recurring=true&order_by=next_run_at"] {
+        let page = dev.get(&format!("/v1/tasks{query}"))?;
+        assert_eq!(column(&page["tasks"], "next_open_at"), json!(["2089-04-04T09:00:00Z"]));
+    }
+    let list = dev.cli(&["task", "list"])?;
+    assert!(list.contains("2089-04-04 09:00"), "{list}");
+    Ok(())
+}
+
+#[test]
+fn moved_run_keeps_its_original_time_in_retries_and_backfills() -> Result<()> {
+    let (mut dev, folder) = (Dev::start("2089-04-20T00:00:00Z")?, tempfile::tempdir()?);
+    let file = folder.path().join("times");
+    let script = r#"echo "$DTASK_TASK_SCHEDULED_FOR $DTASK_TASK_MOVED_FROM" >> "$0""#;
+    let payload = json!({"argv": ["sh", "-c", script, file]});
+    dev.put_calendar("bank", &json!({}))?;
+    // May 1 is a Sunday, and June 1 is a Wednesday.
+    dev.submit("rent", "0 9 1 * *", &json!({"on_closed": "previous", "payload": payload}))?;
+    dev.advance("2089-05-03T00:00:00Z")?;
+    // The first retry finds the run in memory, and the second reads it from history.
+    dev.cli(&["task", "retry", "rent"])?;
+    dev.advance("2089-06-02T00:00:00Z")?;
+    let mut dev = dev.restart("2089-06-03T00:00:00Z")?;
+    dev.cli(&["task", "retry", "rent", "--run", "1"])?;
+    dev.advance("1m")?;
+    let april = json!({"from": "2089-04-21T00:00:00Z", "to": "2089-05-10T00:00:00Z"});
+    dev.ok("POST /v1/tasks/rent/backfill", &april)?;
+    dev.advance("1m")?;
+    let (may, june) = ("2089-04-29T09:00:00Z 2089-05-01T09:00:00Z", "2089-06-01T09:00:00Z ");
+    assert_eq!(Vec::from_iter(std::fs::read_to_string(file)?.lines()), [may, may, june, may, may]);
+    Ok(())
+}

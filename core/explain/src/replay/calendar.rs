@@ -62,7 +62,13 @@ pub(super) fn recompute(
             // The log moves a future fire time, and this binary would leave it where it is.
             (decision.skip == Some(ReasonCode::Moved.as_str())).then_some(())?;
             let (next, lanes) = (Some(fire_time), state.position(task)?.clone());
-            let kept = FireDecision { skip: None, also_missed: 0, next, position: lanes };
+            let kept = FireDecision {
+                skip: None,
+                also_missed: 0,
+                next,
+                position: lanes,
+                moved_from: None,
+            };
             let recomputed = Some(kept);
             return Some(Comparison { position, task, fire_time, recorded: decision, recomputed });
         };
@@ -107,7 +113,13 @@ impl Recorded {
                 let (skip, also_missed) = (it.skip.map(skip_reason), it.also_missed);
                 let position =
                     it.calendar.as_ref().map(|it| it.position.clone()).unwrap_or_default();
-                let decision = FireDecision { skip, also_missed, next: it.next, position };
+                let decision = FireDecision {
+                    skip,
+                    also_missed,
+                    next: it.next,
+                    position,
+                    moved_from: it.moved_from,
+                };
                 (it.target, it.revision, it.fire_time, it.is_backfill, decision)
             }
             // Level 1 records the same decision as a skipped run.
@@ -117,6 +129,7 @@ impl Recorded {
                     also_missed: 0,
                     next: Some(it.to),
                     position: it.position.clone(),
+                    moved_from: None,
                 };
                 (it.target, it.revision, it.from, false, decision)
             }

@@ -84,6 +84,8 @@ pub struct FireDecision {
     pub next: Option<Timestamp>,
     /// The occurrences that are consumed afterwards, if calendars move the fire times.
     pub position: calendar::Position,
+    /// The time from which calendars have moved the run.
+    pub moved_from: Option<Timestamp>,
 }
 
 impl fmt::Display for FireDecision {
@@ -93,12 +95,14 @@ impl fmt::Display for FireDecision {
             (Some(reason), 0) => write!(f, "skip ({reason})")?,
             (Some(reason), more) => write!(f, "skip ({reason}) with {more} more")?,
         }
+        self.moved_from.map_or(Ok(()), |from| write!(f, ", moved from {from}"))?;
         match self.next {
             Some(next) => write!(f, ", next {next}")?,
             None => f.write_str(", no next fire time")?,
         }
         self.position.0.iter().try_for_each(|lane| {
             write!(f, ", second {} done through day {}", lane.second, lane.done)?;
+            lane.shared_after.map_or(Ok(()), |day| write!(f, " (shared after day {day})"))?;
             lane.at.map_or(Ok(()), |at| write!(f, " and planned for {at}"))
         })
     }

@@ -21,6 +21,7 @@ use dtask_core::time::Timestamp;
 use super::Question;
 use super::absence::{DAY_MICROS, fire_in};
 use super::evidence::ROWS;
+use super::search::minute_of;
 use super::source::{Reader, Source, Window};
 use super::spans::RunFacts;
 use super::specs::Edits;
@@ -119,13 +120,22 @@ pub(super) async fn origin<S: Source>(
     Ok(format!("; it was {}{shared}", moved.describe(|at| question.time(at))))
 }
 
+/// Whether the schedule has not consumed the fire times of `minute`. One that has shared an earlier
+/// run is pending again once its day is reopened (P20.4).
+fn is_pending(question: &Question<'_>, minute: &Range<Timestamp>) -> bool {
+    let clock = |at| question.time(minute_of(at).start).split_off("2026-12-22 ".len());
+    let lanes = question.task.progress.position.0.iter().filter_map(|lane| lane.at);
+    let latest = lanes.filter(|at| clock(*at) == clock(minute.start)).max();
+    latest.is_some_and(|at| at < minute.end)
+}
+
 /// Where the audit log says that a fire time of `minute` moved.
 pub(super) async fn recorded_move<S: Source>(
     reader: &mut Reader<'_, S>,
     minute: &Range<Timestamp>,
 ) -> Result<Option<(Timestamp, Move)>, S::Error> {
     let question = reader.question;
-    if !may_have_moved(question.task) {
+    if !may_have_moved(question.task) || is_pending(question, minute) {
         return Ok(None);
     }
     let later = Window { from: minute.start, to: question.now.max(minute.start), limit: ROWS };

@@ -9,7 +9,7 @@ use crate::api::Rejection;
 use crate::id::RecordRef;
 use crate::leader::requests::replies::require_level;
 use crate::limits;
-use crate::member::LEVEL_3;
+use crate::member::{LEVEL_3, LEVEL_4};
 use crate::spec::calendar::{self, CalendarFires, Position};
 use crate::spec::{ReasonCode, Recurrence};
 use crate::state::{CalendarStep, DueSchedule, Fire, Reschedule, ResumePoint, SkippedFires, State};
@@ -50,14 +50,14 @@ impl ScheduleEvaluator {
                  their weekdays, change cron_expr, or set on_closed to next or previous",
             ));
         }
-        Ok((fires.peek(), fires.position().clone()))
+        Ok((fires.peek(), fires.position().for_level(state.level())))
     }
 
     /// P20.4: the command that brings a schedule's planned times in line with its calendars.
     pub fn replan(&mut self, task: RecordRef, state: &State, at: Timestamp) -> Option<Reschedule> {
         let (from, stored) = (state.due_time(task, Timestamp::MAX)?, state.position(task)?);
         let fires = self.stored_fires(task, state)?.replan(at, None);
-        let (to, position) = (fires.peek()?, fires.position().clone());
+        let (to, position) = (fires.peek()?, fires.position().for_level(state.level()));
         let revision = state.revision_of(task);
         (to != from || position != *stored).then_some(Reschedule {
             target: task,
@@ -81,6 +81,7 @@ impl ScheduleEvaluator {
         {
             (fire.skip, fire.also_missed) =
                 (decision.skip.map(ReasonCode::as_str), decision.also_missed);
+            fire.moved_from = decision.fire.moved_from.filter(|_| state.level() >= LEVEL_4);
             let closure =
                 decision.fire.closure.filter(|_| decision.skip == Some(ReasonCode::Closed));
             step.closure = closure.map(|it| it.to_string()).unwrap_or_default().into();
@@ -90,8 +91,20 @@ impl ScheduleEvaluator {
             // Only a restore leaves a fire time that the rule does not have.
             fire.skip = Some(ReasonCode::Misfire.as_str());
         }
-        step.position = fires.position().clone();
+        step.position = fires.position().for_level(state.level());
         Some(Fire { next: fires.peek(), calendar: Some(Box::new(step)), ..fire })
+    }
+
+    /// The time from which calendars move a run to a backfill's fire time.
+    pub(super) fn backfill_origin(
+        &mut self,
+        recurrence: &Recurrence,
+        state: &State,
+        fire_time: Timestamp,
+    ) -> Option<Timestamp> {
+        recurrence.details.calendar.as_ref().filter(|it| it.moves() && state.level() >= LEVEL_4)?;
+        let mut fires = self.calendar_fires(recurrence, state)?.after(fire_time.plus_micros(-1));
+        fires.next().filter(|fire| fire.at == fire_time)?.moved_from
     }
 
     pub(super) fn skip_missed_with_calendars(
@@ -114,7 +127,7 @@ impl ScheduleEvaluator {
             revision: state.revision_of(task),
             next: fires.peek(),
             skipped: SkippedFires { due, also_missed: passed.saturating_sub(1) },
-            position: fires.position().clone(),
+            position: fires.position().for_level(state.level()),
         })
     }
 

@@ -19,7 +19,7 @@ use crate::id::{RecordRef, Serial};
 use crate::leader::Leader;
 use crate::leader::origin::Origin;
 use crate::machine::Outbox;
-use crate::member::{LEVEL_2, LEVEL_3};
+use crate::member::{LEVEL_2, LEVEL_3, LEVEL_4};
 use crate::spec::upstream::put_archived_upstreams;
 use crate::spec::{schedule, steps};
 use crate::state::command::codec::put_rerun_kind;
@@ -339,12 +339,16 @@ impl Leader {
         let &ArchivedTask { ref view, as_of, before_gap } = stored;
         // After a restore, the database may hold values that the cluster's level cannot store.
         let trace = if state.level() >= LEVEL_2 { view.trace.as_stored() } else { "" };
-        let progress =
+        let mut progress =
             if state.level() >= LEVEL_3 { view.progress.clone() } else { Default::default() };
+        progress.position = progress.position.for_level(state.level());
         // Upholds S13: during the gap the task may have been rerun or deleted. The row is trusted
         // only if it matches what the state remembers of the task's end.
         let mut archived =
             Box::new(ArchivedTaskRef { id, trace, progress, ..ArchivedTaskRef::of(view, as_of) });
+        if let Some(run) = archived.last_run.as_mut().filter(|_| state.level() < LEVEL_4) {
+            run.moved_from = None;
+        }
         if before_gap && !state.has_finished_at(id, view.serial, archived.finished_at) {
             return out.push(Effect::reject(ticket, Rejection::InGap));
         }

@@ -66,6 +66,7 @@ pub(super) fn inputs_to_keep(
             serial: task.serial,
             run: RunNumber(1),
             scheduled_for: task.at.unwrap_or(task.created_at),
+            moved_from: None,
             payload: OwnPayload::Absent,
             journal: None,
             revision: None,
@@ -95,11 +96,13 @@ pub(super) fn inputs_to_keep(
         } else if workers.any(|worker| worker.hello.ignores_key_run) {
             input.journal = stored.journal.as_ref().map(copy_without_keys);
         }
-        // After the restore of an older backup, history can have rows of a higher level.
+        // History can have such entries after the restore of an older backup.
         if input.journal.is_none() {
             require_level("a retry that reuses entries of a higher level", LEVEL_4, state)?;
         }
     }
+    // After the restore of an older backup, history can have rows of a higher level.
+    input.moved_from = input.moved_from.filter(|_| state.level() >= LEVEL_4);
     // The caller's payload takes precedence, and a workflow takes no payload.
     if payload.is_some() || *task.profile.kind == *steps::KIND {
         input.payload = OwnPayload::Absent;
@@ -143,7 +146,14 @@ pub(super) fn original<'a>(input: &'a RunInput, task: &TaskView) -> OriginalRun<
     };
     let scheduled_for = input.scheduled_for.clamped();
     let journal = input.journal.as_deref().unwrap_or_default();
-    OriginalRun { run: input.run, scheduled_for, payload, revision: task.revision, journal }
+    OriginalRun {
+        run: input.run,
+        scheduled_for,
+        moved_from: input.moved_from,
+        payload,
+        revision: task.revision,
+        journal,
+    }
 }
 
 fn unknown(detail: alloc::string::String) -> Rejection {

@@ -172,12 +172,12 @@ fn failing_type(failing: &FailingType<'_>) -> Trouble {
     Trouble { error: stored_text::display(error).into(), tasks: [task.clone()].into(), ..trouble }
 }
 
-/// Schedules whose latest fire time was skipped by `misfire` or `catch_up`.
+/// Schedules whose latest open fire time was skipped by `misfire` or `catch_up`.
 fn missed(now: Now, state: &State) -> Option<Trouble> {
     let mut group = TroubleGroup::new();
-    for (id, run) in state.missed(SCAN_MAX) {
-        if run.finished_at.is_some_and(|at| now.wall.since(at) <= MISSED_FOR) {
-            group.add(state, run.scheduled_for, id);
+    for (id, missed) in state.missed(SCAN_MAX) {
+        if now.wall.since(missed.skipped_at) <= MISSED_FOR {
+            group.add(state, missed.fire_time, id);
         }
     }
     let since = group.since;

@@ -19,6 +19,8 @@ use crate::time::Timestamp;
 const CLOSURES_MAX: usize = 400 + limits::CALENDAR_WINDOWS_MAX;
 /// The same limit if fire times move. Each step then passes a whole run of closed days.
 const CLOSED_RUNS_MAX: usize = 13;
+/// A day after 2099, where cron expressions end.
+const DAY_MAX: i64 = 50_000;
 /// More occurrences than can land on one fire time, unless an edit has left them behind.
 const MERGED_MAX: usize = 4 * limits::MOVE_DAYS_MAX as usize;
 
@@ -42,6 +44,8 @@ pub struct CalendarFire {
     pub closure: Option<Closure>,
     /// The occurrences that moved here. They share one run, also with one that was here already.
     pub moved: Option<Move>,
+    /// The original time of the nearest of them, unless one was here already.
+    pub moved_from: Option<Timestamp>,
 }
 
 /// The occurrences that moved to one fire time.
@@ -81,14 +85,16 @@ impl CalendarFires {
 
     /// All fire times after `after`, as if the schedule and its calendars had never changed.
     pub fn after(self, after: Timestamp) -> Self {
-        self.placed(after, |it, second| it.lane(second, i32::MIN, i64::MIN, after))
+        self.placed(after, |_| None, |it, second, done| it.lane(second, done, i64::MIN, after))
     }
 
     /// Like [`Self::starting`], for a schedule that had the position `old` when it was cancelled.
     pub fn restarted(self, now: Timestamp, old: &Position) -> Self {
-        self.placed(now, |it, second| {
-            it.lane(second, old.done(second), it.days.last_day(now, second), now)
-        })
+        self.placed(
+            now,
+            |second| old.lane(second),
+            |it, second, done| it.lane(second, done, it.days.last_day(now, second), now),
+        )
     }
 
     /// P20.5: the fire times of a schedule that is edited at `now`, and had the position `old`.
@@ -96,11 +102,11 @@ impl CalendarFires {
     pub fn edited(self, now: Timestamp, old: &Position, late: Option<i64>) -> Self {
         // A changed time of day takes over from the one that it replaces. An added one is new.
         let is_added = self.cron.times_of_day(limits::MOVED_TIMES_MAX).len() > old.0.len();
-        let replaced = old.0.iter().map(|lane| lane.done).min().filter(|_| !is_added);
-        self.placed(now, |it, second| {
-            let done = Some(old.done(second)).filter(|done| *done > i32::MIN).or(replaced);
+        let replaced = old.0.iter().min_by_key(|lane| lane.done).filter(|_| !is_added);
+        let before = |second| old.lane(second).filter(|lane| lane.done > i32::MIN).or(replaced);
+        self.placed(now, before, |it, second, done| {
             let base = it.days.last_day(now, second).min(late.map_or(i64::MAX, |day| day - 1));
-            it.lane_from(second, done.unwrap_or(i32::MIN), base, now)
+            it.lane_from(second, done, base, now)
         })
     }
 
@@ -129,9 +135,11 @@ impl CalendarFires {
             // A restore can supply a fire time without its position.
             true => {
                 let before = next.plus_micros(-1);
-                self.placed(before, |it, second| {
-                    it.lane(second, position.done(second), i64::MIN, before)
-                })
+                self.placed(
+                    before,
+                    |second| position.lane(second),
+                    |it, second, done| it.lane(second, done, i64::MIN, before),
+                )
             }
             false => Self { next: Some(next), position: position.clone(), ..self },
         }
@@ -143,7 +151,7 @@ impl CalendarFires {
             true if Bug::MovedRunRepeats.is_on() && lane.at > Some(now) => {
                 it.lane(lane.second, i32::MIN, i64::MIN, now)
             }
-            true => it.replanned(lane, now),
+            true => it.reopened(lane, now).unwrap_or_else(|| it.replanned(lane, now)),
             false => lane,
         });
         self
@@ -174,7 +182,13 @@ impl CalendarFires {
         self.change_lanes(|it, lane| match lane.at.filter(|at| *at <= through) {
             Some(_) => {
                 let due = it.nominal_after(lane.second, lane.done.into());
-                it.lane(lane.second, due.map_or(lane.done, |day| day as i32), i64::MIN, through)
+                let done = due.map_or(lane.done, |day| day as i32);
+                it.with_shared(
+                    lane.done,
+                    lane.at,
+                    it.lane(lane.second, done, i64::MIN, through),
+                    through,
+                )
             }
             None => lane,
         });
@@ -196,10 +210,25 @@ impl CalendarFires {
         None
     }
 
-    fn placed(mut self, after: Timestamp, lane: impl Fn(&Self, u32) -> Lane) -> Self {
+    /// `before` finds the lane that a time of day continues. `lane` gets the time of day and that
+    /// lane's last consumed day.
+    fn placed<'a>(
+        mut self,
+        after: Timestamp,
+        before: impl Fn(u32) -> Option<&'a Lane>,
+        lane: impl Fn(&Self, u32, i32) -> Lane,
+    ) -> Self {
         if self.moves {
+            let place = |second| {
+                let (done, shared) =
+                    before(second).map_or((i32::MIN, None), |it| (it.done, it.shared_after));
+                let mut new = self.with_shared(done, None, lane(&self, second, done), after);
+                // Nothing runs here, so all that is consumed after an earlier mark has had no run.
+                new.shared_after = shared.or(new.shared_after);
+                self.reopened(new, after).unwrap_or(new)
+            };
             let seconds = self.cron.times_of_day(limits::MOVED_TIMES_MAX);
-            self.position = Position(seconds.into_iter().map(|it| lane(&self, it)).collect());
+            self.position = Position(seconds.into_iter().map(place).collect());
             self.next = self.position.next();
         } else {
             self.next = self.plain_after(after);
@@ -238,7 +267,57 @@ impl CalendarFires {
         let due = self.nominal_after(second, done);
         let at = due.map(|day| self.days.base(day)).filter(|day| self.is_in_bounds(*day, second));
         let at = at.map(|day| self.target_after(day, second, after));
-        Lane { second, done: done as i32, at }
+        Lane { second, done: done as i32, at, shared_after: None }
+    }
+
+    /// P20.3: marks the occurrences that `lane` has consumed ahead of `now`, although their run is
+    /// that of an earlier one. Those up to the day `from` were consumed before, and the next was
+    /// planned for `planned`.
+    fn with_shared(
+        &self,
+        from: i32,
+        planned: Option<Timestamp>,
+        lane: Lane,
+        now: Timestamp,
+    ) -> Lane {
+        let (second, last) = (lane.second, i64::from(lane.done));
+        if self.days.on_closed != OnClosed::Previous
+            || lane.done <= from
+            || self.nominal_after(second, last - 1) != Some(last)
+            || self.days.instant(self.days.base(last), second) <= now
+        {
+            return lane;
+        }
+        let run = self.days.target(self.days.base(last), second);
+        // An occurrence that was planned for an earlier time has a run of its own.
+        let apart =
+            self.nominal_after(second, from.into()).filter(|_| planned.is_some_and(|at| at < run));
+        let (run_day, from) =
+            (self.days.last_day(run, second), apart.map_or(from, |day| day as i32));
+        let mut days = self.nominals_from_base(second, run_day, from).take_while(|day| *day < last);
+        Lane { shared_after: days.next().map(|day| day as i32), ..lane }
+    }
+
+    /// P20.4: the lane from the first occurrence on that has only shared a run, is still to
+    /// come, and now lands later than the occurrence whose run it was.
+    fn reopened(&self, lane: Lane, now: Timestamp) -> Option<Lane> {
+        let (own, second) = (lane.shared_after.filter(|_| lane.at.is_some())?, lane.second);
+        let run = self.days.target(self.days.base(i64::from(own).clamp(0, DAY_MAX)), second);
+        let past = self.days.last_day(now, second).max(self.before_start(second));
+        let first = self.days.last_base(now.max(run), second).max(past) + 1;
+        let day = self.nominals_from_base(second, first, own).next()?;
+        let base = self.days.base(day);
+        (day <= lane.done.into() && self.is_in_bounds(base, second)).then(|| {
+            let (done, at) = (day as i32 - 1, Some(self.target_after(base, second, now)));
+            Lane { second, done, at, shared_after: Some(own).filter(|own| *own < done) }
+        })
+    }
+
+    /// The nominal days after `after` whose base day is `first` or later.
+    fn nominals_from_base(&self, second: u32, first: i64, after: i32) -> impl Iterator<Item = i64> {
+        let before = first - if self.days.business_day.is_some() { 32 } else { 1 };
+        let days = self.nominals(second, before.max(after.into()));
+        days.skip_while(move |day| self.days.base(*day) < first)
     }
 
     /// P20.4: an edit never moves a fire time into the past, where it could not run.
@@ -275,8 +354,7 @@ impl CalendarFires {
     }
 
     fn nominal_after(&self, second: u32, day: i64) -> Option<i64> {
-        // Cron expressions match from 1970 to 2099.
-        let mut day = day.clamp(-1, 50_000);
+        let mut day = day.clamp(-1, DAY_MAX);
         if self.days.business_day.is_some() {
             day += i64::from(date_of(day).days_in_month() - date_of(day).day());
         }
@@ -304,8 +382,10 @@ impl Iterator for CalendarFires {
     fn next(&mut self) -> Option<CalendarFire> {
         let at = self.next?;
         let lanes = self.position.0.iter().filter(|lane| lane.at == Some(at));
-        let moved: Vec<_> =
-            lanes.flat_map(|lane| self.landing(lane, at)).filter(|from| *from != at).collect();
+        let mut moved: Vec<_> = lanes.flat_map(|lane| self.landing(lane, at)).collect();
+        let nearest = moved.iter().min_by_key(|it| (it.as_micros().abs_diff(at.as_micros()), **it));
+        let moved_from = nearest.copied().filter(|from| *from != at);
+        moved.retain(|from| *from != at);
         let moved = moved.iter().min().zip(moved.iter().max()).map(|(&first, &last)| {
             let cause = match self.closure(first) {
                 Some(closure) if self.days.on_closed == OnClosed::Previous && first < at => {
@@ -317,7 +397,7 @@ impl Iterator for CalendarFires {
             Move { first, last, count: moved.len() as u32, cause }
         });
         self.skip_through(at);
-        Some(CalendarFire { at, closure: self.closure(at), moved })
+        Some(CalendarFire { at, closure: self.closure(at), moved, moved_from })
     }
 }
 

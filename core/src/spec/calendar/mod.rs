@@ -99,6 +99,11 @@ impl Calendar {
         &self.dates
     }
 
+    /// The number of closed dates. A date with several names counts once.
+    pub fn day_count(&self) -> usize {
+        self.dates.chunk_by(|a, b| a.date == b.date).count()
+    }
+
     /// The closed windows by their start. They may overlap.
     pub fn windows(&self) -> &[ClosedWindow] {
         &self.windows

@@ -4,13 +4,20 @@
 //! show which have run. Its *nominal day* does not change: the day that the cron expression names,
 //! or the first of the month with `business_day`. The occurrences of one time of day never overtake
 //! each other, so one number for each time of day records the consumed ones.
+//!
+//! With `previous`, the last run before a closure consumes all occurrences in it, but is the run of
+//! only the first. A second number marks the others, which return if their days are reopened.
 
 use alloc::vec::Vec;
 
 use super::days::DAY_SECONDS;
 use crate::cursor::{Cursor, DecodeError, Put};
 use crate::limits;
+use crate::member::LEVEL_4;
 use crate::time::Timestamp;
+
+/// A bit of a lane's encoded time of day: [`Lane::shared_after`] follows.
+const SHARED: u32 = 1 << 31;
 
 /// The lanes of a schedule, by time of day. Empty unless its calendars move fire times.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -25,6 +32,8 @@ pub struct Lane {
     pub done: i32,
     /// When the first other occurrence is planned. `None` if there is none.
     pub at: Option<Timestamp>,
+    /// The consumed occurrences after this nominal day have only shared its run. Level 4.
+    pub shared_after: Option<i32>,
 }
 
 impl Position {
@@ -37,20 +46,35 @@ impl Position {
         self.0.iter().filter_map(|lane| lane.at).min()
     }
 
-    /// The last consumed nominal day of a time of day, or the lowest number if it has no lane.
-    pub(super) fn done(&self, second: u32) -> i32 {
-        self.0.iter().find(|lane| lane.second == second).map_or(i32::MIN, |lane| lane.done)
+    pub(super) fn lane(&self, second: u32) -> Option<&Lane> {
+        self.0.iter().find(|lane| lane.second == second)
+    }
+
+    pub fn needs_level_4(&self) -> bool {
+        self.0.iter().any(|lane| lane.shared_after.is_some())
+    }
+
+    /// The part of the position that a cluster at this feature level can store.
+    pub fn for_level(&self, level: u32) -> Self {
+        let stored = |lane: &Lane| Lane {
+            shared_after: lane.shared_after.filter(|_| level >= LEVEL_4),
+            ..*lane
+        };
+        Self(self.0.iter().map(stored).collect())
     }
 
     pub(crate) const fn bytes(&self) -> usize {
-        2 + 17 * self.0.len()
+        2 + 21 * self.0.len()
     }
 
     pub(crate) fn put(&self, out: &mut Vec<u8>) {
         out.put_list(&self.0, |out, lane| {
-            out.put_u32(lane.second);
+            out.put_u32(lane.second | lane.shared_after.map_or(0, |_| SHARED));
             out.put_i32(lane.done);
             out.put_option(lane.at, Vec::put_time);
+            if let Some(day) = lane.shared_after {
+                out.put_i32(day);
+            }
         });
     }
 
@@ -63,7 +87,9 @@ impl Position {
 
     pub(crate) fn read(from: &mut Cursor<'_>) -> Result<Self, DecodeError> {
         let lanes = from.list(limits::MOVED_TIMES_MAX, |from| {
-            Ok(Lane { second: from.u32()?, done: from.i32()?, at: from.option(Cursor::time)? })
+            let (second, done, at) = (from.u32()?, from.i32()?, from.option(Cursor::time)?);
+            let shared_after = (second & SHARED != 0).then(|| from.i32()).transpose()?;
+            Ok(Lane { second: second & !SHARED, done, at, shared_after })
         });
         Some(Self(lanes?)).filter(Self::is_valid).ok_or(DecodeError::Range("a position"))
     }

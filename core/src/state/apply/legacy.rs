@@ -19,7 +19,7 @@ use crate::state::command::entry::{EntryHeader, EntryRef};
 use crate::state::index::table::id_hash;
 use crate::state::rows::extras::TaskExtras;
 use crate::state::rows::meta::DroppedRows;
-use crate::state::rows::record::{PackedBody, flag};
+use crate::state::rows::record::{PackedBody, RunOrigin, flag};
 use crate::state::rows::tags::command;
 use crate::state::view::RunCause;
 use crate::state::{Applied, Close, Command, Refusal, State};
@@ -184,7 +184,12 @@ impl State {
         if (head.concurrent, head.cause) == (concurrent, cause) {
             return;
         }
-        let body = PackedBody::run(head.parent, head.number, (cause, head.retry_of), head.reason);
+        let body = PackedBody::run(
+            head.parent,
+            head.number,
+            RunOrigin { cause, ..head.origin() },
+            head.reason,
+        );
         let body = if concurrent { body.concurrent() } else { body };
         self.edit(slot).replace_body_untouched(body);
     }

@@ -307,12 +307,7 @@ impl State {
         (last_token, failures): (u64, u16),
     ) -> Result<RecordRef, Refusal> {
         let Some(task) = self.records.require(parent) else { return Err(Refusal::NotFound) };
-        let body = PackedBody::run(
-            task.reference(parent),
-            run.run,
-            (run.cause, run.retry_of),
-            &run.reason,
-        );
+        let body = PackedBody::run(task.reference(parent), run.run, run.into(), &run.reason);
 
         let child = self.insert_record(Record {
             scheduled_for: run.scheduled_for,

@@ -43,9 +43,9 @@ impl State {
         }
         self.check_next_fire(slot, Some(next))?;
         self.reactivate(slot);
-        // History does not keep `notified`, so reset it even if the task never left memory.
+        // History does not keep these, so reset them even if the task never left memory.
         if let Some(schedule) = self.edit(slot).series() {
-            schedule.notified = Default::default();
+            (schedule.notified, schedule.missed_before_closure) = Default::default();
         }
         self.set_position(slot, &archived.progress.position);
         self.reset_next_fire(slot, Some(next));

@@ -319,6 +319,10 @@ fn put_rerun(out: &mut Vec<u8>, rerun: Rerun<'_>) {
         out.put_time(original.scheduled_for);
         out.put_option(original.payload, Vec::put_bytes);
         out.put_u32(original.revision);
+        if let Some(from) = original.moved_from {
+            out.put_u8(rerun::MOVED);
+            out.put_time(from);
+        }
         if !original.journal.is_empty() {
             out.put_u8(rerun::JOURNAL);
             out.put_bytes(original.journal);
@@ -383,7 +387,11 @@ fn put_fire(out: &mut Vec<u8>, fire: &Fire<'_>) {
     out.put_option(fire.skip, Vec::put_text);
     out.put_u32(fire.also_missed);
     put_instance(out, fire.open);
-    // The last part is optional, so entries from before backfills stay valid.
+    // The last parts are optional, so entries from before backfills stay valid.
+    if let Some(from) = fire.moved_from {
+        out.put_u8(fire::MOVED);
+        out.put_time(from);
+    }
     if fire.is_backfill {
         out.put_u8(fire::BACKFILL);
     } else if let Some(step) = &fire.calendar {

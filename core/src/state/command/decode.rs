@@ -269,9 +269,13 @@ fn read_rerun<'a>(from: &mut Cursor<'a>) -> Result<Rerun<'a>, DecodeError> {
             scheduled_for: from.time()?,
             payload: from.option(Cursor::bytes)?,
             revision: from.u32()?,
+            moved_from: None,
             journal: &[],
         });
         tag = from.u8()?;
+    }
+    if let Some(original) = original.as_mut().filter(|_| tag == rerun::MOVED) {
+        (original.moved_from, tag) = (Some(from.time()?), from.u8()?);
     }
     if let Some(original) = original.as_mut().filter(|_| tag == rerun::JOURNAL) {
         (original.journal, tag) = (from.bytes()?, from.u8()?);
@@ -340,8 +344,13 @@ fn read_fire<'a>(from: &mut Cursor<'a>) -> Result<Fire<'a>, DecodeError> {
         open: read_instance(from)?,
         is_backfill: false,
         calendar: None,
+        moved_from: None,
     };
-    match from.trailing(Cursor::u8)? {
+    let mut tag = from.trailing(Cursor::u8)?;
+    if tag == Some(fire::MOVED) {
+        (fire.moved_from, tag) = (Some(from.time()?), from.trailing(Cursor::u8)?);
+    }
+    match tag {
         None => {}
         Some(fire::BACKFILL) => fire.is_backfill = true,
         Some(fire::CALENDAR) => fire.calendar = Some(Box::new(CalendarStep::read(from)?)),

@@ -27,6 +27,8 @@ pub struct Fire<'a> {
     pub is_backfill: bool,
     /// Set if the schedule names calendars, except in a backfill. Level 3.
     pub calendar: Option<Box<CalendarStep>>,
+    /// The time from which calendars have moved the run. Level 4.
+    pub moved_from: Option<Timestamp>,
 }
 
 impl Fire<'_> {
@@ -42,6 +44,7 @@ impl Fire<'_> {
             open: None,
             is_backfill: false,
             calendar: None,
+            moved_from: None,
         }
     }
 }

@@ -1,9 +1,10 @@
 //! The feature level that each command needs.
 
-use super::{Command, Create, Rerun, Start};
+use super::{ArchivedTaskRef, Command, Create, Rerun, Start};
 use crate::cursor::Cursor;
 use crate::journal::JournalEntry;
 use crate::member::{LEVEL_1, LEVEL_2, LEVEL_3, LEVEL_4};
+use crate::spec::calendar::Position;
 use crate::spec::upstream::read_archived_upstreams;
 use crate::spec::{ArchivedUpstreams, Recurrence};
 use crate::state::journal_copy;
@@ -70,6 +71,9 @@ impl Command<'_> {
 
     fn needs_level_4(&self) -> bool {
         let in_any = |all: &ArchivedUpstreams| all.iter().any(|(_, it)| it.error_class.is_some());
+        if self.position().is_some_and(Position::needs_level_4) || self.has_moved_run() {
+            return true;
+        }
         match self {
             Self::Create(create) => in_any(&create.archived_upstreams),
             Self::Trigger { rerun, .. } | Self::Rerun { rerun, .. } => {
@@ -80,6 +84,41 @@ impl Command<'_> {
             Self::Close(close) => !close.error_class.is_empty(),
             Self::Write(write) => write.changes.entries.iter().any(JournalEntry::needs_level_4),
             _ => false,
+        }
+    }
+
+    /// Whether the command has the time from which a run has moved.
+    fn has_moved_run(&self) -> bool {
+        let repeats = |it: &Rerun<'_>| it.original.is_some_and(|run| run.moved_from.is_some());
+        let ended = |it: &ArchivedTaskRef<'_>| {
+            it.last_run.as_ref().is_some_and(|run| run.moved_from.is_some())
+        };
+        match self {
+            Self::Fire(fire) => fire.moved_from.is_some(),
+            Self::Trigger { rerun, .. } => repeats(rerun),
+            Self::Rerun { archived, rerun } => repeats(rerun) || ended(archived),
+            Self::DeleteArchived { archived, .. } | Self::Revive { archived, .. } => {
+                ended(archived)
+            }
+            _ => false,
+        }
+    }
+
+    /// The position that the command gives a schedule.
+    fn position(&self) -> Option<&Position> {
+        match self {
+            Self::Create(Create { start: Start::Recurring { position, .. }, .. }) => Some(position),
+            Self::Update(update) => match &update.start {
+                Start::Recurring { position, .. } => Some(position),
+                Start::Ready | Start::At(_) => None,
+            },
+            Self::Fire(fire) => fire.calendar.as_ref().map(|step| &step.position),
+            Self::Reschedule(moved) => Some(&moved.position),
+            Self::Resume { resume_point: Some(point), .. } => Some(&point.position),
+            Self::Rerun { archived, .. }
+            | Self::DeleteArchived { archived, .. }
+            | Self::Revive { archived, .. } => Some(&archived.progress.position),
+            _ => None,
         }
     }
 

@@ -44,6 +44,8 @@ pub struct OriginalRun<'a> {
     /// The run's number. The retry is refused if it would repeat another run by now.
     pub run: RunNumber,
     pub scheduled_for: Timestamp,
+    /// The time from which calendars had moved the run. Level 4.
+    pub moved_from: Option<Timestamp>,
     /// The run's own payload, if it had one and the caller gives no other.
     pub payload: Option<&'a [u8]>,
     /// The revision of the task for which `payload` was checked. With a payload, the retry is refused if

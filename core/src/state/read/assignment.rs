@@ -52,6 +52,7 @@ impl State {
                 .filter(|_| self.meta.level >= LEVEL_2)
                 .and_then(|workflow| self.record(workflow))
                 .map_or(record.scheduled_for, |workflow| workflow.scheduled_for),
+            moved_from: workflow.map_or(Some(record), |it| self.record(it))?.moved_from(),
             run_timeout_ms: profile.run_timeout_ms,
             step: step.unwrap_or_default().into(),
             upstreams,

@@ -17,6 +17,7 @@ pub struct RunInput {
     pub serial: u64,
     pub run: RunNumber,
     pub scheduled_for: Timestamp,
+    pub moved_from: Option<Timestamp>,
     /// The payload that replaced the task's in this run.
     pub payload: OwnPayload,
     /// The entries that the retry reuses, from [`crate::state::JournalCopy`]. The host sets it.
@@ -54,6 +55,7 @@ impl RunInput {
             serial,
             run: run.run,
             scheduled_for: run.scheduled_for,
+            moved_from: run.moved_from,
             payload,
             journal: None,
             revision: None,

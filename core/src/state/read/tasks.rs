@@ -298,6 +298,7 @@ impl State {
             run,
             cause,
             scheduled_for: record.scheduled_for,
+            moved_from: record.moved_from(),
             status,
             reason: self.with_failed_undos(slot, status, self.reason(record, status, reason)),
             attempts: record.attempts,

@@ -13,6 +13,7 @@ use crate::spec::{AttemptOutcome, ReasonCode};
 use crate::state::State;
 use crate::state::index::queues::ClassId;
 use crate::state::rows::record::{Phase, flag};
+use crate::state::rows::schedules::MissedFire;
 use crate::state::rows::troubles::FailedCompensation;
 use crate::state::view::{PauseView, RunView, TaskStatus};
 use crate::time::Timestamp;
@@ -109,14 +110,13 @@ impl State {
         self.records.schedules().missed().len()
     }
 
-    /// The id and skipped run of each active schedule among the first `max` whose latest run is a
-    /// missed fire time.
-    pub fn missed(&self, max: usize) -> impl Iterator<Item = (&str, &RunView)> {
+    /// The active schedules among the first `max` whose latest open fire time was missed.
+    pub(crate) fn missed(&self, max: usize) -> impl Iterator<Item = (&str, MissedFire)> {
         self.records.schedules().missed().iter().take(max).filter_map(|&slot| {
             let (record, schedule) =
                 (self.records.require(slot)?, self.records.require_series(slot)?);
             let is_active = !record.is_done() && !schedule.is_paused;
-            Some((record.body.id(), schedule.last_run.as_ref().filter(|_| is_active)?))
+            Some((record.body.id(), schedule.missed().filter(|_| is_active)?))
         })
     }
 

@@ -10,7 +10,7 @@ use super::dedup::{DedupEntry, PartitionId};
 use super::extras::{RetainedPayload, TaskExtras};
 use super::instances::Instance;
 use super::record::{NONE, PackedBody, Phase, Record, flag};
-use super::schedules::{Notified, RunSeries};
+use super::schedules::{MissedFire, Notified, RunSeries};
 use super::tags::{self, phase, series};
 use crate::cursor::{Cursor, DecodeError, Put};
 use crate::id::{InstanceId, NodeId, RunNumber, Slot, Token};
@@ -18,7 +18,7 @@ use crate::member::{FeatureLevels, NodeInfo};
 use crate::spec::ScheduleDetails;
 use crate::spec::calendar::Position;
 use crate::spec::codec::{put_recurrence, read_outcome, read_recurrence};
-use crate::state::view::{BackfillView, PauseView, RunCause, RunView, TaskStatus};
+use crate::state::view::{BackfillView, PauseView, RunView, TaskStatus};
 use crate::time::Timestamp;
 
 /// Appends a record's row, without its body, profile and retained payloads.
@@ -186,13 +186,16 @@ const NOTIFIED_OVERLAP: u8 = 0x80;
 const STREAK_START: u8 = 0x20;
 /// An interval's phase follows the latest fire time. Level 3.
 const PHASE: u8 = 0x10;
+/// A missed fire time follows the latest run. Level 4.
+const MISSED: u8 = 0x08;
 
 fn put_schedule(out: &mut Vec<u8>, schedule: &RunSeries) {
     let Notified { missed, overlap } = schedule.notified;
     let flags = (u8::from(missed) * NOTIFIED_MISSED)
         | (u8::from(overlap) * NOTIFIED_OVERLAP)
         | (u8::from(schedule.streak_start.is_some()) * STREAK_START)
-        | (u8::from(schedule.phase.is_some()) * PHASE);
+        | (u8::from(schedule.phase.is_some()) * PHASE)
+        | (u8::from(schedule.missed_before_closure.is_some()) * MISSED);
     out.put_u8(
         flags
             | match (&schedule.recurrence, schedule.backfill) {
@@ -219,6 +222,10 @@ fn put_schedule(out: &mut Vec<u8>, schedule: &RunSeries) {
         out.put_time(start);
     }
     out.put_option(schedule.last_run.as_ref(), put_run);
+    if let Some(MissedFire { fire_time, skipped_at }) = schedule.missed_before_closure {
+        out.put_time(fire_time);
+        out.put_time(skipped_at);
+    }
     if is_detailed(schedule) {
         out.put_u32(schedule.counted);
         out.put_flag(schedule.awaits_run_end);
@@ -246,9 +253,15 @@ fn is_detailed(schedule: &RunSeries) -> bool {
     schedule.recurrence.as_ref().is_some_and(|it| it.details != ScheduleDetails::default())
 }
 
+/// A flag in the cause byte of a run's view: its original time follows. Level 4.
+const MOVED: u8 = 0x80;
+
 pub(crate) fn put_run(out: &mut Vec<u8>, run: &RunView) {
     out.put_u32(run.run.0);
-    out.put_u8(run.cause as u8);
+    out.put_u8(run.cause as u8 | run.moved_from.map_or(0, |_| MOVED));
+    if let Some(from) = run.moved_from {
+        out.put_time(from);
+    }
     out.put_time(run.scheduled_for);
     out.put_u8(run.status as u8);
     out.put_text(&run.reason);
@@ -260,9 +273,11 @@ pub(crate) fn put_run(out: &mut Vec<u8>, run: &RunView) {
 }
 
 pub(crate) fn read_run(from: &mut Cursor<'_>) -> Result<RunView, DecodeError> {
+    let (run, tag) = (RunNumber(from.u32()?), from.u8()?);
     Ok(RunView {
-        run: RunNumber(from.u32()?),
-        cause: read_cause(from)?,
+        run,
+        cause: tags::cause(tag & !MOVED).ok_or(DecodeError::Tag("a cause", tag))?,
+        moved_from: if tag & MOVED != 0 { Some(from.time()?) } else { None },
         scheduled_for: from.time()?,
         status: read_status(from)?,
         reason: from.text()?.into(),
@@ -276,7 +291,7 @@ pub(crate) fn read_run(from: &mut Cursor<'_>) -> Result<RunView, DecodeError> {
 
 fn read_schedule(from: &mut Cursor<'_>) -> Result<RunSeries, DecodeError> {
     let first = from.u8()?;
-    let kind = first & !(NOTIFIED_MISSED | NOTIFIED_OVERLAP | STREAK_START | PHASE);
+    let kind = first & !(NOTIFIED_MISSED | NOTIFIED_OVERLAP | STREAK_START | PHASE | MISSED);
     if kind > series::BACKFILLING {
         return Err(DecodeError::Tag("a schedule", kind));
     }
@@ -294,6 +309,10 @@ fn read_schedule(from: &mut Cursor<'_>) -> Result<RunSeries, DecodeError> {
     schedule.failures = from.u32()?;
     schedule.streak_start = if first & STREAK_START != 0 { Some(from.time()?) } else { None };
     schedule.last_run = from.option(read_run)?;
+    if first & MISSED != 0 {
+        schedule.missed_before_closure =
+            Some(MissedFire { fire_time: from.time()?, skipped_at: from.time()? });
+    }
     if is_detailed(&schedule) {
         (schedule.counted, schedule.awaits_run_end) = (from.u32()?, from.flag()?);
     }
@@ -302,10 +321,6 @@ fn read_schedule(from: &mut Cursor<'_>) -> Result<RunSeries, DecodeError> {
     }
     schedule.backfill = if kind == series::BACKFILLING { Some(read_backfill(from)?) } else { None };
     Ok(schedule)
-}
-
-fn read_cause(from: &mut Cursor<'_>) -> Result<RunCause, DecodeError> {
-    from.u8().and_then(|tag| tags::cause(tag).ok_or(DecodeError::Tag("a cause", tag)))
 }
 
 pub(crate) fn read_status(from: &mut Cursor<'_>) -> Result<TaskStatus, DecodeError> {

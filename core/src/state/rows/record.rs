@@ -8,7 +8,7 @@ use super::tags;
 use crate::cursor::{Cursor, DecodeError, Put};
 use crate::id::{RecordRef, RunNumber, Serial, Slot};
 use crate::spec::TraceContext;
-use crate::state::view::{RunCause, TaskStatus};
+use crate::state::view::{RunCause, RunView, TaskStatus};
 use crate::time::Timestamp;
 
 /// The null value for heap positions and profile numbers.
@@ -149,6 +149,11 @@ impl Record {
         if repeats { self.created_at } else { self.scheduled_for }
     }
 
+    /// The time from which calendars have moved the run.
+    pub(crate) fn moved_from(&self) -> Option<Timestamp> {
+        self.has(flag::RUN).then(|| run_tail(&self.body.0).ok())??.moved_from
+    }
+
     pub(crate) const fn reference(&self, slot: Slot) -> RecordRef {
         RecordRef { slot, serial: Serial(self.serial) }
     }
@@ -158,9 +163,10 @@ impl Record {
 ///
 /// - A task: id length u16, name length u16 (with [`TRACED`]), id, name, the trace context if
 ///   `TRACED` (length u16, text), payload.
-/// - A child run: parent slot u32, parent serial u64, number u32, cause u8 (with [`CONCURRENT`] and
-///   [`RECORDED`]), the repeated run u32 (0 for none), its own payload if `RECORDED` (length u32,
-///   bytes), and the reason why it was skipped or, if it was loaded from history, why it failed.
+/// - A child run: parent slot u32, parent serial u64, number u32, cause u8 (with [`CAUSE_FLAGS`]), the
+///   repeated run u32 (0 for none), its own payload if [`RECORDED`] (length u32, bytes), its
+///   original time if [`MOVED`], and the reason why it was skipped or, if it was loaded from
+///   history, why it failed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct PackedBody(Box<[u8]>);
 
@@ -175,6 +181,9 @@ const CONCURRENT: u8 = 0x80;
 /// A flag in the cause byte, from level 2 on: a manual run records its own payload, which is empty
 /// if it has none. A retry needs it after the run has finished.
 const RECORDED: u8 = 0x40;
+/// A flag in the cause byte, from level 4 on: calendars have moved the run.
+const MOVED: u8 = 0x20;
+const CAUSE_FLAGS: u8 = CONCURRENT | RECORDED | MOVED;
 
 impl PackedBody {
     /// Builds a task's body. The id and name must be within `limits::NAME_CHARS_MAX`.
@@ -197,15 +206,18 @@ impl PackedBody {
     pub(crate) fn run(
         parent: RecordRef,
         number: RunNumber,
-        (cause, retry_of): (RunCause, Option<RunNumber>),
+        RunOrigin { cause, retry_of, moved_from }: RunOrigin,
         reason: &str,
     ) -> Self {
         let mut out = Vec::with_capacity(RUN_HEAD + reason.len());
         out.put_u32(parent.slot.0);
         out.put_u64(parent.serial.0);
         out.put_u32(number.0);
-        out.put_u8(cause as u8);
+        out.put_u8(cause as u8 | moved_from.map_or(0, |_| MOVED));
         out.put_u32(retry_of.map_or(0, |run| run.0));
+        if let Some(from) = moved_from {
+            out.put_time(from);
+        }
         out.raw(reason.as_bytes());
         Self(out.into_boxed_slice())
     }
@@ -234,8 +246,8 @@ impl PackedBody {
         let body = Self(bytes.into());
         let fits = if run {
             bytes.len() >= RUN_HEAD
-                && tags::cause(bytes[CAUSE] & !(CONCURRENT | RECORDED)).is_some()
-                && core::str::from_utf8(run_tail(bytes)?.1).is_ok()
+                && tags::cause(bytes[CAUSE] & !CAUSE_FLAGS).is_some()
+                && core::str::from_utf8(run_tail(bytes)?.reason).is_ok()
         } else {
             let mut from = Cursor::new(bytes);
             let (id, name) = (from.u16()?, from.u16()?);
@@ -312,9 +324,9 @@ impl PackedBody {
         let serial = Serial(from.u64().unwrap_or(0));
         let number = RunNumber(from.u32().unwrap_or(0));
         let byte = from.u8().unwrap_or(0);
-        let cause = tags::cause(byte & !(CONCURRENT | RECORDED)).unwrap_or(RunCause::Schedule);
+        let cause = tags::cause(byte & !CAUSE_FLAGS).unwrap_or(RunCause::Schedule);
         let retry_of = from.u32().ok().filter(|&run| run > 0).map(RunNumber);
-        let (own_payload, reason) = run_tail(&self.0).unwrap_or_default();
+        let RunTail { own_payload, moved_from, reason } = run_tail(&self.0).unwrap_or_default();
         let reason = core::str::from_utf8(reason).unwrap_or("");
         RunHead {
             parent: RecordRef { slot, serial },
@@ -322,18 +334,47 @@ impl PackedBody {
             cause,
             concurrent: byte & CONCURRENT != 0,
             retry_of,
+            moved_from,
             own_payload,
             reason,
         }
     }
 }
 
-/// The variable part of a child run's body: its recorded payload and its reason.
-fn run_tail(body: &[u8]) -> Result<(Option<&[u8]>, &[u8]), DecodeError> {
+/// The variable part of a child run's body.
+#[derive(Default)]
+struct RunTail<'a> {
+    own_payload: Option<&'a [u8]>,
+    moved_from: Option<Timestamp>,
+    reason: &'a [u8],
+}
+
+fn run_tail(body: &[u8]) -> Result<RunTail<'_>, DecodeError> {
     let mut from = Cursor::new(body);
-    let is_recorded = from.take(RUN_HEAD)?[CAUSE] & RECORDED != 0;
-    let payload = if is_recorded { Some(from.bytes()?) } else { None };
-    Ok((payload, from.take(from.remaining())?))
+    let flags = from.take(RUN_HEAD)?[CAUSE];
+    let own_payload = if flags & RECORDED != 0 { Some(from.bytes()?) } else { None };
+    let moved_from = if flags & MOVED != 0 { Some(from.time()?) } else { None };
+    Ok(RunTail { own_payload, moved_from, reason: from.take(from.remaining())? })
+}
+
+/// How a child run came to be.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RunOrigin {
+    pub(crate) cause: RunCause,
+    pub(crate) retry_of: Option<RunNumber>,
+    pub(crate) moved_from: Option<Timestamp>,
+}
+
+impl From<&RunView> for RunOrigin {
+    fn from(run: &RunView) -> Self {
+        Self { cause: run.cause, retry_of: run.retry_of, moved_from: run.moved_from }
+    }
+}
+
+impl RunHead<'_> {
+    pub(crate) const fn origin(&self) -> RunOrigin {
+        RunOrigin { cause: self.cause, retry_of: self.retry_of, moved_from: self.moved_from }
+    }
 }
 
 /// The decoded body of a child run.
@@ -345,6 +386,7 @@ pub(crate) struct RunHead<'a> {
     /// The run is exempt from the overlap policy: it neither waits for other runs nor blocks them.
     pub(crate) concurrent: bool,
     pub(crate) retry_of: Option<RunNumber>,
+    pub(crate) moved_from: Option<Timestamp>,
     /// The payload that a manual run was given, empty if none. `None` for scheduled runs, and for manual
     /// runs made at level 1.
     pub(crate) own_payload: Option<&'a [u8]>,

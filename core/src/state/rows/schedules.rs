@@ -43,6 +43,8 @@ pub(crate) struct RunSeries {
     pub(crate) backfill: Option<BackfillView>,
     /// The streaks of skipped fire times that have been notified. Never set at level 1.
     pub(crate) notified: Notified,
+    /// The missed fire time after which all fire times have been closed. Level 4.
+    pub(crate) missed_before_closure: Option<MissedFire>,
     /// The task is paused, so it does not fire. Derived.
     pub(crate) is_paused: bool,
     /// The slots of the unfinished child runs, by run number. Derived.
@@ -53,6 +55,24 @@ pub(crate) struct RunSeries {
     pub(crate) children: u32,
     /// Slots of the child records that record their payload, by run number. Derived.
     pub(crate) recorded: BTreeMap<u32, Slot>,
+}
+
+/// A fire time that the misfire policy skipped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct MissedFire {
+    pub(crate) fire_time: Timestamp,
+    pub(crate) skipped_at: Timestamp,
+}
+
+impl MissedFire {
+    pub(crate) fn of(run: &RunView) -> Option<Self> {
+        let is_missed =
+            run.status == TaskStatus::Skipped && run.reason_code() == Some(ReasonCode::Misfire);
+        Some(Self {
+            fire_time: run.scheduled_for,
+            skipped_at: run.finished_at.filter(|_| is_missed)?,
+        })
+    }
 }
 
 /// For each kind of skip, whether the current streak has had its notification.
@@ -92,11 +112,14 @@ impl RunSeries {
         self.recurrence.is_some() && self.failures > 0
     }
 
-    /// The latest run is a fire time that the misfire policy skipped.
-    fn has_missed(&self) -> bool {
+    /// The latest run that calendars did not close, if the misfire policy skipped it.
+    pub(crate) fn missed(&self) -> Option<MissedFire> {
         let latest = self.last_run.as_ref().filter(|run| run.run.0 == self.runs);
-        let skipped = latest.filter(|run| run.status == TaskStatus::Skipped);
-        skipped.and_then(RunView::reason_code) == Some(ReasonCode::Misfire)
+        latest.and_then(MissedFire::of).or(self.missed_before_closure)
+    }
+
+    fn has_missed(&self) -> bool {
+        self.missed().is_some()
     }
 
     /// Whether a schedule has created runs after one that is still unfinished.
@@ -122,7 +145,7 @@ pub(crate) struct Schedules {
     failing: BTreeSet<Slot>,
     /// The slots of the schedules that do not keep up with their fire times. Derived.
     busy: BTreeSet<Slot>,
-    /// Slots of the schedules whose latest run is a missed fire time. Derived.
+    /// Slots of the schedules that have a [`RunSeries::missed`] fire time. Derived.
     missed: BTreeSet<Slot>,
     /// The slots of the schedules that name calendars. Derived.
     with_calendars: BTreeSet<Slot>,

@@ -49,6 +49,8 @@ pub(crate) mod command {
 pub(crate) mod fire {
     pub(crate) const BACKFILL: u8 = 1;
     pub(crate) const CALENDAR: u8 = 2;
+    /// Precedes the others: the time from which the run has moved.
+    pub(crate) const MOVED: u8 = 3;
 }
 
 /// The operation of a command on an archived task.
@@ -83,6 +85,8 @@ pub(crate) mod rerun {
     pub(crate) const RETRY: u8 = 3;
     /// Prefix: the overlap override and the payload of the run.
     pub(crate) const OWN: u8 = 9;
+    /// Prefix, directly after `ORIGINAL`: the time from which the repeated run had moved.
+    pub(crate) const MOVED: u8 = 0x7c;
     /// Prefix, after `ORIGINAL`: the journal that a retry reuses.
     pub(crate) const JOURNAL: u8 = 0x7d;
     /// Prefix: the run that a retry repeats.

@@ -40,6 +40,7 @@ fn fire(target: RecordRef, at: i64, next: Option<i64>) -> Fire<'static> {
         also_missed: 0,
         open: None,
         is_backfill: false,
+        moved_from: None,
         calendar: None,
     }
 }

@@ -202,6 +202,7 @@ fn fire_planned_before_an_edit_is_refused() {
             also_missed,
             open,
             is_backfill,
+            moved_from: None,
             calendar: None,
         })
     };
@@ -278,8 +279,14 @@ fn retry_that_was_planned_before_an_edit_is_refused() {
     rig.one(Command::Cancel { target, key: None });
     let retry = |revision, due| {
         let (run, scheduled_for) = (crate::id::RunNumber(1), seconds(due));
-        let original =
-            Some(OriginalRun { run, scheduled_for, payload: None, revision, journal: &[] });
+        let original = Some(OriginalRun {
+            run,
+            scheduled_for,
+            moved_from: None,
+            payload: None,
+            revision,
+            journal: &[],
+        });
         let rerun = Rerun { kind: RerunKind::RetryLatest, original, ..Rerun::default() };
         Command::Trigger { target, rerun }
     };

@@ -75,6 +75,7 @@ fn manual_runs_do_not_wait_for_each_other_and_cause_a_skip() {
         also_missed,
         open,
         is_backfill,
+        moved_from: None,
         calendar: None,
     };
     let commands = [

@@ -40,6 +40,7 @@ impl OverlapFixture {
             also_missed: 0,
             open: None,
             is_backfill: false,
+            moved_from: None,
             calendar: None,
         };
         self.next += 60;
@@ -156,6 +157,7 @@ fn last_fire_time_can_replace_a_run_in_backoff() {
         also_missed: 0,
         open: None,
         is_backfill: false,
+        moved_from: None,
         calendar: None,
     };
     let Applied::Fired { run: Some(run), .. } = it.rig.one(Command::Fire(last)) else {

@@ -42,6 +42,7 @@ pub(super) fn fire(target: RecordRef, revision: u32) -> Command<'static> {
         also_missed: 0,
         open: None,
         is_backfill: false,
+        moved_from: None,
         calendar: None,
     })
 }

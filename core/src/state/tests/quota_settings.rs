@@ -116,6 +116,7 @@ fn schedule_still_fires_after_its_quota_is_lowered_far_below_its_use() {
         also_missed,
         open,
         is_backfill,
+        moved_from: None,
         calendar: None,
     };
     rig.one(Command::Fire(fire));

@@ -128,6 +128,7 @@ fn accepted_work_stops_growing_at_twice_the_quota() {
             also_missed,
             open,
             is_backfill,
+            moved_from: None,
             calendar: None,
         };
         rig.one(Command::Fire(fire));

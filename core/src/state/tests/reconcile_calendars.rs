@@ -20,7 +20,7 @@ use crate::time::Timestamp;
 const MOVED: Timestamp = Timestamp::from_seconds(22 * 86_400 + 32_400);
 
 fn position() -> Position {
-    Position(vec![Lane { second: 32_400, done: 0, at: Some(MOVED) }])
+    Position(vec![Lane { second: 32_400, done: 0, at: Some(MOVED), shared_after: None }])
 }
 
 fn with_calendar() -> StateFixture {

@@ -251,8 +251,14 @@ fn retry_from_after_the_backup_does_not_start_without_its_journal() {
         .finish(crate::state::CopyTarget { is_latest: true, key_run: None, payload: None })
         .expect("it is complete");
     let scheduled_for = view(&lost).1.last_run.expect("it has run").scheduled_for;
-    let original =
-        OriginalRun { run: RunNumber(1), scheduled_for, payload: None, revision: 1, journal };
+    let original = OriginalRun {
+        run: RunNumber(1),
+        scheduled_for,
+        moved_from: None,
+        payload: None,
+        revision: 1,
+        journal,
+    };
     let rerun =
         Rerun { kind: RerunKind::RetryLatest, original: Some(original), ..Rerun::default() };
     lost.one(Command::Trigger { target, rerun });

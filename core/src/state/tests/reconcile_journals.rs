@@ -207,6 +207,7 @@ fn schedule_is_paused_and_its_manual_run_is_cancelled() {
         also_missed,
         open,
         is_backfill,
+        moved_from: None,
         calendar: None,
     };
     lost.run(&[Command::Fire(fire), trigger(target, None)]);

@@ -28,6 +28,7 @@ fn fire(rig: &mut StateFixture, target: RecordRef, is_last: bool) -> RecordRef {
         also_missed,
         open,
         is_backfill,
+        moved_from: None,
         calendar: None,
     };
     match rig.one(Command::Fire(fire)) {

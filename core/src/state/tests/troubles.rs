@@ -30,6 +30,7 @@ fn fire(rig: &mut StateFixture, target: RecordRef, minute: i64) -> Applied {
         also_missed: 0,
         open,
         is_backfill: false,
+        moved_from: None,
         calendar: None,
     };
     rig.one(Command::Fire(fire))
@@ -101,6 +102,7 @@ fn backfill_does_not_make_a_schedule_busy() {
         also_missed: 0,
         open: Some(WORKER),
         is_backfill: true,
+        moved_from: None,
         calendar: None,
     };
     let begun = rig.one(Command::Fire(again));
@@ -128,6 +130,7 @@ fn schedule_without_fire_times_has_a_wait_reason_between_backfill_runs() {
         also_missed: 0,
         open: None,
         is_backfill: false,
+        moved_from: None,
         calendar: None,
     }));
     let view = rig.state.task_view(target).expect("the backfill keeps the task alive");

@@ -371,6 +371,7 @@ fn encode_assignment(assignment: Assignment) -> pb::AttemptAssignment {
         kind: assignment.kind.into_string(),
         payload: assignment.payload,
         scheduled_for_us: assignment.scheduled_for.as_micros(),
+        moved_from_us: assignment.moved_from.map_or(0, Timestamp::as_micros),
         run_timeout_ms: assignment.run_timeout_ms,
         stores_error_class: assignment.stores_error_class,
         step: assignment.step.into(),
@@ -406,6 +407,9 @@ fn decode_assignment(assignment: pb::AttemptAssignment) -> Result<Assignment, Fr
         kind: name("kind", assignment.kind)?,
         payload: assignment.payload,
         scheduled_for: Timestamp::from_micros(assignment.scheduled_for_us),
+        moved_from: Some(assignment.moved_from_us)
+            .filter(|it| *it != 0)
+            .map(Timestamp::from_micros),
         run_timeout_ms: assignment.run_timeout_ms,
         stores_error_class: assignment.stores_error_class,
         step: assignment.step.into(),

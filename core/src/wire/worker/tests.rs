@@ -93,6 +93,7 @@ fn leader_frames() -> Vec<LeaderFrame> {
             kind: "exec".into(),
             payload: Bytes::from_static(b"{}"),
             scheduled_for: Timestamp::from_micros(55),
+            moved_from: None,
             run_timeout_ms: 1_000,
             step: "load".into(),
             upstreams: Bytes::from_static(b"{\"a\":{}}"),

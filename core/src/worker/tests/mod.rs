@@ -189,6 +189,7 @@ fn assignment(token: u64) -> Assignment {
         kind: "exec".into(),
         payload: Bytes::new(),
         scheduled_for: Timestamp::from_seconds(1),
+        moved_from: None,
         run_timeout_ms: 3_600_000,
         step: "".into(),
         upstreams: Bytes::new(),

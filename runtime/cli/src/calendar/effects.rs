@@ -37,7 +37,8 @@ pub(crate) async fn moved_runs(
     if current.schedule_count == 0 {
         return Ok(Vec::new());
     }
-    let now = Timestamp::from_micros(crate::cluster::status(client).await?.at);
+    let cluster = crate::cluster::status(client).await?;
+    let now = Timestamp::from_micros(cluster.at);
     let (mut before, mut lines) = (Calendars::new(), Vec::new());
     calls::insert(&mut before, &current.name, current)?;
     let mut after = Calendars::new();
@@ -62,7 +63,7 @@ pub(crate) async fn moved_runs(
             lines.push(format!("cannot check whether the next run of {} moves", task.id));
             continue;
         };
-        let [old, new] = next_runs(old, new, Timestamp::from_micros(next), now);
+        let [old, new] = next_runs(old, new, Timestamp::from_micros(next), now, cluster.level);
         let show =
             |at: Option<Timestamp>| at.map_or("none".into(), |at| time(&spec, at.as_micros()));
         if old != new {
@@ -87,8 +88,11 @@ fn next_runs(
     new: CalendarFires,
     next: Timestamp,
     now: Timestamp,
+    level: u32,
 ) -> [Option<Timestamp>; 2] {
-    let old = old.resumed(next, &Position::default());
-    let new = new.resumed(next, old.position()).replan(now, None);
+    // The API does not show a position. If the calendars have not changed, `now` gives it.
+    let unchanged = Some(old.clone().after(now)).filter(|it| it.peek() == Some(next));
+    let old = unchanged.unwrap_or_else(|| old.resumed(next, &Position::default()));
+    let new = new.resumed(next, &old.position().for_level(level)).replan(now, None);
     [old, new].map(|mut fires| fires.next_open(Timestamp::MAX).map(|fire| fire.at))
 }

@@ -60,6 +60,17 @@ pub(super) fn read(document: &RawValue) -> Option<Result<v1::Calendar, ApiError>
     Some(calendar.and_then(validate))
 }
 
+/// A note for a calendar whose `timezone` applies to nothing.
+pub(super) fn unused_zone(document: &RawValue) -> Option<String> {
+    let Written { calendar, timezone, windows, .. } = json::read(document.get().as_bytes()).ok()?;
+    (windows.is_empty() && !timezone.is_empty()).then(|| {
+        format!(
+            "note: the timezone of calendar {calendar} applies only to windows; each schedule reads \
+             the dates in its own time zone"
+        )
+    })
+}
+
 fn read_written(document: &RawValue, has_weekdays: bool) -> Result<v1::Calendar, ApiError> {
     let Written { calendar: name, owner, weekdays, dates, timezone, windows, covers_until } =
         json::read(document.get().as_bytes())?;

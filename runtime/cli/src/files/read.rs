@@ -44,6 +44,9 @@ pub(crate) fn definitions(sources: &[SourceFile]) -> Result<Definitions, Failure
             let read = match calendar::read(json) {
                 Some(read) => read.map_err(|it| locate_errors(place, it, usize::MAX)).map(|it| {
                     let name = it.name.clone();
+                    if let Some(note) = calendar::unused_zone(json) {
+                        crate::show::out::note(&note);
+                    }
                     found.calendars.push(it);
                     ("calendar", "name", "calendar", name)
                 }),

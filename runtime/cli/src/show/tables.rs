@@ -86,10 +86,7 @@ fn next_run(task: &v1::Task, now: Timestamp) -> String {
         return "the cluster is paused".to_owned();
     }
     let at = |at| format!("{}, {}", times::relative(now, at), times::local(at, &task.timezone));
-    // A list does not report whether the next fire time is closed.
-    let may_skip = !task.calendars.is_empty() && task.on_closed() == v1::OnClosed::Skip;
-    let condition = if may_skip { ", if it is open" } else { "" };
-    task.next_run_at.map(|next| at(next) + condition).unwrap_or_default()
+    task.next_open_at.or(task.next_run_at).map(at).unwrap_or_default()
 }
 
 pub(crate) fn task(task: &v1::Task) -> String {

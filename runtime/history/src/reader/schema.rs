@@ -8,7 +8,7 @@ use crate::read::HistoryUnavailable;
 use crate::spans::FilterStrategy;
 use crate::sql::Sql;
 use crate::stats::{MINUTES, WAIT_COUNTS};
-use crate::tables::{ATTEMPTS, AUDIT, BULK_TASKS, JOURNAL, WAITS};
+use crate::tables::{ATTEMPTS, AUDIT, BULK_TASKS, JOURNAL, RUNS, WAITS};
 
 /// The parts of the schema that are known to exist.
 #[derive(Debug, Default)]
@@ -22,6 +22,7 @@ pub(super) struct KnownSchema {
     journal: AtomicBool,
     journal_level_4: AtomicBool,
     audit_copies: AtomicBool,
+    moves: AtomicBool,
 }
 
 type Checked = Result<bool, HistoryUnavailable>;
@@ -65,6 +66,10 @@ impl<S: ReadBackend> HistoryReader<S> {
     /// Whether `dtask_audit` can have copies of the rows of `dtask_bulk_tasks`.
     pub(super) async fn has_audit_copies(&self) -> Checked {
         self.has_column(AUDIT.name, "bulk_id", &self.shared.schema.audit_copies).await
+    }
+
+    pub(super) async fn has_moves(&self) -> Checked {
+        self.has_column(RUNS.name, "moved_from", &self.shared.schema.moves).await
     }
 
     async fn has_column(

@@ -143,6 +143,7 @@ pub(crate) async fn stored_rows_round_trip<B: Backend>() {
             run: RunNumber(4),
             cause: RunCause::Schedule,
             scheduled_for: at(9),
+            moved_from: Some(at(99)),
             status: TaskStatus::Skipped,
             reason: "misfire".into(),
             attempts: 0,
@@ -172,7 +173,8 @@ pub(crate) async fn stored_rows_round_trip<B: Backend>() {
             limit: 10,
             ..RunQuery::default()
         };
-        let brief = RunRow { payload: OwnPayload::Unrecorded, ..run.clone() };
+        let view = RunView { moved_from: None, ..run.view.clone() };
+        let brief = RunRow { payload: OwnPayload::Unrecorded, view, ..run.clone() };
         assert_eq!(reader.runs(query).await, Ok(vec![brief]));
     }
     assert_eq!(reader.run("task-000001", 1, RunNumber(4)).await, Ok(Some(run)));

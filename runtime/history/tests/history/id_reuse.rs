@@ -27,6 +27,7 @@ pub(crate) async fn reused_id_does_not_inherit_history<B: Backend>() {
             run: RunNumber(1),
             cause: RunCause::Schedule,
             scheduled_for: at(9),
+            moved_from: None,
             status: TaskStatus::Succeeded,
             reason: "".into(),
             attempts: 1,

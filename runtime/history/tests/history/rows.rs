@@ -43,6 +43,7 @@ pub(crate) fn one_shot(number: u64) -> TaskRow {
         run: RunNumber(1),
         cause: RunCause::Submit,
         scheduled_for: created_at,
+        moved_from: None,
         status: TaskStatus::Succeeded,
         reason: "".into(),
         attempts: 1,
@@ -160,7 +161,7 @@ pub(crate) fn recurring(number: u64) -> TaskRow {
     };
     row.view.last_failure_at = Some(at(5));
     (row.view.progress.counted_runs, row.view.progress.phase) = (Some(2), Some(at(5)));
-    let lane = |second, at| Lane { second, done: 20_000, at };
+    let lane = |second, at| Lane { second, done: 20_000, at, shared_after: at.map(|_| 19_998) };
     row.view.progress.position = Position(vec![lane(0, None), lane(9_000, Some(at(86_400)))]);
     (row.view.streak_start, row.view.edited_at) = (Some(at(3)), Some(at(4)));
     row.view.next_run_at = Some(at(86_400));

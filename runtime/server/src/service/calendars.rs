@@ -80,6 +80,22 @@ impl Api {
         .await
     }
 
+    /// The task as the API shows it, with its next open fire time if the next one is closed.
+    /// `calendars` keeps them for the further tasks of a page.
+    pub(super) async fn with_next_open(
+        &self,
+        view: TaskView,
+        calendars: &mut CalendarsNow,
+    ) -> Result<v1::Task, ApiError> {
+        if calendars.all.is_empty() {
+            *calendars = self.calendars_for(std::slice::from_ref(&view)).await?;
+        }
+        let next_open = calendars.next_open_at(&view);
+        let mut task = crate::convert::views::task(view);
+        task.next_open_at = next_open.map(Timestamp::as_micros);
+        Ok(task)
+    }
+
     fn check_calendar_name(&self, name: &str) -> Result<(), ApiError> {
         check_qualified_id("name", name).map_err(|error| invalid_fields(&[error]))?;
         self.context.check_id(name)

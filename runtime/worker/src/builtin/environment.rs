@@ -87,6 +87,7 @@ pub(super) fn task_env(assignment: &Assignment) -> impl Iterator<Item = (String,
         ("ATTEMPT", assignment.attempt.to_string()),
         ("FENCING_TOKEN", assignment.token.to_string()),
         ("SCHEDULED_FOR", assignment.scheduled_for.to_string()),
+        ("MOVED_FROM", assignment.moved_from.map(|it| it.to_string()).unwrap_or_default()),
         ("TIMEZONE", assignment.timezone.to_string()),
         ("DEADLINE", deadline),
     ]

@@ -22,6 +22,7 @@ fn assignment(token: u64, kind: &str, payload: impl Into<Bytes>) -> Assignment {
         kind: kind.into(),
         payload: payload.into(),
         scheduled_for: Timestamp::from_seconds(1_700_000_000),
+        moved_from: None,
         run_timeout_ms: 60_000,
         step: "".into(),
         upstreams: Bytes::new(),

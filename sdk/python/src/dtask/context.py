@@ -86,6 +86,7 @@ class Context:
         "timezone", "queue", "tags", "traceparent", "tracestate",
         "_scheduled_for_us", "_started_us", "_timeout_ms", "_write", "_waiter", "_upstreams", "_saved",
         "_saved_guard", "_error", "_progress", "_rules", "_stores_error_class", "_flow", "_is_only_step_stopped",
+        "_moved_from_us",
     )  # fmt: skip
 
     def __init__(
@@ -111,6 +112,7 @@ class Context:
         traceparent: str = "",
         tracestate: str = "",
         stores_error_class: bool = False,
+        moved_from_us: int = 0,
     ) -> None:
         self.task_id = task_id
         self.task_name = task_name
@@ -141,6 +143,7 @@ class Context:
         self._upstreams = upstreams
         self._saved = saved
         self._scheduled_for_us = scheduled_for_us
+        self._moved_from_us = moved_from_us
         self._started_us = started_us
         self._timeout_ms = timeout_ms
         self._write = write
@@ -176,6 +179,7 @@ class Context:
             traceparent=assignment.traceparent,
             tracestate=assignment.tracestate,
             stores_error_class=assignment.stores_error_class,
+            moved_from_us=assignment.moved_from_us,
         )
 
     @staticmethod
@@ -194,6 +198,11 @@ class Context:
     def scheduled_for(self) -> datetime:
         """The fire time, or when the run was asked for; retries keep it."""
         return moment(self._scheduled_for_us)
+
+    @property
+    def moved_from(self) -> datetime | None:
+        """The run's original fire time, if calendars have moved it to `scheduled_for`."""
+        return moment(self._moved_from_us) if self._moved_from_us else None
 
     @property
     def deadline(self) -> datetime | None:

@@ -142,6 +142,11 @@ async fn main() -> Result<(), dtask::Error> {
         .handle(Task::new("throw"), throw)
         .handle(Task::new("spawn"), spawn)
         .handle(Task::new("zone"), async |(), it: Context| Ok(it.timezone().map(str::to_owned)))
+        .handle(Task::new("moved"), async |(), it: Context| {
+            Ok(it
+                .moved_from()
+                .and_then(|at| Some(at.duration_since(std::time::UNIX_EPOCH).ok()?.as_secs())))
+        })
         .handle_durable(DurableTask::new("flow"), flow::run)
         .handle(Task::new("bench"), async |IgnoredAny, _| Ok(()))
         .run()

@@ -148,6 +148,7 @@ export async function attempt<Input, Output, Parsed = Input>(
     upstreams: Buffer.from(JSON.stringify(Object.fromEntries(before))),
     journal: null,
     storesErrorClass: true,
+    movedFromUs: 0,
   };
   const { report, saved } = await runAssignment(task, assignment, options);
   const { outcome, output, error, notRetryable, tail, againAfterMs, retryAfterMs, progress } = report;

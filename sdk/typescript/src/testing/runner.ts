@@ -175,5 +175,6 @@ function assignmentOf(
     upstreams: Buffer.from(JSON.stringify(Object.fromEntries(passed))),
     journal: null,
     storesErrorClass: true,
+    movedFromUs: 0,
   };
 }

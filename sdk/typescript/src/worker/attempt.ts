@@ -219,6 +219,10 @@ export class AttemptContext implements Context {
   get scheduledFor(): Date {
     return new Date(this.#attempt.assignment.scheduledForUs / 1_000);
   }
+  get movedFrom(): Date | undefined {
+    const { movedFromUs } = this.#attempt.assignment;
+    return movedFromUs ? new Date(movedFromUs / 1_000) : undefined;
+  }
   get timezone(): string {
     return this.#attempt.assignment.timezone;
   }

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use dtask_core::api::{Trouble, TroubleKind, pattern};
 use dtask_core::id::{RecordRef, Serial};
-use dtask_core::spec::ReasonCode;
 use dtask_core::state::view::{TaskStatus, WaitCode};
 use dtask_core::stored_text;
 use dtask_core::time::Timestamp;
@@ -132,8 +131,7 @@ impl<'a> Facts<'a> {
             let skipped = last.filter(|run| run.status == TaskStatus::Skipped);
             // A closed fire time is skipped on purpose.
             let skipped = skipped.filter(|run| !run.reason.starts_with("closed by "));
-            if let Some(run) = skipped.filter(|run| run.run.0 == count && record.paused.is_none())
-                && run.reason_code() == Some(ReasonCode::Misfire)
+            if let Some(run) = self.ledger.missed_run(serial).filter(|_| record.paused.is_none())
                 && run.finished_at.is_some_and(|at| wall.since(at) <= MISSED_FOR)
             {
                 add(Cause::Missed, id, run.scheduled_for, vec![run.scheduled_for.to_string()]);

@@ -136,6 +136,7 @@ impl Ledger {
     /// A revived schedule starts without a streak.
     pub(super) fn end_streaks(&mut self, task: u64) {
         self.alerts.notified.retain(|(serial, _)| *serial != task);
+        self.records.entry(task).and_modify(|task| task.visible.keeps_missed = None);
     }
 
     /// Expects the notification that starts a streak, or ends the streak.

@@ -69,6 +69,7 @@ impl Ledger {
             Some(RecordKind::Recurring { backfill: Some(cursor), .. }) => cursor.end,
             _ => fire.fire_time,
         };
+        self.s132_backfill_knows_its_original_time(fire)?;
         let open = self.backfills_next(serial, (fire.fire_time, end)).and_then(|mut it| it.next());
         let Some(LedgerRecord {
             id,
@@ -110,6 +111,7 @@ impl Ledger {
         if let Some(run) = self.records.get_mut(&run.serial.0) {
             (run.is_manual, run.beside, run.backfilled) = (true, true, true);
             (run.visible.cause, run.visible.scheduled_for) = (RunCause::Backfill, time);
+            run.visible.moved_from = fire.moved_from;
         }
         self.add_run(serial, run.serial.0);
         if let Some(token) = opened {

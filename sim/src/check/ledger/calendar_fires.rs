@@ -38,6 +38,12 @@ impl Ledger {
         self.record(serial)?.recurrence().filter(|it| it.details.calendar.is_some()).cloned()
     }
 
+    /// `all` without what level 4 adds, if a command that may be from level 3 lacks that.
+    fn as_planned(&self, all: Occurrences, claim: &Position) -> Occurrences {
+        let is_older = self.had_calendars_at_level_3 && !claim.needs_level_4();
+        if is_older { all.without_shared() } else { all }
+    }
+
     /// S127 and S128 for a schedule that continues with `new`. The ledger still has its old rule.
     pub(super) fn place_occurrences(
         &mut self,
@@ -90,6 +96,7 @@ impl Ledger {
             let rule = moving_rule(&own, calendars)?;
             let mut after = before.replanned(&rule, self.at, Some(self.at));
             after.s127_skip_is_counted(&rule, self.at, point.skipped.also_missed)?;
+            let after = self.as_planned(after, &point.position);
             after.s127_position_matches(&rule, &point.position, point.next).map(|()| after)
         };
         let skip = &skip;
@@ -135,6 +142,8 @@ impl Ledger {
         let (serial, time) = (fire.target.serial.0, fire.fire_time);
         let own = self.recurrence_of(serial);
         hold!("S126", own.is_some() == fire.calendar.is_some(), "{fire:?} is for {own:?}");
+        let has_plan = self.plans.contains_key(&serial);
+        hold!("S132", has_plan || fire.moved_from.is_none(), "{fire:?} cannot have moved");
         let Some((own, step)) = own.zip(fire.calendar.as_ref()) else { return Ok(()) };
         let (id, calendars) = (self.id_of(serial), self.calendars.current().clone());
         let Some(Plan { mut current, .. }) = self.plans.remove(&serial) else {
@@ -148,6 +157,7 @@ impl Ledger {
         self.s126_only_open_times_run(&own, fire, expected.fire_times(&rule))
             .map_err(about(&id, &own))?;
         let mut moved = current.consume(&rule, time);
+        self.s132_run_knows_its_original_time(fire, &moved)?;
         moved.retain(|original| *original != time);
         if let Some((first, last)) = moved.iter().min().zip(moved.iter().max()) {
             let detail = format!("to {time} from {first} through {last}, {} in all: ", moved.len());
@@ -156,11 +166,29 @@ impl Ledger {
         for at in expected.fire_times(&rule).skip(1).take(fire.also_missed as usize) {
             current.consume(&rule, at);
         }
+        let current = self.as_planned(current, &step.position);
         current
             .s127_position_matches(&rule, &step.position, fire.next)
             .map_err(about(&id, &own))?;
         self.plans.insert(serial, Plan { current, outdated: None });
         Ok(())
+    }
+
+    /// S132: a run gets the nearest of the original times that land on it, unless that is its own.
+    fn s132_run_knows_its_original_time(&self, fire: &Fire<'_>, all: &[Timestamp]) -> Verdict {
+        let time = fire.fire_time;
+        let distance = |it: &&Timestamp| (it.since(time).max(time.since(**it)), **it);
+        let expected = all.iter().min_by_key(distance).copied().filter(|it| *it != time);
+        let is_older = self.had_calendars_at_level_3 && fire.moved_from.is_none();
+        hold!("S132", is_older || fire.moved_from == expected, "{fire:?} is for {all:?}");
+        Ok(())
+    }
+
+    pub(super) fn s132_backfill_knows_its_original_time(&self, fire: &Fire<'_>) -> Verdict {
+        let own = self.recurrence_of(fire.target.serial.0);
+        let rule = own.as_ref().and_then(|own| MovingRule::of(own, self.calendars.current()));
+        let all = rule.map(|rule| rule.originals_at(fire.fire_time)).unwrap_or_default();
+        self.s132_run_knows_its_original_time(fire, &all)
     }
 
     /// S126: a closed fire time is skipped, and names a calendar that closes it. The misfire policy

@@ -56,6 +56,7 @@ impl Ledger {
     ) -> Verdict {
         let SetCalendar { name, calendar, revision } = change;
         hold!("S24", self.level >= LEVEL_3, "calendar {name} changes at level {}", self.level);
+        self.had_calendars_at_level_3 |= self.level == LEVEL_3;
         let held = self.calendars.current().get(name);
         let current = held.map_or(0, |it| it.revision);
         let expected = if held.map(|it| &it.calendar) == calendar.as_ref() {

@@ -51,7 +51,7 @@ impl Ledger {
             let owner = self.records.get(&serial).and_then(LedgerRecord::recurrence);
             let due_by = owner.map_or(fire.fire_time, |owner| due_by(owner, fire.fire_time));
             if let Some(run) = self.records.get_mut(&run.serial.0) {
-                run.due_by = due_by;
+                (run.due_by, run.visible.moved_from) = (due_by, fire.moved_from);
                 (run.visible.cause, run.visible.scheduled_for) =
                     (RunCause::Schedule, fire.fire_time);
             }
@@ -65,6 +65,10 @@ impl Ledger {
             let closed = step.map(|it| format!("closed by {}", it.closure));
             let why = closed.as_deref().or(fire.skip).unwrap_or(overlap_reason);
             self.add_skipped_run(serial, fire.fire_time, why, fire.also_missed);
+            let task = self.records.get_mut(&serial);
+            if let Some(run) = task.and_then(|it| it.visible.closed_runs.values_mut().next_back()) {
+                run.moved_from = fire.moved_from;
+            }
         }
         if let Some(skip) = skip {
             self.expect_skip_notification(skip);

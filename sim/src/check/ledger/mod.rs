@@ -150,6 +150,8 @@ pub struct Ledger {
     level: u32,
     /// When the level rose to 3.
     level_3_since: Option<Timestamp>,
+    /// A command for a schedule with calendars may have been planned at level 3.
+    had_calendars_at_level_3: bool,
     /// The time of the first entry.
     first_at: Timestamp,
     instances: BTreeMap<InstanceId, workers::RegisteredWorker>,

@@ -159,6 +159,7 @@ mod tests {
             also_missed: 0,
             open: None,
             is_backfill: false,
+            moved_from: None,
             calendar: None,
         };
         let timetable = Timetable::of(&recurrence, second(60)).expect("a period has one");

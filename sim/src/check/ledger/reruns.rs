@@ -193,6 +193,8 @@ impl Ledger {
         if let (Some(_), None, Some(number)) = (own, rerun.payload, retry_of) {
             self.s60_payload_keeps_its_type(serial, number)?;
         }
+        let repeated = retry_of.and_then(|run| self.numbered_run(self.record(serial)?, run.0));
+        let moved_from = repeated.and_then(|run| run.moved_from);
         let first_run = self.record(serial).map(|task| (1, self.run_view(task)));
         let Some(task) = self.records.get_mut(&serial) else {
             return Err(Violation::new("S8", format!("unknown {serial} is triggered")));
@@ -231,6 +233,7 @@ impl Ledger {
             (run.fire_time, run.is_retry) = (fire_time, rerun.kind != RerunKind::Trigger);
             run.visible.cause = if run.is_retry { RunCause::Retry } else { RunCause::Trigger };
             (run.visible.retry_of, run.visible.scheduled_for) = (retry_of, scheduled_for);
+            run.visible.moved_from = moved_from;
             run.visible.records_payload = self.level >= LEVEL_2;
         }
         self.add_run(serial, run.serial.0);

@@ -1,6 +1,7 @@
 //! The numbering of runs, and queries about unfinished runs and upcoming fire times.
 
 use dtask_core::id::{InstanceId, RunNumber};
+use dtask_core::member::LEVEL_4;
 use dtask_core::state::view::{RunCause, RunView, TaskStatus};
 use dtask_core::time::Timestamp;
 
@@ -29,9 +30,13 @@ impl Ledger {
         why: &str,
         also_missed: u32,
     ) {
+        let keeps_missed = self.level >= LEVEL_4
+            && why.starts_with("closed by ")
+            && self.missed_run(task).is_some();
         let Some(record) = self.records.get_mut(&task) else { return };
         record.runs.push(None);
         let number = record.runs.len() as u32;
+        record.visible.keeps_missed = keeps_missed.then_some(number);
         let reason = match also_missed {
             0 => why.into(),
             1 => format!("{why}; 1 further fire time was missed"),
@@ -41,6 +46,7 @@ impl Ledger {
             run: RunNumber(number),
             cause: RunCause::Schedule,
             scheduled_for: fire_time,
+            moved_from: None,
             status: TaskStatus::Skipped,
             reason: reason.into(),
             attempts: 0,
@@ -51,6 +57,17 @@ impl Ledger {
         };
         record.visible.closed_runs.insert(number, run);
         self.hooks.skipped_fires.push((task, number));
+    }
+
+    /// S46: a schedule's latest run, if that is a missed fire time. From level 4, closed fire times
+    /// after it do not count.
+    pub fn missed_run(&self, task: u64) -> Option<&RunView> {
+        let (visible, count) = (&self.records.get(&task)?.visible, self.run_count(task));
+        let is_passed_over = |run: &RunView| {
+            visible.keeps_missed == Some(count) && run.reason.starts_with("closed by ")
+        };
+        let mut runs = (1..=count).rev().map_while(|number| visible.closed_runs.get(&number));
+        runs.find(|run| !is_passed_over(run)).filter(|run| run.reason.starts_with("misfire"))
     }
 
     /// The number of runs that a task has had.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use dtask_core::api::{RecentFailures, Reply, Trouble, TroubleKind};
 use dtask_core::id::{ClusterId, NodeId, RecordRef, Serial};
 use dtask_core::leader::{HistoryPacing, Leader, LeaderConfig};
-use dtask_core::spec::{ReasonCode, steps};
+use dtask_core::spec::steps;
 use dtask_core::state::State;
 use dtask_core::state::view::{RunCause, TaskStatus};
 use dtask_core::time::{Instant, Now, Timestamp};
@@ -137,9 +137,7 @@ impl Ledger {
                     task.visible.last_failure_at.filter(|_| task.failures == 1),
                 );
             }
-            if let Some(run) = self.numbered_run(task, count).filter(|_| task.paused.is_none())
-                && (run.status, run.reason_code())
-                    == (TaskStatus::Skipped, Some(ReasonCode::Misfire))
+            if let Some(run) = self.missed_run(serial).filter(|_| task.paused.is_none())
                 && run.finished_at.is_some_and(|at| now.since(at) <= 3 * DAY)
             {
                 expect(TroubleKind::Skipping, id, Some(run.scheduled_for));

@@ -41,6 +41,7 @@ pub(super) struct Visible {
     pub at: Option<Timestamp>,
     pub created_at: Timestamp,
     pub scheduled_for: Timestamp,
+    pub moved_from: Option<Timestamp>,
     pub number: u32,
     pub cause: RunCause,
     pub retry_of: Option<RunNumber>,
@@ -58,6 +59,8 @@ pub(super) struct Visible {
     /// A task's runs that have no record, by number: skipped fire times, and the first run of a
     /// one-off task that ran again.
     pub closed_runs: BTreeMap<u32, RunView>,
+    /// The last run whose closed fire time left an earlier missed one in `dtask troubles`.
+    pub keeps_missed: Option<u32>,
 }
 
 impl Visible {
@@ -67,6 +70,8 @@ impl Visible {
             at: None,
             created_at,
             scheduled_for: created_at,
+            moved_from: None,
+            keeps_missed: None,
             number: 1,
             cause: RunCause::Submit,
             retry_of: None,
@@ -119,6 +124,7 @@ impl Ledger {
             run: RunNumber(number),
             cause,
             scheduled_for,
+            moved_from: run.visible.moved_from,
             status,
             reason: if has_reason { run.visible.reason.clone() } else { Box::default() },
             attempts,
@@ -257,6 +263,7 @@ impl Ledger {
             run,
             cause,
             scheduled_for,
+            moved_from,
             status,
             reason,
             attempts,
@@ -281,6 +288,7 @@ impl Ledger {
             format_args!("run {run} of {}", task.id),
             cause == &expected.cause,
             scheduled_for == &expected.scheduled_for,
+            moved_from == &expected.moved_from,
             status == expected.status,
             reason == if is_prefix { reason } else { &expected.reason },
             attempts == &expected.attempts,

@@ -154,7 +154,7 @@ impl Comparison<'_> {
         let is_computed = source == Source::History && view.paused.is_some() || !ended.is_empty();
         let fits = next_fire == expected || expected.is_none() && is_computed;
         hold!("S45", fits, "{id} fires at {next_fire:?}, not at {expected:?}");
-        let position = &progress.position;
+        let position = &progress.position.for_level(backup.level());
         same!(id, view.progress, position);
         let keeps_phase = backup.level() >= LEVEL_3 && next_fire.is_none();
         let is_lost = keeps_phase && progress.phase.is_some() && view.progress.phase.is_none();

@@ -109,6 +109,7 @@ impl Comparison<'_> {
             run: number,
             cause,
             scheduled_for,
+            moved_from,
             status,
             reason,
             attempts,
@@ -133,7 +134,8 @@ impl Comparison<'_> {
             }
             _ => (attempts, *status),
         };
-        same!(id, run, cause, scheduled_for, reason, attempts, retry_of, finished_at);
+        let moved_from = &moved_from.filter(|_| self.backup.level() >= dtask_core::member::LEVEL_4);
+        same!(id, run, cause, scheduled_for, moved_from, reason, attempts, retry_of, finished_at);
         // The task's row shows that no attempt is open any more.
         let has_ended = status == TaskStatus::Running && task.status != TaskStatus::Running;
         let fits = match has_ended {

@@ -34,6 +34,7 @@ fn fire(target: RecordRef, fire_time: Timestamp, next: Timestamp) -> Fire<'stati
         also_missed: 0,
         open,
         is_backfill: false,
+        moved_from: None,
         calendar: None,
     }
 }

@@ -101,6 +101,20 @@ fn run_that_moved_to_an_earlier_day_is_found_even_before_its_original_time() {
 }
 
 #[test]
+fn fire_time_that_has_returned_does_not_lead_to_the_run_that_it_shared() {
+    let mut history = schedule("30 2 * * *", OnClosed::Previous, None);
+    moved_run(&mut history, 2, [3, 5], 3);
+    set_holiday(&mut history, 2, "01-01");
+    let recurrence = history.task.recurrence.clone().expect("it is a schedule");
+    let rule = ParsedRule::new(&recurrence.rule).expect("it is valid");
+    let fires = CalendarFires::new(&recurrence, &rule, &history.calendars).expect("it exists");
+    let now = at(2 * DAY + 60);
+    history.task.progress.position = fires.after(now).position().clone();
+    let question = Question { now, ..history.question(Select::At(at(3 * DAY))) };
+    assert_eq!(history.try_ask(&question).map(|answer| answer.summary), Err(WhyError::Future));
+}
+
+#[test]
 fn move_that_has_not_happened_yet_is_read_from_the_position() {
     let mut history = schedule("30 2 * * *", OnClosed::Next, None);
     let recurrence = history.task.recurrence.clone().expect("it is a schedule");

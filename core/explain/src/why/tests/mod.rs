@@ -235,6 +235,7 @@ impl History {
                 RunCause::Submit
             },
             scheduled_for: at(due),
+            moved_from: None,
             status,
             reason: reason.into(),
             attempts: last.map_or(0, |view| view.attempt),

@@ -52,7 +52,7 @@ impl MutationFixture {
         self.turn(now);
     }
 
-    fn edit_schedule(&mut self, task: NewTask, now: Now) {
+    pub(super) fn edit_schedule(&mut self, task: NewTask, now: Now) {
         self.mutate(Mutation::Update {
             task: Box::new(task),
             expected: ExpectedVersion::default(),

@@ -6,7 +6,7 @@ use alloc::string::{String, ToString as _};
 
 use super::*;
 use crate::api::{RecentFailures, TroubleKind};
-use crate::member::{LEVEL_2, LEVEL_3};
+use crate::member::{LEVEL_2, LEVEL_3, LEVEL_4};
 use crate::spec::calendar::{
     CalendarDraft, CalendarRuleDraft, ClosedWindow, DateDraft, Move, OnClosed,
 };
@@ -52,7 +52,11 @@ fn schedule(cron: &str, on_closed: OnClosed, business_day: Option<i32>) -> NewTa
 impl MutationFixture {
     /// A cluster at 01:00 on January 1 with the calendar and the schedule.
     fn with_calendar(calendar: Mutation, task: NewTask) -> Self {
-        let mut rig = Self::at_level(LEVEL_3);
+        Self::with_calendar_at(LEVEL_3, calendar, task)
+    }
+
+    fn with_calendar_at(level: u32, calendar: Mutation, task: NewTask) -> Self {
+        let mut rig = Self::at_level(level);
         rig.change(calendar, jan(1, 1));
         rig.submit(task);
         rig.turn(jan(1, 1));
@@ -276,8 +280,68 @@ fn fire_time_that_an_edit_records_as_skipped_does_not_run_later() {
     assert_eq!(rig.runs(), ["2/9 edited"]);
 }
 
+/// A calendar that is open on all days, except from the start of one day to that of another.
+fn freeze(from: u64, until: u64) -> Mutation {
+    let window =
+        ClosedWindow { from: jan(from, 0).wall, until: jan(until, 0).wall, name: "".into() };
+    let weekdays = &["mon-sun".into()];
+    put(CalendarDraft { weekdays, windows: [window].into(), ..Default::default() })
+}
+
 #[test]
-fn lifted_freeze_whose_fire_times_have_run_is_a_trouble() {
+fn lifted_freeze_returns_the_fire_times_that_only_shared_a_run() {
+    for (cron, runs) in [
+        ("0 9 * * *", &["1/9", "2/9", "6/9", "7/9", "8/9", "9/9", "10/9", "11/9", "12/9"][..]),
+        // The run on the 2nd is that of the 7th, so only the 11th returns.
+        ("0 9 7,11 * *", &["2/9", "11/9"]),
+        ("0 9 7 * *", &["2/9"]),
+    ] {
+        let task = schedule(cron, OnClosed::Previous, None);
+        let mut rig = MutationFixture::with_calendar_at(LEVEL_4, freeze(3, 30), task);
+        rig.run_until(jan(5, 12));
+        rig.change(always_open(), jan(5, 12));
+        rig.turn(jan(5, 12));
+        assert_eq!(rig.calendar_troubles(jan(5, 12)), 0);
+        rig.run_until(jan(12, 12));
+        assert_eq!(rig.runs(), runs, "{cron}");
+    }
+}
+
+#[test]
+fn freeze_can_be_lifted_in_parts_and_from_a_schedule_that_began_in_it() {
+    let task = schedule("0 9 * * *", OnClosed::Previous, None);
+    let mut rig = MutationFixture::at_level(LEVEL_4);
+    rig.change(freeze(3, 30), jan(1, 1));
+    rig.submit(task);
+    rig.turn(jan(4, 1));
+    for until in [8, 6] {
+        rig.change(freeze(3, until), jan(4, 12));
+        rig.turn(jan(4, 12));
+    }
+    rig.run_until(jan(8, 12));
+    assert_eq!(rig.runs(), ["6/9", "7/9", "8/9"]);
+}
+
+#[test]
+fn edit_in_a_freeze_repeats_no_day_and_lets_the_schedule_return() {
+    for (cron, on_closed, runs) in [
+        ("0 17 * * *", OnClosed::Previous, ["1/9", "2/9", "5/17", "6/17"]),
+        ("0 9 * * *", OnClosed::Next, ["1/9", "2/9", "5/9", "6/9"]),
+    ] {
+        let task = schedule("0 9 * * *", OnClosed::Previous, None);
+        let mut rig = MutationFixture::with_calendar_at(LEVEL_4, freeze(3, 30), task);
+        rig.run_until(jan(2, 10));
+        rig.edit_schedule(schedule(cron, on_closed, None), jan(2, 10));
+        rig.run_until(jan(4, 20));
+        rig.change(freeze(3, 5), jan(4, 20));
+        rig.turn(jan(4, 20));
+        rig.run_until(jan(6, 20));
+        assert_eq!(rig.runs(), runs);
+    }
+}
+
+#[test]
+fn lifted_freeze_is_a_trouble_at_level_3() {
     let window = ClosedWindow { from: jan(3, 0).wall, until: jan(40, 0).wall, name: "".into() };
     let calendar = put(CalendarDraft { windows: [window].into(), ..Default::default() });
     let mut rig =
@@ -356,4 +420,21 @@ fn trouble_begins_60_days_before_the_dates_run_out() {
         warnings(put(CalendarDraft { dates, covers_until: "forever", ..Default::default() }), 999),
         0
     );
+}
+
+#[test]
+fn closed_fire_time_keeps_the_trouble_of_a_missed_one_from_level_4() {
+    for (level, expected) in [(LEVEL_3, [false; 3]), (LEVEL_4, [true, true, false])] {
+        let task = schedule("0 9 * * *", OnClosed::Skip, None);
+        let mut rig = MutationFixture::with_calendar_at(level, closing(&[]), task);
+        rig.run_until(jan(1, 12));
+        // The outage ends on Saturday, so Friday's run is missed.
+        rig.turn(jan(3, 1));
+        let found = [3, 4, 5].map(|day| {
+            rig.run_until(jan(day, 12));
+            let reply = rig.leader.troubles(jan(day, 12), &rig.state, &RecentFailures::default());
+            format!("{reply:?}").contains("1970-01-02T09:00:00Z was missed")
+        });
+        assert_eq!(found, expected, "{:?}", rig.runs());
+    }
 }

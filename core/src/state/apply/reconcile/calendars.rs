@@ -1,18 +1,22 @@
 //! Handles schedules from history whose calendars the backup lacks or cannot hold. History does not
 //! have a calendar's dates, so calendars always come from the backup.
 
+use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 
 use super::Reconciler;
 use crate::member::LEVEL_3;
+use crate::spec::ReasonCode;
 use crate::state::State;
-use crate::state::view::TaskView;
+use crate::state::rows::schedules::{MissedFire, RunSeries};
+use crate::state::view::{RunView, TaskView};
 
 impl Reconciler {
     /// Upholds S24: no schedule names calendars below level 3. Removes them from such a schedule,
     /// which [`Self::finish`] cancels, because it would fire at closed times.
     pub(super) fn check_calendar_level(&mut self, task: &mut TaskView) {
+        task.progress.position = task.progress.position.for_level(self.state.level());
         if self.state.level() < LEVEL_3
             && task.recurrence.as_mut().and_then(|it| it.details.calendar.take()).is_some()
         {
@@ -25,6 +29,19 @@ impl Reconciler {
             ));
         }
     }
+}
+
+/// The missed fire time after which all of a schedule's runs have been closed. `runs` are those that
+/// changed after the backup, which had the series `before`.
+pub(super) fn missed_before_closure(
+    runs: &BTreeMap<u32, RunView>,
+    before: Option<&RunSeries>,
+) -> Option<MissedFire> {
+    let is_closed = |run: &&RunView| run.reason_code() == Some(ReasonCode::Closed);
+    runs.values().next_back().filter(is_closed)?;
+    let known = before.map_or(0, |it| it.runs);
+    let mut new = runs.values().rev().take_while(|run| run.run.0 > known);
+    new.find(|run| !is_closed(run)).map_or_else(|| before?.missed(), MissedFire::of)
 }
 
 /// A warning for each calendar that a schedule names and that does not exist (P20.1).

@@ -10,6 +10,7 @@ use alloc::vec::Vec;
 use super::Reconciler;
 use super::earlier_runs::SettledRuns;
 use crate::limits;
+use crate::member::LEVEL_4;
 use crate::spec::schedule::{FireTimes, ParsedRule};
 use crate::spec::{AttemptOutcome, Recurrence};
 use crate::state::State;
@@ -89,7 +90,10 @@ impl Reconciler {
         };
         let newer = rows.iter().filter(is_newer).map(|run| run.view.clone());
         // Later sources override earlier ones. A task's row is never older than its runs' rows.
-        held.chain(newer).chain(view.last_run.clone()).map(|run| (run.run.0, run)).collect()
+        let all = held.chain(newer).chain(view.last_run.clone());
+        // The database may be newer than the backup, whose level cannot store this value.
+        let moved = |run: &RunView| run.moved_from.filter(|_| self.state.level() >= LEVEL_4);
+        all.map(|run| (run.run.0, RunView { moved_from: moved(&run), ..run })).collect()
     }
 
     fn series_in_backup(&self, view: &TaskView) -> Option<&RunSeries> {
@@ -145,7 +149,10 @@ impl Reconciler {
                         that have no run";
             warnings.push(what.into());
         }
-        let schedule = schedule(view, before, &all, &runs)?;
+        let mut schedule = schedule(view, before, &all, &runs)?;
+        if state.level() >= LEVEL_4 {
+            schedule.missed_before_closure = super::calendars::missed_before_closure(&all, before);
+        }
         let has_ended = schedule.next_run_at.is_none() && runs.is_empty();
         let note = match (row.deleted, has_ended) {
             (true, _) => None,
@@ -248,8 +255,7 @@ impl UnfinishedRun {
         let slot = state.same_task(task);
         let held = slot.and_then(|slot| state.records.series(slot)?.live.get(&view.run.0));
         let journal = held.and_then(|&run| state.records.journal(run));
-        let has_results =
-            state.level() >= crate::member::LEVEL_4 && journal.is_some_and(|it| it.len() > 0);
+        let has_results = state.level() >= LEVEL_4 && journal.is_some_and(|it| it.len() > 0);
         let held = held.and_then(|&run| state.records.require(run));
         let kept = slot.and_then(|slot| state.records.extras(slot)?.retained_for(view.run.0));
         // Upholds S33: a started run keeps its payload, and so does a retry that reuses results.

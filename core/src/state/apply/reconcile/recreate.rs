@@ -109,8 +109,7 @@ impl State {
         let (view, parent) = (&run.view, self.records.require(task).ok_or(FULL)?);
         let why = if view.status.is_terminal() { &view.reason } else { run.skip.unwrap_or("") };
         let why = &why[..why.floor_char_boundary(limits::ERROR_BYTES_MAX)];
-        let body =
-            PackedBody::run(parent.reference(task), view.run, (view.cause, view.retry_of), why);
+        let body = PackedBody::run(parent.reference(task), view.run, view.into(), why);
         let body = match &run.recorded {
             Some(own) => body.with_own_payload(own),
             None => body,

@@ -80,6 +80,7 @@ impl State {
         let new = NewRun {
             cause: RunCause::Backfill,
             concurrent: !Bug::BackfillCountsAsOverlap.is_on(),
+            moved_from: fire.moved_from,
             ..NewRun::scheduled(fire.fire_time, None)
         };
         self.new_run(fire.target, &new, fire.open, changes)

@@ -46,7 +46,7 @@ impl State {
             return;
         }
         let why = ReasonCode::Replaced.as_str();
-        let body = PackedBody::run(head.parent, head.number, (head.cause, head.retry_of), why);
+        let body = PackedBody::run(head.parent, head.number, head.origin(), why);
         self.touch_run(slot);
         self.edit(slot).unlink();
         self.edit(slot).replace_body(body);

@@ -4,12 +4,12 @@ use alloc::format;
 
 use crate::id::{InstanceId, RecordRef, RunNumber, Slot};
 use crate::limits;
-use crate::member::LEVEL_2;
+use crate::member::{LEVEL_2, LEVEL_4};
 use crate::spec::ReasonCode;
 use crate::spec::steps;
 use crate::state::apply::Changes;
 use crate::state::apply::attempt::skip_reason;
-use crate::state::rows::record::{PackedBody, Phase, Record, flag};
+use crate::state::rows::record::{PackedBody, Phase, Record, RunOrigin, flag};
 use crate::state::view::{RunCause, TaskStatus};
 use crate::state::{Applied, AuditAction, Fire, Refusal, Rerun, RerunKind, Reschedule, State};
 use crate::stored_text;
@@ -19,6 +19,7 @@ pub(in crate::state::apply) struct NewRun<'a> {
     pub(in crate::state::apply) cause: RunCause,
     pub(in crate::state::apply) retry_of: Option<RunNumber>,
     pub(in crate::state::apply) scheduled_for: Timestamp,
+    pub(in crate::state::apply) moved_from: Option<Timestamp>,
     pub(super) skip: Option<&'a str>,
     /// The run is exempt from the overlap policy: it neither waits for other runs nor blocks them.
     pub(in crate::state::apply) concurrent: bool,
@@ -47,6 +48,7 @@ impl<'a> NewRun<'a> {
             cause,
             retry_of,
             scheduled_for,
+            moved_from: original.and_then(|original| original.moved_from),
             skip: None,
             concurrent,
             payload,
@@ -65,6 +67,7 @@ impl<'a> NewRun<'a> {
             cause,
             retry_of: None,
             scheduled_for,
+            moved_from: None,
             skip,
             concurrent: false,
             payload: None,
@@ -130,6 +133,7 @@ impl State {
             }
         }
         let new = NewRun::scheduled(fire.fire_time, reason.as_deref());
+        let new = NewRun { moved_from: fire.moved_from, ..new };
         let fired = self.new_run(fire.target, &new, fire.open, changes)?;
         if let Some(skip) = skip {
             self.notify_of_skip(skip, changes);
@@ -244,11 +248,21 @@ impl State {
         let parent = task.slot;
         let Some(record) = self.records.require(parent) else { return Err(Refusal::NotFound) };
         let (profile, priority) = (record.profile, record.priority);
+        let is_closed = self.meta.level >= LEVEL_4
+            && new.skip.and_then(ReasonCode::of_skipped) == Some(ReasonCode::Closed);
         let Some(schedule) = self.edit(parent).series() else { return Err(Refusal::Malformed) };
+        // Upholds S46: a closed fire time does not end the trouble of a missed one.
+        schedule.missed_before_closure = is_closed.then(|| schedule.missed()).flatten();
         schedule.runs = schedule.runs.saturating_add(1);
         let number = RunNumber(schedule.runs);
         let at = self.meta.at;
-        let body = PackedBody::run(task, number, (new.cause, new.retry_of), new.skip.unwrap_or(""));
+        let NewRun { cause, retry_of, moved_from, .. } = *new;
+        let body = PackedBody::run(
+            task,
+            number,
+            RunOrigin { cause, retry_of, moved_from },
+            new.skip.unwrap_or(""),
+        );
         let is_manual = matches!(new.cause, RunCause::Trigger | RunCause::Retry);
         let records = is_manual && self.meta.level >= LEVEL_2;
         // A table of steps is computed again for each retry.

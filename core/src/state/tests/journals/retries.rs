@@ -29,8 +29,14 @@ impl Run {
         let key_run = (self.rig.state.level() >= LEVEL_4).then_some(run);
         let latest = CopyTarget { is_latest: true, key_run, payload: None };
         let (journal, scheduled_for) = (&copy.finish(latest)?, self.rig.at);
-        let original =
-            Some(OriginalRun { run, scheduled_for, payload: None, revision: 1, journal });
+        let original = Some(OriginalRun {
+            run,
+            scheduled_for,
+            moved_from: None,
+            payload: None,
+            revision: 1,
+            journal,
+        });
         let rerun = Rerun { kind: RerunKind::RetryLatest, original, ..Rerun::default() };
         let Applied::Fired { run: Some(new), .. } =
             self.rig.one(Command::Trigger { target, rerun })

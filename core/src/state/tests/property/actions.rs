@@ -164,6 +164,7 @@ pub(super) fn command<'a>(
                 also_missed: 2,
                 open: open(*n),
                 is_backfill: false,
+                moved_from: None,
                 calendar: None,
             })
         }
@@ -191,6 +192,7 @@ pub(super) fn command<'a>(
                 also_missed: 0,
                 open: open(*n),
                 is_backfill: true,
+                moved_from: None,
                 calendar: None,
             })
         }

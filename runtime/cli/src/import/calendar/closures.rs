@@ -294,7 +294,7 @@ impl<'a> Closures<'a> {
         messages.extend(self.advice(&checked));
         messages.push(format!(
             "wrote {} and {} {period}{}",
-            counted(self.days, "closed day"),
+            counted(checked.day_count(), "closed day"),
             counted(self.windows.len(), "window"),
             runs_out.map(|day| format!("; the dates run out after {day}")).unwrap_or_default()
         ));

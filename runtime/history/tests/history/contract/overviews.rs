@@ -38,6 +38,7 @@ fn run(task: &TaskRow, run: u32) -> RunRow {
             run: RunNumber(run),
             cause: RunCause::Schedule,
             scheduled_for: at(run.into()),
+            moved_from: None,
             status: STATUSES[run as usize % STATUSES.len()],
             reason: "".into(),
             attempts: 1,

@@ -36,7 +36,7 @@ impl Iterator for ShownFires {
     type Item = (Timestamp, v1::Fire);
 
     fn next(&mut self) -> Option<Self::Item> {
-        let CalendarFire { at, closure, moved } = self.fires.next()?;
+        let CalendarFire { at, closure, moved, moved_from: _ } = self.fires.next()?;
         let LocalTime { local, abbreviation } = LocalTime::of(at, &self.zone);
         let show = |time| LocalTime::of(time, &self.zone).local;
         let fire = v1::Fire {

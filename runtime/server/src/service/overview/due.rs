@@ -80,6 +80,7 @@ mod tests {
             run: RunNumber(9),
             cause: RunCause::Schedule,
             scheduled_for: hour(9),
+            moved_from: None,
             status,
             reason: "".into(),
             attempts: 1,

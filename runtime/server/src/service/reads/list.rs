@@ -20,7 +20,7 @@ use tonic::Code;
 use super::prefix::first_match;
 use super::scan::ListParams;
 use super::unstored::HistoryShortfall;
-use crate::convert::{spec, views};
+use crate::convert::spec;
 use crate::service::page::{CONCURRENT_LOOKUPS, PagePosition, PageSize, cut};
 use crate::service::replies::{InMemory, TaskPage};
 use crate::service::{Api, page};
@@ -157,10 +157,11 @@ impl Api {
             rows.into_iter().map(|row| self.in_view(row, walk.full, &walk.filter)).collect();
         let mut lookups = stream::iter(lookups).buffered(CONCURRENT_LOOKUPS);
         let (mut tasks, mut size) = (Vec::with_capacity(places.len()), PageSize::default());
+        let mut calendars = Default::default();
         while let Some(row) = lookups.next().await {
             let here = places.pop();
             let Some(row) = row? else { continue };
-            let task = views::task(row);
+            let task = self.with_next_open(row, &mut calendars).await?;
             let is_full = size.add(&task);
             tasks.push(task);
             if is_full && !places.is_empty() {

@@ -8,7 +8,6 @@ use dtask_core::id::{NodeId, Token};
 use dtask_core::leader::HistoryPacing;
 use dtask_core::state::outbox::AttemptRow;
 use dtask_core::state::view::{AttemptView, TaskView};
-use dtask_core::time::Timestamp;
 use dtask_history::read::{HistoryRead, RejectedQuery};
 use dtask_proto::v1;
 use tonic::Code;
@@ -36,9 +35,7 @@ impl Api {
         request: v1::GetTaskRequest,
     ) -> Result<v1::Task, ApiError> {
         let view = self.read_task(&request.id, request.stale).await?;
-        let next_open = self.calendars_for(std::slice::from_ref(&view)).await?.next_open_at(&view);
-        let mut task = views::task(view);
-        task.next_open_at = next_open.map(Timestamp::as_micros);
+        let mut task = self.with_next_open(view, &mut Default::default()).await?;
         if task.status() == v1::TaskStatus::Ready && task.wait.is_none() && !request.stale {
             task.wait = self.wait_reason(request.id).await;
         }

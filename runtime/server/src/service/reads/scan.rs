@@ -7,7 +7,6 @@ use dtask_core::api::{Request, TaskFilter};
 use dtask_proto::v1;
 use tokio::time::Instant;
 
-use crate::convert::views;
 use crate::service::Api;
 use crate::service::page::{PagePosition, PageSize};
 use crate::service::replies::TaskPage;
@@ -38,6 +37,7 @@ impl Api {
         let ListParams { filter, limit, mut stale, full, partial, fingerprint } = walk;
         let partial = partial && !filter.matches_only_unfinished();
         let (mut tasks, mut size, begun) = (Vec::new(), PageSize::default(), Instant::now());
+        let mut calendars = Default::default();
         let mut next = Some(cursor);
         while let Some(cursor) = next {
             let left = limit.saturating_sub(u32::try_from(tasks.len()).unwrap_or(u32::MAX));
@@ -58,7 +58,7 @@ impl Api {
             let mut is_full = false;
             for row in page.tasks {
                 let Some(row) = self.in_view(row, full, &filter).await? else { continue };
-                let task = views::task(row);
+                let task = self.with_next_open(row, &mut calendars).await?;
                 is_full |= size.add(&task);
                 tasks.push(task);
             }

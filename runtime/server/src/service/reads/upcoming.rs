@@ -5,7 +5,6 @@ use dtask_core::api::{Request, TaskFilter};
 use dtask_proto::v1;
 
 use super::scan::ListParams;
-use crate::convert::views;
 use crate::service::Api;
 use crate::service::page::{PagePosition, PageSize};
 use crate::service::replies::UpcomingPage;
@@ -27,6 +26,7 @@ impl Api {
             Some(_) | None => None,
         };
         let (mut tasks, mut size) = (Vec::new(), PageSize::default());
+        let mut calendars = Default::default();
         loop {
             // With payloads, the page can reach its size limit after any row.
             let limit = if full { 1 } else { (most - tasks.len()) as u32 };
@@ -37,7 +37,7 @@ impl Api {
             let mut is_full = false;
             for row in page.tasks {
                 let Some(row) = self.in_view(row, full, &walk.filter).await? else { continue };
-                let task = views::task(row);
+                let task = self.with_next_open(row, &mut calendars).await?;
                 is_full |= size.add(&task);
                 tasks.push(task);
             }

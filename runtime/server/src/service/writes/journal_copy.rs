@@ -240,6 +240,7 @@ pub(super) fn unusable(task: &TaskView) -> RunInput {
         serial: task.serial,
         run: RunNumber(0),
         scheduled_for: task.created_at,
+        moved_from: None,
         payload: OwnPayload::Unrecorded,
         journal: Some(Bytes::new()),
         revision: None,

@@ -344,7 +344,7 @@ class SessionOpen(_message.Message):
     def __init__(self, assignments: _Optional[_Iterable[_Union[AttemptAssignment, _Mapping]]] = ...) -> None: ...
 
 class AttemptAssignment(_message.Message):
-    __slots__ = ("token", "task_id", "task_name", "run", "attempt", "kind", "payload", "scheduled_for_us", "run_timeout_ms", "step", "upstreams", "saved", "timezone", "tags", "traceparent", "tracestate", "queue", "journal", "stores_error_class")
+    __slots__ = ("token", "task_id", "task_name", "run", "attempt", "kind", "payload", "scheduled_for_us", "run_timeout_ms", "step", "upstreams", "saved", "timezone", "tags", "traceparent", "tracestate", "queue", "journal", "stores_error_class", "moved_from_us")
     class TagsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -371,6 +371,7 @@ class AttemptAssignment(_message.Message):
     QUEUE_FIELD_NUMBER: _ClassVar[int]
     JOURNAL_FIELD_NUMBER: _ClassVar[int]
     STORES_ERROR_CLASS_FIELD_NUMBER: _ClassVar[int]
+    MOVED_FROM_US_FIELD_NUMBER: _ClassVar[int]
     token: int
     task_id: str
     task_name: str
@@ -390,7 +391,8 @@ class AttemptAssignment(_message.Message):
     queue: str
     journal: RunJournal
     stores_error_class: bool
-    def __init__(self, token: _Optional[int] = ..., task_id: _Optional[str] = ..., task_name: _Optional[str] = ..., run: _Optional[int] = ..., attempt: _Optional[int] = ..., kind: _Optional[str] = ..., payload: _Optional[bytes] = ..., scheduled_for_us: _Optional[int] = ..., run_timeout_ms: _Optional[int] = ..., step: _Optional[str] = ..., upstreams: _Optional[bytes] = ..., saved: _Optional[bytes] = ..., timezone: _Optional[str] = ..., tags: _Optional[_Mapping[str, str]] = ..., traceparent: _Optional[str] = ..., tracestate: _Optional[str] = ..., queue: _Optional[str] = ..., journal: _Optional[_Union[RunJournal, _Mapping]] = ..., stores_error_class: _Optional[bool] = ...) -> None: ...
+    moved_from_us: int
+    def __init__(self, token: _Optional[int] = ..., task_id: _Optional[str] = ..., task_name: _Optional[str] = ..., run: _Optional[int] = ..., attempt: _Optional[int] = ..., kind: _Optional[str] = ..., payload: _Optional[bytes] = ..., scheduled_for_us: _Optional[int] = ..., run_timeout_ms: _Optional[int] = ..., step: _Optional[str] = ..., upstreams: _Optional[bytes] = ..., saved: _Optional[bytes] = ..., timezone: _Optional[str] = ..., tags: _Optional[_Mapping[str, str]] = ..., traceparent: _Optional[str] = ..., tracestate: _Optional[str] = ..., queue: _Optional[str] = ..., journal: _Optional[_Union[RunJournal, _Mapping]] = ..., stores_error_class: _Optional[bool] = ..., moved_from_us: _Optional[int] = ...) -> None: ...
 
 class RunJournal(_message.Message):
     __slots__ = ("entries", "key_run")
