@@ -67,7 +67,13 @@ impl Leader {
             None => (self.firing.first(new, at), Position::default()),
         };
         let dropped = late.iter().map(|(_, planned)| *planned).max();
-        let dropped = dropped.filter(|planned| next.is_some_and(|next| next >= *planned + DAY));
+        let dropped = dropped.filter(|planned| {
+            // A closed fire time is skipped, so it cannot take the place of that run.
+            let fires = next.zip(self.firing.calendar_fires(new, state));
+            let open =
+                fires.and_then(|(next, it)| it.resumed(next, &position).next_open(Timestamp::MAX));
+            open.map(|fire| fire.at).or(next).is_some_and(|next| next >= *planned + DAY)
+        });
         let ahead = before.and_then(|fires| fires.ahead(at));
         let repeated =
             ahead.filter(|last| position.is_empty() && next.is_some_and(|it| it <= *last));
@@ -77,8 +83,8 @@ impl Leader {
             (None, None) => return Ok((next, position)),
         };
         let detail = format!(
-            "this edit would {what} {until}; repeat the edit after that time, or delete the task and \
-             submit it again"
+            "this edit would {what} {until}; repeat the edit after that time or, if you accept \
+             that, delete the task and submit it again"
         );
         Err(Rejection::Invalid { field: "on_closed".into(), detail: detail.into() })
     }

@@ -245,6 +245,7 @@ fn edit_of_the_schedule_neither_loses_nor_repeats_a_moved_run() {
         (("0 9 3 * *", Next), ("0 10 3 * *", Next), sunday, "5/10", ""),
         (("0 9 3 * *", Next), ("0 9 3 * *", Previous), sunday, "5/9", ""),
         (("0 9 3 * *", Next), ("0 9 3 * *", Skip), sunday, "5/9", "would drop"),
+        (("0 9 3,4 * *", Next), ("0 9 3,4 * *", Skip), jan(3, 12), "5/9", "would drop"),
         (("0 9 3 * *", Next), ("0 9 20 * *", Next), sunday, "5/9", "would drop"),
         (("0 9 2 * *", Next), ("0 9 3 * *", Next), sunday, "2/9", ""),
         (("0 9 3 * *", Previous), ("0 9 3 * *", Next), friday, "2/9", ""),
