@@ -81,7 +81,11 @@ impl Ledger {
             false => 0,
         };
         let reason = if run.cancelled { "replaced".len() } else { 0 };
-        RUN_HEAD_BYTES + retained + recorded + reason
+        RUN_HEAD_BYTES
+            + run.visible.moved_from.map_or(0, |_| size_of::<Timestamp>())
+            + retained
+            + recorded
+            + reason
     }
 
     /// S68 and L17: the id of a finished task stays reserved for the deduplication window and no
