@@ -124,7 +124,7 @@ in_processes = sys.argv[1:] == ["processes"]
 
 if in_processes:
     # The pool can kill a handler that hangs, so this worker does not offer `hang`.
-    for kind in ("echo", "fail", "fail_for_good", "given", "tell", "print", "hang", "zone"):
+    for kind in ("echo", "fail", "fail_for_good", "given", "tell", "print", "hang", "zone", "moved"):
         del app.tasks[kind]
 
     @app.task("echo")
