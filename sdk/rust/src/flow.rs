@@ -103,7 +103,8 @@ impl Flow {
     /// breaks with the result. `body` makes its calls on the flow that it receives.
     ///
     /// The journal keeps only the current iteration, so pass everything that a later one needs in
-    /// the state. An iteration ends after the children that it has started.
+    /// the state. An iteration ends after the children that it has started. A replay cannot compare
+    /// other values that `body` uses, and logs one warning unless you use [`Flow::any_input`].
     ///
     /// # Errors
     /// The error of `body`.
@@ -123,7 +124,7 @@ impl Flow {
         let mut answer = self.ask(name, Call::Loop { name: name.into(), input }).await;
         if !self.any_input {
             let advice = "take any such list from a step, and then use `Flow::any_input`";
-            self.attempt.warn_of_captures(name, size_of_val(&body), advice).await;
+            self.attempt.warn_of_hidden_input(name, advice).await;
         }
         while let Answer::Iterate { state, .. } = &answer {
             let state = self.or_halt(name, json::read(state.as_ref().unwrap_or(&initial))).await;

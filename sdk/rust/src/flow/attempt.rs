@@ -215,17 +215,18 @@ impl Attempt {
         self.state().replayed.is_ambiguous(answer, Fingerprint::NONE)
     }
 
-    /// Warns, once in an attempt that continues a run, if a body has a hidden input.
+    /// Warns, once in an attempt that continues a run, that a body may have a hidden input.
     ///
     /// A list that has shrunk from 2 items to 1 makes the same calls as a function without a loop,
-    /// and Rust can inspect neither the loop nor a closure's values. Only its size shows that it has
-    /// some. A new step counts too, because a crash can leave no record of the use of its key.
-    pub(super) async fn warn_of_captures(&self, name: &str, captured_bytes: usize, advice: &str) {
-        if captured_bytes == 0 || !std::mem::take(&mut self.state().may_mistake_calls) {
+    /// and Rust can inspect neither the loop nor a closure. Even one without captures can get its
+    /// item from a static or a file. A new step counts too, because a crash can leave no record of
+    /// the use of its key.
+    pub(super) async fn warn_of_hidden_input(&self, name: &str, advice: &str) {
+        if !std::mem::take(&mut self.state().may_mistake_calls) {
             return;
         }
         let warning = format!(
-            "`{name}` captures values that a replay cannot compare, so in a loop over a list that \
+            "a replay cannot compare the values that `{name}` uses, so in a loop over a list that \
              has changed it could get another item's result; {advice}"
         );
         self.warn(name, &warning).await;

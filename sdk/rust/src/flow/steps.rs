@@ -83,7 +83,7 @@ impl Flow {
     /// up to 4 MiB as JSON. A panic or a retryable failure ends the attempt, and the retry runs
     /// `body` again.
     ///
-    /// A replay cannot compare the values that `body` captures, and logs one warning about that. To
+    /// A replay cannot compare the values that `body` uses, and logs one warning about that. To
     /// avoid it, name them in [`StepOptions::input`], or use [`Flow::any_input`].
     ///
     /// # Errors
@@ -97,7 +97,7 @@ impl Flow {
         T: Serialize + DeserializeOwned,
         F: Future<Output = Result<T, Failure>>,
     {
-        let answer = match self.begin_step(name, Fingerprint::NONE, size_of_val(&body)).await {
+        let answer = match self.begin_step(name, Fingerprint::NONE).await {
             Answer::RunStep(full) => self.try_step(&full, StepOptions::new(), body).await,
             recorded => recorded,
         };
@@ -118,7 +118,7 @@ impl Flow {
         T: Serialize + DeserializeOwned,
         F: Future<Output = Result<T, Failure>>,
     {
-        let mut answer = self.begin_step(name, options.input, size_of_val(&body)).await;
+        let mut answer = self.begin_step(name, options.input).await;
         while let Answer::RunStep(full) = answer {
             answer = self.try_step(&full, options, &body).await;
         }
@@ -147,7 +147,7 @@ impl Flow {
         self.or_halt(name, json::read(&entry_of(answer).value)).await
     }
 
-    async fn begin_step(&self, name: &str, input: Fingerprint, captured_bytes: usize) -> Answer {
+    async fn begin_step(&self, name: &str, input: Fingerprint) -> Answer {
         let input = if self.any_input { Fingerprint::NONE } else { input };
         let answer = self.ask(name, Call::Step { name: name.into(), input }).await;
         if input != Fingerprint::NONE || self.any_input {
@@ -155,7 +155,7 @@ impl Flow {
         }
         let advice =
             "pass the item to `StepOptions::input`, or use `Flow::any_input` if there is none";
-        self.attempt.warn_of_captures(name, captured_bytes, advice).await;
+        self.attempt.warn_of_hidden_input(name, advice).await;
         if self.attempt.is_ambiguous(&answer) {
             let warning = format!(
                 "several steps are named `{name}`, and a replay tells them apart only by their \

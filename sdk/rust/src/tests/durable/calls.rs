@@ -66,7 +66,7 @@ async fn new_step_warns_if_an_earlier_one_with_its_name_was_replayed() -> Result
 }
 
 #[tokio::test]
-async fn list_that_shrinks_to_one_item_warns_unless_nothing_is_hidden() -> Result<(), Error> {
+async fn list_that_shrinks_to_one_item_warns_unless_the_step_opts_out() -> Result<(), Error> {
     let (worker, _) = worker(async |case, mut flow: Flow, _| {
         let rows = if flow.context().attempt() == 1 { vec![1_u8, 2] } else { vec![2] };
         for (index, row) in rows.into_iter().enumerate() {
@@ -87,7 +87,7 @@ async fn list_that_shrinks_to_one_item_warns_unless_nothing_is_hidden() -> Resul
     for case in 0..6 {
         outcome(&kit, case).await?;
         let log = kit.client().log(&format!("main{case}")).await?;
-        assert_eq!(log.contains("captures values"), case < 3, "{case}: {log}");
+        assert_eq!(log.contains("cannot compare"), case < 3 || case == 5, "{case}: {log}");
         assert_eq!(log.contains("has another input"), case == 4, "{case}: {log}");
     }
     Ok(())

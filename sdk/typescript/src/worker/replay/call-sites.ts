@@ -10,7 +10,7 @@
 
 import type { AnyNode, CallExpression, MemberExpression } from 'acorn';
 import { children, isFunction, nameOf, outermostFunction, parse } from './syntax.js';
-import { Variables } from './variables.js';
+import { isFixedIn, Variables } from './variables.js';
 
 const CALLS = new Set(['step', 'call', 'start', 'undo', 'first', 'loop']);
 
@@ -54,6 +54,8 @@ const found = new WeakMap<object, CallSites>();
 export class CallSites {
   /** The constant names of the calls inside loop statements. */
   readonly looped = new Set<string>();
+  /** The constant names of the steps whose `input` is the same for each item of a list. */
+  readonly withFixedInput = new Set<string>();
   /** The steps and loops with a constant name. */
   readonly #byName = new Map<string, Site>();
   /** The others, by the source of their body. */
@@ -127,6 +129,9 @@ export class CallSites {
     const isLoop = method.name === 'loop';
     const body = isLoop ? third : method.name === 'step' ? second : undefined;
     if (!body) return undefined;
+    const input = isLoop ? undefined : inputOf(third);
+    if (constant !== undefined && input && place.loops.some((it) => isOverList(it) && isFixedIn(it, input)))
+      this.withFixedInput.add(constant);
     const source = this.#text.slice(body.start, body.end);
     const changed = this.#variables.changedIn(body);
     if (changed !== undefined) this.#changed.set(source, changed);
@@ -198,6 +203,25 @@ function idVariables(pattern: AnyNode | null): string[] {
       it.type === 'Property' && isId(it.key) ? idVariables(it.value) : [],
     );
   return pattern?.type === 'Identifier' ? [pattern.name] : [];
+}
+
+/** Whether a loop takes its items from a list that could change, unlike one that polls or counts its tries. */
+function isOverList(loop: AnyNode): boolean {
+  const hasLength = (node: AnyNode): boolean =>
+    nameOf(node) === 'length' || children(node).some(([, it]) => hasLength(it));
+  if (loop.type === 'ForStatement') return Boolean(loop.test && hasLength(loop.test));
+  return (
+    loop.type === 'ForInStatement' ||
+    (loop.type === 'ForOfStatement' && loop.right.type !== 'ArrayExpression')
+  );
+}
+
+/** The `input` of options that are written as an object. */
+function inputOf(options: AnyNode | undefined): AnyNode | undefined {
+  const properties = options?.type === 'ObjectExpression' ? options.properties : [];
+  return properties.flatMap((it) =>
+    it.type === 'Property' && nameOf(it.key) === 'input' ? [it.value] : [],
+  )[0];
 }
 
 function isId(property: AnyNode): boolean {

@@ -188,6 +188,16 @@ export class Reader {
     );
   }
 
+  /** Warns if the source shows that a step's input cannot tell the items of its loop apart. */
+  checkFixedInput({ given, own }: Named): void {
+    if (!this.#sites.withFixedInput.has(given)) return;
+    this.#warn(
+      `fixed input ${own}`,
+      `the input of the step \`${own}\` does not depend on the item of its loop, so a replay gives it another ` +
+        `item's result if the list has changed; add the item to { input }, or pass { anyInput: true }`,
+    );
+  }
+
   /**
    * Warns if the body of a step or a loop may work on an item that a replay does not compare. `isKnown` says that
    * an earlier attempt has recorded or started the call.

@@ -28,6 +28,7 @@ export async function step(engine: Engine, given: string, body: Body, extra: unk
   let failures = readTimers(engine, name);
   const started = reader.takeStarted(name);
   const recorded = reader.take(name, 'step');
+  if (fingerprint) reader.checkFixedInput(call);
   if (!fingerprint && !options.anyInput) {
     reader.checkUncompared(call, body, Boolean(recorded ?? started ?? reader.keptKeyRun(name, 0)));
   }

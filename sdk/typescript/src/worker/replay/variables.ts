@@ -83,6 +83,34 @@ export class Variables {
   }
 }
 
+/** Whether `value` calls nothing, and reads no variable that can differ between the iterations of `loop`. */
+export function isFixedIn(loop: AnyNode, value: AnyNode): boolean {
+  const changed = new Set<string | undefined>();
+  const varies = (node: AnyNode): boolean =>
+    node.type === 'Identifier'
+      ? changed.has(node.name)
+      : /^(Call|New|Await|TaggedTemplate|This)/.test(node.type) || operands(node).some(varies);
+  const targetsOf = (node: AnyNode): AnyNode[] => {
+    if ('params' in node) return node.params;
+    if (node.type === 'CatchClause') return node.param ? [node.param] : [];
+    if (node.type === 'VariableDeclarator') return node.init && !varies(node.init) ? [] : [node.id];
+    if (node.type === 'UpdateExpression') return [node.argument];
+    if (node.type === 'CallExpression') return [node.callee];
+    return 'left' in node && /^(Assignment|For)/.test(node.type) ? [node.left] : [];
+  };
+  const collect = (node: AnyNode): void => {
+    for (const name of targetsOf(node).flatMap(identifiers)) changed.add(name);
+    operands(node).forEach(collect);
+  };
+  // A variable can be declared from one that changes later in the loop.
+  for (let known = -1; known < changed.size; collect(loop)) known = changed.size;
+  return !varies(value);
+}
+
+function identifiers(node: AnyNode): string[] {
+  return node.type === 'Identifier' ? [node.name] : operands(node).flatMap(identifiers);
+}
+
 function methodName(node: AnyNode): string {
   const isMethod = node.type === 'CallExpression' && node.callee.type === 'MemberExpression';
   return (isMethod && 'property' in node.callee && nameOf(node.callee.property)) || '';
