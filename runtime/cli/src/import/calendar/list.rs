@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use clap::ValueEnum;
+use dtask_core::spec::calendar::WEEKDAYS;
 use jiff::civil::Date;
 
 use super::closures::Closures;
@@ -75,7 +76,12 @@ pub(super) fn read(text: &str, closures: &mut Closures<'_>) -> Result<(), String
         let name = printable(&parsed.name);
         if parsed.dates.is_empty() {
             if table.is_some() && !name.is_empty() || starts_like_a_date(&name) {
-                return Err(at_line(format!("{name:?} has no date such as 2027-12-25")));
+                let has_year = name.split(|c: char| !c.is_ascii_digit()).any(|it| it.len() == 4);
+                let problem = match mentions_a_day(&name) && !has_year {
+                    true => "has a day without a year; write it as 2027-12-25",
+                    false => "has no date such as 2027-12-25",
+                };
+                return Err(at_line(format!("{name:?} {problem}")));
             } else if !name.is_empty() {
                 closures.note(&name, "skipped as a title or header");
                 titles.drain(..titles.len().saturating_sub(TITLES_MAX));
@@ -95,6 +101,10 @@ pub(super) fn read(text: &str, closures: &mut Closures<'_>) -> Result<(), String
         closures.review(&name, &parsed.name);
         if parsed.has_unread_date(&line, header) {
             let message = "only one date or range of a row is closed, but these rows have more";
+            closures.advise(&format!("line {number}"), message);
+        }
+        if parsed.has_wrong_weekday() {
+            let message = "these rows name another weekday than that of their date; check the year";
             closures.advise(&format!("line {number}"), message);
         }
         if first.year() == EVERY_YEAR {
@@ -217,6 +227,8 @@ struct Row {
     dates: Vec<Date>,
     /// The row's other text.
     name: String,
+    /// The weekdays before a date or in a cell of their own, from 0 for Monday.
+    weekdays: Vec<usize>,
     /// A word joins the dates into a range.
     is_joined: bool,
     /// The text starts like the end of a range, as in `2027-12-24 to 31`.
@@ -238,6 +250,15 @@ impl Row {
         later.any(|(title, cell)| names_an_end(title) && starts_like_a_date(cell))
             || line.cells.iter().any(is_other_day)
             || mentions_a_date(&self.name)
+    }
+
+    /// Whether the row names weekdays, but not that of any of its dates.
+    fn has_wrong_weekday(&self) -> bool {
+        let fits = |date: &Date| {
+            let weekday = date.weekday().to_monday_zero_offset() as usize;
+            date.year() == EVERY_YEAR || self.weekdays.contains(&weekday)
+        };
+        !self.weekdays.is_empty() && !self.dates.iter().any(fits)
     }
 
     /// The first and the last day that the row closes.
@@ -284,7 +305,7 @@ fn words(cell: &str) -> Vec<&str> {
 
 fn row(cells: &[String], order: &Order) -> Result<Row, String> {
     let (mut dates, mut texts, mut is_joined, mut column) = (Vec::new(), Vec::new(), false, 0);
-    let (mut first_column, mut is_comment) = (None, false);
+    let (mut first_column, mut is_comment, mut weekdays) = (None, false, Vec::new());
     for (index, cell) in cells.iter().enumerate() {
         let words = words(cell);
         let (mut rest, mut text) = (&words[..], Vec::<&str>::new());
@@ -302,6 +323,7 @@ fn row(cells: &[String], order: &Order) -> Result<Row, String> {
             let is_time = word.contains(':') && starts_with_digit(word);
             if let Some((date, _)) = found {
                 is_joined |= !dates.is_empty() && text.pop_if(|it| is_range_word(it)).is_some();
+                weekdays.extend(text.iter().filter_map(|word| weekday(word)));
                 text.retain(|word| !is_weekday(word));
                 dates.push(date);
                 first_column.get_or_insert(index);
@@ -314,6 +336,7 @@ fn row(cells: &[String], order: &Order) -> Result<Row, String> {
             }
             rest = &rest[found.map_or(1, |(_, count)| count)..];
         }
+        weekdays.extend(weekday(&text.join(" ")));
         texts.extend(Some(text.join(" ")).filter(|text| !text.is_empty() && !is_weekday(text)));
     }
     let name = texts.join(", ");
@@ -324,7 +347,15 @@ fn row(cells: &[String], order: &Order) -> Result<Row, String> {
         is_range_word(word) && (is_day || !is_dash && starts_like_a_date(rest))
     });
     let name = one_line(name.trim_start_matches(['-', '–', '#', ' ']), usize::MAX);
-    Ok(Row { dates, name, is_joined, is_cut, first_column: first_column.unwrap_or(0), column })
+    Ok(Row {
+        dates,
+        name,
+        weekdays,
+        is_joined,
+        is_cut,
+        first_column: first_column.unwrap_or(0),
+        column,
+    })
 }
 
 /// Whether a title or a name contains a date with a year.
@@ -442,6 +473,10 @@ fn is_range_word(word: &str) -> bool {
 }
 
 fn is_weekday(word: &str) -> bool {
+    weekday(word).is_some()
+}
+
+fn weekday(word: &str) -> Option<usize> {
     let word = word.trim_end_matches([',', '.']).to_lowercase();
-    dtask_core::spec::calendar::WEEKDAYS.iter().any(|day| word.len() >= 3 && day.starts_with(&word))
+    WEEKDAYS.iter().position(|day| word.len() >= 3 && day.starts_with(&word))
 }

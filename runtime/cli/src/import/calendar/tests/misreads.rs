@@ -304,3 +304,20 @@ fn address_is_a_title_and_a_file_without_a_numbered_column_is_kept() {
         ["2027-01-06", "2027-10-04"]
     );
 }
+
+#[test]
+fn weekday_that_does_not_fit_its_date_gets_a_warning() {
+    for row in ["Friday 25 December 2027,Christmas", "2027-12-25,Fri,Christmas"] {
+        assert_has(&list("", &format!("2027-05-03,May Day\n{row}")).stderr, &["another weekday"]);
+    }
+    let right = "Mon 3 May 2027,A\n2027-12-25,Saturday,B\n2027-03-25,Eve of Good Friday\nFri 12-26";
+    assert_no_warning(&list("", right));
+}
+
+#[test]
+fn day_without_a_year_is_refused_for_that_reason() {
+    for row in ["25 December,Christmas", "Dec 25;Christmas"] {
+        assert_refused("", row, "without a year");
+    }
+    assert_refused("", "25 or 26 December 2027,Christmas", "has no date");
+}
