@@ -120,12 +120,8 @@ pub(super) async fn explain<S: Source>(
     let anchor = fires.into_iter().chain([task.next_run_at]).flatten().find(is_in_force);
     let details = &recurrence.details;
     // The rule counts only from when it was set until it was replaced.
-    let changes = edits.rows().map(|row| &row.entry).filter(|entry| {
-        let fields = entry.before.as_ref().zip(entry.after.as_ref());
-        fields.is_none_or(|(old, new)| !old.recurrence.same_fire_times(&new.recurrence))
-    });
     let mut period = minute;
-    for time in changes.map(|entry| entry.at).chain([task.created_at]) {
+    for time in edits.of_fire_times().map(|entry| entry.at).chain([task.created_at]) {
         match time <= at {
             true => period.start = period.start.max(time.plus_micros(1)),
             false => period.end = period.end.min(time),
@@ -169,6 +165,13 @@ async fn by_calendars<S: Source>(
             unknown("history lacks some runs of that time")
         }
         Verdict::NoFireTime => no_fire_time(reader, nearby, recurrence).await?,
+        Verdict::Moves(to, moved) => {
+            let why =
+                calendars::undone_move(reader, period.start, to).await?.unwrap_or_else(|| {
+                    format!("history has no record of that move{}", previous_run(question, nearby))
+                });
+            no_run(Finding::Calendar, &format!("by the current calendars, {moved}, but {why}"))
+        }
         Verdict::Removed(why) => {
             let previous = previous_run(question, nearby);
             no_run(Finding::Calendar, &format!("by the current calendars, {why}{previous}"))

@@ -15,13 +15,13 @@ use dtask_core::spec::calendar::{CalendarFire, CalendarFires, Calendars, Move, O
 use dtask_core::spec::schedule::ParsedRule;
 use dtask_core::state::AuditAction;
 use dtask_core::state::outbox::AuditRow;
-use dtask_core::state::view::{RunCause, TaskView};
+use dtask_core::state::view::{RunCause, RunView, TaskView};
 use dtask_core::time::Timestamp;
 
 use super::Question;
 use super::absence::{DAY_MICROS, fire_in};
 use super::evidence::ROWS;
-use super::search::minute_of;
+use super::search::{minute_of, read_near};
 use super::source::{Reader, Source, Window};
 use super::spans::RunFacts;
 use super::specs::Edits;
@@ -33,6 +33,8 @@ const MOVE_MICROS: i64 = (MOVE_DAYS_MAX + 1) * DAY_MICROS;
 pub(super) enum Verdict {
     /// They put this fire time in it.
     Fires(Timestamp),
+    /// They move the cron expression's time to this one, as the text describes.
+    Moves(Timestamp, String),
     /// They take the cron expression's time away, for this reason.
     Removed(String),
     NoFireTime,
@@ -161,14 +163,14 @@ fn find_move(
     recurrence: &Recurrence,
     fires: CalendarFires,
     minute: &Range<Timestamp>,
-) -> Option<String> {
+) -> Option<(Timestamp, String)> {
     let cause = |moved: &Move| {
         fires.closure(minute.start).map_or(moved.cause.clone(), |it| format!("{it}"))
     };
     let mut near = fires.clone().take_while(|it| it.at < minute.end.plus_micros(MOVE_MICROS));
     near.find_map(|CalendarFire { at, moved, .. }| {
         let moved = moved.filter(|it| includes(question, it, Some(recurrence), minute))?;
-        Some(format!("the fire time moves to {} ({})", question.zoned(at), cause(&moved)))
+        Some((at, format!("the fire time moves to {} ({})", question.zoned(at), cause(&moved))))
     })
 }
 
@@ -181,7 +183,7 @@ pub(super) fn planned_move(
     let (task, position) = (question.task, &question.task.progress.position);
     let recurrence = task.recurrence.as_ref().filter(|_| task.finished_at.is_none())?;
     let fires = fires_of(recurrence, calendars)?.resumed(position.next()?, position);
-    find_move(question, recurrence, fires.replan(question.now, None), minute)
+    find_move(question, recurrence, fires.replan(question.now, None), minute).map(|(_, it)| it)
 }
 
 /// Applies the current calendars to `period`, which is in the minute of `at`.
@@ -210,14 +212,51 @@ pub(super) fn verdict(
     let closure = fires.closure(named);
     let back = if rule.on_closed == OnClosed::Previous { MOVE_MICROS } else { 0 };
     let search = |_| find_move(question, recurrence, fires.after(named.plus_micros(-back)), period);
-    Verdict::Removed(match (closure.as_ref().and_then(search), rule.business_day) {
-        (Some(moved), _) => format!("{moved}, but history has no record of that move"),
+    match (closure.as_ref().and_then(search), rule.business_day) {
+        (Some((to, moved)), _) => Verdict::Moves(to, moved),
         (None, Some(day)) => {
             let closure = closure.map(|it| format!(" ({it})")).unwrap_or_default();
-            format!("`business_day` is {day}, which is another day of that month{closure}")
+            Verdict::Removed(format!(
+                "`business_day` is {day}, which is another day of that month{closure}"
+            ))
         }
-        (None, None) => return Verdict::NoFireTime,
-    })
+        (None, None) => Verdict::NoFireTime,
+    }
+}
+
+/// Why a fire time at `from` has no recorded move to `to`, if history shows a reason.
+pub(super) async fn undone_move<S: Source>(
+    reader: &mut Reader<'_, S>,
+    from: Timestamp,
+    to: Timestamp,
+) -> Result<Option<String>, S::Error> {
+    let question = reader.question;
+    if to < question.task.created_at {
+        let created = question.zoned(question.task.created_at);
+        return Ok(Some(format!("the task was created later, at {created}")));
+    }
+    let between = from.min(to)..from.max(to);
+    let edits = Edits::read(reader, between.start).await?;
+    let edit = edits.of_fire_times().find(|entry| between.contains(&entry.at));
+    // After an edit, a skipped run stands for the fire times of another rule.
+    let is_of_rule = edit.is_none_or(|edit| to < edit.at);
+    let nearby = read_near(reader, to).await?;
+    if let Some(run) = nearby.skipped_run(question.task.runs_count).filter(|_| is_of_rule) {
+        let RunView { run, reason, .. } = &run.view;
+        return Ok(Some(format!("that time was skipped with run {run} ({reason})")));
+    }
+    let Some(edit) = edit else { return Ok(None) };
+    let nearby = read_near(reader, edit.at).await?;
+    let next = nearby.fires()[1].filter(|_| nearby.is_complete(question.task.runs_count));
+    let next = next.map(|run| {
+        let due = question.zoned(run.view.scheduled_for);
+        format!("; the first scheduled run after it was run {}, due {due}", run.view.run)
+    });
+    let (by, time) = (question.by(&edit.by), question.zoned(edit.at));
+    Ok(Some(format!(
+        "the schedule was edited{by} in between, at {time}{}",
+        next.unwrap_or_default()
+    )))
 }
 
 /// Names the last change of the rule's calendars, if a fire time at `at` may predate it. That

@@ -6,7 +6,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use dtask_core::state::view::{RunCause, RunView};
+use dtask_core::state::view::{RunCause, RunView, TaskStatus};
 use dtask_core::time::Timestamp;
 
 use super::source::{Reader, Run, Source};
@@ -55,6 +55,16 @@ impl Nearby {
         self.runs.iter().filter(|run| numbers.contains(&run.view.run.0)).count() == numbers.len()
     }
 
+    /// The skipped run that stands for a fire time at exactly this time, of `count` runs in total.
+    pub(super) fn skipped_run(&self, count: u32) -> Option<&Run> {
+        // A reason continues after `;` if the run also stands for the fire times that followed it.
+        let covers = |run: &RunView| {
+            run.reason.contains(';') && run.finished_at >= Some(self.at) && self.is_complete(count)
+        };
+        let skipped = self.fires()[0].filter(|run| run.view.status == TaskStatus::Skipped);
+        skipped.filter(|run| run.view.scheduled_for == self.at || covers(&run.view))
+    }
+
     /// The run that was due in the minute: the last one up to the time, or else the first after it.
     fn due_in_minute(&self) -> Option<&Run> {
         let minute = self.minute();
@@ -96,7 +106,7 @@ pub(super) async fn find<S: Source>(reader: &mut Reader<'_, S>) -> Result<Found,
     })
 }
 
-async fn read_near<S: Source>(
+pub(super) async fn read_near<S: Source>(
     reader: &mut Reader<'_, S>,
     at: Timestamp,
 ) -> Result<Nearby, S::Error> {
@@ -171,6 +181,12 @@ async fn find_at<S: Source>(reader: &mut Reader<'_, S>, at: Timestamp) -> Result
             && run.view.finished_at.map_or(!reader.is_stale(run), |end| end > at)
     });
     Ok(match (absent, unfinished) {
+        // The run that a pause has skipped does not show that the fire time had moved.
+        (Found::Nothing(Finding::Calendar, why), Some(run))
+            if run.view.status == TaskStatus::Skipped =>
+        {
+            Found::Run(run.clone(), why + "; ")
+        }
         (Found::Nothing(..), Some(run)) => Found::Run(run.clone(), String::new()),
         (found, _) => found,
     })

@@ -6,7 +6,7 @@ use dtask_core::seeded_bugs::Bug;
 use dtask_core::spec::{Recurrence, RetryPolicy, WorkerRequirements};
 use dtask_core::state::outbox::AuditRow;
 use dtask_core::state::view::TaskView;
-use dtask_core::state::{AuditAction, ScheduleFields, line_name};
+use dtask_core::state::{AuditAction, AuditEntry, ScheduleFields, line_name};
 use dtask_core::time::Timestamp;
 
 use super::source::{LIVE, Reader, Rows, Source, Window};
@@ -92,6 +92,14 @@ impl Edits {
     /// neither the fields nor a detail.
     pub(super) fn rows(&self) -> impl DoubleEndedIterator<Item = &AuditRow> {
         self.0.rows.iter().filter(|row| row.entry.before.is_some() || row.entry.detail.is_empty())
+    }
+
+    /// The edits that gave the schedule new fire times or may have, oldest first.
+    pub(super) fn of_fire_times(&self) -> impl Iterator<Item = &AuditEntry> {
+        self.rows().map(|row| &row.entry).filter(|entry| {
+            let fields = entry.before.as_ref().zip(entry.after.as_ref());
+            fields.is_none_or(|(old, new)| !old.recurrence.same_fire_times(&new.recurrence))
+        })
     }
 
     /// Whether an edit after the change `number` and up to `until` gave the schedule new fire times.

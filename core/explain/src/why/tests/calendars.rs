@@ -155,6 +155,29 @@ fn move_without_a_record_is_not_stated_as_a_fact() {
 }
 
 #[test]
+fn move_without_a_record_names_the_run_that_skipped_it() {
+    let several = "paused; 3 further fire times were missed";
+    for (due, reason) in [(6, "paused"), (5, several), (1, several)] {
+        let mut history = schedule("30 2 * * *", OnClosed::Next, None);
+        history.run(due * DAY, Some(7 * DAY), TaskStatus::Skipped, reason);
+        let summary = on_day(&history, 3);
+        let end = ["but that time was skipped with run 1 (", reason, ")"].concat();
+        assert!(summary.contains("moves to 2026-12-28") && summary.contains(&end), "{summary}");
+    }
+}
+
+#[test]
+fn move_without_a_record_names_the_edit_that_replaced_it() {
+    let mut history = schedule("30 2 25 * *", OnClosed::Next, None);
+    history.edit(4 * DAY, cron("30 2 27 * *"));
+    history.success(5 * DAY, None, 5 * DAY, 5 * DAY + 1);
+    let summary = on_day(&history, 3);
+    let end = "but the schedule was edited by ops in between, at 2026-12-26 02:30:00 Europe/Paris; \
+               the first scheduled run after it was run 1, due 2026-12-27 02:30:00 Europe/Paris";
+    assert!(summary.ends_with(end), "{summary}");
+}
+
+#[test]
 fn next_fire_time_is_qualified_if_it_is_closed_or_its_calendar_is_missing() {
     let mut history = schedule("30 2 * * *", OnClosed::Skip, None);
     history.task.next_run_at = Some(at(3 * DAY));
