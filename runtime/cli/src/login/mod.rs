@@ -85,7 +85,7 @@ impl LoginArgs {
             (None, ca, Some((last, _))) => (last.url.clone(), ca.or_else(|| last.ca.clone())),
             (None, _, None) => {
                 return Err(Failure::usage(
-                    "the cluster's address is required for the first login",
+                    "the cluster's address is required for the first login, and after a logout",
                 )
                 .hint("pass the address of the web UI, such as https://dtask.example.com"));
             }
@@ -234,7 +234,8 @@ impl Site {
             let (status, reply) = sent.map_err(|why| {
                 Failure::new(code::UNREACHABLE, format!("cannot reach {}: {why}", self.url)).hint(
                     "use the address of the web UI; unless its certificate is from a public CA, \
-                     pass --ca FILE, which an administrator gets from `dtask cluster ca`",
+                     pass --ca FILE with the CA of the proxy or, without a proxy, the output of \
+                     `dtask cluster ca`",
                 )
             })?;
             if (200..300).contains(&status) {
