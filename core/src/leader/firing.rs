@@ -306,7 +306,7 @@ impl ScheduleEvaluator {
         let passed =
             |work: &ParsedRule| FireTimes::new(work, &recurrence.details).skip_past(due, at);
         let (next, also_missed) = self.with_parsed(&recurrence.rule, passed)?;
-        let skipped = SkippedFires { due, also_missed };
+        let skipped = SkippedFires::new(due, also_missed);
         Some(ResumePoint { revision, next, skipped, position: Position::default() })
     }
 

@@ -221,7 +221,7 @@ fn passed(u: &mut Unstructured<'_>, state: &State, target: RecordRef) -> Result<
         Some(due) if u.ratio(7, 8)? => due,
         Some(_) | None => time(u)?,
     };
-    Ok(SkippedFires { due, also_missed: *u.choose(&[0, 1, u32::MAX])? })
+    Ok(SkippedFires::new(due, *u.choose(&[0, 1, u32::MAX])?))
 }
 
 fn revision(u: &mut Unstructured<'_>, state: &State, target: RecordRef) -> Result<u32> {

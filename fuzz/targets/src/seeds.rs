@@ -108,7 +108,7 @@ fn commands() -> Vec<Command<'static>> {
     let every =
         RecurrenceRule::Every { period_ms: 60_000, start: Some(Timestamp::from_seconds(960)) };
     let schedule = RecordRef { slot: Slot(3), serial: Serial(4) };
-    let skipped = SkippedFires { due: Timestamp::from_seconds(1_020), also_missed: 1 };
+    let skipped = SkippedFires::new(Timestamp::from_seconds(1_020), 1);
     let update = Update {
         target: schedule,
         revision: 1,

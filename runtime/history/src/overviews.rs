@@ -3,10 +3,9 @@
 use dtask_core::state::view::TaskStatus;
 
 use super::keywords::{STATUSES, word};
-use super::queries::{of_queue, union};
+use super::queries::{of_queue, run_columns, union};
 use super::sql::{Sql, SqlValue, signed};
 use super::stats::{HOURS, MINUTES, WAIT_COUNTS};
-use super::tables::RUNS;
 use crate::read::{BadRunQuery, RunPosition, StatsQuery};
 
 /// The predicate of the partial index on unsuccessful runs. SQLite uses that index only if a query
@@ -18,13 +17,13 @@ const LATEST: &str = "scheduled_for DESC, task_id DESC, incarnation DESC, run DE
 /// The latest runs of each task, read from the end of its primary key range. Runs of an earlier
 /// incarnation are filtered after the limit. Before it, PostgreSQL would expect so few rows that it
 /// would read them all.
-pub(super) fn latest_runs(task_ids: &[Box<str>], latest: u32) -> Sql {
+pub(super) fn latest_runs(task_ids: &[Box<str>], latest: u32, has_moves: bool) -> Sql {
     let mut sql = Sql::new(String::new());
     for (number, task_id) in task_ids.iter().enumerate() {
         let and = if number == 0 { "" } else { " UNION ALL " };
         sql.push(format_args!(
             "{and}SELECT * FROM (SELECT {} FROM runs WHERE task_id = ",
-            RUNS.common()
+            run_columns(has_moves)
         ));
         sql.text(task_id.clone()).push(" ORDER BY incarnation DESC, run DESC LIMIT ").push(latest);
         sql.push(format_args!(") AS task{number} WHERE incarnation = coalesce(("));
@@ -35,11 +34,11 @@ pub(super) fn latest_runs(task_ids: &[Box<str>], latest: u32) -> Sql {
 }
 
 /// A page of failed, cancelled or skipped runs, newest first, except those that a calendar closed.
-pub(super) fn bad_runs(query: &BadRunQuery) -> Sql {
+pub(super) fn bad_runs(query: &BadRunQuery, has_moves: bool) -> Sql {
     union(LATEST, query.limit, &query.statuses, |sql, status| {
         sql.push(format_args!(
             "SELECT {} FROM runs WHERE {UNSUCCESSFUL} AND status = ",
-            RUNS.common()
+            run_columns(has_moves)
         ));
         sql.text(word(&STATUSES, status));
         if *status == TaskStatus::Skipped {

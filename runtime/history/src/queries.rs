@@ -107,8 +107,13 @@ pub(super) fn opened(token: Token) -> Sql {
     sql
 }
 
-pub(super) fn runs(query: RunQuery) -> Sql {
-    let mut sql = Sql::new(format!("SELECT {} FROM runs WHERE ", RUNS.common()));
+/// The columns of a run, with `moved_from` if the database has that column.
+pub(super) fn run_columns(has_moves: bool) -> String {
+    format!("{}, {} AS moved_from", RUNS.common(), if has_moves { "moved_from" } else { "NULL" })
+}
+
+pub(super) fn runs(query: RunQuery, has_moves: bool) -> Sql {
+    let mut sql = Sql::new(format!("SELECT {} FROM runs WHERE ", run_columns(has_moves)));
     of_task(&mut sql, &query.task_id);
     let (beyond, direction) = keyset_order(query.newest_first);
     if let Some((incarnation, run)) = query.after {
@@ -127,11 +132,11 @@ pub(super) fn runs(query: RunQuery) -> Sql {
     sql
 }
 
-/// One run with its own payload, and with `moved_from` if the database has that column.
+/// One run with its own payload.
 pub(super) fn run(task_id: &str, incarnation: u64, run: RunNumber, has_moves: bool) -> Sql {
-    let (common, moved_from) = (RUNS.common(), if has_moves { "moved_from" } else { "NULL" });
+    let columns = run_columns(has_moves);
     let mut sql = Sql::new(format!(
-        "SELECT {common}, {moved_from} AS moved_from, payload_type, payload_queue, payload, \
+        "SELECT {columns}, payload_type, payload_queue, payload, \
          length(payload) AS payload_bytes FROM runs WHERE task_id = "
     ));
     sql.bind(SqlValue::Text(task_id.into()));

@@ -233,7 +233,9 @@ impl<S: ReadBackend> HistoryRead for HistoryReader<S> {
     }
 
     fn runs(&self, query: RunQuery) -> QueryFuture<'_, Vec<RunRow>> {
-        self.all(queries::runs(query), rows::run)
+        Box::pin(async move {
+            self.all(queries::runs(query, self.has_moves().await?), rows::moved_run).await
+        })
     }
 
     fn run<'a>(
@@ -249,11 +251,16 @@ impl<S: ReadBackend> HistoryRead for HistoryReader<S> {
     }
 
     fn latest_runs(&self, task_ids: Vec<Box<str>>, latest: u32) -> QueryFuture<'_, Vec<RunRow>> {
-        self.all(overviews::latest_runs(&task_ids, latest), rows::run)
+        Box::pin(async move {
+            let query = overviews::latest_runs(&task_ids, latest, self.has_moves().await?);
+            self.all(query, rows::moved_run).await
+        })
     }
 
     fn bad_runs(&self, query: BadRunQuery) -> QueryFuture<'_, Vec<RunRow>> {
-        self.all(overviews::bad_runs(&query), rows::run)
+        Box::pin(async move {
+            self.all(overviews::bad_runs(&query, self.has_moves().await?), rows::moved_run).await
+        })
     }
 
     fn labels(&self, task_ids: Vec<Box<str>>) -> QueryFuture<'_, Vec<TaskSummary>> {

@@ -162,3 +162,21 @@ def test_replay_continues_after_a_reset_child(recorded: str, problem: str) -> No
     ]
     found = asyncio.run(check_command._replay(retried.signature, t.Task(), t.Run(), entries))
     assert found.partition(" `")[0] == problem
+
+
+def test_replay_gets_the_time_from_which_its_run_moved(capsys: pytest.CaptureFixture[str]) -> None:
+    app = dtask.App()
+
+    @app.durable
+    async def payroll(flow: dtask.Flow) -> None:
+        await flow.step(f"pay {flow.context.moved_from}", int)
+        await flow.event("go")
+
+    with Scheduler(clock=datetime(2026, 1, 1, tzinfo=timezone.utc)) as own:
+        own.set_calendar("bank", {})
+        with own.working(app), dtask.Client(own.address) as client:
+            # January 3 and 4 are a weekend. The runs are read from a list, because there are two.
+            client.schedule("pay", payroll.call(), cron="0 9 3,6 1 *", calendars=["bank"], on_closed="next")
+            own.skip("7d")
+        status, lines = check(own, app, capsys)
+    assert (status, len(lines)) == (0, 1), lines

@@ -27,6 +27,22 @@ const shrinking = durable('shrinking', async (_: void, flow): Promise<unknown> =
   }
   return null;
 });
+const disguised = durable('disguised', async (_: void, flow): Promise<unknown> => {
+  const batch = { id: 7 };
+  let cursor = '';
+  for (const row of flow.context.attempt === 1 ? ['a', 'b'] : ['b']) {
+    const file = '/tmp/row';
+    cursor += 'x';
+    await flow.step('literal', nothing, { input: 'row.txt' });
+    await flow.step('outer', nothing, { input: { batch: batch.id } });
+    await flow.step('inner', nothing, { input: [file] });
+    await flow.step('assigned', nothing, { input: cursor });
+    await flow.step('item', nothing, { input: row.length });
+    for (let tries = 0; tries < 2; tries++) await flow.step('retried', nothing, { input: row.length });
+    await flow.sleep('pause', '1s');
+  }
+  return null;
+});
 const forgetful = durable('forgetful', async (_: void, flow): Promise<unknown> => {
   const rows: string[] = [];
   await flow.step('list', () => rows.push('a'));
@@ -39,7 +55,7 @@ const client = new Client(scheduler);
 const logged: string[] = [];
 const worker = new Worker({
   servers: scheduler.servers,
-  tasks: [anything, note, listen, shrinking, forgetful],
+  tasks: [anything, note, listen, shrinking, disguised, forgetful],
   notify: (line) => logged.push(line),
 });
 void worker.run();
@@ -295,10 +311,36 @@ test('a list that shrinks from 2 items to 1 warns wherever its call is', async (
   }
 });
 
+test('an input that is the same for each item of a list gets a warning', async () => {
+  const warned = logOf(await start(nothing, disguised)).matchAll(/`(\w+)` does not depend on the item/g);
+  assert.deepEqual(new Set(Array.from(warned, (it) => it[1])), new Set(['literal', 'outer', 'inner']));
+});
+
 test('a step and a loop that change a variable of their function get a warning', async () => {
   const log = logOf(await start(nothing, forgetful));
   assert.match(
     log,
     /^.*step `list` changes the variable `rows`.*\n.*loop `each` changes the variable `left`.*$/,
   );
+});
+
+test('check replays a run with the time from which it moved', async (t) => {
+  const payroll = durable('payroll', async (_: void, flow): Promise<unknown> => {
+    await flow.step(`pay ${flow.context.movedFrom?.getUTCDate()}`, nothing);
+    return flow.event('go');
+  });
+  const own = await startScheduler({ clock: '2026-01-01T00:00:00Z', tasks: [payroll] });
+  const client = new Client(own);
+  t.after(() => (client.close(), own.stop()));
+  await own.setCalendar('bank', {});
+  // January 3 is a Saturday.
+  await client.schedule(
+    'pay',
+    { cron: '0 9 3 1 *', calendars: ['bank'], onClosed: 'next' },
+    payroll,
+    undefined,
+  );
+  await own.skip('5d');
+  assert.equal((await client.get('pay')).runs, 1);
+  assert.deepEqual((await check({ tasks: [payroll], client, print: nothing })).problems, []);
 });

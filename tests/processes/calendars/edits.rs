@@ -89,3 +89,74 @@ fn lifted_freeze_brings_a_daily_schedule_back() -> Result<()> {
     );
     Ok(())
 }
+
+#[test]
+fn dry_run_refuses_the_edits_that_the_leader_refuses() -> Result<()> {
+    // Both are due on Saturday, March 5, and the edits come between the two days of their move.
+    for (on_closed, now, refusal) in [
+        ("next", "2089-03-06T12:00:00Z", "would drop a run"),
+        ("previous", "2089-03-04T12:00:00Z", "would repeat a run"),
+    ] {
+        let mut dev = Dev::start("2089-03-01T00:00:00Z")?;
+        dev.put_calendar("bank", &json!({}))?;
+        dev.submit("pay", "0 9 5 * *", &json!({"on_closed": on_closed}))?;
+        dev.advance(now)?;
+        let detach = ["task", "update", "pay", "--reset", "calendars"];
+        for options in [&["--dry-run"][..], &[]] {
+            let error = dev.cli(&[&detach, options].concat()).err();
+            ensure!(format!("{error:?}").contains(refusal), "{error:?}");
+            let error = dev.apply("{id: pay, type: x, cron_expr: 0 9 5 * *}", options).err();
+            ensure!(format!("{error:?}").contains(refusal), "{error:?}");
+            dev.cli(&[&["task", "update", "pay", "--cron", "0 9 5,20 * *"], options].concat())?;
+        }
+        dev.advance("2089-03-08T00:00:00Z")?;
+        dev.cli(&[&detach[..], &["--dry-run"]].concat())?;
+        let runs = dev.get("/v1/tasks/pay/runs")?;
+        assert_eq!(runs["runs"][0]["moved_from"], "2089-03-05T09:00:00Z", "{runs}");
+    }
+    Ok(())
+}
+
+#[test]
+fn dry_run_follows_what_the_schedule_has_really_run() -> Result<()> {
+    let mut dev = Dev::start("2089-03-01T00:00:00Z")?;
+    dev.put_calendar("bank", &json!({}))?;
+    dev.submit("paused", "0 9 * * *", &json!({"on_closed": "next"}))?;
+    dev.submit("late", "0 9 9 * *", &json!({"on_closed": "previous"}))?;
+    dev.advance("2089-03-06T12:00:00Z")?;
+    dev.cli(&["task", "pause", "paused"])?;
+    // Unlike the paused schedule, a new one has no run that moves from this weekend to Monday.
+    dev.submit("new", "0 9 * * *", &json!({"on_closed": "next"}))?;
+    for (id, is_accepted) in [("paused", false), ("new", true)] {
+        for options in [&["--dry-run"][..], &[]] {
+            let result =
+                dev.cli(&[&["task", "update", id, "--cron", "0 9 * * wed"], options].concat());
+            ensure!(result.is_ok() == is_accepted, "{id}: {result:?}");
+        }
+    }
+    // The 9th closes too late for an earlier run, so there is none to repeat.
+    dev.advance("2089-03-08T12:00:00Z")?;
+    dev.put_calendar("bank", &json!({"dates": [{"date": "2089-03-09"}]}))?;
+    let detach = ["task", "update", "late", "--reset", "calendars"];
+    dev.cli(&[&detach[..], &["--dry-run"]].concat())?;
+    dev.cli(&detach).map(drop)
+}
+
+#[test]
+fn dry_run_announces_the_fire_time_that_the_edit_gets() -> Result<()> {
+    let mut dev = Dev::start("2089-03-03T00:00:00Z")?;
+    dev.put_calendar("bank", &json!({}))?;
+    dev.submit("late", "0 9 * * sat", &json!({"on_closed": "next"}))?;
+    dev.submit("early", "0 9 * * sun", &json!({"on_closed": "previous"}))?;
+    dev.advance("2089-03-05T12:00:00Z")?;
+    for (id, on_closed, next) in
+        [("late", "previous", "2089-03-07"), ("early", "next", "2089-03-14")]
+    {
+        for options in [&["--dry-run"][..], &[]] {
+            let notes =
+                dev.cli(&[&["task", "update", id, "--on-closed", on_closed], options].concat())?;
+            ensure!(notes.contains(next), "{id} {options:?}: {notes}");
+        }
+    }
+    Ok(())
+}

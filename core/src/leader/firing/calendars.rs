@@ -44,12 +44,7 @@ impl ScheduleEvaluator {
         let Some(fires) = self.calendar_fires(recurrence, state).map(place) else {
             return Err(invalid(&super::unknown(recurrence, state)));
         };
-        if fires.peek().is_some() && fires.clone().next_open(Timestamp::MAX).is_none() {
-            return Err(invalid(
-                "the calendars close every fire time of this schedule for at least a year; check \
-                 their weekdays, change cron_expr, or set on_closed to next or previous",
-            ));
-        }
+        fires.check_opens().map_err(invalid)?;
         Ok((fires.peek(), fires.position().for_level(state.level())))
     }
 
@@ -115,6 +110,8 @@ impl ScheduleEvaluator {
         at: Timestamp,
     ) -> Option<ResumePoint> {
         let mut fires = self.stored_fires(task, state)?.replan(at, Some(at));
+        let first = fires.clone().next().filter(|fire| fire.at == due && state.level() >= LEVEL_4);
+        let moved_from = first.and_then(|fire| fire.moved_from);
         let mut passed = 0;
         while passed <= limits::FIRES_COUNTED_MAX
             && let Some(next) = fires.peek().filter(|next| *next <= at)
@@ -126,7 +123,7 @@ impl ScheduleEvaluator {
         Some(ResumePoint {
             revision: state.revision_of(task),
             next: fires.peek(),
-            skipped: SkippedFires { due, also_missed: passed.saturating_sub(1) },
+            skipped: SkippedFires { due, moved_from, also_missed: passed.saturating_sub(1) },
             position: fires.position().for_level(state.level()),
         })
     }

@@ -2,8 +2,6 @@
 
 use alloc::boxed::Box;
 use alloc::format;
-use alloc::vec::Vec;
-use core::time::Duration;
 
 use super::replies::{refused, require_level};
 use crate::api::{Rejection, Reply};
@@ -15,12 +13,9 @@ use crate::limits;
 use crate::machine::Outbox;
 use crate::member::LEVEL_3;
 use crate::spec::Recurrence;
-use crate::spec::calendar::{CalendarFires, Position};
+use crate::spec::calendar::{Position, ScheduleEdit};
 use crate::state::{Applied, Command, Refusal, SetCalendar, State};
 use crate::time::Timestamp;
-
-/// A run that starts less than this much later than a moved one takes its place.
-const DAY: Duration = Duration::from_secs(86_400);
 
 impl Leader {
     pub(super) fn plan_calendar(
@@ -47,46 +42,15 @@ impl Leader {
         at: Timestamp,
         state: &State,
     ) -> Result<(Option<Timestamp>, Position), Rejection> {
-        // The due fire times run, or are recorded as skipped, before the edit applies.
-        let mut before = self.firing.stored_fires(target, state).map(|it| it.replan(at, Some(at)));
-        before.iter_mut().for_each(|fires| fires.skip_through(at));
-        let late: Vec<_> = before.iter().flat_map(|fires| fires.late(at)).collect();
-        let is_monthly =
-            |it: &Recurrence| Some(it.details.calendar.as_ref()?.business_day.is_some());
-        // The occurrences before a future start count as consumed, so they would stay excluded.
-        let start = current.details.starts_at.filter(|start| *start > at);
-        let carries = is_monthly(new) == is_monthly(current)
-            && start.is_none_or(|start| new.details.starts_at == Some(start));
-        let old = before.as_ref().map(CalendarFires::position).or(state.position(target));
-        let old = old.filter(|_| carries).cloned().unwrap_or_default();
-        let first_late = late.iter().map(|(day, _)| *day).min().filter(|_| carries);
+        let before = self.firing.stored_fires(target, state);
+        let edit = ScheduleEdit::new((new, current), before, state.position(target), at);
         let (next, position) = match new.details.calendar {
-            Some(_) => self
-                .firing
-                .start_with_calendars(new, state, |it| it.edited(at, &old, first_late))?,
+            Some(_) => self.firing.start_with_calendars(new, state, |it| edit.place(it))?,
             None => (self.firing.first(new, at), Position::default()),
         };
-        let dropped = late.iter().map(|(_, planned)| *planned).max();
-        let dropped = dropped.filter(|planned| {
-            // A closed fire time is skipped, so it cannot take the place of that run.
-            let fires = next.zip(self.firing.calendar_fires(new, state));
-            let open =
-                fires.and_then(|(next, it)| it.resumed(next, &position).next_open(Timestamp::MAX));
-            open.map(|fire| fire.at).or(next).is_some_and(|next| next >= *planned + DAY)
-        });
-        let ahead = before.and_then(|fires| fires.ahead(at));
-        let repeated =
-            ahead.filter(|last| position.is_empty() && next.is_some_and(|it| it <= *last));
-        let (what, until) = match (dropped, repeated) {
-            (Some(planned), _) => ("drop a run that has moved to", planned),
-            (None, Some(last)) => ("repeat a run that has moved ahead of", last),
-            (None, None) => return Ok((next, position)),
-        };
-        let detail = format!(
-            "this edit would {what} {until}; repeat the edit after that time or, if you accept \
-             that, delete the task and submit it again"
-        );
-        Err(Rejection::Invalid { field: "on_closed".into(), detail: detail.into() })
+        edit.check(next, &position, || self.firing.calendar_fires(new, state))
+            .map_err(|why| Rejection::Invalid { field: "on_closed".into(), detail: why.into() })?;
+        Ok((next, position))
     }
 }
 

@@ -162,7 +162,7 @@ impl Leader {
             return DueFireAction::FireFirst;
         }
         let onward = self.firing.skip_missed(target, state, due, at);
-        let unknown = SkippedFires { due, also_missed: 0 };
+        let unknown = SkippedFires::new(due, 0);
         DueFireAction::Skip(onward.map_or(unknown, |onward| onward.skipped))
     }
 

@@ -210,6 +210,15 @@ impl CalendarFires {
         None
     }
 
+    /// Fails if there are fire times, but none of them would run.
+    pub fn check_opens(&self) -> Result<(), &'static str> {
+        if self.next.is_none() || self.clone().next_open(Timestamp::MAX).is_some() {
+            return Ok(());
+        }
+        Err("the calendars close every fire time of this schedule for at least a year; check \
+             their weekdays, change cron_expr, or set on_closed to next or previous")
+    }
+
     /// `before` finds the lane that a time of day continues. `lane` gets the time of day and that
     /// lane's last consumed day.
     fn placed<'a>(

@@ -1,12 +1,13 @@
 //! Business calendars: working weekdays, closed dates and closed time windows (P20).
 //!
 //! This file has the calendar itself. `rule` has the fields with which a schedule names calendars,
-//! `days` combines those calendars, `fires` computes the schedule's fire times, and `decide` applies
-//! its misfire policy.
+//! `days` combines those calendars, `fires` computes the schedule's fire times, `decide` applies
+//! its misfire policy, and `edit` carries its moved runs over to a new rule.
 
 mod days;
 mod decide;
 mod draft;
+mod edit;
 mod fires;
 mod position;
 mod rule;
@@ -23,6 +24,7 @@ use jiff::civil::Date;
 pub use days::Closure;
 pub use decide::{CalendarDecision, decide};
 pub use draft::{CalendarDraft, DateDraft, WEEKDAYS};
+pub use edit::ScheduleEdit;
 pub use fires::{CalendarFire, CalendarFires, Move};
 pub use position::{Lane, Position};
 pub use rule::{CalendarRule, CalendarRuleDraft, OnClosed};

@@ -114,12 +114,13 @@ pub fn put_command(out: &mut Vec<u8>, command: &Command<'_>) {
         Command::Resume { target, resume_point } => {
             out.put_u8(command::RESUME);
             put_record(out, *target);
-            out.put_option(resume_point.as_ref(), |out, resume_point| {
+            put_skip_tag(out, resume_point.as_ref().map(|it| it.skipped));
+            if let Some(resume_point) = resume_point {
                 out.put_u32(resume_point.revision);
                 out.put_option(resume_point.next, Vec::put_time);
                 put_skipped_fires(out, resume_point.skipped);
                 resume_point.position.put_trailing(out);
-            });
+            }
         }
         Command::SetQueuePause { queue, pause } => {
             out.put_u8(command::SET_QUEUE_PAUSE);
@@ -242,12 +243,23 @@ fn put_update(out: &mut Vec<u8>, update: &Update<'_>) {
     out.put_u16(update.profile);
     out.put_u8(update.priority);
     put_start(out, &update.start);
-    out.put_option(update.skipped, put_skipped_fires);
+    put_skip_tag(out, update.skipped);
+    if let Some(skipped) = update.skipped {
+        put_skipped_fires(out, skipped);
+    }
+}
+
+/// Writes whether a command skips fire times: 0 if not, 1 if so, and 2 if the first has moved.
+fn put_skip_tag(out: &mut Vec<u8>, skipped: Option<SkippedFires>) {
+    out.put_u8(skipped.map_or(0, |it| 1 + u8::from(it.moved_from.is_some())));
 }
 
 fn put_skipped_fires(out: &mut Vec<u8>, passed: SkippedFires) {
     out.put_time(passed.due);
     out.put_u32(passed.also_missed);
+    if let Some(from) = passed.moved_from {
+        out.put_time(from);
+    }
 }
 
 fn put_start(out: &mut Vec<u8>, start: &Start) {

@@ -79,7 +79,7 @@ pub fn read_command(bytes: &[u8]) -> Result<Command<'_>, DecodeError> {
         command::PAUSE => Command::Pause { target: read_record(&mut from)?, note: from.text()? },
         command::RESUME => Command::Resume {
             target: read_record(&mut from)?,
-            resume_point: from.option(read_resume_point)?,
+            resume_point: read_skip(&mut from, read_resume_point)?,
         },
         command::SET_QUEUE_PAUSE => {
             Command::SetQueuePause { queue: from.text()?, pause: from.option(Cursor::text)? }
@@ -172,7 +172,7 @@ fn read_update<'a>(from: &mut Cursor<'a>) -> Result<Update<'a>, DecodeError> {
         profile: from.u16()?,
         priority: from.u8()?,
         start: read_start(from)?,
-        skipped: from.option(read_skipped_fires)?,
+        skipped: read_skip(from, read_skipped_fires)?,
     })
 }
 
@@ -193,14 +193,27 @@ fn read_start(from: &mut Cursor<'_>) -> Result<Start, DecodeError> {
     })
 }
 
-fn read_resume_point(from: &mut Cursor<'_>) -> Result<ResumePoint, DecodeError> {
+/// Reads the tag that says whether a command skips fire times, and then calls `read` if it does.
+fn read_skip<T>(
+    from: &mut Cursor<'_>,
+    read: fn(&mut Cursor<'_>, bool) -> Result<T, DecodeError>,
+) -> Result<Option<T>, DecodeError> {
+    match from.u8()? {
+        0 => Ok(None),
+        tag @ (1 | 2) => read(from, tag == 2).map(Some),
+        other => Err(DecodeError::Tag("skipped fire times", other)),
+    }
+}
+
+fn read_resume_point(from: &mut Cursor<'_>, has_moved: bool) -> Result<ResumePoint, DecodeError> {
     let (revision, next) = (from.u32()?, from.option(Cursor::time)?);
-    let skipped = read_skipped_fires(from)?;
+    let skipped = read_skipped_fires(from, has_moved)?;
     Ok(ResumePoint { revision, next, skipped, position: Position::read_trailing(from)? })
 }
 
-fn read_skipped_fires(from: &mut Cursor<'_>) -> Result<SkippedFires, DecodeError> {
-    Ok(SkippedFires { due: from.time()?, also_missed: from.u32()? })
+fn read_skipped_fires(from: &mut Cursor<'_>, has_moved: bool) -> Result<SkippedFires, DecodeError> {
+    let (due, also_missed) = (from.time()?, from.u32()?);
+    Ok(SkippedFires { due, moved_from: has_moved.then(|| from.time()).transpose()?, also_missed })
 }
 
 fn read_archived_command<'a>(from: &mut Cursor<'a>) -> Result<Command<'a>, DecodeError> {

@@ -95,6 +95,8 @@ impl Command<'_> {
         };
         match self {
             Self::Fire(fire) => fire.moved_from.is_some(),
+            Self::Update(update) => update.skipped.is_some_and(|it| it.moved_from.is_some()),
+            Self::Resume { resume_point: Some(point), .. } => point.skipped.moved_from.is_some(),
             Self::Trigger { rerun, .. } => repeats(rerun),
             Self::Rerun { archived, rerun } => repeats(rerun) || ended(archived),
             Self::DeleteArchived { archived, .. } | Self::Revive { archived, .. } => {

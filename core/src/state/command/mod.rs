@@ -276,7 +276,16 @@ pub struct Update<'a> {
 pub struct SkippedFires {
     /// The first of them. The command is refused if this is no longer the due fire time (P2.2).
     pub due: Timestamp,
+    /// The time from which calendars have moved the first. Level 4.
+    pub moved_from: Option<Timestamp>,
     pub also_missed: u32,
+}
+
+impl SkippedFires {
+    /// Fire times of which the first has not moved.
+    pub const fn new(due: Timestamp, also_missed: u32) -> Self {
+        Self { due, moved_from: None, also_missed }
+    }
 }
 
 /// Where a resumed schedule continues after skipping the fire times that it missed.

@@ -155,7 +155,9 @@ fn command(m: &CommandParts, profile: u16) -> Command<'_> {
     let target = RecordRef { slot: Slot(m.small[0]), serial: Serial(m.numbers[0]) };
     let time = Timestamp::from_micros(m.time);
     let later = m.later.map(Timestamp::from_micros);
-    let skipped = SkippedFires { due: later.unwrap_or_default(), also_missed: m.small[0] };
+    let moved_from = m.numbers[3].is_multiple_of(2).then_some(time);
+    let skipped =
+        SkippedFires { due: later.unwrap_or_default(), moved_from, also_missed: m.small[0] };
     let instance = InstanceId(m.numbers[1]);
     let open = m.flag.then_some(instance);
     let start = match m.numbers[2] % 3 {

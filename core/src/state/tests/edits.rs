@@ -174,7 +174,7 @@ fn rule_change_waits_for_a_due_fire_time_or_skips_it() {
     let new = edit(&rig, task, Create { start: every(30, 1_155), ..create("r") });
     let waits = rig.one(update(new.clone()));
     assert_eq!((waits, revision(&rig, task)), (Applied::Refused(Refusal::Stale), 1));
-    let skipped = Some(SkippedFires { due: seconds(1_060), also_missed: 1 });
+    let skipped = Some(SkippedFires::new(seconds(1_060), 1));
     assert_eq!(rig.one(update(Update { skipped, ..new })), Applied::Done);
     let view = rig.state.task_view(task).expect("task exists");
     assert_eq!((view.revision, view.next_run_at), (2, Some(seconds(1_155))));

@@ -113,7 +113,7 @@ fn paused_schedule_does_not_fire_and_resume_skips_missed_times() {
     let onward = |due| ResumePoint {
         revision: 1,
         next: Some(seconds(1_240)),
-        skipped: SkippedFires { due: seconds(due), also_missed: 2 },
+        skipped: SkippedFires::new(seconds(due), 2),
         position: Default::default(),
     };
     // A count that starts from another fire time would be wrong.
@@ -147,7 +147,7 @@ fn resume_planned_on_an_old_rule_is_refused() {
     let task = minutely(&mut rig);
     rig.one(pause(task));
     rig.advance(61);
-    let skipped = SkippedFires { due: seconds(1_060), also_missed: 0 };
+    let skipped = SkippedFires::new(seconds(1_060), 0);
     let onward = ResumePoint {
         revision: 1,
         next: Some(seconds(1_120)),

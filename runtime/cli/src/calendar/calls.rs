@@ -114,3 +114,19 @@ pub(crate) async fn of_task(client: &Client, spec: &v1::TaskSpec) -> Result<Cale
     }
     Ok(calendars)
 }
+
+/// Adds the calendars that a task names, that `calendars` lacks and that exist.
+pub(super) async fn add_missing(
+    client: &Client,
+    spec: &v1::TaskSpec,
+    calendars: &mut Calendars,
+) -> Result<(), Failure> {
+    for name in names_of(spec) {
+        if !calendars.contains_key(&*name)
+            && let Some(calendar) = fetch(client, &name).await?
+        {
+            insert(calendars, &name, &calendar)?;
+        }
+    }
+    Ok(())
+}

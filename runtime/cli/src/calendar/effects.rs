@@ -1,8 +1,10 @@
 //! Describes what a calendar does to schedules, where that may not be what its author expects.
 
+use dtask_core::member::LEVEL_3;
 use dtask_core::spec::calendar::{Calendar, CalendarFires, Calendars, Position, WEEKDAYS};
 use dtask_core::time::Timestamp;
 use dtask_proto::v1;
+use dtask_server::convert::calendar::position;
 use dtask_server::convert::edit::spec_of;
 
 use super::calls;
@@ -37,8 +39,7 @@ pub(crate) async fn moved_runs(
     if current.schedule_count == 0 {
         return Ok(Vec::new());
     }
-    let cluster = crate::cluster::status(client).await?;
-    let now = Timestamp::from_micros(cluster.at);
+    let now = Timestamp::from_micros(crate::cluster::status(client).await?.at);
     let (mut before, mut lines) = (Calendars::new(), Vec::new());
     calls::insert(&mut before, &current.name, current)?;
     let mut after = Calendars::new();
@@ -63,7 +64,11 @@ pub(crate) async fn moved_runs(
             lines.push(format!("cannot check whether the next run of {} moves", task.id));
             continue;
         };
-        let [old, new] = next_runs(old, new, Timestamp::from_micros(next), now, cluster.level);
+        let next = Timestamp::from_micros(next);
+        let position = position_of(&task).unwrap_or_else(|| assumed_position(&old, next, now));
+        let [old, new] =
+            [old.resumed(next, &position), new.resumed(next, &position).replan(now, None)]
+                .map(|mut fires| fires.next_open(Timestamp::MAX).map(|fire| fire.at));
         let show =
             |at: Option<Timestamp>| at.map_or("none".into(), |at| time(&spec, at.as_micros()));
         if old != new {
@@ -82,17 +87,14 @@ pub(crate) async fn moved_runs(
     Ok(lines)
 }
 
-/// The next open fire time before and after an edit at `now`, as the leader will plan it.
-fn next_runs(
-    old: CalendarFires,
-    new: CalendarFires,
-    next: Timestamp,
-    now: Timestamp,
-    level: u32,
-) -> [Option<Timestamp>; 2] {
-    // The API does not show a position. If the calendars have not changed, `now` gives it.
-    let unchanged = Some(old.clone().after(now)).filter(|it| it.peek() == Some(next));
-    let old = unchanged.unwrap_or_else(|| old.resumed(next, &Position::default()));
-    let new = new.resumed(next, &old.position().for_level(level)).replan(now, None);
-    [old, new].map(|mut fires| fires.next_open(Timestamp::MAX).map(|fire| fire.at))
+/// The schedule's position, if its calendars move fire times and the node is newer than 0.3.0.
+pub(super) fn position_of(task: &v1::Task) -> Option<Position> {
+    position::read(task.calendar_position.as_deref()?)
+}
+
+/// The position that a schedule has at level 3 if its calendars have never changed.
+fn assumed_position(fires: &CalendarFires, next: Timestamp, now: Timestamp) -> Position {
+    let unchanged = Some(fires.clone().after(now)).filter(|it| it.peek() == Some(next));
+    let fires = unchanged.unwrap_or_else(|| fires.clone().resumed(next, &Position::default()));
+    fires.position().for_level(LEVEL_3)
 }

@@ -2,6 +2,7 @@
 //! calendars.
 
 pub(crate) mod calls;
+pub(crate) mod edits;
 pub(crate) mod effects;
 pub(crate) mod options;
 

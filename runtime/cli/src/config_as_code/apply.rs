@@ -176,10 +176,15 @@ impl ApplyArgs {
         }
         let seen = current.as_ref().map(|current| (current.incarnation, current.revision));
         let is_paused = paused.unwrap_or(current.as_ref().is_some_and(|it| it.paused.is_some()));
+        let checked = current.clone().filter(|_| self.dry_run);
         let mut row = plan(current, &wanted, paused, known)?;
         if matches!(row.result, ApplyResult::Created | ApplyResult::Updated) {
             calendars::require(&wanted, known)?;
         }
+        let planned = match checked.filter(|_| row.result == ApplyResult::Updated) {
+            Some(it) => crate::calendar::edits::predict(client, &it, &wanted, known).await?,
+            None => None,
+        };
         let predicted = |paused| Timing::predicted(&wanted, crate::now(), paused, known);
         // A placeholder cannot be updated to a schedule without a fire time, which ends at once.
         let is_recurring = wanted.every.is_some() || !wanted.cron_expr.is_empty();
@@ -193,7 +198,9 @@ impl ApplyArgs {
             | ApplyResult::Unchanged
             | ApplyResult::Left
             | ApplyResult::Failed => None,
-            _ if self.dry_run => Some(predicted(is_paused)),
+            _ if self.dry_run => {
+                Some(Timing { paused: is_paused, ..planned.unwrap_or_else(|| predicted(false)) })
+            }
             ApplyResult::Created => match create(client, &wanted, placeholder).await? {
                 Creation::Done(timing) => Some(timing),
                 Creation::Left(note) => {

@@ -10,6 +10,7 @@ use dtask_server::convert::{spec, views};
 use serde_json::{Map, Value};
 
 use super::options::{SpecOptions, payload};
+use crate::calendar::edits;
 use crate::client::Client;
 use crate::failure::{Failure, code};
 use crate::show::out::{self, Printer};
@@ -78,13 +79,11 @@ impl UpdateArgs {
                     format!("cannot update task {}: it has already started or ended", self.id);
                 return Err(Failure::new(code::REFUSED, why));
             }
+            let planned = edits::predict(client, &current, &wanted, &calendars).await?;
             note_backfill_end(&current, keeps_clock);
-            announce(Timing::predicted(
-                &wanted,
-                crate::now(),
-                current.paused.is_some(),
-                &calendars,
-            ));
+            let plain =
+                || Timing::predicted(&wanted, crate::now(), current.paused.is_some(), &calendars);
+            announce(planned.unwrap_or_else(plain));
             return out.show(&changes, |changes| changes::changed(changes));
         }
         edit.task.iter_mut().for_each(dtask_client::api::level::mark);

@@ -74,9 +74,11 @@ impl PostgresReader {
             ExplainQuery::Found(prefix) => {
                 queries::search_by_prefix(&prefix, None, 51, PostgresBackend::FILTER_STRATEGY)
             }
-            ExplainQuery::Runs(query) => queries::runs(query),
-            ExplainQuery::LatestRuns(task_ids, latest) => overviews::latest_runs(&task_ids, latest),
-            ExplainQuery::BadRuns(query) => overviews::bad_runs(&query),
+            ExplainQuery::Runs(query) => queries::runs(query, true),
+            ExplainQuery::LatestRuns(task_ids, latest) => {
+                overviews::latest_runs(&task_ids, latest, true)
+            }
+            ExplainQuery::BadRuns(query) => overviews::bad_runs(&query, true),
             ExplainQuery::Executions(query) => {
                 queries::execution_page(&query, PostgresBackend::FILTER_STRATEGY, true)
             }

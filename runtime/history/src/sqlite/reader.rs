@@ -255,12 +255,12 @@ mod tests {
             let one = statuses.len() == 1;
             let (from, to) = (Some(Timestamp::default()), Some(Timestamp::MAX));
             let query = BadRunQuery { statuses, from, to, after, limit: 51 };
-            let plan = plan(&mut db, bad_runs(&query)).await;
+            let plan = plan(&mut db, bad_runs(&query, true)).await;
             let index = "SEARCH runs USING INDEX runs_by_status (status=? AND scheduled_for>?";
             assert!(plan.contains(index), "{plan}");
             assert!(!one || !plan.contains("TEMP B-TREE"), "rows come in order:\n{plan}");
         }
-        let plan = plan(&mut db, latest_runs(&["x".into(), "y".into()], 20)).await;
+        let plan = plan(&mut db, latest_runs(&["x".into(), "y".into()], 20, true)).await;
         let key = "SEARCH runs USING PRIMARY KEY (task_id=?)";
         assert_eq!(plan.matches(key).count(), 2, "{plan}");
         assert!(!plan.contains("TEMP B-TREE"), "{plan}");

@@ -173,8 +173,7 @@ pub(crate) async fn stored_rows_round_trip<B: Backend>() {
             limit: 10,
             ..RunQuery::default()
         };
-        let view = RunView { moved_from: None, ..run.view.clone() };
-        let brief = RunRow { payload: OwnPayload::Unrecorded, view, ..run.clone() };
+        let brief = RunRow { payload: OwnPayload::Unrecorded, ..run.clone() };
         assert_eq!(reader.runs(query).await, Ok(vec![brief]));
     }
     assert_eq!(reader.run("task-000001", 1, RunNumber(4)).await, Ok(Some(run)));

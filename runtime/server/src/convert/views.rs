@@ -226,6 +226,7 @@ pub fn run(task_id: &str, view: RunView) -> v1::Run {
         run: view.run.0,
         cause: cause(view.cause).into(),
         scheduled_for: view.scheduled_for.as_micros(),
+        moved_from: micros(view.moved_from),
         status: status(view.status).into(),
         reason: display_text(view.reason),
         attempts: view.attempts.into(),

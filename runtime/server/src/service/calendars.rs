@@ -80,7 +80,8 @@ impl Api {
         .await
     }
 
-    /// The task as the API shows it, with its next open fire time if the next one is closed.
+    /// The task as the API shows it, with its position and, if its next fire time is closed, the
+    /// next open one.
     /// `calendars` keeps them for the further tasks of a page.
     pub(super) async fn with_next_open(
         &self,
@@ -91,7 +92,9 @@ impl Api {
             *calendars = self.calendars_for(std::slice::from_ref(&view)).await?;
         }
         let next_open = calendars.next_open_at(&view);
+        let position = calendar::position::write(&view.progress.position);
         let mut task = crate::convert::views::task(view);
+        task.calendar_position = position;
         task.next_open_at = next_open.map(Timestamp::as_micros);
         Ok(task)
     }

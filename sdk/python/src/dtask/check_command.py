@@ -163,6 +163,7 @@ async def _replay(
         return "the function is no longer durable"
     assignment = w.AttemptAssignment(task_id=task.id, task_name=task.name, kind=task.type, payload=task.payload)
     assignment.run, assignment.attempt, assignment.scheduled_for_us = run.run, run.attempts + 1, run.scheduled_for
+    assignment.moved_from_us = run.moved_from
     assignment.queue, assignment.timezone = task.queue, task.timezone if task.cron_expr else ""
     assignment.tags.update(task.tags)
     assignment.journal.entries.extend(entries)

@@ -163,7 +163,7 @@ function assignmentOf(task: Task, run: Run, entries: JournalEntry[]): AttemptAss
       keyRun: 0,
     },
     storesErrorClass: true,
-    movedFromUs: 0,
+    movedFromUs: run.movedFrom ?? 0,
   };
 }
 

@@ -66,6 +66,7 @@ impl Ledger {
             {
                 before = before.replanned(&rule, now, Some(now));
                 if let Some(skipped) = skipped {
+                    self.s132_skip_knows_its_original_time(skipped, &before, &rule)?;
                     before.s127_skip_is_counted(&rule, now, skipped.also_missed)?;
                 }
                 edit = before.s127_edit_respects_moves(&rule, (now, next), !is_moving(new))?;
@@ -90,11 +91,13 @@ impl Ledger {
     /// S127 for a resume that skips the missed fire times.
     pub(super) fn skip_occurrences(&mut self, serial: u64, point: &ResumePoint) -> Verdict {
         let Some((own, plan)) = self.recurrence_of(serial).zip(self.plans.remove(&serial)) else {
+            hold!("S132", point.skipped.moved_from.is_none(), "{point:?} cannot have moved");
             return Ok(());
         };
         let skip = |before: &Occurrences, calendars| {
             let rule = moving_rule(&own, calendars)?;
             let mut after = before.replanned(&rule, self.at, Some(self.at));
+            self.s132_skip_knows_its_original_time(point.skipped, &after, &rule)?;
             after.s127_skip_is_counted(&rule, self.at, point.skipped.also_missed)?;
             let after = self.as_planned(after, &point.position);
             after.s127_position_matches(&rule, &point.position, point.next).map(|()| after)
@@ -157,7 +160,7 @@ impl Ledger {
         self.s126_only_open_times_run(&own, fire, expected.fire_times(&rule))
             .map_err(about(&id, &own))?;
         let mut moved = current.consume(&rule, time);
-        self.s132_run_knows_its_original_time(fire, &moved)?;
+        self.s132_run_knows_its_original_time(time, fire.moved_from, &moved)?;
         moved.retain(|original| *original != time);
         if let Some((first, last)) = moved.iter().min().zip(moved.iter().max()) {
             let detail = format!("to {time} from {first} through {last}, {} in all: ", moved.len());
@@ -175,20 +178,34 @@ impl Ledger {
     }
 
     /// S132: a run gets the nearest of the original times that land on it, unless that is its own.
-    fn s132_run_knows_its_original_time(&self, fire: &Fire<'_>, all: &[Timestamp]) -> Verdict {
-        let time = fire.fire_time;
+    fn s132_run_knows_its_original_time(
+        &self,
+        time: Timestamp,
+        claim: Option<Timestamp>,
+        all: &[Timestamp],
+    ) -> Verdict {
         let distance = |it: &&Timestamp| (it.since(time).max(time.since(**it)), **it);
         let expected = all.iter().min_by_key(distance).copied().filter(|it| *it != time);
-        let is_older = self.had_calendars_at_level_3 && fire.moved_from.is_none();
-        hold!("S132", is_older || fire.moved_from == expected, "{fire:?} is for {all:?}");
+        let is_older = self.had_calendars_at_level_3 && claim.is_none();
+        hold!("S132", is_older || claim == expected, "{time} is for {all:?}, not for {claim:?}");
         Ok(())
+    }
+
+    fn s132_skip_knows_its_original_time(
+        &self,
+        skipped: SkippedFires,
+        before: &Occurrences,
+        rule: &MovingRule<'_>,
+    ) -> Verdict {
+        let all = before.clone().consume(rule, skipped.due);
+        self.s132_run_knows_its_original_time(skipped.due, skipped.moved_from, &all)
     }
 
     pub(super) fn s132_backfill_knows_its_original_time(&self, fire: &Fire<'_>) -> Verdict {
         let own = self.recurrence_of(fire.target.serial.0);
         let rule = own.as_ref().and_then(|own| MovingRule::of(own, self.calendars.current()));
         let all = rule.map(|rule| rule.originals_at(fire.fire_time)).unwrap_or_default();
-        self.s132_run_knows_its_original_time(fire, &all)
+        self.s132_run_knows_its_original_time(fire.fire_time, fire.moved_from, &all)
     }
 
     /// S126: a closed fire time is skipped, and names a calendar that closes it. The misfire policy

@@ -5,7 +5,7 @@ use dtask_core::limits;
 use dtask_core::member::LEVEL_3;
 use dtask_core::spec::{Profile, ReasonCode};
 use dtask_core::state::view::RunCause;
-use dtask_core::state::{Applied, Fire};
+use dtask_core::state::{Applied, Fire, SkippedFires};
 use dtask_core::stored_text::TOO_MANY_RUNS;
 use dtask_core::time::Timestamp;
 
@@ -64,11 +64,8 @@ impl Ledger {
             let step = fire.calendar.as_ref().filter(|_| fire.skip == Some("closed"));
             let closed = step.map(|it| format!("closed by {}", it.closure));
             let why = closed.as_deref().or(fire.skip).unwrap_or(overlap_reason);
-            self.add_skipped_run(serial, fire.fire_time, why, fire.also_missed);
-            let task = self.records.get_mut(&serial);
-            if let Some(run) = task.and_then(|it| it.visible.closed_runs.values_mut().next_back()) {
-                run.moved_from = fire.moved_from;
-            }
+            let Fire { fire_time: due, moved_from, also_missed, .. } = *fire;
+            self.add_skipped_run(serial, SkippedFires { due, moved_from, also_missed }, why);
         }
         if let Some(skip) = skip {
             self.expect_skip_notification(skip);

@@ -275,7 +275,7 @@ impl Ledger {
         }
         // If no fire time is left, `set_closing` takes the last one.
         *next = first.or(*next);
-        self.add_skipped_run(serial, due, why, also_missed);
+        self.add_skipped_run(serial, passed, why);
         if first.is_none() {
             self.set_closing(serial, FinalStatus::Exhausted, entry.at);
         }

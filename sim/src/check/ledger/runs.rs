@@ -2,6 +2,7 @@
 
 use dtask_core::id::{InstanceId, RunNumber};
 use dtask_core::member::LEVEL_4;
+use dtask_core::state::SkippedFires;
 use dtask_core::state::view::{RunCause, RunView, TaskStatus};
 use dtask_core::time::Timestamp;
 
@@ -23,13 +24,8 @@ impl Ledger {
     }
 
     /// Gives a schedule a skipped run for `fire_time` and the `also_missed` fire times after it.
-    pub(super) fn add_skipped_run(
-        &mut self,
-        task: u64,
-        fire_time: Timestamp,
-        why: &str,
-        also_missed: u32,
-    ) {
+    pub(super) fn add_skipped_run(&mut self, task: u64, skipped: SkippedFires, why: &str) {
+        let SkippedFires { due, moved_from, also_missed } = skipped;
         let keeps_missed = self.level >= LEVEL_4
             && why.starts_with("closed by ")
             && self.missed_run(task).is_some();
@@ -45,8 +41,8 @@ impl Ledger {
         let run = RunView {
             run: RunNumber(number),
             cause: RunCause::Schedule,
-            scheduled_for: fire_time,
-            moved_from: None,
+            scheduled_for: due,
+            moved_from,
             status: TaskStatus::Skipped,
             reason: reason.into(),
             attempts: 0,

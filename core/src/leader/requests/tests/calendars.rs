@@ -281,6 +281,22 @@ fn fire_time_that_an_edit_records_as_skipped_does_not_run_later() {
     assert_eq!(rig.runs(), ["2/9 edited"]);
 }
 
+#[test]
+fn run_that_a_resume_or_an_edit_skips_knows_its_original_time_from_level_4() {
+    let resume = || Mutation::Resume { id: "r".into(), missed: MissedFires::Skip, past: None };
+    let edit = || update(schedule("0 9 4 * *", OnClosed::Next, None));
+    for (level, expected) in [(LEVEL_3, None), (LEVEL_4, Some(jan(3, 9).wall))] {
+        for skip in [resume(), edit()] {
+            let task = schedule("0 9 3 * *", OnClosed::Next, None);
+            let mut rig = MutationFixture::with_calendar_at(level, closing(&[]), task);
+            rig.change(Mutation::Pause { id: "r".into(), note: "".into() }, jan(1, 2));
+            rig.change(skip, jan(6, 12));
+            let runs = rig.runs.values().map(|run| (run.scheduled_for, run.moved_from));
+            assert_eq!(Vec::from_iter(runs), [(jan(5, 9).wall, expected)]);
+        }
+    }
+}
+
 /// A calendar that is open on all days, except from the start of one day to that of another.
 fn freeze(from: u64, until: u64) -> Mutation {
     let window =

@@ -153,9 +153,10 @@ impl State {
         why: ReasonCode,
         changes: &mut Changes,
     ) -> Result<(), Refusal> {
-        let SkippedFires { due, also_missed } = passed;
+        let SkippedFires { due, moved_from, also_missed } = passed;
         let reason = skip_reason(why.as_str(), also_missed);
-        let new = NewRun::scheduled(due, Some(&reason));
+        let mut new = NewRun::scheduled(due, Some(&reason));
+        new.moved_from = moved_from;
         self.set_next_fire(task.slot, next);
         if let Some(schedule) = self.edit(task.slot).series() {
             schedule.last_fire_time = Some(due);

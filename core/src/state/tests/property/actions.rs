@@ -412,5 +412,5 @@ fn attempt_outcome(number: u8) -> AttemptOutcome {
 
 /// Skips the due fire time and one more.
 fn skipped_fires(state: &State, task: RecordRef) -> SkippedFires {
-    SkippedFires { due: state.due_time(task, Timestamp::MAX).unwrap_or_default(), also_missed: 1 }
+    SkippedFires::new(state.due_time(task, Timestamp::MAX).unwrap_or_default(), 1)
 }

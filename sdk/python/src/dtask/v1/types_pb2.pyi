@@ -462,7 +462,7 @@ class StepState(_message.Message):
     def __init__(self, name: _Optional[str] = ..., after: _Optional[_Iterable[str]] = ..., status: _Optional[_Union[TaskStatus, str]] = ..., task_id: _Optional[str] = ..., execution_id: _Optional[int] = ..., reason: _Optional[str] = ...) -> None: ...
 
 class Task(_message.Message):
-    __slots__ = ("id", "name", "type", "status", "cron_expr", "every", "at", "timezone", "payload", "queue", "priority", "max_retries", "backoff", "backoff_base", "backoff_max", "no_retry_exit", "timeout", "misfire", "catch_up", "overlap", "dst_gap", "dst_fold", "paused", "wait", "last_run", "last_success_at", "last_failure_at", "consecutive_failures", "runs_count", "revision", "incarnation", "created_at", "updated_at", "next_run_at", "finished_at", "starts_at", "owner", "tags", "ends_at", "calendars", "on_closed", "business_day", "next_open_at", "max_runs", "pause_after_failures", "jitter", "every_from", "backfill", "key", "postpone_max", "queue_timeout", "deadline", "delivery", "require", "prefer", "slots", "broadcast", "after_task", "on_upstream_failure", "notify", "late_after", "retain", "steps", "traceparent", "tracestate", "failing_since", "spec_changed_at", "unique", "unique_for", "on_finish", "on_failure", "hook_queue", "hook_retries", "lost_retries", "durable", "retry_warnings")
+    __slots__ = ("id", "name", "type", "status", "cron_expr", "every", "at", "timezone", "payload", "queue", "priority", "max_retries", "backoff", "backoff_base", "backoff_max", "no_retry_exit", "timeout", "misfire", "catch_up", "overlap", "dst_gap", "dst_fold", "paused", "wait", "last_run", "last_success_at", "last_failure_at", "consecutive_failures", "runs_count", "revision", "incarnation", "created_at", "updated_at", "next_run_at", "finished_at", "starts_at", "owner", "tags", "ends_at", "calendars", "on_closed", "business_day", "next_open_at", "calendar_position", "max_runs", "pause_after_failures", "jitter", "every_from", "backfill", "key", "postpone_max", "queue_timeout", "deadline", "delivery", "require", "prefer", "slots", "broadcast", "after_task", "on_upstream_failure", "notify", "late_after", "retain", "steps", "traceparent", "tracestate", "failing_since", "spec_changed_at", "unique", "unique_for", "on_finish", "on_failure", "hook_queue", "hook_retries", "lost_retries", "durable", "retry_warnings")
     class TagsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -535,6 +535,7 @@ class Task(_message.Message):
     ON_CLOSED_FIELD_NUMBER: _ClassVar[int]
     BUSINESS_DAY_FIELD_NUMBER: _ClassVar[int]
     NEXT_OPEN_AT_FIELD_NUMBER: _ClassVar[int]
+    CALENDAR_POSITION_FIELD_NUMBER: _ClassVar[int]
     MAX_RUNS_FIELD_NUMBER: _ClassVar[int]
     PAUSE_AFTER_FAILURES_FIELD_NUMBER: _ClassVar[int]
     JITTER_FIELD_NUMBER: _ClassVar[int]
@@ -611,6 +612,7 @@ class Task(_message.Message):
     on_closed: OnClosed
     business_day: int
     next_open_at: int
+    calendar_position: str
     max_runs: int
     pause_after_failures: int
     jitter: int
@@ -644,7 +646,7 @@ class Task(_message.Message):
     lost_retries: int
     durable: bool
     retry_warnings: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, id: _Optional[str] = ..., name: _Optional[str] = ..., type: _Optional[str] = ..., status: _Optional[_Union[TaskStatus, str]] = ..., cron_expr: _Optional[str] = ..., every: _Optional[int] = ..., at: _Optional[int] = ..., timezone: _Optional[str] = ..., payload: _Optional[bytes] = ..., queue: _Optional[str] = ..., priority: _Optional[int] = ..., max_retries: _Optional[int] = ..., backoff: _Optional[_Union[Backoff, str]] = ..., backoff_base: _Optional[int] = ..., backoff_max: _Optional[int] = ..., no_retry_exit: _Optional[_Iterable[int]] = ..., timeout: _Optional[int] = ..., misfire: _Optional[_Union[Misfire, str]] = ..., catch_up: _Optional[int] = ..., overlap: _Optional[_Union[Overlap, str]] = ..., dst_gap: _Optional[_Union[DstGap, str]] = ..., dst_fold: _Optional[_Union[DstFold, str]] = ..., paused: _Optional[_Union[Pause, _Mapping]] = ..., wait: _Optional[_Union[Wait, _Mapping]] = ..., last_run: _Optional[_Union[Run, _Mapping]] = ..., last_success_at: _Optional[int] = ..., last_failure_at: _Optional[int] = ..., consecutive_failures: _Optional[int] = ..., runs_count: _Optional[int] = ..., revision: _Optional[int] = ..., incarnation: _Optional[int] = ..., created_at: _Optional[int] = ..., updated_at: _Optional[int] = ..., next_run_at: _Optional[int] = ..., finished_at: _Optional[int] = ..., starts_at: _Optional[int] = ..., owner: _Optional[str] = ..., tags: _Optional[_Mapping[str, str]] = ..., ends_at: _Optional[int] = ..., calendars: _Optional[_Iterable[str]] = ..., on_closed: _Optional[_Union[OnClosed, str]] = ..., business_day: _Optional[int] = ..., next_open_at: _Optional[int] = ..., max_runs: _Optional[int] = ..., pause_after_failures: _Optional[int] = ..., jitter: _Optional[int] = ..., every_from: _Optional[_Union[EveryFrom, str]] = ..., backfill: _Optional[_Union[Backfill, _Mapping]] = ..., key: _Optional[str] = ..., postpone_max: _Optional[int] = ..., queue_timeout: _Optional[int] = ..., deadline: _Optional[int] = ..., delivery: _Optional[_Union[Delivery, str]] = ..., require: _Optional[_Mapping[str, str]] = ..., prefer: _Optional[_Mapping[str, str]] = ..., slots: _Optional[int] = ..., broadcast: _Optional[bool] = ..., after_task: _Optional[_Iterable[str]] = ..., on_upstream_failure: _Optional[_Union[OnUpstreamFailure, str]] = ..., notify: _Optional[_Mapping[str, str]] = ..., late_after: _Optional[int] = ..., retain: _Optional[int] = ..., steps: _Optional[_Iterable[_Union[Step, _Mapping]]] = ..., traceparent: _Optional[str] = ..., tracestate: _Optional[str] = ..., failing_since: _Optional[int] = ..., spec_changed_at: _Optional[int] = ..., unique: _Optional[str] = ..., unique_for: _Optional[int] = ..., on_finish: _Optional[str] = ..., on_failure: _Optional[str] = ..., hook_queue: _Optional[str] = ..., hook_retries: _Optional[int] = ..., lost_retries: _Optional[int] = ..., durable: _Optional[bool] = ..., retry_warnings: _Optional[_Iterable[str]] = ..., **kwargs) -> None: ...
+    def __init__(self, id: _Optional[str] = ..., name: _Optional[str] = ..., type: _Optional[str] = ..., status: _Optional[_Union[TaskStatus, str]] = ..., cron_expr: _Optional[str] = ..., every: _Optional[int] = ..., at: _Optional[int] = ..., timezone: _Optional[str] = ..., payload: _Optional[bytes] = ..., queue: _Optional[str] = ..., priority: _Optional[int] = ..., max_retries: _Optional[int] = ..., backoff: _Optional[_Union[Backoff, str]] = ..., backoff_base: _Optional[int] = ..., backoff_max: _Optional[int] = ..., no_retry_exit: _Optional[_Iterable[int]] = ..., timeout: _Optional[int] = ..., misfire: _Optional[_Union[Misfire, str]] = ..., catch_up: _Optional[int] = ..., overlap: _Optional[_Union[Overlap, str]] = ..., dst_gap: _Optional[_Union[DstGap, str]] = ..., dst_fold: _Optional[_Union[DstFold, str]] = ..., paused: _Optional[_Union[Pause, _Mapping]] = ..., wait: _Optional[_Union[Wait, _Mapping]] = ..., last_run: _Optional[_Union[Run, _Mapping]] = ..., last_success_at: _Optional[int] = ..., last_failure_at: _Optional[int] = ..., consecutive_failures: _Optional[int] = ..., runs_count: _Optional[int] = ..., revision: _Optional[int] = ..., incarnation: _Optional[int] = ..., created_at: _Optional[int] = ..., updated_at: _Optional[int] = ..., next_run_at: _Optional[int] = ..., finished_at: _Optional[int] = ..., starts_at: _Optional[int] = ..., owner: _Optional[str] = ..., tags: _Optional[_Mapping[str, str]] = ..., ends_at: _Optional[int] = ..., calendars: _Optional[_Iterable[str]] = ..., on_closed: _Optional[_Union[OnClosed, str]] = ..., business_day: _Optional[int] = ..., next_open_at: _Optional[int] = ..., calendar_position: _Optional[str] = ..., max_runs: _Optional[int] = ..., pause_after_failures: _Optional[int] = ..., jitter: _Optional[int] = ..., every_from: _Optional[_Union[EveryFrom, str]] = ..., backfill: _Optional[_Union[Backfill, _Mapping]] = ..., key: _Optional[str] = ..., postpone_max: _Optional[int] = ..., queue_timeout: _Optional[int] = ..., deadline: _Optional[int] = ..., delivery: _Optional[_Union[Delivery, str]] = ..., require: _Optional[_Mapping[str, str]] = ..., prefer: _Optional[_Mapping[str, str]] = ..., slots: _Optional[int] = ..., broadcast: _Optional[bool] = ..., after_task: _Optional[_Iterable[str]] = ..., on_upstream_failure: _Optional[_Union[OnUpstreamFailure, str]] = ..., notify: _Optional[_Mapping[str, str]] = ..., late_after: _Optional[int] = ..., retain: _Optional[int] = ..., steps: _Optional[_Iterable[_Union[Step, _Mapping]]] = ..., traceparent: _Optional[str] = ..., tracestate: _Optional[str] = ..., failing_since: _Optional[int] = ..., spec_changed_at: _Optional[int] = ..., unique: _Optional[str] = ..., unique_for: _Optional[int] = ..., on_finish: _Optional[str] = ..., on_failure: _Optional[str] = ..., hook_queue: _Optional[str] = ..., hook_retries: _Optional[int] = ..., lost_retries: _Optional[int] = ..., durable: _Optional[bool] = ..., retry_warnings: _Optional[_Iterable[str]] = ..., **kwargs) -> None: ...
 
 class Backfill(_message.Message):
     __slots__ = ("next_run_at", "to", "parallel", "fires", "last_run_at")
@@ -661,7 +663,7 @@ class Backfill(_message.Message):
     def __init__(self, next_run_at: _Optional[int] = ..., to: _Optional[int] = ..., parallel: _Optional[int] = ..., fires: _Optional[int] = ..., last_run_at: _Optional[int] = ...) -> None: ...
 
 class Run(_message.Message):
-    __slots__ = ("task_id", "run", "cause", "scheduled_for", "status", "reason", "attempts", "retry_of", "execution_id", "started_at", "finished_at", "task_name", "type", "queue")
+    __slots__ = ("task_id", "run", "cause", "scheduled_for", "status", "reason", "attempts", "retry_of", "execution_id", "started_at", "finished_at", "task_name", "type", "queue", "moved_from")
     TASK_ID_FIELD_NUMBER: _ClassVar[int]
     RUN_FIELD_NUMBER: _ClassVar[int]
     CAUSE_FIELD_NUMBER: _ClassVar[int]
@@ -676,6 +678,7 @@ class Run(_message.Message):
     TASK_NAME_FIELD_NUMBER: _ClassVar[int]
     TYPE_FIELD_NUMBER: _ClassVar[int]
     QUEUE_FIELD_NUMBER: _ClassVar[int]
+    MOVED_FROM_FIELD_NUMBER: _ClassVar[int]
     task_id: str
     run: int
     cause: RunCause
@@ -690,7 +693,8 @@ class Run(_message.Message):
     task_name: str
     type: str
     queue: str
-    def __init__(self, task_id: _Optional[str] = ..., run: _Optional[int] = ..., cause: _Optional[_Union[RunCause, str]] = ..., scheduled_for: _Optional[int] = ..., status: _Optional[_Union[TaskStatus, str]] = ..., reason: _Optional[str] = ..., attempts: _Optional[int] = ..., retry_of: _Optional[int] = ..., execution_id: _Optional[int] = ..., started_at: _Optional[int] = ..., finished_at: _Optional[int] = ..., task_name: _Optional[str] = ..., type: _Optional[str] = ..., queue: _Optional[str] = ...) -> None: ...
+    moved_from: int
+    def __init__(self, task_id: _Optional[str] = ..., run: _Optional[int] = ..., cause: _Optional[_Union[RunCause, str]] = ..., scheduled_for: _Optional[int] = ..., status: _Optional[_Union[TaskStatus, str]] = ..., reason: _Optional[str] = ..., attempts: _Optional[int] = ..., retry_of: _Optional[int] = ..., execution_id: _Optional[int] = ..., started_at: _Optional[int] = ..., finished_at: _Optional[int] = ..., task_name: _Optional[str] = ..., type: _Optional[str] = ..., queue: _Optional[str] = ..., moved_from: _Optional[int] = ...) -> None: ...
 
 class Execution(_message.Message):
     __slots__ = ("id", "task_id", "run", "attempt", "worker_id", "status", "output", "error", "exit_code", "scheduled_for", "opened_at", "started_at", "finished_at", "signal", "task_name", "type", "queue", "progress", "error_class")

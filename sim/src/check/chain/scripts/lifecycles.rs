@@ -21,7 +21,7 @@ pub(super) const SCRIPTS: [Script; 5] =
 /// namespace refuses every command that adds work (P12.10).
 fn fire_times(it: &mut Bench) -> Verdict {
     script! { it, 0: [schedule(Default::default())] => Created { .. }, }
-    let (target, due) = (it.task("s"), |second| SkippedFires { due: time(second), also_missed: 0 });
+    let (target, due) = (it.task("s"), |second| SkippedFires::new(time(second), 0));
     let resume = |revision, from, next| {
         let (next, position) = (Some(time(next)), Default::default());
         let point = ResumePoint { revision, next, skipped: due(from), position };

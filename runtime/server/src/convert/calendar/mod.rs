@@ -1,5 +1,7 @@
 //! Converts calendars between the API and `dtask_core`.
 
+pub mod position;
+
 use dtask_client::api::ApiError;
 use dtask_core::spec::calendar::{
     Calendar, CalendarDraft, CalendarRule, CalendarRuleDraft, ClosedWindow, DateDraft, FOREVER,
