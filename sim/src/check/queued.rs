@@ -37,9 +37,16 @@ impl RunCursor {
         // More runs can be due than one entry wakes.
         let behind = state.next_wake().is_some_and(|due| due <= ledger.at());
         let mut keyed = false;
+        // The checked tasks whose waiting runs need not be queued. Checking each of their hundreds
+        // of runs against all others would give the same result in quadratic time.
+        let mut contested = BTreeSet::new();
         for serial in runs {
             let Some(run) = ledger.record(serial) else { continue };
             let is_queued = state.is_ready(RecordRef { slot: run.slot, serial: Serial(serial) });
+            let task = ledger.waits_within(run);
+            if !is_queued && task.is_some_and(|task| contested.contains(&task)) {
+                continue;
+            }
             let (may, must) = ledger.is_queued(run);
             // Checking a key scans all unfinished runs, so it is done for one run of every 16th
             // entry.
@@ -79,6 +86,7 @@ impl RunCursor {
             if !behind {
                 s35_one_competing_run_is_queued(state, ledger, run)?;
             }
+            contested.extend(task.filter(|_| ledger.has_rival(run)));
         }
         Ok(())
     }

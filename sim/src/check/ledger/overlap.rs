@@ -26,7 +26,7 @@ impl Ledger {
     }
 
     /// The serial of the task whose other runs this run must wait for before it begins.
-    fn waits_within(&self, run: &LedgerRecord) -> Option<u64> {
+    pub fn waits_within(&self, run: &LedgerRecord) -> Option<u64> {
         let RecordKind::Run { parent } = run.kind else { return None };
         let waits =
             run.began.is_none() && !run.beside && self.overlap_policy(parent) != Overlap::Allow;
@@ -55,9 +55,12 @@ impl Ledger {
 
     /// Whether another run of its task can be the reason why a run is not queued.
     pub(super) fn may_be_behind(&self, run: &LedgerRecord) -> bool {
-        self.waits_for_previous_run(run)
-            || self.competing_runs(run).len() > 1
-            || self.may_wait_for_ending(run)
+        self.has_rival(run) || self.may_wait_for_ending(run)
+    }
+
+    /// Whether another run has begun or could begin. All waiting runs of a task get one answer.
+    pub fn has_rival(&self, run: &LedgerRecord) -> bool {
+        self.waits_for_previous_run(run) || self.competing_runs(run).len() > 1
     }
 
     /// The runs of the task, including this one, that could begin now if they did not wait for each
