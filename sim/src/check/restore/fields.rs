@@ -48,6 +48,18 @@ pub(super) struct Comparison<'a> {
 }
 
 impl Comparison<'_> {
+    /// Whether the restore changes the status or the wait of another task with this one's key.
+    fn changes_key_peers(&self, task: &TaskView) -> bool {
+        let own = (&task.profile.queue, &task.profile.key);
+        let is_peer =
+            |it: &TaskView| it.id != task.id && (&it.profile.queue, &it.profile.key) == own;
+        let peers = |state| {
+            let place = |it: TaskView| (it.serial, (it.status, it.wait.map(|wait| wait.code)));
+            BTreeMap::from_iter(tasks(state).into_iter().filter(is_peer).map(place))
+        };
+        peers(self.backup) != peers(self.restored)
+    }
+
     /// Compares an unfinished task, its runs and its open attempts with their newest known version.
     pub(super) fn task(&self, known: &TaskView, source: Source) -> Verdict {
         let Self { backup, restored, .. } = *self;
@@ -163,7 +175,11 @@ impl Comparison<'_> {
         // A ready run's time is that of its queue's rate limit.
         let is_waiting = recurrence.is_none() && *status == TaskStatus::Waiting;
         // A key's rate limit is not the task's own time, and a pause takes the task out of its queue.
-        let has_left_key = is_held && wait.as_ref().is_some_and(|wait| wait.code == KeyLimit);
+        // Only the key's next run shows that time, and the restore may have put another one ahead.
+        let is_behind =
+            view.wait.as_ref().is_some_and(|it| it.code == KeyLimit && it.until.is_none());
+        let has_left_key = wait.as_ref().is_some_and(|wait| wait.code == KeyLimit)
+            && (is_held || is_behind && self.changes_key_peers(&view));
         // A pause hides a suspension, and a row can show one that the backup's journal lacks.
         let is_suspended =
             wait.as_ref().is_some_and(|wait| matches!(wait.code, Sleep | Event | Children));
