@@ -21,7 +21,7 @@ const CLIENT_API: [&str; 6] = ["types", "task", "admin", "cluster", "overview", 
 /// Integer fields that are timestamps, besides those whose names end in `_at`.
 static TIMESTAMPS: LazyLock<Vec<&str>> = LazyLock::new(|| {
     let others = "failing_since since until scheduled_for created_after created_before from to \
-                  as_of finished_after finished_before moved_from";
+                  as_of finished_after finished_before moved_from now";
     others.split(' ').chain(task_fields::of_kind(&["time"])).collect()
 });
 

@@ -96,6 +96,7 @@ fn workers_and_cluster_match_their_golden_files() {
         nodes: vec![node.clone()],
         live_tasks: 12,
         at: NINE,
+        now: None,
         executions_opened: 900,
         executions_running: 4,
         history_age: 35_000,

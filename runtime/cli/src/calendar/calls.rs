@@ -8,6 +8,7 @@ use dtask_client::api::level;
 use dtask_core::client::ResendPolicy;
 use dtask_core::namespace;
 use dtask_core::spec::calendar::{Calendars, StoredCalendar};
+use dtask_core::time::Timestamp;
 use dtask_proto::v1;
 use tonic::{Code, Response, Status};
 
@@ -129,4 +130,11 @@ pub(super) async fn add_missing(
         }
     }
     Ok(())
+}
+
+/// The time at which the leader would plan an edit.
+pub(super) async fn cluster_time(client: &Client) -> Result<Timestamp, Failure> {
+    let cluster = crate::cluster::status(client).await?;
+    let now = cluster.now.map_or_else(crate::now, Timestamp::from_micros);
+    Ok(now.max(Timestamp::from_micros(cluster.at)))
 }

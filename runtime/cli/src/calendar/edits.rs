@@ -27,7 +27,7 @@ pub(crate) async fn predict(
     }
     let before = spec_of(current)?;
     let Some((old, new)) = recurrence(&before).zip(recurrence(wanted)) else { return Ok(None) };
-    let now = Timestamp::from_micros(crate::cluster::status(client).await?.at);
+    let now = calls::cluster_time(client).await?;
     let paused = current.paused.is_some();
     if old.same_fire_times(&new) {
         return Ok(current.next_run_at.map(|next| Timing { now, next: Some(next), paused }));

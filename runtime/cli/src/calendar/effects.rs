@@ -39,7 +39,7 @@ pub(crate) async fn moved_runs(
     if current.schedule_count == 0 {
         return Ok(Vec::new());
     }
-    let now = Timestamp::from_micros(crate::cluster::status(client).await?.at);
+    let now = calls::cluster_time(client).await?;
     let (mut before, mut lines) = (Calendars::new(), Vec::new());
     calls::insert(&mut before, &current.name, current)?;
     let mut after = Calendars::new();

@@ -344,6 +344,7 @@ pub fn cluster(view: ClusterView) -> v1::Cluster {
         nodes: view.nodes.into_iter().map(node).collect(),
         live_tasks: view.live_tasks,
         at: view.at.as_micros(),
+        now: Some(view.now.as_micros()),
         executions_opened: view.attempts_opened,
         executions_running: view.attempts_running,
         unknown_calendars: view.unknown_time_zones,
