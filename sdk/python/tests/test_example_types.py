@@ -11,7 +11,11 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).resolve().parents[3]
-PAGES = [*ROOT.glob("*.md"), *ROOT.glob("sdk/*/README.md"), *ROOT.glob("docs/**/*.md")]
+README = ROOT / "sdk/python/README.md"
+# These pages import the README's files and each other's, so they count as a part of it.
+TOPICS = sorted(ROOT.glob("docs/python/*.md"))
+DOCS = [it for it in ROOT.glob("docs/**/*.md") if it not in TOPICS]
+PAGES = [*ROOT.glob("*.md"), *ROOT.glob("sdk/*/README.md"), *DOCS]
 FOLDERS = [it.parent for it in (*ROOT.glob("docs/guides/examples/*/run"), *ROOT.glob("sdk/examples/*/run"))]
 LIBRARIES = "celery django fastapi flask numpy PIL psycopg pydantic pytest sentry_sdk".split()
 # These libraries have no types, are not installed, or would take longer to check than the examples.
@@ -33,7 +37,8 @@ def files_of(source: Path) -> dict[Path, str]:
     if source.is_dir():
         return {it.relative_to(source): it.read_text() for it in source.rglob("*.py")}
     files = {}
-    for number, block in enumerate(re.findall(r"```python\n(.*?)```", source.read_text(), re.S), 1):
+    text = "".join(it.read_text() for it in ([README, *TOPICS] if source == README else [source]))
+    for number, block in enumerate(re.findall(r"```python\n(.*?)```", text, re.S), 1):
         header = re.match(r" *# (\w+\.py)\n", block)
         path = Path(header[1]) if header and Path(header[1]) not in files else Path(f"block_{number}.py")
         files[path] = textwrap.dedent(block)

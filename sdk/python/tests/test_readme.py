@@ -1,4 +1,4 @@
-"""Every example of the README runs, and prints what it says."""
+"""Every example of the README and of docs/python runs, and prints what it says."""
 
 import os
 import re
@@ -11,7 +11,9 @@ import pytest
 from dtask.testing import Scheduler
 
 README = (Path(__file__).resolve().parents[1] / "README.md").read_text()
-BLOCKS = re.findall(r"```python\n(.*?)```", README, re.S)
+TOPICS = [it.read_text() for it in sorted(Path(__file__).resolve().parents[3].glob("docs/python/*.md"))]
+assert TOPICS, "docs/python has no pages"
+BLOCKS = re.findall(r"```python\n(.*?)```", "".join([README, *TOPICS]), re.S)
 FILES = {match[1]: block for block in BLOCKS if (match := re.match(r"# (\w+\.py)\n", block))}
 SCRIPTS = [block for block in BLOCKS if block not in FILES.values()]
 

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { execFileSync, spawnSync } from 'node:child_process';
 import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { dirname, join } from 'node:path';
+import { basename, dirname, join } from 'node:path';
 import { test } from 'node:test';
 
 const root = dirname(process.env['DTASK_PROTO']!);
@@ -23,12 +23,15 @@ test('the examples of all pages pass tsc', () => {
   const files: string[] = [];
   for (const page of pages.trim().split('\n')) {
     const text = readFileSync(join(root, page), 'utf8');
+    // The pages in docs/typescript import the files of the SDK's README and each other's.
+    const group = page.startsWith('docs/typescript/') ? 'sdk/typescript/README.md' : page;
     for (const { 2: language, 3: code, index } of text.matchAll(FENCED)) {
       const extension = language.startsWith('t') ? 'ts' : 'js';
       if (extension === 'js' && !code.includes('from "dtask')) continue;
       const line = text.slice(0, index).split('\n').length;
-      files.push(join(page, /^ *\/\/ (\w+\.ts)\n/.exec(code)?.[1] ?? `line-${line}.${extension}`));
-      mkdirSync(join(folder, page), { recursive: true });
+      const unnamed = `${basename(page, '.md')}-line-${line}.${extension}`;
+      files.push(join(group, /^ *\/\/ (\w+\.ts)\n/.exec(code)?.[1] ?? unnamed));
+      mkdirSync(join(folder, group), { recursive: true });
       writeFileSync(join(folder, files.at(-1)!), code, { flag: 'wx' });
     }
   }

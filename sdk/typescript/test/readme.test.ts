@@ -1,13 +1,16 @@
-// Every example of the README, as it stands there: it compiles, runs, and prints what it says.
+// Every example of the README and of docs/typescript: it compiles, runs, and prints what it says.
 import assert from 'node:assert/strict';
 import { execFileSync, spawn } from 'node:child_process';
-import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'node:test';
 import { startScheduler } from 'dtask/testing';
 
 const folder = join(import.meta.dirname, '..', `readme-${process.version}`);
-const readme = readFileSync(join(import.meta.dirname, '../../build/README.md'), 'utf8');
+const docs = join(process.env['DTASK_PROTO']!, '../docs/typescript');
+const topics = readdirSync(docs).map((name) => join(docs, name));
+const pages = [join(import.meta.dirname, '../../build/README.md'), ...topics.sort()];
+const readme = pages.map((page) => readFileSync(page, 'utf8')).join('');
 const examples = [...readme.matchAll(/```ts\n\/\/ (\w+\.ts)\n([^]*?)```/g)].map(([, name, code]) => ({
   name: name!,
   code: code!,
