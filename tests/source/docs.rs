@@ -93,8 +93,9 @@ fn missing_files_and_anchors_are_detected() {
 #[test]
 fn every_page_is_in_an_index() {
     let mut listed = BTreeSet::new();
-    for index in ["README.md", "docs/README.md", "docs/internals/decisions/README.md"] {
-        let path = root().join(index);
+    let folders = [".", "docs", "docs/internals", "docs/internals/decisions"];
+    for folder in folders {
+        let path = root().join(folder).join("README.md");
         listed.extend(links(&text(&path).1).iter().filter_map(|link| resolve(&path, link)));
     }
     let mut pages = files("docs", "md");
