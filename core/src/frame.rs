@@ -8,9 +8,9 @@ use core::time::Duration;
 use bytes::Bytes;
 
 use crate::id::{InstanceId, NodeId, RunNumber, SessionId, Token};
-use crate::journal::{JournalEntry, JournalWrite, JournalWritten, Suspension};
 use crate::limits;
 use crate::spec::TraceContext;
+use crate::spec::durable::{JournalEntry, JournalWrite, JournalWritten, Suspension};
 use crate::spec::error_class;
 use crate::spec::task::defaults;
 use crate::spec::{AttemptOutcome, StopReason};

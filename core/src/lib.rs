@@ -25,7 +25,6 @@ pub mod grant;
 pub mod id;
 #[cfg(feature = "node")]
 pub mod invariant;
-pub mod journal;
 #[cfg(feature = "node")]
 pub mod leader;
 pub mod limits;

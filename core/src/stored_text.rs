@@ -6,10 +6,12 @@
 //! change what users read, add an entry to [`display`] or [`display_audit`].
 
 use alloc::borrow::Cow;
+use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::String;
 
 use crate::id::ClusterId;
+use crate::limits;
 
 /// Error of an attempt whose lease expired.
 pub const LEASE_EXPIRED: &str = "the worker was not heard of until its lease ended";
@@ -125,6 +127,16 @@ pub fn display_audit<'a>(act: &str, stored: &'a str) -> Cow<'a, str> {
             alloc::format!("up to incarnation {stored}").into()
         }
         _ => display(stored),
+    }
+}
+
+/// The reason of a skipped run.
+pub(crate) fn skip_reason(why: &str, also_missed: u32) -> Box<str> {
+    let why = &why[..why.floor_char_boundary(limits::ERROR_BYTES_MAX)];
+    match also_missed {
+        0 => why.into(),
+        1 => format!("{why}; 1 further fire time was missed").into(),
+        more => format!("{why}; {more} further fire times were missed").into(),
     }
 }
 

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use crate::api::QueueView;
 use crate::api::{ClusterView, EventOutcome, Rejection, Trouble, WorkerView};
 use crate::id::{ClusterId, Incarnation, NodeId, Serial, Token};
-use crate::spec::calendar::Calendars;
+use crate::spec::calendars::Calendars;
 use crate::state::view::{AttemptView, ProgressView, RunView, TaskStatus, TaskView};
 use crate::state::{CalendarUse, DuePosition, SettingsRow, State};
 use crate::time::Timestamp;

@@ -7,12 +7,12 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use crate::grant::{NO_ACTOR, Principal};
-use crate::journal::Suspension;
 use crate::limits;
 use crate::member::LEVEL_3;
 use crate::spec::Profile;
+use crate::spec::durable::Suspension;
 use crate::spec::error_class;
-use crate::spec::upstream::archived_upstreams_bytes;
+use crate::spec::workflows::upstream::archived_upstreams_bytes;
 use crate::state::command::entry::EntryBuilder;
 use crate::state::{ArchivedTaskRef, Backfill, Command, Create, PrincipalRef, Rerun, Update};
 use crate::time::Timestamp;

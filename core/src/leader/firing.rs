@@ -11,7 +11,6 @@
 //! once per term, and each fire time again when it is due (P6.3). It verifies the schedules with
 //! calendars again after each change of a calendar (P20.4).
 
-pub(super) mod calendars;
 mod tzdata;
 #[cfg(test)]
 mod tzdata_tests;
@@ -25,7 +24,7 @@ use crate::id::{RecordRef, Serial};
 use crate::limits;
 use crate::member::LEVEL_2;
 use crate::seeded_bugs::Bug;
-use crate::spec::calendar::Position;
+use crate::spec::calendars::Position;
 use crate::spec::schedule::{self, FireTimes, ParsedRule};
 use crate::spec::{DstFold, DstGap, ReasonCode, Recurrence, RecurrenceRule, cron, zone};
 use crate::state::{
@@ -50,7 +49,7 @@ pub struct ScheduleEvaluator {
     /// this binary does not know the time zone.
     blocked: BTreeMap<Serial, bool>,
     /// The number of cron expressions parsed since [`ScheduleEvaluator::reset_budget`].
-    parsed: u32,
+    pub(super) parsed: u32,
     verification: Verification,
     /// The pass over the schedules with calendars.
     recheck: Recheck,
@@ -319,7 +318,7 @@ impl ScheduleEvaluator {
         self.blocked.remove(&task);
     }
 
-    fn with_parsed<T>(
+    pub(super) fn with_parsed<T>(
         &mut self,
         rule: &RecurrenceRule,
         f: impl FnOnce(&ParsedRule) -> T,
@@ -348,10 +347,16 @@ fn missing_calendar<'a>(recurrence: &'a Recurrence, state: &State) -> Option<&'a
     recurrence.details.calendar.as_ref()?.missing(state.calendars())
 }
 
+/// The advice for a schedule whose calendar does not exist.
+pub(super) fn missing_calendar_advice(name: &str) -> String {
+    let name = crate::namespace::local_name(crate::namespace::of(name), name);
+    alloc::format!("calendar {name} does not exist; create it with `dtask apply`")
+}
+
 /// Explains why a schedule with an unknown time zone or calendar does not fire, and the remedy.
 pub fn unknown(recurrence: &Recurrence, state: &State) -> String {
     if let Some(name) = missing_calendar(recurrence, state) {
-        return calendars::missing(name);
+        return missing_calendar_advice(name);
     }
     let zone = match &recurrence.rule {
         RecurrenceRule::Cron { zone, .. } => &**zone,

@@ -5,14 +5,13 @@
 //! the end of each turn (event-loop iteration) it proposes commands. Only `State::apply` changes
 //! the replicated state.
 
-#[cfg(test)]
-mod alerts_tests;
+mod calendars;
 pub mod clock;
 mod confirm;
 pub mod dispatch;
 pub mod draft;
+mod durable;
 mod failures;
-mod faults;
 pub mod firing;
 #[cfg(test)]
 mod fixture;
@@ -25,7 +24,7 @@ mod roster;
 mod settle;
 #[cfg(test)]
 pub(crate) mod tests;
-mod trouble_notices;
+mod troubles;
 mod virtual_time;
 mod waits;
 pub mod workers;
@@ -38,13 +37,13 @@ use clock::EntryClock;
 use dispatch::dispatcher::Dispatcher;
 use draft::Drafts;
 use failures::FailureLog;
-use faults::FaultMonitor;
 use firing::ScheduleEvaluator;
 use history::HistorySync;
 use pipeline::Pipeline;
 use requests::admission::Admission;
 use roster::Roster;
-use trouble_notices::TroubleMonitor;
+use troubles::FaultMonitor;
+use troubles::TroubleMonitor;
 use waits::WaitObserver;
 use workers::Workers;
 

@@ -1,8 +1,8 @@
 //! Why the leader proposed each command, so that the result of `apply` reaches the right receiver.
 
 use alloc::boxed::Box;
+use alloc::vec::Vec;
 
-use super::workers::ProposedWrite;
 use crate::id::{InstanceId, Serial, SessionId, Ticket, Token};
 use crate::state::view::{TaskStatus, TaskView};
 use crate::time::Timestamp;
@@ -121,6 +121,20 @@ pub enum Origin {
     RaiseLevel,
     /// The principal of the commands that follow in the entry.
     Principal,
+}
+
+/// A journal write that has been proposed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ProposedWrite {
+    pub session: SessionId,
+    pub token: Token,
+    pub sequence: u64,
+    /// The names of its pending entries, except children.
+    pub waits: Vec<Box<str>>,
+    /// The name of its first entry, if that is a child.
+    pub child: Option<Box<str>>,
+    /// It records the start of a step, and can come in the middle of it.
+    pub is_start: bool,
 }
 
 impl Origin {

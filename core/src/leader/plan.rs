@@ -17,7 +17,7 @@ use crate::id::InstanceId;
 use crate::machine::Outbox;
 use crate::member::{LEVEL_2, LEVEL_3};
 use crate::seeded_bugs::Bug;
-use crate::spec::calendar::Position;
+use crate::spec::calendars::Position;
 use crate::spec::schedule::searches;
 use crate::spec::{NewTask, Profile, Schedule};
 use crate::state::view::TaskStatus;

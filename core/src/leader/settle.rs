@@ -4,10 +4,10 @@
 use alloc::boxed::Box;
 
 use super::Leader;
+use super::calendars::calendar_reply;
+use super::durable::event_reply;
 use super::origin::Origin;
 use super::pipeline::InFlight;
-use super::requests::calendars::calendar_reply;
-use super::requests::events::event_reply;
 use super::requests::replies::{accepted, refused, rejection_if_refused};
 use crate::api::{Rejection, Reply};
 use crate::effect::{Effect, LogEvent};

@@ -4,7 +4,7 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-use super::calendar::CalendarRule;
+use super::calendars::CalendarRule;
 use super::tags::{self, HAS_CALENDARS, HAS_DETAILS, marker};
 use crate::cursor::{Cursor, DecodeError, Put};
 use crate::limits;

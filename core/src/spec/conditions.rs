@@ -1,15 +1,11 @@
 //! A task's optional settings: deadlines, placement, dependencies, hooks and retention.
 
-mod draft;
-
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-pub use self::draft::ConditionsDraft;
-pub(super) use self::draft::{check_notify_url, check_retain};
 use super::hooks::Hooks;
-use super::upstream::OnFailure;
+use super::workflows::upstream::OnFailure;
 use super::{defaults, secret};
 use crate::cursor::{Cursor, DecodeError, Put};
 use crate::limits;

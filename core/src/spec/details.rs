@@ -5,7 +5,7 @@ use alloc::format;
 use alloc::vec::Vec;
 use core::fmt;
 
-use super::calendar::CalendarRule;
+use super::calendars::CalendarRule;
 use super::error::FieldError;
 use crate::cursor::{Cursor, DecodeError, Put};
 use crate::time::Timestamp;

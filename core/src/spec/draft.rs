@@ -8,8 +8,9 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::calendar::CalendarRuleDraft;
-use super::conditions::{Conditions, ConditionsDraft};
+use super::calendars::CalendarRuleDraft;
+use super::conditions::Conditions;
+use super::conditions_draft::ConditionsDraft;
 use super::cron::CronUnion;
 use super::details::{ExcludedDate, ScheduleDetails};
 use super::error::{FieldError, InvalidReason, excerpt};
@@ -19,13 +20,13 @@ pub use super::names::{check_id, check_name, check_time};
 use super::names::{is_key, required_name};
 use super::overlap::{Debounce, Overlap};
 use super::qualify::{check_qualified_id, qualify_names};
-use super::steps;
 use super::task::{
     Backoff, DstFold, DstGap, Misfire, NewTask, Profile, Recurrence, RecurrenceRule, RetryPolicy,
     Schedule, TaskMetadata, defaults,
 };
 use super::text::{check_duration, format_duration_ms};
 use super::trace::TraceContext;
+use super::workflows::steps;
 use super::zone;
 use crate::time::Timestamp;
 use crate::{limits, namespace};

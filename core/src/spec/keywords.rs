@@ -4,7 +4,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::calendar::OnClosed;
+use super::calendars::OnClosed;
 use super::error::FieldError;
 use super::overlap::Overlap;
 use super::task::{Backoff, DstFold, DstGap, Misfire};

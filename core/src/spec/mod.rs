@@ -4,15 +4,16 @@
 //! suggest a fix. Later code relies on these values being valid.
 
 pub mod access;
-pub mod calendar;
+pub mod calendars;
 pub mod chat;
-pub mod child;
 pub mod codec;
 pub mod conditions;
+mod conditions_draft;
 pub mod cron;
 pub mod defaults;
 pub mod details;
 pub mod draft;
+pub mod durable;
 pub mod error;
 pub mod error_class;
 pub mod hooks;
@@ -27,18 +28,21 @@ mod reason;
 pub mod schedule;
 pub mod secret;
 pub mod settings;
-pub mod steps;
 mod strict_dedup;
 mod tags;
 pub mod task;
 pub mod text;
 pub mod trace;
 pub mod typos;
-pub mod upstream;
+pub mod workflows;
 pub mod zone;
 mod zone_hints;
 
-pub use conditions::{Conditions, ConditionsDraft, NotifyEvent, WorkerRequirements};
+pub use self::workflows::upstream::{
+    ArchivedUpstreams, OnFailure, UpstreamOutcome, UpstreamResult,
+};
+pub use conditions::{Conditions, NotifyEvent, WorkerRequirements};
+pub use conditions_draft::ConditionsDraft;
 pub use details::{ExcludedDate, ScheduleDetails};
 pub use draft::TaskDraft;
 pub use error::{FieldError, InvalidReason};
@@ -55,4 +59,3 @@ pub use task::{
     Schedule, TaskMetadata,
 };
 pub use trace::TraceContext;
-pub use upstream::{ArchivedUpstreams, OnFailure, UpstreamOutcome, UpstreamResult};

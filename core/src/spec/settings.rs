@@ -6,7 +6,8 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::conditions::{KEEP_FOREVER, NotifyEvent, check_notify_url, check_retain};
+use super::conditions::{KEEP_FOREVER, NotifyEvent};
+use super::conditions_draft::{check_notify_url, check_retain};
 use super::defaults;
 use super::error::{FieldError, excerpt};
 use super::quotas::{Quotas, QuotasDraft, QuotasUpdate};

@@ -10,7 +10,7 @@ pub use super::defaults;
 use super::details::ScheduleDetails;
 use super::overlap::{Debounce, Overlap};
 use super::trace::TraceContext;
-use super::upstream::ArchivedUpstreams;
+use super::workflows::upstream::ArchivedUpstreams;
 use crate::time::Timestamp;
 
 pub const WORKFLOW_KIND: &str = "steps";

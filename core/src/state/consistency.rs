@@ -7,7 +7,7 @@ use alloc::string::String;
 
 use super::State;
 use crate::id::{InstanceId, Slot};
-use crate::spec::child;
+use crate::spec::durable::child;
 use crate::state::digest::{Digest, Sign};
 use crate::state::index::queues::QueueId;
 use crate::state::index::table::id_hash;

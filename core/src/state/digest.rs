@@ -13,7 +13,7 @@ use crate::state::State;
 use crate::state::rows::attempts::Attempt;
 use crate::state::rows::codec;
 use crate::state::rows::dedup::{DedupEntry, EvictionMark, PartitionId};
-use crate::state::rows::journal::Journal;
+use crate::state::rows::durable::Journal;
 use crate::state::rows::record::Record;
 use crate::state::rows::run_conditions::{ConditionsHead, Dependency, RunConditions};
 use crate::state::rows::tags::kind;

@@ -5,7 +5,7 @@ use alloc::boxed::Box;
 use super::{Applied, Command, RaiseLevel, Refusal, State};
 use crate::id::NodeId;
 use crate::member::{TEST_LEVEL, release};
-use crate::state::apply::ApplyError;
+use crate::state::changes::ApplyError;
 use crate::state::command::entry::{EntryHeader, EntryRef};
 use crate::state::snapshot::SnapshotError;
 

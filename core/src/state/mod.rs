@@ -6,23 +6,33 @@
 //! rows refer to them by slot or fencing token. Fields marked *derived* are not replicated, and are
 //! rebuilt when a snapshot is loaded.
 
+mod access;
 mod apply;
+mod calendars;
+mod changes;
 pub mod command;
 pub mod consistency;
 mod digest;
+mod durable;
+mod entry_profiles;
+mod hooks;
 mod index;
-mod journal_copy;
+mod keys;
 mod level;
+mod notifications;
 pub mod outbox;
+mod outcome;
 mod quota;
 mod read;
 mod restore;
 mod rows;
+mod schedules;
 pub mod snapshot;
 mod tables;
 #[cfg(test)]
 mod tests;
 pub mod view;
+mod workflows;
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -33,23 +43,22 @@ use crate::id::IndexKey;
 use crate::member::FeatureLevels;
 
 pub use crate::grant::NO_ACTOR;
-pub use apply::{
-    Applied, ApplyError, AttemptRange, AuditedChange, ChangedTasks, Changes, DurableRun, Finished,
-    HistoryPosition, ReconcileReport, Reconciler, Refusal, RestoreSource, UncommittedTail,
-};
+pub use calendars::{CalendarUse, CalendarUser};
+pub use changes::{ApplyError, Changes, Finished};
+pub use command::durable::copy::{copy_for_level_3, copy_has_entries, copy_without_keys};
 pub use command::{
     ArchivedTaskRef, Backfill, CalendarStep, Close, Command, Create, Fire, LimitsPatch,
     MissedFires, Open, OriginalRun, Patch, PrincipalRef, RaiseLevel, RequestId, Rerun, RerunKind,
     Reschedule, ResumePoint, SendEvent, SetCalendar, SkippedFires, Start, Update,
 };
+pub use durable::TroubledJournal;
+pub use durable::{CopyError, JournalCopy, RepeatedWork};
+pub use durable::{CopyTarget, Repeat};
 pub use index::keys::{KeyId, KeyWaiters};
 pub use index::queues::{ClassId, QueueId};
 pub use index::ready::{ReadyClass, ReadyRun};
-pub use journal_copy::{CopyError, JournalCopy, RepeatedWork};
-pub use journal_copy::{CopyTarget, Repeat, copy_for_level_3, copy_has_entries, copy_without_keys};
-pub use read::calendars::{CalendarUse, CalendarUser};
+pub use outcome::{Applied, Refusal};
 pub use read::due::{DueBackfill, DueSchedule};
-pub use read::journals::TroubledJournal;
 pub use read::lookup::OpenAttempt;
 pub use read::queues::{QueueView, TypeView, WorkView};
 pub use read::ready::{ReadyCursor, ReadyQueue};
@@ -58,11 +67,15 @@ pub use read::samples::{AttemptEvent, AttemptSample};
 pub use read::troubles::{BusySchedule, FailingSchedule, OneOffRun};
 pub use read::upcoming::{DuePosition, StoredFire};
 pub use restore::RestoreError;
+pub use restore::{
+    AttemptRange, AuditedChange, ChangedTasks, DurableRun, HistoryPosition, ReconcileReport,
+    Reconciler, RestoreSource, UncommittedTail,
+};
 pub use rows::attempt_details::ProgressRef;
 pub use rows::audit_log::{AuditAction, AuditEntry, BulkPart, ScheduleFields};
 pub use rows::claims::Claim;
 pub use rows::dedup::{DedupPosition, FinishedTask};
-pub use rows::journal_changes::{JournalAction, JournalChange};
+pub use rows::durable::changes::{JournalAction, JournalChange};
 pub use rows::meta::DroppedRows;
 pub use rows::settings::{ClusterFault, FaultKind, NotifyWindow, Retention, SettingsRow};
 pub use rows::troubles::{QueueTrouble, TroubleKey, TroubleNotice, TroubleRow};

@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use crate::frame::Progress;
 use crate::id::{RunNumber, Token};
-use crate::spec::calendar::Position;
+use crate::spec::calendars::Position;
 use crate::spec::codec::{put_profile, put_recurrence};
 use crate::spec::{AttemptOutcome, Profile, ReasonCode, Recurrence, TraceContext, UpstreamOutcome};
 use crate::time::Timestamp;
@@ -367,6 +367,16 @@ pub enum RunCause {
     Retry = 4,
     /// A past fire time that a backfill runs.
     Backfill = 5,
+}
+
+impl RunCause {
+    /// Whether a client requested the run: a trigger, a retry or a backfill.
+    pub(super) const fn is_manual(self) -> bool {
+        match self {
+            Self::Submit | Self::Schedule => false,
+            Self::Trigger | Self::Retry | Self::Backfill => true,
+        }
+    }
 }
 
 /// One attempt of a run. The API calls it an *execution*.

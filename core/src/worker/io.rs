@@ -7,8 +7,8 @@ use bytes::Bytes;
 
 use crate::frame::{Assignment, LeaderFrame, Pipe, Progress, WorkerFrame};
 use crate::id::{RunNumber, SessionId, Token};
-use crate::journal::{JournalChanges, Suspension, WriteResult};
 use crate::spec::AttemptOutcome;
+use crate::spec::durable::{JournalChanges, Suspension, WriteResult};
 use crate::time::Instant;
 
 /// Identifies one connection attempt, so that late events from an older connection are ignored. It

@@ -5,7 +5,7 @@
 //! connects the two. The host runs the handlers.
 
 pub mod config;
-pub mod flow;
+pub mod durable;
 pub mod io;
 
 mod attached;

@@ -6,8 +6,8 @@ use bytes::Bytes;
 
 use crate::frame::Progress;
 use crate::id::Token;
-use crate::journal::{JournalChanges, JournalWrite};
 use crate::limits;
+use crate::spec::durable::{JournalChanges, JournalWrite};
 use crate::time::Instant;
 
 /// The latest progress, checkpoint and journal write of one handler.

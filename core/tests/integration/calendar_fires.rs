@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use dtask_core::limits::MOVE_DAYS_MAX;
-use dtask_core::spec::calendar::{
+use dtask_core::spec::calendars::{
     Calendar, CalendarDraft, CalendarFires, CalendarRuleDraft, ClosedWindow, DateDraft, OnClosed,
     StoredCalendar,
 };

@@ -3,7 +3,7 @@
 
 use arbitrary::{Arbitrary as _, Result, Unstructured};
 use dtask_core::grant::{FormerSecret, Session, SessionKind};
-use dtask_core::spec::calendar::{
+use dtask_core::spec::calendars::{
     Calendar, CalendarFires, CalendarRule, ClosedDate, ClosedWindow, Lane, OnClosed, Position,
 };
 use dtask_core::spec::schedule::ParsedRule;

@@ -3,7 +3,7 @@
 
 use arbitrary::{Arbitrary as _, Result, Unstructured};
 use bytes::Bytes;
-use dtask_core::spec::steps::{self, StepTask, WorkflowStep};
+use dtask_core::spec::workflows::steps::{self, StepTask, WorkflowStep};
 use dtask_core::spec::{
     Conditions, Hooks, NotifyEvent, OnFailure, Profile, UpstreamOutcome, UpstreamResult,
     WorkerRequirements,

@@ -4,12 +4,13 @@
 use arbitrary::{Arbitrary as _, Result, Unstructured};
 use bytes::Bytes;
 use dtask_core::id::{RunNumber, Token};
-use dtask_core::journal::{
+use dtask_core::spec::durable::child;
+use dtask_core::spec::durable::{
     Committed, EntryKind, EntryState, Fingerprint, JournalChanges, JournalEntry, JournalError,
     JournalWrite, JournalWritten, Suspension,
 };
-use dtask_core::spec::steps::StepTask;
-use dtask_core::spec::{AttemptOutcome, Profile, child};
+use dtask_core::spec::workflows::steps::StepTask;
+use dtask_core::spec::{AttemptOutcome, Profile};
 use dtask_core::state::{
     Command, CopyTarget, JournalCopy, OriginalRun, Repeat, RerunKind, SendEvent, State,
 };

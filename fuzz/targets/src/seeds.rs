@@ -7,13 +7,13 @@ use dtask_core::grant::{Role, TokenGrant};
 use dtask_core::id::{
     IndexKey, InstanceId, NodeId, RecordRef, RunNumber, Serial, SessionId, Slot, Token,
 };
-use dtask_core::journal::{
-    Committed, EntryKind, EntryState, JournalChanges, JournalEntry, JournalWrite, JournalWritten,
-};
 use dtask_core::limits;
 use dtask_core::log::DataFile;
 use dtask_core::member::{FeatureLevels, LEVEL_1};
 use dtask_core::rng::Rng;
+use dtask_core::spec::durable::{
+    Committed, EntryKind, EntryState, JournalChanges, JournalEntry, JournalWrite, JournalWritten,
+};
 use dtask_core::spec::{
     AttemptOutcome, Backoff, DstFold, DstGap, Misfire, Overlap, Profile, Rate, Recurrence,
     RecurrenceRule, RetryPolicy, ScheduleDetails, StopReason, TaskMetadata,

@@ -2,7 +2,7 @@
 //! are read, because a restore or a retry puts them into a command that every node must decode.
 
 use dtask_core::limits;
-use dtask_core::spec::calendar::{CalendarRule, Lane, Position};
+use dtask_core::spec::calendars::{CalendarRule, Lane, Position};
 use dtask_core::spec::draft::keywords::ON_CLOSED;
 use dtask_core::time::Timestamp;
 use serde::{Deserialize, Serialize};

@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use dtask_core::id::{RunNumber, Token};
-use dtask_core::journal::{EntryKind, Fingerprint, Identity};
+use dtask_core::spec::durable::{EntryKind, Fingerprint, Identity};
 use dtask_core::state::outbox::JournalRow;
 use dtask_core::state::{JournalAction, JournalChange};
 use dtask_core::time::Timestamp;

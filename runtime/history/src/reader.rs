@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use dtask_core::api::{StoredId, TaskFilter};
 use dtask_core::id::{ClusterId, RunNumber, Token};
-use dtask_core::spec::child;
+use dtask_core::spec::durable::child;
 use dtask_core::state::outbox::{self, AttemptRow, JournalRow, RunRow, WaitRow};
 use dtask_core::state::view::{TaskStatus, TaskView};
 use dtask_core::state::{AuditAction, Retention};

@@ -5,8 +5,8 @@ use std::io::Write as _;
 use std::sync::{Mutex, PoisonError};
 
 use dtask_core::frame::Assignment;
-use dtask_core::journal::Fingerprint;
-use dtask_core::worker::flow::Answer;
+use dtask_core::spec::durable::Fingerprint;
+use dtask_core::worker::durable::Answer;
 use tracing::subscriber::NoSubscriber;
 
 use crate::AttemptLog;

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use dtask_core::frame::{Assignment, Pipe, Progress};
 use dtask_core::id::Token;
-use dtask_core::journal::{JournalChanges, WriteResult};
+use dtask_core::spec::durable::{JournalChanges, WriteResult};
 use dtask_core::worker::{HandlerExit, HandlerSignal, Input};
 use tokio::sync::mpsc;
 

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dtask_core::journal::{EntryKind, EntryState, Fingerprint, JournalEntry, child_failure};
-use dtask_core::worker::flow::{Answer, Call, Replay};
+use dtask_core::spec::durable::{EntryKind, EntryState, Fingerprint, JournalEntry, child_failure};
+use dtask_core::worker::durable::{Answer, Call, Replay};
 use dtask_worker::TaskError;
 use serde::Serialize;
 use serde::de::DeserializeOwned;

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use dtask_client::api::{ApiError, json, level};
 use dtask_core::spec::task::defaults;
 use dtask_core::time::Timestamp;
-use dtask_core::worker::flow::ChildCall;
+use dtask_core::worker::durable::ChildCall;
 use dtask_proto::v1;
 use prost::Message as _;
 use serde::de::DeserializeOwned;

@@ -4,7 +4,7 @@
 //! A *day* is a local date, counted from 1970-01-01, and a *second* is a local time of day.
 
 use dtask_core::limits::MOVE_DAYS_MAX;
-use dtask_core::spec::calendar::{Calendar, Calendars, OnClosed};
+use dtask_core::spec::calendars::{Calendar, Calendars, OnClosed};
 use dtask_core::spec::{DstFold, Recurrence, RecurrenceRule};
 use dtask_core::time::Timestamp;
 

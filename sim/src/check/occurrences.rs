@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use dtask_core::limits::FIRES_COUNTED_MAX;
-use dtask_core::spec::calendar::Position;
+use dtask_core::spec::calendars::Position;
 use dtask_core::time::Timestamp;
 
 use super::business_days::MovingRule;

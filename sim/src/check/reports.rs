@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dtask_core::frame::{AttemptReport, WorkerFrame};
 use dtask_core::id::{InstanceId, Token};
-use dtask_core::journal::{JournalWrite, Suspension};
 use dtask_core::member::{LEVEL_2, LEVEL_3, LEVEL_4};
 use dtask_core::spec::AttemptOutcome;
+use dtask_core::spec::durable::{JournalWrite, Suspension};
 use dtask_core::state::{Applied, Close, Command, ProgressRef};
 use xxhash_rust::xxh3::xxh3_64;
 

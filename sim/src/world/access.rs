@@ -7,7 +7,7 @@ use dtask_core::api::{Mutation, Reply, Request};
 use dtask_core::grant::{BulkAction, NO_ACTOR, Principal, Role, Session, SessionKind, TokenGrant};
 use dtask_core::rng::Rng;
 use dtask_core::spec::conditions::{NOTIFY_KIND, NOTIFY_QUEUE};
-use dtask_core::spec::steps;
+use dtask_core::spec::workflows::steps;
 use dtask_core::time::Timestamp;
 use dtask_core::{limits, namespace};
 

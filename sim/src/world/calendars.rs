@@ -4,7 +4,7 @@
 use dtask_core::api::{Mutation, Request};
 use dtask_core::namespace;
 use dtask_core::rng::Rng;
-use dtask_core::spec::calendar::{
+use dtask_core::spec::calendars::{
     Calendar, CalendarRule, ClosedDate, ClosedWindow, FOREVER, OnClosed,
 };
 use dtask_core::spec::{DstFold, DstGap, ExcludedDate, Recurrence, RecurrenceRule};

@@ -14,8 +14,8 @@ use dtask_core::api::{
 use dtask_core::grant::{FormerSecret, Role, Session, SessionKind, TokenGrant};
 use dtask_core::id::{Incarnation, NodeId, RunNumber, Serial, Token};
 use dtask_core::member::NodeInfo;
-use dtask_core::spec::calendar::{Calendar, CalendarRule, ClosedDate, ClosedWindow, OnClosed};
-use dtask_core::spec::steps::{self, StepTask, WorkflowStep};
+use dtask_core::spec::calendars::{Calendar, CalendarRule, ClosedDate, ClosedWindow, OnClosed};
+use dtask_core::spec::workflows::steps::{self, StepTask, WorkflowStep};
 use dtask_core::spec::{
     Backoff, Conditions, Debounce, DstFold, DstGap, ExcludedDate, Hooks, Misfire, NewTask,
     NotifyEvent, NotifyTargets, OnFailure, Overlap, Profile, QuotasUpdate, Rate, Recurrence,

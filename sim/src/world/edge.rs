@@ -6,7 +6,8 @@ use bytes::Bytes;
 use dtask_core::api::{ArchivedTask, Mutation, Rejection, Reply, Request};
 use dtask_core::id::{RunNumber, Ticket};
 use dtask_core::member::LEVEL_4;
-use dtask_core::spec::{ArchivedUpstreams, Profile, UpstreamOutcome, UpstreamResult, steps};
+use dtask_core::spec::workflows::steps;
+use dtask_core::spec::{ArchivedUpstreams, Profile, UpstreamOutcome, UpstreamResult};
 use dtask_core::state::view::TaskView;
 use dtask_core::state::{RerunKind, RunInput};
 

@@ -2,7 +2,8 @@
 
 use dtask_core::api::{Mutation, Request};
 use dtask_core::namespace;
-use dtask_core::spec::{NewTask, Schedule, steps};
+use dtask_core::spec::workflows::steps;
+use dtask_core::spec::{NewTask, Schedule};
 use dtask_core::state::view::TaskView;
 use dtask_core::time::Timestamp;
 

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use dtask_core::api::{BackfillRange, Event, Mutation, Request};
 use dtask_core::id::RunNumber;
 use dtask_core::namespace;
-use dtask_core::spec::steps;
+use dtask_core::spec::workflows::steps;
 use dtask_core::state::RerunKind;
 use dtask_core::time::Timestamp;
 

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use dtask_core::member::LEVEL_3;
 use dtask_core::rng::Rng;
 use dtask_core::spec::conditions::KEEP_FOREVER;
-use dtask_core::spec::steps::{self, StepTask, WorkflowStep};
+use dtask_core::spec::workflows::steps::{self, StepTask, WorkflowStep};
 use dtask_core::spec::{
     Backoff, Conditions, Debounce, Hooks, Misfire, NewTask, NotifyEvent, OnFailure, Overlap,
     Profile, RecurrenceRule, RetryPolicy, Schedule, TaskMetadata, TraceContext, WorkerRequirements,

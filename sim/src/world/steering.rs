@@ -7,7 +7,8 @@ use std::sync::Arc;
 
 use dtask_core::grant::Principal;
 use dtask_core::rng::Rng;
-use dtask_core::spec::{NewTask, Schedule, child};
+use dtask_core::spec::durable::child;
+use dtask_core::spec::{NewTask, Schedule};
 use dtask_core::time::Timestamp;
 
 use super::World;

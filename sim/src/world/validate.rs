@@ -1,10 +1,11 @@
 //! Runs the API's validation on the workload's specs. The state machines rely on that validation,
 //! so a spec that the API refuses would make the checkers report a violation that cannot happen.
 
-use dtask_core::spec::calendar::CalendarRuleDraft;
+use dtask_core::spec::calendars::CalendarRuleDraft;
 use dtask_core::spec::conditions::{KEEP_FOREVER, NO_DEFAULT_NOTIFY, RETAIN_FOREVER};
+use dtask_core::spec::workflows::steps;
 use dtask_core::spec::{
-    ConditionsDraft, Debounce, HooksDraft, NewTask, RecurrenceRule, Schedule, TaskDraft, steps,
+    ConditionsDraft, Debounce, HooksDraft, NewTask, RecurrenceRule, Schedule, TaskDraft,
 };
 
 /// Panics unless the API accepts `task` and each of its steps, and leaves their fields unchanged.

@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use dtask_core::spec::NewTask;
-use dtask_core::spec::calendar::Calendars;
+use dtask_core::spec::calendars::Calendars;
 use dtask_core::state::{LimitsPatch, State};
 use dtask_core::time::Timestamp;
 

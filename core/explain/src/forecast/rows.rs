@@ -8,7 +8,8 @@ use core::time::Duration;
 
 use dtask_core::frame::Assignment;
 use dtask_core::rng::{Rng, mix};
-use dtask_core::spec::{child, steps};
+use dtask_core::spec::durable::child;
+use dtask_core::spec::workflows::steps;
 use dtask_core::time::Timestamp;
 
 use super::{Model, Outcome, Sample, TaskFigures, arrivals};

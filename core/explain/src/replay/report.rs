@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use core::fmt;
 
 use dtask_core::log::RecoverError;
-use dtask_core::spec::calendar;
+use dtask_core::spec::calendars;
 use dtask_core::state::State;
 use dtask_core::time::Timestamp;
 
@@ -83,7 +83,7 @@ pub struct FireDecision {
     pub also_missed: u32,
     pub next: Option<Timestamp>,
     /// The occurrences that are consumed afterwards, if calendars move the fire times.
-    pub position: calendar::Position,
+    pub position: calendars::Position,
     /// The time from which calendars have moved the run.
     pub moved_from: Option<Timestamp>,
 }

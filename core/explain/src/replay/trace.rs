@@ -8,7 +8,7 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use dtask_core::id::{InstanceId, RecordRef};
-use dtask_core::spec::calendar::Move;
+use dtask_core::spec::calendars::Move;
 use dtask_core::state::command::entry::EntryRef;
 use dtask_core::state::{Applied, Command, Patch, Refusal, Start, State, WaitEvent};
 use dtask_core::time::Timestamp;

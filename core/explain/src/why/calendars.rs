@@ -11,7 +11,7 @@ use core::ops::Range;
 
 use dtask_core::limits::MOVE_DAYS_MAX;
 use dtask_core::spec::Recurrence;
-use dtask_core::spec::calendar::{CalendarFire, CalendarFires, Calendars, Move, OnClosed};
+use dtask_core::spec::calendars::{CalendarFire, CalendarFires, Calendars, Move, OnClosed};
 use dtask_core::spec::schedule::ParsedRule;
 use dtask_core::state::AuditAction;
 use dtask_core::state::outbox::AuditRow;

@@ -6,8 +6,8 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use dtask_core::id::RunNumber;
-use dtask_core::journal::EntryKind;
-use dtask_core::spec::child;
+use dtask_core::spec::durable::EntryKind;
+use dtask_core::spec::durable::child;
 use dtask_core::state::JournalAction;
 use dtask_core::state::view::WaitCode;
 use dtask_core::time::Timestamp;

@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use dtask_core::id::{RunNumber, Token};
-use dtask_core::journal::{EntryKind, event_of, is_below};
+use dtask_core::spec::durable::{EntryKind, event_of, is_below};
 use dtask_core::state::JournalAction;
 use dtask_core::state::outbox::{AttemptRow, JournalRow};
 use dtask_core::state::view::{AttemptView, WaitCode};

@@ -6,8 +6,8 @@ use alloc::vec::Vec;
 use core::ops::RangeInclusive;
 
 use dtask_core::id::RunNumber;
-use dtask_core::journal::{EntryKind, is_below};
-use dtask_core::spec::calendar::Calendars;
+use dtask_core::spec::calendars::Calendars;
+use dtask_core::spec::durable::{EntryKind, is_below};
 use dtask_core::state::outbox::{AttemptRow, AuditRow, JournalRow, RunRow, WaitRow};
 use dtask_core::state::view::{RunCause, RunView, TaskView};
 use dtask_core::state::{AuditAction, JournalAction};

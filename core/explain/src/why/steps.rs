@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use core::cmp::Reverse;
 use core::time::Duration;
 
-use dtask_core::spec::steps::parse_id;
+use dtask_core::spec::workflows::steps::parse_id;
 use dtask_core::state::view::WaitCode;
 
 use super::children::Child;

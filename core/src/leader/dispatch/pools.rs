@@ -20,7 +20,8 @@ use super::slots::{SlotTable, Worker};
 use super::waitlist::{Anchor, Awaited, Waitlist};
 use crate::id::RecordRef;
 use crate::leader::workers::sessions::Sessions;
-use crate::spec::{WorkerRequirements, steps};
+use crate::spec::WorkerRequirements;
+use crate::spec::workflows::steps;
 use crate::state::ClassId;
 
 /// Pools without ready runs that are kept. A pool often empties after each run, and ranking its

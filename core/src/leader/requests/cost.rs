@@ -5,8 +5,9 @@ use bytes::Bytes;
 
 use crate::api::Mutation;
 use crate::grant::Principal;
-use crate::spec::upstream::archived_upstreams_bytes;
-use crate::spec::{NewTask, Profile, Recurrence, Schedule, schedule, steps};
+use crate::spec::workflows::steps;
+use crate::spec::workflows::upstream::archived_upstreams_bytes;
+use crate::spec::{NewTask, Profile, Recurrence, Schedule, schedule};
 
 /// The cost of a log command, apart from its content.
 const COMMAND_COST: u64 = 8;

@@ -12,7 +12,7 @@ use crate::id::{RecordRef, Ticket};
 use crate::leader::Leader;
 use crate::leader::origin::Origin;
 use crate::machine::Outbox;
-use crate::spec::calendar::Position;
+use crate::spec::calendars::Position;
 use crate::spec::{NewTask, Recurrence, Schedule};
 use crate::state::view::{BackfillView, TaskStatus};
 use crate::state::{Command, MissedFires, ResumePoint, SkippedFires, Start, State, Update};

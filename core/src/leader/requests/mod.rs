@@ -2,12 +2,10 @@
 
 pub mod admission;
 pub mod backlog;
-pub(super) mod calendars;
 pub mod cost;
 mod edit;
 mod mutations;
 
-pub(super) mod events;
 pub mod intake;
 pub(super) mod replies;
 mod retry;
@@ -15,4 +13,3 @@ mod revive;
 
 #[cfg(test)]
 mod tests;
-mod troubles;

@@ -8,7 +8,6 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::admission::PendingMutation;
 use super::cost::{authorization_cost, recurrence_of};
-use super::events;
 use super::replies::{check_grant_level, require_level};
 use super::retry::{inputs_to_keep, original};
 use crate::api::{ArchivedTask, Mutation, Rejection, Reply};
@@ -17,11 +16,13 @@ use crate::effect::Effect;
 use crate::grant::TokenGrant;
 use crate::id::{RecordRef, Serial};
 use crate::leader::Leader;
+use crate::leader::durable;
 use crate::leader::origin::Origin;
 use crate::machine::Outbox;
 use crate::member::{LEVEL_2, LEVEL_3, LEVEL_4};
-use crate::spec::upstream::put_archived_upstreams;
-use crate::spec::{schedule, steps};
+use crate::spec::schedule;
+use crate::spec::workflows::steps;
+use crate::spec::workflows::upstream::put_archived_upstreams;
 use crate::state::command::codec::put_rerun_kind;
 use crate::state::{
     Applied, ArchivedTaskRef, Backfill, Command, RequestId, Rerun, RerunKind, State,
@@ -478,7 +479,7 @@ fn idempotency_key<'a>(id: &str, mutation: &'a Mutation) -> Option<RequestId<'a>
             });
             (request, *is_resend)
         }
-        Mutation::SendEvent(event) => return events::idempotency_key(event),
+        Mutation::SendEvent(event) => return durable::idempotency_key(event),
         // These mutations have no key, because repeating them is harmless.
         Mutation::Delete { .. }
         | Mutation::Claim { .. }

@@ -5,7 +5,7 @@ use crate::api::Rejection;
 use crate::id::RecordRef;
 use crate::leader::Leader;
 use crate::member::{LEVEL_2, LEVEL_3};
-use crate::spec::calendar::{CalendarFires, Position};
+use crate::spec::calendars::{CalendarFires, Position};
 use crate::state::State;
 use crate::state::view::{RunCause, TaskStatus, TaskView};
 use crate::time::Timestamp;

@@ -12,7 +12,6 @@ mod readers;
 mod registry;
 mod reports;
 pub mod sessions;
-mod writes;
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -24,6 +23,8 @@ use crate::api::{Rejection, Reply};
 use crate::effect::{Effect, LogEvent};
 use crate::frame::{AttemptReport, LeaderFrame, WorkerFrame};
 use crate::id::{InstanceId, SessionId, Token};
+use crate::leader::durable::Writes;
+use crate::leader::origin::ProposedWrite;
 use crate::limits;
 use crate::machine::Outbox;
 use crate::seeded_bugs::Bug;
@@ -36,8 +37,6 @@ use leases::{Lease, Leases};
 use registry::InstanceRegistry;
 use reports::Reports;
 use sessions::Sessions;
-pub use writes::ProposedWrite;
-use writes::Writes;
 
 /// The leader's side of the worker protocol. It keeps sessions, leases and unsent attempts
 /// consistent with each other and with the open attempts in the replicated state.
@@ -100,6 +99,10 @@ impl Workers {
         self.writes.plan(at, state, drafts);
         self.reports.plan(at, state, &self.leases, drafts);
         self.registry.plan(now, at, state, &self.sessions, drafts);
+    }
+
+    pub(super) fn on_written(&mut self, write: &ProposedWrite, answer: Applied, state: &State) {
+        self.writes.on_written(write, answer, &self.sessions, &mut self.leases, state);
     }
 
     /// Has the next plan register `instance`, if it is still connected then.
@@ -191,7 +194,7 @@ impl Workers {
                 None
             }
             WorkerFrame::Writes(writes) => {
-                self.on_writes(id, writes, state);
+                self.writes.on_writes(id, writes, &self.sessions, &self.leases, state);
                 None
             }
             WorkerFrame::Output { token, offset, data, end: _, attached } => {

@@ -8,11 +8,11 @@ use bytes::Bytes;
 use super::leases::Leases;
 use crate::frame::AttemptReport;
 use crate::id::{SessionId, Token};
-use crate::journal::Suspension;
 use crate::leader::draft::Drafts;
 use crate::leader::origin::Origin;
 use crate::member::{LEVEL_2, LEVEL_3, LEVEL_4};
 use crate::spec::AttemptOutcome;
+use crate::spec::durable::Suspension;
 use crate::state::{Close, Command, State};
 use crate::time::Timestamp;
 

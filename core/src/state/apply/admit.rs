@@ -7,18 +7,17 @@ use crate::id::{InstanceId, Slot, Token};
 use crate::seeded_bugs::Bug;
 use crate::spec::Overlap;
 use crate::state::State;
-use crate::state::apply::Changes;
+use crate::state::changes::Changes;
 use crate::state::index::keys::KeyedRun;
 use crate::state::rows::meta::FIRST_SEQUENCE;
 use crate::state::rows::record::{Hold, Phase, Record, RunHead, flag};
 use crate::state::rows::schedules::RunSeries;
 use crate::state::tables::Records;
-use crate::state::view::RunCause;
 
 impl State {
     /// Moves a touched, unlinked run to its ready queue, unless something holds it. If the worker
     /// `open` accepts attempts and the queue has capacity, starts an attempt on it instead (P2.2).
-    pub(super) fn admit(
+    pub(in crate::state) fn admit(
         &mut self,
         slot: Slot,
         open: Option<InstanceId>,
@@ -126,7 +125,7 @@ impl Records {
     /// Whether the task's pause applies to this run. It does not apply to manual runs, because
     /// operators pause a schedule in order to test it manually.
     fn is_held_by_pause(&self, head: &RunHead<'_>) -> bool {
-        !is_manual_cause(head.cause) && self.is_paused(head.parent.slot)
+        !head.cause.is_manual() && self.is_paused(head.parent.slot)
     }
 
     fn is_paused(&self, task: Slot) -> bool {
@@ -165,7 +164,7 @@ impl Records {
     }
 
     /// The unfinished runs of a task that are subject to its overlap policy, oldest first.
-    pub(super) fn exclusive_runs<'a>(
+    pub(in crate::state) fn exclusive_runs<'a>(
         &'a self,
         schedule: &'a RunSeries,
     ) -> impl DoubleEndedIterator<Item = (Slot, &'a Record)> {
@@ -182,13 +181,5 @@ impl Records {
 impl RunSeries {
     pub(in crate::state) fn allows_overlap(&self) -> bool {
         self.recurrence.as_ref().is_none_or(|it| it.overlap == Overlap::Allow)
-    }
-}
-
-/// Whether a client requested the run: a trigger, a retry or a backfill.
-pub(super) const fn is_manual_cause(cause: RunCause) -> bool {
-    match cause {
-        RunCause::Submit | RunCause::Schedule => false,
-        RunCause::Trigger | RunCause::Retry | RunCause::Backfill => true,
     }
 }

@@ -7,7 +7,7 @@ use crate::state::rows::appended::AppendedRow;
 use crate::state::{Applied, AuditAction, AuditEntry, NO_ACTOR, State, WaitEntry, WaitEvent};
 
 impl State {
-    pub(super) fn append_row(&mut self, entry: AppendedRow) {
+    pub(in crate::state) fn append_row(&mut self, entry: AppendedRow) {
         let number = self.outbox.push(ChangeRef::Appended);
         self.appended.insert(number, entry);
     }
@@ -24,7 +24,12 @@ impl State {
     }
 
     /// Audits what the cluster did to a task by itself.
-    pub(super) fn audit_automatic(&mut self, slot: Slot, action: AuditAction, note: &str) {
+    pub(in crate::state) fn audit_automatic(
+        &mut self,
+        slot: Slot,
+        action: AuditAction,
+        note: &str,
+    ) {
         let Some(task) = self.records.require(slot).filter(|_| self.meta.level >= LEVEL_2) else {
             return;
         };

@@ -1,20 +1,19 @@
 //! Starts and finishes attempts, and decides whether a run is retried (P7.6, P7.7, P7.8).
 
 use alloc::boxed::Box;
-use alloc::format;
 
 use bytes::Bytes;
 
-use super::conditions::alarms::deadline;
+use super::alarms::deadline;
 use crate::id::{InstanceId, RecordRef, Slot, Token};
 use crate::invariant::Assume;
-use crate::journal::Suspension;
 use crate::limits;
 use crate::member::LEVEL_2;
 use crate::rng::mix;
 use crate::seeded_bugs::Bug;
+use crate::spec::durable::Suspension;
 use crate::spec::{AttemptOutcome, Backoff, Profile, RetryPolicy};
-use crate::state::apply::Changes;
+use crate::state::changes::Changes;
 use crate::state::outbox::ChangeRef;
 use crate::state::rows::attempt_details::{AttemptDetails, ProgressRef};
 use crate::state::rows::attempts::{Attempt, AttemptEnd};
@@ -59,7 +58,7 @@ impl State {
     }
 
     /// Checks that a run is queued and may start, and returns its slot.
-    pub(super) fn check_start(&self, target: RecordRef) -> Result<Slot, Refusal> {
+    pub(in crate::state) fn check_start(&self, target: RecordRef) -> Result<Slot, Refusal> {
         let (slot, phase, _) = self.locate(target)?;
         match phase {
             Phase::Ready { .. } => {}
@@ -106,7 +105,7 @@ impl State {
         Ok(Applied::Done)
     }
 
-    pub(super) fn close(
+    pub(in crate::state) fn close(
         &mut self,
         close: &Close<'_>,
         changes: &mut Changes,
@@ -122,7 +121,7 @@ impl State {
         self.close_open(open.ok_or(Refusal::StaleToken)?.slot, close, changes)
     }
 
-    pub(super) fn close_open(
+    pub(in crate::state) fn close_open(
         &mut self,
         slot: Slot,
         close: &Close<'_>,
@@ -200,7 +199,7 @@ impl State {
     }
 
     /// Stops counting an open attempt against its queue and its key, and returns its worker.
-    pub(super) fn release_capacity(&mut self, token: u64) -> Option<InstanceId> {
+    pub(in crate::state) fn release_capacity(&mut self, token: u64) -> Option<InstanceId> {
         let &Attempt { slot, instance, .. } = self.attempts.open(token)?;
         if let Some(class) = self.records.class_at(slot)
             && instance != InstanceId::SCHEDULER
@@ -408,15 +407,5 @@ fn bounded<'a>(close: &'a Close<'a>) -> BoundedClose<'a> {
         error_class: if close.outcome == AttemptOutcome::Failed { close.error_class } else { "" },
         output: close.output,
         tail,
-    }
-}
-
-/// The reason of a skipped run. The wording is frozen, like everything in [`stored_text`].
-pub(super) fn skip_reason(why: &str, also_missed: u32) -> Box<str> {
-    let why = &why[..why.floor_char_boundary(limits::ERROR_BYTES_MAX)];
-    match also_missed {
-        0 => why.into(),
-        1 => format!("{why}; 1 further fire time was missed").into(),
-        more => format!("{why}; {more} further fire times were missed").into(),
     }
 }

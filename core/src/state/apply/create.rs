@@ -4,15 +4,15 @@ use alloc::vec::Vec;
 
 use xxhash_rust::xxh3::{xxh3_64_with_seed, xxh3_128_with_seed};
 
-use super::EntryProfiles;
 use crate::cursor::Put;
 use crate::id::{InstanceId, RecordRef, Slot, Token};
 use crate::limits;
 use crate::seeded_bugs::Bug;
 use crate::spec::Recurrence;
 use crate::spec::codec::{put_profile, put_recurrence};
-use crate::spec::steps::StepTask;
-use crate::state::apply::Changes;
+use crate::spec::workflows::steps::StepTask;
+use crate::state::changes::Changes;
+use crate::state::entry_profiles::EntryProfiles;
 use crate::state::index::table::id_hash;
 use crate::state::rows::record::{PackedBody, Record, flag};
 use crate::state::rows::schedules::RunSeries;
@@ -87,7 +87,7 @@ impl State {
 
     /// Creates a workflow step or a notification, under an id that no client can submit. It results
     /// from accepted work, so the limit on live tasks does not apply.
-    pub(super) fn spawn_task(
+    pub(in crate::state) fn spawn_task(
         &mut self,
         names: (&str, &str),
         work: &StepTask,
@@ -98,7 +98,7 @@ impl State {
     }
 
     /// Like [`Self::spawn_task`], but even beyond the limit on records.
-    pub(super) fn spawn_unlimited(
+    pub(in crate::state) fn spawn_unlimited(
         &mut self,
         (id, name): (&str, &str),
         work: &StepTask,
@@ -133,7 +133,7 @@ impl State {
     }
 
     /// Upholds P12.10: a full namespace accepts no new work, and other namespaces are unaffected.
-    pub(super) fn check_quota(&self, profile: u32) -> Result<(), Refusal> {
+    pub(in crate::state) fn check_quota(&self, profile: u32) -> Result<(), Refusal> {
         if self.records.all_conditions().journals_cost() >= limits::JOURNALS_BYTES_MAX
             && self.records.profile(profile).is_some_and(|it| it.profile.conditions().needs.durable)
         {
@@ -142,12 +142,12 @@ impl State {
         if self.is_at_quota(profile) { Err(Refusal::NamespaceFull) } else { Ok(()) }
     }
 
-    pub(super) fn check_quota_of(&self, task: Slot) -> Result<(), Refusal> {
+    pub(in crate::state) fn check_quota_of(&self, task: Slot) -> Result<(), Refusal> {
         self.records.require(task).map_or(Ok(()), |task| self.check_quota(task.profile))
     }
 
     /// Checks that an id and a name fit in a record.
-    pub(super) const fn check_names(id: &str, name: &str) -> Result<(), Refusal> {
+    pub(in crate::state) const fn check_names(id: &str, name: &str) -> Result<(), Refusal> {
         let fits = !id.is_empty() && id.len() <= NAME_BYTES_MAX && name.len() <= NAME_BYTES_MAX;
         if fits { Ok(()) } else { Err(Refusal::Malformed) }
     }
@@ -252,7 +252,7 @@ impl State {
     }
 
     /// Stores a record under the next serial and marks it as touched.
-    pub(super) fn insert_record(&mut self, mut record: Record) -> Result<Slot, Refusal> {
+    pub(in crate::state) fn insert_record(&mut self, mut record: Record) -> Result<Slot, Refusal> {
         record.serial = self.meta.next_serial;
         let slot = self.insert_with_serial(record)?;
         self.meta.next_serial += 1;
@@ -260,7 +260,7 @@ impl State {
     }
 
     /// Stores a record under its existing serial and marks it as touched.
-    pub(super) fn insert_with_serial(&mut self, record: Record) -> Result<Slot, Refusal> {
+    pub(in crate::state) fn insert_with_serial(&mut self, record: Record) -> Result<Slot, Refusal> {
         let slot = self.records.vacant_slot().ok_or(Refusal::Full)?;
         self.edit(slot).insert(record);
         Ok(slot)
@@ -284,7 +284,7 @@ impl State {
         first.unwrap_or_else(|| self.spec_hash(slot, record))
     }
 
-    pub(super) fn spec_hash_of(
+    pub(in crate::state) fn spec_hash_of(
         &self,
         (id, name, payload): (&str, &str, &[u8]),
         priority: u8,

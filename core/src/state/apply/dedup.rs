@@ -11,7 +11,7 @@ use crate::{limits, namespace};
 
 impl State {
     /// The partition for a new entry of this task id, or of this idempotency key of a submit.
-    pub(super) fn partition_of(&self, id: &str) -> PartitionId {
+    pub(in crate::state) fn partition_of(&self, id: &str) -> PartitionId {
         self.unless_shared(PartitionId::of_tasks, id)
     }
 
@@ -39,7 +39,7 @@ impl State {
     }
 
     /// Evicts a limited number of dedup entries that exceed the table's size or window.
-    pub(super) fn evict_dedup_entries(&mut self) {
+    pub(in crate::state) fn evict_dedup_entries(&mut self) {
         let (capacity, at) = (self.dedup_capacity(), self.meta.at);
         // Consecutive evictions from one partition update its mark once.
         let mut run: Option<(PartitionId, EvictionMark)> = None;

@@ -4,15 +4,15 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-use super::EntryProfiles;
 use super::rerun::check_not_step;
 use crate::id::Slot;
 use crate::limits;
 use crate::member::{LEVEL_2, LEVEL_4};
 use crate::seeded_bugs::Bug;
-use crate::spec::calendar::Position;
+use crate::spec::calendars::Position;
 use crate::spec::{ReasonCode, Recurrence};
-use crate::state::apply::Changes;
+use crate::state::changes::Changes;
+use crate::state::entry_profiles::EntryProfiles;
 use crate::state::rows::extras::TaskExtras;
 use crate::state::rows::record::{PackedBody, Phase, Record, flag};
 use crate::state::tables::Records;

@@ -10,7 +10,7 @@ impl State {
     /// Removes up to `ROWS_PER_COMMAND_MAX` changes from the outbox (P1.5). If more remain up to
     /// `through`, [`State::stored`] shows the progress and the leader proposes the command again.
     /// `newest` is the newest change number before this entry. History cannot have a later one.
-    pub(super) fn history_stored(
+    pub(in crate::state) fn history_stored(
         &mut self,
         epoch: u64,
         through: u64,

@@ -9,13 +9,14 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::{Changes, EntryProfiles};
 use crate::cursor::{Cursor, DecodeError, Put};
 use crate::id::Slot;
 use crate::member::LEVEL_1;
 use crate::spec::{AttemptOutcome, ReasonCode};
+use crate::state::changes::Changes;
 use crate::state::command::codec::read_command;
 use crate::state::command::entry::{EntryHeader, EntryRef};
+use crate::state::entry_profiles::EntryProfiles;
 use crate::state::index::table::id_hash;
 use crate::state::rows::extras::TaskExtras;
 use crate::state::rows::meta::DroppedRows;
@@ -59,7 +60,7 @@ impl State {
                 changes.answers.push(answer);
             }
             self.ignores_quotas = false;
-            self.release_table(table);
+            table.release(self);
         }
         for slot in self.records.touched().to_vec() {
             if self.records.get(slot).is_some_and(|record| record.has(flag::TOUCHED)) {

@@ -8,7 +8,7 @@ use crate::invariant::Assume;
 use crate::member::{LEVEL_2, LEVEL_4};
 use crate::seeded_bugs::Bug;
 use crate::state::State;
-use crate::state::apply::{Changes, Finished};
+use crate::state::changes::{Changes, Finished};
 use crate::state::index::table::id_hash;
 use crate::state::outbox::ChangeRef;
 use crate::state::rows::attempts::Attempt;
@@ -22,7 +22,7 @@ const LATE_MICROS: i64 = 1_000_000;
 
 impl State {
     /// Touches a run and its parent task, whose history row shows its latest run.
-    pub(super) fn touch_run(&mut self, slot: Slot) {
+    pub(in crate::state) fn touch_run(&mut self, slot: Slot) {
         self.edit(slot).touch();
         if let Some(parent) = self.records.parent_of(slot) {
             self.edit(parent.slot).touch();
@@ -30,7 +30,7 @@ impl State {
     }
 
     /// Takes a run out of its ready queue and starts its next attempt.
-    pub(super) fn start_queued(
+    pub(in crate::state) fn start_queued(
         &mut self,
         slot: Slot,
         instance: InstanceId,
@@ -46,7 +46,7 @@ impl State {
 
     /// Starts the next attempt of a touched, unlinked run that has been ready since `ready_at`.
     /// Upholds S11: fencing tokens are issued here, from a counter that only increases (P7.1).
-    pub(super) fn start_attempt(
+    pub(in crate::state) fn start_attempt(
         &mut self,
         slot: Slot,
         mut ready_at: Option<Timestamp>,
@@ -101,7 +101,12 @@ impl State {
     }
 
     /// Finishes a touched, unlinked run or schedule, unless it must wait for children or compensate.
-    pub(super) fn finish(&mut self, slot: Slot, status: TaskStatus, changes: &mut Changes) {
+    pub(in crate::state) fn finish(
+        &mut self,
+        slot: Slot,
+        status: TaskStatus,
+        changes: &mut Changes,
+    ) {
         if !self.begin_ending(slot, status) {
             self.finish_now(slot, status, changes);
         } else if self.meta.level >= LEVEL_4
@@ -113,7 +118,12 @@ impl State {
     }
 
     /// Permanently finishes a touched, unlinked run or schedule (S13).
-    pub(super) fn finish_now(&mut self, slot: Slot, status: TaskStatus, changes: &mut Changes) {
+    pub(in crate::state) fn finish_now(
+        &mut self,
+        slot: Slot,
+        status: TaskStatus,
+        changes: &mut Changes,
+    ) {
         let finished = self.edit(slot).record(|record| {
             record.phase = Phase::Done(status);
             (record.reference(slot), record.has(flag::RUN))
@@ -189,7 +199,7 @@ impl State {
     }
 
     /// Finishes a touched schedule that has no next fire time, backfill or unfinished run.
-    pub(super) fn finish_schedule_if_done(&mut self, slot: Slot, changes: &mut Changes) {
+    pub(in crate::state) fn finish_schedule_if_done(&mut self, slot: Slot, changes: &mut Changes) {
         let Some(record) = self.records.require(slot) else { return };
         let Some(schedule) = self.records.series(slot) else { return };
         let goes_on = schedule.next_run_at.is_some() || schedule.backfill.is_some();
@@ -207,7 +217,7 @@ impl State {
 
     /// Frees a finished record once history has stored all its changes, up to number `through`
     /// (P9.1): its own row, its attempts, and its runs if it has any.
-    pub(super) fn free_if_stored(&mut self, slot: Slot, serial: u64, through: u64) {
+    pub(in crate::state) fn free_if_stored(&mut self, slot: Slot, serial: u64, through: u64) {
         let Some(record) = self.records.get(slot).filter(|record| record.serial == serial) else {
             return;
         };

@@ -5,41 +5,29 @@
 //! case that no command can cause is reported through [`crate::invariant`].
 
 mod admit;
+mod alarms;
 mod appended;
 mod attempt;
-mod changes;
-mod conditions;
 mod create;
 mod dedup;
 mod edit;
-mod flow_control;
 mod history;
 mod legacy;
 mod lifecycle;
-mod outcome;
-mod participants;
-mod reconcile;
+mod pause;
+mod queue_limits;
+mod registry;
 mod requests;
 mod rerun;
-mod revive;
-mod schedules;
 mod settings;
 mod stop;
 
-pub use changes::{ApplyError, Changes, Finished};
-pub use outcome::{Applied, Refusal};
-pub use reconcile::{
-    AttemptRange, AuditedChange, ChangedTasks, DurableRun, HistoryPosition, ReconcileReport,
-    Reconciler, RestoreSource, UncommittedTail,
-};
-
-use alloc::vec::Vec;
-
-use super::{Command, NO_ACTOR, State};
+use super::{Applied, ApplyError, Changes, Command, NO_ACTOR, Refusal, State};
 use crate::id::Slot;
 use crate::limits;
 use crate::member::LEVEL_2;
 use crate::state::command::entry::EntryRef;
+use crate::state::entry_profiles::EntryProfiles;
 use crate::state::rows::record::Phase;
 
 impl State {
@@ -109,7 +97,7 @@ impl State {
                 self.promote_touched_keys();
                 changes.answers.push(answer);
             }
-            self.release_table(table);
+            table.release(self);
         }
         self.run_alarms(changes);
         self.rehearse();
@@ -117,7 +105,7 @@ impl State {
         Ok(())
     }
 
-    fn apply_command(
+    pub(in crate::state) fn apply_command(
         &mut self,
         command: &Command<'_>,
         table: &mut EntryProfiles<'_>,
@@ -195,14 +183,11 @@ impl State {
         }
     }
 
-    fn release_table(&mut self, table: EntryProfiles<'_>) {
-        for number in table.interned.into_iter().flatten() {
-            self.release_profile(number);
-        }
-    }
-
     /// The slot, phase and flags of a command's target, if the slot still holds that incarnation.
-    fn locate(&self, target: crate::id::RecordRef) -> Result<(Slot, Phase, u8), Refusal> {
+    pub(in crate::state) fn locate(
+        &self,
+        target: crate::id::RecordRef,
+    ) -> Result<(Slot, Phase, u8), Refusal> {
         let slot = target.slot;
         match self.records.get(slot) {
             Some(record) if record.serial == target.serial.0 => {
@@ -210,30 +195,5 @@ impl State {
             }
             Some(_) | None => Err(Refusal::NotFound),
         }
-    }
-}
-
-/// The profile table of the entry that is being applied. Profiles are interned on first use and
-/// released at the end of the entry, so no profile number outlives it (P5.2).
-pub(super) struct EntryProfiles<'a> {
-    bytes: &'a [&'a [u8]],
-    interned: Vec<Option<u32>>,
-}
-
-impl<'a> EntryProfiles<'a> {
-    fn new(bytes: &'a [&'a [u8]]) -> Self {
-        Self { bytes, interned: alloc::vec![None; bytes.len()] }
-    }
-
-    /// Maps the entry's profile `number` to the state's.
-    fn resolve(&mut self, state: &mut State, number: u16) -> Result<u32, Refusal> {
-        let position = self.interned.get_mut(usize::from(number)).ok_or(Refusal::Malformed)?;
-        if let Some(held) = *position {
-            return Ok(held);
-        }
-        let bytes = self.bytes.get(usize::from(number)).ok_or(Refusal::Malformed)?;
-        let held = state.retain_profile(bytes).map_err(|_| Refusal::Malformed)?;
-        *position = Some(held);
-        Ok(held)
     }
 }

@@ -6,7 +6,7 @@ use alloc::boxed::Box;
 use crate::id::RecordRef;
 use crate::limits;
 use crate::seeded_bugs::Bug;
-use crate::state::apply::Changes;
+use crate::state::changes::Changes;
 use crate::state::index::table::id_hash;
 use crate::state::rows::dedup::{DedupEntry, PartitionId};
 use crate::state::view::TaskStatus;
@@ -59,7 +59,7 @@ impl State {
     }
 
     /// Records the request id of a cancel, rerun or backfill.
-    pub(super) fn remember_request(&mut self, key: Option<RequestId<'_>>) {
+    pub(in crate::state) fn remember_request(&mut self, key: Option<RequestId<'_>>) {
         if let Some(key) = key {
             let hash = self.request_hash(key.request);
             self.remember_in(self.partition_of_operation(key.request), hash, key.content);

@@ -1,19 +1,21 @@
 //! Reruns of finished tasks, including archived tasks, which only the history database has (P8.5).
 //! A finished run never changes (S13): the task is reactivated, and the new run gets a new record.
 
-use super::EntryProfiles;
-use super::schedules::recurring::NewRun;
 use crate::id::{RecordRef, RunNumber, Slot};
 use crate::invariant::Assume;
 use crate::limits;
 use crate::member::{LEVEL_2, LEVEL_3, LEVEL_4};
-use crate::spec::{child, steps};
-use crate::state::apply::Changes;
+use crate::spec::durable::child;
+use crate::spec::workflows::steps;
+use crate::state::changes::Changes;
+use crate::state::command::durable::copy;
+use crate::state::entry_profiles::EntryProfiles;
 use crate::state::index::table::id_hash;
 use crate::state::rows::record::{PackedBody, Phase, Record, flag};
 use crate::state::rows::schedules::RunSeries;
+use crate::state::schedules::NewRun;
 use crate::state::view::{RunCause, RunView, TaskStatus};
-use crate::state::{Applied, ArchivedTaskRef, Refusal, Rerun, RerunKind, State, journal_copy};
+use crate::state::{Applied, ArchivedTaskRef, Refusal, Rerun, RerunKind, State};
 
 impl State {
     /// Applies a trigger or a manual retry. A repeated request id changes nothing (P8.3).
@@ -69,7 +71,7 @@ impl State {
 
     /// Loads an archived task into memory in its finished state, unless it is already there. Loads
     /// nothing if `rerun` would be refused.
-    pub(super) fn load_archived(
+    pub(in crate::state) fn load_archived(
         &mut self,
         archived: &ArchivedTaskRef<'_>,
         rerun: Option<&Rerun<'_>>,
@@ -129,7 +131,7 @@ impl State {
         self.check_original(rerun, retry_of, archived.revision)
     }
 
-    pub(super) fn check_live_task_limit(&self) -> Result<(), Refusal> {
+    pub(in crate::state) fn check_live_task_limit(&self) -> Result<(), Refusal> {
         if self.is_at_task_limit() { Err(Refusal::Full) } else { Ok(()) }
     }
 
@@ -180,7 +182,7 @@ impl State {
     }
 
     /// Creates a new run of a finished task and reactivates the task.
-    pub(super) fn rerun_finished(
+    pub(in crate::state) fn rerun_finished(
         &mut self,
         slot: Slot,
         rerun: &Rerun<'_>,
@@ -202,7 +204,7 @@ impl State {
 
     /// Lets a finished or cancelled task with child runs get runs again. Runs that are still stopping
     /// have their own flag, and stay cancelled.
-    pub(super) fn reactivate(&mut self, slot: Slot) -> RecordRef {
+    pub(in crate::state) fn reactivate(&mut self, slot: Slot) -> RecordRef {
         let at = self.meta.at;
         self.edit(slot).record(|record| {
             record.phase = Phase::Scheduled;
@@ -213,7 +215,11 @@ impl State {
     }
 
     /// Checks a run's own payload against the size limit and the task's limit on retained payloads.
-    pub(super) fn check_own_payload(&self, slot: Slot, own: Option<&[u8]>) -> Result<(), Refusal> {
+    pub(in crate::state) fn check_own_payload(
+        &self,
+        slot: Slot,
+        own: Option<&[u8]>,
+    ) -> Result<(), Refusal> {
         check_payload(own)?;
         let kept = self.records.extras(slot).map_or(0, |extras| extras.bytes());
         let own = own.map_or(0, |own| own.len() as u64);
@@ -224,7 +230,7 @@ impl State {
     }
 
     /// The finished run that a retry repeats, or `None` for a trigger.
-    pub(super) fn retried_run(
+    pub(in crate::state) fn retried_run(
         &self,
         slot: Slot,
         rerun: &Rerun<'_>,
@@ -247,7 +253,7 @@ impl State {
         revision: u32,
     ) -> Result<(), Refusal> {
         if !rerun.journal().is_empty() {
-            journal_copy::read(rerun.journal()).or(Err(Refusal::Malformed))?;
+            copy::read(rerun.journal()).or(Err(Refusal::Malformed))?;
         }
         let same_run = rerun.original.map(|original| original.run) == retry_of;
         // An edit can move the first run of a one-off task.

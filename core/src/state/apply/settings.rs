@@ -39,7 +39,7 @@ impl State {
     }
 
     /// How long history keeps a task with these conditions, or `None` for forever.
-    pub(super) fn retain_ms_of(&self, conditions: &Conditions) -> Option<u64> {
+    pub(in crate::state) fn retain_ms_of(&self, conditions: &Conditions) -> Option<u64> {
         let default = || self.settings().map(|row| row.values.retain_ms);
         conditions.retain_ms.or_else(default).filter(|ms| *ms != KEEP_FOREVER)
     }

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use crate::id::{InstanceId, RecordRef, Serial, Slot, Token};
 use crate::invariant::Assume;
 use crate::spec::StopReason;
-use crate::state::apply::Changes;
+use crate::state::changes::Changes;
 use crate::state::index::table::id_hash;
 use crate::state::outbox::ChangeRef;
 use crate::state::rows::record::{Phase, flag};
@@ -13,7 +13,7 @@ use crate::state::view::TaskStatus;
 use crate::state::{Applied, Refusal, State};
 
 impl State {
-    pub(super) fn cancel(
+    pub(in crate::state) fn cancel(
         &mut self,
         target: RecordRef,
         changes: &mut Changes,
@@ -45,7 +45,7 @@ impl State {
         Ok(Applied::Stopping { target, token })
     }
 
-    pub(super) fn delete(
+    pub(in crate::state) fn delete(
         &mut self,
         target: RecordRef,
         cancel: bool,
@@ -105,7 +105,7 @@ impl State {
 
     /// Stops an unfinished run or schedule. A run without an open attempt finishes immediately. A
     /// running attempt is asked to stop, and keeps its worker slot until it closes.
-    pub(super) fn stop(
+    pub(in crate::state) fn stop(
         &mut self,
         slot: Slot,
         target: RecordRef,

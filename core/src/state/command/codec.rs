@@ -3,13 +3,13 @@
 use alloc::vec::Vec;
 
 pub use super::decode::read_command;
-use super::journal::{put_suspension, put_write};
+use super::durable::{put_suspension, put_write};
 use super::limits::put_limits;
 use crate::cursor::Put;
 use crate::id::{InstanceId, RecordRef};
 use crate::spec::codec::put_recurrence;
 use crate::spec::error_class;
-use crate::spec::upstream::put_archived_upstreams;
+use crate::spec::workflows::upstream::put_archived_upstreams;
 use crate::state::rows::codec::{put_backfill, put_lease, put_run};
 use crate::state::rows::grants::{put_bulk, put_grant};
 use crate::state::rows::tags::{archived, command, fire, priority, rerun, start};

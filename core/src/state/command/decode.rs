@@ -2,7 +2,7 @@
 
 use alloc::boxed::Box;
 
-use super::journal::{SendEvent, read_suspension, read_write};
+use super::durable::{SendEvent, read_suspension, read_write};
 use super::limits::read_limits;
 use crate::cursor::{Cursor, DecodeError};
 use crate::id::{InstanceId, NodeId, RecordRef, RunNumber, Serial, Slot, Token};
@@ -10,10 +10,10 @@ use crate::limits;
 use crate::member::FeatureLevels;
 use crate::spec::SettingsUpdate;
 use crate::spec::TraceContext;
-use crate::spec::calendar::Position;
+use crate::spec::calendars::Position;
 use crate::spec::codec::{read_outcome, read_recurrence};
 use crate::spec::error_class;
-use crate::spec::upstream::read_archived_upstreams;
+use crate::spec::workflows::upstream::read_archived_upstreams;
 use crate::state::ProgressRef;
 use crate::state::rows::codec::{read_backfill, read_lease, read_run, read_status};
 use crate::state::rows::grants::{read_bulk, read_grant, read_hash};

@@ -4,7 +4,7 @@ use alloc::boxed::Box;
 
 use super::CalendarStep;
 use crate::id::{InstanceId, RecordRef};
-use crate::spec::calendar::Position;
+use crate::spec::calendars::Position;
 use crate::time::Timestamp;
 
 /// Creates the run for a due fire time, or records the fire time as skipped.

@@ -2,12 +2,12 @@
 
 use super::{ArchivedTaskRef, Command, Create, Rerun, Start};
 use crate::cursor::Cursor;
-use crate::journal::JournalEntry;
 use crate::member::{LEVEL_1, LEVEL_2, LEVEL_3, LEVEL_4};
-use crate::spec::calendar::Position;
-use crate::spec::upstream::read_archived_upstreams;
+use crate::spec::calendars::Position;
+use crate::spec::durable::JournalEntry;
+use crate::spec::workflows::upstream::read_archived_upstreams;
 use crate::spec::{ArchivedUpstreams, Recurrence};
-use crate::state::journal_copy;
+use crate::state::command::durable::copy;
 
 impl Command<'_> {
     /// The lowest feature level at which every node can decode this command.
@@ -79,7 +79,7 @@ impl Command<'_> {
             Self::Trigger { rerun, .. } | Self::Rerun { rerun, .. } => {
                 read_archived_upstreams(&mut Cursor::new(rerun.archived_upstreams))
                     .is_ok_and(|all| in_any(&all))
-                    || journal_copy::needs_level_4(rerun.journal())
+                    || copy::needs_level_4(rerun.journal())
             }
             Self::Close(close) => !close.error_class.is_empty(),
             Self::Write(write) => write.changes.entries.iter().any(JournalEntry::needs_level_4),

@@ -3,12 +3,12 @@
 //!
 //! `codec` encodes one command, and `entry` encodes the log entry that contains several.
 
-mod calendar;
+mod calendars;
 pub mod codec;
 mod decode;
+pub(super) mod durable;
 pub mod entry;
 mod fire;
-mod journal;
 mod level;
 pub mod limits;
 mod rerun;
@@ -20,10 +20,10 @@ use alloc::vec::Vec;
 
 use crate::grant::TokenGrant;
 use crate::id::{InstanceId, NodeId, RecordRef, Serial, Slot, Token};
-use crate::journal::{JournalWrite, Suspension};
 use crate::member::FeatureLevels;
 use crate::spec::ArchivedUpstreams;
-use crate::spec::calendar::Position;
+use crate::spec::calendars::Position;
+use crate::spec::durable::{JournalWrite, Suspension};
 use crate::spec::{AttemptOutcome, Recurrence, SettingsUpdate};
 use crate::state::ProgressRef;
 use crate::state::rows::settings::ClusterFault;
@@ -32,9 +32,9 @@ use crate::state::rows::waits::WaitEntry;
 use crate::state::view::{BackfillView, RunView, ScheduleProgress, TaskStatus, TaskView};
 use crate::time::Timestamp;
 
-pub use calendar::{CalendarStep, SetCalendar};
+pub use self::calendars::{CalendarStep, SetCalendar};
+pub use self::durable::SendEvent;
 pub use fire::{Fire, Reschedule};
-pub use journal::SendEvent;
 pub use limits::{LimitsPatch, Patch};
 pub use rerun::{OriginalRun, Rerun, RerunKind};
 

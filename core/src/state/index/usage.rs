@@ -7,7 +7,8 @@ use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 
 use crate::member::LEVEL_2;
-use crate::spec::{WorkerRequirements, steps};
+use crate::spec::WorkerRequirements;
+use crate::spec::workflows::steps;
 use crate::{limits, namespace};
 
 /// From level 2 on, the charge for a class without worker requirements if its namespace has another

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use crate::id::{ClusterId, RunNumber};
 use crate::state::OwnPayload;
 use crate::state::rows::audit_log::AuditEntry;
-use crate::state::rows::journal_changes::JournalChange;
+use crate::state::rows::durable::changes::JournalChange;
 use crate::state::rows::meta::DroppedRows;
 use crate::state::rows::waits::WaitEntry;
 use crate::state::view::{AttemptView, RunCause, RunView, TaskView};

@@ -7,7 +7,8 @@ use crate::id::{RecordRef, RunNumber, Token};
 use crate::member::{LEVEL_2, LEVEL_4};
 use crate::namespace;
 use crate::spec::task::defaults;
-use crate::spec::{RecurrenceRule, TraceContext, steps};
+use crate::spec::workflows::steps;
+use crate::spec::{RecurrenceRule, TraceContext};
 use crate::state::State;
 use crate::state::rows::record::flag;
 

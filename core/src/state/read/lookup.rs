@@ -5,6 +5,7 @@ use core::time::Duration;
 use crate::id::{InstanceId, NodeId, RecordRef, Serial, Slot, Token};
 use crate::limits;
 use crate::member::NodeInfo;
+use crate::spec::Profile;
 use crate::spec::StopReason;
 use crate::state::State;
 use crate::state::index::table::id_hash;
@@ -15,6 +16,24 @@ use crate::state::rows::record::{Record, flag};
 use crate::time::Timestamp;
 
 impl State {
+    pub fn profile_of(&self, record: RecordRef) -> Option<&Profile> {
+        Some(&self.records.profile(self.record(record)?.profile)?.profile)
+    }
+
+    pub fn id_of(&self, run: RecordRef) -> Option<&str> {
+        Some(self.record(self.task_of(run)?)?.body.id())
+    }
+
+    /// Whether no task has conditions or steps.
+    pub const fn is_plain(&self) -> bool {
+        self.records.profiles().are_plain()
+    }
+
+    /// Whether alarms are due that the last entry could not handle.
+    pub fn has_overdue_alarms(&self) -> bool {
+        self.records.all_conditions().first_alarm().is_some_and(|(at, _)| at <= self.meta.at)
+    }
+
     pub const fn applied_index(&self) -> u64 {
         self.meta.applied
     }

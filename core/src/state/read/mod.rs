@@ -1,16 +1,12 @@
 //! Read-only queries on the state, for the leader's planning and for replies to clients.
 
 mod assignment;
-pub(super) mod calendars;
 pub(super) mod due;
-pub(super) mod journals;
-mod keys;
 pub(super) mod lookup;
 pub(super) mod queues;
 pub(super) mod ready;
 pub(super) mod retries;
 pub(super) mod samples;
-mod steps;
 pub(super) mod tasks;
 pub(super) mod troubles;
 pub(super) mod upcoming;

@@ -7,7 +7,8 @@ use alloc::vec::Vec;
 
 use crate::id::Slot;
 use crate::seeded_bugs::Bug;
-use crate::spec::{Rate, WorkerRequirements, steps};
+use crate::spec::workflows::steps;
+use crate::spec::{Rate, WorkerRequirements};
 use crate::state::State;
 use crate::state::index::queues::{ClassId, QueueGate, QueueId, QueueState};
 use crate::state::index::ready::ReadyClass;

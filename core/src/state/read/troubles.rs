@@ -1,20 +1,15 @@
 //! Queries for `dtask troubles`. Failing and overrunning schedules have their own indexes, so the
 //! cost of a query depends only on the size of its result.
 
-use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::tasks::outcome_text;
 use crate::id::{RecordRef, Token};
-use crate::limits;
-use crate::member::LEVEL_4;
 use crate::spec::{AttemptOutcome, ReasonCode};
 use crate::state::State;
 use crate::state::index::queues::ClassId;
 use crate::state::rows::record::{Phase, flag};
 use crate::state::rows::schedules::MissedFire;
-use crate::state::rows::troubles::FailedCompensation;
 use crate::state::view::{PauseView, RunView, TaskStatus};
 use crate::time::Timestamp;
 
@@ -59,16 +54,6 @@ pub struct OneOffRun<'a> {
 }
 
 impl State {
-    pub(crate) fn failed_compensations(&self) -> &BTreeMap<Box<str>, FailedCompensation> {
-        &self.cluster.failed_compensations
-    }
-
-    /// Whether the next compensation that fails is added to [`Self::failed_compensations`].
-    pub(crate) fn can_list_compensation(&self) -> bool {
-        self.meta.level >= LEVEL_4
-            && self.failed_compensations().len() < limits::FAILED_COMPENSATIONS_MAX
-    }
-
     /// Describes a run, unless it belongs to a schedule.
     pub fn one_off_run(&self, run: RecordRef) -> Option<OneOffRun<'_>> {
         let record = self.record(run).filter(|record| !record.has(flag::RECURRING))?;
@@ -196,9 +181,5 @@ impl State {
             }
             self.advance_cursor(&mut cursor, &run);
         }
-    }
-
-    pub fn id_of(&self, run: RecordRef) -> Option<&str> {
-        Some(self.record(self.task_of(run)?)?.body.id())
     }
 }

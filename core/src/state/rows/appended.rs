@@ -5,7 +5,7 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use super::audit_log::AuditEntry;
-use super::journal_changes::JournalChange;
+use super::durable::changes::JournalChange;
 use super::tags::kind;
 use super::waits::WaitEntry;
 use crate::cursor::{Cursor, DecodeError, Put};

@@ -16,7 +16,7 @@ use crate::cursor::{Cursor, DecodeError, Put};
 use crate::id::{InstanceId, NodeId, RunNumber, Slot, Token};
 use crate::member::{FeatureLevels, NodeInfo};
 use crate::spec::ScheduleDetails;
-use crate::spec::calendar::Position;
+use crate::spec::calendars::Position;
 use crate::spec::codec::{put_recurrence, read_outcome, read_recurrence};
 use crate::state::view::{BackfillView, PauseView, RunView, TaskStatus};
 use crate::time::Timestamp;

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::journal::{Journal, put_reference, read_reference};
+use super::durable::{Journal, put_reference, read_reference};
 use crate::cursor::{Cursor, DecodeError, Put};
 use crate::id::{RecordRef, Serial, Slot};
 use crate::limits;

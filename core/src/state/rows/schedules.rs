@@ -6,7 +6,7 @@ use core::ops::Bound;
 
 use crate::id::Slot;
 use crate::limits;
-use crate::spec::calendar::{CalendarRule, Position};
+use crate::spec::calendars::{CalendarRule, Position};
 use crate::spec::{ReasonCode, Recurrence};
 use crate::state::view::{BackfillView, RunCause, RunView, TaskStatus};
 use crate::time::Timestamp;

@@ -11,6 +11,7 @@ use alloc::vec::Vec;
 use crate::cursor::Put;
 use crate::id::{IndexKey, RecordRef, Serial, Slot};
 use crate::invariant::Assume;
+use crate::seeded_bugs::Bug;
 use crate::spec::Debounce;
 use crate::state::digest::{Digest, Sign, seed};
 use crate::state::index::keys::{KeyId, KeyedRun};
@@ -308,6 +309,18 @@ impl Records {
             Some(schedule) => schedule.live.values().copied().collect(),
             None => alloc::vec![slot],
         }
+    }
+
+    /// The payload that a run uses. Upholds S33: a started run keeps its payload.
+    pub(in crate::state) fn payload_of(&self, slot: Slot) -> &[u8] {
+        let Some(run) = self.require(slot) else { return &[] };
+        if !run.has(flag::RUN) {
+            return run.body.payload();
+        }
+        let head = run.body.run_head();
+        let kept = self.extras(head.parent.slot).and_then(|own| own.retained_for(head.number.0));
+        let kept = kept.filter(|_| !Bug::EditChangesStartedRun.is_on());
+        kept.or_else(|| Some(self.require(head.parent.slot)?.body.payload())).unwrap_or_default()
     }
 }
 

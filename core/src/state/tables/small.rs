@@ -11,7 +11,7 @@ use crate::cursor::Put;
 use crate::grant::TokenGrant;
 use crate::id::{IndexKey, NodeId};
 use crate::member::NodeInfo;
-use crate::spec::calendar::StoredCalendar;
+use crate::spec::calendars::StoredCalendar;
 use crate::state::State;
 use crate::state::digest::{Digest, Sign};
 use crate::state::rows::codec::{put_member, put_queue_pause, put_resumed};

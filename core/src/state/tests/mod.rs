@@ -1,19 +1,19 @@
 //! Tests of the state machine, and their shared fixture. Most modules test one feature, while
 //! `property` compares random command sequences with the reference model in `model`.
 
+mod alarms;
 mod appended;
 mod attempt_details;
 mod authorization;
-mod conditions;
 mod debounce;
 mod details;
+mod durable;
 mod edits;
 mod grants;
 mod history;
 mod hooks;
 mod ids;
 mod invariants;
-mod journals;
 mod key_limits;
 mod keys;
 mod legacy;

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 
 use super::{StateFixture, create, created};
 use crate::grant::{Role, Session, SessionKind, TokenGrant};
-use crate::spec::calendar::{Calendar, CalendarRuleDraft, Lane, OnClosed, Position};
+use crate::spec::calendars::{Calendar, CalendarRuleDraft, Lane, OnClosed, Position};
 use crate::spec::{Schedule, TaskDraft};
 use crate::state::outbox::TaskRow;
 use crate::state::view::TaskStatus;

@@ -13,11 +13,11 @@ use super::reconcile_journals::{
 use super::{StateFixture, close, profile, trigger};
 use crate::api::RecentFailures;
 use crate::id::{RecordRef, RunNumber, Token};
-use crate::journal::{EntryKind, EntryState, JournalChanges, JournalEntry, JournalWrite};
 use crate::member::{LEVEL_2, LEVEL_3};
 use crate::spec::AttemptOutcome::{self, Failed, Succeeded};
-use crate::spec::child::encode_with_payload;
-use crate::spec::steps::StepTask;
+use crate::spec::durable::child::encode_with_payload;
+use crate::spec::durable::{EntryKind, EntryState, JournalChanges, JournalEntry, JournalWrite};
+use crate::spec::workflows::steps::StepTask;
 use crate::state::view::{TaskStatus, WaitCode};
 use crate::state::{
     Applied, Close, Command, JournalCopy, OriginalRun, Rerun, RerunKind, Start, State,

@@ -9,10 +9,10 @@ use bytes::Bytes;
 
 use super::{StateFixture, close, create, created, profile, recurring, trigger};
 use crate::id::{RecordRef, RunNumber, Token};
-use crate::journal::{
+use crate::member::{LEVEL_2, LEVEL_3};
+use crate::spec::durable::{
     EntryKind, EntryState, JournalChanges, JournalEntry, JournalWrite, Suspension,
 };
-use crate::member::{LEVEL_2, LEVEL_3};
 use crate::spec::{AttemptOutcome, Conditions, Overlap, Profile};
 use crate::state::outbox::HistoryBatch;
 use crate::state::snapshot::SnapshotLoader;

@@ -9,7 +9,7 @@ use crate::grant::{Role, TokenGrant};
 use crate::id::{RecordRef, Token};
 use crate::limits::{STEPS_MAX, UPSTREAM_RESULT_BYTES_MAX};
 use crate::spec::AttemptOutcome::{Cancelled, Succeeded};
-use crate::spec::steps::{self, StepTask, WorkflowStep};
+use crate::spec::workflows::steps::{self, StepTask, WorkflowStep};
 use crate::spec::{Conditions, OnFailure, Profile};
 use crate::state::{
     Applied, Close, Command, Create, HistoryPosition, PrincipalRef, Reconciler, Refusal,

@@ -3,8 +3,8 @@
 //! Decoding enforces the protocol's limits. A report is never refused for its size (P7.8): an
 //! oversized result becomes a failure, and long text is truncated.
 
+mod durable;
 mod fields;
-mod journal;
 #[cfg(test)]
 mod tests;
 
@@ -67,7 +67,7 @@ pub fn encode_worker_frame(session: Option<SessionId>, frame: WorkerFrame) -> pb
             attempts: list.into_iter().map(|(token, it)| encode_progress(token, it)).collect(),
         }),
         WorkerFrame::Writes(list) => ToLeader::Writes(pb::WorkerWrites {
-            writes: list.into_iter().map(journal::encode_write).collect(),
+            writes: list.into_iter().map(durable::encode_write).collect(),
         }),
     };
     pb::WorkerToLeader { session: session.map_or(0, |s| s.0), frame: Some(frame) }
@@ -125,7 +125,7 @@ pub fn decode_worker_frame(
         }
         ToLeader::Writes(pb::WorkerWrites { writes }) => {
             check_len("writes", writes.len(), limits::WORKER_HELD_MAX)?;
-            let list = writes.into_iter().map(journal::decode_write);
+            let list = writes.into_iter().map(durable::decode_write);
             WorkerFrame::Writes(list.collect::<Result<_, _>>()?)
         }
     };
@@ -182,7 +182,7 @@ pub fn encode_leader_frame(frame: LeaderFrame) -> pb::LeaderToWorker {
             ToWorker::Taken(pb::SessionTaken { token: token.0, offset })
         }
         LeaderFrame::Written(list) => ToWorker::Written(pb::SessionWritten {
-            writes: list.into_iter().map(journal::encode_written).collect(),
+            writes: list.into_iter().map(durable::encode_written).collect(),
         }),
     };
     pb::LeaderToWorker { frame: Some(frame) }
@@ -240,7 +240,7 @@ pub fn decode_leader_frame(message: pb::LeaderToWorker) -> Result<LeaderFrame, F
             LeaderFrame::Taken { token: token(taken.token)?, offset: taken.offset }
         }
         ToWorker::Written(pb::SessionWritten { writes }) => {
-            let list = writes.into_iter().map(journal::decode_written);
+            let list = writes.into_iter().map(durable::decode_written);
             LeaderFrame::Written(list.collect::<Result<_, _>>()?)
         }
     })
@@ -285,7 +285,7 @@ fn decode_hello(hello: pb::WorkerHello) -> Result<Hello, FrameError> {
 }
 
 fn encode_report(report: AttemptReport) -> pb::AttemptReport {
-    let (awaits, diverged) = journal::encode_suspension(report.suspension);
+    let (awaits, diverged) = durable::encode_suspension(report.suspension);
     pb::AttemptReport {
         token: report.token.0,
         outcome: encode_outcome(report.outcome).into(),
@@ -350,7 +350,7 @@ fn decode_report(report: pb::AttemptReport) -> Result<AttemptReport, FrameError>
         retry_exactly: report.retry_exactly,
         progress: report.progress.map(|progress| decode_progress(&progress).into()),
         not_started: report.not_started,
-        suspension: journal::decode_suspension(&report.awaits, report.diverged),
+        suspension: durable::decode_suspension(&report.awaits, report.diverged),
     };
     report.enforce_limits();
     Ok(report)
@@ -387,7 +387,7 @@ fn encode_assignment(assignment: Assignment) -> pb::AttemptAssignment {
         tracestate: assignment.trace.state().into(),
         queue: assignment.queue.into(),
         journal: assignment.journal.map(|it| pb::RunJournal {
-            entries: journal::encode_entries(it),
+            entries: durable::encode_entries(it),
             key_run: assignment.key_run.map_or(0, |run| run.0),
         }),
     }
@@ -422,7 +422,7 @@ fn decode_assignment(assignment: pb::AttemptAssignment) -> Result<Assignment, Fr
             .into_iter()
             .map(|(name, value)| (name.into(), value.into()))
             .collect(),
-        journal: assignment.journal.map(|it| journal::decode_entries(it.entries)).transpose()?,
+        journal: assignment.journal.map(|it| durable::decode_entries(it.entries)).transpose()?,
         // A damaged trace context is no reason to refuse the attempt.
         trace: TraceContext::parse(&assignment.traceparent, &assignment.tracestate)
             .unwrap_or_default(),

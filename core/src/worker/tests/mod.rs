@@ -3,7 +3,7 @@
 
 mod attached;
 mod drain;
-mod flow;
+mod durable;
 mod grace;
 mod leases;
 mod output;

@@ -7,7 +7,7 @@ use dtask_client::Services;
 use dtask_client::api::level;
 use dtask_core::client::ResendPolicy;
 use dtask_core::namespace;
-use dtask_core::spec::calendar::{Calendars, StoredCalendar};
+use dtask_core::spec::calendars::{Calendars, StoredCalendar};
 use dtask_core::time::Timestamp;
 use dtask_proto::v1;
 use tonic::{Code, Response, Status};

@@ -1,6 +1,6 @@
 //! Predicts for a dry run how the leader will plan an edit of a schedule with calendars.
 
-use dtask_core::spec::calendar::{CalendarFires, Calendars, Position, ScheduleEdit};
+use dtask_core::spec::calendars::{CalendarFires, Calendars, Position, ScheduleEdit};
 use dtask_core::spec::{Recurrence, Schedule};
 use dtask_core::time::Timestamp;
 use dtask_proto::v1;

@@ -1,7 +1,7 @@
 //! Describes what a calendar does to schedules, where that may not be what its author expects.
 
 use dtask_core::member::LEVEL_3;
-use dtask_core::spec::calendar::{Calendar, CalendarFires, Calendars, Position, WEEKDAYS};
+use dtask_core::spec::calendars::{Calendar, CalendarFires, Calendars, Position, WEEKDAYS};
 use dtask_core::time::Timestamp;
 use dtask_proto::v1;
 use dtask_server::convert::calendar::position;

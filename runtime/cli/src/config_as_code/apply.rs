@@ -8,7 +8,7 @@ use std::pin::pin;
 
 use clap::Args;
 use dtask_core::client::ResendPolicy;
-use dtask_core::spec::calendar::Calendars;
+use dtask_core::spec::calendars::Calendars;
 use dtask_proto::v1;
 use futures_util::{StreamExt as _, stream};
 use serde::Serialize;

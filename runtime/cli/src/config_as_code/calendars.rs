@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use dtask_core::namespace;
-use dtask_core::spec::calendar::{Calendar, Calendars, WEEKDAYS};
+use dtask_core::spec::calendars::{Calendar, Calendars, WEEKDAYS};
 use dtask_proto::v1;
 use serde_json::Value;
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use dtask_client::api::{ApiError, json};
 use dtask_core::limits;
-use dtask_core::spec::calendar::{Calendar, WEEKDAYS};
+use dtask_core::spec::calendars::{Calendar, WEEKDAYS};
 use dtask_core::spec::qualify::check_qualified_id;
 use dtask_core::spec::text::parse_time;
 use dtask_core::spec::{FieldError, zone};

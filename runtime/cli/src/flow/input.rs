@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use dtask_client::platform::peek_stdin;
 use dtask_client::platform::relatives::has_own_input_pipe;
-use dtask_core::journal::Fingerprint;
+use dtask_core::spec::durable::Fingerprint;
 use dtask_worker::flow_wire::{SOCKET_VARIABLE, Surroundings};
 
 /// A pipe from `yes` or `tail -f` never ends, so only --stdin reads beyond these limits.

@@ -7,7 +7,7 @@ use std::process::Stdio;
 
 use clap::Args;
 use dtask_core::spec::text::parse_duration_ms;
-use dtask_core::worker::flow::StepRetries;
+use dtask_core::worker::durable::StepRetries;
 use dtask_worker::flow_wire::{Operation, Request};
 use serde_json::Value;
 

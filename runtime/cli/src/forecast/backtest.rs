@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use dtask_client::Services;
 use dtask_core::client::ResendPolicy::Read;
-use dtask_core::spec::{ReasonCode, steps};
+use dtask_core::spec::ReasonCode;
+use dtask_core::spec::workflows::steps;
 use dtask_core::state::view::WaitCode;
 use dtask_core::time::Timestamp;
 use dtask_explain::forecast::{self as engine, Trial};

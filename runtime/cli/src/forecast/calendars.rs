@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use dtask_core::namespace;
 use dtask_core::spec::Recurrence;
-use dtask_core::spec::calendar::{CalendarFires, Calendars, StoredCalendar};
+use dtask_core::spec::calendars::{CalendarFires, Calendars, StoredCalendar};
 use dtask_core::spec::schedule::ParsedRule;
 use dtask_core::time::Timestamp;
 use dtask_proto::v1;

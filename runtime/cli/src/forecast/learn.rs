@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
-use dtask_core::spec::{defaults, steps};
+use dtask_core::spec::defaults;
+use dtask_core::spec::workflows::steps;
 use dtask_core::time::Timestamp;
 use dtask_explain::forecast::{Arrival, Outcome, Sample};
 use dtask_proto::v1::{self, ExecutionStatus};

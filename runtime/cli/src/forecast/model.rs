@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dtask_client::api::{ApiError, exec, http};
-use dtask_core::spec::calendar::Calendars;
-use dtask_core::spec::{child, steps};
+use dtask_core::spec::calendars::Calendars;
+use dtask_core::spec::durable::child;
+use dtask_core::spec::workflows::steps;
 use dtask_core::state::LimitsPatch;
 use dtask_explain::forecast::{self as engine, Arrival, Sample};
 use dtask_proto::v1;

@@ -5,9 +5,8 @@ use std::collections::BTreeMap;
 use std::iter::successors;
 
 use dtask_core::spec::schedule::{FireTimes, ParsedRule};
-use dtask_core::spec::{
-    Backoff, NewTask, OnFailure, Overlap, Profile, Recurrence, Schedule, steps,
-};
+use dtask_core::spec::workflows::steps;
+use dtask_core::spec::{Backoff, NewTask, OnFailure, Overlap, Profile, Recurrence, Schedule};
 use dtask_core::time::Timestamp;
 use dtask_explain::forecast::{Model, ModelWorker, Outcome, Sample};
 

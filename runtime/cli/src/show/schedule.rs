@@ -1,7 +1,7 @@
 //! Describes a new or changed schedule in words, with its next fire time, so that a mistake shows
 //! when the task is submitted. All of it goes to standard error.
 
-use dtask_core::spec::calendar::{CalendarFires, Calendars};
+use dtask_core::spec::calendars::{CalendarFires, Calendars};
 use dtask_core::spec::schedule::{FireTimes, ParsedRule};
 use dtask_core::spec::text::{format_duration_ms, format_time_in};
 use dtask_core::spec::{Schedule, zone};

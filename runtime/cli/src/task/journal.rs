@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 
 use dtask_core::client::ResendPolicy;
-use dtask_core::journal::{KeptKey, event_of};
+use dtask_core::spec::durable::{KeptKey, event_of};
 use dtask_proto::v1;
 
 use super::wait;
@@ -121,7 +121,7 @@ fn note_repeated(old: &[v1::JournalChange], reused: &BTreeSet<&str>) {
         let is_reused = reused.contains(&**name);
         // The state or result of a loop stands for the entries that its write has forgotten.
         if let Some(scope) = before.filter(|it| it.action == "forgotten" && is_reused) {
-            repeated.retain(|name: &&str| !dtask_core::journal::is_below(name, &scope.name));
+            repeated.retain(|name: &&str| !dtask_core::spec::durable::is_below(name, &scope.name));
         } else if ["step", "child"].contains(&&**kind)
             && !["waiting", "suspended", "reset"].contains(&&**action)
             && !is_reused

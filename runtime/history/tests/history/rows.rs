@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use dtask_core::id::{RunNumber, Token};
-use dtask_core::spec::calendar::{CalendarRule, Lane, OnClosed, Position};
+use dtask_core::spec::calendars::{CalendarRule, Lane, OnClosed, Position};
 use dtask_core::spec::{
     AttemptOutcome, Backoff, Debounce, DstFold, DstGap, ExcludedDate, Misfire, Overlap, Profile,
     Recurrence, RecurrenceRule, RetryPolicy, ScheduleDetails, TaskMetadata,

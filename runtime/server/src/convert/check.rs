@@ -6,7 +6,7 @@ use dtask_client::api::exec;
 #[cfg(not(madsim))]
 use dtask_client::api::http;
 use dtask_core::limits;
-use dtask_core::spec::calendar::CalendarRuleDraft;
+use dtask_core::spec::calendars::CalendarRuleDraft;
 use dtask_core::spec::{FieldError, NewTask, TaskDraft};
 use dtask_core::time::Timestamp;
 use dtask_proto::v1;

@@ -1,6 +1,6 @@
 //! Converts enums, durations and other plain values between the API and `dtask_core`.
 
-use dtask_core::spec::calendar::OnClosed;
+use dtask_core::spec::calendars::OnClosed;
 use dtask_core::spec::{Backoff, DstFold, DstGap, FieldError, Misfire, OnFailure, Overlap};
 use dtask_proto::v1;
 

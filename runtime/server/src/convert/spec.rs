@@ -5,7 +5,7 @@ use dtask_client::api::{ApiError, Reason};
 use dtask_core::api::TaskFilter;
 use dtask_core::limits;
 use dtask_core::spec::draft::check_time;
-use dtask_core::spec::steps::KIND as STEPS;
+use dtask_core::spec::workflows::steps::KIND as STEPS;
 use dtask_core::spec::{DstFold, DstGap, FieldError, NewTask};
 use dtask_core::state::view::TaskStatus;
 use dtask_core::time::Timestamp;

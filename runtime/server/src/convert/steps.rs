@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use dtask_core::limits;
-use dtask_core::spec::steps::{self, StepTask, WorkflowStep};
+use dtask_core::spec::workflows::steps::{self, StepTask, WorkflowStep};
 use dtask_core::spec::{FieldError, NewTask, Schedule};
 use dtask_proto::v1::{self, Delivery};
 

@@ -4,9 +4,11 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use dtask_core::journal::{EntryKind, JournalChanges};
+use dtask_core::spec::NewTask;
+use dtask_core::spec::durable::child;
+use dtask_core::spec::durable::{EntryKind, JournalChanges};
 use dtask_core::spec::task::defaults;
-use dtask_core::spec::{NewTask, child, steps};
+use dtask_core::spec::workflows::steps;
 use dtask_core::{limits, namespace};
 use dtask_proto::v1;
 use prost::Message as _;
@@ -103,7 +105,7 @@ fn unsupported_field(spec: &v1::TaskSpec) -> Option<(&'static str, &'static str)
 #[cfg(all(test, not(madsim)))]
 mod tests {
     use dtask_client::api::json;
-    use dtask_core::journal::{EntryState, JournalEntry};
+    use dtask_core::spec::durable::{EntryState, JournalEntry};
 
     use super::*;
 

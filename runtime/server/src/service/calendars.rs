@@ -3,7 +3,7 @@
 use dtask_client::api::{ApiError, Reason, when};
 use dtask_core::api::{Mutation, Request};
 use dtask_core::namespace;
-use dtask_core::spec::calendar::{CalendarFires, Calendars};
+use dtask_core::spec::calendars::{CalendarFires, Calendars};
 use dtask_core::spec::qualify::check_qualified_id;
 use dtask_core::spec::schedule::ParsedRule;
 use dtask_core::state::SetCalendar;

@@ -10,7 +10,7 @@ use dtask_core::api::{
     WorkerView,
 };
 use dtask_core::id::Token;
-use dtask_core::spec::calendar::Calendars;
+use dtask_core::spec::calendars::Calendars;
 use dtask_core::state::view::{AttemptView, ProgressView, RunView, TaskView};
 use dtask_core::state::{CalendarUse, SettingsRow};
 

@@ -3,7 +3,7 @@
 use dtask_client::api::exec::{EXAMPLE, parse};
 use dtask_core::frame::Assignment;
 use dtask_core::id::RunNumber;
-use dtask_core::spec::child::is_child_id;
+use dtask_core::spec::durable::child::is_child_id;
 use dtask_core::worker::HandlerExit;
 
 use super::environment::{task_env, trace_env};

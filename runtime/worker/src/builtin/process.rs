@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use dtask_core::frame::{Assignment, Pipe};
-use dtask_core::journal::WriteResult;
+use dtask_core::spec::durable::WriteResult;
 use dtask_core::worker::config::ATTACHED_HELD_MAX;
 use dtask_core::worker::{HandlerExit, HandlerSignal, write_cost};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};

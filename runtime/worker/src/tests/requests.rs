@@ -6,7 +6,7 @@ use axum::Router;
 use axum::extract::{Path, RawQuery};
 use axum::routing::any;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use dtask_core::journal::{EntryKind, EntryState, JournalEntry};
+use dtask_core::spec::durable::{EntryKind, EntryState, JournalEntry};
 use dtask_core::worker::{HandlerExit, HandlerSignal};
 use hyper::{HeaderMap, Method, StatusCode};
 use ring::hmac;

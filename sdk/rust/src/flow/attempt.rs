@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dtask_core::frame::Assignment;
-use dtask_core::journal::{Fingerprint, JournalChanges, Suspension, WriteResult, event_of};
-use dtask_core::worker::flow::{Answer, Call, Replay};
+use dtask_core::spec::durable::{Fingerprint, JournalChanges, Suspension, WriteResult, event_of};
+use dtask_core::worker::durable::{Answer, Call, Replay};
 use dtask_core::worker::{HandlerExit, HandlerSignal};
 use dtask_worker::{
     AttemptControl, AttemptEvents, AttemptLog, CallWarnings, ReplayedSteps, Runner, RunnerStart,

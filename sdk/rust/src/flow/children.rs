@@ -3,8 +3,8 @@
 use std::marker::PhantomData;
 use std::time::Duration;
 
-use dtask_core::journal::escape_name;
-use dtask_core::worker::flow::{self, Answer, ChildCall};
+use dtask_core::spec::durable::escape_name;
+use dtask_core::worker::durable::{self, Answer, ChildCall};
 use serde::de::DeserializeOwned;
 
 use super::{Flow, entry_of, millis};
@@ -68,7 +68,7 @@ impl Flow {
     pub async fn start<R>(&mut self, name: &str, task: Call<R>) -> Child<R> {
         let task = self.checked(name, task.task.into_child()).await;
         let answer = self
-            .ask(name, flow::Call::Start { name: name.into(), task: self.compared(task) })
+            .ask(name, durable::Call::Start { name: name.into(), task: self.compared(task) })
             .await;
         let Answer::Started(name) = answer else { unreachable!("the call started no child") };
         let id = self.attempt.read(|replay| replay.child_id(self.context.task_id(), &name));
@@ -81,7 +81,7 @@ impl Flow {
     /// # Errors
     /// A failure with the child's id and error, if it was cancelled or failed after its retries.
     pub async fn join<R: DeserializeOwned>(&mut self, child: &Child<R>) -> Result<R, Failure> {
-        let answer = self.ask(&child.name, flow::Call::Join(child.name.clone())).await;
+        let answer = self.ask(&child.name, durable::Call::Join(child.name.clone())).await;
         self.result(entry_of(answer), json::read_or_text).await
     }
 
@@ -99,7 +99,7 @@ impl Flow {
     ) -> Result<Vec<R>, Failure> {
         let tasks = Result::from_iter(tasks.into_iter().map(|call| call.task.into_child()));
         let tasks = self.checked(name, tasks).await;
-        let answer = self.ask(name, flow::Call::Map { name: name.into(), tasks }).await;
+        let answer = self.ask(name, durable::Call::Map { name: name.into(), tasks }).await;
         let Answer::ReturnAll(entries) = answer else { unreachable!("the map returned no list") };
         let mut results = Vec::with_capacity(entries.len());
         for entry in entries {
@@ -121,7 +121,7 @@ impl Flow {
             *task = task.take().map(|task| self.compared(task));
         }
         let timeout_ms = race.timeout.map(millis);
-        let call = flow::Call::First { name: name.into(), candidates, timeout_ms };
+        let call = durable::Call::First { name: name.into(), candidates, timeout_ms };
         let winner = entry_of(self.ask(name, call).await);
         let key = winner.name.rsplit('/').next();
         let reader = race.readers.into_iter().find(|(own, _)| Some(&**own) == key);
@@ -133,13 +133,13 @@ impl Flow {
     /// never happened. It can have the same options as a child.
     pub async fn undo<R>(&mut self, name: &str, task: Call<R>) {
         let task = self.checked(name, task.task.into_child()).await;
-        self.ask(name, flow::Call::Undo { name: name.into(), task: self.compared(task) }).await;
+        self.ask(name, durable::Call::Undo { name: name.into(), task: self.compared(task) }).await;
     }
 
     /// Removes the newest compensation that [`Flow::undo`] has registered with this name, once its
     /// work is final. The run fails if there is none. It needs feature level 4.
     pub async fn release(&mut self, name: &str) {
-        self.ask(name, flow::Call::Release(name.into())).await;
+        self.ask(name, durable::Call::Release(name.into())).await;
     }
 
     fn compared(&self, task: ChildCall) -> ChildCall {

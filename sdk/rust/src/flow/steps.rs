@@ -4,10 +4,10 @@ use std::panic::AssertUnwindSafe;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use dtask_core::journal::Fingerprint;
 use dtask_core::limits::STOP_GRACE;
+use dtask_core::spec::durable::Fingerprint;
 use dtask_core::spec::error_class;
-use dtask_core::worker::flow::{Answer, Call, Replay, StepRetries};
+use dtask_core::worker::durable::{Answer, Call, Replay, StepRetries};
 use dtask_worker::TaskError;
 use futures_util::FutureExt as _;
 use serde::Serialize;

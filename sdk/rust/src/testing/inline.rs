@@ -7,8 +7,9 @@ use bytes::Bytes;
 use dtask_core::frame::Assignment;
 use dtask_core::id::{RunNumber, Token};
 use dtask_core::spec::task::defaults;
-use dtask_core::spec::upstream::UpstreamOutcome;
-use dtask_core::spec::{NewTask, OnFailure, Profile, steps};
+use dtask_core::spec::workflows::steps;
+use dtask_core::spec::workflows::upstream::UpstreamOutcome;
+use dtask_core::spec::{NewTask, OnFailure, Profile};
 use dtask_proto::v1;
 use serde_json::{Map, Value, json};
 

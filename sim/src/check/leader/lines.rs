@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 
 use dtask_core::id::{RecordRef, Serial};
 use dtask_core::limits::POSITION_MAX;
-use dtask_core::spec::{WorkerRequirements, steps};
+use dtask_core::spec::WorkerRequirements;
+use dtask_core::spec::workflows::steps;
 use dtask_core::state::view::{TaskStatus, TaskView, WaitCode};
 use dtask_core::state::{ClassId, ReadyRun};
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use dtask_core::id::InstanceId;
 use dtask_core::id::{RecordRef, Serial};
 use dtask_core::member::{LEVEL_2, LEVEL_3, LEVEL_4};
-use dtask_core::spec::steps;
+use dtask_core::spec::workflows::steps;
 use dtask_core::state::view::WaitCode;
 use dtask_core::state::{
     Command, LineDetail, LineReason, OpenAttempt, SlotHolder, WaitEvent, key_line_name, line_name,

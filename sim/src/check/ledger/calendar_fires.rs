@@ -5,7 +5,7 @@ use std::iter::successors;
 
 use dtask_core::limits::{FIRE_ALL_MAX, FIRE_ON_TIME_MS};
 use dtask_core::member::LEVEL_3;
-use dtask_core::spec::calendar::{Calendars, Position};
+use dtask_core::spec::calendars::{Calendars, Position};
 use dtask_core::spec::{Misfire, Recurrence};
 use dtask_core::state::{Applied, AuditAction, Fire, Reschedule, ResumePoint, SkippedFires};
 use dtask_core::time::Timestamp;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use dtask_core::api::{Trouble, TroubleKind};
 use dtask_core::member::LEVEL_3;
 use dtask_core::spec::Recurrence;
-use dtask_core::spec::calendar::{Calendar, Calendars, StoredCalendar};
+use dtask_core::spec::calendars::{Calendar, Calendars, StoredCalendar};
 use dtask_core::state::{Applied, CalendarUse, Refusal, SetCalendar};
 use dtask_core::time::Timestamp;
 

@@ -4,7 +4,8 @@
 use dtask_core::grant::{BulkAction, Role, TokenGrants};
 use dtask_core::id::RecordRef;
 use dtask_core::member::LEVEL_2;
-use dtask_core::spec::{Profile, Recurrence, steps};
+use dtask_core::spec::workflows::steps;
+use dtask_core::spec::{Profile, Recurrence};
 use dtask_core::state::{
     Applied, AuditAction, AuditEntry, BulkPart, Command, PrincipalRef, Refusal, RequestId,
     RerunKind, ScheduleFields, Start,

@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use dtask_core::id::Token;
-use dtask_core::journal::{EntryKind, EntryState, JournalEntry};
 use dtask_core::limits::ERROR_BYTES_MAX;
 use dtask_core::member::LEVEL_4;
-use dtask_core::spec::steps::StepTask;
-use dtask_core::spec::{Conditions, StopReason, child};
+use dtask_core::spec::durable::child;
+use dtask_core::spec::durable::{EntryKind, EntryState, JournalEntry};
+use dtask_core::spec::workflows::steps::StepTask;
+use dtask_core::spec::{Conditions, StopReason};
 use dtask_core::state::JournalAction;
 use dtask_core::state::view::{TaskStatus, WaitCode};
 use dtask_core::time::Timestamp;

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use dtask_core::id::{InstanceId, RecordRef};
-use dtask_core::spec::steps::WorkflowStep;
+use dtask_core::spec::workflows::steps::WorkflowStep;
 use dtask_core::spec::{NotifyEvent, OnFailure, StopReason};
 use dtask_core::state::view::TaskStatus;
 use dtask_core::state::{Changes, State};

@@ -1,7 +1,7 @@
 //! The specs of the tasks that the scheduler creates: workflow steps, the copies of a broadcast and
 //! notifications (S33, S36, S40, S48).
 
-use dtask_core::spec::steps::WorkflowStep;
+use dtask_core::spec::workflows::steps::WorkflowStep;
 use dtask_core::spec::{
     Backoff, Conditions, NotifyEvent, Profile, RetryPolicy, TaskMetadata, WorkerRequirements,
 };

@@ -1,7 +1,7 @@
 //! Checks edits: each applies to the revision that it names, changes only runs that have not begun,
 //! and loses no fire time (S33, S34).
 
-use dtask_core::spec::calendar::Position;
+use dtask_core::spec::calendars::Position;
 use dtask_core::spec::{Profile, Recurrence, RecurrenceRule};
 use dtask_core::state::{Applied, Refusal, SkippedFires, Start, Update};
 use dtask_core::time::Timestamp;

@@ -2,7 +2,8 @@
 
 use dtask_core::id::InstanceId;
 use dtask_core::spec::text::JsonString;
-use dtask_core::spec::{AttemptOutcome, Backoff, Conditions, Profile, RetryPolicy, steps};
+use dtask_core::spec::workflows::steps;
+use dtask_core::spec::{AttemptOutcome, Backoff, Conditions, Profile, RetryPolicy};
 use dtask_core::state::view::{RunView, TaskStatus};
 use xxhash_rust::xxh3::xxh3_64;
 

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use dtask_core::id::{RecordRef, RunNumber, Token};
-use dtask_core::journal::{EntryKind, EntryState, Identity};
 use dtask_core::spec::StopReason;
+use dtask_core::spec::durable::{EntryKind, EntryState, Identity};
 use dtask_core::state::view::TaskStatus;
 use dtask_core::state::{Changes, JournalAction, JournalChange, State};
 

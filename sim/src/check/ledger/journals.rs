@@ -7,11 +7,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use dtask_core::frame::Assignment;
 use dtask_core::id::{RunNumber, Token};
-use dtask_core::journal::{
+use dtask_core::member::LEVEL_4;
+use dtask_core::spec::durable::child;
+use dtask_core::spec::durable::{
     EntryKind, EntryState, JournalEntry, JournalWrite, JournalWritten, Suspension,
 };
-use dtask_core::member::LEVEL_4;
-use dtask_core::spec::{AttemptOutcome, StopReason, child};
+use dtask_core::spec::{AttemptOutcome, StopReason};
 use dtask_core::state::view::{WaitCode, WaitView};
 use dtask_core::state::{Applied, Close, JournalAction, Refusal, SendEvent};
 use dtask_core::time::Timestamp;

@@ -1,8 +1,8 @@
 //! The ledger's summary of each command, for probes and other checkers.
 
 use dtask_core::id::Token;
-use dtask_core::journal::EntryKind;
 use dtask_core::spec::AttemptOutcome;
+use dtask_core::spec::durable::EntryKind;
 use dtask_core::state::view::{TaskStatus, WaitCode};
 
 use super::{FinalStatus, Holder};

@@ -2,7 +2,8 @@
 
 use dtask_core::api::{Accepted, BackfillRange, Mutation, Rejection, Reply, Request};
 use dtask_core::member::{LEVEL_2, LEVEL_3};
-use dtask_core::spec::{RecurrenceRule, Schedule, steps};
+use dtask_core::spec::workflows::steps;
+use dtask_core::spec::{RecurrenceRule, Schedule};
 use dtask_core::state::RerunKind;
 use dtask_core::state::view::TaskStatus;
 use dtask_core::time::Timestamp;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use dtask_core::id::{RecordRef, RunNumber};
 use dtask_core::member::{LEVEL_2, LEVEL_3};
-use dtask_core::spec::steps;
+use dtask_core::spec::workflows::steps;
 use dtask_core::state::view::RunCause;
 use dtask_core::state::{Applied, ArchivedTaskRef, Refusal, Rerun, RerunKind};
 use dtask_core::time::Timestamp;

@@ -1,8 +1,8 @@
 //! S125: checks the entries that a manual retry reuses against the run that it repeats (P19.8).
 
 use dtask_core::id::RunNumber;
-use dtask_core::journal::{EntryKind, EntryState, JournalEntry};
 use dtask_core::member::LEVEL_4;
+use dtask_core::spec::durable::{EntryKind, EntryState, JournalEntry};
 use dtask_core::state::{JournalAction, JournalChange};
 use xxhash_rust::xxh3::xxh3_64;
 

@@ -1,7 +1,7 @@
 //! Models the step that has started but not succeeded (P19.11). S118 finds it in each assignment.
 
 use dtask_core::id::Token;
-use dtask_core::journal::{EntryKind, EntryState, JournalChanges};
+use dtask_core::spec::durable::{EntryKind, EntryState, JournalChanges};
 use dtask_core::state::JournalAction;
 
 use super::Ledger;

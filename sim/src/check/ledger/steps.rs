@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use dtask_core::frame::Assignment;
 use dtask_core::id::{InstanceId, Token};
-use dtask_core::spec::steps::{self, WorkflowStep};
+use dtask_core::spec::workflows::steps::{self, WorkflowStep};
 use dtask_core::spec::{ArchivedUpstreams, AttemptOutcome, OnFailure, UpstreamOutcome};
 use dtask_core::state::Applied;
 use dtask_core::state::view::TaskStatus;

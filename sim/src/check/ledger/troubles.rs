@@ -7,7 +7,7 @@ use std::time::Duration;
 use dtask_core::api::{RecentFailures, Reply, Trouble, TroubleKind};
 use dtask_core::id::{ClusterId, NodeId, RecordRef, Serial};
 use dtask_core::leader::{HistoryPacing, Leader, LeaderConfig};
-use dtask_core::spec::steps;
+use dtask_core::spec::workflows::steps;
 use dtask_core::state::State;
 use dtask_core::state::view::{RunCause, TaskStatus};
 use dtask_core::time::{Instant, Now, Timestamp};

@@ -16,7 +16,8 @@ use dtask_core::leader::dispatch::Pairing;
 use dtask_core::leader::dispatch::observer::{DispatchEvent, DispatchObserver};
 use dtask_core::leader::workers::sessions::Sessions;
 use dtask_core::limits::ENTRY_COMMANDS_MAX;
-use dtask_core::spec::{WorkerRequirements, steps};
+use dtask_core::spec::WorkerRequirements;
+use dtask_core::spec::workflows::steps;
 use dtask_core::state::{ClassId, ReadyQueue, State};
 use dtask_core::time::Timestamp;
 

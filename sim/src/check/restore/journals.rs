@@ -5,8 +5,8 @@
 use std::collections::BTreeSet;
 
 use dtask_core::id::RunNumber;
-use dtask_core::journal::{EntryKind, EntryState, JournalEntry};
-use dtask_core::spec::child;
+use dtask_core::spec::durable::child;
+use dtask_core::spec::durable::{EntryKind, EntryState, JournalEntry};
 use dtask_core::state::JournalAction::{Buffered, Diverged, Ending, Started, Suspended, Waiting};
 use dtask_core::state::view::{TaskView, WaitCode};
 use dtask_core::state::{JournalChange, State};

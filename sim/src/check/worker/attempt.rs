@@ -5,9 +5,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use dtask_core::frame::Progress;
 use dtask_core::id::Token;
-use dtask_core::journal::{JournalChanges, JournalWrite, JournalWritten};
 use dtask_core::limits::{SAVE_PERIOD, SAVED_BYTES_MAX};
 use dtask_core::spec::AttemptOutcome;
+use dtask_core::spec::durable::{JournalChanges, JournalWrite, JournalWritten};
 use dtask_core::time::{Instant, Now, Timestamp};
 use dtask_core::worker::{HandlerExit, HandlerSignal};
 

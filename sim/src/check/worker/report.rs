@@ -3,11 +3,11 @@
 use bytes::Bytes;
 use dtask_core::frame::{AttemptReport, Progress};
 use dtask_core::id::Token;
-use dtask_core::journal::Suspension;
 use dtask_core::limits::{
     ERROR_BYTES_MAX, OUTPUT_TAIL_BYTES_MAX, RESULT_BYTES_MAX, SAVED_BYTES_MAX,
 };
 use dtask_core::spec::AttemptOutcome;
+use dtask_core::spec::durable::Suspension;
 use dtask_core::time::Timestamp;
 use dtask_core::worker::HandlerExit;
 

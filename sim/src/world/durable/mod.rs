@@ -10,9 +10,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use dtask_core::frame::Assignment;
 use dtask_core::id::Token;
-use dtask_core::journal::{EntryKind, EntryState, JournalEntry, Suspension, WriteResult};
 use dtask_core::rng::Rng;
-use dtask_core::worker::flow::{Answer, Call, Replay};
+use dtask_core::spec::durable::{EntryKind, EntryState, JournalEntry, Suspension, WriteResult};
+use dtask_core::worker::durable::{Answer, Call, Replay};
 use dtask_core::worker::{HandlerExit, Input};
 
 use self::oracle::{Next, Outcome};

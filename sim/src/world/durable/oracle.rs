@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use dtask_core::journal::{EntryKind, EntryState, Fingerprint, JournalEntry, event_of};
-use dtask_core::worker::flow::{Answer, Call, ChildCall};
+use dtask_core::spec::durable::{EntryKind, EntryState, Fingerprint, JournalEntry, event_of};
+use dtask_core::worker::durable::{Answer, Call, ChildCall};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::program::{Code, Program, Stop, child_result, plain_exit};

@@ -2,15 +2,16 @@
 //! drawn from its hash. A program folds every result into one number, on which it branches.
 
 use bytes::Bytes;
-use dtask_core::journal::{EntryKind, EntryState, Fingerprint, JournalEntry};
 use dtask_core::namespace;
 use dtask_core::rng::{Rng, mix};
+use dtask_core::spec::durable::child;
+use dtask_core::spec::durable::{EntryKind, EntryState, Fingerprint, JournalEntry};
 use dtask_core::spec::{
     Backoff, Conditions, NewTask, Profile, RetryPolicy, Schedule, TaskMetadata, TraceContext,
-    WorkerRequirements, child,
+    WorkerRequirements,
 };
 use dtask_core::worker::HandlerExit;
-use dtask_core::worker::flow::{Answer, Call, ChildCall};
+use dtask_core::worker::durable::{Answer, Call, ChildCall};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::world::config::log_uniform;

@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dtask_core::frame::Assignment;
 use dtask_core::rng::Rng;
-use dtask_core::spec::steps::{self, StepTask, WorkflowStep};
+use dtask_core::spec::workflows::steps::{self, StepTask, WorkflowStep};
 use dtask_core::spec::{Backoff, NewTask, OnFailure, Overlap, TaskDraft};
 use dtask_core::state::{LimitsPatch, Patch};
 use dtask_core::time::Timestamp;

@@ -8,8 +8,8 @@ use dtask_core::frame::{Assignment, AttemptReport, LeaderFrame, Progress, Worker
 use dtask_core::id::Token;
 use dtask_core::spec::cron::{CronSchedule, explain};
 use dtask_core::spec::keywords::{MISFIRE, OVERLAP, parse_keyword};
-use dtask_core::spec::steps::{self, StepTask, WorkflowStep};
 use dtask_core::spec::text::*;
+use dtask_core::spec::workflows::steps::{self, StepTask, WorkflowStep};
 use dtask_core::spec::{
     AttemptOutcome, ConditionsDraft, DstFold, DstGap, FieldError, HooksDraft, NewTask, OnFailure,
     Quotas, QuotasDraft, Rate, SettingsDraft, TaskDraft, codec,

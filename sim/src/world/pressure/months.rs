@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dtask_core::api::{BackfillRange, ExpectedVersion, Mutation};
 use dtask_core::rng::Rng;
-use dtask_core::spec::calendar::{Calendar, CalendarRuleDraft, ClosedWindow, OnClosed};
+use dtask_core::spec::calendars::{Calendar, CalendarRuleDraft, ClosedWindow, OnClosed};
 use dtask_core::spec::{DstFold, Misfire, NewTask, Overlap, TaskDraft};
 use dtask_core::state::{MissedFires, SetCalendar};
 use dtask_core::time::Timestamp;

@@ -1,8 +1,8 @@
 //! Counts the ledger's observations as coverage probes.
 
 use dtask_core::id::Token;
-use dtask_core::journal::EntryKind;
 use dtask_core::spec::AttemptOutcome;
+use dtask_core::spec::durable::EntryKind;
 use dtask_core::state::view::TaskStatus;
 
 use crate::check::ledger::{Holder, LedgerEvent, PriorTask};

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dtask_core::id::RunNumber;
-use dtask_core::spec::{ReasonCode, RecurrenceRule, steps};
+use dtask_core::spec::workflows::steps;
+use dtask_core::spec::{ReasonCode, RecurrenceRule};
 use dtask_core::state::view::{RunCause, RunView, TaskStatus, WaitCode};
 use dtask_core::time::Timestamp;
 use dtask_explain::why::{Answer, Code, Finding, Select, Span};

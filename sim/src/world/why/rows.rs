@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use dtask_core::id::RunNumber;
-use dtask_core::journal::EntryKind;
-use dtask_core::spec::steps;
+use dtask_core::spec::durable::EntryKind;
+use dtask_core::spec::workflows::steps;
 use dtask_core::state::outbox::{AttemptRow, AuditRow, JournalRow, RunRow, WaitRow};
 use dtask_core::state::view::{AttemptView, RunView, TaskView};
 use dtask_core::state::{AuditAction, JournalAction, OwnPayload, WaitEvent};

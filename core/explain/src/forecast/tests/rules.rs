@@ -3,7 +3,7 @@
 use alloc::string::ToString;
 
 use bytes::Bytes;
-use dtask_core::spec::steps::{self, StepTask, WorkflowStep};
+use dtask_core::spec::workflows::steps::{self, StepTask, WorkflowStep};
 use dtask_core::spec::{Backoff, ConditionsDraft, OnFailure, Overlap, Rate};
 use dtask_core::state::view::WaitCode;
 use dtask_core::state::{LimitsPatch, Patch};

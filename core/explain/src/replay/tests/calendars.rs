@@ -11,7 +11,7 @@ use dtask_core::leader::firing::ScheduleEvaluator;
 use dtask_core::log::LogMetadata;
 use dtask_core::member::{FeatureLevels, release};
 use dtask_core::spec::ExcludedDate;
-use dtask_core::spec::calendar::{Calendar, CalendarRule, ClosedDate, OnClosed};
+use dtask_core::spec::calendars::{Calendar, CalendarRule, ClosedDate, OnClosed};
 use dtask_core::state::{Command, Fire, RaiseLevel, SetCalendar, Start};
 use dtask_core::time::Timestamp;
 

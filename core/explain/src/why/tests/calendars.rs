@@ -6,7 +6,7 @@ use alloc::vec;
 use alloc::vec::Vec;
 
 use dtask_core::spec::TaskDraft;
-use dtask_core::spec::calendar::{
+use dtask_core::spec::calendars::{
     CalendarDraft, CalendarFires, CalendarRuleDraft, DateDraft, Move, OnClosed, StoredCalendar,
 };
 use dtask_core::spec::schedule::ParsedRule;

@@ -2,7 +2,7 @@
 
 use alloc::format;
 
-use dtask_core::journal::EntryKind::{self, Child, Compensation, Event, First, Map};
+use dtask_core::spec::durable::EntryKind::{self, Child, Compensation, Event, First, Map};
 use dtask_core::spec::{AttemptOutcome, TaskDraft};
 use dtask_core::state::JournalAction::{
     Cancelled, Copied, Ending, Failed, Succeeded, Suspended, Waiting,

@@ -5,8 +5,8 @@ use core::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use dtask_core::id::RunNumber;
-use dtask_core::journal::EntryKind::{self, Event, Timer};
 use dtask_core::spec::AttemptOutcome::{Failed, Interrupted};
+use dtask_core::spec::durable::EntryKind::{self, Event, Timer};
 use dtask_core::spec::{ConditionsDraft, TaskDraft};
 use dtask_core::state::JournalAction::{self, Diverged, Succeeded, Suspended, TimedOut, Waiting};
 use dtask_core::state::outbox::JournalRow;

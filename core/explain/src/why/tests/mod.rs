@@ -19,7 +19,7 @@ use core::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use dtask_core::id::{NodeId, RunNumber, Token};
-use dtask_core::spec::calendar::Calendars;
+use dtask_core::spec::calendars::Calendars;
 use dtask_core::spec::text::parse_time;
 use dtask_core::spec::{AttemptOutcome, Profile, Recurrence, Schedule, TaskDraft, TraceContext};
 use dtask_core::state::outbox::{AttemptRow, AuditRow, JournalRow, RunRow, WaitRow};

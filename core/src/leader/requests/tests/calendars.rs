@@ -7,7 +7,7 @@ use alloc::string::{String, ToString as _};
 use super::*;
 use crate::api::{RecentFailures, TroubleKind};
 use crate::member::{LEVEL_2, LEVEL_3, LEVEL_4};
-use crate::spec::calendar::{
+use crate::spec::calendars::{
     CalendarDraft, CalendarRuleDraft, ClosedWindow, DateDraft, Move, OnClosed,
 };
 use crate::spec::{ReasonCode, TaskDraft};

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dtask_core::limits::{CALENDAR_DATES_MAX, CALENDAR_WINDOWS_MAX};
-use dtask_core::spec::calendar::{Calendar, CalendarDraft, ClosedWindow, DateDraft};
+use dtask_core::spec::calendars::{Calendar, CalendarDraft, ClosedWindow, DateDraft};
 use dtask_core::spec::zone;
 use dtask_core::time::Timestamp;
 use dtask_proto::v1;

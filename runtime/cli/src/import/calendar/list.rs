@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use clap::ValueEnum;
-use dtask_core::spec::calendar::WEEKDAYS;
+use dtask_core::spec::calendars::WEEKDAYS;
 use jiff::civil::Date;
 
 use super::closures::Closures;

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
-use dtask_core::spec::calendar::Calendar;
+use dtask_core::spec::calendars::Calendar;
 use jiff::civil::Date;
 
 /// Few countries have more public holidays on the working weekdays of a year.

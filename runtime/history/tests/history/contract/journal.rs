@@ -1,7 +1,7 @@
 //! Contract cases for the table `dtask_journal`.
 
-use dtask_core::journal::{EntryKind, Fingerprint, Identity};
 use dtask_core::spec::Conditions;
+use dtask_core::spec::durable::{EntryKind, Fingerprint, Identity};
 use dtask_core::state::outbox::JournalRow;
 use dtask_core::state::{AuditAction, JournalAction, JournalChange, Retention};
 use dtask_history::read::{JOURNAL_PAGE_BYTES, JournalQuery};

@@ -3,7 +3,7 @@
 pub mod position;
 
 use dtask_client::api::ApiError;
-use dtask_core::spec::calendar::{
+use dtask_core::spec::calendars::{
     Calendar, CalendarDraft, CalendarRule, CalendarRuleDraft, ClosedWindow, DateDraft, FOREVER,
     StoredCalendar, WEEKDAYS,
 };

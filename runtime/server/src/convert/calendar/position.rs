@@ -1,6 +1,6 @@
 //! The text of a task's `calendar_position`: the numbers of each lane, as JSON.
 
-use dtask_core::spec::calendar::{Lane, Position};
+use dtask_core::spec::calendars::{Lane, Position};
 use dtask_core::time::Timestamp;
 
 type Numbers = (u32, i32, Option<i64>, Option<i32>);

@@ -7,7 +7,8 @@ use dtask_client::api::{ApiError, Reason};
 use dtask_core::namespace;
 use dtask_core::spec::access::MissingAccess;
 use dtask_core::spec::conditions::NOTIFY_KIND;
-use dtask_core::spec::{NewTask, Profile, steps};
+use dtask_core::spec::workflows::steps;
+use dtask_core::spec::{NewTask, Profile};
 use tonic::Code;
 
 use super::out_of_scope;

@@ -24,13 +24,16 @@ impl RequestContext {
     pub(crate) fn check_visible(&self, task: &TaskView) -> Result<(), ApiError> {
         let Some(holder) = self.scoped_token() else { return Ok(()) };
         let sees = |queue: &str, kind: &str| holder.grant.can_access(queue, kind);
-        if dtask_core::spec::steps::all_classes(&task.profile, &task.payload, sees) {
+        if dtask_core::spec::workflows::steps::all_classes(&task.profile, &task.payload, sees) {
             return Ok(());
         }
         // The task's own queue and type are not named, because the caller may not read them.
         let queues = |queue: &str, _: &str| holder.grant.covers_queue(queue);
-        let cause = match dtask_core::spec::steps::all_classes(&task.profile, &task.payload, queues)
-        {
+        let cause = match dtask_core::spec::workflows::steps::all_classes(
+            &task.profile,
+            &task.payload,
+            queues,
+        ) {
             true => "type",
             false => "queue",
         };

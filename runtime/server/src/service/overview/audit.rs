@@ -2,7 +2,7 @@
 
 use dtask_client::api::ApiError;
 use dtask_core::spec::RecurrenceRule;
-use dtask_core::spec::calendar::Move;
+use dtask_core::spec::calendars::Move;
 use dtask_core::spec::text::{JsonString, format_duration_ms};
 use dtask_core::state::{AuditAction, ScheduleFields};
 use dtask_core::time::Timestamp;

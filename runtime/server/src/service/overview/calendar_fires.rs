@@ -2,7 +2,7 @@
 
 use dtask_client::api::ApiError;
 use dtask_core::namespace;
-use dtask_core::spec::calendar::{CalendarFire, CalendarFires, CalendarRule, OnClosed};
+use dtask_core::spec::calendars::{CalendarFire, CalendarFires, CalendarRule, OnClosed};
 use dtask_core::spec::cron::{CronUnion, LocalTime};
 use dtask_core::spec::schedule::ParsedRule;
 use dtask_core::spec::{

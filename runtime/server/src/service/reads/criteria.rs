@@ -6,7 +6,8 @@
 use std::collections::BTreeMap;
 
 use dtask_client::api::{ApiError, search};
-use dtask_core::spec::{ReasonCode, steps};
+use dtask_core::spec::ReasonCode;
+use dtask_core::spec::workflows::steps;
 use dtask_proto::v1::{self, ExecutionStatus, TaskStatus};
 use serde_json::value::RawValue;
 

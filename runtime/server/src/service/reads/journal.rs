@@ -2,8 +2,8 @@
 
 use dtask_client::api::{ApiError, Reason};
 use dtask_core::id::RunNumber;
-use dtask_core::journal::EntryKind;
-use dtask_core::spec::child;
+use dtask_core::spec::durable::EntryKind;
+use dtask_core::spec::durable::child;
 use dtask_core::state::JournalAction;
 use dtask_core::state::outbox::JournalRow;
 use dtask_core::state::view::{TaskStatus, TaskView};

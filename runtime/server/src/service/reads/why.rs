@@ -8,7 +8,7 @@ use std::sync::Arc;
 use dtask_client::api::{ApiError, Reason, when};
 use dtask_core::api::Request;
 use dtask_core::id::RunNumber;
-use dtask_core::spec::calendar::Calendars;
+use dtask_core::spec::calendars::Calendars;
 use dtask_core::spec::conditions::KEEP_FOREVER;
 use dtask_core::spec::text::parse_time;
 use dtask_core::state::outbox::{AttemptRow, AuditRow, JournalRow, RunRow, WaitRow};

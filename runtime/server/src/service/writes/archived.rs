@@ -8,7 +8,8 @@ use std::collections::BTreeMap;
 
 use dtask_client::api::{ApiError, Reason};
 use dtask_core::api::{ArchivedTask, Mutation, Request};
-use dtask_core::spec::{child, steps};
+use dtask_core::spec::durable::child;
+use dtask_core::spec::workflows::steps;
 use dtask_core::state::RerunKind;
 use dtask_proto::v1::{self, Act};
 use futures_util::future::join_all;

@@ -15,7 +15,7 @@ impl Api {
         let event = Event {
             id: request.id.as_str().into(),
             run: request.run.map(RunNumber),
-            name: dtask_core::journal::escape_name(&request.name).into(),
+            name: dtask_core::spec::durable::escape_name(&request.name).into(),
             value: request.value.clone(),
             if_waiting: request.if_waiting,
             request: checked_request_id(&request.request_id)?,

@@ -5,8 +5,8 @@ use bytes::Bytes;
 use dtask_client::api::{ApiError, Reason, when};
 use dtask_core::api::Request;
 use dtask_core::id::RunNumber;
-use dtask_core::spec::child;
 use dtask_core::spec::conditions::KEEP_FOREVER;
+use dtask_core::spec::durable::child;
 use dtask_core::state::view::{RunView, TaskStatus, TaskView};
 use dtask_core::state::{
     CopyError, CopyTarget, JournalCopy, OwnPayload, Repeat, RunInput, SettingsRow, copy_has_entries,

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use dtask_client::api::ApiError;
-use dtask_core::spec::child;
+use dtask_core::spec::durable::child;
 use dtask_core::state::{JournalCopy, RepeatedWork};
 
 use super::journal_copy::{ALL_STEPS, FROM_FAILED};

@@ -4,7 +4,8 @@ use dtask_client::api::ApiError;
 use dtask_client::api::search::is_search;
 use dtask_core::api::Request;
 use dtask_core::limits;
-use dtask_core::spec::{child, steps};
+use dtask_core::spec::durable::child;
+use dtask_core::spec::workflows::steps;
 use dtask_proto::v1::{self, Act, TaskStatus};
 
 use crate::convert::spec::check_one_off;

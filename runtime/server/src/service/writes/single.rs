@@ -9,7 +9,7 @@ use dtask_core::api::{ArchivedTask, Mutation, Request};
 use dtask_core::id::RunNumber;
 use dtask_core::limits;
 use dtask_core::spec::qualify::check_qualified_id;
-use dtask_core::spec::steps;
+use dtask_core::spec::workflows::steps;
 use dtask_core::state::view::TaskView;
 use dtask_core::state::{Repeat, RerunKind, RunInput};
 use dtask_proto::v1;

@@ -8,7 +8,7 @@ use dtask_client::api::{ApiError, Reason, json};
 use dtask_core::id::{RunNumber, Token};
 use dtask_core::limits;
 use dtask_core::member::LEVEL_4;
-use dtask_core::spec::steps::{self, WorkflowStep};
+use dtask_core::spec::workflows::steps::{self, WorkflowStep};
 use dtask_core::spec::{
     ArchivedUpstreams, NewTask, Profile, ReasonCode, UpstreamOutcome, UpstreamResult,
 };

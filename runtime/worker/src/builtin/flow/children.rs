@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use dtask_core::journal::JournalError;
-use dtask_core::worker::flow::ChildCall;
+use dtask_core::spec::durable::JournalError;
+use dtask_core::worker::durable::ChildCall;
 use dtask_proto::v1;
 use prost::Message as _;
 use serde_json::Value;

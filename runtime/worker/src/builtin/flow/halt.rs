@@ -3,7 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-use dtask_core::journal::JournalError;
+use dtask_core::spec::durable::JournalError;
 use dtask_core::worker::HandlerExit;
 
 use super::Flow;

@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use dtask_core::id::Token;
-use dtask_core::journal::Fingerprint;
+use dtask_core::spec::durable::Fingerprint;
 use tokio::process::ChildStdin;
 
 use super::wire::Surroundings;

@@ -1,7 +1,7 @@
 //! Converts between journal entries and what scripts have: output, errors and exit codes.
 
 use bytes::Bytes;
-use dtask_core::journal::{EntryKind, EntryState, JournalEntry, child_failure, escape_name};
+use dtask_core::spec::durable::{EntryKind, EntryState, JournalEntry, child_failure, escape_name};
 use serde::de::IgnoredAny;
 
 use super::halt::{Halt, fail};

@@ -16,7 +16,7 @@ use dtask_client::cause::cause;
 use dtask_client::net::http::{HttpResponse, send, tls_connector, tls_connector_trusting};
 use dtask_core::frame::Assignment;
 use dtask_core::limits;
-use dtask_core::spec::child::{is_child_id, is_compensation_id};
+use dtask_core::spec::durable::child::{is_child_id, is_compensation_id};
 use dtask_core::spec::secret::URL_PREFIX;
 use dtask_core::worker::HandlerExit;
 use hyper::header::{CONTENT_TYPE, HeaderValue, LOCATION};

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use dtask_core::frame::Assignment;
-use dtask_core::journal::WriteResult;
+use dtask_core::spec::durable::WriteResult;
 use dtask_core::worker::HandlerSignal;
 use tokio::sync::mpsc;
 use tokio_util::sync::{CancellationToken, DropGuard};

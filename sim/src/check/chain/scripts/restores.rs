@@ -3,7 +3,7 @@
 use dtask_core::limits::PAYLOAD_BYTES_MAX;
 use dtask_core::spec::AttemptOutcome::{Cancelled, Failed, Interrupted, Lost, Succeeded};
 use dtask_core::spec::Conditions;
-use dtask_core::spec::steps::{self, StepTask, WorkflowStep};
+use dtask_core::spec::workflows::steps::{self, StepTask, WorkflowStep};
 use dtask_core::state::Refusal::Forgotten;
 use dtask_core::state::outbox::{HistoryBatch, TaskRow};
 use dtask_core::state::{HistoryPosition, Reconciler};

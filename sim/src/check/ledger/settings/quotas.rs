@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use dtask_core::journal::EntryKind;
 use dtask_core::limits;
+use dtask_core::spec::durable::EntryKind;
 use dtask_core::spec::{Quotas, QuotasUpdate};
 use dtask_core::state::{Applied, Changes, Command, Refusal, State};
 use dtask_core::time::Timestamp;

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use dtask_client::api::{ApiError, json};
-use dtask_core::journal::{Fingerprint, escape_name};
+use dtask_core::spec::durable::{Fingerprint, escape_name};
 use dtask_core::spec::text::parse_duration_ms;
-use dtask_core::worker::flow::{Call, ChildCall, StepRetries};
+use dtask_core::worker::durable::{Call, ChildCall, StepRetries};
 use prost::Message as _;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;

@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use dtask_core::journal::{EntryKind, EntryState, JournalEntry, child_failure, step_of_timer};
-use dtask_core::spec::child::root_of;
+use dtask_core::spec::durable::child::root_of;
+use dtask_core::spec::durable::{
+    EntryKind, EntryState, JournalEntry, child_failure, step_of_timer,
+};
 use serde::Serialize;
 
 use super::names;

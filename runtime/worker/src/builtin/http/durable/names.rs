@@ -5,8 +5,8 @@
 //! candidate. They have the kind `change`, which a replay does not have to read.
 
 use bytes::Bytes;
-use dtask_core::journal::{EntryKind, EntryState, JournalEntry, escape_name};
-use dtask_core::worker::flow::Call;
+use dtask_core::spec::durable::{EntryKind, EntryState, JournalEntry, escape_name};
+use dtask_core::worker::durable::Call;
 
 use super::journal::Journal;
 

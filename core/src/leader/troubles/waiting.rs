@@ -1,0 +1,172 @@
+//! Finds the queued runs that have waited too long, with the cause and its remedy.
+
+use alloc::boxed::Box;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use super::group::{LISTED_MAX, TroubleText};
+use crate::api::{AffectedTask, Trouble, TroubleKind};
+use crate::leader::Leader;
+use crate::leader::waits::reason::Survey;
+use crate::leader::workers::sessions::WorkerSession;
+use crate::spec::WorkerRequirements;
+use crate::spec::text::{shell_operand, shell_option, shell_quote};
+use crate::spec::workflows::steps;
+use crate::state::view::WaitCode;
+use crate::state::{LineReason, ReadyClass, ReadyRun, State};
+use crate::time::{Now, Timestamp};
+
+/// The most classes of ready runs that one request scans.
+const CLASSES_MAX: usize = 10_000;
+/// A ready run that has waited longer is reported as late.
+const LATE_AFTER: Duration = Duration::from_secs(10);
+
+impl Leader {
+    /// The queue, type and trouble of each class whose runs are late.
+    pub(in crate::leader) fn late_classes<'a>(
+        &self,
+        now: Now,
+        state: &'a State,
+    ) -> Vec<(&'a str, &'a str, Trouble)> {
+        let late = |since: Timestamp| now.wall.since(since) > LATE_AFTER;
+        let (passed, survey) = (state.blocked_by_key(), Survey::new(self, now, state));
+        state
+            .nonempty_classes()
+            .filter(|class| state.pause_of("").or(state.pause_of(class.queue)).is_none())
+            .take(CLASSES_MAX)
+            .take_while(|_| self.workers.sessions().may_scan())
+            .filter_map(|class| {
+                let since = state.oldest_ready(class.class).filter(|since| late(*since))?;
+                let len = class.len - passed.get(&class.class).copied().unwrap_or(0);
+                let class = ReadyClass { len, ..class };
+                Some((class.queue, class.kind, self.waiting_class(&survey, &class, since, state)))
+            })
+            .collect()
+    }
+
+    /// One trouble for each class whose runs are late, and one for unknown time zones.
+    pub(super) fn waiting(&self, now: Now, state: &State) -> Vec<Trouble> {
+        let mut troubles = Vec::from_iter(self.late_classes(now, state).into_iter().map(|it| it.2));
+        let left = self.blocked_schedules();
+        if left > 0 {
+            let text = TroubleText::new(
+                format!("{left} due schedules use time zones that the leader does not know"),
+                "upgrade DTask on the leader so that they fire",
+            );
+            troubles.push(text.trouble(
+                TroubleKind::Late,
+                state.next_fire().unwrap_or(now.wall),
+                left,
+            ));
+        }
+        troubles
+    }
+
+    fn waiting_class<'a>(
+        &self,
+        survey: &Survey<'a>,
+        class: &ReadyClass<'a>,
+        since: Timestamp,
+        state: &State,
+    ) -> Trouble {
+        let runs = match class.len {
+            1 => "1 run is waiting".into(),
+            count => format!("{count} runs are waiting"),
+        };
+        let (code, why) = self.wait_reason(class.queue, class.kind, class.needs);
+        let (trouble, summary, advice) = if code == WaitCode::NoFreeSlot {
+            let (why, advice) = why_late(survey, class);
+            (TroubleKind::Late, format!("{runs} in queue {} because {why}", class.queue), advice)
+        } else {
+            let start = match class.kind {
+                _ if code == WaitCode::NoWorkerForLabels => "matching --label and --slots".into(),
+                "exec" => "--allow-exec".into(),
+                "http" => "--allow-http URL-PREFIX".into(),
+                other => shell_option("--handler", &format!("{other}=COMMAND")),
+            };
+            let advice = format!("start a worker with {start}");
+            (TroubleKind::NoWorker, format!("{runs} because {why}"), advice)
+        };
+        let free = |run: &ReadyRun| !state.is_key_full(run.key);
+        let named = state.ready(class.class).filter(free).take(LISTED_MAX);
+        let task =
+            |run: ReadyRun| Some(AffectedTask::find(state, state.id_of(run.target)?, run.since));
+        let mut tasks: Vec<AffectedTask> = named.filter_map(task).collect();
+        tasks.dedup_by(|later, first| later.id == first.id);
+        let text = TroubleText::new(summary, advice);
+        Trouble { tasks, ..text.trouble(trouble, since, class.len as u64) }
+    }
+
+    /// Why no worker has started a ready run with this queue, type and requirements.
+    pub(in crate::leader) fn wait_reason(
+        &self,
+        queue: &str,
+        kind: &str,
+        needs: &WorkerRequirements,
+    ) -> (WaitCode, String) {
+        let sessions = self.workers.sessions();
+        let serves = |it: &&WorkerSession| it.accepts_work() && sessions.serves(it, queue, kind);
+        let mut serving = sessions.scan().filter(serves).peekable();
+        let (served, met) = (serving.peek().is_some(), serving.any(|it| it.meets(needs)));
+        if met && needs.broadcast {
+            (
+                WaitCode::NoFreeSlot,
+                "the broadcast starts once workers have connected to the new leader".into(),
+            )
+        } else if kind == steps::KIND {
+            (WaitCode::NoFreeSlot, "the workflow is about to start".into())
+        } else if met {
+            (
+                WaitCode::NoFreeSlot,
+                "every matching worker is busy, reserved or not responding".into(),
+            )
+        } else if served {
+            let slots = (needs.extra_slots > 0).then(|| format!("{} slots", needs.slots()).into());
+            let durable = needs.durable.then(|| "support for durable tasks".into());
+            let all: Vec<Box<str>> =
+                needs.require.iter().cloned().chain(slots).chain(durable).collect();
+            (
+                WaitCode::NoWorkerForLabels,
+                format!("no worker for type {kind} in queue {queue} has {}", all.join(" and ")),
+            )
+        } else {
+            (
+                WaitCode::NoWorkerForType,
+                format!("no connected worker handles type {kind} in queue {queue}"),
+            )
+        }
+    }
+}
+
+/// Why the runs of a class wait although a matching worker is connected, and what to do.
+fn why_late<'a>(survey: &Survey<'a>, class: &ReadyClass<'a>) -> (String, String) {
+    let workers = survey.workers(class.queue, class.kind, class.needs);
+    // Between the end of one attempt and the start of the next, a limit leaves room too. It is the
+    // cause if it leaves no more than the workers do.
+    let limit = survey.restriction(class.queue, workers.room.saturating_add(1).min(class.len));
+    if let Some(LineReason { limit, rate, .. }) = limit {
+        let (what, flag) = match rate {
+            Some(rate) => (format!("rate limit of {rate}"), "--rate RATE"),
+            None => (format!("concurrency limit of {limit}"), "--concurrency N"),
+        };
+        let command = match class.queue.starts_with('-') {
+            true => format!("dtask queue limit {flag} {}", shell_operand(class.queue)),
+            false => format!("dtask queue limit {} {flag}", shell_quote(class.queue)),
+        };
+        return (
+            format!("the queue is at its {what}"),
+            format!("if they should start sooner, raise the limit with `{command}`"),
+        );
+    }
+    let more = "start more workers or raise their --slots".into();
+    match (workers.silent.first(), workers.reserved_for) {
+        (Some(name), _) => (
+            format!("worker {name} is not responding, and no other has a free slot"),
+            "restart that worker, or start another".into(),
+        ),
+        (None, Some(task)) => (format!("the free slots are reserved for task {task}"), more),
+        (None, None) => (format!("every worker for type {} is busy", class.kind), more),
+    }
+}

@@ -1,0 +1,19 @@
+//! The data of durable functions that workers and nodes share: journal entries, the names and
+//! fingerprints of calls, and the tasks that a function creates.
+
+pub mod child;
+mod fingerprint;
+mod journal;
+mod names;
+mod started;
+
+pub use self::fingerprint::{Difference, Fingerprint};
+pub use self::journal::{
+    Committed, EntryKind, EntryState, Identity, JournalChanges, JournalEntry, JournalError,
+    JournalWrite, JournalWritten, Suspension, WriteResult, check_payload, child_failure,
+    entry_bytes,
+};
+pub use self::names::{
+    check_full_name, check_name, escape_name, event_of, is_below, retry_timer, step_of_timer,
+};
+pub use self::started::{KeptKey, StartedStep};

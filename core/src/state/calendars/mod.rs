@@ -1,0 +1,6 @@
+//! Business calendars (P20).
+
+mod read;
+mod store;
+
+pub use self::read::{CalendarUse, CalendarUser};

@@ -1,0 +1,76 @@
+//! Finds the work of a run that its compensations may not have undone.
+//!
+//! An `undo` is taken to cover the next call, and all other calls with that call's name:
+//!
+//! ```text
+//! step quote       before the undos: its undo may come after it, or it may have none
+//! undo unreserve
+//! step reserve     covered
+//! step charge      without an undo
+//! ```
+
+use alloc::boxed::Box;
+use alloc::collections::BTreeSet;
+
+use super::unfinished::is_work;
+use crate::spec::durable::{EntryKind, EntryState, JournalEntry, event_of};
+
+#[derive(Debug, Default)]
+pub(super) struct Coverage {
+    /// The last call before the first undo.
+    pub(super) before_undos: Option<Box<str>>,
+    /// The first later call that has succeeded and is not covered.
+    pub(super) without_undo: Option<Box<str>>,
+    /// The first such step that has used its idempotency key, and so has probably had an effect.
+    pub(super) keyed_without_undo: Option<Box<str>>,
+    /// The first step that has used its key and may have had its effect, covered or not.
+    pub(super) keyed: Option<Box<str>>,
+    /// The first step that is not covered, has used its key, and has failed without knowing whether
+    /// it had its effect.
+    pub(super) keyed_failure: Option<Box<str>>,
+    has_undo: bool,
+    /// No work has followed the latest undo. Several in a row may all belong to one call.
+    pub(super) is_undo_unused: bool,
+    covered: BTreeSet<Box<str>>,
+}
+
+impl Coverage {
+    /// Takes each entry when it is added, and again when it is settled. `call` is the name that the
+    /// function has given it, or its map or race.
+    pub(super) fn add(&mut self, entry: &JournalEntry, call: &str, is_new: bool) {
+        if entry.kind == EntryKind::Undo {
+            (self.has_undo, self.is_undo_unused) = (true, true);
+        } else if is_work(entry) && !self.has_undo {
+            self.before_undos = Some(entry.name.clone());
+        } else if entry.kind != EntryKind::Loop {
+            // A map uses its undo even if it has no items.
+            let uses_undo = is_new && (is_work(entry) || entry.kind == EntryKind::Map);
+            if uses_undo && core::mem::take(&mut self.is_undo_unused) {
+                self.covered.insert(call.into());
+            }
+            if is_work(entry) && entry.state == EntryState::Succeeded && !self.covers(call) {
+                self.without_undo.get_or_insert_with(|| entry.name.clone());
+            }
+        }
+    }
+
+    /// Takes a step that has used its key and succeeded, after [`Self::add`] has.
+    pub(super) fn add_keyed(&mut self, step: &str) {
+        self.keyed.get_or_insert_with(|| step.into());
+        if self.has_undo && !self.covers(event_of(step)) {
+            self.keyed_without_undo.get_or_insert_with(|| step.into());
+        }
+    }
+
+    /// Like [`Self::add_keyed`], for a step that may have lost its reply.
+    pub(super) fn add_keyed_failure(&mut self, step: &str) {
+        self.keyed.get_or_insert_with(|| step.into());
+        if !self.covers(event_of(step)) {
+            self.keyed_failure.get_or_insert_with(|| step.into());
+        }
+    }
+
+    pub(super) fn covers(&self, call: &str) -> bool {
+        self.covered.contains(call)
+    }
+}

@@ -1,0 +1,76 @@
+//! Keeps the step that has started but not succeeded (P19.11). It is not an entry: it counts against
+//! no limit, is no progress, and reaches history only if a manual retry can need it.
+
+use alloc::boxed::Box;
+
+use bytes::Bytes;
+
+use crate::id::{Slot, Token};
+use crate::limits;
+use crate::spec::durable::child;
+use crate::spec::durable::{
+    self, EntryKind, EntryState, Fingerprint, Identity, JournalChanges, JournalEntry, StartedStep,
+};
+use crate::state::rows::durable::Journal;
+use crate::state::{JournalAction, JournalChange, State};
+
+/// The started step of a journal after another write. A retry writes its reset children on the way
+/// to that step.
+pub(super) fn after_write(journal: &Journal, new: &JournalChanges) -> Option<Box<StartedStep>> {
+    let step = journal.head.started.as_ref()?;
+    let is_reset = |name| journal.state_of(name) == Some(EntryState::Reset);
+    new.entries.iter().all(|it| step.has_failed_in(it) || is_reset(&it.name)).then(|| step.clone())
+}
+
+/// The entry for a started step that `new` displaces without recording it. Changed code may still
+/// reach that step later, and must not give its key to another input. `bytes` is the journal's size
+/// after the write.
+pub(super) fn displaced(
+    journal: &Journal,
+    new: &JournalChanges,
+    bytes: usize,
+) -> Option<JournalEntry> {
+    let step = journal.head.started.as_ref().filter(|it| it.input != Fingerprint::NONE)?;
+    if new.entries.iter().any(|it| it.name == step.name || StartedStep::is_tried(it))
+        || journal.state_of(&step.name).is_some()
+        || StartedStep::of_write(new).is_some_and(|it| it.name == step.name)
+        || after_write(journal, new).is_some()
+    {
+        return None;
+    }
+    let name = StartedStep::tried_name(&step.name);
+    let entry = JournalEntry::new(name, EntryKind::Change, EntryState::Succeeded, Bytes::new());
+    let fits = durable::check_full_name(&entry.name).is_ok()
+        && journal.len() + new.entries.len() < limits::JOURNAL_ENTRIES_MAX
+        && bytes + entry.size_bytes() <= limits::JOURNAL_BYTES_MAX;
+    (fits && journal.state_of(&entry.name).is_none()).then(|| entry.with_fingerprint(step.input))
+}
+
+impl State {
+    /// Tells history that a step which ends in `new` has used its key, if a plain retry could
+    /// repeat it with another one. That happens after a compensation, and in a child.
+    pub(super) fn report_used_key(&mut self, slot: Slot, new: &JournalChanges, token: Token) {
+        let Some(journal) = self.records.journal(slot) else { return };
+        let Some(step) = journal.head.started.as_deref().filter(|it| it.reads_key) else { return };
+        let task = self.records.parent_of(slot).unwrap_or_else(|| self.records.reference(slot));
+        if new.entries.iter().any(|it| it.name == step.name)
+            && (!journal.undos().is_empty() || self.id_of(task).is_some_and(child::is_child_id))
+        {
+            self.report_started(slot, Some(token));
+        }
+    }
+
+    /// Gives history the run's started step, if it has one, because a manual retry needs it.
+    pub(in crate::state) fn report_started(&mut self, slot: Slot, token: Option<Token>) {
+        let journal = self.records.journal(slot);
+        let Some(step) = journal.and_then(|it| it.head.started.as_deref()) else { return };
+        let row = JournalChange {
+            name: step.name.clone(),
+            kind: Some(EntryKind::Step),
+            value: if step.reads_key { "key" } else { "" }.into(),
+            identity: Identity { fingerprint: step.input, child_number: 0 },
+            ..self.journal_change(slot, JournalAction::Started, token)
+        };
+        self.append_change(row);
+    }
+}

@@ -1,0 +1,162 @@
+//! Creates notification tasks (P17.7). The entry that causes an event also creates its task, so
+//! there is exactly one across leader changes, and it is retried like any task. Upholds S40.
+
+use alloc::boxed::Box;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use super::message::{self, Notice};
+use crate::id::{RecordRef, Slot};
+use crate::invariant::Assume;
+use crate::member::{LEVEL_2, LEVEL_3, LEVEL_4};
+use crate::namespace;
+use crate::seeded_bugs::Bug;
+use crate::spec::conditions::{NOTIFY_KIND, NOTIFY_QUEUE};
+use crate::spec::durable::child;
+use crate::spec::task::defaults;
+use crate::spec::workflows::steps::StepTask;
+use crate::spec::{Backoff, Conditions, NotifyEvent, Profile, RetryPolicy, TaskMetadata};
+use crate::state::State;
+use crate::state::changes::Changes;
+use crate::state::view::{RunCause, TaskStatus};
+
+/// These retries outlast a receiver that is unavailable for 30 minutes.
+const RETRY: RetryPolicy = RetryPolicy {
+    max_retries: 10,
+    backoff: Backoff::Exponential,
+    backoff_base_ms: 10_000,
+    backoff_max_ms: defaults::BACKOFF_MAX_MS * 2,
+    no_retry_exit: Vec::new(),
+};
+const RUN_TIMEOUT_MS: u64 = 30_000;
+/// The events that hooks and compensations notify.
+pub(super) const OUTCOME_EVENTS: [NotifyEvent; 2] = [NotifyEvent::Failure, NotifyEvent::Recovered];
+
+impl State {
+    /// Gives a new hook or compensation of `run` the notification settings of its root. They are
+    /// copied, because the root may have left memory when the task fails or is retried.
+    pub(in crate::state) fn inherit_notify(&self, run: RecordRef, mut task: Profile) -> Profile {
+        if self.meta.level >= LEVEL_4
+            && !task.conditions().no_default_notify
+            && let Some(root) = self.root_profile_of(run).map(Profile::conditions)
+        {
+            let mut own = task.conditions().clone();
+            own.notify
+                .extend(root.notify.iter().filter(|it| OUTCOME_EVENTS.contains(&it.0)).cloned());
+            own.no_default_notify = root.no_default_notify;
+            task.conditions = own.boxed();
+        }
+        task
+    }
+
+    /// Sends `failure` or `recovered` for a run that has just finished. Call it before the run is
+    /// counted in its task's failure streak.
+    pub(in crate::state) fn notify_of_finish(
+        &mut self,
+        slot: Slot,
+        status: TaskStatus,
+        changes: &mut Changes,
+    ) {
+        let task = self.records.parent_of(slot).and_then(|task| self.records.series(task.slot));
+        let was_failing = task.is_some_and(|task| task.failures > 0);
+        if status == TaskStatus::Failed && (!was_failing || Bug::EveryFailureNotifies.is_on()) {
+            self.notify(slot, NotifyEvent::Failure, changes);
+        } else if status == TaskStatus::Succeeded && was_failing {
+            self.notify(slot, NotifyEvent::Recovered, changes);
+        }
+    }
+
+    pub(in crate::state) fn notify(
+        &mut self,
+        slot: Slot,
+        event: NotifyEvent,
+        changes: &mut Changes,
+    ) {
+        let named = self.records.reference(slot);
+        let urls = [
+            self.notify_url(named, event).map(|url| (url, self.defaults_for(named).is_some())),
+            self.added_default_url(named, event).map(|url| (url, true)),
+        ];
+        let urls = urls.map(|it| it.map(|(url, is_default)| (Box::<str>::from(url), is_default)));
+        for (url, is_default) in urls.into_iter().flatten() {
+            let Some(run) = self.run_view(slot).filter(|run| run.cause != RunCause::Backfill)
+            else {
+                return;
+            };
+            let notice = Notice { event, url, run, serial: named.serial };
+            self.post_notice(named, &notice, is_default, changes);
+        }
+    }
+
+    /// The URL for an event of a task or run: its own, or else the cluster's default.
+    pub(super) fn notify_url(&self, source: RecordRef, event: NotifyEvent) -> Option<&str> {
+        match self.defaults_for(source) {
+            Some(row) => row.values.notify.url(event),
+            None => self.profile_of(source)?.conditions().url(event),
+        }
+    }
+
+    /// Creates the task that posts a notice about `source`, a run or task, or counts the notice as
+    /// suppressed. Returns false if the namespace or the cluster is full.
+    pub(super) fn post_notice(
+        &mut self,
+        source: RecordRef,
+        notice: &Notice,
+        is_default: bool,
+        changes: &mut Changes,
+    ) -> bool {
+        if is_default && !self.admit_default(source, notice.event) {
+            return true;
+        }
+        // P12.10: a notification can cost 100 times as much as its task.
+        if !is_default && self.is_at_hard_quota(source.slot) {
+            return false;
+        }
+        let found = self.profile_of(source).zip(self.id_of(source));
+        let Some((own, task)) = found.assume("the source of a notice exists") else { return false };
+        let context = (self.meta.level >= LEVEL_2).then(|| message::MessageContext {
+            ui_url: self.settings().map_or("", |row| &row.values.ui_url),
+            output: notice.run.token.map_or(&[], |token| self.tail_of(token)),
+            labels: (self.meta.level >= LEVEL_3).then(|| {
+                let record = self.task_of(source).and_then(|task| self.record(task));
+                let name = record.map(|it| it.body.name()).filter(|name| !name.is_empty());
+                [name.unwrap_or(task), &own.kind, &own.queue]
+            }),
+        });
+        let payload = message::run(notice, task, context);
+        let (event, serial) = (notice.event.name(), notice.serial);
+        // An id that starts like a hook's or a compensation's would make the notification notify.
+        let root = if self.notifies_for_root(task) { child::root_of(task) } else { task };
+        // A default notification is outside the task's namespace, whose tokens and workers must not
+        // see the cluster's URL.
+        let (home, id, name) = match is_default {
+            true => ("", format!("cluster~{event}.{serial}"), format!("{task}~{event}")),
+            false => (namespace::of(task), format!("{root}~{event}.{serial}"), String::new()),
+        };
+        let about = if is_default { TaskMetadata::default() } else { own.about.clone() };
+        let work = work(home, about, own.conditions().retain_ms, payload);
+        // This is refused only with 20 million records in memory.
+        self.spawn_task((&id, &name), &work, changes).is_ok()
+    }
+}
+
+/// A notification task in the namespace `home`.
+pub(super) fn work(
+    home: &str,
+    about: TaskMetadata,
+    retain_ms: Option<u64>,
+    payload: String,
+) -> StepTask {
+    let profile = Profile {
+        kind: NOTIFY_KIND.into(),
+        queue: namespace::qualify(home, NOTIFY_QUEUE).into(),
+        retry: RETRY,
+        run_timeout_ms: RUN_TIMEOUT_MS,
+        key: Box::default(),
+        debounce: None,
+        about,
+        conditions: Conditions { retain_ms, ..Conditions::default() }.boxed(),
+    };
+    StepTask { priority: defaults::PRIORITY, profile, payload: payload.into(), reused_result: None }
+}

@@ -1,0 +1,278 @@
+//! Rebuilds the links from durable runs to their children and compensations.
+//!
+//! What a run had started in the backup gets its outcome from history, and a run that history shows
+//! as ending continues with the compensations that have not started. Every other unfinished child
+//! or compensation is an *orphan*, and is cancelled.
+
+use alloc::boxed::Box;
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
+use super::durable::{DurableRun, LaterChanges, Names};
+use crate::id::{RecordRef, RunNumber, Serial, Slot, Token};
+use crate::limits;
+use crate::spec::StopReason;
+use crate::spec::durable::child;
+use crate::spec::durable::{EntryKind, EntryState, JournalEntry};
+use crate::state::rows::durable::{Journal, Undo};
+use crate::state::rows::record::Phase;
+use crate::state::rows::run_conditions::ParentLink;
+use crate::state::view::TaskStatus;
+use crate::state::{Changes, JournalAction, JournalChange, State};
+
+/// The error of a child or a compensation that is gone, if no row has its outcome.
+const OUTCOME_LOST: &str = "its outcome was lost in a restore";
+
+/// The unfinished runs, by the serial of their task and their number. A deleted task that is still
+/// stopping cannot be found by its id.
+pub(super) type LiveRuns = BTreeMap<(Serial, RunNumber), RecordRef>;
+
+/// What the backup and history show of one run's children and compensations.
+#[derive(Debug, Default)]
+pub(super) struct Family {
+    /// The task id of each child that is pending in the backup, by its name.
+    children: BTreeMap<Box<str>, Box<str>>,
+    /// How those children and their races were settled, oldest first.
+    outcomes: Vec<JournalEntry>,
+    /// The compensations that were registered after the backup, oldest first.
+    pub(super) undos: Vec<Undo>,
+    /// The compensations of the backup that were released after it.
+    pub(super) released: BTreeSet<Box<str>>,
+    /// The task id of each compensation that is unfinished in the backup or started after it.
+    started: BTreeMap<Box<str>, Box<str>>,
+    ended: BTreeMap<Box<str>, JournalEntry>,
+    /// The status, other than success, with which the run began to end after the backup.
+    pub(super) ending: Option<TaskStatus>,
+}
+
+impl Family {
+    /// Takes a row from after the backup, and returns true if the run loses nothing by it.
+    pub(super) fn add(&mut self, row: &JournalChange, backup: Option<&Journal>) -> bool {
+        let JournalChange { name, value, .. } = row;
+        let is_in_race = backup.is_some_and(|journal| {
+            journal.race_of(name).is_some()
+                || journal.wait(name).is_some_and(|wait| wait.kind == EntryKind::First)
+        });
+        match (row.kind, row.action.state()) {
+            (Some(EntryKind::Compensation), Some(EntryState::Pending)) => {
+                // A gap in history may hide the start of the ending.
+                self.ending.get_or_insert(TaskStatus::Cancelled);
+                self.started.insert(name.clone(), String::from_utf8_lossy(value).into());
+            }
+            (Some(kind @ EntryKind::Compensation), Some(state)) => {
+                let outcome = row.entry(kind, state);
+                self.ended.insert(name.clone(), outcome);
+            }
+            (Some(kind @ EntryKind::Change), Some(state))
+                if row.entry(kind, state).released_call().is_some() =>
+            {
+                match self.undos.iter().rposition(|undo| *undo.name.as_bytes() == **value) {
+                    Some(position) => drop(self.undos.remove(position)),
+                    None => drop(self.released.insert(String::from_utf8_lossy(value).into())),
+                }
+                return false;
+            }
+            (Some(EntryKind::Undo), _) => {
+                self.undos.push(Undo { name: name.clone(), task: (**value).into() });
+                return false;
+            }
+            (Some(kind), Some(state))
+                if state != EntryState::Pending
+                    && (is_in_race || self.children.contains_key(name)) =>
+            {
+                self.outcomes.push(row.entry(kind, state));
+            }
+            _ if row.action == JournalAction::Ending => {
+                let mut statuses = [TaskStatus::Failed, TaskStatus::Cancelled].into_iter();
+                self.ending = statuses.find(|it| *it.name().as_bytes() == **value);
+            }
+            _ => return false,
+        }
+        true
+    }
+
+    /// The compensations that have not finished, given those that the backup has registered.
+    pub(super) fn unfinished(&self, registered: &[Undo]) -> Names {
+        let undos = registered.iter().chain(&self.undos).map(|undo| &undo.name);
+        let undos = undos.filter(|name| !self.released.contains(*name));
+        let all = BTreeSet::from_iter(undos.chain(self.started.keys()));
+        all.into_iter().filter(|name| !self.ended.contains_key(*name)).map(|it| &**it).collect()
+    }
+}
+
+impl State {
+    /// The runs of a backup that have unfinished children or compensations.
+    pub(super) fn families(&self) -> BTreeMap<DurableRun, LaterChanges> {
+        let mut runs = BTreeMap::<_, LaterChanges>::new();
+        for (slot, conditions) in self.records.all_conditions().all() {
+            if let Some(ParentLink { run, name }) = conditions.head.parent.as_deref()
+                && let Some(parent) = self.durable_run(run.slot)
+                && let Some(id) = self.id_of(self.records.reference(slot))
+            {
+                let Family { children, started, .. } = &mut runs.entry(parent).or_default().family;
+                let tasks = if child::is_child_id(id) { children } else { started };
+                tasks.insert(name.clone(), id.into());
+            }
+        }
+        runs
+    }
+
+    /// Gives a run the journal that it has in the backup. Its tasks are linked afterwards.
+    pub(super) fn restore_journal(&mut self, slot: Slot, backup: &Journal) -> Option<()> {
+        let run = self.records.require(slot)?;
+        let (phase, has_result) = (run.phase, self.attempts.get(run.last_token).is_some());
+        let attempt_bytes = self.last_attempt_bytes(slot);
+        self.edit(slot).journal(|journal| {
+            journal.clone_from(backup);
+            // A recreated run has lost the result of its function, which a replay returns again.
+            let ending = &mut journal.head.ending;
+            ending.take_if(|it| {
+                phase == Phase::Running || it.status == TaskStatus::Succeeded && !has_result
+            });
+            if let Some(ending) = ending {
+                (ending.cancelled, ending.compensation) = (Box::default(), None);
+                ending.attempt_bytes = attempt_bytes;
+            }
+        });
+        if self.records.ending(slot).is_some() && phase != Phase::Held {
+            self.touch_run(slot);
+            self.edit(slot).unlink();
+            self.edit(slot).set_phase(Phase::Held);
+        }
+        Some(())
+    }
+
+    /// Links or settles each pending child of a run, and returns those whose outcome is lost.
+    pub(super) fn restore_children(
+        &mut self,
+        slot: Slot,
+        family: &Family,
+        live: &LiveRuns,
+    ) -> Names {
+        let changes = &mut Changes::default();
+        let settled = BTreeSet::from_iter(family.outcomes.iter().map(|it| &it.name));
+        let mut lost = Vec::new();
+        for (name, id) in family.children.iter().filter(|(name, _)| !settled.contains(name)) {
+            if let Some(task) = self.adopt_task(slot, (name, id), live) {
+                self.edit(slot).journal(|journal| journal.add_child(name, task));
+            } else {
+                let error = format!("{id}\n{OUTCOME_LOST}").into();
+                lost.push(JournalEntry::new(&**name, EntryKind::Child, EntryState::Failed, error));
+            }
+        }
+        for entry in &family.outcomes {
+            let Some(journal) = self.records.journal(slot) else { break };
+            if journal.state_of(&entry.name) != Some(EntryState::Pending) {
+                continue;
+            }
+            // History may end between the rows of a race, so the race is decided again.
+            if entry.kind == EntryKind::First || journal.race_of(&entry.name).is_some() {
+                self.settle_entry(slot, entry, changes);
+            } else {
+                let entry = self.at_own_level(entry.clone());
+                self.edit(slot).journal(|journal| journal.settle(&entry));
+            }
+        }
+        lost.iter().for_each(|entry| self.settle_entry(slot, entry, changes));
+        self.release_suspended(slot, changes);
+        lost.iter().map(|entry| &*entry.name).collect()
+    }
+
+    /// Continues the ending of a run, and returns the compensations whose outcome is lost.
+    pub(super) fn restore_ending(&mut self, slot: Slot, family: &Family, live: &LiveRuns) -> Names {
+        let (changes, mut lost) = (&mut Changes::default(), Names::default());
+        self.take_undos(slot, |name| family.released.contains(name));
+        for undo in &family.undos {
+            self.edit(slot).journal(|journal| {
+                let undos = journal.undos();
+                if undos.len() < limits::UNDOS_MAX && undos.iter().all(|it| it.name != undo.name) {
+                    journal.push_undo(undo.clone());
+                }
+            });
+        }
+        if family.ending.is_some() || !family.undos.is_empty() || !family.released.is_empty() {
+            let token = self.records.require(slot).map_or(0, |run| run.last_token);
+            self.interrupt(slot, Token(token), changes);
+        }
+        if let Some(status) = family.ending
+            && self.records.require(slot).is_some_and(|run| !run.is_done())
+        {
+            self.touch_run(slot);
+            self.edit(slot).unlink();
+            self.finish(slot, status, changes);
+        }
+        if self.records.ending(slot).is_none() {
+            return lost;
+        }
+        self.take_undos(slot, |it| {
+            family.started.contains_key(it) || family.ended.contains_key(it)
+        });
+        let failures = family.ended.values().filter(|it| it.state != EntryState::Succeeded);
+        failures.for_each(|outcome| self.end_compensation(slot, outcome.clone()));
+        let mut running = None;
+        for (name, id) in family.started.iter().filter(|it| !family.ended.contains_key(it.0)) {
+            if running.is_none()
+                && let Some(task) = self.adopt_task(slot, (name, id), live)
+            {
+                running = Some(task);
+                continue;
+            }
+            let (state, value) = match self.finished_task(id).map(|task| task.status) {
+                Some(TaskStatus::Succeeded) => (EntryState::Succeeded, Bytes::new()),
+                Some(_) | None => (EntryState::Failed, format!("{id}\n{OUTCOME_LOST}").into()),
+            };
+            lost.extend((state == EntryState::Failed).then_some(&**name));
+            let outcome = JournalEntry::new(&**name, EntryKind::Compensation, state, value);
+            self.end_compensation(slot, outcome);
+        }
+        self.edit_ending(slot, |ending| ending.compensation = running);
+        lost
+    }
+
+    /// Removes the registered compensations of a run whose names match.
+    pub(super) fn take_undos(&mut self, slot: Slot, matches: impl Fn(&str) -> bool) {
+        if self.records.journal(slot).is_some() {
+            self.edit(slot).journal(|journal| {
+                let all = Vec::from_iter(core::iter::from_fn(|| journal.pop_undo()));
+                let kept = all.into_iter().rev().filter(|undo| !matches(&undo.name));
+                kept.for_each(|undo| journal.push_undo(undo));
+            });
+        }
+    }
+
+    /// Makes a run the parent of the task `id`, if that is an orphan. Its id ends with its serial.
+    fn adopt_task(
+        &mut self,
+        slot: Slot,
+        (name, id): (&str, &str),
+        live: &LiveRuns,
+    ) -> Option<RecordRef> {
+        let serial = Serial(id.rsplit_once('.')?.1.parse().ok()?);
+        let task = *live.get(&(serial, RunNumber(1))).filter(|task| self.is_orphan(task.slot))?;
+        let link = ParentLink { run: self.records.reference(slot), name: name.into() };
+        self.edit(task.slot).conditions_head(|head| head.parent = Some(Box::new(link)));
+        Some(task)
+    }
+
+    pub(super) fn cancel_orphans(&mut self, warnings: &mut Vec<String>) {
+        let mut by_root = BTreeMap::<Box<str>, Names>::new();
+        for slot in self.records.slab().slots() {
+            if self.is_orphan(slot) && !self.is_aborting(slot) {
+                let (task, changes) = (self.records.reference(slot), &mut Changes::default());
+                let id = self.id_of(task).unwrap_or_default();
+                by_root.entry(child::root_of(id).into()).or_default().extend([id]);
+                self.stop(slot, task, StopReason::Cancelled, changes);
+                self.promote_touched_keys();
+            }
+        }
+        warnings.extend(by_root.iter().map(|(root, ids)| {
+            format!(
+                "task {root}: a restore cancelled the tasks that no restored run waits for: {ids}"
+            )
+        }));
+    }
+}

@@ -1,0 +1,243 @@
+//! Tests of the entries that a manual retry reuses.
+
+use alloc::string::String;
+
+use super::children::task_entry;
+use super::*;
+use crate::member::LEVEL_4;
+use crate::spec::durable::EntryKind::{Child, First, Map, Undo};
+use crate::spec::durable::EntryState::Failed;
+use crate::state::{
+    CopyError, CopyTarget, JournalChange, JournalCopy, OriginalRun, Repeat, RepeatedWork, Rerun,
+    RerunKind,
+};
+
+impl Run {
+    /// The rows of all runs.
+    pub(super) fn rows(&self) -> JournalCopy {
+        let mut copy = JournalCopy::default();
+        self.rig.state.journal_changes_after(0).for_each(|(_, row)| copy.add(row));
+        copy
+    }
+
+    pub(super) fn queue_retry(&mut self, from: Option<&str>) -> Result<(), CopyError> {
+        let target = self.rig.state.find("a").expect("it is in memory");
+        let run = RunNumber(self.rig.state.task_brief(target).expect("it exists").runs_count);
+        let mut copy = JournalCopy::new(from.map_or(Repeat::Failed, Repeat::From));
+        let rows = self.rig.state.journal_changes_after(0).filter(|(_, row)| row.run == run);
+        rows.for_each(|(_, row)| copy.add(row));
+        let key_run = (self.rig.state.level() >= LEVEL_4).then_some(run);
+        let latest = CopyTarget { is_latest: true, key_run, payload: None };
+        let (journal, scheduled_for) = (&copy.finish(latest)?, self.rig.at);
+        let original = Some(OriginalRun {
+            run,
+            scheduled_for,
+            moved_from: None,
+            payload: None,
+            revision: 1,
+            journal,
+        });
+        let rerun = Rerun { kind: RerunKind::RetryLatest, original, ..Rerun::default() };
+        let Applied::Fired { run: Some(new), .. } =
+            self.rig.one(Command::Trigger { target, rerun })
+        else {
+            panic!("the retry was refused");
+        };
+        self.task = new;
+        Ok(())
+    }
+
+    /// Retries the latest run and starts it. Returns each entry of its journal as `NAME:STATE`.
+    pub(super) fn retry(&mut self, from: Option<&str>) -> Result<String, CopyError> {
+        self.queue_retry(from)?;
+        self.resume();
+        let entries = self.journal().into_iter().map(|it| format!("{}:{:?}", it.name, it.state));
+        Ok(Vec::from_iter(entries).join(" "))
+    }
+}
+
+fn failed_step(name: &str) -> JournalEntry {
+    JournalEntry::new(name, Step, Failed, "no".into())
+}
+
+#[test]
+fn only_the_last_failure_runs_again_also_in_a_second_retry() {
+    let mut run = Run::new();
+    for entry in [failed_step("caught"), result("charge", Step, "7"), failed_step("ship")] {
+        run.add(entry);
+    }
+    for _ in 0..2 {
+        run.fail();
+        assert_eq!(run.retry(None).as_deref(), Ok("caught:Failed charge:Succeeded"));
+        assert_eq!(run.state_of("charge").1, "7");
+    }
+}
+
+#[test]
+fn map_repeats_its_failures_even_if_they_came_before_its_last_write() {
+    let mut run = Run::new();
+    let early = run.spawn(vec![result("m", Map, "x"), task_entry("m/0", Child)])[0];
+    run.complete(early, AttemptOutcome::Failed, "");
+    let late = run.spawn(vec![task_entry("m/1", Child), task_entry("m/2", Child)])[0];
+    run.complete(late, AttemptOutcome::Succeeded, "");
+    run.fail();
+    assert_eq!(run.retry(Some("m/1")), Err(CopyError::MapItem("m/1".into())));
+    assert_eq!(run.retry(None).as_deref(), Ok("m:Succeeded m/1:Succeeded"));
+}
+
+#[test]
+fn child_that_was_cancelled_at_the_end_is_reset_and_can_be_written_again() {
+    let mut run = Run::new();
+    run.spawn(vec![task_entry("c", Child)]);
+    run.add(result("later", Step, ""));
+    run.fail();
+    assert_eq!(run.retry(None).as_deref(), Ok("c:Reset later:Succeeded"));
+    assert_eq!(run.spawn(vec![task_entry("c", Child)]).len(), 1);
+}
+
+#[test]
+fn race_is_repeated_as_a_whole_only_if_its_winner_failed() {
+    let kept = "r:Succeeded r/c:Succeeded r/e:Cancelled";
+    for (outcome, entries) in [(AttemptOutcome::Succeeded, kept), (AttemptOutcome::Failed, "")] {
+        let mut run = Run::new();
+        let race = vec![wait("r", First, None), task_entry("r/c", Child), wait("r/e", Event, None)];
+        let task = run.spawn(race)[0];
+        run.complete(task, outcome, "");
+        run.fail();
+        assert_eq!(run.retry(None).as_deref(), Ok(entries));
+    }
+}
+
+#[test]
+fn undo_covers_only_the_calls_with_the_name_of_the_next_one() {
+    for (later, uncovered) in [
+        (&["reserve", "reserve#2", "uuid"][..], None),
+        (&["l/1/reserve", "l/2/reserve"], None),
+        (&["reserve", "charge", "mail"], Some("charge")),
+    ] {
+        let mut run = Run::new();
+        run.spawn(vec![task_entry("unreserve", Undo)]);
+        later.iter().for_each(|name| run.add(result(name, Step, "")));
+        // A child that has failed is the reason for the retry.
+        let ship = run.spawn(vec![task_entry("ship", Child)])[0];
+        run.complete(ship, AttemptOutcome::Failed, "");
+        run.fail();
+        run.complete(run.spawned("unreserve"), AttemptOutcome::Succeeded, "");
+        let repeated = run.rows().repeated_work(false);
+        assert_eq!(repeated, Vec::from_iter(uncovered.map(|it| RepeatedWork::Done(it.into()))));
+        // Release 0.3.0 accepted this retry, and nothing shows that the steps have effects.
+        assert_eq!(run.retry(None).as_deref(), Ok(""));
+    }
+}
+
+#[test]
+fn compensated_work_is_never_reused() {
+    let compensated = || {
+        let mut run = Run::new();
+        run.add(result("quote", Step, ""));
+        run.spawn(vec![task_entry("refund", Undo)]);
+        run.add(result("charge", Step, ""));
+        run.fail();
+        run.complete(run.spawned("refund"), AttemptOutcome::Succeeded, "");
+        run
+    };
+    let (call, undo) = ("quote".into(), "refund".into());
+    assert_eq!(compensated().retry(None), Err(CopyError::MaybeNotUndone { call, undo }));
+    assert_eq!(compensated().retry(Some("charge")), Err(CopyError::Compensated("refund".into())));
+    assert_eq!(compensated().retry(Some("refund")).as_deref(), Ok("quote:Succeeded"));
+    assert_eq!(compensated().retry(Some("ref")), Err(CopyError::UnknownCall("ref".into())));
+}
+
+#[test]
+fn fork_inside_a_finished_loop_keeps_its_state_and_earlier_compensations() {
+    for from in ["l/2", "l/2/pay"] {
+        let mut run = Run::new();
+        run.spawn(vec![task_entry("l/1/refund", Undo)]);
+        assert_eq!(run.change(Some("l"), vec![result("l/2", Loop, "9")]), Applied::Done);
+        run.add(result("l/2/pay", Step, ""));
+        assert_eq!(run.change(Some("l"), vec![result("l", Loop, "18")]), Applied::Done);
+        run.rig.end(run.token, AttemptOutcome::Succeeded);
+        assert_eq!(run.retry(Some(from)).as_deref(), Ok("l/2:Succeeded"));
+        run.fail();
+        run.spawned("l/1/refund");
+    }
+}
+
+#[test]
+fn journal_is_refused_if_it_is_cut_short_restored_or_shares_compensations() {
+    let mut run = Run::new();
+    run.spawn(vec![task_entry("refund", Undo)]);
+    run.add(result("charge", Step, ""));
+    let rows = Vec::from_iter(run.rig.state.journal_changes_after(0).map(|(_, row)| row.clone()));
+    let finish = |rows: &[&JournalChange], is_latest| {
+        let mut copy = JournalCopy::new(Repeat::Failed);
+        rows.iter().for_each(|row| copy.add(row));
+        copy.finish(CopyTarget { is_latest, key_run: None, payload: None }).map(drop)
+    };
+    let (undo, step) = (&rows[0], &rows[1]);
+    let marker = |action| JournalChange { action, kind: None, token: None, ..step.clone() };
+    assert_eq!(finish(&[step], false), Ok(()));
+    assert_eq!(finish(&[undo, step], false), Err(CopyError::Superseded("refund".into())));
+    let (restored, copied) = (&marker(JournalAction::Restored), &marker(JournalAction::Copied));
+    assert_eq!(finish(&[undo, step, restored], true), Ok(()));
+    assert_eq!(finish(&[undo, restored, step], true), Err(CopyError::Restored));
+    let inherited = &JournalChange { token: None, ..undo.clone() };
+    assert_eq!(finish(&[inherited, copied, step], true), Ok(()));
+    assert_eq!(finish(&[inherited], true), Err(CopyError::Invalid));
+}
+
+#[test]
+fn work_whose_compensation_failed_is_not_repeated_by_default() {
+    let mut run = Run::new();
+    run.spawn(vec![task_entry("refund", Undo)]);
+    run.fail();
+    run.complete(run.spawned("refund"), AttemptOutcome::Failed, "");
+    assert_eq!(run.retry(None), Err(CopyError::NotUndone("refund".into())));
+}
+
+#[test]
+fn queued_retry_with_reused_entries_is_deleted_only_with_cancel() {
+    let mut run = Run::new();
+    run.add(result("charge", Step, ""));
+    run.fail();
+    run.queue_retry(None).expect("it has a journal");
+    let target = run.rig.state.find("a").expect("it is in memory");
+    let delete = Command::Delete { target, cancel: false };
+    assert_eq!(run.rig.one(delete), Applied::Refused(Refusal::Running));
+}
+
+#[test]
+fn retry_from_a_candidate_repeats_a_race_that_the_run_has_reused() {
+    let mut run = Run::new();
+    let race = JournalEntry::new("r", First, Pending, Bytes::new());
+    let winner = run.spawn(vec![race, task_entry("r/a", Child), task_entry("r/b", Child)])[0];
+    run.complete(winner, AttemptOutcome::Succeeded, "");
+    run.fail();
+    assert_eq!(run.retry(None).as_deref(), Ok("r:Succeeded r/a:Succeeded r/b:Cancelled"));
+    run.fail();
+    assert_eq!(run.retry(Some("r/b")).as_deref(), Ok(""));
+}
+
+#[test]
+fn retry_from_a_later_call_keeps_the_success_of_a_child_that_was_reset() {
+    let mut run = Run::new();
+    run.spawn(vec![task_entry("c", Child)]);
+    run.add(result("later", Step, ""));
+    run.fail();
+    assert_eq!(run.retry(None).as_deref(), Ok("c:Reset later:Succeeded"));
+    let child = run.spawn(vec![task_entry("c", Child)])[0];
+    run.complete(child, AttemptOutcome::Succeeded, "");
+    run.fail();
+    assert_eq!(run.retry(Some("later")).as_deref(), Ok("c:Succeeded"));
+}
+
+#[test]
+fn retry_cannot_start_in_an_iteration_that_an_earlier_run_has_finished() {
+    let mut run = Run::new();
+    run.spawn(vec![task_entry("l/1/refund", Undo)]);
+    assert_eq!(run.change(Some("l"), vec![result("l", Loop, "")]), Applied::Done);
+    run.rig.end(run.token, AttemptOutcome::Succeeded);
+    assert_eq!(run.retry(None).as_deref(), Ok("l:Succeeded"));
+    run.rig.end(run.token, AttemptOutcome::Succeeded);
+    assert_eq!(run.retry(Some("l/1/refund")), Err(CopyError::Invalid));
+}

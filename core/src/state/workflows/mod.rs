@@ -1,0 +1,5 @@
+//! Workflows and dependencies between tasks (P18).
+
+mod read;
+mod steps;
+mod upstreams;
