@@ -14,98 +14,95 @@ use crate::spec::workflows::steps::{self, StepTask};
 use crate::spec::{AttemptOutcome, Backoff, Conditions, Profile, RetryPolicy};
 use crate::state::State;
 use crate::state::changes::Changes;
+use crate::state::notifications;
 use crate::state::rows::run_conditions::FinishReason;
 use crate::state::view::{RunCause, RunView, TaskStatus};
 use crate::{limits, namespace};
 
-impl State {
-    /// Creates the hooks of a run that has just finished, while its task still retains its payload.
-    pub(in crate::state) fn create_hooks(&mut self, slot: Slot, changes: &mut Changes) {
-        let source = self.records.reference(slot);
-        let has_hooks = |it: &&Profile| it.conditions().hooks.kinds().next().is_some();
-        let Some(own) = self.profile_of(source).filter(has_hooks) else { return };
-        // A task with child runs has no view. Only tasks that the cluster created have a `~`.
-        let task = self.id_of(source).filter(|id| !id.contains('~'));
-        let Some((run, task)) = self.run_view(slot).zip(task) else { return };
-        // P12.10: a schedule's skips would otherwise let hooks grow beyond its namespace's limit.
-        let is_fire_skipped = run.status == TaskStatus::Skipped && run.cause == RunCause::Schedule;
-        if is_fire_skipped && self.is_at_hard_quota(slot) {
-            return;
-        }
-        let is_due =
-            |(field, _): &(_, _)| *field == "on_finish" || run.status == TaskStatus::Failed;
-        let hook = |(field, kind)| {
-            let work = StepTask {
-                // A hook must not wait for the backlog of its queue.
-                priority: limits::PRIORITY_MAX,
-                profile: self.inherit_notify(source, hook_profile(own, kind)),
-                payload: self.outcome_json(slot, task, own, &run).into(),
-                reused_result: None,
-            };
-            (format!("{task}~{field}.{}", source.serial), format!("{task}~{field}"), work)
-        };
-        let hooks: Vec<_> = own.conditions().hooks.kinds().filter(is_due).map(hook).collect();
-        // No limit refuses a hook. Each run has at most two, and the limits refuse further runs.
-        for (id, name, work) in hooks {
-            // After a restore, a run can finish again although history has supplied its hook. That
-            // hook stays the only one. Any other refusal needs a spec that the API does not accept.
-            let _ = self.spawn_unlimited((&id, &name), &work, changes);
-        }
+/// Creates the hooks of a run that has just finished, while its task still retains its payload.
+pub(super) fn run_finished(state: &mut State, slot: Slot, changes: &mut Changes) {
+    let source = state.records.reference(slot);
+    let has_hooks = |it: &&Profile| it.conditions().hooks.kinds().next().is_some();
+    let Some(own) = state.profile_of(source).filter(has_hooks) else { return };
+    // A task with child runs has no view. Only tasks that the cluster created have a `~`.
+    let task = state.id_of(source).filter(|id| !id.contains('~'));
+    let Some((run, task)) = state.run_view(slot).zip(task) else { return };
+    // P12.10: a schedule's skips would otherwise let hooks grow beyond its namespace's limit.
+    let is_fire_skipped = run.status == TaskStatus::Skipped && run.cause == RunCause::Schedule;
+    if is_fire_skipped && state.is_at_hard_quota(slot) {
+        return;
     }
+    let is_due = |(field, _): &(_, _)| *field == "on_finish" || run.status == TaskStatus::Failed;
+    let hook = |(field, kind)| {
+        let work = StepTask {
+            // A hook must not wait for the backlog of its queue.
+            priority: limits::PRIORITY_MAX,
+            profile: notifications::inherit_notify(state, source, hook_profile(own, kind)),
+            payload: outcome_json(state, slot, task, own, &run).into(),
+            reused_result: None,
+        };
+        (format!("{task}~{field}.{}", source.serial), format!("{task}~{field}"), work)
+    };
+    let hooks: Vec<_> = own.conditions().hooks.kinds().filter(is_due).map(hook).collect();
+    // No limit refuses a hook. Each run has at most two, and the limits refuse further runs.
+    for (id, name, work) in hooks {
+        // After a restore, a run can finish again although history has supplied its hook. That
+        // hook stays the only one. Any other refusal needs a spec that the API does not accept.
+        let _ = state.spawn_unlimited((&id, &name), &work, changes);
+    }
+}
 
-    /// The payload of a hook. docs/guides/hooks.md lists its fields.
-    fn outcome_json(&self, slot: Slot, task: &str, own: &Profile, run: &RunView) -> String {
-        let ending = run.token.and_then(|token| self.attempts.get(token.0)?.result.as_deref());
-        let condition = self.records.conditions(slot).and_then(|it| it.head.finish_reason);
-        let reason = condition.map(FinishReason::code).unwrap_or(match run.status {
-            TaskStatus::Failed => match ending.map(|ending| ending.outcome) {
-                Some(AttemptOutcome::TimedOut) => "timeout",
-                Some(AttemptOutcome::Lost) => "lost",
-                Some(_) | None => "error",
-            },
-            TaskStatus::Skipped => &run.reason,
-            TaskStatus::Succeeded
-            | TaskStatus::Cancelled
-            | TaskStatus::Waiting
-            | TaskStatus::Ready
-            | TaskStatus::Running => "",
-        });
-        let has_succeeded = run.status == TaskStatus::Succeeded;
-        let error = ending.filter(|_| !has_succeeded).map_or("", |ending| ending.error());
-        let class = error_class::json_member(ending.map_or("", |it| it.details().error_class));
-        let result = ending.filter(|_| has_succeeded).map_or(&[][..], |ending| ending.output());
-        let payload = if *own.kind == *steps::KIND { &[] } else { self.records.payload_of(slot) };
-        // P12.10: a namespace at its hard limit gets its hooks, but without these copies.
-        let max = if self.is_at_hard_quota(slot) { 0 } else { limits::HOOK_VALUE_BYTES_MAX };
-        let [copy, result] = [payload, result].map(|bytes| {
-            let text = Some(bytes).filter(|it| it.len() <= max).and_then(as_plain_text);
-            text.map(|text| format!("{}", JsonString(text)))
-        });
-        // A run can have another payload than its task, and the task can be edited later.
-        let parent = self.records.parent_of(slot);
-        let is_readable =
-            copy.is_none() && parent.is_none_or(|it| self.records.payload_of(it.slot) == payload);
-        let as_of =
-            is_readable.then(|| format!(r#","payload_as_of":{}"#, self.meta.at.as_micros()));
-        let as_of = as_of.unwrap_or_default();
-        let [payload, result] = [copy, result].map(|it| it.unwrap_or_else(|| "null".into()));
-        let tag = |(name, value): &(Box<str>, Box<str>)| {
-            format!("{}:{}", JsonString(name), JsonString(value))
-        };
-        let tags = own.about.tags.iter().map(tag).collect::<Vec<_>>().join(",");
-        let execution = run.token.map_or_else(|| "null".into(), |token| format!("{token}"));
-        let space = namespace::of(task);
-        let [task, queue] = [task, &own.queue].map(|it| namespace::local_name(space, it));
-        let space = Some(space).filter(|it| !it.is_empty()).map(JsonString);
-        let space = space.map(|it| format!(r#""namespace":{it},"#)).unwrap_or_default();
-        let [task, kind, queue, reason, error] =
-            [task, &own.kind, queue, reason, error].map(JsonString);
-        let (number, status, attempts) = (run.run, run.status.name(), run.attempts);
-        format!(r#"{{"task_id":{task},{space}"type":{kind},"queue":{queue},"run":{number},"#)
-            + &format!(r#""status":"{status}","reason":{reason},"error":{error}{class},"#)
-            + &format!(r#""attempts":{attempts},"execution_id":{execution},"tags":{{{tags}}},"#)
-            + &format!(r#""payload":{payload}{as_of},"result":{result}}}"#)
-    }
+/// The payload of a hook. docs/guides/hooks.md lists its fields.
+fn outcome_json(state: &State, slot: Slot, task: &str, own: &Profile, run: &RunView) -> String {
+    let ending = run.token.and_then(|token| state.attempts.get(token.0)?.result.as_deref());
+    let condition = state.records.conditions(slot).and_then(|it| it.head.finish_reason);
+    let reason = condition.map(FinishReason::code).unwrap_or(match run.status {
+        TaskStatus::Failed => match ending.map(|ending| ending.outcome) {
+            Some(AttemptOutcome::TimedOut) => "timeout",
+            Some(AttemptOutcome::Lost) => "lost",
+            Some(_) | None => "error",
+        },
+        TaskStatus::Skipped => &run.reason,
+        TaskStatus::Succeeded
+        | TaskStatus::Cancelled
+        | TaskStatus::Waiting
+        | TaskStatus::Ready
+        | TaskStatus::Running => "",
+    });
+    let has_succeeded = run.status == TaskStatus::Succeeded;
+    let error = ending.filter(|_| !has_succeeded).map_or("", |ending| ending.error());
+    let class = error_class::json_member(ending.map_or("", |it| it.details().error_class));
+    let result = ending.filter(|_| has_succeeded).map_or(&[][..], |ending| ending.output());
+    let payload = if *own.kind == *steps::KIND { &[] } else { state.records.payload_of(slot) };
+    // P12.10: a namespace at its hard limit gets its hooks, but without these copies.
+    let max = if state.is_at_hard_quota(slot) { 0 } else { limits::HOOK_VALUE_BYTES_MAX };
+    let [copy, result] = [payload, result].map(|bytes| {
+        let text = Some(bytes).filter(|it| it.len() <= max).and_then(as_plain_text);
+        text.map(|text| format!("{}", JsonString(text)))
+    });
+    // A run can have another payload than its task, and the task can be edited later.
+    let parent = state.records.parent_of(slot);
+    let is_readable =
+        copy.is_none() && parent.is_none_or(|it| state.records.payload_of(it.slot) == payload);
+    let as_of = is_readable.then(|| format!(r#","payload_as_of":{}"#, state.meta.at.as_micros()));
+    let as_of = as_of.unwrap_or_default();
+    let [payload, result] = [copy, result].map(|it| it.unwrap_or_else(|| "null".into()));
+    let tag = |(name, value): &(Box<str>, Box<str>)| {
+        format!("{}:{}", JsonString(name), JsonString(value))
+    };
+    let tags = own.about.tags.iter().map(tag).collect::<Vec<_>>().join(",");
+    let execution = run.token.map_or_else(|| "null".into(), |token| format!("{token}"));
+    let space = namespace::of(task);
+    let [task, queue] = [task, &own.queue].map(|it| namespace::local_name(space, it));
+    let space = Some(space).filter(|it| !it.is_empty()).map(JsonString);
+    let space = space.map(|it| format!(r#""namespace":{it},"#)).unwrap_or_default();
+    let [task, kind, queue, reason, error] =
+        [task, &own.kind, queue, reason, error].map(JsonString);
+    let (number, status, attempts) = (run.run, run.status.name(), run.attempts);
+    format!(r#"{{"task_id":{task},{space}"type":{kind},"queue":{queue},"run":{number},"#)
+        + &format!(r#""status":"{status}","reason":{reason},"error":{error}{class},"#)
+        + &format!(r#""attempts":{attempts},"execution_id":{execution},"tags":{{{tags}}},"#)
+        + &format!(r#""payload":{payload}{as_of},"result":{result}}}"#)
 }
 
 /// The profile of a hook of this type. It has no hooks of its own.

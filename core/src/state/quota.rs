@@ -7,6 +7,7 @@ use alloc::vec::Vec;
 use super::State;
 use crate::id::Slot;
 use crate::spec::{Quotas, RecurrenceRule};
+use crate::state::Refusal;
 use crate::state::index::usage::{Cost, NamespaceUsage};
 use crate::state::rows::record::Record;
 use crate::state::rows::settings::FormerLimits;
@@ -19,6 +20,11 @@ use crate::state::rows::claims::ClaimId;
 use crate::state::tables::KEY_CLAIM_COST;
 
 impl State {
+    pub(super) fn check_record_limit(&self) -> Result<(), Refusal> {
+        let full = self.records.slab().len() as u64 >= self.records_max();
+        if full { Err(Refusal::Full) } else { Ok(()) }
+    }
+
     /// The configured limits.
     pub fn quotas(&self) -> &Quotas {
         self.settings().map_or(&INITIAL, |row| &row.values.quotas)

@@ -31,28 +31,26 @@ pub(super) struct FieldValues {
     fields: Vec<(&'static str, Option<String>)>,
 }
 
-impl State {
-    /// The current values of the task or queue that a command edits, if any. `None` at level 1.
-    pub(super) fn values_edited_by(&self, command: &Command<'_>) -> Option<FieldValues> {
-        let mut values = FieldValues::default();
-        if self.meta.level < LEVEL_2 {
-            return None;
-        } else if let Command::Update(update) = command {
-            let payload = xxh3_128(self.record(update.target)?.body.payload());
-            values.task(&self.task_brief(update.target)?, payload);
-        } else if let Command::Limit { queue, .. } = command {
-            let limits = self.gate_of(queue).limits;
-            values.optional("concurrency", limits.concurrency);
-            values.optional("rate", limits.rate);
-            values.optional("per_key", Some(limits.per_key).filter(|max| *max != UNLIMITED));
-            values.optional("key_rate", limits.key_rate);
-            values.optional("burst", Some(limits.burst));
-            values.optional("ordered", Some(limits.ordered));
-        } else {
-            return None;
-        }
-        Some(values)
+/// The current values of the task or queue that a command edits, if any. `None` at level 1.
+pub(super) fn values_edited_by(state: &State, command: &Command<'_>) -> Option<FieldValues> {
+    let mut values = FieldValues::default();
+    if state.meta.level < LEVEL_2 {
+        return None;
+    } else if let Command::Update(update) = command {
+        let payload = xxh3_128(state.record(update.target)?.body.payload());
+        values.task(&state.task_brief(update.target)?, payload);
+    } else if let Command::Limit { queue, .. } = command {
+        let limits = state.gate_of(queue).limits;
+        values.optional("concurrency", limits.concurrency);
+        values.optional("rate", limits.rate);
+        values.optional("per_key", Some(limits.per_key).filter(|max| *max != UNLIMITED));
+        values.optional("key_rate", limits.key_rate);
+        values.optional("burst", Some(limits.burst));
+        values.optional("ordered", Some(limits.ordered));
+    } else {
+        return None;
     }
+    Some(values)
 }
 
 impl FieldValues {

@@ -9,6 +9,7 @@ use crate::spec::Overlap;
 use crate::state::State;
 use crate::state::changes::Changes;
 use crate::state::index::keys::KeyedRun;
+use crate::state::keys;
 use crate::state::rows::meta::FIRST_SEQUENCE;
 use crate::state::rows::record::{Hold, Phase, Record, RunHead, flag};
 use crate::state::rows::schedules::RunSeries;
@@ -34,15 +35,15 @@ impl State {
         // The run must not overtake a queued run with the same concurrency key.
         let alone = |run: KeyedRun| self.classes.keys.queued(run.key).next().is_none();
         let open = open.filter(|_| member.is_none_or(alone));
-        if let Some(member) = member.filter(|member| self.must_wait_for_key(member)) {
-            self.put_behind_key(member);
+        if let Some(member) = member.filter(|member| keys::must_wait_for_key(self, member)) {
+            keys::put_behind_key(self, member);
             return None;
         }
         if let Some(instance) = open
             && self.attempts.accepts(instance)
             && self.class_capacity(class, self.meta.at) > 0
         {
-            self.replace_older_tasks(slot, changes);
+            keys::replace_older_tasks(self, slot, changes);
             return Some(self.start_attempt(slot, Some(self.meta.at), instance, changes));
         }
         let sequence = self.meta.next_sequence;

@@ -12,9 +12,13 @@ use crate::seeded_bugs::Bug;
 use crate::spec::{NotifyEvent, Profile, StopReason};
 use crate::state::State;
 use crate::state::changes::Changes;
+use crate::state::durable;
+use crate::state::keys;
+use crate::state::notifications;
 use crate::state::rows::record::{Hold, Phase, Record, flag};
 use crate::state::rows::run_conditions::FinishReason;
 use crate::state::view::{RunCause, TaskStatus};
+use crate::state::workflows;
 use crate::time::Timestamp;
 
 /// The times at which a run's conditions still need a check.
@@ -31,7 +35,7 @@ struct AlarmTimes {
 impl State {
     /// Sets the alarms of the runs that the entry touched, and checks the runs whose alarm is due.
     pub(in crate::state) fn run_alarms(&mut self, changes: &mut Changes) {
-        if self.records.are_plain() && !self.has_default_late() {
+        if self.records.are_plain() && !notifications::has_default_late(self) {
             return;
         }
         let (mut watched, mut work) = (0, 0);
@@ -55,7 +59,7 @@ impl State {
             let journal = self.journal_records(run);
             self.edit(slot).conditions_head(|head| head.alarm = None);
             self.check_conditions(slot, changes);
-            self.promote_touched_keys();
+            keys::promote_touched_keys(self);
             self.set_alarm(slot);
             work += journal.saturating_sub(self.journal_records(run));
             work +=
@@ -90,15 +94,15 @@ impl State {
 
     /// Enforces a run's conditions at the current time. Upholds S41.
     fn check_conditions(&mut self, slot: Slot, changes: &mut Changes) {
-        self.advance_ending(slot, changes);
+        durable::advance_ending(self, slot, changes);
         let Some(times) = self.alarm_times(slot) else { return };
         let at = self.meta.at;
         let is_due = |time: Option<Timestamp>| time.is_some_and(|time| time <= at);
         if is_due(times.late) {
             self.edit(slot).conditions_head(|head| head.late_notified = true);
-            self.notify(slot, NotifyEvent::Late, changes);
+            notifications::notify(self, slot, NotifyEvent::Late, changes);
         }
-        self.end_due_waits(slot, changes);
+        durable::end_due_waits(self, slot, changes);
         let running = self.records.require(slot).filter(|run| run.phase == Phase::Running);
         match running.map(|run| run.last_token) {
             Some(token) => {
@@ -106,7 +110,7 @@ impl State {
                     self.touch_run(slot);
                     self.stop_attempt(token, StopReason::TimedOut, changes);
                 }
-                self.advance_workflow(slot, token, changes);
+                workflows::advance(self, slot, token, changes);
             }
             None if is_due(times.deadline) => {
                 self.finish_with_reason(slot, TaskStatus::Failed, FinishReason::Deadline, changes)
@@ -117,7 +121,7 @@ impl State {
                 FinishReason::QueueTimeout,
                 changes,
             ),
-            None => self.check_upstreams(slot, changes),
+            None => workflows::check_upstreams(self, slot, changes),
         }
     }
 
@@ -140,7 +144,7 @@ impl State {
         let run =
             self.records.get(slot).filter(|run| !run.is_done() && !run.has(flag::RECURRING))?;
         let (interned, own) = (self.records.profile(run.profile)?, self.records.conditions(slot));
-        if interned.plain && own.is_none() && !self.has_default_late() {
+        if interned.plain && own.is_none() && !notifications::has_default_late(self) {
             return None;
         }
         let (profile, head) = (&interned.profile, own.map(|own| &own.head));
@@ -158,7 +162,8 @@ impl State {
             self.attempts.open(run.last_token).is_some_and(|open| open.stop.is_some())
                 || self.records.ending(slot).is_some_and(|it| it.status != TaskStatus::Succeeded)
         };
-        let unstarted = || run.attempts == 0 || profile.has_steps() && !self.has_started_step(slot);
+        let unstarted =
+            || run.attempts == 0 || profile.has_steps() && !workflows::has_started_step(self, slot);
         let not_notified = head.is_none_or(|head| !head.late_notified);
         Some(AlarmTimes {
             since,
@@ -169,7 +174,7 @@ impl State {
             late: conditions
                 .url(NotifyEvent::Late)
                 .map(|_| conditions.late_after())
-                .or_else(|| self.default_late_after(slot))
+                .or_else(|| notifications::default_late_after(self, slot))
                 .filter(|_| not_notified && unstarted())
                 .map(|late_after| run.due_since() + late_after),
             wait: own.and_then(|own| own.journal()?.first_due()),

@@ -14,6 +14,7 @@ use crate::seeded_bugs::Bug;
 use crate::spec::durable::Suspension;
 use crate::spec::{AttemptOutcome, Backoff, Profile, RetryPolicy};
 use crate::state::changes::Changes;
+use crate::state::durable;
 use crate::state::outbox::ChangeRef;
 use crate::state::rows::attempt_details::{AttemptDetails, ProgressRef};
 use crate::state::rows::attempts::{Attempt, AttemptEnd};
@@ -134,7 +135,7 @@ impl State {
             return Err(Refusal::StaleToken);
         };
         changes.closed.push((close.token, instance));
-        self.report_started(slot, Some(close.token));
+        durable::report_started(self, slot, Some(close.token));
         let target = self.records.reference(slot);
         let retried = match self.after_attempt(slot, &bounded) {
             AfterAttempt::Finish(status) => {
@@ -147,7 +148,7 @@ impl State {
             }
             AfterAttempt::Retry { wait, counts } => {
                 let ending = (bounded.outcome, bounded.error);
-                self.record_suspension((slot, close.token), ending, bounded.suspension());
+                durable::record_suspension(self, (slot, close.token), ending, bounded.suspension());
                 if self.lost_retries_left(slot, bounded.outcome).is_some() {
                     self.edit(slot).conditions_head(|head| head.lost = head.lost.saturating_add(1));
                 } else {

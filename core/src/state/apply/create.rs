@@ -11,13 +11,16 @@ use crate::seeded_bugs::Bug;
 use crate::spec::Recurrence;
 use crate::spec::codec::{put_profile, put_recurrence};
 use crate::spec::workflows::steps::StepTask;
+use crate::state::calendars;
 use crate::state::changes::Changes;
 use crate::state::entry_profiles::EntryProfiles;
 use crate::state::index::table::id_hash;
+use crate::state::keys;
 use crate::state::rows::record::{PackedBody, Record, flag};
 use crate::state::rows::schedules::RunSeries;
 use crate::state::rows::tags::start;
 use crate::state::view::TaskStatus;
+use crate::state::workflows;
 use crate::state::{Applied, Create, Refusal, Start, State, digest};
 use crate::time::Timestamp;
 
@@ -43,22 +46,22 @@ impl State {
             IdLookup::Unknown => (false, None),
             IdLookup::Deleted { slot } => (true, slot),
         };
-        let unique = self.unique_key(create.id, profile);
-        if let Some(answer) = unique.and_then(|key| self.earlier_answer(create.id, key)) {
+        let unique = keys::unique_key(self, create.id, profile);
+        if let Some(answer) = unique.and_then(|key| keys::earlier_answer(self, create.id, key)) {
             return Ok(answer);
         }
         // Upholds S9: the original submit may have run and then been evicted from the dedup table.
         self.check_for_evicted_original(create, was_deleted)?;
         if let Some(key) = unique {
-            if let Some(answer) = self.answer_with_holder(create.id, key)? {
+            if let Some(answer) = keys::answer_with_holder(self, create.id, key)? {
                 return Ok(answer);
             }
-            self.check_claim_limit(profile)?;
+            keys::check_claim_limit(self, profile)?;
         }
         if let Start::Recurring { recurrence, .. } = &create.start {
-            self.check_calendars(recurrence)?;
+            calendars::check_calendars(self, recurrence)?;
         }
-        self.check_key_rate_limit(profile)?;
+        keys::check_key_rate_limit(self, profile)?;
         self.check_live_task_limit()?;
         self.check_record_limit()?;
         self.check_quota(profile)?;
@@ -66,7 +69,7 @@ impl State {
             || matches!(create.start, Start::Recurring { .. })
         {
             true => None,
-            false => Some(self.resolve_upstreams(profile, &create.archived_upstreams)?),
+            false => Some(workflows::resolve_upstreams(self, profile, &create.archived_upstreams)?),
         };
         if let Some(deleted) = deleted {
             self.release_id(deleted);
@@ -76,11 +79,11 @@ impl State {
             self.remember_resend(hash);
         }
         if let Some(upstreams) = upstreams {
-            self.hold_for_upstreams(slot, upstreams);
+            workflows::hold_for_upstreams(self, slot, upstreams);
         }
         let created = self.start_task(slot, create, changes);
         if unique.is_some() {
-            self.update_key_claim(slot);
+            keys::update_key_claim(self, slot);
         }
         created
     }
@@ -241,7 +244,7 @@ impl State {
         changes: &mut Changes,
     ) -> Option<Token> {
         let due = self.records.require(slot)?.scheduled_for;
-        match self.apply_debounce(slot, changes) {
+        match keys::apply_debounce(self, slot, changes) {
             None => self.finish(slot, TaskStatus::Skipped, changes),
             Some(latest) if due.min(latest) > self.meta.at => {
                 self.edit(slot).make_wait(due.min(latest), false);

@@ -11,11 +11,15 @@ use crate::member::{LEVEL_2, LEVEL_4};
 use crate::seeded_bugs::Bug;
 use crate::spec::calendars::Position;
 use crate::spec::{ReasonCode, Recurrence};
+use crate::state::calendars;
 use crate::state::changes::Changes;
 use crate::state::entry_profiles::EntryProfiles;
+use crate::state::keys;
 use crate::state::rows::extras::TaskExtras;
 use crate::state::rows::record::{PackedBody, Phase, Record, flag};
+use crate::state::schedules;
 use crate::state::tables::Records;
+use crate::state::workflows;
 use crate::state::{Applied, Refusal, Start, State, Update};
 use crate::time::Timestamp;
 
@@ -52,16 +56,14 @@ impl State {
             return Err(Refusal::RevisionMismatch);
         }
         // P18.6: upstream tasks always predate their dependents, which rules out cycles.
-        if self
-            .records
-            .require(slot)
-            .is_some_and(|task| !self.upstream_ids(task.profile).eq(self.upstream_ids(profile)))
-        {
+        if self.records.require(slot).is_some_and(|task| {
+            !workflows::upstream_ids(self, task.profile).eq(workflows::upstream_ids(self, profile))
+        }) {
             return Err(Refusal::UpstreamsChanged);
         }
         let unique = |profile| {
             let conditions = self.records.profile(profile)?.profile.conditions();
-            Some((self.unique_key("", profile)?, conditions.unique_for_ms))
+            Some((keys::unique_key(self, "", profile)?, conditions.unique_for_ms))
         };
         if self.records.require(slot).is_some_and(|task| unique(task.profile) != unique(profile)) {
             return Err(Refusal::UniqueKeyChanged);
@@ -98,9 +100,9 @@ impl State {
         let at = self.meta.at;
         self.edit(slot).touch();
         self.edit(slot).unlink();
-        self.unindex_debounced(slot);
+        keys::unindex_debounced(self, slot);
         self.replace_spec(slot, update, profile);
-        self.index_debounced(slot);
+        keys::index_debounced(self, slot);
         self.edit(slot).extras(|extras| extras.edits = extras.edits.saturating_add(1));
         self.edit(slot).record(|record| {
             record.flags =
@@ -143,7 +145,7 @@ impl State {
         let skipped = self.due_fire_time(slot).filter(|_| new_rule).map(|_| update.skipped);
         if new_rule {
             self.check_next_fire(slot, next)?;
-            self.check_calendars(recurrence)?;
+            calendars::check_calendars(self, recurrence)?;
         }
         let skipped = match skipped {
             Some(skipped) => {
@@ -166,19 +168,19 @@ impl State {
         self.replace_spec(slot, update, profile);
         self.edit(slot).revise(recurrence);
         if new_rule {
-            self.stop_backfill(task);
-            self.set_position(slot, position);
+            schedules::stop_backfill(self, task);
+            calendars::set_position(self, slot, position);
         }
         match skipped {
             Some(skipped) => self.skip_fires(task, skipped, next, ReasonCode::Edited, changes)?,
-            None if new_rule => self.reset_next_fire(slot, next),
+            None if new_rule => schedules::reset_next_fire(self, slot, next),
             None => {}
         }
         // The phase that was just kept belongs to the old rule.
         if let Some(schedule) = self.edit(slot).series().filter(|_| !is_same_interval) {
             schedule.phase = None;
         }
-        self.apply_details(slot);
+        schedules::apply_details(self, slot);
         self.update_runs(slot, update.priority, profile, changes);
         self.finish_schedule_if_done(slot, changes);
         Ok(Applied::Done)

@@ -40,171 +40,168 @@ impl State {
         // a33e213 treated an entry that it could not parse like an empty one.
         convert_entry(entry).map(Bytes::from).unwrap_or_default()
     }
+}
 
-    /// Applies a converted entry. The steps are those of `apply` in a33e213.
-    pub(super) fn apply_legacy(&mut self, index: u64, data: &[u8], changes: &mut Changes) {
-        let entry = EntryRef::parse(data).ok();
-        self.meta.at = self.meta.at.max(entry.as_ref().map_or(self.meta.at, EntryRef::at));
-        self.meta.applied = index;
-        let newest = self.outbox.newest();
-        self.wake(changes);
-        self.evict_dedup_entries();
-        if let Some(entry) = &entry {
-            let mut table = EntryProfiles::new(entry.profile_bytes());
-            self.ignores_quotas = true;
-            for command in entry.commands() {
-                let answer = match command {
-                    Ok(command) => self.apply_legacy_command(command, &mut table, newest, changes),
-                    Err(_) => Applied::Refused(Refusal::Malformed),
-                };
-                changes.answers.push(answer);
+/// Applies a converted entry. The steps are those of `apply` in a33e213.
+pub(super) fn apply(state: &mut State, index: u64, data: &[u8], changes: &mut Changes) {
+    let entry = EntryRef::parse(data).ok();
+    state.meta.at = state.meta.at.max(entry.as_ref().map_or(state.meta.at, EntryRef::at));
+    state.meta.applied = index;
+    let newest = state.outbox.newest();
+    state.wake(changes);
+    state.evict_dedup_entries();
+    if let Some(entry) = &entry {
+        let mut table = EntryProfiles::new(entry.profile_bytes());
+        state.ignores_quotas = true;
+        for command in entry.commands() {
+            let answer = match command {
+                Ok(command) => apply_legacy_command(state, command, &mut table, newest, changes),
+                Err(_) => Applied::Refused(Refusal::Malformed),
+            };
+            changes.answers.push(answer);
+        }
+        state.ignores_quotas = false;
+        table.release(state);
+    }
+    for slot in state.records.touched().to_vec() {
+        if state.records.get(slot).is_some_and(|record| record.has(flag::TOUCHED)) {
+            normalize_legacy_record(state, slot);
+        }
+    }
+    state.records.rehash_touched();
+}
+
+fn apply_legacy_command(
+    state: &mut State,
+    mut command: Command<'_>,
+    table: &mut EntryProfiles<'_>,
+    newest: u64,
+    changes: &mut Changes,
+) -> Applied {
+    match &mut command {
+        // The id of a deleted task stayed reserved.
+        Command::Create(create) if is_reserved(state, create.id) => {
+            return Applied::Refused(Refusal::IdConflict);
+        }
+        Command::Close(close) if close.outcome == AttemptOutcome::Interrupted => {
+            return requeue_at_back(state, close, changes).unwrap_or_else(Applied::Refused);
+        }
+        // With `overlap: skip`, every unfinished run caused a skip, also a manual one.
+        Command::Fire(fire) if has_exclusive_run(state, fire.target.slot) => {
+            fire.skip = fire.skip.or(Some(ReasonCode::Overlap.as_str()));
+        }
+        // A manual run never waited for the other runs of its task.
+        Command::Trigger { rerun, .. } | Command::Rerun { rerun, .. } => rerun.concurrent = true,
+        Command::HistoryStored { epoch, through } => {
+            // No other database could take over, not even an empty one.
+            if *epoch != 0 && state.meta.epoch != 0 && state.meta.epoch != *epoch {
+                return Applied::Refused(Refusal::Stale);
             }
-            self.ignores_quotas = false;
-            table.release(self);
-        }
-        for slot in self.records.touched().to_vec() {
-            if self.records.get(slot).is_some_and(|record| record.has(flag::TOUCHED)) {
-                self.normalize_legacy_record(slot);
+            // The counters started again from zero after each gap.
+            if (state.outbox.stored()..=newest).contains(through) {
+                state.meta.dropped = DroppedRows::default();
             }
         }
-        self.records.rehash_touched();
+        _ => {}
     }
-
-    fn apply_legacy_command(
-        &mut self,
-        mut command: Command<'_>,
-        table: &mut EntryProfiles<'_>,
-        newest: u64,
-        changes: &mut Changes,
-    ) -> Applied {
-        match &mut command {
-            // The id of a deleted task stayed reserved.
-            Command::Create(create) if self.is_reserved(create.id) => {
-                return Applied::Refused(Refusal::IdConflict);
-            }
-            Command::Close(close) if close.outcome == AttemptOutcome::Interrupted => {
-                return self.requeue_at_back(close, changes).unwrap_or_else(Applied::Refused);
-            }
-            // With `overlap: skip`, every unfinished run caused a skip, also a manual one.
-            Command::Fire(fire) if self.has_exclusive_run(fire.target.slot) => {
-                fire.skip = fire.skip.or(Some(ReasonCode::Overlap.as_str()));
-            }
-            // A manual run never waited for the other runs of its task.
-            Command::Trigger { rerun, .. } | Command::Rerun { rerun, .. } => {
-                rerun.concurrent = true
-            }
-            Command::HistoryStored { epoch, through } => {
-                // No other database could take over, not even an empty one.
-                if *epoch != 0 && self.meta.epoch != 0 && self.meta.epoch != *epoch {
-                    return Applied::Refused(Refusal::Stale);
-                }
-                // The counters started again from zero after each gap.
-                if (self.outbox.stored()..=newest).contains(through) {
-                    self.meta.dropped = DroppedRows::default();
-                }
-            }
-            _ => {}
-        }
-        let answer = self.apply_command(&command, table, newest, changes);
-        if let Command::Rerun { archived, .. } | Command::DeleteArchived { archived, .. } = &command
-        {
-            self.forget_first_spec(archived.id);
-        }
-        answer
+    let answer = state.apply_command(&command, table, newest, changes);
+    if let Command::Rerun { archived, .. } | Command::DeleteArchived { archived, .. } = &command {
+        forget_first_spec(state, archived.id);
     }
+    answer
+}
 
-    fn is_reserved(&self, id: &str) -> bool {
-        self.slot_of(id.as_bytes()).is_some()
-            || self.ids.finished(id_hash(self.key, id.as_bytes())).is_some()
+fn is_reserved(state: &State, id: &str) -> bool {
+    state.slot_of(id.as_bytes()).is_some()
+        || state.ids.finished(id_hash(state.key, id.as_bytes())).is_some()
+}
+
+/// Returns whether the task in `slot` forbids overlapping runs and has an unfinished one.
+fn has_exclusive_run(state: &State, slot: Slot) -> bool {
+    state.records.series(slot).is_some_and(|it| !it.allows_overlap() && !it.live.is_empty())
+}
+
+/// Closes an interrupted attempt. Its run goes to the back of the queue, without a backoff.
+fn requeue_at_back(
+    state: &mut State,
+    close: &Close<'_>,
+    changes: &mut Changes,
+) -> Result<Applied, Refusal> {
+    let sequence = state.meta.next_sequence;
+    let answer = state.close(close, changes)?;
+    if let Applied::Closed { target, retried: true, .. } = answer {
+        state.edit(target.slot).unlink();
+        state.meta.next_sequence = sequence;
+        state.admit(target.slot, None, changes);
     }
+    Ok(answer)
+}
 
-    /// Returns whether the task in `slot` forbids overlapping runs and has an unfinished one.
-    fn has_exclusive_run(&self, slot: Slot) -> bool {
-        self.records.series(slot).is_some_and(|it| !it.allows_overlap() && !it.live.is_empty())
+/// A task that was loaded from history kept no hash of its original spec.
+fn forget_first_spec(state: &mut State, id: &str) {
+    let Some(slot) = state.slot_of(id.as_bytes()) else { return };
+    if state.records.extras(slot).is_some() {
+        state.edit(slot).extras(|extras| *extras = TaskExtras::default());
     }
+}
 
-    /// Closes an interrupted attempt. Its run goes to the back of the queue, without a backoff.
-    fn requeue_at_back(
-        &mut self,
-        close: &Close<'_>,
-        changes: &mut Changes,
-    ) -> Result<Applied, Refusal> {
-        let sequence = self.meta.next_sequence;
-        let answer = self.close(close, changes)?;
-        if let Applied::Closed { target, retried: true, .. } = answer {
-            self.edit(target.slot).unlink();
-            self.meta.next_sequence = sequence;
-            self.admit(target.slot, None, changes);
-        }
-        Ok(answer)
+/// Removes from a touched record what a snapshot of a33e213 could not have stored.
+fn normalize_legacy_record(state: &mut State, slot: Slot) {
+    if state.records.series(slot).is_some()
+        && let Some(run) = state.edit(slot).series().and_then(|task| task.last_run.as_mut())
+    {
+        (run.token, run.started_at, run.finished_at) = (None, None, None);
+        run.cause = legacy_cause(run.cause);
     }
-
-    /// A task that was loaded from history kept no hash of its original spec.
-    fn forget_first_spec(&mut self, id: &str) {
-        let Some(slot) = self.slot_of(id.as_bytes()) else { return };
-        if self.records.extras(slot).is_some() {
-            self.edit(slot).extras(|extras| *extras = TaskExtras::default());
-        }
+    mark_concurrent_runs(state, slot);
+    if state.records.require(slot).is_some_and(|it| it.has(flag::RUN) && it.is_done()) {
+        rewrite_run(state, slot, false);
+        adopt_attempts(state, slot);
     }
+}
 
-    /// Removes from a touched record what a snapshot of a33e213 could not have stored.
-    fn normalize_legacy_record(&mut self, slot: Slot) {
-        if self.records.series(slot).is_some()
-            && let Some(run) = self.edit(slot).series().and_then(|task| task.last_run.as_mut())
-        {
-            (run.token, run.started_at, run.finished_at) = (None, None, None);
-            run.cause = legacy_cause(run.cause);
-        }
-        self.mark_concurrent_runs(slot);
-        if self.records.require(slot).is_some_and(|it| it.has(flag::RUN) && it.is_done()) {
-            self.rewrite_run(slot, false);
-            self.adopt_attempts(slot);
-        }
+/// Sets `concurrent` on those queued runs of the task in `slot` that level 1 would hold back
+/// behind another run, and clears it on all others. In a33e213 these manual runs did not wait.
+pub(in crate::state) fn mark_concurrent_runs(state: &mut State, slot: Slot) {
+    let Some(task) = state.records.series(slot) else { return };
+    let exclusive = !task.allows_overlap();
+    let has_started =
+        |run: Slot| state.records.require(run).is_some_and(|record| record.attempts > 0);
+    let runs: Vec<_> = task.live.values().map(|&run| (run, has_started(run))).collect();
+    let any_started = runs.iter().any(|(_, started)| *started);
+    for (position, (run, started)) in runs.into_iter().enumerate() {
+        rewrite_run(state, run, exclusive && !started && (any_started || position > 0));
     }
+}
 
-    /// Sets `concurrent` on those queued runs of the task in `slot` that level 1 would hold back
-    /// behind another run, and clears it on all others. In a33e213 these manual runs did not wait.
-    pub(in crate::state) fn mark_concurrent_runs(&mut self, slot: Slot) {
-        let Some(task) = self.records.series(slot) else { return };
-        let exclusive = !task.allows_overlap();
-        let has_started =
-            |run: Slot| self.records.require(run).is_some_and(|record| record.attempts > 0);
-        let runs: Vec<_> = task.live.values().map(|&run| (run, has_started(run))).collect();
-        let any_started = runs.iter().any(|(_, started)| *started);
-        for (position, (run, started)) in runs.into_iter().enumerate() {
-            self.rewrite_run(run, exclusive && !started && (any_started || position > 0));
-        }
+/// Rewrites a run's cause and `concurrent` flag. The body keeps its length and is a digest row
+/// of its own, so the record takes no change number.
+fn rewrite_run(state: &mut State, slot: Slot, concurrent: bool) {
+    let Some(record) = state.records.require(slot) else { return };
+    let head = record.body.run_head();
+    let cause = legacy_cause(head.cause);
+    if (head.concurrent, head.cause) == (concurrent, cause) {
+        return;
     }
+    let body = PackedBody::run(
+        head.parent,
+        head.number,
+        RunOrigin { cause, ..head.origin() },
+        head.reason,
+    );
+    let body = if concurrent { body.concurrent() } else { body };
+    state.edit(slot).replace_body_untouched(body);
+}
 
-    /// Rewrites a run's cause and `concurrent` flag. The body keeps its length and is a digest row
-    /// of its own, so the record takes no change number.
-    fn rewrite_run(&mut self, slot: Slot, concurrent: bool) {
-        let Some(record) = self.records.require(slot) else { return };
-        let head = record.body.run_head();
-        let cause = legacy_cause(head.cause);
-        if (head.concurrent, head.cause) == (concurrent, cause) {
-            return;
-        }
-        let body = PackedBody::run(
-            head.parent,
-            head.number,
-            RunOrigin { cause, ..head.origin() },
-            head.reason,
-        );
-        let body = if concurrent { body.concurrent() } else { body };
-        self.edit(slot).replace_body_untouched(body);
-    }
-
-    /// When the first run of a one-off task became a record of its own, all its attempts moved to
-    /// that record. Level 1 moves only the last one.
-    fn adopt_attempts(&mut self, slot: Slot) {
-        let Some(record) = self.records.require(slot) else { return };
-        let (run, chain) = (record.reference(slot), self.attempts.chain(record.last_token));
-        let left: Vec<u64> =
-            chain.filter(|(_, attempt)| attempt.slot != slot).map(|(token, _)| token).collect();
-        for token in left {
-            self.move_attempt(token, run);
-        }
+/// When the first run of a one-off task became a record of its own, all its attempts moved to
+/// that record. Level 1 moves only the last one.
+fn adopt_attempts(state: &mut State, slot: Slot) {
+    let Some(record) = state.records.require(slot) else { return };
+    let (run, chain) = (record.reference(slot), state.attempts.chain(record.last_token));
+    let left: Vec<u64> =
+        chain.filter(|(_, attempt)| attempt.slot != slot).map(|(token, _)| token).collect();
+    for token in left {
+        state.move_attempt(token, run);
     }
 }
 

@@ -9,12 +9,18 @@ use crate::member::{LEVEL_2, LEVEL_4};
 use crate::seeded_bugs::Bug;
 use crate::state::State;
 use crate::state::changes::{Changes, Finished};
+use crate::state::durable;
+use crate::state::hooks;
 use crate::state::index::table::id_hash;
+use crate::state::keys;
+use crate::state::notifications;
 use crate::state::outbox::ChangeRef;
 use crate::state::rows::attempts::Attempt;
 use crate::state::rows::dedup::DedupEntry;
 use crate::state::rows::record::{Phase, flag};
+use crate::state::schedules;
 use crate::state::view::{RunCause, RunView, TaskStatus};
+use crate::state::workflows;
 use crate::time::Timestamp;
 
 /// An attempt that starts at least this late records when its run was queued (P9.7).
@@ -38,7 +44,7 @@ impl State {
     ) -> Token {
         // A queued run last changed when it entered its queue.
         let ready_at = self.records.require(slot).map(|run| run.updated_at);
-        self.replace_older_tasks(slot, changes);
+        keys::replace_older_tasks(self, slot, changes);
         self.touch_run(slot);
         self.edit(slot).unlink();
         self.start_attempt(slot, ready_at, instance, changes)
@@ -67,7 +73,7 @@ impl State {
         }
         if let Some(member) = self.records.keyed_run(slot) {
             self.classes.keys.opened(member);
-            self.count_key_start(member.key);
+            keys::count_key_start(self, member.key);
             // `why` would take the time for the only one at which the run was queued.
             if self.records.conditions(slot).is_some_and(|it| it.head.was_demoted) {
                 self.edit(slot).conditions_head(|head| head.was_demoted = false);
@@ -107,7 +113,7 @@ impl State {
         status: TaskStatus,
         changes: &mut Changes,
     ) {
-        if !self.begin_ending(slot, status) {
+        if !durable::begin_ending(self, slot, status) {
             self.finish_now(slot, status, changes);
         } else if self.meta.level >= LEVEL_4
             && let Some(task) = self.records.parent_of(slot)
@@ -129,18 +135,18 @@ impl State {
             (record.reference(slot), record.has(flag::RUN))
         });
         let Some((target, child)) = finished else { return };
-        self.unindex_debounced(slot);
-        self.review_compensation(target, status);
+        keys::unindex_debounced(self, slot);
+        durable::review_compensation(self, target, status);
         if !self.records.are_plain() {
-            self.notify_parent(slot, status, changes);
-            self.notify_dependents(slot, status, changes);
-            self.notify_of_finish(slot, status, changes);
+            durable::run_finished(self, slot, status, changes);
+            workflows::run_finished(self, slot, status, changes);
+            notifications::run_finished(self, slot, status, changes);
             if !(Bug::CancelSkipsHook.is_on() && status == TaskStatus::Cancelled) {
-                self.create_hooks(slot, changes);
+                hooks::run_finished(self, slot, changes);
             }
-            self.update_key_claim(slot);
+            keys::update_key_claim(self, slot);
         } else if self.settings().is_some() {
-            self.notify_of_finish(slot, status, changes);
+            notifications::run_finished(self, slot, status, changes);
         }
         if !child {
             // A finished task is never paused.
@@ -189,11 +195,11 @@ impl State {
         }
         self.edit(parent).reindex();
         self.edit(parent).release_payload(number);
-        self.start_period_after_run(parent);
+        schedules::start_period_after_run(self, parent);
         self.finish_schedule_if_done(parent, changes);
         let failed = status == TaskStatus::Failed && cause != RunCause::Backfill;
         if failed {
-            self.pause_if_failing(self.records.reference(parent), changes);
+            schedules::pause_if_failing(self, self.records.reference(parent), changes);
         }
         self.admit_next_run(parent, changes);
     }

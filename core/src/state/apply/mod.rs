@@ -12,7 +12,7 @@ mod create;
 mod dedup;
 mod edit;
 mod history;
-mod legacy;
+pub(super) mod legacy;
 mod lifecycle;
 mod pause;
 mod queue_limits;
@@ -26,9 +26,16 @@ use super::{Applied, ApplyError, Changes, Command, NO_ACTOR, Refusal, State};
 use crate::id::Slot;
 use crate::limits;
 use crate::member::LEVEL_2;
+use crate::state::access;
+use crate::state::calendars;
 use crate::state::command::entry::EntryRef;
+use crate::state::durable;
 use crate::state::entry_profiles::EntryProfiles;
+use crate::state::keys;
+use crate::state::notifications;
 use crate::state::rows::record::Phase;
+use crate::state::schedules;
+use crate::state::workflows;
 
 impl State {
     /// Applies the log entry at `index` and appends one result for each command to `changes`.
@@ -46,7 +53,7 @@ impl State {
             return Ok(());
         }
         if legacy::is_converted(data) {
-            self.apply_legacy(index, data, changes);
+            legacy::apply(self, index, data, changes);
             return Ok(());
         }
         self.check_entry_header(index, data)?;
@@ -61,12 +68,12 @@ impl State {
         if self.meta.level >= LEVEL_2 {
             self.meta.change_ages.advance(self.meta.at, newest);
         }
-        self.close_notify_window(changes);
+        notifications::close_notify_window(self, changes);
         self.wake(changes);
-        self.wake_key_rates();
-        self.promote_touched_keys();
+        keys::wake_key_rates(self);
+        keys::promote_touched_keys(self);
         self.evict_dedup_entries();
-        self.remove_old_claims(limits::ROWS_PER_COMMAND_MAX);
+        keys::remove_old_claims(self, limits::ROWS_PER_COMMAND_MAX);
         if let Some(entry) = &entry {
             let mut table = EntryProfiles::new(entry.profile_bytes());
             let mut caller = None;
@@ -83,18 +90,25 @@ impl State {
                         caller = by;
                         Applied::Done
                     }
-                    (Ok(command), None) if self.is_audited_without_caller(&command) => {
-                        self.apply_audited((NO_ACTOR, None), &command, &mut table, newest, changes)
+                    (Ok(command), None) if access::is_audited_without_caller(self, &command) => {
+                        access::apply_audited(
+                            self,
+                            (NO_ACTOR, None),
+                            &command,
+                            &mut table,
+                            newest,
+                            changes,
+                        )
                     }
                     (Ok(command), None) => {
                         self.apply_command(&command, &mut table, newest, changes)
                     }
                     (Ok(command), Some(by)) => {
-                        self.apply_on_behalf_of(by, &command, &mut table, newest, changes)
+                        access::apply_on_behalf_of(self, by, &command, &mut table, newest, changes)
                     }
                     (Err(_), _) => Applied::Refused(Refusal::Malformed),
                 };
-                self.promote_touched_keys();
+                keys::promote_touched_keys(self);
                 changes.answers.push(answer);
             }
             table.release(self);
@@ -116,10 +130,12 @@ impl State {
             Command::Create(create) => self.create(create, table, changes),
             Command::Open(open) => self.open(open, changes),
             Command::Close(close) => self.close(close, changes),
-            Command::Fire(fire) if fire.is_backfill => self.fire_backfill(fire, changes),
-            Command::Fire(fire) => self.fire(fire, changes),
-            Command::Reschedule(reschedule) => self.reschedule(reschedule),
-            Command::Backfill(backfill) => self.backfill(backfill, changes),
+            Command::Fire(fire) if fire.is_backfill => {
+                schedules::fire_backfill(self, fire, changes)
+            }
+            Command::Fire(fire) => schedules::fire(self, fire, changes),
+            Command::Reschedule(reschedule) => schedules::reschedule(self, reschedule),
+            Command::Backfill(backfill) => schedules::backfill(self, backfill, changes),
             Command::Cancel { target, key } => self.cancel_once(*target, *key, changes),
             Command::Claim { request, content } => self.claim(request, *content),
             Command::TimeOut { token, target } => self.time_out(*token, *target, changes),
@@ -130,7 +146,7 @@ impl State {
             Command::DeleteArchived { archived, cancel } => self
                 .load_archived(archived, None, table)
                 .and_then(|target| self.delete(target, *cancel, changes)),
-            Command::Revive { archived, next } => self.revive(archived, *next, table),
+            Command::Revive { archived, next } => schedules::revive(self, archived, *next, table),
             Command::Delete { target, cancel } => self.delete(*target, *cancel, changes),
             Command::RegisterInstance { instance, name, lease_ms } => {
                 self.register(*instance, name, *lease_ms)
@@ -151,19 +167,21 @@ impl State {
             Command::SetQueuePause { queue, pause } => self.set_queue_pause(queue, *pause),
             Command::SkipAhead => self.skip_ahead(),
             Command::Limit { queue, new } => self.set_limits(queue, new),
-            Command::SetGrant { name, grant } => self.set_grant(name, grant.as_deref(), changes),
+            Command::SetGrant { name, grant } => {
+                access::set_grant(self, name, grant.as_deref(), changes)
+            }
             Command::Settings(update) => Ok(self.update_settings(update)),
             Command::Fault { fault, active, text } => {
-                self.set_fault(*fault, *active, text, changes)
+                notifications::set_fault(self, *fault, *active, text, changes)
             }
-            Command::Trouble(notice) => self.set_trouble(notice, changes),
+            Command::Trouble(notice) => notifications::set_trouble(self, notice, changes),
             Command::Erase { id, serial } => self.erase(id, *serial),
             Command::Observe(entry) => Ok(self.observe(entry)),
-            Command::Begin { target, workers } => self.begin_workflow(*target, workers, changes),
+            Command::Begin { target, workers } => workflows::begin(self, *target, workers, changes),
             Command::Save { token, data } => self.save(*token, data),
-            Command::Write(write) => self.write_journal(write, changes),
-            Command::SendEvent(event) => self.send_event(event, changes),
-            Command::SetCalendar(change) => self.set_calendar(change, changes),
+            Command::Write(write) => durable::write_journal(self, write, changes),
+            Command::SendEvent(event) => durable::send_event(self, event, changes),
+            Command::SetCalendar(change) => calendars::set_calendar(self, change, changes),
             Command::OnBehalfOf(_) => Ok(Applied::Done),
             Command::RaiseLevel(raise) => self.raise_level(raise),
         };

@@ -7,8 +7,10 @@ use super::queue_limits::has_room;
 use crate::id::{RecordRef, Slot};
 use crate::limits;
 use crate::spec::ReasonCode;
+use crate::state::calendars;
 use crate::state::changes::Changes;
 use crate::state::rows::record::{Phase, Record, flag};
+use crate::state::schedules;
 use crate::state::schedules::NewRun;
 use crate::state::view::PauseView;
 use crate::state::{Applied, Refusal, ResumePoint, SkippedFires, State};
@@ -83,7 +85,7 @@ impl State {
         }
         self.unpause(slot);
         if let Some(resume_point) = resume_point {
-            self.set_position(slot, &resume_point.position);
+            calendars::set_position(self, slot, &resume_point.position);
             self.skip_fires(
                 target,
                 resume_point.skipped,
@@ -157,11 +159,11 @@ impl State {
         let reason = skip_reason(why.as_str(), also_missed);
         let mut new = NewRun::scheduled(due, Some(&reason));
         new.moved_from = moved_from;
-        self.set_next_fire(task.slot, next);
+        schedules::set_next_fire(self, task.slot, next);
         if let Some(schedule) = self.edit(task.slot).series() {
             schedule.last_fire_time = Some(due);
         }
-        self.new_run(task, &new, None, changes).map(|_| ())
+        schedules::new_run(self, task, &new, None, changes).map(|_| ())
     }
 
     /// Resumes the cluster and marks all fire times up to now as skipped. The leader records the

@@ -7,6 +7,7 @@ use core::ops::Bound;
 
 use crate::state::command::limits::{LimitsPatch, Patch};
 use crate::state::index::queues::ClassId;
+use crate::state::keys;
 use crate::state::rows::limits::{QueueLimits, UNLIMITED};
 use crate::state::{Applied, Refusal, State};
 use crate::{limits, namespace};
@@ -50,13 +51,13 @@ impl State {
         if before.key_rate.is_some()
             && (before.key_rate, before.burst) != (wanted.key_rate, wanted.burst)
         {
-            self.review_key_rates(0);
+            keys::review_key_rates(self, 0);
         }
         let reorders = before.ordered != wanted.ordered;
         if (reorders || before.per_key < wanted.per_key)
             && let Some(queue) = self.classes.queues.find(queue)
         {
-            self.touch_keys(queue, reorders);
+            keys::touch_keys(self, queue, reorders);
         }
         Ok(Applied::Done)
     }

@@ -11,8 +11,10 @@ use crate::state::changes::Changes;
 use crate::state::command::durable::copy;
 use crate::state::entry_profiles::EntryProfiles;
 use crate::state::index::table::id_hash;
+use crate::state::keys;
 use crate::state::rows::record::{PackedBody, Phase, Record, flag};
 use crate::state::rows::schedules::RunSeries;
+use crate::state::schedules;
 use crate::state::schedules::NewRun;
 use crate::state::view::{RunCause, RunView, TaskStatus};
 use crate::state::{Applied, ArchivedTaskRef, Refusal, Rerun, RerunKind, State};
@@ -31,7 +33,7 @@ impl State {
         // Only a new run counts against the quota. Starting an existing run early does not.
         if let (slot, Phase::Done(_) | Phase::Scheduled, flags) = self.locate(target)?
             && flags & (flag::RUN | flag::DELETED) == 0
-            && self.only_run(slot).is_none()
+            && schedules::only_run(self, slot).is_none()
         {
             self.check_quota_of(slot)?;
         }
@@ -44,7 +46,7 @@ impl State {
         rerun: Rerun<'_>,
         changes: &mut Changes,
     ) -> Result<Applied, Refusal> {
-        let answer = self.trigger(target, &rerun, changes)?;
+        let answer = schedules::trigger(self, target, &rerun, changes)?;
         self.remember_request(rerun.key);
         Ok(answer)
     }
@@ -63,7 +65,7 @@ impl State {
         let profile = table.resolve(self, archived.profile)?;
         self.check_quota(profile)?;
         if self.slot_of(archived.id.as_bytes()).is_none() {
-            self.check_unique_key_is_free(archived.id, profile)?;
+            keys::check_unique_key_is_free(self, archived.id, profile)?;
         }
         let target = self.load_archived(archived, Some(&rerun), table)?;
         self.trigger_and_record(target, rerun, changes)
@@ -191,7 +193,7 @@ impl State {
         let task = self.records.require(slot).ok_or(Refusal::NotFound)?;
         check_not_step(task.body.id())?;
         let retry_of = self.retried_run(slot, rerun)?;
-        self.check_unique_key_is_free(task.body.id(), task.profile)?;
+        keys::check_unique_key_is_free(self, task.body.id(), task.profile)?;
         self.check_record_limit()?;
         self.check_live_task_limit()?;
         self.check_own_payload(slot, rerun.own_payload())?;
@@ -199,7 +201,7 @@ impl State {
         self.split_first_run(slot, changes)?;
         let at = self.meta.at;
         let task = self.reactivate(slot);
-        self.new_run(task, &NewRun::manual(rerun, retry_of, at), rerun.open, changes)
+        schedules::new_run(self, task, &NewRun::manual(rerun, retry_of, at), rerun.open, changes)
     }
 
     /// Lets a finished or cancelled task with child runs get runs again. Runs that are still stopping

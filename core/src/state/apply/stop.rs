@@ -6,9 +6,12 @@ use crate::id::{InstanceId, RecordRef, Serial, Slot, Token};
 use crate::invariant::Assume;
 use crate::spec::StopReason;
 use crate::state::changes::Changes;
+use crate::state::durable;
 use crate::state::index::table::id_hash;
+use crate::state::keys;
 use crate::state::outbox::ChangeRef;
 use crate::state::rows::record::{Phase, flag};
+use crate::state::schedules;
 use crate::state::view::TaskStatus;
 use crate::state::{Applied, Refusal, State};
 
@@ -63,8 +66,8 @@ impl State {
             return Err(Refusal::Running);
         }
         self.edit(slot).record(|record| record.flags |= flag::DELETED);
-        self.update_key_claim(slot);
-        self.review_compensation(target, TaskStatus::Cancelled);
+        keys::update_key_claim(self, slot);
+        durable::review_compensation(self, target, TaskStatus::Cancelled);
         Ok(if done {
             Applied::Done
         } else {
@@ -87,7 +90,7 @@ impl State {
         if is_unfinished {
             return Err(Refusal::Running);
         }
-        self.erase_compensations(id);
+        durable::erase_compensations(self, id);
         Ok(Applied::Done)
     }
 
@@ -135,8 +138,8 @@ impl State {
 
     /// Stops a schedule. `UNFINISHED_RUNS_MAX` keeps the work within the limit of P1.5.
     fn stop_recurring(&mut self, slot: Slot, target: RecordRef, changes: &mut Changes) -> Applied {
-        self.set_next_fire(slot, None);
-        self.stop_backfill(target);
+        schedules::set_next_fire(self, slot, None);
+        schedules::stop_backfill(self, target);
         let series = self.records.require_series(slot);
         let runs: Vec<Slot> = series.iter().flat_map(|it| it.live.values().copied()).collect();
         let mut answer = Applied::Done;

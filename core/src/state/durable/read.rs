@@ -33,11 +33,6 @@ pub struct TroubledJournal<'a> {
 }
 
 impl State {
-    /// The profile of the outermost durable run from which a run descends, or else its own.
-    pub(in crate::state) fn root_profile_of(&self, run: RecordRef) -> Option<&Profile> {
-        self.profile_of(self.lineage(run).last()?)
-    }
-
     /// The entries of a run's journal, or `None` if the run is not durable.
     pub fn journal_of(&self, run: RecordRef) -> Option<Vec<JournalEntry>> {
         self.record(run).filter(|_| self.records.is_durable(run.slot))?;
@@ -77,61 +72,13 @@ impl State {
         let lineage = Vec::from_iter(self.lineage(run).filter_map(|run| self.profile_of(run)));
         let read = |(position, encoded): (u32, &bytes::Bytes)| {
             let task = child::read(encoded, self.id_of(run).unwrap_or_default());
-            task.and_then(|task| self.adopt(&lineage, task)).map_err(|error| {
+            task.and_then(|task| adopt(self, &lineage, task)).map_err(|error| {
                 let entry = write.entries.iter().find(|it| it.has_task() && it.task == position);
                 let name = entry.map_or("", |entry| &entry.name);
                 JournalError::permanent(format!("cannot create the task `{name}`: {error}"))
             })
         };
         (0..).zip(&write.tasks).map(read).collect()
-    }
-
-    /// Checks a task against the profiles of its parent and that run's ancestors, and lets it inherit.
-    fn adopt(&self, lineage: &[&Profile], mut task: StepTask) -> Result<StepTask, String> {
-        let Profile { queue, key, .. } = &task.profile;
-        let queues = &self.classes.queues;
-        let is_ordered = || {
-            queues
-                .find(queue)
-                .and_then(|it| queues.get(it))
-                .is_some_and(|it| it.gate.limits.ordered)
-        };
-        if lineage.len() > limits::CHILD_DEPTH_MAX {
-            let max = limits::CHILD_DEPTH_MAX;
-            return Err(format!(
-                "children can be nested only {max} levels deep; use `loop` or `map`"
-            ));
-        } else if !key.is_empty()
-            && lineage.iter().any(|it| it.key == *key && it.queue == *queue)
-            && is_ordered()
-        {
-            return Err(format!(
-                "its parent has the same key in the ordered queue {queue}, so it could never start; \
-                 use another key"
-            ));
-        }
-        let own = task.profile.conditions();
-        if let (None, Some(retain)) =
-            (own.retain_ms, lineage.first().and_then(|it| it.conditions().retain_ms))
-        {
-            task.profile.conditions = Conditions { retain_ms: Some(retain), ..own.clone() }.boxed();
-        }
-        Ok(task)
-    }
-
-    /// A run, the durable run that created it, and so on.
-    pub(in crate::state) fn lineage(&self, run: RecordRef) -> impl Iterator<Item = RecordRef> {
-        let parent = |run: &RecordRef| {
-            let parent = self.records.conditions(run.slot)?.head.parent.as_ref()?.run;
-            self.record(parent).map(|_| parent)
-        };
-        core::iter::successors(Some(run), parent).take(limits::CHILD_DEPTH_MAX + 1)
-    }
-
-    /// Whether a run was cancelled, or is ending without success.
-    pub(in crate::state) fn is_aborting(&self, slot: Slot) -> bool {
-        self.records.get(slot).is_some_and(|run| run.has(flag::CANCEL))
-            || self.records.ending(slot).is_some_and(|it| it.status != TaskStatus::Succeeded)
     }
 
     /// The work of freeing a run's journal, counted in records (P1.5).
@@ -161,100 +108,136 @@ impl State {
             })
         })
     }
+}
 
-    /// The wait reason of a run that gets its next attempt at `until`.
-    pub(in crate::state) fn wait_for_retry(
-        &self,
-        slot: Slot,
-        run: &Record,
-        until: Timestamp,
-    ) -> WaitView {
-        let (code, message) = match self.records.journal(slot).map_or("", |it| &it.head.diverged) {
-            "" => {
-                let attempt = run.attempts;
-                (
-                    WaitCode::Backoff,
-                    format!("waiting to retry after attempt {attempt}; due at {until}"),
-                )
-            }
-            how => (WaitCode::Diverged, format!("{how}; trying again at {until}")),
-        };
-        WaitView { code, message, since: run.updated_at, until: Some(until), position: None }
+/// Checks a task against the profiles of its parent and that run's ancestors, and lets it inherit.
+fn adopt(state: &State, lineage: &[&Profile], mut task: StepTask) -> Result<StepTask, String> {
+    let Profile { queue, key, .. } = &task.profile;
+    let queues = &state.classes.queues;
+    let is_ordered = || {
+        queues.find(queue).and_then(|it| queues.get(it)).is_some_and(|it| it.gate.limits.ordered)
+    };
+    if lineage.len() > limits::CHILD_DEPTH_MAX {
+        let max = limits::CHILD_DEPTH_MAX;
+        return Err(format!("children can be nested only {max} levels deep; use `loop` or `map`"));
+    } else if !key.is_empty()
+        && lineage.iter().any(|it| it.key == *key && it.queue == *queue)
+        && is_ordered()
+    {
+        return Err(format!(
+            "its parent has the same key in the ordered queue {queue}, so it could never start; \
+             use another key"
+        ));
     }
+    let own = task.profile.conditions();
+    if let (None, Some(retain)) =
+        (own.retain_ms, lineage.first().and_then(|it| it.conditions().retain_ms))
+    {
+        task.profile.conditions = Conditions { retain_ms: Some(retain), ..own.clone() }.boxed();
+    }
+    Ok(task)
+}
 
-    /// The wait reason of a run that is suspended or ending.
-    pub(in crate::state) fn wait_for_entry(
-        &self,
-        slot: Slot,
-        since: Timestamp,
-    ) -> Option<WaitView> {
-        let journal = self.records.journal(slot)?;
-        if let Some(ending) = &journal.head.ending {
-            let (code, message) = self.wait_for_ending(journal, ending);
-            return Some(WaitView { code, message, since, until: None, position: None });
+/// Whether a slot holds the unfinished first run of a child or compensation without a parent.
+pub(in crate::state) fn is_orphan(state: &State, slot: Slot) -> bool {
+    let is_task = |it: &&Record| !it.is_done() && !it.has(flag::RUN) && !it.has(flag::RECURRING);
+    let id = state.records.get(slot).filter(is_task).map_or("", |it| it.body.id());
+    (child::is_child_id(id) || child::is_compensation_id(id))
+        && state.records.conditions(slot).is_none_or(|it| it.head.parent.is_none())
+}
+
+/// Whether a run was cancelled, or is ending without success.
+pub(in crate::state) fn is_aborting(state: &State, slot: Slot) -> bool {
+    state.records.get(slot).is_some_and(|run| run.has(flag::CANCEL))
+        || state.records.ending(slot).is_some_and(|it| it.status != TaskStatus::Succeeded)
+}
+
+/// The wait reason of a run that gets its next attempt at `until`.
+pub(in crate::state) fn wait_for_retry(
+    state: &State,
+    slot: Slot,
+    run: &Record,
+    until: Timestamp,
+) -> WaitView {
+    let (code, message) = match state.records.journal(slot).map_or("", |it| &it.head.diverged) {
+        "" => {
+            let attempt = run.attempts;
+            (WaitCode::Backoff, format!("waiting to retry after attempt {attempt}; due at {until}"))
         }
-        let Awaited { name, kind, due: until } = journal.hold(&journal.head.awaits)?;
-        let (code, what) = match kind {
-            EntryKind::Timer => (WaitCode::Sleep, format!("sleeping in {name}")),
-            EntryKind::Event => {
-                (WaitCode::Event, format!("waiting for the event {}", event_of(name)))
-            }
-            EntryKind::First => {
-                let events =
-                    journal.waits().iter().map(|it| &*it.name).filter(|it| is_below(it, name));
-                let events = Vec::from_iter(events.map(|it| format!("the event {}", event_of(it))));
-                let tasks = journal.children_below(name).map(|child| self.describe_child(child));
-                let code = if events.is_empty() { WaitCode::Children } else { WaitCode::Event };
-                (
-                    code,
-                    format!(
-                        "waiting for {}",
-                        Vec::from_iter(events.into_iter().chain(tasks)).join(" or ")
-                    ),
-                )
-            }
-            _ => {
-                let own = journal.children().get(name).map(|task| (name, *task));
-                let child = own.or_else(|| journal.children_below(name).next())?;
-                (
-                    WaitCode::Children,
-                    format!("waiting for {}", self.describe_children(journal, child)),
-                )
-            }
-        };
-        let message = until.map_or_else(|| what.clone(), |until| format!("{what} until {until}"));
-        Some(WaitView { code, message, since, until, position: None })
-    }
+        how => (WaitCode::Diverged, format!("{how}; trying again at {until}")),
+    };
+    WaitView { code, message, since: run.updated_at, until: Some(until), position: None }
+}
 
-    fn wait_for_ending(&self, journal: &Journal, ending: &Ending) -> (WaitCode, String) {
-        let ended = match ending.status {
-            TaskStatus::Succeeded => "the function has returned",
-            TaskStatus::Cancelled => "the run was cancelled",
-            _ => "the run has failed",
-        };
-        if let Some(child) = journal.children_after("").next() {
-            let children = self.describe_children(journal, child);
-            return (WaitCode::Children, format!("{ended}; waiting for {children}"));
+/// The wait reason of a run that is suspended or ending.
+pub(in crate::state) fn wait_for_entry(
+    state: &State,
+    slot: Slot,
+    since: Timestamp,
+) -> Option<WaitView> {
+    let journal = state.records.journal(slot)?;
+    if let Some(ending) = &journal.head.ending {
+        let (code, message) = wait_for_ending(state, journal, ending);
+        return Some(WaitView { code, message, since, until: None, position: None });
+    }
+    let Awaited { name, kind, due: until } = journal.hold(&journal.head.awaits)?;
+    let (code, what) = match kind {
+        EntryKind::Timer => (WaitCode::Sleep, format!("sleeping in {name}")),
+        EntryKind::Event => (WaitCode::Event, format!("waiting for the event {}", event_of(name))),
+        EntryKind::First => {
+            let events = journal.waits().iter().map(|it| &*it.name).filter(|it| is_below(it, name));
+            let events = Vec::from_iter(events.map(|it| format!("the event {}", event_of(it))));
+            let tasks = journal.children_below(name).map(|child| describe_child(state, child));
+            let code = if events.is_empty() { WaitCode::Children } else { WaitCode::Event };
+            (
+                code,
+                format!(
+                    "waiting for {}",
+                    Vec::from_iter(events.into_iter().chain(tasks)).join(" or ")
+                ),
+            )
         }
-        let task = ending.compensation.and_then(|task| self.id_of(task));
-        let running = task.map_or_else(String::new, |task| format!(" in task {task}"));
-        let left = match journal.undos().len() {
-            0 => String::new(),
-            left => format!(", with {left} more to follow"),
-        };
-        (WaitCode::Compensating, format!("{ended}; compensating{running}{left}"))
-    }
-
-    fn describe_children(&self, journal: &Journal, first: (&str, RecordRef)) -> String {
-        match journal.children().len() {
-            1 => self.describe_child(first),
-            all => format!("{}; {all} children are unfinished", self.describe_child(first)),
+        _ => {
+            let own = journal.children().get(name).map(|task| (name, *task));
+            let child = own.or_else(|| journal.children_below(name).next())?;
+            (
+                WaitCode::Children,
+                format!("waiting for {}", describe_children(state, journal, child)),
+            )
         }
-    }
+    };
+    let message = until.map_or_else(|| what.clone(), |until| format!("{what} until {until}"));
+    Some(WaitView { code, message, since, until, position: None })
+}
 
-    fn describe_child(&self, (name, task): (&str, RecordRef)) -> String {
-        format!("the child {name} (task {})", self.id_of(task).unwrap_or_default())
+fn wait_for_ending(state: &State, journal: &Journal, ending: &Ending) -> (WaitCode, String) {
+    let ended = match ending.status {
+        TaskStatus::Succeeded => "the function has returned",
+        TaskStatus::Cancelled => "the run was cancelled",
+        _ => "the run has failed",
+    };
+    if let Some(child) = journal.children_after("").next() {
+        let children = describe_children(state, journal, child);
+        return (WaitCode::Children, format!("{ended}; waiting for {children}"));
     }
+    let task = ending.compensation.and_then(|task| state.id_of(task));
+    let running = task.map_or_else(String::new, |task| format!(" in task {task}"));
+    let left = match journal.undos().len() {
+        0 => String::new(),
+        left => format!(", with {left} more to follow"),
+    };
+    (WaitCode::Compensating, format!("{ended}; compensating{running}{left}"))
+}
+
+fn describe_children(state: &State, journal: &Journal, first: (&str, RecordRef)) -> String {
+    match journal.children().len() {
+        1 => describe_child(state, first),
+        all => format!("{}; {all} children are unfinished", describe_child(state, first)),
+    }
+}
+
+fn describe_child(state: &State, (name, task): (&str, RecordRef)) -> String {
+    format!("the child {name} (task {})", state.id_of(task).unwrap_or_default())
 }
 
 impl Records {

@@ -5,6 +5,8 @@ use alloc::boxed::Box;
 
 use bytes::Bytes;
 
+use super::journal::append_change;
+use super::journal::journal_change;
 use crate::id::{Slot, Token};
 use crate::limits;
 use crate::spec::durable::child;
@@ -46,31 +48,29 @@ pub(super) fn displaced(
     (fits && journal.state_of(&entry.name).is_none()).then(|| entry.with_fingerprint(step.input))
 }
 
-impl State {
-    /// Tells history that a step which ends in `new` has used its key, if a plain retry could
-    /// repeat it with another one. That happens after a compensation, and in a child.
-    pub(super) fn report_used_key(&mut self, slot: Slot, new: &JournalChanges, token: Token) {
-        let Some(journal) = self.records.journal(slot) else { return };
-        let Some(step) = journal.head.started.as_deref().filter(|it| it.reads_key) else { return };
-        let task = self.records.parent_of(slot).unwrap_or_else(|| self.records.reference(slot));
-        if new.entries.iter().any(|it| it.name == step.name)
-            && (!journal.undos().is_empty() || self.id_of(task).is_some_and(child::is_child_id))
-        {
-            self.report_started(slot, Some(token));
-        }
+/// Tells history that a step which ends in `new` has used its key, if a plain retry could
+/// repeat it with another one. That happens after a compensation, and in a child.
+pub(super) fn report_used_key(state: &mut State, slot: Slot, new: &JournalChanges, token: Token) {
+    let Some(journal) = state.records.journal(slot) else { return };
+    let Some(step) = journal.head.started.as_deref().filter(|it| it.reads_key) else { return };
+    let task = state.records.parent_of(slot).unwrap_or_else(|| state.records.reference(slot));
+    if new.entries.iter().any(|it| it.name == step.name)
+        && (!journal.undos().is_empty() || state.id_of(task).is_some_and(child::is_child_id))
+    {
+        report_started(state, slot, Some(token));
     }
+}
 
-    /// Gives history the run's started step, if it has one, because a manual retry needs it.
-    pub(in crate::state) fn report_started(&mut self, slot: Slot, token: Option<Token>) {
-        let journal = self.records.journal(slot);
-        let Some(step) = journal.and_then(|it| it.head.started.as_deref()) else { return };
-        let row = JournalChange {
-            name: step.name.clone(),
-            kind: Some(EntryKind::Step),
-            value: if step.reads_key { "key" } else { "" }.into(),
-            identity: Identity { fingerprint: step.input, child_number: 0 },
-            ..self.journal_change(slot, JournalAction::Started, token)
-        };
-        self.append_change(row);
-    }
+/// Gives history the run's started step, if it has one, because a manual retry needs it.
+pub(in crate::state) fn report_started(state: &mut State, slot: Slot, token: Option<Token>) {
+    let journal = state.records.journal(slot);
+    let Some(step) = journal.and_then(|it| it.head.started.as_deref()) else { return };
+    let row = JournalChange {
+        name: step.name.clone(),
+        kind: Some(EntryKind::Step),
+        value: if step.reads_key { "key" } else { "" }.into(),
+        identity: Identity { fingerprint: step.input, child_number: 0 },
+        ..journal_change(state, slot, JournalAction::Started, token)
+    };
+    append_change(state, row);
 }

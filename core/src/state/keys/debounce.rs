@@ -23,132 +23,129 @@ use crate::state::view::TaskStatus;
 use crate::time::Timestamp;
 
 impl State {
-    /// Debounces a new, unlinked task against the waiting task with the same key. Returns the
-    /// latest time at which the new task is due, or `None` if it must be skipped.
-    pub(in crate::state) fn apply_debounce(
-        &mut self,
-        slot: Slot,
-        changes: &mut Changes,
-    ) -> Option<Timestamp> {
-        let Some((key, debounce)) = self.records.debounce_of(slot) else {
-            return Some(Timestamp::MAX);
-        };
-        let (own, overlap) = (self.records.reference(slot), debounce.overlap());
-        let waiting =
-            self.classes.keys.newest(key, overlap).filter(|it| self.is_debounce_candidate(*it));
-        if let Some(waiting) = waiting.map(|it| it.slot) {
-            if debounce == Debounce::BufferOne {
-                return None;
-            }
-            let since = self.records.burst_start(waiting);
-            self.replace_task(waiting, changes);
-            self.edit(slot).extras(|extras| extras.burst_start = Some(since));
-        }
-        self.classes.keys.set_newest(key, overlap, own);
-        self.index_debounced(slot);
-        Some(self.records.debounce_deadline(slot, debounce))
-    }
-
-    /// Skips the older tasks with the key and policy of a task that is about to start. Upholds S49:
-    /// a retry, or a task that was overtaken in its queue, would overwrite the newer task's effect.
-    ///
-    /// Several are skipped at once only if tasks that reached `postpone_max` have piled up, and a
-    /// newer one overtakes them with another type or priority.
-    pub(in crate::state) fn replace_older_tasks(&mut self, slot: Slot, changes: &mut Changes) {
-        if self.classes.keys.debounced_len() < 2 || self.meta.level < LEVEL_3 {
-            return;
-        }
-        let policy = |slot| self.records.debounce_of(slot).map(|(_, debounce)| debounce.overlap());
-        let Some(own) = self.records.keyed_run(slot).filter(|run| run.is_debounced) else { return };
-        let is_outdated = |older: &Slot| {
-            self.records.require(*older).is_some_and(|task| match (task.phase, task.attempts) {
-                (Phase::Running, _) => false,
-                (_, 0) => !self.records.is_exempt(*older),
-                (_, _) => !Bug::DebouncedRetrySurvives.is_on(),
-            })
-        };
-        let older =
-            self.classes.keys.debounced_before(own).filter(|it| policy(*it) == policy(slot));
-        for older in older.filter(is_outdated).collect::<Vec<_>>() {
-            self.replace_task(older, changes);
-        }
-    }
-
-    fn replace_task(&mut self, slot: Slot, changes: &mut Changes) {
-        self.edit(slot).touch();
-        self.edit(slot).unlink();
-        self.finish(slot, TaskStatus::Skipped, changes);
-    }
-
     /// Whether no other run of a run's concurrency key can start while this one is running.
     pub fn runs_alone(&self, run: RecordRef) -> bool {
         self.meta.level >= LEVEL_3 && self.records.debounce_of(run.slot).is_some()
     }
+}
 
-    /// Adds a task to the index of unfinished debounced tasks, if it is one.
-    pub(in crate::state) fn index_debounced(&mut self, slot: Slot) {
-        let is_unfinished = self.records.require(slot).is_some_and(|task| !task.is_done());
-        if let Some(run) =
-            self.records.keyed_run(slot).filter(|run| run.is_debounced && is_unfinished)
-        {
-            self.classes.keys.add_debounced(run);
+/// Debounces a new, unlinked task against the waiting task with the same key. Returns the
+/// latest time at which the new task is due, or `None` if it must be skipped.
+pub(in crate::state) fn apply_debounce(
+    state: &mut State,
+    slot: Slot,
+    changes: &mut Changes,
+) -> Option<Timestamp> {
+    let Some((key, debounce)) = state.records.debounce_of(slot) else {
+        return Some(Timestamp::MAX);
+    };
+    let (own, overlap) = (state.records.reference(slot), debounce.overlap());
+    let waiting =
+        state.classes.keys.newest(key, overlap).filter(|it| is_debounce_candidate(state, *it));
+    if let Some(waiting) = waiting.map(|it| it.slot) {
+        if debounce == Debounce::BufferOne {
+            return None;
         }
+        let since = state.records.burst_start(waiting);
+        replace_task(state, waiting, changes);
+        state.edit(slot).extras(|extras| extras.burst_start = Some(since));
     }
+    state.classes.keys.set_newest(key, overlap, own);
+    index_debounced(state, slot);
+    Some(state.records.debounce_deadline(slot, debounce))
+}
 
-    pub(in crate::state) fn unindex_debounced(&mut self, slot: Slot) {
-        if self.classes.keys.debounced_len() > 0
-            && let Some(run) = self.records.keyed_run(slot)
-        {
-            self.classes.keys.remove_debounced(run);
-        }
+/// Skips the older tasks with the key and policy of a task that is about to start. Upholds S49:
+/// a retry, or a task that was overtaken in its queue, would overwrite the newer task's effect.
+///
+/// Several are skipped at once only if tasks that reached `postpone_max` have piled up, and a
+/// newer one overtakes them with another type or priority.
+pub(in crate::state) fn replace_older_tasks(state: &mut State, slot: Slot, changes: &mut Changes) {
+    if state.classes.keys.debounced_len() < 2 || state.meta.level < LEVEL_3 {
+        return;
     }
+    let policy = |slot| state.records.debounce_of(slot).map(|(_, debounce)| debounce.overlap());
+    let Some(own) = state.records.keyed_run(slot).filter(|run| run.is_debounced) else { return };
+    let is_outdated = |older: &Slot| {
+        state.records.require(*older).is_some_and(|task| match (task.phase, task.attempts) {
+            (Phase::Running, _) => false,
+            (_, 0) => !state.records.is_exempt(*older),
+            (_, _) => !Bug::DebouncedRetrySurvives.is_on(),
+        })
+    };
+    let older = state.classes.keys.debounced_before(own).filter(|it| policy(*it) == policy(slot));
+    for older in older.filter(is_outdated).collect::<Vec<_>>() {
+        replace_task(state, older, changes);
+    }
+}
 
-    /// Whether a new task would be debounced against this one.
-    fn is_debounce_candidate(&self, task: RecordRef) -> bool {
-        let slot = task.slot;
-        let (Some(record), Some((_, debounce))) =
-            (self.record(task), self.records.debounce_of(slot))
-        else {
-            return false;
-        };
-        let waits = record.attempts == 0 && !record.is_done();
-        waits
-            && !self.records.is_exempt(slot)
-            && self.records.debounce_deadline(slot, debounce) > self.meta.at
-    }
+fn replace_task(state: &mut State, slot: Slot, changes: &mut Changes) {
+    state.edit(slot).touch();
+    state.edit(slot).unlink();
+    state.finish(slot, TaskStatus::Skipped, changes);
+}
 
-    /// Exempts a triggered task from being replaced by a later one.
-    pub(in crate::state) fn exempt_from_debounce(&mut self, slot: Slot) {
-        if self.records.debounce_of(slot).is_some() {
-            self.edit(slot).extras(|extras| extras.debounce_exempt = true);
-            self.index_debounced(slot);
-        }
+/// Adds a task to the index of unfinished debounced tasks, if it is one.
+pub(in crate::state) fn index_debounced(state: &mut State, slot: Slot) {
+    let is_unfinished = state.records.require(slot).is_some_and(|task| !task.is_done());
+    if let Some(run) = state.records.keyed_run(slot).filter(|run| run.is_debounced && is_unfinished)
+    {
+        state.classes.keys.add_debounced(run);
     }
+}
 
-    /// Adds a task from a snapshot to the indexes of its key.
-    pub(in crate::state) fn index_debounce_candidate(&mut self, slot: Slot) {
-        self.index_debounced(slot);
-        let task = self.records.reference(slot);
-        if let Some((key, debounce)) = self.records.debounce_of(slot)
-            && self.is_debounce_candidate(task)
-        {
-            self.classes.keys.set_newest(key, debounce.overlap(), task);
-        }
+pub(in crate::state) fn unindex_debounced(state: &mut State, slot: Slot) {
+    if state.classes.keys.debounced_len() > 0
+        && let Some(run) = state.records.keyed_run(slot)
+    {
+        state.classes.keys.remove_debounced(run);
     }
+}
 
-    /// For the consistency check: whether a debounced task is in the indexes of its key.
-    pub(in crate::state) fn is_debounce_indexed(&self, slot: Slot) -> bool {
-        let task = self.records.reference(slot);
-        let Some(((key, debounce), run)) =
-            self.records.debounce_of(slot).zip(self.records.keyed_run(slot))
-        else {
-            return true;
-        };
-        let keys = &self.classes.keys;
-        let is_newest = keys.newest(key, debounce.overlap()) == Some(task);
-        keys.has_debounced(run) == self.record(task).is_some_and(|it| !it.is_done())
-            && (is_newest || !self.is_debounce_candidate(task))
+/// Whether a new task would be debounced against this one.
+fn is_debounce_candidate(state: &State, task: RecordRef) -> bool {
+    let slot = task.slot;
+    let (Some(record), Some((_, debounce))) = (state.record(task), state.records.debounce_of(slot))
+    else {
+        return false;
+    };
+    let waits = record.attempts == 0 && !record.is_done();
+    waits
+        && !state.records.is_exempt(slot)
+        && state.records.debounce_deadline(slot, debounce) > state.meta.at
+}
+
+/// Exempts a triggered task from being replaced by a later one.
+pub(in crate::state) fn exempt_from_debounce(state: &mut State, slot: Slot) {
+    if state.records.debounce_of(slot).is_some() {
+        state.edit(slot).extras(|extras| extras.debounce_exempt = true);
+        index_debounced(state, slot);
     }
+}
+
+/// Adds a task from a snapshot to the indexes of its key.
+pub(in crate::state) fn index_debounce_candidate(state: &mut State, slot: Slot) {
+    index_debounced(state, slot);
+    let task = state.records.reference(slot);
+    if let Some((key, debounce)) = state.records.debounce_of(slot)
+        && is_debounce_candidate(state, task)
+    {
+        state.classes.keys.set_newest(key, debounce.overlap(), task);
+    }
+}
+
+/// For the consistency check: whether a debounced task is in the indexes of its key.
+pub(in crate::state) fn is_debounce_indexed(state: &State, slot: Slot) -> bool {
+    let task = state.records.reference(slot);
+    let Some(((key, debounce), run)) =
+        state.records.debounce_of(slot).zip(state.records.keyed_run(slot))
+    else {
+        return true;
+    };
+    let keys = &state.classes.keys;
+    let is_newest = keys.newest(key, debounce.overlap()) == Some(task);
+    keys.has_debounced(run) == state.record(task).is_some_and(|it| !it.is_done())
+        && (is_newest || !is_debounce_candidate(state, task))
 }
 
 impl Records {

@@ -30,7 +30,7 @@ pub(crate) struct PacedKey<'a> {
 impl State {
     /// How many more attempts with this concurrency key one plan may start.
     pub fn key_capacity(&self, key: KeyId) -> u32 {
-        let (Some(limits), free) = (self.limits_of_key(key), self.free_in_key(key)) else {
+        let (Some(limits), free) = (self.limits_of_key(key), free_in_key(self, key)) else {
             return 0;
         };
         let row = self.key_rate_of(key);
@@ -43,11 +43,6 @@ impl State {
             limits.key_limiter().map_or(u32::MAX, |it| it.starts_at(next_start, at).max(1));
         // In an ordered queue, `apply` chooses the next run after each start.
         free.min(if limits.ordered { 1 } else { starts })
-    }
-
-    /// How many more attempts the per-key limit allows.
-    pub(in crate::state) fn free_in_key(&self, key: KeyId) -> u32 {
-        self.classes.keys.get(key).map_or(0, |it| self.key_limit(key).saturating_sub(it.open))
     }
 
     pub(crate) fn limits_of_key(&self, key: KeyId) -> Option<&QueueLimits> {
@@ -89,7 +84,7 @@ impl State {
     /// Those of the first `scanned` keys with waiting runs that a rate or an order holds back.
     pub(crate) fn paced_keys(&self, scanned: usize) -> impl Iterator<Item = PacedKey<'_>> {
         let keys = self.classes.keys.with_waiters().take(scanned);
-        keys.filter(|id| self.free_in_key(*id) > 0).filter_map(|id| {
+        keys.filter(|id| free_in_key(self, *id) > 0).filter_map(|id| {
             let limit = self.limits_of_key(id)?.key_rate;
             let rate = limit.filter(|_| self.key_closed_until(id).is_some());
             let first =
@@ -125,39 +120,48 @@ impl State {
         }
         blocked
     }
+}
 
-    pub(in crate::state) fn wait_for_key(&self, slot: Slot, since: Timestamp) -> Option<WaitView> {
-        let run = self.records.keyed_run(slot)?;
-        let (limits, (_, key)) = (self.limits_of_key(run.key)?, self.names_of_key(run.key)?);
-        let wait = |message, until| {
-            Some(WaitView { code: WaitCode::KeyLimit, message, since, until, position: None })
-        };
-        let behind = |limit, ahead: Option<Slot>| match ahead
-            .and_then(|slot| self.id_of(self.records.reference(slot)))
-        {
-            Some(task) => wait(format!("{limit}, and task {task} is ahead of this one"), None),
-            None => wait(limit, None),
-        };
-        if self.free_in_key(run.key) > 0 {
-            if let Some(next) = self.next_in_order(run.key).filter(|next| *next != slot) {
-                return behind(format!("runs of concurrency key {key} start in order"), Some(next));
-            } else if let Some(until) = self.key_closed_until(run.key) {
-                let rate = limits.key_rate.map(|rate| format!(" of {rate}")).unwrap_or_default();
-                let message = format!(
-                    "concurrency key {key} is at its rate limit{rate}; its next run can start at \
-                     {until}"
-                );
-                return wait(message, Some(until));
-            }
+/// How many more attempts the per-key limit allows.
+pub(in crate::state) fn free_in_key(state: &State, key: KeyId) -> u32 {
+    state.classes.keys.get(key).map_or(0, |it| state.key_limit(key).saturating_sub(it.open))
+}
+
+pub(in crate::state) fn wait_for_key(
+    state: &State,
+    slot: Slot,
+    since: Timestamp,
+) -> Option<WaitView> {
+    let run = state.records.keyed_run(slot)?;
+    let (limits, (_, key)) = (state.limits_of_key(run.key)?, state.names_of_key(run.key)?);
+    let wait = |message, until| {
+        Some(WaitView { code: WaitCode::KeyLimit, message, since, until, position: None })
+    };
+    let behind = |limit, ahead: Option<Slot>| match ahead
+        .and_then(|slot| state.id_of(state.records.reference(slot)))
+    {
+        Some(task) => wait(format!("{limit}, and task {task} is ahead of this one"), None),
+        None => wait(limit, None),
+    };
+    if free_in_key(state, run.key) > 0 {
+        if let Some(next) = state.next_in_order(run.key).filter(|next| *next != slot) {
+            return behind(format!("runs of concurrency key {key} start in order"), Some(next));
+        } else if let Some(until) = state.key_closed_until(run.key) {
+            let rate = limits.key_rate.map(|rate| format!(" of {rate}")).unwrap_or_default();
+            let message = format!(
+                "concurrency key {key} is at its rate limit{rate}; its next run can start at \
+                 {until}"
+            );
+            return wait(message, Some(until));
         }
-        let limit = match limits.per_key {
-            1 => format!("concurrency key {key} allows 1 run at a time"),
-            _ if self.key_limit(run.key) == 1 => {
-                format!("concurrency key {key} starts no run while a debounced task runs")
-            }
-            UNLIMITED => format!("runs of concurrency key {key} start round-robin with other keys"),
-            max => format!("concurrency key {key} allows {max} runs at a time"),
-        };
-        behind(limit, self.classes.keys.blocker(&run))
     }
+    let limit = match limits.per_key {
+        1 => format!("concurrency key {key} allows 1 run at a time"),
+        _ if state.key_limit(run.key) == 1 => {
+            format!("concurrency key {key} starts no run while a debounced task runs")
+        }
+        UNLIMITED => format!("runs of concurrency key {key} start round-robin with other keys"),
+        max => format!("concurrency key {key} allows {max} runs at a time"),
+    };
+    behind(limit, state.classes.keys.blocker(&run))
 }

@@ -4,3 +4,8 @@ mod defaults;
 mod message;
 mod notify;
 mod skips;
+pub(super) use self::defaults::{
+    close_notify_window, default_late_after, has_default_late, set_fault, set_trouble,
+};
+pub(super) use self::notify::{inherit_notify, notify, run_finished};
+pub(super) use self::skips::{classify_skip, notify_of_skip};

@@ -6,6 +6,10 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use super::defaults::added_default_url;
+use super::defaults::admit_default;
+use super::defaults::defaults_for;
+use super::defaults::notifies_for_root;
 use super::message::{self, Notice};
 use crate::id::{RecordRef, Slot};
 use crate::invariant::Assume;
@@ -33,112 +37,112 @@ const RUN_TIMEOUT_MS: u64 = 30_000;
 /// The events that hooks and compensations notify.
 pub(super) const OUTCOME_EVENTS: [NotifyEvent; 2] = [NotifyEvent::Failure, NotifyEvent::Recovered];
 
-impl State {
-    /// Gives a new hook or compensation of `run` the notification settings of its root. They are
-    /// copied, because the root may have left memory when the task fails or is retried.
-    pub(in crate::state) fn inherit_notify(&self, run: RecordRef, mut task: Profile) -> Profile {
-        if self.meta.level >= LEVEL_4
-            && !task.conditions().no_default_notify
-            && let Some(root) = self.root_profile_of(run).map(Profile::conditions)
-        {
-            let mut own = task.conditions().clone();
-            own.notify
-                .extend(root.notify.iter().filter(|it| OUTCOME_EVENTS.contains(&it.0)).cloned());
-            own.no_default_notify = root.no_default_notify;
-            task.conditions = own.boxed();
-        }
-        task
+/// Gives a new hook or compensation of `run` the notification settings of its root. They are
+/// copied, because the root may have left memory when the task fails or is retried.
+pub(in crate::state) fn inherit_notify(
+    state: &State,
+    run: RecordRef,
+    mut task: Profile,
+) -> Profile {
+    if state.meta.level >= LEVEL_4
+        && !task.conditions().no_default_notify
+        && let Some(root) = state.root_profile_of(run).map(Profile::conditions)
+    {
+        let mut own = task.conditions().clone();
+        own.notify.extend(root.notify.iter().filter(|it| OUTCOME_EVENTS.contains(&it.0)).cloned());
+        own.no_default_notify = root.no_default_notify;
+        task.conditions = own.boxed();
     }
+    task
+}
 
-    /// Sends `failure` or `recovered` for a run that has just finished. Call it before the run is
-    /// counted in its task's failure streak.
-    pub(in crate::state) fn notify_of_finish(
-        &mut self,
-        slot: Slot,
-        status: TaskStatus,
-        changes: &mut Changes,
-    ) {
-        let task = self.records.parent_of(slot).and_then(|task| self.records.series(task.slot));
-        let was_failing = task.is_some_and(|task| task.failures > 0);
-        if status == TaskStatus::Failed && (!was_failing || Bug::EveryFailureNotifies.is_on()) {
-            self.notify(slot, NotifyEvent::Failure, changes);
-        } else if status == TaskStatus::Succeeded && was_failing {
-            self.notify(slot, NotifyEvent::Recovered, changes);
-        }
+/// Sends `failure` or `recovered` for a run that has just finished. Call it before the run is
+/// counted in its task's failure streak.
+pub(in crate::state) fn run_finished(
+    state: &mut State,
+    slot: Slot,
+    status: TaskStatus,
+    changes: &mut Changes,
+) {
+    let task = state.records.parent_of(slot).and_then(|task| state.records.series(task.slot));
+    let was_failing = task.is_some_and(|task| task.failures > 0);
+    if status == TaskStatus::Failed && (!was_failing || Bug::EveryFailureNotifies.is_on()) {
+        notify(state, slot, NotifyEvent::Failure, changes);
+    } else if status == TaskStatus::Succeeded && was_failing {
+        notify(state, slot, NotifyEvent::Recovered, changes);
     }
+}
 
-    pub(in crate::state) fn notify(
-        &mut self,
-        slot: Slot,
-        event: NotifyEvent,
-        changes: &mut Changes,
-    ) {
-        let named = self.records.reference(slot);
-        let urls = [
-            self.notify_url(named, event).map(|url| (url, self.defaults_for(named).is_some())),
-            self.added_default_url(named, event).map(|url| (url, true)),
-        ];
-        let urls = urls.map(|it| it.map(|(url, is_default)| (Box::<str>::from(url), is_default)));
-        for (url, is_default) in urls.into_iter().flatten() {
-            let Some(run) = self.run_view(slot).filter(|run| run.cause != RunCause::Backfill)
-            else {
-                return;
-            };
-            let notice = Notice { event, url, run, serial: named.serial };
-            self.post_notice(named, &notice, is_default, changes);
-        }
-    }
-
-    /// The URL for an event of a task or run: its own, or else the cluster's default.
-    pub(super) fn notify_url(&self, source: RecordRef, event: NotifyEvent) -> Option<&str> {
-        match self.defaults_for(source) {
-            Some(row) => row.values.notify.url(event),
-            None => self.profile_of(source)?.conditions().url(event),
-        }
-    }
-
-    /// Creates the task that posts a notice about `source`, a run or task, or counts the notice as
-    /// suppressed. Returns false if the namespace or the cluster is full.
-    pub(super) fn post_notice(
-        &mut self,
-        source: RecordRef,
-        notice: &Notice,
-        is_default: bool,
-        changes: &mut Changes,
-    ) -> bool {
-        if is_default && !self.admit_default(source, notice.event) {
-            return true;
-        }
-        // P12.10: a notification can cost 100 times as much as its task.
-        if !is_default && self.is_at_hard_quota(source.slot) {
-            return false;
-        }
-        let found = self.profile_of(source).zip(self.id_of(source));
-        let Some((own, task)) = found.assume("the source of a notice exists") else { return false };
-        let context = (self.meta.level >= LEVEL_2).then(|| message::MessageContext {
-            ui_url: self.settings().map_or("", |row| &row.values.ui_url),
-            output: notice.run.token.map_or(&[], |token| self.tail_of(token)),
-            labels: (self.meta.level >= LEVEL_3).then(|| {
-                let record = self.task_of(source).and_then(|task| self.record(task));
-                let name = record.map(|it| it.body.name()).filter(|name| !name.is_empty());
-                [name.unwrap_or(task), &own.kind, &own.queue]
-            }),
-        });
-        let payload = message::run(notice, task, context);
-        let (event, serial) = (notice.event.name(), notice.serial);
-        // An id that starts like a hook's or a compensation's would make the notification notify.
-        let root = if self.notifies_for_root(task) { child::root_of(task) } else { task };
-        // A default notification is outside the task's namespace, whose tokens and workers must not
-        // see the cluster's URL.
-        let (home, id, name) = match is_default {
-            true => ("", format!("cluster~{event}.{serial}"), format!("{task}~{event}")),
-            false => (namespace::of(task), format!("{root}~{event}.{serial}"), String::new()),
+pub(in crate::state) fn notify(
+    state: &mut State,
+    slot: Slot,
+    event: NotifyEvent,
+    changes: &mut Changes,
+) {
+    let named = state.records.reference(slot);
+    let urls = [
+        notify_url(state, named, event).map(|url| (url, defaults_for(state, named).is_some())),
+        added_default_url(state, named, event).map(|url| (url, true)),
+    ];
+    let urls = urls.map(|it| it.map(|(url, is_default)| (Box::<str>::from(url), is_default)));
+    for (url, is_default) in urls.into_iter().flatten() {
+        let Some(run) = state.run_view(slot).filter(|run| run.cause != RunCause::Backfill) else {
+            return;
         };
-        let about = if is_default { TaskMetadata::default() } else { own.about.clone() };
-        let work = work(home, about, own.conditions().retain_ms, payload);
-        // This is refused only with 20 million records in memory.
-        self.spawn_task((&id, &name), &work, changes).is_ok()
+        let notice = Notice { event, url, run, serial: named.serial };
+        post_notice(state, named, &notice, is_default, changes);
     }
+}
+
+/// The URL for an event of a task or run: its own, or else the cluster's default.
+pub(super) fn notify_url(state: &State, source: RecordRef, event: NotifyEvent) -> Option<&str> {
+    match defaults_for(state, source) {
+        Some(row) => row.values.notify.url(event),
+        None => state.profile_of(source)?.conditions().url(event),
+    }
+}
+
+/// Creates the task that posts a notice about `source`, a run or task, or counts the notice as
+/// suppressed. Returns false if the namespace or the cluster is full.
+pub(super) fn post_notice(
+    state: &mut State,
+    source: RecordRef,
+    notice: &Notice,
+    is_default: bool,
+    changes: &mut Changes,
+) -> bool {
+    if is_default && !admit_default(state, source, notice.event) {
+        return true;
+    }
+    // P12.10: a notification can cost 100 times as much as its task.
+    if !is_default && state.is_at_hard_quota(source.slot) {
+        return false;
+    }
+    let found = state.profile_of(source).zip(state.id_of(source));
+    let Some((own, task)) = found.assume("the source of a notice exists") else { return false };
+    let context = (state.meta.level >= LEVEL_2).then(|| message::MessageContext {
+        ui_url: state.settings().map_or("", |row| &row.values.ui_url),
+        output: notice.run.token.map_or(&[], |token| state.tail_of(token)),
+        labels: (state.meta.level >= LEVEL_3).then(|| {
+            let record = state.task_of(source).and_then(|task| state.record(task));
+            let name = record.map(|it| it.body.name()).filter(|name| !name.is_empty());
+            [name.unwrap_or(task), &own.kind, &own.queue]
+        }),
+    });
+    let payload = message::run(notice, task, context);
+    let (event, serial) = (notice.event.name(), notice.serial);
+    // An id that starts like a hook's or a compensation's would make the notification notify.
+    let root = if notifies_for_root(state, task) { child::root_of(task) } else { task };
+    // A default notification is outside the task's namespace, whose tokens and workers must not
+    // see the cluster's URL.
+    let (home, id, name) = match is_default {
+        true => ("", format!("cluster~{event}.{serial}"), format!("{task}~{event}")),
+        false => (namespace::of(task), format!("{root}~{event}.{serial}"), String::new()),
+    };
+    let about = if is_default { TaskMetadata::default() } else { own.about.clone() };
+    let work = work(home, about, own.conditions().retain_ms, payload);
+    // This is refused only with 20 million records in memory.
+    state.spawn_task((&id, &name), &work, changes).is_ok()
 }
 
 /// A notification task in the namespace `home`.

@@ -6,7 +6,10 @@
 
 use core::time::Duration;
 
+use super::defaults::defaults_for;
 use super::message::Notice;
+use super::notify::notify_url;
+use super::notify::post_notice;
 use crate::id::{RecordRef, Serial};
 use crate::invariant::Assume;
 use crate::member::LEVEL_2;
@@ -34,77 +37,77 @@ enum SkipCause {
     None,
 }
 
-impl State {
-    /// Classifies a fire time before its run is created. Returns `None` if it affects no streak.
-    pub(in crate::state) fn classify_skip(&self, fire: &Fire<'_>) -> Option<StreakEvent> {
-        if self.meta.level < LEVEL_2 {
-            return None;
-        }
-        let schedule = self.records.series(fire.target.slot)?;
-        let is_silent = self.profile_of(fire.target)?.conditions().notify.is_empty()
-            && self.defaults_for(fire.target).is_none();
-        if is_silent && schedule.notified == Notified::default() {
-            return None;
-        }
-        let cause = match fire.skip {
-            Some(why) if why == ReasonCode::Misfire.as_str() => SkipCause::Misfire,
-            // An operator asked for any other skip.
-            Some(_) => return None,
-            None => self.blocking_run(schedule).map_or(SkipCause::None, SkipCause::Overlap),
-        };
-        let serial = Serial(self.meta.next_serial);
-        Some(StreakEvent { task: fire.target, fire_time: fire.fire_time, serial, cause })
+/// Classifies a fire time before its run is created. Returns `None` if it affects no streak.
+pub(in crate::state) fn classify_skip(state: &State, fire: &Fire<'_>) -> Option<StreakEvent> {
+    if state.meta.level < LEVEL_2 {
+        return None;
     }
+    let schedule = state.records.series(fire.target.slot)?;
+    let is_silent = state.profile_of(fire.target)?.conditions().notify.is_empty()
+        && defaults_for(state, fire.target).is_none();
+    if is_silent && schedule.notified == Notified::default() {
+        return None;
+    }
+    let cause = match fire.skip {
+        Some(why) if why == ReasonCode::Misfire.as_str() => SkipCause::Misfire,
+        // An operator asked for any other skip.
+        Some(_) => return None,
+        None => blocking_run(state, schedule).map_or(SkipCause::None, SkipCause::Overlap),
+    };
+    let serial = Serial(state.meta.next_serial);
+    Some(StreakEvent { task: fire.target, fire_time: fire.fire_time, serial, cause })
+}
 
-    fn blocking_run(&self, schedule: &RunSeries) -> Option<RunView> {
-        let oldest = self.records.exclusive_runs(schedule).next();
-        let (oldest, _) = oldest.filter(|_| self.records.loses_fire_time(schedule))?;
-        Some(RunView { reason: ReasonCode::Overlap.as_str().into(), ..self.run_view(oldest)? })
-    }
+fn blocking_run(state: &State, schedule: &RunSeries) -> Option<RunView> {
+    let oldest = state.records.exclusive_runs(schedule).next();
+    let (oldest, _) = oldest.filter(|_| state.records.loses_fire_time(schedule))?;
+    Some(RunView { reason: ReasonCode::Overlap.as_str().into(), ..state.run_view(oldest)? })
+}
 
-    /// Sends the notification that starts a streak, or ends the streak. The task is touched, and the
-    /// run of the fire time exists.
-    pub(in crate::state) fn notify_of_skip(&mut self, skip: StreakEvent, changes: &mut Changes) {
-        let slot = skip.task.slot;
-        let Some(schedule) = self.records.require_series(slot) else { return };
-        let Notified { missed, overlap } = schedule.notified;
-        let notified = match &skip.cause {
-            SkipCause::None => Notified::default(),
-            SkipCause::Misfire => {
-                let run = schedule.last_run.clone().filter(|_| !missed);
-                let sent =
-                    run.is_some_and(|run| self.post_skip(&skip, NotifyEvent::Missed, run, changes));
-                Notified { missed: missed || sent, overlap }
-            }
-            SkipCause::Overlap(run) => Notified {
-                missed: false,
-                overlap: overlap
-                    || self.post_skip(&skip, NotifyEvent::Overlap, run.clone(), changes),
-            },
-        };
-        if let Some(schedule) = self.edit(slot).series() {
-            schedule.notified = notified;
+/// Sends the notification that starts a streak, or ends the streak. The task is touched, and the
+/// run of the fire time exists.
+pub(in crate::state) fn notify_of_skip(
+    state: &mut State,
+    skip: StreakEvent,
+    changes: &mut Changes,
+) {
+    let slot = skip.task.slot;
+    let Some(schedule) = state.records.require_series(slot) else { return };
+    let Notified { missed, overlap } = schedule.notified;
+    let notified = match &skip.cause {
+        SkipCause::None => Notified::default(),
+        SkipCause::Misfire => {
+            let run = schedule.last_run.clone().filter(|_| !missed);
+            let sent =
+                run.is_some_and(|run| post_skip(state, &skip, NotifyEvent::Missed, run, changes));
+            Notified { missed: missed || sent, overlap }
         }
+        SkipCause::Overlap(run) => Notified {
+            missed: false,
+            overlap: overlap || post_skip(state, &skip, NotifyEvent::Overlap, run.clone(), changes),
+        },
+    };
+    if let Some(schedule) = state.edit(slot).series() {
+        schedule.notified = notified;
     }
+}
 
-    fn post_skip(
-        &mut self,
-        skip: &StreakEvent,
-        event: NotifyEvent,
-        run: RunView,
-        changes: &mut Changes,
-    ) -> bool {
-        let own = self.profile_of(skip.task).assume("a schedule that fires exists");
-        let Some(conditions) = own.map(|own| own.conditions()) else { return false };
-        let late_after = self
-            .defaults_for(skip.task)
-            .map_or(conditions.late_after(), |row| Duration::from_millis(row.values.late_after_ms));
-        // An occasional overrun of a short period does not warrant a `late` notification.
-        let is_late =
-            event == NotifyEvent::Missed || skip.fire_time.since(run.scheduled_for) >= late_after;
-        let fallback = self.notify_url(skip.task, NotifyEvent::Late).filter(|_| is_late);
-        let Some(url) = self.notify_url(skip.task, event).or(fallback) else { return false };
-        let notice = Notice { event, url: url.into(), run, serial: skip.serial };
-        self.post_notice(skip.task, &notice, self.defaults_for(skip.task).is_some(), changes)
-    }
+fn post_skip(
+    state: &mut State,
+    skip: &StreakEvent,
+    event: NotifyEvent,
+    run: RunView,
+    changes: &mut Changes,
+) -> bool {
+    let own = state.profile_of(skip.task).assume("a schedule that fires exists");
+    let Some(conditions) = own.map(|own| own.conditions()) else { return false };
+    let late_after = defaults_for(state, skip.task)
+        .map_or(conditions.late_after(), |row| Duration::from_millis(row.values.late_after_ms));
+    // An occasional overrun of a short period does not warrant a `late` notification.
+    let is_late =
+        event == NotifyEvent::Missed || skip.fire_time.since(run.scheduled_for) >= late_after;
+    let fallback = notify_url(state, skip.task, NotifyEvent::Late).filter(|_| is_late);
+    let Some(url) = notify_url(state, skip.task, event).or(fallback) else { return false };
+    let notice = Notice { event, url: url.into(), run, serial: skip.serial };
+    post_notice(state, skip.task, &notice, defaults_for(state, skip.task).is_some(), changes)
 }

@@ -11,6 +11,7 @@ use crate::spec::workflows::steps;
 use crate::spec::{RecurrenceRule, TraceContext};
 use crate::state::State;
 use crate::state::rows::record::flag;
+use crate::state::workflows;
 
 impl State {
     pub fn assignment(&self, run: RecordRef, token: Token) -> Option<Assignment> {
@@ -28,7 +29,7 @@ impl State {
         let (mut step, mut upstreams, mut workflow) = (None, Bytes::new(), None);
         if !self.records.all_conditions().is_empty() {
             step = steps::parse_id(id).map(|(_, step)| step);
-            upstreams = self.upstreams_of(run, step.is_some()).into();
+            upstreams = workflows::upstreams_of(self, run, step.is_some()).into();
             workflow = self.run_of_step(id);
         }
         // A step has the tags and the trace context of its workflow.

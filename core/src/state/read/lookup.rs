@@ -16,6 +16,20 @@ use crate::state::rows::record::{Record, flag};
 use crate::time::Timestamp;
 
 impl State {
+    /// A run, the durable run that created it, and so on.
+    pub(in crate::state) fn lineage(&self, run: RecordRef) -> impl Iterator<Item = RecordRef> {
+        let parent = |run: &RecordRef| {
+            let parent = self.records.conditions(run.slot)?.head.parent.as_ref()?.run;
+            self.record(parent).map(|_| parent)
+        };
+        core::iter::successors(Some(run), parent).take(limits::CHILD_DEPTH_MAX + 1)
+    }
+
+    /// The profile of the outermost durable run from which a run descends, or else its own.
+    pub(in crate::state) fn root_profile_of(&self, run: RecordRef) -> Option<&Profile> {
+        self.profile_of(self.lineage(run).last()?)
+    }
+
     pub fn profile_of(&self, record: RecordRef) -> Option<&Profile> {
         Some(&self.records.profile(self.record(record)?.profile)?.profile)
     }

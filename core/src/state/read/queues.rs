@@ -12,6 +12,7 @@ use crate::spec::{Rate, WorkerRequirements};
 use crate::state::State;
 use crate::state::index::queues::{ClassId, QueueGate, QueueId, QueueState};
 use crate::state::index::ready::ReadyClass;
+use crate::state::keys;
 use crate::state::rows::limits::UNLIMITED;
 use crate::state::rows::waits::LineReason;
 use crate::state::view::{PauseView, TaskStatus, TaskView, WaitCode, WaitView};
@@ -245,7 +246,7 @@ impl State {
     pub(super) fn explain_queued(&self, run: Slot, since: Timestamp) -> Option<WaitView> {
         let entry = self.records.profile(self.records.get(run)?.profile)?;
         let key = entry.key.filter(|_| !Bug::FullKeyNotReported.is_on());
-        let full = || self.is_key_full(key).then(|| self.wait_for_key(run, since)).flatten();
+        let full = || self.is_key_full(key).then(|| keys::wait_for_key(self, run, since)).flatten();
         self.explain_queue(&entry.profile.queue, since).or_else(full)
     }
 

@@ -11,6 +11,8 @@ use super::queues::paused;
 use crate::id::{InstanceId, RecordRef, RunNumber, Slot, Token};
 use crate::spec::{AttemptOutcome, TraceContext};
 use crate::state::State;
+use crate::state::durable;
+use crate::state::keys;
 use crate::state::rows::attempts::{Attempt, AttemptEnd};
 use crate::state::rows::record::{Hold, Phase, Record, flag};
 use crate::state::rows::schedules::RunSeries;
@@ -18,6 +20,7 @@ use crate::state::view::{
     AttemptView, PauseView, RunCause, RunView, TaskStatus, TaskSummary, TaskView, WaitCode,
     WaitView,
 };
+use crate::state::workflows;
 use crate::stored_text::COMPENSATION_FAILED;
 use crate::time::Timestamp;
 
@@ -212,15 +215,15 @@ impl State {
         match record.phase {
             Phase::Waiting { until, backoff: false, .. } => Some(not_due(record.updated_at, until)),
             Phase::Waiting { until, backoff: true, .. } => {
-                Some(self.wait_for_retry(slot, record, until))
+                Some(durable::wait_for_retry(self, slot, record, until))
             }
             Phase::Held => match self.records.cause_of_hold(slot, record)? {
                 Hold::Pause => pause.map(|pause| paused(WaitCode::PausedTask, "the task", pause)),
-                Hold::Upstream => self.wait_for_upstream(slot, record.updated_at),
-                Hold::Journal => self.wait_for_entry(slot, record.updated_at),
+                Hold::Upstream => workflows::wait_for_upstream(self, slot, record.updated_at),
+                Hold::Journal => durable::wait_for_entry(self, slot, record.updated_at),
                 Hold::Previous(before) => self.waits_for(record, before),
             },
-            Phase::BehindKey => self.wait_for_key(slot, record.updated_at),
+            Phase::BehindKey => keys::wait_for_key(self, slot, record.updated_at),
             Phase::Ready { .. } | Phase::Running | Phase::Scheduled | Phase::Done(_) => None,
         }
     }
@@ -417,7 +420,7 @@ impl State {
         into.extend(chain.filter_map(|(token, attempt)| match with_output(Token(token)) {
             // A running workflow shows the current status of its steps as its result.
             true if attempt.instance == InstanceId::SCHEDULER && attempt.result.is_none() => {
-                let output = self.graph(attempt.slot, Token(token)).0.into();
+                let output = workflows::graph(self, attempt.slot, Token(token)).0.into();
                 Some(AttemptView { output, ..self.attempt_brief(token, attempt)? })
             }
             true => self.attempt_view(token, attempt),

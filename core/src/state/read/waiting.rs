@@ -2,6 +2,7 @@
 //! samples do.
 
 use crate::id::{RecordRef, Slot};
+use crate::state::keys;
 use crate::state::view::WaitCode;
 use crate::state::{ClassId, State};
 
@@ -25,7 +26,7 @@ impl State {
     /// `scanned` keys with an open attempt.
     pub(crate) fn contended_keys(&self, scanned: usize) -> impl Iterator<Item = (&str, &str)> {
         let keys = &self.classes.keys;
-        let full = keys.running().take(scanned).filter(|key| self.free_in_key(*key) == 0);
+        let full = keys.running().take(scanned).filter(|key| keys::free_in_key(self, *key) == 0);
         full.filter(|key| keys.queued(*key).chain(keys.promotable(*key)).next().is_some())
             .filter_map(|key| self.names_of_key(key))
     }

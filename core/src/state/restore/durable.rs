@@ -13,14 +13,21 @@ use alloc::vec::Vec;
 use core::fmt;
 
 use super::Reconciler;
+use super::families::cancel_orphans;
+use super::families::restore_children;
+use super::families::restore_ending;
+use super::families::take_undos;
 use super::families::{Family, LiveRuns};
 use super::plan::{TaskPlan, UnfinishedRun};
 use super::relink::DependencyLinks;
+use super::relink::run_identity;
 use crate::id::{RecordRef, RunNumber, Serial, Slot, Token};
 use crate::limits;
 use crate::member::LEVEL_3;
 use crate::spec::durable::{EntryKind, event_of};
 use crate::spec::{AttemptOutcome, StopReason};
+use crate::state::durable;
+use crate::state::keys;
 use crate::state::outbox::JournalRow;
 use crate::state::rows::durable::Journal;
 use crate::state::rows::record::Phase;
@@ -96,7 +103,7 @@ impl Reconciler {
         }
         let records = &self.state.records;
         let missing = self.missing.iter().flat_map(|task| records.unfinished_slots(task.slot));
-        for run in missing.filter_map(|slot| self.state.durable_run(slot)) {
+        for run in missing.filter_map(|slot| durable_run(&self.state, slot)) {
             journals.entry(run).or_default().is_doubtful = true;
         }
         journals
@@ -205,145 +212,152 @@ impl fmt::Display for Names {
 impl State {
     /// The unfinished runs of durable tasks. This visits every record.
     pub fn durable_runs(&self) -> impl Iterator<Item = DurableRun> {
-        self.records.slab().slots().filter_map(|slot| self.durable_run(slot))
+        self.records.slab().slots().filter_map(|slot| durable_run(self, slot))
     }
+}
 
-    pub(super) fn durable_run(&self, slot: Slot) -> Option<DurableRun> {
-        self.records.get(slot).filter(|_| self.records.is_durable(slot))?;
-        let (serial, run) = self.run_identity(slot)?;
-        let task_id = self.id_of(self.records.reference(slot))?.into();
-        Some(DurableRun { task_id, incarnation: serial.0, run })
-    }
+pub(super) fn durable_run(state: &State, slot: Slot) -> Option<DurableRun> {
+    state.records.get(slot).filter(|_| state.records.is_durable(slot))?;
+    let (serial, run) = run_identity(state, slot)?;
+    let task_id = state.id_of(state.records.reference(slot))?.into();
+    Some(DurableRun { task_id, incarnation: serial.0, run })
+}
 
-    /// Decides what becomes of each durable run that has a family or has changed, and says so.
-    pub(super) fn restore_durable_runs(
-        &mut self,
-        journals: &BTreeMap<DurableRun, LaterChanges>,
-        links: &DependencyLinks,
-        warnings: &mut Vec<String>,
-    ) {
-        let slots = self.records.slab().slots().filter(|_| !journals.is_empty());
-        let live = LiveRuns::from_iter(slots.filter_map(|slot| {
-            self.records.get(slot)?;
-            Some((self.run_identity(slot)?, self.records.reference(slot)))
-        }));
-        let mut runs = Vec::from_iter(journals);
-        // A parent is older than its children, so each is linked before its own turn.
-        runs.sort_by_key(|(run, _)| run.incarnation);
-        for (key, later) in runs {
-            let run = live.get(&(Serial(key.incarnation), key.run)).copied();
-            let run = run.filter(|run| self.record(*run).is_some_and(|it| !it.is_done()));
-            let mut warn = |what: String| warnings.push(format!("task {}: {what}", key.task_id));
-            let compensates =
-                run.is_some_and(|run| self.restore_run((run, key.run), later, &live, &mut warn));
-            let backup = links.journal(key).map_or(&[][..], Journal::undos);
-            if let Some(names) = (!compensates).then(|| later.family.unfinished(backup))
-                && names.count > 0
-            {
-                warn(format!(
-                    "a restore dropped the compensations {names} of run {}; check whether that \
-                     work must be undone",
-                    key.run
-                ));
-            }
-            self.promote_touched_keys();
-        }
-        self.cancel_orphans(warnings);
-    }
-
-    /// Returns whether the run keeps its compensations. It does not if the restore itself cancels
-    /// it or if it may have finished, because nothing then shows that its work should be undone.
-    fn restore_run(
-        &mut self,
-        (run, number): (RecordRef, RunNumber),
-        later: &LaterChanges,
-        live: &LiveRuns,
-        warn: &mut impl FnMut(String),
-    ) -> bool {
-        let (slot, family) = (run.slot, &later.family);
-        let lost = self.restore_children(slot, family, live);
-        let is_stopping = family.ending.is_some() || self.is_aborting(slot);
-        let is_orphan = self.is_orphan(slot) && !is_stopping;
-        let is_held = (later.has_progressed || lost.count > 0)
-            && !(is_stopping || is_orphan || self.records.ending(slot).is_some());
-        // A pause does not hold a manual run.
-        let is_manual = self.run_view(slot).is_some_and(|run| run.cause.is_manual());
-        let compensates = !(later.is_doubtful || is_orphan || is_held && is_manual);
-        if !compensates {
-            self.take_undos(slot, |_| true);
-        } else if is_stopping {
-            let lost = self.restore_ending(slot, family, live);
-            if lost.count > 0 {
-                warn(format!(
-                    "the compensations {lost} of run {number} count as failed because their \
-                     outcome was lost; check whether that work must be undone"
-                ));
-            }
-        }
-        if is_held {
-            // A state below level 3 cannot hold a journal's row.
-            if self.level() >= LEVEL_3 {
-                self.append_change(self.journal_change(slot, JournalAction::Restored, None));
-            }
-            let cause = format!("the journal of run {number} changed after the backup");
-            let effects = later.effects(self.records.journal(slot), lost);
-            if let Some(warning) = self.hold_run(run, is_manual, &format!("{cause}; {effects}")) {
-                warn(warning);
-            }
-        }
-        compensates
-    }
-
-    /// Keeps a run from starting, and returns the warning.
-    fn hold_run(&mut self, run: RecordRef, is_manual: bool, why: &str) -> Option<String> {
-        let record = self.record(run)?;
-        // The task became a workflow before this run started, so the run has repeated nothing.
-        if record.phase == Phase::Running && self.records.profile_at(run.slot)?.profile.has_steps()
+/// Decides what becomes of each durable run that has a family or has changed, and says so.
+pub(super) fn restore_durable_runs(
+    state: &mut State,
+    journals: &BTreeMap<DurableRun, LaterChanges>,
+    links: &DependencyLinks,
+    warnings: &mut Vec<String>,
+) {
+    let slots = state.records.slab().slots().filter(|_| !journals.is_empty());
+    let live = LiveRuns::from_iter(slots.filter_map(|slot| {
+        state.records.get(slot)?;
+        Some((run_identity(state, slot)?, state.records.reference(slot)))
+    }));
+    let mut runs = Vec::from_iter(journals);
+    // A parent is older than its children, so each is linked before its own turn.
+    runs.sort_by_key(|(run, _)| run.incarnation);
+    for (key, later) in runs {
+        let run = live.get(&(Serial(key.incarnation), key.run)).copied();
+        let run = run.filter(|run| state.record(*run).is_some_and(|it| !it.is_done()));
+        let mut warn = |what: String| warnings.push(format!("task {}: {what}", key.task_id));
+        let compensates =
+            run.is_some_and(|run| restore_run(state, (run, key.run), later, &live, &mut warn));
+        let backup = links.journal(key).map_or(&[][..], Journal::undos);
+        if let Some(names) = (!compensates).then(|| later.family.unfinished(backup))
+            && names.count > 0
         {
-            return None;
+            warn(format!(
+                "a restore dropped the compensations {names} of run {}; check whether that \
+                 work must be undone",
+                key.run
+            ));
         }
-        let (token, changes) = (Token(record.last_token), &mut Changes::default());
-        let warning = if is_manual {
-            self.stop(run.slot, run, StopReason::Cancelled, changes);
-            format!("a restore cancelled a manual run because {why}")
-        } else {
-            let note = format!("paused by a restore because {why}");
-            self.add_pause_note(self.task_of(run)?, &note, changes)?;
-            format!("{note}; cancel the run, or resume the task")
-        };
-        self.interrupt(run.slot, token, changes);
-        Some(warning)
+        keys::promote_touched_keys(state);
     }
+    cancel_orphans(state, warnings);
+}
 
-    /// Pauses a task, and keeps the note of an earlier pause after the new one.
-    fn add_pause_note(&mut self, task: RecordRef, note: &str, changes: &mut Changes) -> Option<()> {
-        let earlier = self.task_brief(task)?.paused.filter(|pause| !pause.note.is_empty());
-        let note = earlier.map_or_else(|| note.into(), |it| format!("{note}; {}", it.note));
-        let note = &note[..note.floor_char_boundary(limits::NOTE_BYTES_MAX)];
-        self.pause(task, note, changes).ok().map(drop)
+/// Returns whether the run keeps its compensations. It does not if the restore itself cancels
+/// it or if it may have finished, because nothing then shows that its work should be undone.
+fn restore_run(
+    state: &mut State,
+    (run, number): (RecordRef, RunNumber),
+    later: &LaterChanges,
+    live: &LiveRuns,
+    warn: &mut impl FnMut(String),
+) -> bool {
+    let (slot, family) = (run.slot, &later.family);
+    let lost = restore_children(state, slot, family, live);
+    let is_stopping = family.ending.is_some() || durable::is_aborting(state, slot);
+    let is_orphan = durable::is_orphan(state, slot) && !is_stopping;
+    let is_held = (later.has_progressed || lost.count > 0)
+        && !(is_stopping || is_orphan || state.records.ending(slot).is_some());
+    // A pause does not hold a manual run.
+    let is_manual = state.run_view(slot).is_some_and(|run| run.cause.is_manual());
+    let compensates = !(later.is_doubtful || is_orphan || is_held && is_manual);
+    if !compensates {
+        take_undos(state, slot, |_| true);
+    } else if is_stopping {
+        let lost = restore_ending(state, slot, family, live);
+        if lost.count > 0 {
+            warn(format!(
+                "the compensations {lost} of run {number} count as failed because their \
+                 outcome was lost; check whether that work must be undone"
+            ));
+        }
     }
+    if is_held {
+        // A state below level 3 cannot hold a journal's row.
+        if state.level() >= LEVEL_3 {
+            durable::append_change(
+                state,
+                durable::journal_change(state, slot, JournalAction::Restored, None),
+            );
+        }
+        let cause = format!("the journal of run {number} changed after the backup");
+        let effects = later.effects(state.records.journal(slot), lost);
+        if let Some(warning) = hold_run(state, run, is_manual, &format!("{cause}; {effects}")) {
+            warn(warning);
+        }
+    }
+    compensates
+}
 
-    /// Ends an attempt if it is open, without using a retry. A pause would not keep the leader from
-    /// sending it to its worker again.
-    pub(super) fn interrupt(&mut self, slot: Slot, token: Token, changes: &mut Changes) {
-        let close = Close {
-            slot,
-            token,
-            outcome: AttemptOutcome::Interrupted,
-            started_at: None,
-            finished_at: Some(self.at()),
-            exit_code: None,
-            retryable: true,
-            output: &[],
-            error: INTERRUPTED,
-            tail: &[],
-            again_after_ms: None,
-            retry_exactly: false,
-            error_class: "",
-            progress: None,
-            suspension: None,
-        };
-        // The token of an attempt that has already ended is refused.
-        self.close(&close, changes).ok();
+/// Keeps a run from starting, and returns the warning.
+fn hold_run(state: &mut State, run: RecordRef, is_manual: bool, why: &str) -> Option<String> {
+    let record = state.record(run)?;
+    // The task became a workflow before this run started, so the run has repeated nothing.
+    if record.phase == Phase::Running && state.records.profile_at(run.slot)?.profile.has_steps() {
+        return None;
     }
+    let (token, changes) = (Token(record.last_token), &mut Changes::default());
+    let warning = if is_manual {
+        state.stop(run.slot, run, StopReason::Cancelled, changes);
+        format!("a restore cancelled a manual run because {why}")
+    } else {
+        let note = format!("paused by a restore because {why}");
+        add_pause_note(state, state.task_of(run)?, &note, changes)?;
+        format!("{note}; cancel the run, or resume the task")
+    };
+    interrupt(state, run.slot, token, changes);
+    Some(warning)
+}
+
+/// Pauses a task, and keeps the note of an earlier pause after the new one.
+fn add_pause_note(
+    state: &mut State,
+    task: RecordRef,
+    note: &str,
+    changes: &mut Changes,
+) -> Option<()> {
+    let earlier = state.task_brief(task)?.paused.filter(|pause| !pause.note.is_empty());
+    let note = earlier.map_or_else(|| note.into(), |it| format!("{note}; {}", it.note));
+    let note = &note[..note.floor_char_boundary(limits::NOTE_BYTES_MAX)];
+    state.pause(task, note, changes).ok().map(drop)
+}
+
+/// Ends an attempt if it is open, without using a retry. A pause would not keep the leader from
+/// sending it to its worker again.
+pub(super) fn interrupt(state: &mut State, slot: Slot, token: Token, changes: &mut Changes) {
+    let close = Close {
+        slot,
+        token,
+        outcome: AttemptOutcome::Interrupted,
+        started_at: None,
+        finished_at: Some(state.at()),
+        exit_code: None,
+        retryable: true,
+        output: &[],
+        error: INTERRUPTED,
+        tail: &[],
+        again_after_ms: None,
+        retry_exactly: false,
+        error_class: "",
+        progress: None,
+        suspension: None,
+    };
+    // The token of an attempt that has already ended is refused.
+    state.close(&close, changes).ok();
 }

@@ -8,6 +8,7 @@ use alloc::vec::Vec;
 use crate::id::Slot;
 use crate::spec::codec::put_profile;
 use crate::state::index::table::id_hash;
+use crate::state::keys;
 use crate::state::outbox::TaskRow;
 use crate::state::rows::dedup::DedupEntry;
 use crate::state::rows::record::Phase;
@@ -39,65 +40,63 @@ impl OwnedRows {
     }
 }
 
-impl State {
-    pub(super) fn evict(&mut self, task: Option<Slot>, owned: &mut OwnedRows) {
-        let Some(task) = task else { return };
-        // Handle the task first, because it is freed together with its last run.
-        for slot in [task].into_iter().chain(owned.runs.remove(&task).unwrap_or_default()) {
-            self.edit(slot).touch();
-            self.edit(slot).unlink();
-            self.unindex_debounced(slot);
-            for token in owned.tokens.remove(&slot).unwrap_or_default() {
-                self.release_capacity(token);
-                self.attempts.remove(token, &mut self.walk);
-            }
-            let Some(record) = self.records.require(slot) else { continue };
-            let serial = record.serial;
-            if !record.is_done() {
-                self.edit(slot).set_phase(Phase::Done(TaskStatus::Cancelled));
-            }
-            self.free_if_stored(slot, serial, u64::MAX);
-            self.ids.flush();
+pub(super) fn evict(state: &mut State, task: Option<Slot>, owned: &mut OwnedRows) {
+    let Some(task) = task else { return };
+    // Handle the task first, because it is freed together with its last run.
+    for slot in [task].into_iter().chain(owned.runs.remove(&task).unwrap_or_default()) {
+        state.edit(slot).touch();
+        state.edit(slot).unlink();
+        keys::unindex_debounced(state, slot);
+        for token in owned.tokens.remove(&slot).unwrap_or_default() {
+            state.release_capacity(token);
+            state.attempts.remove(token, &mut state.walk);
         }
-        self.promote_touched_keys();
+        let Some(record) = state.records.require(slot) else { continue };
+        let serial = record.serial;
+        if !record.is_done() {
+            state.edit(slot).set_phase(Phase::Done(TaskStatus::Cancelled));
+        }
+        state.free_if_stored(slot, serial, u64::MAX);
+        state.ids.flush();
     }
+    keys::promote_touched_keys(state);
+}
 
-    /// Adds a finished task to the dedup table. Upholds S9: a resent submit does not run it again.
-    pub(super) fn record_finished_id(&mut self, row: &TaskRow) -> Result<(), &'static str> {
-        let view = &row.view;
-        let id = id_hash(self.key, view.id.as_bytes());
-        let start = match (&view.recurrence, view.at) {
-            (Some(rule), _) => Start::Recurring {
-                recurrence: Box::new(rule.clone()),
-                next: None,
-                position: Default::default(),
-            },
-            (None, Some(at)) => Start::At(at),
-            (None, None) => Start::Ready,
-        };
-        let profile = self.retain_profile_of(view)?;
-        let texts = (&*view.id, &*view.name, &*view.payload);
-        let spec = self.spec_hash_of(texts, view.priority, profile, &start);
-        self.release_profile(profile);
-        let first = self.ids.finished(id).filter(|ended| ended.serial == view.serial);
-        self.ids.push(DedupEntry {
-            id,
-            spec: first.map_or(spec, |first| first.spec),
-            serial: view.serial,
-            created_at: view.created_at,
-            finished_at: view.finished_at.unwrap_or(view.updated_at),
-            status: view.status,
-            deleted: row.deleted,
-            partition: self.partition_of(&view.id),
-        });
-        self.evict_dedup_entries();
-        Ok(())
-    }
+/// Adds a finished task to the dedup table. Upholds S9: a resent submit does not run it again.
+pub(super) fn record_finished_id(state: &mut State, row: &TaskRow) -> Result<(), &'static str> {
+    let view = &row.view;
+    let id = id_hash(state.key, view.id.as_bytes());
+    let start = match (&view.recurrence, view.at) {
+        (Some(rule), _) => Start::Recurring {
+            recurrence: Box::new(rule.clone()),
+            next: None,
+            position: Default::default(),
+        },
+        (None, Some(at)) => Start::At(at),
+        (None, None) => Start::Ready,
+    };
+    let profile = retain_profile_of(state, view)?;
+    let texts = (&*view.id, &*view.name, &*view.payload);
+    let spec = state.spec_hash_of(texts, view.priority, profile, &start);
+    state.release_profile(profile);
+    let first = state.ids.finished(id).filter(|ended| ended.serial == view.serial);
+    state.ids.push(DedupEntry {
+        id,
+        spec: first.map_or(spec, |first| first.spec),
+        serial: view.serial,
+        created_at: view.created_at,
+        finished_at: view.finished_at.unwrap_or(view.updated_at),
+        status: view.status,
+        deleted: row.deleted,
+        partition: state.partition_of(&view.id),
+    });
+    state.evict_dedup_entries();
+    Ok(())
+}
 
-    /// Interns a task's profile. The caller must release it.
-    pub(super) fn retain_profile_of(&mut self, view: &TaskView) -> Result<u32, &'static str> {
-        let mut bytes = Vec::new();
-        put_profile(&mut bytes, &view.profile);
-        self.retain_profile(&bytes).map_err(|_| "the task definition cannot be decoded")
-    }
+/// Interns a task's profile. The caller must release it.
+pub(super) fn retain_profile_of(state: &mut State, view: &TaskView) -> Result<u32, &'static str> {
+    let mut bytes = Vec::new();
+    put_profile(&mut bytes, &view.profile);
+    state.retain_profile(&bytes).map_err(|_| "the task definition cannot be decoded")
 }

@@ -12,12 +12,16 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
+use super::durable::durable_run;
+use super::durable::interrupt;
 use super::durable::{DurableRun, LaterChanges, Names};
 use crate::id::{RecordRef, RunNumber, Serial, Slot, Token};
 use crate::limits;
 use crate::spec::StopReason;
 use crate::spec::durable::child;
 use crate::spec::durable::{EntryKind, EntryState, JournalEntry};
+use crate::state::durable;
+use crate::state::keys;
 use crate::state::rows::durable::{Journal, Undo};
 use crate::state::rows::record::Phase;
 use crate::state::rows::run_conditions::ParentLink;
@@ -104,175 +108,175 @@ impl Family {
     }
 }
 
-impl State {
-    /// The runs of a backup that have unfinished children or compensations.
-    pub(super) fn families(&self) -> BTreeMap<DurableRun, LaterChanges> {
-        let mut runs = BTreeMap::<_, LaterChanges>::new();
-        for (slot, conditions) in self.records.all_conditions().all() {
-            if let Some(ParentLink { run, name }) = conditions.head.parent.as_deref()
-                && let Some(parent) = self.durable_run(run.slot)
-                && let Some(id) = self.id_of(self.records.reference(slot))
-            {
-                let Family { children, started, .. } = &mut runs.entry(parent).or_default().family;
-                let tasks = if child::is_child_id(id) { children } else { started };
-                tasks.insert(name.clone(), id.into());
-            }
-        }
-        runs
-    }
-
-    /// Gives a run the journal that it has in the backup. Its tasks are linked afterwards.
-    pub(super) fn restore_journal(&mut self, slot: Slot, backup: &Journal) -> Option<()> {
-        let run = self.records.require(slot)?;
-        let (phase, has_result) = (run.phase, self.attempts.get(run.last_token).is_some());
-        let attempt_bytes = self.last_attempt_bytes(slot);
-        self.edit(slot).journal(|journal| {
-            journal.clone_from(backup);
-            // A recreated run has lost the result of its function, which a replay returns again.
-            let ending = &mut journal.head.ending;
-            ending.take_if(|it| {
-                phase == Phase::Running || it.status == TaskStatus::Succeeded && !has_result
-            });
-            if let Some(ending) = ending {
-                (ending.cancelled, ending.compensation) = (Box::default(), None);
-                ending.attempt_bytes = attempt_bytes;
-            }
-        });
-        if self.records.ending(slot).is_some() && phase != Phase::Held {
-            self.touch_run(slot);
-            self.edit(slot).unlink();
-            self.edit(slot).set_phase(Phase::Held);
-        }
-        Some(())
-    }
-
-    /// Links or settles each pending child of a run, and returns those whose outcome is lost.
-    pub(super) fn restore_children(
-        &mut self,
-        slot: Slot,
-        family: &Family,
-        live: &LiveRuns,
-    ) -> Names {
-        let changes = &mut Changes::default();
-        let settled = BTreeSet::from_iter(family.outcomes.iter().map(|it| &it.name));
-        let mut lost = Vec::new();
-        for (name, id) in family.children.iter().filter(|(name, _)| !settled.contains(name)) {
-            if let Some(task) = self.adopt_task(slot, (name, id), live) {
-                self.edit(slot).journal(|journal| journal.add_child(name, task));
-            } else {
-                let error = format!("{id}\n{OUTCOME_LOST}").into();
-                lost.push(JournalEntry::new(&**name, EntryKind::Child, EntryState::Failed, error));
-            }
-        }
-        for entry in &family.outcomes {
-            let Some(journal) = self.records.journal(slot) else { break };
-            if journal.state_of(&entry.name) != Some(EntryState::Pending) {
-                continue;
-            }
-            // History may end between the rows of a race, so the race is decided again.
-            if entry.kind == EntryKind::First || journal.race_of(&entry.name).is_some() {
-                self.settle_entry(slot, entry, changes);
-            } else {
-                let entry = self.at_own_level(entry.clone());
-                self.edit(slot).journal(|journal| journal.settle(&entry));
-            }
-        }
-        lost.iter().for_each(|entry| self.settle_entry(slot, entry, changes));
-        self.release_suspended(slot, changes);
-        lost.iter().map(|entry| &*entry.name).collect()
-    }
-
-    /// Continues the ending of a run, and returns the compensations whose outcome is lost.
-    pub(super) fn restore_ending(&mut self, slot: Slot, family: &Family, live: &LiveRuns) -> Names {
-        let (changes, mut lost) = (&mut Changes::default(), Names::default());
-        self.take_undos(slot, |name| family.released.contains(name));
-        for undo in &family.undos {
-            self.edit(slot).journal(|journal| {
-                let undos = journal.undos();
-                if undos.len() < limits::UNDOS_MAX && undos.iter().all(|it| it.name != undo.name) {
-                    journal.push_undo(undo.clone());
-                }
-            });
-        }
-        if family.ending.is_some() || !family.undos.is_empty() || !family.released.is_empty() {
-            let token = self.records.require(slot).map_or(0, |run| run.last_token);
-            self.interrupt(slot, Token(token), changes);
-        }
-        if let Some(status) = family.ending
-            && self.records.require(slot).is_some_and(|run| !run.is_done())
+/// The runs of a backup that have unfinished children or compensations.
+pub(super) fn families(state: &State) -> BTreeMap<DurableRun, LaterChanges> {
+    let mut runs = BTreeMap::<_, LaterChanges>::new();
+    for (slot, conditions) in state.records.all_conditions().all() {
+        if let Some(ParentLink { run, name }) = conditions.head.parent.as_deref()
+            && let Some(parent) = durable_run(state, run.slot)
+            && let Some(id) = state.id_of(state.records.reference(slot))
         {
-            self.touch_run(slot);
-            self.edit(slot).unlink();
-            self.finish(slot, status, changes);
+            let Family { children, started, .. } = &mut runs.entry(parent).or_default().family;
+            let tasks = if child::is_child_id(id) { children } else { started };
+            tasks.insert(name.clone(), id.into());
         }
-        if self.records.ending(slot).is_none() {
-            return lost;
-        }
-        self.take_undos(slot, |it| {
-            family.started.contains_key(it) || family.ended.contains_key(it)
+    }
+    runs
+}
+
+/// Gives a run the journal that it has in the backup. Its tasks are linked afterwards.
+pub(super) fn restore_journal(state: &mut State, slot: Slot, backup: &Journal) -> Option<()> {
+    let run = state.records.require(slot)?;
+    let (phase, has_result) = (run.phase, state.attempts.get(run.last_token).is_some());
+    let attempt_bytes = state.last_attempt_bytes(slot);
+    state.edit(slot).journal(|journal| {
+        journal.clone_from(backup);
+        // A recreated run has lost the result of its function, which a replay returns again.
+        let ending = &mut journal.head.ending;
+        ending.take_if(|it| {
+            phase == Phase::Running || it.status == TaskStatus::Succeeded && !has_result
         });
-        let failures = family.ended.values().filter(|it| it.state != EntryState::Succeeded);
-        failures.for_each(|outcome| self.end_compensation(slot, outcome.clone()));
-        let mut running = None;
-        for (name, id) in family.started.iter().filter(|it| !family.ended.contains_key(it.0)) {
-            if running.is_none()
-                && let Some(task) = self.adopt_task(slot, (name, id), live)
-            {
-                running = Some(task);
-                continue;
+        if let Some(ending) = ending {
+            (ending.cancelled, ending.compensation) = (Box::default(), None);
+            ending.attempt_bytes = attempt_bytes;
+        }
+    });
+    if state.records.ending(slot).is_some() && phase != Phase::Held {
+        state.touch_run(slot);
+        state.edit(slot).unlink();
+        state.edit(slot).set_phase(Phase::Held);
+    }
+    Some(())
+}
+
+/// Links or settles each pending child of a run, and returns those whose outcome is lost.
+pub(super) fn restore_children(
+    state: &mut State,
+    slot: Slot,
+    family: &Family,
+    live: &LiveRuns,
+) -> Names {
+    let changes = &mut Changes::default();
+    let settled = BTreeSet::from_iter(family.outcomes.iter().map(|it| &it.name));
+    let mut lost = Vec::new();
+    for (name, id) in family.children.iter().filter(|(name, _)| !settled.contains(name)) {
+        if let Some(task) = adopt_task(state, slot, (name, id), live) {
+            state.edit(slot).journal(|journal| journal.add_child(name, task));
+        } else {
+            let error = format!("{id}\n{OUTCOME_LOST}").into();
+            lost.push(JournalEntry::new(&**name, EntryKind::Child, EntryState::Failed, error));
+        }
+    }
+    for entry in &family.outcomes {
+        let Some(journal) = state.records.journal(slot) else { break };
+        if journal.state_of(&entry.name) != Some(EntryState::Pending) {
+            continue;
+        }
+        // History may end between the rows of a race, so the race is decided again.
+        if entry.kind == EntryKind::First || journal.race_of(&entry.name).is_some() {
+            durable::settle_entry(state, slot, entry, changes);
+        } else {
+            let entry = durable::at_own_level(state, entry.clone());
+            state.edit(slot).journal(|journal| journal.settle(&entry));
+        }
+    }
+    lost.iter().for_each(|entry| durable::settle_entry(state, slot, entry, changes));
+    durable::release_suspended(state, slot, changes);
+    lost.iter().map(|entry| &*entry.name).collect()
+}
+
+/// Continues the ending of a run, and returns the compensations whose outcome is lost.
+pub(super) fn restore_ending(
+    state: &mut State,
+    slot: Slot,
+    family: &Family,
+    live: &LiveRuns,
+) -> Names {
+    let (changes, mut lost) = (&mut Changes::default(), Names::default());
+    take_undos(state, slot, |name| family.released.contains(name));
+    for undo in &family.undos {
+        state.edit(slot).journal(|journal| {
+            let undos = journal.undos();
+            if undos.len() < limits::UNDOS_MAX && undos.iter().all(|it| it.name != undo.name) {
+                journal.push_undo(undo.clone());
             }
-            let (state, value) = match self.finished_task(id).map(|task| task.status) {
-                Some(TaskStatus::Succeeded) => (EntryState::Succeeded, Bytes::new()),
-                Some(_) | None => (EntryState::Failed, format!("{id}\n{OUTCOME_LOST}").into()),
-            };
-            lost.extend((state == EntryState::Failed).then_some(&**name));
-            let outcome = JournalEntry::new(&**name, EntryKind::Compensation, state, value);
-            self.end_compensation(slot, outcome);
+        });
+    }
+    if family.ending.is_some() || !family.undos.is_empty() || !family.released.is_empty() {
+        let token = state.records.require(slot).map_or(0, |run| run.last_token);
+        interrupt(state, slot, Token(token), changes);
+    }
+    if let Some(status) = family.ending
+        && state.records.require(slot).is_some_and(|run| !run.is_done())
+    {
+        state.touch_run(slot);
+        state.edit(slot).unlink();
+        state.finish(slot, status, changes);
+    }
+    if state.records.ending(slot).is_none() {
+        return lost;
+    }
+    take_undos(state, slot, |it| family.started.contains_key(it) || family.ended.contains_key(it));
+    let failures = family.ended.values().filter(|it| it.state != EntryState::Succeeded);
+    failures.for_each(|outcome| durable::end_compensation(state, slot, outcome.clone()));
+    let mut running = None;
+    for (name, id) in family.started.iter().filter(|it| !family.ended.contains_key(it.0)) {
+        if running.is_none()
+            && let Some(task) = adopt_task(state, slot, (name, id), live)
+        {
+            running = Some(task);
+            continue;
         }
-        self.edit_ending(slot, |ending| ending.compensation = running);
-        lost
+        let (outcome, value) = match state.finished_task(id).map(|task| task.status) {
+            Some(TaskStatus::Succeeded) => (EntryState::Succeeded, Bytes::new()),
+            Some(_) | None => (EntryState::Failed, format!("{id}\n{OUTCOME_LOST}").into()),
+        };
+        lost.extend((outcome == EntryState::Failed).then_some(&**name));
+        let entry = JournalEntry::new(&**name, EntryKind::Compensation, outcome, value);
+        durable::end_compensation(state, slot, entry);
     }
+    durable::edit_ending(state, slot, |ending| ending.compensation = running);
+    lost
+}
 
-    /// Removes the registered compensations of a run whose names match.
-    pub(super) fn take_undos(&mut self, slot: Slot, matches: impl Fn(&str) -> bool) {
-        if self.records.journal(slot).is_some() {
-            self.edit(slot).journal(|journal| {
-                let all = Vec::from_iter(core::iter::from_fn(|| journal.pop_undo()));
-                let kept = all.into_iter().rev().filter(|undo| !matches(&undo.name));
-                kept.for_each(|undo| journal.push_undo(undo));
-            });
+/// Removes the registered compensations of a run whose names match.
+pub(super) fn take_undos(state: &mut State, slot: Slot, matches: impl Fn(&str) -> bool) {
+    if state.records.journal(slot).is_some() {
+        state.edit(slot).journal(|journal| {
+            let all = Vec::from_iter(core::iter::from_fn(|| journal.pop_undo()));
+            let kept = all.into_iter().rev().filter(|undo| !matches(&undo.name));
+            kept.for_each(|undo| journal.push_undo(undo));
+        });
+    }
+}
+
+/// Makes a run the parent of the task `id`, if that is an orphan. Its id ends with its serial.
+fn adopt_task(
+    state: &mut State,
+    slot: Slot,
+    (name, id): (&str, &str),
+    live: &LiveRuns,
+) -> Option<RecordRef> {
+    let serial = Serial(id.rsplit_once('.')?.1.parse().ok()?);
+    let task =
+        *live.get(&(serial, RunNumber(1))).filter(|task| durable::is_orphan(state, task.slot))?;
+    let link = ParentLink { run: state.records.reference(slot), name: name.into() };
+    state.edit(task.slot).conditions_head(|head| head.parent = Some(Box::new(link)));
+    Some(task)
+}
+
+pub(super) fn cancel_orphans(state: &mut State, warnings: &mut Vec<String>) {
+    let mut by_root = BTreeMap::<Box<str>, Names>::new();
+    for slot in state.records.slab().slots() {
+        if durable::is_orphan(state, slot) && !durable::is_aborting(state, slot) {
+            let (task, changes) = (state.records.reference(slot), &mut Changes::default());
+            let id = state.id_of(task).unwrap_or_default();
+            by_root.entry(child::root_of(id).into()).or_default().extend([id]);
+            state.stop(slot, task, StopReason::Cancelled, changes);
+            keys::promote_touched_keys(state);
         }
     }
-
-    /// Makes a run the parent of the task `id`, if that is an orphan. Its id ends with its serial.
-    fn adopt_task(
-        &mut self,
-        slot: Slot,
-        (name, id): (&str, &str),
-        live: &LiveRuns,
-    ) -> Option<RecordRef> {
-        let serial = Serial(id.rsplit_once('.')?.1.parse().ok()?);
-        let task = *live.get(&(serial, RunNumber(1))).filter(|task| self.is_orphan(task.slot))?;
-        let link = ParentLink { run: self.records.reference(slot), name: name.into() };
-        self.edit(task.slot).conditions_head(|head| head.parent = Some(Box::new(link)));
-        Some(task)
-    }
-
-    pub(super) fn cancel_orphans(&mut self, warnings: &mut Vec<String>) {
-        let mut by_root = BTreeMap::<Box<str>, Names>::new();
-        for slot in self.records.slab().slots() {
-            if self.is_orphan(slot) && !self.is_aborting(slot) {
-                let (task, changes) = (self.records.reference(slot), &mut Changes::default());
-                let id = self.id_of(task).unwrap_or_default();
-                by_root.entry(child::root_of(id).into()).or_default().extend([id]);
-                self.stop(slot, task, StopReason::Cancelled, changes);
-                self.promote_touched_keys();
-            }
-        }
-        warnings.extend(by_root.iter().map(|(root, ids)| {
-            format!(
-                "task {root}: a restore cancelled the tasks that no restored run waits for: {ids}"
-            )
-        }));
-    }
+    warnings.extend(by_root.iter().map(|(root, ids)| {
+        format!("task {root}: a restore cancelled the tasks that no restored run waits for: {ids}")
+    }));
 }

@@ -12,7 +12,9 @@ use alloc::vec::Vec;
 use super::Reconciler;
 use crate::id::RecordRef;
 use crate::spec::StopReason;
+use crate::state::keys;
 use crate::state::rows::record::flag;
+use crate::state::schedules;
 use crate::state::{Changes, State};
 use crate::stored_text;
 
@@ -32,45 +34,40 @@ impl Reconciler {
     }
 }
 
-impl State {
-    /// The unfinished tasks whose latest change a database at change `through` has passed.
-    pub(super) fn tasks_stored_by(&self, through: u64) -> Vec<RecordRef> {
-        let task = |slot| {
-            let record =
-                self.records.get(slot).filter(|it| !it.is_done() && it.change <= through)?;
-            (!record.has(flag::RUN)).then(|| record.reference(slot))
-        };
-        self.records.slab().slots().filter_map(task).collect()
-    }
+/// The unfinished tasks whose latest change a database at change `through` has passed.
+pub(super) fn tasks_stored_by(state: &State, through: u64) -> Vec<RecordRef> {
+    let task = |slot| {
+        let record = state.records.get(slot).filter(|it| !it.is_done() && it.change <= through)?;
+        (!record.has(flag::RUN)).then(|| record.reference(slot))
+    };
+    state.records.slab().slots().filter_map(task).collect()
+}
 
-    /// Keeps a task without a row from running, and says so.
-    pub(super) fn hold_missing(&mut self, task: RecordRef, warnings: &mut Vec<String>) {
-        let Some(view) = self.task_brief(task) else { return };
-        let (changes, note) = (&mut Changes::default(), stored_text::RESTORED_WITHOUT_ROW);
-        // This also writes the row again, even if the task is being stopped and cannot be paused.
-        self.edit(task.slot).touch();
-        let is_deleted = self.record(task).is_some_and(|it| it.has(flag::DELETED));
-        if is_deleted
-            || self
-                .pause(task, view.paused.as_ref().map_or(note, |own| &own.note), changes)
-                .is_err()
-        {
-            return;
-        }
-        let mut warn = |what: &str| warnings.push(format!("task {}: {what}", view.id));
-        warn(&stored_text::display(note));
-        // A pause holds neither a backfill nor a manual run.
-        if view.backfill.is_some() {
-            self.stop_backfill(task);
-            warn("its backfill is stopped; start it again for the fire times that have no run");
-        }
-        for slot in self.records.unfinished_slots(task.slot).into_iter().rev() {
-            if let Some(run) = self.run_view(slot).filter(|run| run.cause.is_manual()) {
-                self.stop(slot, self.records.reference(slot), StopReason::Cancelled, changes);
-                warn(&format!("run {} is cancelled; retry it unless it had finished", run.run));
-            }
-        }
-        self.finish_schedule_if_done(task.slot, changes);
-        self.promote_touched_keys();
+/// Keeps a task without a row from running, and says so.
+pub(super) fn hold_missing(state: &mut State, task: RecordRef, warnings: &mut Vec<String>) {
+    let Some(view) = state.task_brief(task) else { return };
+    let (changes, note) = (&mut Changes::default(), stored_text::RESTORED_WITHOUT_ROW);
+    // This also writes the row again, even if the task is being stopped and cannot be paused.
+    state.edit(task.slot).touch();
+    let is_deleted = state.record(task).is_some_and(|it| it.has(flag::DELETED));
+    if is_deleted
+        || state.pause(task, view.paused.as_ref().map_or(note, |own| &own.note), changes).is_err()
+    {
+        return;
     }
+    let mut warn = |what: &str| warnings.push(format!("task {}: {what}", view.id));
+    warn(&stored_text::display(note));
+    // A pause holds neither a backfill nor a manual run.
+    if view.backfill.is_some() {
+        schedules::stop_backfill(state, task);
+        warn("its backfill is stopped; start it again for the fire times that have no run");
+    }
+    for slot in state.records.unfinished_slots(task.slot).into_iter().rev() {
+        if let Some(run) = state.run_view(slot).filter(|run| run.cause.is_manual()) {
+            state.stop(slot, state.records.reference(slot), StopReason::Cancelled, changes);
+            warn(&format!("run {} is cancelled; retry it unless it had finished", run.run));
+        }
+    }
+    state.finish_schedule_if_done(task.slot, changes);
+    keys::promote_touched_keys(state);
 }

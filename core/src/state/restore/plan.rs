@@ -9,6 +9,7 @@ use alloc::vec::Vec;
 
 use super::Reconciler;
 use super::earlier_runs::SettledRuns;
+use super::reconcile::same_task;
 use crate::limits;
 use crate::member::LEVEL_4;
 use crate::spec::schedule::{FireTimes, ParsedRule};
@@ -96,7 +97,7 @@ impl Reconciler {
     }
 
     fn series_in_backup(&self, view: &TaskView) -> Option<&RunSeries> {
-        self.state.records.series(self.state.same_task(view)?)
+        self.state.records.series(same_task(&self.state, view)?)
     }
 
     /// Plans an unfinished task, and reports what the operator must check.
@@ -251,7 +252,7 @@ impl UnfinishedRun {
         let wait = task.wait.as_ref().filter(|it| {
             waits && !matches!(it.code, WaitCode::Sleep | WaitCode::Event | WaitCode::Children)
         });
-        let slot = state.same_task(task);
+        let slot = same_task(state, task);
         let held = slot.and_then(|slot| state.records.series(slot)?.live.get(&view.run.0));
         let journal = held.and_then(|&run| state.records.journal(run));
         let has_results = state.level() >= LEVEL_4 && journal.is_some_and(|it| it.len() > 0);

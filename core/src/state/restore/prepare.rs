@@ -37,51 +37,46 @@ impl State {
     /// No fencing token or serial that the old cluster may have issued since is issued again. Tasks
     /// that finished since are unknown, so a resent submit with an unknown id is refused (P8.2).
     pub fn restore(&mut self, now: Timestamp, note: &str) -> Result<(), RestoreError> {
-        self.advance_counters(now)?;
+        advance_counters(self, now)?;
         // The epoch belongs to the old cluster's history database.
         self.meta.epoch = 0;
-        self.pause_and_clear_members(note)
+        pause_and_clear_members(self, note)
     }
+}
 
-    /// Advances the time to `now`, and the counters past any number issued by then.
-    pub(in crate::state) fn advance_counters(
-        &mut self,
-        now: Timestamp,
-    ) -> Result<(), RestoreError> {
-        let then = self.at();
-        if now < then {
-            return Err(RestoreError::Clock { now, then });
-        }
-        let ahead = AHEAD + now.since(then).as_secs() * AHEAD_PER_SECOND;
-        // Upholds S29: no fencing token or serial is reused after a restore.
-        self.meta.next_token += if Bug::RestoreReusesTokens.is_on() { 0 } else { ahead };
-        self.meta.next_serial += ahead;
-        self.meta.evicted_through = now;
-        self.meta.at = now;
-        Ok(())
+/// Advances the time to `now`, and the counters past any number issued by then.
+pub(super) fn advance_counters(state: &mut State, now: Timestamp) -> Result<(), RestoreError> {
+    let then = state.at();
+    if now < then {
+        return Err(RestoreError::Clock { now, then });
     }
+    let ahead = AHEAD + now.since(then).as_secs() * AHEAD_PER_SECOND;
+    // Upholds S29: no fencing token or serial is reused after a restore.
+    state.meta.next_token += if Bug::RestoreReusesTokens.is_on() { 0 } else { ahead };
+    state.meta.next_serial += ahead;
+    state.meta.evicted_through = now;
+    state.meta.at = now;
+    Ok(())
+}
 
-    /// Ends all sessions. Applies the first entry, which pauses the cluster and removes the old
-    /// cluster's nodes.
-    pub(in crate::state) fn pause_and_clear_members(
-        &mut self,
-        note: &str,
-    ) -> Result<(), RestoreError> {
-        // Upholds S22: any session may have ended since the backup, and its holder can log in again.
-        let sessions = self.grants().iter().filter(|(_, grant)| grant.session.is_some());
-        for name in sessions.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
-            self.cluster.grants.remove(&name);
-        }
-        let mut entry = EntryBuilder::new(self.level(), self.at());
-        entry.push(&Command::SetQueuePause { queue: "", pause: Some(note) });
-        let gone: Vec<NodeId> = self.members().collect();
-        for node in gone {
-            // A higher level here would raise the restored cluster past `--max-level`.
-            let levels = FeatureLevels { min: self.level(), max: self.level() };
-            entry.push(&Command::SetAddresses { node, grpc: "", http: "", levels });
-        }
-        let index = self.applied_index() + 1;
-        self.apply(index, &entry.finish(), &mut Changes::default())
-            .map_err(|error| RestoreError::Entry(alloc::format!("{error}")))
+/// Ends all sessions. Applies the first entry, which pauses the cluster and removes the old
+/// cluster's nodes.
+pub(super) fn pause_and_clear_members(state: &mut State, note: &str) -> Result<(), RestoreError> {
+    // Upholds S22: any session may have ended since the backup, and its holder can log in again.
+    let sessions = state.grants().iter().filter(|(_, grant)| grant.session.is_some());
+    for name in sessions.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
+        state.cluster.grants.remove(&name);
     }
+    let mut entry = EntryBuilder::new(state.level(), state.at());
+    entry.push(&Command::SetQueuePause { queue: "", pause: Some(note) });
+    let gone: Vec<NodeId> = state.members().collect();
+    for node in gone {
+        // A higher level here would raise the restored cluster past `--max-level`.
+        let levels = FeatureLevels { min: state.level(), max: state.level() };
+        entry.push(&Command::SetAddresses { node, grpc: "", http: "", levels });
+    }
+    let index = state.applied_index() + 1;
+    state
+        .apply(index, &entry.finish(), &mut Changes::default())
+        .map_err(|error| RestoreError::Entry(alloc::format!("{error}")))
 }

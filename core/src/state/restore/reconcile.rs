@@ -15,11 +15,24 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use super::durable::restore_durable_runs;
+use super::evict::evict;
+use super::evict::record_finished_id;
+use super::families::families;
+use super::missing_rows::hold_missing;
+use super::missing_rows::tasks_stored_by;
+use super::prepare::advance_counters;
+use super::prepare::pause_and_clear_members;
+use super::recreate::recreate;
+use super::relink::relink;
 use super::{calendars, plan};
 use crate::id::{RecordRef, RunNumber, Slot, Token};
 use crate::limits;
 use crate::seeded_bugs::Bug;
 use crate::spec::conditions::KEEP_FOREVER;
+use crate::state::access;
+use crate::state::durable;
+use crate::state::keys;
 use crate::state::outbox::{AttemptRow, ChangeRef, HistoryOutbox, RunRow, TaskRow};
 use crate::state::restore::durable::DurableRun;
 use crate::state::restore::durable::LaterChanges;
@@ -114,8 +127,8 @@ impl Reconciler {
         }
         let (after, stored, recovery_point) = (state.changes(), state.stored(), state.at());
         let first_token = Token(state.meta.next_token.saturating_sub(TAIL_TOKENS_MAX));
-        let expected = state.tasks_stored_by(position.through);
-        state.advance_counters(now)?;
+        let expected = tasks_stored_by(&state, position.through);
+        advance_counters(&mut state, now)?;
         state.meta.next_token = state.meta.next_token.max(position.token + 1);
         state.meta.epoch = position.epoch;
         while state.stored() < position.through.min(after) {
@@ -146,7 +159,7 @@ impl Reconciler {
             missing: Vec::new(),
             backfilled: BTreeSet::new(),
             settings_changed: false,
-            journals: state.families(),
+            journals: families(&state),
             unsupported: Vec::new(),
             state,
             recovery_point,
@@ -173,7 +186,8 @@ impl Reconciler {
         if view.status.is_terminal() || !(begun || plan::has_runs(view)) {
             return None;
         }
-        let schedule = self.state.same_task(view).and_then(|slot| self.state.records.series(slot));
+        let schedule =
+            same_task(&self.state, view).and_then(|slot| self.state.records.series(slot));
         let first = schedule.map(|it| it.live.keys().next().map_or(it.runs, |first| *first));
         Some(RunNumber(first.unwrap_or(1)))
     }
@@ -217,16 +231,23 @@ impl Reconciler {
             }
         }
         let status = (!row.deleted).then_some(row.view.status);
-        self.state.record_compensation(&id, &row.view.profile, status, row.view.updated_at);
+        durable::record_compensation(
+            &mut self.state,
+            &id,
+            &row.view.profile,
+            status,
+            row.view.updated_at,
+        );
         if row.view.status.is_terminal() {
             self.report.finished += 1;
             if Bug::RestoreRerunsFinishedTask.is_on() && held.is_some() {
                 return Ok(());
             }
-            self.state.evict(held, &mut self.owned);
+            evict(&mut self.state, held, &mut self.owned);
             let is_recent = row.view.updated_at + limits::DEDUP_WINDOW > self.state.meta.at;
             if known.is_some() || is_recent {
-                self.state.record_finished_id(&row).map_err(|reason| invalid_row(&id, reason))?;
+                record_finished_id(&mut self.state, &row)
+                    .map_err(|reason| invalid_row(&id, reason))?;
             }
         } else {
             self.check_durable_level(&mut row.view);
@@ -235,7 +256,7 @@ impl Reconciler {
             let plan = plan.map_err(|reason| invalid_row(&id, reason))?;
             self.report.changed += u64::from(known == Some(serial));
             self.report.accepted += u64::from(known != Some(serial));
-            self.state.evict(held, &mut self.owned);
+            evict(&mut self.state, held, &mut self.owned);
             if self.plans.insert(serial, plan).is_some() {
                 return Err(invalid_row(&id, "another task has the same incarnation number"));
             }
@@ -276,12 +297,13 @@ impl Reconciler {
         let done = match verb {
             // Upholds S22: a restore does not revive a revoked token.
             AuditAction::RevokeToken => {
-                self.state.set_grant(target, None, &mut Changes::default()).is_ok()
+                access::set_grant(&mut self.state, target, None, &mut Changes::default()).is_ok()
             }
             // The new secret is unknown, and the old one may have leaked.
             AuditAction::RotateToken => {
                 if self.state.grants().get(target).is_some_and(|it| *it.fingerprint() != *detail)
-                    && self.state.set_grant(target, None, &mut Changes::default()).is_ok()
+                    && access::set_grant(&mut self.state, target, None, &mut Changes::default())
+                        .is_ok()
                 {
                     self.warn(format!(
                         "access token {target} was rotated after the backup and is now revoked; \
@@ -353,21 +375,21 @@ impl Reconciler {
         }
         self.report.gap = state.outbox.push(ChangeRef::Superseded);
         for plan in self.plans.into_values() {
-            state.recreate(&plan).map_err(|reason| invalid_row(&plan.row.view.id, reason))?;
-            state.promote_touched_keys();
+            recreate(&mut state, &plan).map_err(|reason| invalid_row(&plan.row.view.id, reason))?;
+            keys::promote_touched_keys(&mut state);
         }
-        state.relink(&self.links, &mut self.report.warnings);
+        relink(&mut state, &self.links, &mut self.report.warnings);
         for task in self.missing {
-            state.hold_missing(task, &mut self.report.warnings);
+            hold_missing(&mut state, task, &mut self.report.warnings);
         }
         for id in &self.unsupported {
             if let Some(task) = state.find(id) {
                 // It is refused only if the task has already finished.
                 state.cancel(task, &mut Changes::default()).ok();
-                state.promote_touched_keys();
+                keys::promote_touched_keys(&mut state);
             }
         }
-        state.restore_durable_runs(&journals, &self.links, &mut self.report.warnings);
+        restore_durable_runs(&mut state, &journals, &self.links, &mut self.report.warnings);
         self.report.warnings.extend(calendars::missing(&state));
         if self.settings_changed && state.settings().is_some_and(|row| row.retention().is_some()) {
             state.cluster.edit_settings(|row| row.values.retain_ms = KEEP_FOREVER);
@@ -384,7 +406,7 @@ impl Reconciler {
             self.report.warnings.push(doubt.into());
         }
         state.records.rehash_touched();
-        state.pause_and_clear_members(note)?;
+        pause_and_clear_members(&mut state, note)?;
         state
             .check_consistency()
             .map_err(|reason| RestoreError::Row("the restored data".into(), reason.into()))?;
@@ -404,12 +426,10 @@ impl Reconciler {
     }
 }
 
-impl State {
-    /// The slot of the task with the same id and incarnation.
-    pub(in crate::state) fn same_task(&self, view: &TaskView) -> Option<Slot> {
-        let slot = self.slot_of(view.id.as_bytes())?;
-        (self.records.require(slot)?.serial == view.serial).then_some(slot)
-    }
+/// The slot of the task with the same id and incarnation.
+pub(super) fn same_task(state: &State, view: &TaskView) -> Option<Slot> {
+    let slot = state.slot_of(view.id.as_bytes())?;
+    (state.records.require(slot)?.serial == view.serial).then_some(slot)
 }
 
 fn invalid_row(id: &str, reason: &str) -> RestoreError {

@@ -9,14 +9,17 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::DurableRun;
+use super::families::restore_journal;
 use crate::id::{InstanceId, RecordRef, RunNumber, Serial, Slot, Token};
 use crate::spec::workflows::steps;
 use crate::spec::{UpstreamOutcome, UpstreamResult};
 use crate::state::State;
+use crate::state::keys;
 use crate::state::rows::durable::Journal;
 use crate::state::rows::record::flag;
 use crate::state::rows::run_conditions::{ConditionsHead, Dependency, RunConditions};
 use crate::state::view::{TaskStatus, TaskView};
+use crate::state::workflows;
 use crate::stored_text;
 
 /// The data needed to rebuild dependencies, collected while tasks are evicted and recreated.
@@ -36,7 +39,7 @@ impl DependencyLinks {
             .records
             .all_conditions()
             .all()
-            .filter_map(|(slot, it)| Some((state.run_identity(slot)?, it.clone())));
+            .filter_map(|(slot, it)| Some((run_identity(state, slot)?, it.clone())));
         let mut conditions: BTreeMap<_, _> = courses.collect();
         // A rerun leaves out the upstream tasks that no longer exist. If that is all of them, it
         // has no conditions, and must not start to wait now.
@@ -44,7 +47,7 @@ impl DependencyLinks {
             let profile =
                 state.records.get(slot).and_then(|it| state.profile_of(it.reference(slot)));
             if profile.is_some_and(|it| !it.conditions().after.is_empty())
-                && let Some(run) = state.run_identity(slot).filter(|run| run.1 > RunNumber(1))
+                && let Some(run) = run_identity(state, slot).filter(|run| run.1 > RunNumber(1))
             {
                 conditions.entry(run).or_default();
             }
@@ -95,27 +98,29 @@ impl DependencyLinks {
         let is_kept =
             |part: &Dependency| part.outcome.is_some() || part.task.is_some_and(is_stopping);
         let known = before.iter().find(|part| *part.name == *name && is_kept(part)).cloned();
-        let part = known.or_else(|| state.resolve_upstream(id, &Vec::new()).ok()).or_else(|| {
-            let remembered = || {
-                state
-                    .finished_task(id)
-                    .map(|it| (Serial(it.serial), it.status.fate("").map(UpstreamResult::bare)))
-            };
-            let (serial, end) = self.newer.get(id).cloned().or_else(remembered)?;
-            let end = end.unwrap_or(UpstreamResult::bare(UpstreamOutcome::Cancelled));
-            let reason = if end.outcome == UpstreamOutcome::Failed {
-                stored_text::FAILED_BEFORE_RESTORE
-            } else {
-                ""
-            }
-            .into();
-            Some(Dependency {
-                task: Some(RecordRef { slot: Slot::NONE, serial }),
-                outcome: Some(end),
-                reason,
-                name: id.into(),
-            })
-        });
+        let part = known
+            .or_else(|| workflows::resolve_upstream(state, id, &Vec::new()).ok())
+            .or_else(|| {
+                let remembered = || {
+                    state
+                        .finished_task(id)
+                        .map(|it| (Serial(it.serial), it.status.fate("").map(UpstreamResult::bare)))
+                };
+                let (serial, end) = self.newer.get(id).cloned().or_else(remembered)?;
+                let end = end.unwrap_or(UpstreamResult::bare(UpstreamOutcome::Cancelled));
+                let reason = if end.outcome == UpstreamOutcome::Failed {
+                    stored_text::FAILED_BEFORE_RESTORE
+                } else {
+                    ""
+                }
+                .into();
+                Some(Dependency {
+                    task: Some(RecordRef { slot: Slot::NONE, serial }),
+                    outcome: Some(end),
+                    reason,
+                    name: id.into(),
+                })
+            });
         part.map(|part| Dependency { name: name.into(), ..part })
     }
 
@@ -142,79 +147,73 @@ impl DependencyLinks {
     }
 }
 
-impl State {
-    /// Rebuilds the run conditions of every unfinished run that needs them.
-    pub(super) fn relink(&mut self, links: &DependencyLinks, warnings: &mut Vec<String>) {
-        let none = RunConditions::default();
-        for slot in self.records.slab().slots() {
-            let Some(run) = self.run_identity(slot) else { continue };
-            let Some(profile) = self.profile_of(self.records.reference(slot)) else { continue };
-            let before = links.conditions.get(&run);
-            // A workflow that is being stopped may have the plain definition of a later edit.
-            if before.is_none() && profile.is_plain() && self.records.conditions(slot).is_none() {
-                continue;
-            }
-            let after = profile.conditions().after.clone();
-            let waited =
-                before.map_or(!after.is_empty(), |run_conditions| run_conditions.head.waits);
-            let (waits, before) =
-                (waited && !links.released.contains(&run.0), before.unwrap_or(&none));
-            // History has the newer count for a run that was recreated.
-            let lost = self.records.conditions(slot).map_or(0, |it| it.head.lost);
-            self.edit(slot).drop_conditions();
-            let mut parts = Vec::new();
-            for id in &after {
-                // P18.6: a task created after this one only reuses the id of its upstream task.
-                let came_before = |part: &Dependency| {
-                    run.1 > RunNumber(1) || part.task.is_none_or(|task| task.serial < run.0)
-                };
-                let part = links.dependency(self, before.upstreams(), (id, id)).filter(came_before);
-                let task = self.id_of(self.records.reference(slot)).unwrap_or_default();
-                if waits
-                    && part.as_ref().is_some_and(|part| self.has_missed_upstream_run(slot, part))
-                {
-                    warnings.push(format!(
-                        "task {task} will wait for the next run of {id}, although an earlier run \
-                         has finished"
-                    ));
-                } else if part.is_none() && waits {
-                    warnings.push(format!(
-                        "task {task} depends on {id}, which is not in the history database and is \
-                         treated as cancelled"
-                    ));
-                    parts.push(Dependency {
-                        outcome: Some(UpstreamResult::bare(UpstreamOutcome::Cancelled)),
-                        ..Dependency::named(id)
-                    });
-                }
-                parts.extend(part.filter(|part| waits || part.outcome.is_some()));
-            }
-            let (upstreams, lost) = (parts.len() as u16, lost.max(before.head.lost));
-            let head =
-                ConditionsHead { upstreams, waits, lost, parent: None, ..before.head.clone() };
-            parts.extend(links.steps(self, slot, before.steps()).unwrap_or_default());
-            self.edit(slot).conditions_head(|held| *held = head);
-            for (index, part) in parts.into_iter().enumerate() {
-                self.edit(slot).set_dependency(index, part);
-            }
-            if let Some(journal) = before.journal() {
-                self.restore_journal(slot, journal);
-            }
-            self.hold_if_blocked(slot);
-            self.promote_touched_keys();
-            self.alarm_now(slot);
+/// Rebuilds the run conditions of every unfinished run that needs them.
+pub(super) fn relink(state: &mut State, links: &DependencyLinks, warnings: &mut Vec<String>) {
+    let none = RunConditions::default();
+    for slot in state.records.slab().slots() {
+        let Some(run) = run_identity(state, slot) else { continue };
+        let Some(profile) = state.profile_of(state.records.reference(slot)) else { continue };
+        let before = links.conditions.get(&run);
+        // A workflow that is being stopped may have the plain definition of a later edit.
+        if before.is_none() && profile.is_plain() && state.records.conditions(slot).is_none() {
+            continue;
         }
+        let after = profile.conditions().after.clone();
+        let waited = before.map_or(!after.is_empty(), |run_conditions| run_conditions.head.waits);
+        let (waits, before) = (waited && !links.released.contains(&run.0), before.unwrap_or(&none));
+        // History has the newer count for a run that was recreated.
+        let lost = state.records.conditions(slot).map_or(0, |it| it.head.lost);
+        state.edit(slot).drop_conditions();
+        let mut parts = Vec::new();
+        for id in &after {
+            // P18.6: a task created after this one only reuses the id of its upstream task.
+            let came_before = |part: &Dependency| {
+                run.1 > RunNumber(1) || part.task.is_none_or(|task| task.serial < run.0)
+            };
+            let part = links.dependency(state, before.upstreams(), (id, id)).filter(came_before);
+            let task = state.id_of(state.records.reference(slot)).unwrap_or_default();
+            if waits && part.as_ref().is_some_and(|part| has_missed_upstream_run(state, slot, part))
+            {
+                warnings.push(format!(
+                    "task {task} will wait for the next run of {id}, although an earlier run \
+                     has finished"
+                ));
+            } else if part.is_none() && waits {
+                warnings.push(format!(
+                    "task {task} depends on {id}, which is not in the history database and is \
+                     treated as cancelled"
+                ));
+                parts.push(Dependency {
+                    outcome: Some(UpstreamResult::bare(UpstreamOutcome::Cancelled)),
+                    ..Dependency::named(id)
+                });
+            }
+            parts.extend(part.filter(|part| waits || part.outcome.is_some()));
+        }
+        let (upstreams, lost) = (parts.len() as u16, lost.max(before.head.lost));
+        let head = ConditionsHead { upstreams, waits, lost, parent: None, ..before.head.clone() };
+        parts.extend(links.steps(state, slot, before.steps()).unwrap_or_default());
+        state.edit(slot).conditions_head(|held| *held = head);
+        for (index, part) in parts.into_iter().enumerate() {
+            state.edit(slot).set_dependency(index, part);
+        }
+        if let Some(journal) = before.journal() {
+            restore_journal(state, slot, journal);
+        }
+        state.hold_if_blocked(slot);
+        keys::promote_touched_keys(state);
+        state.alarm_now(slot);
     }
+}
 
-    /// Whether a run waits for a schedule that has finished a run since this one was created.
-    fn has_missed_upstream_run(&self, slot: Slot, part: &Dependency) -> bool {
-        let schedule = part.awaits().and_then(|task| self.records.series(task.slot));
-        let ended = schedule.and_then(|it| it.last_success_at.max(it.last_failure_at));
-        ended > self.records.require(slot).map(|run| run.created_at)
-    }
+/// Whether a run waits for a schedule that has finished a run since this one was created.
+fn has_missed_upstream_run(state: &State, slot: Slot, part: &Dependency) -> bool {
+    let schedule = part.awaits().and_then(|task| state.records.series(task.slot));
+    let ended = schedule.and_then(|it| it.last_success_at.max(it.last_failure_at));
+    ended > state.records.require(slot).map(|run| run.created_at)
+}
 
-    pub(super) fn run_identity(&self, slot: Slot) -> Option<(Serial, RunNumber)> {
-        let run = self.run_view(slot).filter(|run| !run.status.is_terminal())?;
-        Some((self.task_of(self.records.reference(slot))?.serial, run.run))
-    }
+pub(super) fn run_identity(state: &State, slot: Slot) -> Option<(Serial, RunNumber)> {
+    let run = state.run_view(slot).filter(|run| !run.status.is_terminal())?;
+    Some((state.task_of(state.records.reference(slot))?.serial, run.run))
 }

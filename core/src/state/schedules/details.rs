@@ -53,112 +53,108 @@ impl RunSeries {
     }
 }
 
-impl State {
-    /// Sets the next fire time of a touched schedule. Upholds S39: an interval that stops firing
-    /// keeps its phase.
-    pub(in crate::state) fn set_next_fire(&mut self, slot: Slot, next: Option<Timestamp>) {
-        let keeps = next.is_none() && self.meta.level >= LEVEL_3;
-        let Some(schedule) = self.edit(slot).series() else { return };
-        let keeps = keeps && schedule.needs_phase();
-        schedule.phase = schedule.next_run_at.or(schedule.phase).filter(|_| keeps);
-        self.edit(slot).set_next_run(next);
-    }
+/// Sets the next fire time of a touched schedule. Upholds S39: an interval that stops firing
+/// keeps its phase.
+pub(in crate::state) fn set_next_fire(state: &mut State, slot: Slot, next: Option<Timestamp>) {
+    let keeps = next.is_none() && state.meta.level >= LEVEL_3;
+    let Some(schedule) = state.edit(slot).series() else { return };
+    let keeps = keeps && schedule.needs_phase();
+    schedule.phase = schedule.next_run_at.or(schedule.phase).filter(|_| keeps);
+    state.edit(slot).set_next_run(next);
+}
 
-    /// Counts a fire time of a touched schedule, and returns the next fire time to store. `next` is
-    /// the rule's next occurrence, and `runs` is false if the fire time was skipped.
-    pub(super) fn advance_schedule(
-        &mut self,
-        slot: Slot,
-        next: Option<Timestamp>,
-        runs: bool,
-    ) -> Option<Timestamp> {
-        let schedule = self.edit(slot).series()?;
-        let (counts, from_finish) =
-            schedule.details().map_or((false, false), |it| (it.max_runs.is_some(), it.from_finish));
-        schedule.counted += u32::from(runs && counts && !schedule.is_used_up());
-        let has_runs_left = !schedule.is_used_up();
-        schedule.awaits_run_end = from_finish && has_runs_left;
-        next.filter(|_| has_runs_left && !from_finish)
-    }
+/// Counts a fire time of a touched schedule, and returns the next fire time to store. `next` is
+/// the rule's next occurrence, and `runs` is false if the fire time was skipped.
+pub(super) fn advance_schedule(
+    state: &mut State,
+    slot: Slot,
+    next: Option<Timestamp>,
+    runs: bool,
+) -> Option<Timestamp> {
+    let schedule = state.edit(slot).series()?;
+    let (counts, from_finish) =
+        schedule.details().map_or((false, false), |it| (it.max_runs.is_some(), it.from_finish));
+    schedule.counted += u32::from(runs && counts && !schedule.is_used_up());
+    let has_runs_left = !schedule.is_used_up();
+    schedule.awaits_run_end = from_finish && has_runs_left;
+    next.filter(|_| has_runs_left && !from_finish)
+}
 
-    /// Sets the next fire time of a touched schedule whose period counts from the end of a run,
-    /// once no such run is unfinished.
-    pub(in crate::state) fn start_period_after_run(&mut self, slot: Slot) {
-        let stops = self.records.require(slot).is_none_or(|task| task.has(flag::CANCEL));
-        if !self
-            .records
-            .series(slot)
-            .is_some_and(|it| it.awaits_run_end && it.has_only_backfill_runs())
-        {
-            return;
-        }
-        let at = self.meta.at;
-        let Some(schedule) = self.edit(slot).series() else { return };
+/// Sets the next fire time of a touched schedule whose period counts from the end of a run,
+/// once no such run is unfinished.
+pub(in crate::state) fn start_period_after_run(state: &mut State, slot: Slot) {
+    let stops = state.records.require(slot).is_none_or(|task| task.has(flag::CANCEL));
+    if !state
+        .records
+        .series(slot)
+        .is_some_and(|it| it.awaits_run_end && it.has_only_backfill_runs())
+    {
+        return;
+    }
+    let at = state.meta.at;
+    let Some(schedule) = state.edit(slot).series() else { return };
+    schedule.awaits_run_end = false;
+    let Some(recurrence) = &schedule.recurrence else { return };
+    let RecurrenceRule::Every { period_ms, .. } = recurrence.rule else { return };
+    let period = i64::try_from(period_ms).unwrap_or(i64::MAX).saturating_mul(1_000);
+    let next = at.plus_micros(period);
+    let over = stops || recurrence.details.ends_at.is_some_and(|end| next > end);
+    set_next_fire(state, slot, (!over).then_some(next));
+}
+
+/// Sets the next fire time of a touched schedule after an edit or revival. If the period counts
+/// from the end of a run that is in progress, it is set only when that run finishes.
+pub(in crate::state) fn reset_next_fire(state: &mut State, slot: Slot, next: Option<Timestamp>) {
+    let Some(schedule) = state.edit(slot).series() else { return };
+    let from_finish = schedule.details().is_some_and(|details| details.from_finish);
+    let rests = from_finish && schedule.next_run_at.is_none() && !schedule.has_only_backfill_runs();
+    schedule.awaits_run_end = rests;
+    set_next_fire(state, slot, next.filter(|_| !rests));
+}
+
+/// Updates a touched schedule after an edit of its details, which may reset its run count or
+/// lower `max_runs` to it.
+pub(in crate::state) fn apply_details(state: &mut State, slot: Slot) {
+    let Some(schedule) = state.edit(slot).series() else { return };
+    let details = schedule.details().map(|it| (it.max_runs.is_some(), it.from_finish));
+    let (counts, from_finish) = details.unwrap_or_default();
+    if !counts {
+        schedule.counted = 0;
+    }
+    schedule.awaits_run_end &= from_finish && schedule.next_run_at.is_none();
+    if schedule.is_used_up() {
         schedule.awaits_run_end = false;
-        let Some(recurrence) = &schedule.recurrence else { return };
-        let RecurrenceRule::Every { period_ms, .. } = recurrence.rule else { return };
-        let period = i64::try_from(period_ms).unwrap_or(i64::MAX).saturating_mul(1_000);
-        let next = at.plus_micros(period);
-        let over = stops || recurrence.details.ends_at.is_some_and(|end| next > end);
-        self.set_next_fire(slot, (!over).then_some(next));
+        set_next_fire(state, slot, None);
     }
+}
 
-    /// Sets the next fire time of a touched schedule after an edit or revival. If the period counts
-    /// from the end of a run that is in progress, it is set only when that run finishes.
-    pub(in crate::state) fn reset_next_fire(&mut self, slot: Slot, next: Option<Timestamp>) {
-        let Some(schedule) = self.edit(slot).series() else { return };
-        let from_finish = schedule.details().is_some_and(|details| details.from_finish);
-        let rests =
-            from_finish && schedule.next_run_at.is_none() && !schedule.has_only_backfill_runs();
-        schedule.awaits_run_end = rests;
-        self.set_next_fire(slot, next.filter(|_| !rests));
-    }
-
-    /// Updates a touched schedule after an edit of its details, which may reset its run count or
-    /// lower `max_runs` to it.
-    pub(in crate::state) fn apply_details(&mut self, slot: Slot) {
-        let Some(schedule) = self.edit(slot).series() else { return };
-        let details = schedule.details().map(|it| (it.max_runs.is_some(), it.from_finish));
-        let (counts, from_finish) = details.unwrap_or_default();
-        if !counts {
-            schedule.counted = 0;
-        }
-        schedule.awaits_run_end &= from_finish && schedule.next_run_at.is_none();
-        if schedule.is_used_up() {
-            schedule.awaits_run_end = false;
-            self.set_next_fire(slot, None);
+/// Pauses a touched schedule that has reached `pause_after_failures`.
+pub(in crate::state) fn pause_if_failing(
+    state: &mut State,
+    task: RecordRef,
+    changes: &mut Changes,
+) {
+    let Some(schedule) = state.records.require_series(task.slot) else { return };
+    let max = schedule.details().and_then(|details| details.pause_after_failures);
+    if !schedule.is_paused && max.is_some_and(|max| schedule.failures >= max) {
+        let note = stored_text::failures_note(schedule.failures);
+        // The pause is refused if the schedule has finished or is stopping.
+        if state.pause(task, &note, changes).is_ok() {
+            state.audit_automatic(task.slot, AuditAction::Pause, &note);
         }
     }
+}
 
-    /// Pauses a touched schedule that has reached `pause_after_failures`.
-    pub(in crate::state) fn pause_if_failing(&mut self, task: RecordRef, changes: &mut Changes) {
-        let Some(schedule) = self.records.require_series(task.slot) else { return };
-        let max = schedule.details().and_then(|details| details.pause_after_failures);
-        if !schedule.is_paused && max.is_some_and(|max| schedule.failures >= max) {
-            let note = stored_text::failures_note(schedule.failures);
-            // The pause is refused if the schedule has finished or is stopping.
-            if self.pause(task, &note, changes).is_ok() {
-                self.audit_automatic(task.slot, AuditAction::Pause, &note);
-            }
-        }
+/// The time at which the run for a fire time is due. The jitter comes from a keyed hash, so
+/// every node computes the same time.
+pub(super) fn jittered_time(state: &State, task: RecordRef, fire_time: Timestamp) -> Timestamp {
+    let details = state.records.series(task.slot).and_then(RunSeries::details);
+    let jitter = details.map_or(0, |details| details.jitter_ms).saturating_mul(1_000);
+    if jitter == 0 {
+        return fire_time;
     }
-
-    /// The time at which the run for a fire time is due. The jitter comes from a keyed hash, so
-    /// every node computes the same time.
-    pub(in crate::state) fn jittered_time(
-        &self,
-        task: RecordRef,
-        fire_time: Timestamp,
-    ) -> Timestamp {
-        let details = self.records.series(task.slot).and_then(RunSeries::details);
-        let jitter = details.map_or(0, |details| details.jitter_ms).saturating_mul(1_000);
-        if jitter == 0 {
-            return fire_time;
-        }
-        let key = digest::seed(self.key);
-        let draw =
-            mix(mix(key ^ task.serial.0).wrapping_add(fire_time.as_micros().cast_unsigned()));
-        let wait = ((u128::from(draw) * (u128::from(jitter) + 1)) >> 64) as u64;
-        fire_time.plus_micros(i64::try_from(wait).unwrap_or(i64::MAX))
-    }
+    let key = digest::seed(state.key);
+    let draw = mix(mix(key ^ task.serial.0).wrapping_add(fire_time.as_micros().cast_unsigned()));
+    let wait = ((u128::from(draw) * (u128::from(jitter) + 1)) >> 64) as u64;
+    fire_time.plus_micros(i64::try_from(wait).unwrap_or(i64::MAX))
 }

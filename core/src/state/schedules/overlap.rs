@@ -13,44 +13,47 @@ use crate::state::rows::schedules::RunSeries;
 use crate::state::tables::Records;
 use crate::state::view::TaskStatus;
 
-impl State {
-    /// Applies a replacing overlap policy for the run in slot `new` of a touched task. Earlier runs
-    /// are skipped if they have not started, and may be stopped if they have. A run that waits for
-    /// a retry counts as started.
-    pub(super) fn displace_earlier_runs(&mut self, task: Slot, new: Slot, changes: &mut Changes) {
-        let Some(schedule) = self.records.require_series(task) else { return };
-        let Some(overlap) = schedule.recurrence.as_ref().map(|it| it.overlap) else { return };
-        if !overlap.replaces() {
-            return;
-        }
-        // Go from newest to oldest, so that no run is admitted just before it is replaced.
-        let others = self.records.exclusive_runs(schedule).rev().filter(|(slot, _)| *slot != new);
-        let others: Vec<_> = others.map(|(slot, run)| (slot, run.attempts > 0)).collect();
-        for (run, has_started) in others {
-            match (has_started, overlap.stops()) {
-                (false, _) => self.skip_replaced_run(run, changes),
-                (true, Some(why)) => {
-                    let named = self.records.reference(run);
-                    self.stop(run, named, why, changes);
-                }
-                (true, None) => {}
+/// Applies a replacing overlap policy for the run in slot `new` of a touched task. Earlier runs
+/// are skipped if they have not started, and may be stopped if they have. A run that waits for
+/// a retry counts as started.
+pub(super) fn displace_earlier_runs(
+    state: &mut State,
+    task: Slot,
+    new: Slot,
+    changes: &mut Changes,
+) {
+    let Some(schedule) = state.records.require_series(task) else { return };
+    let Some(overlap) = schedule.recurrence.as_ref().map(|it| it.overlap) else { return };
+    if !overlap.replaces() {
+        return;
+    }
+    // Go from newest to oldest, so that no run is admitted just before it is replaced.
+    let others = state.records.exclusive_runs(schedule).rev().filter(|(slot, _)| *slot != new);
+    let others: Vec<_> = others.map(|(slot, run)| (slot, run.attempts > 0)).collect();
+    for (run, has_started) in others {
+        match (has_started, overlap.stops()) {
+            (false, _) => skip_replaced_run(state, run, changes),
+            (true, Some(why)) => {
+                let named = state.records.reference(run);
+                state.stop(run, named, why, changes);
             }
+            (true, None) => {}
         }
     }
+}
 
-    fn skip_replaced_run(&mut self, slot: Slot, changes: &mut Changes) {
-        let Some(record) = self.records.require(slot) else { return };
-        let head = record.body.run_head();
-        if head.cause.is_manual() {
-            return;
-        }
-        let why = ReasonCode::Replaced.as_str();
-        let body = PackedBody::run(head.parent, head.number, head.origin(), why);
-        self.touch_run(slot);
-        self.edit(slot).unlink();
-        self.edit(slot).replace_body(body);
-        self.finish(slot, TaskStatus::Skipped, changes);
+fn skip_replaced_run(state: &mut State, slot: Slot, changes: &mut Changes) {
+    let Some(record) = state.records.require(slot) else { return };
+    let head = record.body.run_head();
+    if head.cause.is_manual() {
+        return;
     }
+    let why = ReasonCode::Replaced.as_str();
+    let body = PackedBody::run(head.parent, head.number, head.origin(), why);
+    state.touch_run(slot);
+    state.edit(slot).unlink();
+    state.edit(slot).replace_body(body);
+    state.finish(slot, TaskStatus::Skipped, changes);
 }
 
 impl Records {

@@ -2,14 +2,23 @@
 
 use alloc::format;
 
+use super::details::advance_schedule;
+use super::details::jittered_time;
+use super::details::set_next_fire;
+use super::overlap::displace_earlier_runs;
 use crate::id::{InstanceId, RecordRef, RunNumber, Slot};
 use crate::limits;
 use crate::member::{LEVEL_2, LEVEL_4};
 use crate::spec::ReasonCode;
 use crate::spec::workflows::steps;
+use crate::state::calendars;
 use crate::state::changes::Changes;
+use crate::state::durable;
+use crate::state::keys;
+use crate::state::notifications;
 use crate::state::rows::record::{PackedBody, Phase, Record, RunOrigin, flag};
 use crate::state::view::{RunCause, TaskStatus};
+use crate::state::workflows;
 use crate::state::{Applied, AuditAction, Fire, Refusal, Rerun, RerunKind, Reschedule, State};
 use crate::stored_text;
 use crate::stored_text::skip_reason;
@@ -77,233 +86,227 @@ impl<'a> NewRun<'a> {
     }
 }
 
-impl State {
-    pub(in crate::state) fn fire(
-        &mut self,
-        fire: &Fire<'_>,
-        changes: &mut Changes,
-    ) -> Result<Applied, Refusal> {
-        let (slot, phase, _) = self.locate(fire.target)?;
-        let Some(schedule) = self.records.series(slot) else { return Err(Refusal::Malformed) };
-        let Some(recurrence) = &schedule.recurrence else { return Err(Refusal::Malformed) };
-        if matches!(phase, Phase::Done(_)) {
-            return Err(Refusal::Terminal);
+pub(in crate::state) fn fire(
+    state: &mut State,
+    fire: &Fire<'_>,
+    changes: &mut Changes,
+) -> Result<Applied, Refusal> {
+    let (slot, phase, _) = state.locate(fire.target)?;
+    let Some(schedule) = state.records.series(slot) else { return Err(Refusal::Malformed) };
+    let Some(recurrence) = &schedule.recurrence else { return Err(Refusal::Malformed) };
+    if matches!(phase, Phase::Done(_)) {
+        return Err(Refusal::Terminal);
+    }
+    // Upholds S44: a pause may have been applied after this command was planned.
+    if schedule.is_paused || state.pause_of("").is_some() {
+        return Err(Refusal::Paused);
+    }
+    // Upholds S15: a fire time fires once, and only while it is the schedule's next one (P6.3).
+    if schedule.revision != fire.revision
+        || schedule.next_run_at != Some(fire.fire_time)
+        || fire.fire_time > state.meta.at
+        || fire.next.is_some_and(|next| next <= fire.fire_time)
+        || fire.skip.is_none() && Some(fire.fire_time) <= state.cluster.skips_through()
+    {
+        return Err(Refusal::Stale);
+    }
+    let unfinished = schedule.live.len();
+    let overlaps = state.records.overlaps(schedule, recurrence.overlap);
+    let closure = fire.calendar.as_ref().map(|it| &it.closure).filter(|it| !it.is_empty());
+    let reason = if let Some((why, closure)) = fire.skip.zip(closure) {
+        Some(skip_reason(&format!("{why} by {closure}"), fire.also_missed))
+    } else if let Some(why) = fire.skip {
+        Some(skip_reason(why, fire.also_missed))
+    } else if overlaps {
+        Some(skip_reason(ReasonCode::Overlap.as_str(), fire.also_missed))
+    } else if unfinished >= limits::UNFINISHED_RUNS_MAX {
+        Some(skip_reason(stored_text::TOO_MANY_RUNS, fire.also_missed))
+    } else if state.is_at_hard_quota(slot) {
+        Some(skip_reason(stored_text::NAMESPACE_FULL, fire.also_missed))
+    } else {
+        None
+    };
+    state.check_record_limit()?;
+    let skip = notifications::classify_skip(state, fire);
+    state.edit(slot).touch();
+    let next = advance_schedule(state, slot, fire.next, reason.is_none());
+    set_next_fire(state, slot, next);
+    if let Some(schedule) = state.edit(slot).series() {
+        schedule.last_fire_time = Some(fire.fire_time);
+    }
+    if let Some(step) = &fire.calendar {
+        calendars::set_position(state, slot, &step.position);
+        if !step.moved.is_empty() {
+            state.audit_automatic(slot, AuditAction::MoveFire, &step.moved);
         }
-        // Upholds S44: a pause may have been applied after this command was planned.
-        if schedule.is_paused || self.pause_of("").is_some() {
-            return Err(Refusal::Paused);
-        }
-        // Upholds S15: a fire time fires once, and only while it is the schedule's next one (P6.3).
-        if schedule.revision != fire.revision
-            || schedule.next_run_at != Some(fire.fire_time)
-            || fire.fire_time > self.meta.at
-            || fire.next.is_some_and(|next| next <= fire.fire_time)
-            || fire.skip.is_none() && Some(fire.fire_time) <= self.cluster.skips_through()
+    }
+    let new = NewRun::scheduled(fire.fire_time, reason.as_deref());
+    let new = NewRun { moved_from: fire.moved_from, ..new };
+    let fired = new_run(state, fire.target, &new, fire.open, changes)?;
+    if let Some(skip) = skip {
+        notifications::notify_of_skip(state, skip, changes);
+    }
+    Ok(fired)
+}
+
+/// Moves the next fire time. Upholds S15: it stays after the last fire time that has fired.
+pub(in crate::state) fn reschedule(
+    state: &mut State,
+    reschedule: &Reschedule,
+) -> Result<Applied, Refusal> {
+    let Reschedule { target, revision, from, to, ref position } = *reschedule;
+    if state.meta.level < LEVEL_2 {
+        return Err(Refusal::Malformed);
+    }
+    let (slot, ..) = state.locate(target)?;
+    let Some(schedule) = state.records.series(slot) else { return Err(Refusal::Malformed) };
+    if schedule.revision != revision
+        || schedule.next_run_at != Some(from)
+        || Some(to) <= schedule.last_fire_time
+    {
+        return Err(Refusal::Stale);
+    }
+    state.edit(slot).touch();
+    calendars::set_position(state, slot, position);
+    set_next_fire(state, slot, Some(to));
+    Ok(Applied::Done)
+}
+
+/// Runs a task now, whether it is waiting, recurring or finished (P8.5).
+pub(in crate::state) fn trigger(
+    state: &mut State,
+    target: RecordRef,
+    rerun: &Rerun<'_>,
+    changes: &mut Changes,
+) -> Result<Applied, Refusal> {
+    let (slot, phase, flags) = state.locate(target)?;
+    let Rerun { kind, open, payload, .. } = *rerun;
+    match phase {
+        Phase::Held if state.records.ending(slot).is_some() => Err(Refusal::Running),
+        // The only run is unfinished, so there is nothing to retry.
+        Phase::Waiting { .. } | Phase::Held | Phase::BehindKey | Phase::Ready { .. }
+            if kind != RerunKind::Trigger =>
         {
-            return Err(Refusal::Stale);
+            Err(Refusal::Running)
         }
-        let unfinished = schedule.live.len();
-        let overlaps = self.records.overlaps(schedule, recurrence.overlap);
-        let closure = fire.calendar.as_ref().map(|it| &it.closure).filter(|it| !it.is_empty());
-        let reason = if let Some((why, closure)) = fire.skip.zip(closure) {
-            Some(skip_reason(&format!("{why} by {closure}"), fire.also_missed))
-        } else if let Some(why) = fire.skip {
-            Some(skip_reason(why, fire.also_missed))
-        } else if overlaps {
-            Some(skip_reason(ReasonCode::Overlap.as_str(), fire.also_missed))
-        } else if unfinished >= limits::UNFINISHED_RUNS_MAX {
-            Some(skip_reason(stored_text::TOO_MANY_RUNS, fire.also_missed))
-        } else if self.is_at_hard_quota(slot) {
-            Some(skip_reason(stored_text::NAMESPACE_FULL, fire.also_missed))
-        } else {
-            None
-        };
-        self.check_record_limit()?;
-        let skip = self.classify_skip(fire);
-        self.edit(slot).touch();
-        let next = self.advance_schedule(slot, fire.next, reason.is_none());
-        self.set_next_fire(slot, next);
-        if let Some(schedule) = self.edit(slot).series() {
-            schedule.last_fire_time = Some(fire.fire_time);
-        }
-        if let Some(step) = &fire.calendar {
-            self.set_position(slot, &step.position);
-            if !step.moved.is_empty() {
-                self.audit_automatic(slot, AuditAction::MoveFire, &step.moved);
-            }
-        }
-        let new = NewRun::scheduled(fire.fire_time, reason.as_deref());
-        let new = NewRun { moved_from: fire.moved_from, ..new };
-        let fired = self.new_run(fire.target, &new, fire.open, changes)?;
-        if let Some(skip) = skip {
-            self.notify_of_skip(skip, changes);
-        }
-        Ok(fired)
-    }
-
-    /// Moves the next fire time. Upholds S15: it stays after the last fire time that has fired.
-    pub(in crate::state) fn reschedule(
-        &mut self,
-        reschedule: &Reschedule,
-    ) -> Result<Applied, Refusal> {
-        let Reschedule { target, revision, from, to, ref position } = *reschedule;
-        if self.meta.level < LEVEL_2 {
-            return Err(Refusal::Malformed);
-        }
-        let (slot, ..) = self.locate(target)?;
-        let Some(schedule) = self.records.series(slot) else { return Err(Refusal::Malformed) };
-        if schedule.revision != revision
-            || schedule.next_run_at != Some(from)
-            || Some(to) <= schedule.last_fire_time
+        // The existing run uses the task's payload, which only an edit changes.
+        Phase::Waiting { .. } | Phase::Held | Phase::BehindKey | Phase::Ready { .. }
+            if payload.is_some() =>
         {
-            return Err(Refusal::Stale);
+            Err(Refusal::OwnPayload)
         }
-        self.edit(slot).touch();
-        self.set_position(slot, position);
-        self.set_next_fire(slot, Some(to));
-        Ok(Applied::Done)
-    }
-
-    /// Runs a task now, whether it is waiting, recurring or finished (P8.5).
-    pub(in crate::state) fn trigger(
-        &mut self,
-        target: RecordRef,
-        rerun: &Rerun<'_>,
-        changes: &mut Changes,
-    ) -> Result<Applied, Refusal> {
-        let (slot, phase, flags) = self.locate(target)?;
-        let Rerun { kind, open, payload, .. } = *rerun;
-        match phase {
-            Phase::Held if self.records.ending(slot).is_some() => Err(Refusal::Running),
-            // The only run is unfinished, so there is nothing to retry.
-            Phase::Waiting { .. } | Phase::Held | Phase::BehindKey | Phase::Ready { .. }
-                if kind != RerunKind::Trigger =>
-            {
-                Err(Refusal::Running)
+        Phase::Waiting { .. } | Phase::Held => {
+            state.touch_run(slot);
+            // Triggering a one-off task also resumes it.
+            if flags & flag::EXTRAS != 0 {
+                state.unpause(slot);
             }
-            // The existing run uses the task's payload, which only an edit changes.
-            Phase::Waiting { .. } | Phase::Held | Phase::BehindKey | Phase::Ready { .. }
-                if payload.is_some() =>
-            {
-                Err(Refusal::OwnPayload)
+            keys::exempt_from_debounce(state, slot);
+            state.edit(slot).unlink();
+            let opened = state.admit(slot, open, changes);
+            Ok(Applied::Fired { run: Some(target), opened })
+        }
+        Phase::Ready { .. } | Phase::BehindKey => {
+            keys::exempt_from_debounce(state, slot);
+            Ok(Applied::Fired { run: Some(target), opened: None })
+        }
+        Phase::Running => Err(Refusal::Running),
+        Phase::Done(_) if flags & flag::RUN != 0 => Err(Refusal::Terminal),
+        Phase::Done(_) if flags & flag::DELETED != 0 => Err(Refusal::NotFound),
+        Phase::Done(_) => state.rerun_finished(slot, rerun, changes),
+        Phase::Scheduled if flags & flag::CANCEL != 0 => Err(Refusal::Terminal),
+        Phase::Scheduled => {
+            // A one-off task has at most one unfinished run, also when it is rerun.
+            if let Some(only) = only_run(state, slot) {
+                return trigger(state, only, rerun, changes);
             }
-            Phase::Waiting { .. } | Phase::Held => {
-                self.touch_run(slot);
-                // Triggering a one-off task also resumes it.
-                if flags & flag::EXTRAS != 0 {
-                    self.unpause(slot);
-                }
-                self.exempt_from_debounce(slot);
-                self.edit(slot).unlink();
-                let opened = self.admit(slot, open, changes);
-                Ok(Applied::Fired { run: Some(target), opened })
+            let retry_of = state.retried_run(slot, rerun)?;
+            let unfinished = state.records.series(slot).map_or(0, |it| it.live.len());
+            if unfinished >= limits::UNFINISHED_RUNS_MAX {
+                return Err(Refusal::Full);
             }
-            Phase::Ready { .. } | Phase::BehindKey => {
-                self.exempt_from_debounce(slot);
-                Ok(Applied::Fired { run: Some(target), opened: None })
-            }
-            Phase::Running => Err(Refusal::Running),
-            Phase::Done(_) if flags & flag::RUN != 0 => Err(Refusal::Terminal),
-            Phase::Done(_) if flags & flag::DELETED != 0 => Err(Refusal::NotFound),
-            Phase::Done(_) => self.rerun_finished(slot, rerun, changes),
-            Phase::Scheduled if flags & flag::CANCEL != 0 => Err(Refusal::Terminal),
-            Phase::Scheduled => {
-                // A one-off task has at most one unfinished run, also when it is rerun.
-                if let Some(only) = self.only_run(slot) {
-                    return self.trigger(only, rerun, changes);
-                }
-                let retry_of = self.retried_run(slot, rerun)?;
-                let unfinished = self.records.series(slot).map_or(0, |it| it.live.len());
-                if unfinished >= limits::UNFINISHED_RUNS_MAX {
-                    return Err(Refusal::Full);
-                }
-                self.check_record_limit()?;
-                self.check_own_payload(slot, rerun.own_payload())?;
-                self.edit(slot).touch();
-                let new = NewRun::manual(rerun, retry_of, self.meta.at);
-                self.new_run(target, &new, open, changes)
-            }
+            state.check_record_limit()?;
+            state.check_own_payload(slot, rerun.own_payload())?;
+            state.edit(slot).touch();
+            let new = NewRun::manual(rerun, retry_of, state.meta.at);
+            new_run(state, target, &new, open, changes)
         }
     }
+}
 
-    /// The unfinished run of a one-off task that was rerun.
-    pub(in crate::state) fn only_run(&self, slot: Slot) -> Option<RecordRef> {
-        let schedule = self.records.series(slot).filter(|it| it.recurrence.is_none())?;
-        schedule.live.values().next().map(|&run| self.records.reference(run))
+/// The unfinished run of a one-off task that was rerun.
+pub(in crate::state) fn only_run(state: &State, slot: Slot) -> Option<RecordRef> {
+    let schedule = state.records.series(slot).filter(|it| it.recurrence.is_none())?;
+    schedule.live.values().next().map(|&run| state.records.reference(run))
+}
+
+/// Creates a child run of a touched task.
+pub(in crate::state) fn new_run(
+    state: &mut State,
+    task: RecordRef,
+    new: &NewRun<'_>,
+    open: Option<InstanceId>,
+    changes: &mut Changes,
+) -> Result<Applied, Refusal> {
+    let parent = task.slot;
+    let Some(record) = state.records.require(parent) else { return Err(Refusal::NotFound) };
+    let (profile, priority) = (record.profile, record.priority);
+    let is_closed = state.meta.level >= LEVEL_4
+        && new.skip.and_then(ReasonCode::of_skipped) == Some(ReasonCode::Closed);
+    let Some(schedule) = state.edit(parent).series() else { return Err(Refusal::Malformed) };
+    // Upholds S46: a closed fire time does not end the trouble of a missed one.
+    schedule.missed_before_closure = is_closed.then(|| schedule.missed()).flatten();
+    schedule.runs = schedule.runs.saturating_add(1);
+    let number = RunNumber(schedule.runs);
+    let at = state.meta.at;
+    let NewRun { cause, retry_of, moved_from, .. } = *new;
+    let body = PackedBody::run(
+        task,
+        number,
+        RunOrigin { cause, retry_of, moved_from },
+        new.skip.unwrap_or(""),
+    );
+    let is_manual = matches!(new.cause, RunCause::Trigger | RunCause::Retry);
+    let records = is_manual && state.meta.level >= LEVEL_2;
+    // A table of steps is computed again for each retry.
+    let own = new.payload.filter(|payload| !steps::is_table(payload)).unwrap_or_default();
+    let body = if records { body.with_own_payload(own) } else { body };
+    let body = if new.concurrent { body.concurrent() } else { body };
+    let record = Record::new(body, profile, priority, at);
+    let slot = state.insert_record(Record {
+        scheduled_for: new.scheduled_for,
+        flags: flag::RUN,
+        ..record
+    })?;
+
+    if new.skip.is_some() {
+        state.finish(slot, TaskStatus::Skipped, changes);
+        return Ok(Applied::Fired { run: None, opened: None });
     }
-
-    pub(in crate::state) fn check_record_limit(&self) -> Result<(), Refusal> {
-        let full = self.records.slab().len() as u64 >= self.records_max();
-        if full { Err(Refusal::Full) } else { Ok(()) }
+    if let Some(payload) = new.payload {
+        state.edit(parent).retain_payload(payload.into(), alloc::vec![number.0]);
     }
-
-    /// Creates a child run of a touched task.
-    pub(in crate::state) fn new_run(
-        &mut self,
-        task: RecordRef,
-        new: &NewRun<'_>,
-        open: Option<InstanceId>,
-        changes: &mut Changes,
-    ) -> Result<Applied, Refusal> {
-        let parent = task.slot;
-        let Some(record) = self.records.require(parent) else { return Err(Refusal::NotFound) };
-        let (profile, priority) = (record.profile, record.priority);
-        let is_closed = self.meta.level >= LEVEL_4
-            && new.skip.and_then(ReasonCode::of_skipped) == Some(ReasonCode::Closed);
-        let Some(schedule) = self.edit(parent).series() else { return Err(Refusal::Malformed) };
-        // Upholds S46: a closed fire time does not end the trouble of a missed one.
-        schedule.missed_before_closure = is_closed.then(|| schedule.missed()).flatten();
-        schedule.runs = schedule.runs.saturating_add(1);
-        let number = RunNumber(schedule.runs);
-        let at = self.meta.at;
-        let NewRun { cause, retry_of, moved_from, .. } = *new;
-        let body = PackedBody::run(
-            task,
-            number,
-            RunOrigin { cause, retry_of, moved_from },
-            new.skip.unwrap_or(""),
+    if !state.records.profiles().are_plain() && state.recurrence(task).is_none() {
+        workflows::hold_for_upstreams(
+            state,
+            slot,
+            workflows::resolve_upstreams_for_rerun(state, profile, new.archived_upstreams),
         );
-        let is_manual = matches!(new.cause, RunCause::Trigger | RunCause::Retry);
-        let records = is_manual && self.meta.level >= LEVEL_2;
-        // A table of steps is computed again for each retry.
-        let own = new.payload.filter(|payload| !steps::is_table(payload)).unwrap_or_default();
-        let body = if records { body.with_own_payload(own) } else { body };
-        let body = if new.concurrent { body.concurrent() } else { body };
-        let record = Record::new(body, profile, priority, at);
-        let slot = self.insert_record(Record {
-            scheduled_for: new.scheduled_for,
-            flags: flag::RUN,
-            ..record
-        })?;
-
-        if new.skip.is_some() {
-            self.finish(slot, TaskStatus::Skipped, changes);
-            return Ok(Applied::Fired { run: None, opened: None });
-        }
-        if let Some(payload) = new.payload {
-            self.edit(parent).retain_payload(payload.into(), alloc::vec![number.0]);
-        }
-        if !self.records.profiles().are_plain() && self.recurrence(task).is_none() {
-            self.hold_for_upstreams(
-                slot,
-                self.resolve_upstreams_for_rerun(profile, new.archived_upstreams),
-            );
-        }
-        self.copy_journal(slot, new.journal);
-        let due = match new.cause {
-            RunCause::Schedule => self.jittered_time(task, new.scheduled_for),
-            RunCause::Submit | RunCause::Trigger | RunCause::Retry | RunCause::Backfill => at,
-        };
-        let opened = if due > at {
-            self.edit(slot).make_wait(due, false);
-            None
-        } else {
-            self.admit(slot, open, changes)
-        };
-        if !new.concurrent {
-            // Do this only after the new run exists, or the schedule could finish for lack of runs.
-            self.displace_earlier_runs(parent, slot, changes);
-        }
-        Ok(Applied::Fired { run: Some(self.records.reference(slot)), opened })
     }
+    durable::copy_journal(state, slot, new.journal);
+    let due = match new.cause {
+        RunCause::Schedule => jittered_time(state, task, new.scheduled_for),
+        RunCause::Submit | RunCause::Trigger | RunCause::Retry | RunCause::Backfill => at,
+    };
+    let opened = if due > at {
+        state.edit(slot).make_wait(due, false);
+        None
+    } else {
+        state.admit(slot, open, changes)
+    };
+    if !new.concurrent {
+        // Do this only after the new run exists, or the schedule could finish for lack of runs.
+        displace_earlier_runs(state, parent, slot, changes);
+    }
+    Ok(Applied::Fired { run: Some(state.records.reference(slot)), opened })
 }

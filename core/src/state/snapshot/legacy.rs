@@ -14,6 +14,7 @@ use crate::limits::SNAPSHOT_CHUNK_BYTES;
 use crate::member::{LEVEL_1, release};
 use crate::spec::codec::read_recurrence;
 use crate::state::State;
+use crate::state::apply::legacy::mark_concurrent_runs;
 use crate::state::digest::{Digest, Sign};
 use crate::state::rows::meta::FIRST_SEQUENCE;
 use crate::state::rows::record::flag;
@@ -39,7 +40,7 @@ pub fn convert(snapshot: &[u8]) -> Result<Vec<Bytes>, SnapshotError> {
     let mut state = load(snapshot)?;
     let schedules: Vec<Slot> = state.records.schedules().slots(Slot(0), false).collect();
     for slot in schedules {
-        state.mark_concurrent_runs(slot);
+        mark_concurrent_runs(&mut state, slot);
     }
     state.begin_snapshot();
     let mut pieces = Vec::new();

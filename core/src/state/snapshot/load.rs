@@ -15,6 +15,7 @@ use crate::seeded_bugs::Bug;
 use crate::spec::calendars::StoredCalendar;
 use crate::state::State;
 use crate::state::index::table::id_hash;
+use crate::state::keys;
 use crate::state::outbox::{ChangeRef, HistoryOutbox};
 use crate::state::rows::appended::AppendedRow;
 use crate::state::rows::claims::Claim;
@@ -342,7 +343,7 @@ impl SnapshotLoader {
         } else if !is_run {
             self.ids.add_task(hash, slot);
         }
-        state.index_debounce_candidate(slot);
+        keys::index_debounce_candidate(state, slot);
 
         from.trailing(|from| load_conditions(state, slot, from))?;
         self.change(change, ChangeRef::Record { slot, serial })?;

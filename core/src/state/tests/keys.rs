@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 use super::{StateFixture, WORKER, create, created, profile};
 use crate::id::RecordRef;
 use crate::spec::{AttemptOutcome, Profile};
+use crate::state::keys;
 use crate::state::view::{TaskStatus, WaitCode};
 use crate::state::{Applied, Command, Create, LimitsPatch, Open, Patch, Refusal};
 
@@ -110,7 +111,7 @@ fn raising_the_limit_touches_only_keys_with_open_attempts() {
     let [a, ..] = ["a", "b", "c"].map(|key| rig.submit_keyed((key, "exec"), key, 5));
     rig.start(a, 1);
     let queue = rig.state.classes.queues.find("default").expect("it has tasks");
-    rig.state.touch_keys(queue, false);
+    keys::touch_keys(&mut rig.state, queue, false);
     assert_eq!(rig.state.classes.keys.take_touched().len(), 1);
 }
 

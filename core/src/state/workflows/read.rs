@@ -31,86 +31,80 @@ impl State {
     pub fn steps_len(&self, run: RecordRef) -> usize {
         self.records.step_rows(run.slot).len()
     }
+}
 
-    /// The outcomes of a run's dependencies as JSON, or an empty string if it has none.
-    pub(in crate::state) fn upstreams_of(&self, run: RecordRef, is_step: bool) -> String {
-        let before = match is_step {
-            true => self.step_dependencies(run),
-            false => self.records.conditions(run.slot).map(upstreams_json),
+/// The outcomes of a run's dependencies as JSON, or an empty string if it has none.
+pub(in crate::state) fn upstreams_of(state: &State, run: RecordRef, is_step: bool) -> String {
+    let before = match is_step {
+        true => step_dependencies(state, run),
+        false => state.records.conditions(run.slot).map(upstreams_json),
+    };
+    let items = before.unwrap_or_default();
+    if items.is_empty() { String::new() } else { format!("{{{}}}", items.join(",")) }
+}
+
+/// The outcomes of a step's dependencies. A step without predecessors gets those of its workflow.
+fn step_dependencies(state: &State, step: RecordRef) -> Option<Vec<String>> {
+    let &(slot, index) = state.records.all_conditions().dependents(step.serial)?.first()?;
+    let (conditions, rows) = (state.records.conditions(slot)?, state.records.step_rows(slot));
+    let row = rows.get(index.checked_sub(conditions.upstreams().len())?);
+    let steps = conditions.steps();
+    let item =
+        |index| upstream_json(steps.get(index)?, steps.get(root_cause(index, &rows, steps))?);
+    let before: Vec<String> = row.into_iter().flat_map(StepRow::after).filter_map(item).collect();
+    Some(if before.is_empty() { upstreams_json(conditions) } else { before })
+}
+
+/// The status of a run's steps, as the JSON of a `Graph` and as lines of text.
+pub(in crate::state) fn graph(state: &State, slot: Slot, token: Token) -> (String, String) {
+    let (steps, rows) = (
+        state.records.conditions(slot).map_or(&[][..], RunConditions::steps),
+        state.records.step_rows(slot),
+    );
+    let run = state.records.get(slot).map(|run| run.reference(slot));
+    let task = run.and_then(|run| state.id_of(run)).unwrap_or_default();
+    let (mut items, mut lines) = (Vec::new(), String::new());
+    for (index, step) in steps.iter().enumerate() {
+        let live = step.awaits().and_then(|task| state.run_view(task.slot));
+        let (status, execution) = match (&step.outcome, live) {
+            (Some(end), _) => (end.outcome.into(), end.execution),
+            (None, Some(run)) => (run.status, run.token),
+            (None, None) => (TaskStatus::Waiting, None),
         };
-        let items = before.unwrap_or_default();
-        if items.is_empty() { String::new() } else { format!("{{{}}}", items.join(",")) }
+        let id = step.task.map(|_| steps::id_of(task, token, &step.name));
+        let line =
+            format!("{:9} {} {}", status.name(), id.as_ref().unwrap_or(&step.name), step.reason);
+        lines.extend([line.trim_end(), "\n"]);
+        let after = rows.get(index).into_iter().flat_map(StepRow::after);
+        let after: Vec<String> = after.map(|it| format!("{}", JsonString(rows[it].name))).collect();
+        items.push(format!(
+            r#"{{"name":{},"after":[{}],"status":"{}","task_id":{},"reason":{}{}}}"#,
+            JsonString(&step.name),
+            after.join(","),
+            status.name(),
+            JsonString(&id.unwrap_or_default()),
+            JsonString(&step.reason),
+            execution.map(|it| format!(r#","execution_id":{it}"#)).unwrap_or_default(),
+        ));
     }
+    (format!(r#"{{"steps":[{}]}}"#, items.join(",")), lines)
+}
 
-    /// The outcomes of a step's dependencies. A step without predecessors gets those of its workflow.
-    fn step_dependencies(&self, step: RecordRef) -> Option<Vec<String>> {
-        let &(slot, index) = self.records.all_conditions().dependents(step.serial)?.first()?;
-        let (conditions, rows) = (self.records.conditions(slot)?, self.records.step_rows(slot));
-        let row = rows.get(index.checked_sub(conditions.upstreams().len())?);
-        let steps = conditions.steps();
-        let item =
-            |index| upstream_json(steps.get(index)?, steps.get(root_cause(index, &rows, steps))?);
-        let before: Vec<String> =
-            row.into_iter().flat_map(StepRow::after).filter_map(item).collect();
-        Some(if before.is_empty() { upstreams_json(conditions) } else { before })
-    }
-
-    /// The status of a run's steps, as the JSON of a `Graph` and as lines of text.
-    pub(in crate::state) fn graph(&self, slot: Slot, token: Token) -> (String, String) {
-        let (steps, rows) = (
-            self.records.conditions(slot).map_or(&[][..], RunConditions::steps),
-            self.records.step_rows(slot),
-        );
-        let run = self.records.get(slot).map(|run| run.reference(slot));
-        let task = run.and_then(|run| self.id_of(run)).unwrap_or_default();
-        let (mut items, mut lines) = (Vec::new(), String::new());
-        for (index, step) in steps.iter().enumerate() {
-            let live = step.awaits().and_then(|task| self.run_view(task.slot));
-            let (status, execution) = match (&step.outcome, live) {
-                (Some(end), _) => (end.outcome.into(), end.execution),
-                (None, Some(run)) => (run.status, run.token),
-                (None, None) => (TaskStatus::Waiting, None),
-            };
-            let id = step.task.map(|_| steps::id_of(task, token, &step.name));
-            let line = format!(
-                "{:9} {} {}",
-                status.name(),
-                id.as_ref().unwrap_or(&step.name),
-                step.reason
-            );
-            lines.extend([line.trim_end(), "\n"]);
-            let after = rows.get(index).into_iter().flat_map(StepRow::after);
-            let after: Vec<String> =
-                after.map(|it| format!("{}", JsonString(rows[it].name))).collect();
-            items.push(format!(
-                r#"{{"name":{},"after":[{}],"status":"{}","task_id":{},"reason":{}{}}}"#,
-                JsonString(&step.name),
-                after.join(","),
-                status.name(),
-                JsonString(&id.unwrap_or_default()),
-                JsonString(&step.reason),
-                execution.map(|it| format!(r#","execution_id":{it}"#)).unwrap_or_default(),
-            ));
+pub(in crate::state) fn wait_for_upstream(
+    state: &State,
+    slot: Slot,
+    since: Timestamp,
+) -> Option<WaitView> {
+    let mut left =
+        state.records.conditions(slot)?.upstreams().iter().filter(|it| it.outcome.is_none());
+    let message = match (left.next(), left.count()) {
+        (None, _) => "the upstream tasks have just finished".into(),
+        (Some(one), 0) => format!("waiting for upstream task {} to finish", one.name),
+        (Some(one), more) => {
+            format!("waiting for upstream task {} and {more} more to finish", one.name)
         }
-        (format!(r#"{{"steps":[{}]}}"#, items.join(",")), lines)
-    }
-
-    pub(in crate::state) fn wait_for_upstream(
-        &self,
-        slot: Slot,
-        since: Timestamp,
-    ) -> Option<WaitView> {
-        let mut left =
-            self.records.conditions(slot)?.upstreams().iter().filter(|it| it.outcome.is_none());
-        let message = match (left.next(), left.count()) {
-            (None, _) => "the upstream tasks have just finished".into(),
-            (Some(one), 0) => format!("waiting for upstream task {} to finish", one.name),
-            (Some(one), more) => {
-                format!("waiting for upstream task {} and {more} more to finish", one.name)
-            }
-        };
-        Some(WaitView { code: WaitCode::Dependency, message, since, until: None, position: None })
-    }
+    };
+    Some(WaitView { code: WaitCode::Dependency, message, since, until: None, position: None })
 }
 
 impl Records {

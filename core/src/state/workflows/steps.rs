@@ -12,6 +12,8 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
+use super::read::graph;
+use super::upstreams::resolve_dependency;
 use crate::id::{InstanceId, RecordRef, Slot, Token};
 use crate::invariant::Assume;
 use crate::limits;
@@ -34,192 +36,181 @@ enum StepAction {
     Finish(UpstreamResult, &'static str),
 }
 
-impl State {
-    pub(in crate::state) fn begin_workflow(
-        &mut self,
-        target: RecordRef,
-        workers: &[&str],
-        changes: &mut Changes,
-    ) -> Result<Applied, Refusal> {
-        let slot = self.check_start(target)?;
-        let profile = self.profile_of(target).filter(|it| it.has_steps()).ok_or(Refusal::Stale)?;
-        if profile.conditions().needs.broadcast == workers.is_empty() {
-            return Err(Refusal::Stale);
-        }
-        let profiles: Vec<Profile> =
-            workers.iter().map(|worker| broadcast_profile(profile, worker)).collect();
-        let payload = Bytes::copy_from_slice(self.records.payload_of(slot));
-        // Input that the API would have refused gives no steps, so the run fails.
-        let parts = match workers {
-            [] => steps::rows(&payload)
-                .unwrap_or_default()
-                .iter()
-                .map(|row| Dependency::named(row.name))
-                .collect(),
-            _ if payload.len() > limits::BROADCAST_PAYLOAD_BYTES_MAX => Vec::new(),
-            _ => broadcast_steps(workers),
-        };
-        let token = self.start_queued(slot, InstanceId::SCHEDULER, changes);
-        self.alarm_now(slot);
-        let first = self
-            .records
-            .conditions(slot)
-            .map_or(0, |run_conditions| run_conditions.dependencies().len());
-        for (index, part) in (first..).zip(parts) {
-            self.edit(slot).set_dependency(index, part);
-        }
-        let priority = self.records.require(slot).map_or(0, |run| run.priority);
-        for (index, profile) in (first..).zip(profiles) {
-            let work =
-                StepTask { priority, profile, payload: payload.clone(), reused_result: None };
-            self.begin_step((slot, index), token, &work, changes);
-        }
-        Ok(Applied::Opened { token, target })
+pub(in crate::state) fn begin(
+    state: &mut State,
+    target: RecordRef,
+    workers: &[&str],
+    changes: &mut Changes,
+) -> Result<Applied, Refusal> {
+    let slot = state.check_start(target)?;
+    let profile = state.profile_of(target).filter(|it| it.has_steps()).ok_or(Refusal::Stale)?;
+    if profile.conditions().needs.broadcast == workers.is_empty() {
+        return Err(Refusal::Stale);
     }
+    let profiles: Vec<Profile> =
+        workers.iter().map(|worker| broadcast_profile(profile, worker)).collect();
+    let payload = Bytes::copy_from_slice(state.records.payload_of(slot));
+    // Input that the API would have refused gives no steps, so the run fails.
+    let parts = match workers {
+        [] => steps::rows(&payload)
+            .unwrap_or_default()
+            .iter()
+            .map(|row| Dependency::named(row.name))
+            .collect(),
+        _ if payload.len() > limits::BROADCAST_PAYLOAD_BYTES_MAX => Vec::new(),
+        _ => broadcast_steps(workers),
+    };
+    let token = state.start_queued(slot, InstanceId::SCHEDULER, changes);
+    state.alarm_now(slot);
+    let first = state
+        .records
+        .conditions(slot)
+        .map_or(0, |run_conditions| run_conditions.dependencies().len());
+    for (index, part) in (first..).zip(parts) {
+        state.edit(slot).set_dependency(index, part);
+    }
+    let priority = state.records.require(slot).map_or(0, |run| run.priority);
+    for (index, profile) in (first..).zip(profiles) {
+        let work = StepTask { priority, profile, payload: payload.clone(), reused_result: None };
+        begin_step(state, (slot, index), token, &work, changes);
+    }
+    Ok(Applied::Opened { token, target })
+}
 
-    /// Starts, skips or stops the steps of a run if its open attempt is a workflow, and closes the
-    /// attempt after the last step. Upholds S36.
-    pub(in crate::state) fn advance_workflow(
-        &mut self,
-        slot: Slot,
-        token: u64,
-        changes: &mut Changes,
-    ) {
-        let own = self.attempts.open(token).filter(|open| open.instance == InstanceId::SCHEDULER);
-        let (Some(stop), Some(run_conditions)) =
-            (own.map(|open| open.stop), self.records.conditions(slot))
-        else {
-            return;
-        };
-        let first = run_conditions.upstreams().len();
-        for (step, action) in
-            step_actions(&self.records.step_rows(slot), run_conditions.steps(), stop.is_some())
-        {
-            match action {
-                StepAction::Start(work) => {
-                    self.begin_step((slot, first + step), Token(token), &work, changes)
-                }
-                StepAction::Finish(end, reason) => {
-                    self.resolve_dependency((slot, first + step), &end, reason)
-                }
+/// Starts, skips or stops the steps of a run if its open attempt is a workflow, and closes the
+/// attempt after the last step. Upholds S36.
+pub(in crate::state) fn advance(state: &mut State, slot: Slot, token: u64, changes: &mut Changes) {
+    let own = state.attempts.open(token).filter(|open| open.instance == InstanceId::SCHEDULER);
+    let (Some(stop), Some(run_conditions)) =
+        (own.map(|open| open.stop), state.records.conditions(slot))
+    else {
+        return;
+    };
+    let first = run_conditions.upstreams().len();
+    for (step, action) in
+        step_actions(&state.records.step_rows(slot), run_conditions.steps(), stop.is_some())
+    {
+        match action {
+            StepAction::Start(work) => {
+                begin_step(state, (slot, first + step), Token(token), &work, changes)
             }
-        }
-        if let Some(why) = stop {
-            self.stop_steps(slot, why, changes);
-        }
-        if self.steps_of(slot).iter().all(|step| step.outcome.is_some()) {
-            self.close_workflow(slot, Token(token), stop, changes);
-        }
-    }
-
-    /// Whether a worker has started any step of this run.
-    pub(in crate::state) fn has_started_step(&self, slot: Slot) -> bool {
-        self.steps_of(slot).iter().any(|step| match (step.task, &step.outcome) {
-            (None, _) => false,
-            (Some(_), Some(end)) => end.execution.is_some(),
-            (Some(task), None) => self.record(task).is_some_and(|task| task.attempts > 0),
-        })
-    }
-
-    fn steps_of(&self, slot: Slot) -> &[Dependency] {
-        self.records.conditions(slot).map_or(&[], RunConditions::steps)
-    }
-
-    fn begin_step(
-        &mut self,
-        (slot, index): (Slot, usize),
-        token: Token,
-        work: &StepTask,
-        changes: &mut Changes,
-    ) {
-        let Some(part) =
-            self.records.conditions(slot).and_then(|it| it.dependencies().get(index)).cloned()
-        else {
-            return;
-        };
-        let task =
-            self.id_of(self.records.reference(slot)).assume("a run has a task").unwrap_or_default();
-        // Unlike the id, the name is the same in every run.
-        let (id, name) = (steps::id_of(task, token, &part.name), format!("{task}~{}", part.name));
-        let made = match self.is_at_hard_quota(slot) {
-            true => Err(stored_text::NAMESPACE_FULL),
-            false => {
-                self.spawn_task((&id, &name), work, changes).or(Err(stored_text::CLUSTER_FULL))
-            }
-        };
-        match made {
-            Ok(made) => {
-                self.edit(slot).set_dependency(index, Dependency { task: Some(made), ..part })
-            }
-            Err(why) => {
-                self.resolve_dependency(
-                    (slot, index),
-                    &UpstreamResult::bare(UpstreamOutcome::Failed),
-                    why,
-                );
-                self.alarm_now(slot);
+            StepAction::Finish(end, reason) => {
+                resolve_dependency(state, (slot, first + step), &end, reason)
             }
         }
     }
+    if let Some(why) = stop {
+        stop_steps(state, slot, why, changes);
+    }
+    if steps_of(state, slot).iter().all(|step| step.outcome.is_some()) {
+        close_workflow(state, slot, Token(token), stop, changes);
+    }
+}
 
-    fn stop_steps(&mut self, slot: Slot, why: StopReason, changes: &mut Changes) {
-        let why = if why == StopReason::Terminated { why } else { StopReason::Cancelled };
-        let needs_stop = |step: &RecordRef| {
-            let open = self.record(*step).and_then(|step| self.attempts.open(step.last_token));
-            open.is_none_or(|open| open.stop != Some(why))
-        };
-        let steps: Vec<_> =
-            self.steps_of(slot).iter().filter_map(Dependency::awaits).filter(needs_stop).collect();
-        for step in steps {
-            self.stop(step.slot, step, why, changes);
+/// Whether a worker has started any step of this run.
+pub(in crate::state) fn has_started_step(state: &State, slot: Slot) -> bool {
+    steps_of(state, slot).iter().any(|step| match (step.task, &step.outcome) {
+        (None, _) => false,
+        (Some(_), Some(end)) => end.execution.is_some(),
+        (Some(task), None) => state.record(task).is_some_and(|task| task.attempts > 0),
+    })
+}
+
+fn steps_of(state: &State, slot: Slot) -> &[Dependency] {
+    state.records.conditions(slot).map_or(&[], RunConditions::steps)
+}
+
+fn begin_step(
+    state: &mut State,
+    (slot, index): (Slot, usize),
+    token: Token,
+    work: &StepTask,
+    changes: &mut Changes,
+) {
+    let Some(part) =
+        state.records.conditions(slot).and_then(|it| it.dependencies().get(index)).cloned()
+    else {
+        return;
+    };
+    let task =
+        state.id_of(state.records.reference(slot)).assume("a run has a task").unwrap_or_default();
+    // Unlike the id, the name is the same in every run.
+    let (id, name) = (steps::id_of(task, token, &part.name), format!("{task}~{}", part.name));
+    let made = match state.is_at_hard_quota(slot) {
+        true => Err(stored_text::NAMESPACE_FULL),
+        false => state.spawn_task((&id, &name), work, changes).or(Err(stored_text::CLUSTER_FULL)),
+    };
+    match made {
+        Ok(made) => state.edit(slot).set_dependency(index, Dependency { task: Some(made), ..part }),
+        Err(why) => {
+            resolve_dependency(
+                state,
+                (slot, index),
+                &UpstreamResult::bare(UpstreamOutcome::Failed),
+                why,
+            );
+            state.alarm_now(slot);
         }
     }
+}
 
-    /// Closes a workflow's attempt, with the outcome of each step as its result.
-    fn close_workflow(
-        &mut self,
-        slot: Slot,
-        token: Token,
-        stop: Option<StopReason>,
-        changes: &mut Changes,
-    ) {
-        let steps = self.steps_of(slot);
-        let bad = steps.iter().find(|step| !step.fate().is_some_and(UpstreamOutcome::is_success));
-        let (outcome, error) = match (bad, stop) {
-            (None, _) if steps.is_empty() => (AttemptOutcome::Failed, stored_text::NO_STEPS.into()),
-            // As with any attempt, the real outcome counts if it came before the stop.
-            (None, _) => (AttemptOutcome::Succeeded, String::new()),
-            (Some(_), Some(StopReason::TimedOut)) => (AttemptOutcome::TimedOut, String::new()),
-            (Some(_), Some(StopReason::Cancelled | StopReason::Terminated)) => {
-                (AttemptOutcome::Cancelled, String::new())
-            }
-            (Some(step), None) => {
-                let why = if step.reason.is_empty() { "cancelled" } else { &step.reason };
-                (AttemptOutcome::Failed, format!("step {}: {why}", step.name))
-            }
-        };
-        let error_class = bad.and_then(|step| step.outcome.as_ref()?.error_class.clone());
-        let (output, tail) = self.graph(slot, token);
-        let close = Close {
-            slot,
-            token,
-            outcome,
-            started_at: self.attempts.open(token.0).map(|open| open.opened_at),
-            finished_at: Some(self.meta.at),
-            exit_code: None,
-            retryable: false,
-            output: output.as_bytes(),
-            error: &error,
-            tail: tail.as_bytes(),
-            again_after_ms: None,
-            retry_exactly: false,
-            error_class: error_class.as_deref().unwrap_or_default(),
-            progress: None,
-            suspension: None,
-        };
-        // The attempt is open, so this cannot be refused.
-        let _ = self.close_open(slot, &close, changes);
+fn stop_steps(state: &mut State, slot: Slot, why: StopReason, changes: &mut Changes) {
+    let why = if why == StopReason::Terminated { why } else { StopReason::Cancelled };
+    let needs_stop = |step: &RecordRef| {
+        let open = state.record(*step).and_then(|step| state.attempts.open(step.last_token));
+        open.is_none_or(|open| open.stop != Some(why))
+    };
+    let steps: Vec<_> =
+        steps_of(state, slot).iter().filter_map(Dependency::awaits).filter(needs_stop).collect();
+    for step in steps {
+        state.stop(step.slot, step, why, changes);
     }
+}
+
+/// Closes a workflow's attempt, with the outcome of each step as its result.
+fn close_workflow(
+    state: &mut State,
+    slot: Slot,
+    token: Token,
+    stop: Option<StopReason>,
+    changes: &mut Changes,
+) {
+    let steps = steps_of(state, slot);
+    let bad = steps.iter().find(|step| !step.fate().is_some_and(UpstreamOutcome::is_success));
+    let (outcome, error) = match (bad, stop) {
+        (None, _) if steps.is_empty() => (AttemptOutcome::Failed, stored_text::NO_STEPS.into()),
+        // As with any attempt, the real outcome counts if it came before the stop.
+        (None, _) => (AttemptOutcome::Succeeded, String::new()),
+        (Some(_), Some(StopReason::TimedOut)) => (AttemptOutcome::TimedOut, String::new()),
+        (Some(_), Some(StopReason::Cancelled | StopReason::Terminated)) => {
+            (AttemptOutcome::Cancelled, String::new())
+        }
+        (Some(step), None) => {
+            let why = if step.reason.is_empty() { "cancelled" } else { &step.reason };
+            (AttemptOutcome::Failed, format!("step {}: {why}", step.name))
+        }
+    };
+    let error_class = bad.and_then(|step| step.outcome.as_ref()?.error_class.clone());
+    let (output, tail) = graph(state, slot, token);
+    let close = Close {
+        slot,
+        token,
+        outcome,
+        started_at: state.attempts.open(token.0).map(|open| open.opened_at),
+        finished_at: Some(state.meta.at),
+        exit_code: None,
+        retryable: false,
+        output: output.as_bytes(),
+        error: &error,
+        tail: tail.as_bytes(),
+        again_after_ms: None,
+        retry_exactly: false,
+        error_class: error_class.as_deref().unwrap_or_default(),
+        progress: None,
+        suspension: None,
+    };
+    // The attempt is open, so this cannot be refused.
+    let _ = state.close_open(slot, &close, changes);
 }
 
 /// Decides in one pass which pending steps start or are skipped, because all their predecessors

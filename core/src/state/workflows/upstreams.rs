@@ -19,168 +19,172 @@ use crate::state::{Refusal, State};
 /// The longest excerpt of a step's error that its workflow run keeps.
 const REASON_BYTES_MAX: usize = 100;
 
-impl State {
-    /// Resolves the upstream tasks of a new task. Only history has the result of an archived task,
-    /// so the submit is refused until the command carries that result in `archived`.
-    pub(in crate::state) fn resolve_upstreams(
-        &self,
-        profile: u32,
-        archived: &ArchivedUpstreams,
-    ) -> Result<Vec<Dependency>, Refusal> {
-        self.upstream_ids(profile).map(|id| self.resolve_upstream(id, archived)).collect()
-    }
+/// Resolves the upstream tasks of a new task. Only history has the result of an archived task,
+/// so the submit is refused until the command carries that result in `archived`.
+pub(in crate::state) fn resolve_upstreams(
+    state: &State,
+    profile: u32,
+    archived: &ArchivedUpstreams,
+) -> Result<Vec<Dependency>, Refusal> {
+    upstream_ids(state, profile).map(|id| resolve_upstream(state, id, archived)).collect()
+}
 
-    /// Resolves the upstream tasks of a rerun, omitting those that cannot be resolved.
-    pub(in crate::state) fn resolve_upstreams_for_rerun(
-        &self,
-        profile: u32,
-        archived: &[u8],
-    ) -> Vec<Dependency> {
-        let archived = read_archived_upstreams(&mut Cursor::new(archived)).unwrap_or_default();
-        self.upstream_ids(profile)
-            .filter_map(|id| self.resolve_upstream(id, &archived).ok())
-            .collect()
-    }
+/// Resolves the upstream tasks of a rerun, omitting those that cannot be resolved.
+pub(in crate::state) fn resolve_upstreams_for_rerun(
+    state: &State,
+    profile: u32,
+    archived: &[u8],
+) -> Vec<Dependency> {
+    let archived = read_archived_upstreams(&mut Cursor::new(archived)).unwrap_or_default();
+    upstream_ids(state, profile)
+        .filter_map(|id| resolve_upstream(state, id, &archived).ok())
+        .collect()
+}
 
-    pub(in crate::state) fn upstream_ids(&self, profile: u32) -> impl Iterator<Item = &str> {
-        let held = self.records.profile(profile).into_iter();
-        held.flat_map(|held| &held.profile.conditions().after).map(|id| &**id)
-    }
+pub(in crate::state) fn upstream_ids(state: &State, profile: u32) -> impl Iterator<Item = &str> {
+    let held = state.records.profile(profile).into_iter();
+    held.flat_map(|held| &held.profile.conditions().after).map(|id| &**id)
+}
 
-    pub(in crate::state) fn resolve_upstream(
-        &self,
-        id: &str,
-        archived: &ArchivedUpstreams,
-    ) -> Result<Dependency, Refusal> {
-        let Some(task) = self.find(id) else {
-            let reported = archived.iter().find(|(own, _)| **own == *id && !self.is_deleted(id));
-            let (_, outcome) = reported.ok_or(Refusal::UpstreamUnknown)?;
-            return Ok(Dependency { outcome: Some(outcome.clone()), ..Dependency::named(id) });
-        };
-        if self.dependents_len(task) >= limits::DEPENDENTS_MAX {
-            return Err(Refusal::TooManyDependents);
-        }
-        let outcome = self.outcome_for_dependents(task.slot);
-        Ok(Dependency { task: Some(task), outcome, ..Dependency::named(id) })
+pub(in crate::state) fn resolve_upstream(
+    state: &State,
+    id: &str,
+    archived: &ArchivedUpstreams,
+) -> Result<Dependency, Refusal> {
+    let Some(task) = state.find(id) else {
+        let reported = archived.iter().find(|(own, _)| **own == *id && !state.is_deleted(id));
+        let (_, outcome) = reported.ok_or(Refusal::UpstreamUnknown)?;
+        return Ok(Dependency { outcome: Some(outcome.clone()), ..Dependency::named(id) });
+    };
+    if state.dependents_len(task) >= limits::DEPENDENTS_MAX {
+        return Err(Refusal::TooManyDependents);
     }
+    let outcome = outcome_for_dependents(state, task.slot);
+    Ok(Dependency { task: Some(task), outcome, ..Dependency::named(id) })
+}
 
-    pub(in crate::state) fn hold_for_upstreams(&mut self, slot: Slot, upstreams: Vec<Dependency>) {
-        if upstreams.is_empty() {
-            return;
-        }
-        self.edit(slot)
-            .conditions_head(|head| (head.upstreams, head.waits) = (upstreams.len() as u16, true));
-        for (index, dependency) in upstreams.into_iter().enumerate() {
-            let outcome =
-                dependency.outcome.map(|outcome| outcome.within(&mut self.result_capacity(slot)));
-            self.edit(slot).set_dependency(index, Dependency { outcome, ..dependency });
-        }
-        self.alarm_now(slot);
+pub(in crate::state) fn hold_for_upstreams(
+    state: &mut State,
+    slot: Slot,
+    upstreams: Vec<Dependency>,
+) {
+    if upstreams.is_empty() {
+        return;
     }
-
-    /// Once all upstream tasks have finished, releases the run or finishes it according to its
-    /// failure policy. A manual run is always released.
-    pub(in crate::state) fn check_upstreams(&mut self, slot: Slot, changes: &mut Changes) {
-        let Some(conditions) =
-            self.records.conditions(slot).filter(|conditions| conditions.head.waits)
-        else {
-            return;
-        };
-        let Some(fates) =
-            conditions.upstreams().iter().map(Dependency::fate).collect::<Option<Vec<_>>>()
-        else {
-            return;
-        };
-        let Some(run) = self.records.require(slot) else { return };
-        let own = self.records.profile(run.profile).filter(|_| !run.has(flag::RUN));
-        let held = run.phase == Phase::Held;
-        if let Some(fate) = own.and_then(|own| {
-            own.profile.conditions().on_failure.outcome_without_running(fates.into_iter())
-        }) {
-            return self.finish_with_reason(slot, fate.into(), FinishReason::of(fate), changes);
-        }
-        self.edit(slot).conditions_head(|head| head.waits = false);
-        if held {
-            self.touch_run(slot);
-            self.admit(slot, None, changes);
-        }
+    state
+        .edit(slot)
+        .conditions_head(|head| (head.upstreams, head.waits) = (upstreams.len() as u16, true));
+    for (index, dependency) in upstreams.into_iter().enumerate() {
+        let outcome =
+            dependency.outcome.map(|outcome| outcome.within(&mut result_capacity(state, slot)));
+        state.edit(slot).set_dependency(index, Dependency { outcome, ..dependency });
     }
+    state.alarm_now(slot);
+}
 
-    /// Passes the outcome of a touched, finished record to its dependents and drops its conditions.
-    pub(in crate::state) fn notify_dependents(
-        &mut self,
-        slot: Slot,
-        status: TaskStatus,
-        changes: &mut Changes,
-    ) {
-        let parent = self.records.parent_of(slot);
-        let task = parent.unwrap_or_else(|| self.records.reference(slot));
-        // A skipped fire time does not resolve a dependency on the schedule.
-        let counts = parent.is_none() || status != TaskStatus::Skipped;
-        if let Some(runs) =
-            self.records.all_conditions().dependents(task.serial).filter(|_| counts).cloned()
-            && let Some(end) = self.outcome_for_dependents(slot)
-        {
-            let reason = self.run_view(slot).map(|run| run.reason).unwrap_or_default();
-            let reason = reason.split(char::is_control).next().unwrap_or_default();
-            let reason = &reason[..reason.floor_char_boundary(REASON_BYTES_MAX)];
-            changes.resolved_dependencies += runs.len();
-            for (run, index) in runs {
-                self.resolve_dependency((run, index), &end, reason);
-                self.alarm_now(run);
-            }
-        }
-        let head = self.records.conditions(slot).map(|conditions| &conditions.head);
-        let why = head.map_or((None, None), |it| (it.finish_reason, it.failed_undos.clone()));
-        self.edit(slot).drop_conditions();
-        if why != (None, None) {
-            self.edit(slot).conditions_head(|head| (head.finish_reason, head.failed_undos) = why);
+/// Once all upstream tasks have finished, releases the run or finishes it according to its
+/// failure policy. A manual run is always released.
+pub(in crate::state) fn check_upstreams(state: &mut State, slot: Slot, changes: &mut Changes) {
+    let Some(conditions) =
+        state.records.conditions(slot).filter(|conditions| conditions.head.waits)
+    else {
+        return;
+    };
+    let Some(fates) =
+        conditions.upstreams().iter().map(Dependency::fate).collect::<Option<Vec<_>>>()
+    else {
+        return;
+    };
+    let Some(run) = state.records.require(slot) else { return };
+    let own = state.records.profile(run.profile).filter(|_| !run.has(flag::RUN));
+    let held = run.phase == Phase::Held;
+    if let Some(fate) = own.and_then(|own| {
+        own.profile.conditions().on_failure.outcome_without_running(fates.into_iter())
+    }) {
+        return state.finish_with_reason(slot, fate.into(), FinishReason::of(fate), changes);
+    }
+    state.edit(slot).conditions_head(|head| head.waits = false);
+    if held {
+        state.touch_run(slot);
+        state.admit(slot, None, changes);
+    }
+}
+
+/// Passes the outcome of a touched, finished record to its dependents and drops its conditions.
+pub(in crate::state) fn run_finished(
+    state: &mut State,
+    slot: Slot,
+    status: TaskStatus,
+    changes: &mut Changes,
+) {
+    let parent = state.records.parent_of(slot);
+    let task = parent.unwrap_or_else(|| state.records.reference(slot));
+    // A skipped fire time does not resolve a dependency on the schedule.
+    let counts = parent.is_none() || status != TaskStatus::Skipped;
+    if let Some(runs) =
+        state.records.all_conditions().dependents(task.serial).filter(|_| counts).cloned()
+        && let Some(end) = outcome_for_dependents(state, slot)
+    {
+        let reason = state.run_view(slot).map(|run| run.reason).unwrap_or_default();
+        let reason = reason.split(char::is_control).next().unwrap_or_default();
+        let reason = &reason[..reason.floor_char_boundary(REASON_BYTES_MAX)];
+        changes.resolved_dependencies += runs.len();
+        for (run, index) in runs {
+            resolve_dependency(state, (run, index), &end, reason);
+            state.alarm_now(run);
         }
     }
-
-    /// Resolves one dependency. Upholds S38: the dependent keeps a copy of the result, so the
-    /// upstream task may leave memory.
-    pub(super) fn resolve_dependency(
-        &mut self,
-        (slot, index): (Slot, usize),
-        outcome: &UpstreamResult,
-        reason: &str,
-    ) {
-        let dependency = self.records.conditions(slot).and_then(|it| it.dependencies().get(index));
-        let Some(dependency) = dependency.assume("a resolved dependency exists") else { return };
-        let outcome = Some(outcome.within(&mut self.result_capacity(slot)));
-        let resolved = Dependency { outcome, reason: reason.into(), ..dependency.clone() };
-        self.edit(slot).set_dependency(index, resolved);
+    let head = state.records.conditions(slot).map(|conditions| &conditions.head);
+    let why = head.map_or((None, None), |it| (it.finish_reason, it.failed_undos.clone()));
+    state.edit(slot).drop_conditions();
+    if why != (None, None) {
+        state.edit(slot).conditions_head(|head| (head.finish_reason, head.failed_undos) = why);
     }
+}
 
-    /// How many more bytes of upstream results a run may hold. Each namespace has its own limit, so
-    /// that it cannot use up the cluster's.
-    fn result_capacity(&self, slot: Slot) -> usize {
-        let handed = self.usage_of(slot).result_bytes as usize;
-        self.records
-            .all_conditions()
-            .result_capacity(slot)
-            .min(limits::UPSTREAM_BYTES_PER_NAMESPACE_MAX.saturating_sub(handed))
-    }
+/// Resolves one dependency. Upholds S38: the dependent keeps a copy of the result, so the
+/// upstream task may leave memory.
+pub(super) fn resolve_dependency(
+    state: &mut State,
+    (slot, index): (Slot, usize),
+    outcome: &UpstreamResult,
+    reason: &str,
+) {
+    let dependency = state.records.conditions(slot).and_then(|it| it.dependencies().get(index));
+    let Some(dependency) = dependency.assume("a resolved dependency exists") else { return };
+    let outcome = Some(outcome.within(&mut result_capacity(state, slot)));
+    let resolved = Dependency { outcome, reason: reason.into(), ..dependency.clone() };
+    state.edit(slot).set_dependency(index, resolved);
+}
 
-    fn outcome_for_dependents(&self, slot: Slot) -> Option<UpstreamResult> {
-        let record = self.records.require(slot)?;
-        let Phase::Done(status) = record.phase else { return None };
-        let reason =
-            self.records.conditions(slot).and_then(|conditions| conditions.head.finish_reason);
-        let fate: UpstreamOutcome = status.fate(reason.map_or("", FinishReason::code))?;
-        let token = match self.records.series(slot) {
-            Some(schedule) => schedule.last_run.as_ref().and_then(|run| run.token),
-            None => Some(Token(record.last_token)).filter(|token| token.0 > 0),
-        };
-        let ending = token.and_then(|token| self.attempts.get(token.0)?.result.as_deref());
-        let mut result = UpstreamResult::new(fate, token, ending.map(|ending| ending.output()));
-        if fate == UpstreamOutcome::Failed && self.meta.level >= LEVEL_3 {
-            let error = reason.map(FinishReason::code).or(ending.map(|ending| ending.error()));
-            result.output = error.filter(|error| !error.is_empty()).map(Into::into);
-            let class = ending.filter(|_| reason.is_none()).map(|it| it.details().error_class);
-            result.error_class = class.filter(|class| !class.is_empty()).map(Into::into);
-        }
-        Some(result)
+/// How many more bytes of upstream results a run may hold. Each namespace has its own limit, so
+/// that it cannot use up the cluster's.
+fn result_capacity(state: &State, slot: Slot) -> usize {
+    let handed = state.usage_of(slot).result_bytes as usize;
+    state
+        .records
+        .all_conditions()
+        .result_capacity(slot)
+        .min(limits::UPSTREAM_BYTES_PER_NAMESPACE_MAX.saturating_sub(handed))
+}
+
+fn outcome_for_dependents(state: &State, slot: Slot) -> Option<UpstreamResult> {
+    let record = state.records.require(slot)?;
+    let Phase::Done(status) = record.phase else { return None };
+    let reason =
+        state.records.conditions(slot).and_then(|conditions| conditions.head.finish_reason);
+    let fate: UpstreamOutcome = status.fate(reason.map_or("", FinishReason::code))?;
+    let token = match state.records.series(slot) {
+        Some(schedule) => schedule.last_run.as_ref().and_then(|run| run.token),
+        None => Some(Token(record.last_token)).filter(|token| token.0 > 0),
+    };
+    let ending = token.and_then(|token| state.attempts.get(token.0)?.result.as_deref());
+    let mut result = UpstreamResult::new(fate, token, ending.map(|ending| ending.output()));
+    if fate == UpstreamOutcome::Failed && state.meta.level >= LEVEL_3 {
+        let error = reason.map(FinishReason::code).or(ending.map(|ending| ending.error()));
+        result.output = error.filter(|error| !error.is_empty()).map(Into::into);
+        let class = ending.filter(|_| reason.is_none()).map(|it| it.details().error_class);
+        result.error_class = class.filter(|class| !class.is_empty()).map(Into::into);
     }
+    Some(result)
 }
