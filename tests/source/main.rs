@@ -5,5 +5,6 @@ mod builds;
 mod dependencies;
 mod docs;
 mod interface;
+mod roles;
 mod rules;
 mod tidy;

@@ -13,8 +13,7 @@ use super::causes::{CauseView, Causes, Failure};
 use super::{AffectedTask, error_group};
 use crate::id::{RecordRef, Serial};
 use crate::spec::ReasonCode;
-use crate::spec::durable::child;
-use crate::spec::workflows::steps;
+use crate::spec::role::Role;
 use crate::state::view::TaskStatus;
 use crate::state::{Applied, Changes, OneOffRun, State};
 use crate::time::Timestamp;
@@ -135,7 +134,9 @@ impl RecentFailures {
         for finished in &changes.finished {
             self.retrying.remove(&finished.target.serial);
             let Some(run) = state.one_off_run(finished.record) else { continue };
-            let is_undo = || state.id_of(finished.record).is_some_and(child::is_compensation_id);
+            let is_undo = || {
+                state.id_of(finished.record).is_some_and(|id| Role::of(id) == Role::Compensation)
+            };
             if finished.status == TaskStatus::Succeeded {
                 let repairs = finished.run.0 > 1 && is_undo();
                 self.update(&run, TYPES_MAX / 2, |results| results.succeed(state.at(), repairs));
@@ -255,7 +256,7 @@ const fn is_retrying(run: &OneOffRun<'_>) -> bool {
 impl FailureSample {
     /// Returns `None` for a step, because the task that it belongs to reports the failure.
     fn new(state: &State, run: RecordRef, error: Option<&str>) -> Option<Self> {
-        let task = state.id_of(run).filter(|id| steps::parse_id(id).is_none())?;
+        let task = state.id_of(run).filter(|id| Role::of(id).step().is_none())?;
         let mut lines = error.unwrap_or_default().lines().map(str::trim);
         let line = lines.find(|line| !line.is_empty()).unwrap_or_default();
         let error = line[..line.floor_char_boundary(ERROR_BYTES_MAX)].into();

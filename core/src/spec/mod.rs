@@ -25,6 +25,7 @@ pub mod qualify;
 pub mod quotas;
 pub mod rate;
 mod reason;
+pub mod role;
 pub mod schedule;
 pub mod secret;
 pub mod settings;

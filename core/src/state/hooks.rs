@@ -8,6 +8,7 @@ use alloc::vec::Vec;
 
 use crate::id::Slot;
 use crate::spec::error_class;
+use crate::spec::role::Role;
 use crate::spec::task::defaults;
 use crate::spec::text::{JsonString, as_plain_text};
 use crate::spec::workflows::steps::{self, StepTask};
@@ -24,8 +25,8 @@ pub(super) fn run_finished(state: &mut State, slot: Slot, changes: &mut Changes)
     let source = state.records.reference(slot);
     let has_hooks = |it: &&Profile| it.conditions().hooks.kinds().next().is_some();
     let Some(own) = state.profile_of(source).filter(has_hooks) else { return };
-    // A task with child runs has no view. Only tasks that the cluster created have a `~`.
-    let task = state.id_of(source).filter(|id| !id.contains('~'));
+    // A task with child runs has no view. A task that the cluster created has no hooks.
+    let task = state.id_of(source).filter(|id| Role::of(id) == Role::Submitted);
     let Some((run, task)) = state.run_view(slot).zip(task) else { return };
     // P12.10: a schedule's skips would otherwise let hooks grow beyond its namespace's limit.
     let is_fire_skipped = run.status == TaskStatus::Skipped && run.cause == RunCause::Schedule;

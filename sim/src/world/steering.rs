@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use dtask_core::grant::Principal;
 use dtask_core::rng::Rng;
-use dtask_core::spec::durable::child;
+use dtask_core::spec::role;
 use dtask_core::spec::{NewTask, Schedule};
 use dtask_core::time::Timestamp;
 
@@ -181,7 +181,7 @@ impl World {
         let Some(id) = task.or(any).filter(|_| !self.healed) else { return };
         let Some((who, task)) = self.clients.iter().enumerate().find_map(|(who, client)| {
             // An operation on a child or a compensation needs only its id.
-            let root = client.known.iter().rev().find(|task| *task.id == *child::root_of(&id))?;
+            let root = client.known.iter().rev().find(|task| *task.id == *role::root_of(&id))?;
             Some((who, NewTask { id: id.clone(), ..root.clone() }))
         }) else {
             return;

@@ -8,8 +8,7 @@ use core::time::Duration;
 
 use dtask_core::frame::Assignment;
 use dtask_core::rng::{Rng, mix};
-use dtask_core::spec::durable::child;
-use dtask_core::spec::workflows::steps;
+use dtask_core::spec::role::Role;
 use dtask_core::time::Timestamp;
 
 use super::{Model, Outcome, Sample, TaskFigures, arrivals};
@@ -120,9 +119,12 @@ impl<'m> Rows<'m> {
     }
 }
 
-/// Splits an id into a task and a step, which may be empty. Returns `None` for a notification.
+/// Splits an id into a task and a step, which may be empty. Returns `None` for a hook or a
+/// notification.
 fn split(id: &str) -> Option<(&str, &str)> {
-    let (task, step) = steps::parse_id(id).unwrap_or((id, ""));
-    let is_child = child::is_child_id(id) || child::is_compensation_id(id);
-    (is_child || !task.contains('~') && !step.contains('~')).then_some((task, step))
+    match Role::of(id) {
+        Role::Submitted | Role::Child | Role::Compensation => Some((id, "")),
+        Role::Step(step) => Some((step.workflow, step.name)),
+        Role::Hook | Role::Notification => None,
+    }
 }

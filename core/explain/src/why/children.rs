@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 
 use dtask_core::id::RunNumber;
 use dtask_core::spec::durable::EntryKind;
-use dtask_core::spec::durable::child;
+use dtask_core::spec::role::{self, Role};
 use dtask_core::state::JournalAction;
 use dtask_core::state::view::WaitCode;
 use dtask_core::time::Timestamp;
@@ -119,7 +119,7 @@ pub(super) async fn overlay<S: Source>(
 /// Which run created the task, as the end of a summary. It is empty unless that is a durable run.
 pub(super) async fn origin<S: Source>(reader: &Reader<'_, S>) -> Result<String, S::Error> {
     let (question, id) = (reader.question, &reader.question.task.id);
-    if !child::is_child_id(id) && !child::is_compensation_id(id) {
+    if !Role::of(id).is_created_by_function() {
         return Ok(String::new());
     }
     Ok(match reader.source.creation().await?.map(|row| row.change) {
@@ -128,6 +128,6 @@ pub(super) async fn origin<S: Source>(reader: &Reader<'_, S>) -> Result<String, 
                 (row.kind.map_or("", EntryKind::name), question.local(&row.task_id));
             format!("; it is the {kind} {} of run {} of task {parent}", row.name, row.run)
         }
-        None => format!("; it descends from task {}", question.local(child::root_of(id))),
+        None => format!("; it descends from task {}", question.local(role::root_of(id))),
     })
 }

@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use core::cmp::Reverse;
 use core::time::Duration;
 
-use dtask_core::spec::workflows::steps::parse_id;
+use dtask_core::spec::role::Role;
 use dtask_core::state::view::WaitCode;
 
 use super::children::Child;
@@ -42,7 +42,7 @@ impl StepWaits {
         let allowed = reader.allow(STEPS_MAX) as usize;
         reader.partial |= ids.len() > allowed;
         for id in ids.iter().take(allowed) {
-            let name = parse_id(id).map_or(&**id, |(_, name)| name);
+            let name = Role::of(id).step().map_or(&**id, |step| step.name);
             let (spans, _) = waits_of_task(reader, id).await?;
             let waited: Duration = spans.iter().map(|it| it.to.since(it.from)).sum();
             for mut span in spans.into_iter().filter(|_| waited >= RESOLUTION) {

@@ -8,7 +8,7 @@ use crate::id::RunNumber;
 use crate::leader::workers::sessions::Sessions;
 use crate::limits;
 use crate::member::{LEVEL_2, LEVEL_3, LEVEL_4};
-use crate::spec::durable::child;
+use crate::spec::role::Role;
 use crate::spec::workflows::steps;
 use crate::state::view::{TaskStatus, TaskView};
 use crate::state::{OriginalRun, OwnPayload, RequestId, RerunKind, RunInput, State};
@@ -31,10 +31,7 @@ pub(super) fn inputs_to_keep(
         RerunKind::RetryLatest => RunNumber(task.runs_count),
         RerunKind::Retry(run) => *run,
     };
-    if state.repeated_request(key).is_some()
-        || steps::parse_id(&task.id).is_some()
-        || child::is_child_id(&task.id)
-    {
+    if state.repeated_request(key).is_some() || Role::of(&task.id).is_part_of_run() {
         return Ok(None);
     }
     // At level 1 a retry gets the current time. That is wrong only where the user has named the time.

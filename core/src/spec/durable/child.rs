@@ -89,29 +89,3 @@ fn unsupported_field(profile: &Profile) -> Option<(&'static str, &'static str)> 
     ];
     fields.into_iter().find_map(|(is_set, field, instead)| is_set.then_some((field, instead)))
 }
-
-/// The id of the task that a client submitted, and from which the task `id` descends.
-pub fn root_of(id: &str) -> &str {
-    id.split_once('~').map_or(id, |(root, _)| root)
-}
-
-/// Whether `id` is `ROOT~child.NUMBER`.
-pub fn is_child_id(id: &str) -> bool {
-    id.split_once('~').is_some_and(|(_, own)| own.starts_with("child."))
-}
-
-/// Whether `id` is `ROOT~on_finish.NUMBER` or `ROOT~on_failure.NUMBER`.
-pub fn is_hook_id(id: &str) -> bool {
-    ["~on_finish.", "~on_failure."].iter().any(|mark| id.contains(mark))
-        && crate::spec::workflows::steps::parse_id(id).is_none()
-}
-
-/// Whether `id` is `ROOT~undo.NUMBER`.
-pub fn is_compensation_id(id: &str) -> bool {
-    id.split_once('~').is_some_and(|(_, own)| own.starts_with("undo."))
-}
-
-/// Whether `id` names a task whose failure no other task handles or reports.
-pub fn is_hook_or_compensation_id(id: &str) -> bool {
-    is_hook_id(id) || is_compensation_id(id)
-}

@@ -251,15 +251,3 @@ pub fn reusable_steps(
 pub fn id_of(task: &str, run: Token, step: &str) -> Box<str> {
     format!("{task}~{run}~{step}").into()
 }
-
-/// The fencing token of the workflow run's attempt, if `id` belongs to a step.
-pub fn run_token(id: &str) -> Option<Token> {
-    let (token, _) = id.split_once('~')?.1.split_once('~')?;
-    token.parse().ok().map(Token)
-}
-
-/// The workflow's id and the step's name, if `id` belongs to a step.
-pub fn parse_id(id: &str) -> Option<(&str, &str)> {
-    let (task, rest) = id.split_once('~')?;
-    Some((task, rest.split_once('~')?.1))
-}

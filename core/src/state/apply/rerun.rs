@@ -5,8 +5,7 @@ use crate::id::{RecordRef, RunNumber, Slot};
 use crate::invariant::Assume;
 use crate::limits;
 use crate::member::{LEVEL_2, LEVEL_3, LEVEL_4};
-use crate::spec::durable::child;
-use crate::spec::workflows::steps;
+use crate::spec::role::Role;
 use crate::state::changes::Changes;
 use crate::state::command::durable::copy;
 use crate::state::entry_profiles::EntryProfiles;
@@ -349,11 +348,7 @@ impl State {
 /// Refuses to edit or rerun a workflow's step or a durable run's child on its own. Nothing would
 /// read its result, and it would run twice when the task that created it is retried.
 pub(super) fn check_not_step(id: &str) -> Result<(), Refusal> {
-    if steps::parse_id(id).is_some() || child::is_child_id(id) {
-        Err(Refusal::IsStep)
-    } else {
-        Ok(())
-    }
+    if Role::of(id).is_part_of_run() { Err(Refusal::IsStep) } else { Ok(()) }
 }
 
 /// The run that a retry repeats, out of `runs` runs. It must have finished.

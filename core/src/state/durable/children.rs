@@ -19,8 +19,8 @@ use crate::invariant::Assume;
 use crate::limits;
 use crate::seeded_bugs::Bug;
 use crate::spec::StopReason;
-use crate::spec::durable::child;
 use crate::spec::durable::{EntryKind, EntryState, Fingerprint, Identity, JournalEntry};
+use crate::spec::role;
 use crate::spec::workflows::steps::StepTask;
 use crate::state::changes::Changes;
 use crate::state::rows::record::flag;
@@ -61,7 +61,7 @@ pub(super) fn spawn_child(
     changes: &mut Changes,
 ) -> Option<RecordRef> {
     let row = journal_change(state, slot, JournalAction::Waiting, token);
-    let root = child::root_of(&row.task_id);
+    let root = role::root_of(&row.task_id);
     let role = if kind == EntryKind::Child { "child" } else { "undo" };
     let id = format!("{root}~{role}.{}", state.meta.next_serial);
     let shown = &name[name.ceil_char_boundary(name.len().saturating_sub(limits::NAME_CHARS_MAX))..];

@@ -9,7 +9,7 @@ use crate::id::RecordRef;
 use crate::limits;
 use crate::member::LEVEL_4;
 use crate::spec::Profile;
-use crate::spec::durable::child;
+use crate::spec::role::Role;
 use crate::state::State;
 use crate::state::rows::record::flag;
 use crate::state::rows::troubles::FailedCompensation;
@@ -38,7 +38,8 @@ pub(in crate::state) fn review_compensation(
         return None;
     }
     let task = state.record(state.task_of(target)?)?;
-    let id = Box::<str>::from(Some(task.body.id()).filter(|id| child::is_compensation_id(id))?);
+    let id =
+        Box::<str>::from(Some(task.body.id()).filter(|id| Role::of(id) == Role::Compensation)?);
     let status = (!task.has(flag::DELETED)).then_some(status);
     let profile = state.profile_of(target)?.clone();
     record_compensation(state, &id, &profile, status, state.meta.at);
@@ -56,7 +57,7 @@ pub(in crate::state) fn record_compensation(
     if matches!(status, None | Some(TaskStatus::Succeeded)) {
         state.cluster.failed_compensations.remove(id);
     } else if status == Some(TaskStatus::Failed)
-        && child::is_compensation_id(id)
+        && Role::of(id) == Role::Compensation
         && state.can_list_compensation()
         && !state.failed_compensations().contains_key(id)
     {

@@ -10,6 +10,7 @@ use crate::spec::durable::child;
 use crate::spec::durable::{
     EntryKind, JournalChanges, JournalEntry, JournalError, Suspension, event_of, is_below,
 };
+use crate::spec::role::Role;
 use crate::spec::workflows::steps::StepTask;
 use crate::spec::{Conditions, Profile};
 use crate::state::rows::appended::AppendedRow;
@@ -142,7 +143,7 @@ fn adopt(state: &State, lineage: &[&Profile], mut task: StepTask) -> Result<Step
 pub(in crate::state) fn is_orphan(state: &State, slot: Slot) -> bool {
     let is_task = |it: &&Record| !it.is_done() && !it.has(flag::RUN) && !it.has(flag::RECURRING);
     let id = state.records.get(slot).filter(is_task).map_or("", |it| it.body.id());
-    (child::is_child_id(id) || child::is_compensation_id(id))
+    (Role::of(id).is_created_by_function())
         && state.records.conditions(slot).is_none_or(|it| it.head.parent.is_none())
 }
 

@@ -9,10 +9,10 @@ use super::journal::append_change;
 use super::journal::journal_change;
 use crate::id::{Slot, Token};
 use crate::limits;
-use crate::spec::durable::child;
 use crate::spec::durable::{
     self, EntryKind, EntryState, Fingerprint, Identity, JournalChanges, JournalEntry, StartedStep,
 };
+use crate::spec::role::Role;
 use crate::state::rows::durable::Journal;
 use crate::state::{JournalAction, JournalChange, State};
 
@@ -55,7 +55,8 @@ pub(super) fn report_used_key(state: &mut State, slot: Slot, new: &JournalChange
     let Some(step) = journal.head.started.as_deref().filter(|it| it.reads_key) else { return };
     let task = state.records.parent_of(slot).unwrap_or_else(|| state.records.reference(slot));
     if new.entries.iter().any(|it| it.name == step.name)
-        && (!journal.undos().is_empty() || state.id_of(task).is_some_and(child::is_child_id))
+        && (!journal.undos().is_empty()
+            || state.id_of(task).is_some_and(|id| Role::of(id) == Role::Child))
     {
         report_started(state, slot, Some(token));
     }

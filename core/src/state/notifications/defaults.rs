@@ -9,7 +9,7 @@ use super::notify::{OUTCOME_EVENTS, work};
 use crate::id::{RecordRef, Slot};
 use crate::limits;
 use crate::member::LEVEL_4;
-use crate::spec::durable::child;
+use crate::spec::role::Role;
 use crate::spec::{NotifyEvent, TaskMetadata};
 use crate::state::changes::Changes;
 use crate::state::rows::settings::{ClusterFault, FAULTS_MAX, NotifyWindow, SettingsRow};
@@ -21,7 +21,7 @@ use crate::state::{Applied, Refusal, State, TroubleNotice};
 pub(super) fn defaults_for(state: &State, source: RecordRef) -> Option<&SettingsRow> {
     let row = state.settings().filter(|row| !row.values.notify.tasks.is_empty())?;
     let applies = state.profile_of(source)?.conditions().uses_default_notify()
-        && !state.id_of(source)?.contains('~');
+        && Role::of(state.id_of(source)?) == Role::Submitted;
     applies.then_some(row)
 }
 
@@ -41,7 +41,7 @@ pub(super) fn added_default_url(
 
 /// Whether a task notifies the receivers of the task from which it descends (P17.7).
 pub(super) fn notifies_for_root(state: &State, id: &str) -> bool {
-    state.meta.level >= LEVEL_4 && child::is_hook_or_compensation_id(id)
+    state.meta.level >= LEVEL_4 && Role::of(id).is_follow_up()
 }
 
 /// Whether runs without conditions can need an alarm.

@@ -17,7 +17,7 @@ use crate::member::{LEVEL_2, LEVEL_3, LEVEL_4};
 use crate::namespace;
 use crate::seeded_bugs::Bug;
 use crate::spec::conditions::{NOTIFY_KIND, NOTIFY_QUEUE};
-use crate::spec::durable::child;
+use crate::spec::role;
 use crate::spec::task::defaults;
 use crate::spec::workflows::steps::StepTask;
 use crate::spec::{Backoff, Conditions, NotifyEvent, Profile, RetryPolicy, TaskMetadata};
@@ -132,7 +132,7 @@ pub(super) fn post_notice(
     let payload = message::run(notice, task, context);
     let (event, serial) = (notice.event.name(), notice.serial);
     // An id that starts like a hook's or a compensation's would make the notification notify.
-    let root = if notifies_for_root(state, task) { child::root_of(task) } else { task };
+    let root = if notifies_for_root(state, task) { role::root_of(task) } else { task };
     // A default notification is outside the task's namespace, whose tokens and workers must not
     // see the cluster's URL.
     let (home, id, name) = match is_default {

@@ -11,6 +11,7 @@ use super::{
 };
 use crate::id::{RecordRef, RunNumber, Slot, Token};
 use crate::limits;
+use crate::spec::role::{self, Role};
 use crate::state::rows::appended::AppendedRow;
 use crate::state::rows::record::{Record, flag};
 use crate::state::view::{AttemptView, TaskView};
@@ -165,7 +166,8 @@ impl State {
         if erased.is_empty() {
             return;
         }
-        let is_copy = |name: &str| name.split_once('~').is_some_and(|it| erased.contains(it.0));
+        let is_copy =
+            |name: &str| Role::of(name) != Role::Submitted && erased.contains(role::root_of(name));
         let present = BTreeSet::from_iter(batch.tasks.iter().map(|row| row.view.serial));
         for number in batch.through + 1..=self.changes() {
             if let Some(ChangeRef::Record { slot, serial }) = self.outbox.get(number)

@@ -6,8 +6,8 @@ use crate::frame::Assignment;
 use crate::id::{RecordRef, RunNumber, Token};
 use crate::member::{LEVEL_2, LEVEL_4};
 use crate::namespace;
+use crate::spec::role::{Role, Step};
 use crate::spec::task::defaults;
-use crate::spec::workflows::steps;
 use crate::spec::{RecurrenceRule, TraceContext};
 use crate::state::State;
 use crate::state::rows::record::flag;
@@ -28,7 +28,7 @@ impl State {
         let payload = self.records.payload_of(run.slot);
         let (mut step, mut upstreams, mut workflow) = (None, Bytes::new(), None);
         if !self.records.all_conditions().is_empty() {
-            step = steps::parse_id(id).map(|(_, step)| step);
+            step = Role::of(id).step().map(|step| step.name);
             upstreams = workflows::upstreams_of(self, run, step.is_some()).into();
             workflow = self.run_of_step(id);
         }
@@ -74,7 +74,7 @@ impl State {
     }
 
     fn run_of_step(&self, id: &str) -> Option<RecordRef> {
-        let slot = self.attempts.open(steps::run_token(id)?.0)?.slot;
+        let slot = self.attempts.open(Role::of(id).step().and_then(Step::run)?.0)?.slot;
         Some(self.records.get(slot)?.reference(slot))
     }
 

@@ -18,8 +18,8 @@ use super::durable::{DurableRun, LaterChanges, Names};
 use crate::id::{RecordRef, RunNumber, Serial, Slot, Token};
 use crate::limits;
 use crate::spec::StopReason;
-use crate::spec::durable::child;
 use crate::spec::durable::{EntryKind, EntryState, JournalEntry};
+use crate::spec::role::{self, Role};
 use crate::state::durable;
 use crate::state::keys;
 use crate::state::rows::durable::{Journal, Undo};
@@ -117,7 +117,7 @@ pub(super) fn families(state: &State) -> BTreeMap<DurableRun, LaterChanges> {
             && let Some(id) = state.id_of(state.records.reference(slot))
         {
             let Family { children, started, .. } = &mut runs.entry(parent).or_default().family;
-            let tasks = if child::is_child_id(id) { children } else { started };
+            let tasks = if Role::of(id) == Role::Child { children } else { started };
             tasks.insert(name.clone(), id.into());
         }
     }
@@ -271,7 +271,7 @@ pub(super) fn cancel_orphans(state: &mut State, warnings: &mut Vec<String>) {
         if durable::is_orphan(state, slot) && !durable::is_aborting(state, slot) {
             let (task, changes) = (state.records.reference(slot), &mut Changes::default());
             let id = state.id_of(task).unwrap_or_default();
-            by_root.entry(child::root_of(id).into()).or_default().extend([id]);
+            by_root.entry(role::root_of(id).into()).or_default().extend([id]);
             state.stop(slot, task, StopReason::Cancelled, changes);
             keys::promote_touched_keys(state);
         }

@@ -16,6 +16,7 @@ use crate::seeded_bugs::Bug;
 use crate::spec::durable::{
     self, EntryKind, EntryState, Fingerprint, JournalChanges, JournalEntry, JournalError, is_below,
 };
+use crate::spec::role;
 
 /// The size of payloads and definitions at which a write of a map is full.
 const MAP_WRITE_BYTES: usize = 1 << 20;
@@ -47,8 +48,7 @@ impl Replay {
     /// was started below feature level 4 or by a worker of 0.3.0.
     pub fn child_id(&self, parent: &str, name: &str) -> Option<String> {
         let number = self.children.get(name)?.identity.child_number;
-        (number != 0)
-            .then(|| format!("{}~child.{number}", crate::spec::durable::child::root_of(parent)))
+        (number != 0).then(|| format!("{}~child.{number}", role::root_of(parent)))
     }
 
     pub(super) fn start(

@@ -5,8 +5,8 @@
 use std::collections::BTreeSet;
 
 use dtask_core::id::RunNumber;
-use dtask_core::spec::durable::child;
 use dtask_core::spec::durable::{EntryKind, EntryState, JournalEntry};
+use dtask_core::spec::role::{self, Role};
 use dtask_core::state::JournalAction::{Buffered, Diverged, Ending, Started, Suspended, Waiting};
 use dtask_core::state::view::{TaskView, WaitCode};
 use dtask_core::state::{JournalChange, State};
@@ -90,7 +90,7 @@ impl Comparison<'_> {
             let journals =
                 runs.filter_map(|run| restored.journal_of(restored.live_run(task, run.run)?));
             let pending = journals.flatten().filter(|it| it.state == EntryState::Pending);
-            let root = child::root_of(restored.id_of(task).unwrap_or_default());
+            let root = role::root_of(restored.id_of(task).unwrap_or_default());
             awaited.extend(pending.map(|it| format!("{root}~{}", it.name)));
             true
         });
@@ -101,7 +101,7 @@ impl Comparison<'_> {
         let hidden = Vec::from_iter(hidden.map(|run| run.task_id));
         for task in tasks(restored)
             .iter()
-            .filter(|it| child::is_child_id(&it.id) && !it.status.is_terminal())
+            .filter(|it| Role::of(&it.id) == Role::Child && !it.status.is_terminal())
         {
             let attempts = restored.find(&task.id).map(|it| restored.attempt_briefs(it, |_| false));
             // A gap in history can hide the rows of an ending that began before the backup.
@@ -111,7 +111,7 @@ impl Comparison<'_> {
                 || old_wait == Some(WaitCode::Compensating)
                 || self.is_unwinding(task, RunNumber(1));
             let is_awaited = awaited.contains(&*task.name)
-                || hidden.iter().any(|id| child::root_of(id) == child::root_of(&task.id));
+                || hidden.iter().any(|id| role::root_of(id) == role::root_of(&task.id));
             hold!("S45", is_stopping || is_awaited, "no run waits for {task:?}");
         }
         Ok(())

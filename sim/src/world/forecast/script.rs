@@ -11,6 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dtask_core::frame::Assignment;
 use dtask_core::rng::Rng;
+use dtask_core::spec::role::Role;
 use dtask_core::spec::workflows::steps::{self, StepTask, WorkflowStep};
 use dtask_core::spec::{Backoff, NewTask, OnFailure, Overlap, TaskDraft};
 use dtask_core::state::{LimitsPatch, Patch};
@@ -119,7 +120,7 @@ impl Script {
 
 /// A task's id, without the fencing token in that of a step.
 pub(super) fn key_of(id: &str) -> String {
-    steps::parse_id(id).map_or_else(|| id.into(), |(task, step)| format!("{task}~{step}"))
+    Role::of(id).step().map_or_else(|| id.into(), |step| format!("{}~{}", step.workflow, step.name))
 }
 
 fn checked(draft: TaskDraft<'_>) -> NewTask {

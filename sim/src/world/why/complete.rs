@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dtask_core::id::RunNumber;
-use dtask_core::spec::workflows::steps;
+use dtask_core::spec::role::{Role, Step};
 use dtask_core::spec::{ReasonCode, RecurrenceRule};
 use dtask_core::state::view::{RunCause, RunView, TaskStatus, WaitCode};
 use dtask_core::time::Timestamp;
@@ -61,8 +61,8 @@ impl World {
         let (mut waits, mut totals) = (Vec::new(), BTreeMap::<_, Duration>::new());
         for id in rows.step_ids(life.run.run) {
             let Some(step) = rows.step_rows(&id) else { continue };
-            let (own, name) = (ask(&step, Select::Run(RunNumber(1)))?, steps::parse_id(&id));
-            let Some((run, (_, name))) = own.run.as_ref().zip(name) else { return Ok(()) };
+            let (own, name) = (ask(&step, Select::Run(RunNumber(1)))?, Role::of(&id).step());
+            let Some((run, Step { name, .. })) = own.run.as_ref().zip(name) else { return Ok(()) };
             let life @ Life { attempts, period, .. } = &Life::of(&step, run);
             if own.partial
                 || life.is_eventful()

@@ -13,8 +13,8 @@ mod truth;
 use dtask_core::id::{RunNumber, Token};
 use dtask_core::member::LEVEL_1;
 use dtask_core::spec::RecurrenceRule;
+use dtask_core::spec::role::Role;
 use dtask_core::spec::text::format_duration_ms;
-use dtask_core::spec::workflows::steps;
 use dtask_core::state::AuditAction;
 use dtask_core::state::view::{RunCause, RunView, WaitCode};
 use dtask_core::stored_text::AUDIT_REVIVED;
@@ -178,7 +178,7 @@ impl World {
     /// The serial of the step that a workflow's span is about, and the span as that step's own.
     fn step_of(&self, workflow: Option<Token>, span: &Span) -> Option<(u64, Span)> {
         let (step, tasks) = span.tasks.split_first()?;
-        let (_, name) = steps::parse_id(step).filter(|_| steps::run_token(step) == workflow)?;
+        let name = Role::of(step).step().filter(|it| it.run() == workflow)?.name;
         let message = span.message.strip_prefix(&format!("step {name}: "))?.into();
         let own = Span { message, tasks: tasks.to_vec(), ..span.clone() };
         Some((self.chain.ledger().find(step)?.0, own))

@@ -4,6 +4,7 @@ use super::*;
 use crate::spec::durable::EntryKind::{Child, First, Undo};
 use crate::spec::durable::EntryState::{Cancelled, Failed, Oversized};
 use crate::spec::durable::child;
+use crate::spec::role::{self, Role};
 use crate::spec::workflows::steps::StepTask;
 
 pub(super) fn task_entry(name: &str, kind: EntryKind) -> JournalEntry {
@@ -63,7 +64,7 @@ fn map_resumes_its_parent_after_the_last_child_with_copies_of_the_outcomes() {
     let mut run = Run::new();
     let tasks = run.spawn(vec![task_entry("m/0", Child), task_entry("m/1", Child)]);
     let failed = Box::<str>::from(run.rig.state.id_of(tasks[1]).expect("it exists"));
-    assert!(child::is_child_id(&failed) && child::root_of(&failed) == "a");
+    assert!(Role::of(&failed) == Role::Child && role::root_of(&failed) == "a");
     run.suspend(Suspension::Awaits("m"));
     run.complete(tasks[1], AttemptOutcome::Failed, "declined");
     let retry = run.rig.one(trigger(tasks[1], None));
