@@ -1,5 +1,6 @@
 // Links a finished run to its hooks, and a hook to the run that it reports.
 import { html, nothing } from './vendor/lit-html/lit-html.js';
+import { roleOf } from './identity.js';
 import { runPath, taskLink } from './parts.js';
 import { standing } from './shape.js';
 import { part, plain, query } from './text.js';
@@ -53,8 +54,9 @@ export const hookLinks = (task, run, at) =>
 
 /** If a task is a hook, names the run that it reports. @param {Task} task */
 export function hookSource({ id, payload }) {
-  const [, source, hook] = id.match(/^([^~]+)~on_(finish|failure)\.\d+$/) ?? [];
-  if (!source) return nothing;
+  const { role, owner: source, suffix } = roleOf(id);
+  if (role !== 'hook') return nothing;
+  const hook = suffix.replace('on_', '');
   const run = Number(payload?.run);
   return html`<p class="hook">
     Hook on ${hook} of ${run ? html`<a href=${runPath(source, run)}>run ${run}</a> of` : nothing}

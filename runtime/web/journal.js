@@ -3,6 +3,7 @@ import { html, nothing, svg } from './vendor/lit-html/lit-html.js';
 import { retryFrom, sendEvent } from './acts.js';
 import { axisBreaks, axisHint, axisLabels, timeAxis } from './axis.js';
 import { awaitedEvents, fold, valueText } from './calls.js';
+import { roleOf } from './identity.js';
 import { partial, refusal, when } from './parts.js';
 import { standing } from './shape.js';
 import { count, line, number, part, query } from './text.js';
@@ -115,7 +116,7 @@ export function journal(task, run, at) {
     const bar = barOf(call);
     const canRetry =
       run.finished_at &&
-      !task.id.includes('~child.') &&
+      roleOf(task.id).role !== 'child' &&
       !['compensation', 'retry delay'].includes(call.kind) &&
       !isItem;
     const setting = `journalItems ${call.name}`;

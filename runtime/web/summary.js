@@ -1,7 +1,7 @@
 // The facts at the top of a task's page: its schedule, type, queue, tags, trace and payload.
 import { html, nothing } from './vendor/lit-html/lit-html.js';
 import { copy } from './copy.js';
-import { isGenerated, queueLink } from './identity.js';
+import { isGenerated, queueLink, roleOf } from './identity.js';
 import { calendarLink, when } from './parts.js';
 import { rule } from './rule.js';
 import { line, plain, query } from './text.js';
@@ -59,7 +59,7 @@ const calendars = ({ calendars: names, on_closed: policy }) =>
 export function summary(task, at) {
   const tags = Object.entries(task.tags).map(([name, value]) => similar('tag', `${name}=${value}`, 'tag'));
   // A hook's payload includes that of its task.
-  const types = [task.type, /^[^~]+~on_(finish|failure)\.\d+$/.test(task.id) && task.payload?.type];
+  const types = [task.type, roleOf(task.id).role === 'hook' && task.payload?.type];
   const trace = task.traceparent?.split('-')[1];
   return html`<dl class="facts summary">
     ${fact('Schedule', (task.cron_expr || task.every || task.at) && rule(task, at, true))}

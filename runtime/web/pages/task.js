@@ -4,7 +4,7 @@ import { cancel, remove, restOfTask, retry, trigger } from '../acts.js';
 import { attempts, course, facts, live, log } from '../attempt.js';
 import { fireList, nextRun } from '../fires.js';
 import { hookCalls, hookLinks, hookSource } from '../hooks.js';
-import { labels } from '../identity.js';
+import { labels, roleOf } from '../identity.js';
 import { head, runPath, taskLink, when, withTimes } from '../parts.js';
 import { explained } from '../rule.js';
 import { runChart, runsCall, runTable } from '../runs.js';
@@ -23,14 +23,15 @@ const ENDED = ['succeeded', 'failed', 'cancelled', 'skipped'];
 /** @param {any} task */
 const hasSteps = (task) => task?.type === 'steps' || task?.broadcast;
 /** The id of the task that a step belongs to. @param {any} task */
-const whole = (task) => task.id.match(/^(.+)~\d+~/)?.[1];
+const whole = (task) => (roleOf(task.id).role === 'step' ? roleOf(task.id).owner : '');
 /** Whether a task runs again only with the task that created it. @param {any} task */
-const isPart = (task) => !!whole(task) || task.id.includes('~child.');
+const isPart = (task) => ['step', 'child'].includes(roleOf(task.id).role);
 
 /** If a task is a child or a compensation, names the durable task that it descends from. @param {any} task */
 function ancestor(task) {
-  const [, id, role] = task.id.match(/^([^~]+)~(child|undo)\.\d+$/) ?? [];
-  return id ? html`<p>${role === 'undo' ? 'Compensation' : 'Child'} in ${taskLink({ id })}</p>` : nothing;
+  const { role, root: id } = roleOf(task.id);
+  if (role !== 'child' && role !== 'compensation') return nothing;
+  return html`<p>${role === 'child' ? 'Child' : 'Compensation'} in ${taskLink({ id })}</p>`;
 }
 
 /** Requests for the runs of a workflow's steps, which the API returns for 100 tasks at a time. @param {At} at */
@@ -136,7 +137,7 @@ function acts(task, at) {
     ${isPart(task) ? nothing : html`<button @click=${() => at.act(trigger(task.id))}>Run now</button>`}
     ${ended ? nothing : html`<button @click=${() => at.act(task.paused ? rest.resume : rest.pause)}>${task.paused ? 'Resume' : 'Pause'}</button>`}
     ${task.status === 'cancelled' && (task.cron_expr || task.every) ? html`<button @click=${() => at.act(rest.resume)}>Reactivate</button>` : nothing}
-    ${ended || begun || task.id.includes('~') ? nothing : html`<a class="button" href="/tasks/${part(task.id)}/edit">Edit</a>`}
+    ${ended || begun || roleOf(task.id).role !== 'submitted' ? nothing : html`<a class="button" href="/tasks/${part(task.id)}/edit">Edit</a>`}
     <a class="button" href="/new?from=${encodeURIComponent(task.id)}">Duplicate</a>
     ${ended ? nothing : html`<button @click=${() => at.act(cancel(task.id))}>Cancel</button>`}
     <button @click=${() => at.act(remove(task.id))}>Delete</button>
