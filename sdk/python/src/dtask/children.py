@@ -19,6 +19,7 @@ from dtask.entry_identity import leading, of_task
 from dtask.errors import TaskFailed, TimedOut, task_failure
 from dtask.flow_values import read_event, unreadable, without_sets
 from dtask.replay import Replay, ReplayError, Scope, check_full_name, check_name, diverged, pending, succeeded, wait_ms
+from dtask.roles import role_of
 from dtask.spec import Call, fields
 from dtask.times import Duration
 from dtask.v1 import types_pb2 as t
@@ -60,7 +61,7 @@ class Child(Generic[R]):
                 f"the id of the child `{self.name}` is unknown, because it was started below feature level 4 or by a "
                 "worker of version 0.3.0; find it with client.journal(id) in a step"
             )
-        return f"{self._parent.partition('~')[0]}~child.{number}"
+        return f"{role_of(self._parent).root}~child.{number}"
 
     def __repr__(self) -> str:
         return f"<child {self.name}>"

@@ -24,6 +24,7 @@ from dtask.operations import Operations
 from dtask.option_values import choice, flag, named, nonempty
 from dtask.pushed import Push
 from dtask.resubmits import resubmit
+from dtask.roles import role_of
 from dtask.search import Search
 from dtask.search import add as add_search
 from dtask.spec import Call, Options, R, ScheduleOptions, warn_about_namespace
@@ -144,7 +145,7 @@ class Words(Operations):
             warn_about_namespace(spec, submitted.id)
         # The id of a step, child or hook starts with that of its task. A context's id includes the namespace.
         if not submitted.created and (context := current.get()):
-            if f"/{context.task_id.partition('~')[0]}".endswith(f"/{submitted.id}"):
+            if f"/{role_of(context.task_id).root}".endswith(f"/{submitted.id}"):
                 problem = f"task {submitted.id} has submitted its own unique key or id, which creates no successor"
                 warn_once("successor", task.type, f"{problem}; raise dtask.Again, or use another key and id")
         return submitted

@@ -13,6 +13,7 @@ from dtask import interception
 from dtask.app import App
 from dtask.errors import DTaskError, refusal
 from dtask.model import ENDED
+from dtask.roles import role_of
 from dtask.testing.runner import InlineError, Recorded, Runner, callers
 from dtask.v1 import task_pb2 as w
 from dtask.v1 import types_pb2 as t
@@ -102,11 +103,12 @@ class LocalCluster:
         function = next((app.tasks[spec.type] for app in self._apps if spec.type in app.tasks), None)
         task = self._tasks[spec.id] = Recorded(spec, function)
         self.recorded.append(task)
+        role = role_of(spec.id).role
         # A step gets its number when it starts.
-        if spec.id.count("~") < 2:
+        if role != "step":
             task._serial = next(self._runner.serials)
         # Version 0.3.0 gave each hook the number 1, and tests may look it up by that id.
-        if "~on_" in spec.id:
+        if role == "hook":
             self._tasks.setdefault(f"{spec.id.rpartition('.')[0]}.1", task)
         return task
 
