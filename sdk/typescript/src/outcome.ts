@@ -1,6 +1,7 @@
 // The argument of a hook, which a worker reads from the payload that the cluster has written.
 import type { CallOptions, Calls } from './calls.js';
 import { splitError } from './error-class.js';
+import { roleOf } from './roles.js';
 import { resultOf, valueOf } from './views.js';
 import { TaskService as service, type AttemptAssignment } from './wire/schema.js';
 
@@ -47,9 +48,9 @@ export interface HookPayload extends Pick<
   payload_as_of?: number;
 }
 
-/** Whether the cluster has created this task as a hook. A client cannot submit an id with a `~`. */
-export function isHook({ taskId, step }: AttemptAssignment): boolean {
-  return !step && /~on_(finish|failure)\.\d+$/.test(taskId);
+/** Whether the cluster has created this task as a hook. */
+export function isHook({ taskId }: AttemptAssignment): boolean {
+  return roleOf(taskId).role === 'hook';
 }
 
 /** Decodes the payload of a hook, and fetches the values that it omits. */

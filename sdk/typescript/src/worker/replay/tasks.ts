@@ -9,6 +9,7 @@ import {
   type StartedChild,
 } from '../../child.js';
 import { ChildFailed, Fail } from '../../errors.js';
+import { roleOf } from '../../roles.js';
 import { resultOf } from '../../views.js';
 import type { Engine } from './engine.js';
 import { NOTHING, type Entry } from './entries.js';
@@ -139,7 +140,7 @@ export class Tasks {
 /** `id` is not enumerable, so that logging or encoding a handle cannot throw. */
 function handleOf({ name, childNumber }: Entry, parent: string): StartedChild {
   const get = () => {
-    if (childNumber) return `${parent.split('~')[0]}~child.${childNumber}`;
+    if (childNumber) return `${roleOf(parent).root}~child.${childNumber}`;
     throw new Fail(
       `the id of the child \`${name}\` is unknown, because it was started below feature level 4 or by a worker ` +
         'of 0.3.0; finish the upgrade, or read its childId from client.journal in a step',
