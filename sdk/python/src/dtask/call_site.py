@@ -12,6 +12,9 @@ from typing import Any
 
 from dtask.bytecode import for_operands, hides_item
 
+# The packages that have frames between a durable function and its calls.
+SDK_PACKAGES = ("dtask", "dtask.durable")
+_SKIPPED_PACKAGES = (*SDK_PACKAGES, "asyncio")
 _ASYNC = inspect.CO_COROUTINE | inspect.CO_ASYNC_GENERATOR
 # The context managers of asyncio, async-timeout and AnyIO.
 _TIMEOUTS = frozenset({"timeout", "timeout_at", "fail_after", "move_on_after"})
@@ -49,7 +52,7 @@ class CallSite:
         for frame in self.frames():
             if (code := frame.f_code) is run_iteration.__code__:
                 break
-            if frame.f_globals.get("__package__") not in (__package__, "asyncio"):
+            if frame.f_globals.get("__package__") not in _SKIPPED_PACKAGES:
                 looped = for_operands(code, frame.f_lasti)
                 strings = [it for it in code.co_consts if type(it) is str and (looped is None or it in looped)]
                 names = [it for it in code.co_names if looped is None or it in looped]
@@ -63,10 +66,8 @@ class CallSite:
 
     def hides_item(self) -> bool:
         """Whether a loop around the call seems to pass its item through a file, a connection or a global variable."""
-        own = (__package__, "asyncio")
-        return any(
-            hides_item(it.f_code, it.f_lasti) for it in self.frames() if it.f_globals.get("__package__") not in own
-        )
+        frames = (it for it in self.frames() if it.f_globals.get("__package__") not in _SKIPPED_PACKAGES)
+        return any(hides_item(it.f_code, it.f_lasti) for it in frames)
 
     def has_timeout(self) -> bool:
         """Whether the function has put a timeout of the event loop around the call."""

@@ -42,6 +42,9 @@ async def random_uuid() -> str:
 class StepTimeout(ReplayError):
     """One try of a step has exceeded its timeout. No retry rule makes that permanent."""
 
+    # The cluster stores the name of an error's class, so it must not depend on where this file is.
+    __module__ = "dtask.flow_steps"
+
     def __init__(self, name: str, seconds: float, *, is_running: bool) -> None:
         super().__init__(f"the step `{name}` timed out after {seconds:g} s", retryable=True)
         self.is_running = is_running

@@ -41,6 +41,9 @@ class Done(Generic[R]):
 class EventMismatch(Fail):
     """The value of an event does not fit the type that the function expects."""
 
+    # The cluster stores the name of an error's class, so it must not depend on where this file is.
+    __module__ = "dtask.flow_values"
+
 
 class FlowValues:
     """The guards of one durable function. Its steps are often closures, so guards are kept by their code."""

@@ -38,6 +38,9 @@ Commit = Callable[[w.JournalWrite], Awaitable[w.JournalWritten]]
 class ReplayError(Exception):
     """A durable function cannot continue. Neither the function nor middleware can change how its attempt ends."""
 
+    # The cluster stores the name of an error's class, so it must not depend on where this file is.
+    __module__ = "dtask.replay"
+
     def __init__(self, message: str, *, retryable: bool = False, diverged: bool = False) -> None:
         super().__init__(message)
         self.retryable, self.diverged = retryable, diverged

@@ -19,7 +19,7 @@ from types import BuiltinMethodType, CellType, CodeType, FunctionType, MethodTyp
 from typing import Any, NamedTuple
 
 from dtask import bytecode
-from dtask.call_site import CallSite
+from dtask.call_site import SDK_PACKAGES, CallSite
 from dtask.entry_identity import of_input, surrounded_by
 from dtask.snapshots import (
     NUMBERS,
@@ -107,7 +107,7 @@ class Surroundings:
 
 
 def _is_application(variables: Mapping[str, Any]) -> bool:
-    return (package := variables.get("__package__")) != __package__ and package not in sys.stdlib_module_names
+    return (package := variables.get("__package__")) not in SDK_PACKAGES and package not in sys.stdlib_module_names
 
 
 class _Watched(NamedTuple):
