@@ -1,10 +1,12 @@
 """Functions as distributed tasks: submit, schedule and run them with DTask."""
 
 from dtask.app import App, TaskFunction
-from dtask.children import Child
 from dtask.client import AsyncClient, Client
 from dtask.context import Context, Upstream
 from dtask.declared import ScheduleChange, SyncFailed
+from dtask.durable.children import Child
+from dtask.durable.flow import Flow, idempotency_key
+from dtask.durable.flow_values import Done
 from dtask.errors import (
     Again,
     Busy,
@@ -28,8 +30,6 @@ from dtask.errors import (
     ValueWarning,
 )
 from dtask.events import Event
-from dtask.flow import Flow, idempotency_key
-from dtask.flow_values import Done
 from dtask.graph import Workflow, WorkflowStep, step, steps
 from dtask.model import JournalChange, Progress, Run, Step, Task
 from dtask.notices import UsageWarning

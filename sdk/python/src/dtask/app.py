@@ -13,8 +13,8 @@ from dtask import by_name, declared, hooks, middleware
 from dtask.access import Access
 from dtask.client import AsyncClient, Client, SubmitMiddleware
 from dtask.context import Context
-from dtask.durable import DurableSignature
-from dtask.flow import Flow
+from dtask.durable.flow import Flow
+from dtask.durable.signature import DurableSignature
 from dtask.loading import Loader
 from dtask.model import Task
 from dtask.retry_rules import Exceptions

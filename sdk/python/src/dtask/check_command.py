@@ -15,13 +15,13 @@ from typing import Any, NoReturn
 from dtask.app import App
 from dtask.client import AsyncClient
 from dtask.context import Context, current
-from dtask.durable import DurableSignature
+from dtask.durable.flow import Flow
+from dtask.durable.flow_steps import Steps
+from dtask.durable.flow_values import EventMismatch
+from dtask.durable.replay import Replay, ReplayError
+from dtask.durable.signature import DurableSignature
 from dtask.errors import DTaskError, NotFound, Suspended, refusal
-from dtask.flow import Flow
-from dtask.flow_steps import Steps
-from dtask.flow_values import EventMismatch
 from dtask.model import status_numbers
-from dtask.replay import Replay, ReplayError
 from dtask.task import PayloadMismatch, Signature
 from dtask.v1 import task_pb2 as api
 from dtask.v1 import types_pb2 as t

@@ -20,7 +20,7 @@ from dtask.values.guard import Guard
 
 if TYPE_CHECKING:
     from dtask.client import AsyncClient, Client
-    from dtask.flow import Flow
+    from dtask.durable.flow import Flow
     from dtask.v1.worker_pb2 import AttemptAssignment
 
 current: ContextVar[Context | None] = ContextVar("dtask_context", default=None)

@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from dtask import middleware, values
 from dtask.context import Context
+from dtask.durable.flow import Flow
 from dtask.errors import Fail, ResultRefused, ValueRefused, class_name
-from dtask.flow import Flow
 from dtask.outcome import Outcome
 from dtask.retry_rules import Action, Exceptions, RetryRules, causes, error_text, matches, members
 from dtask.values import forms

@@ -12,12 +12,12 @@ from typing import Any, Literal, NamedTuple
 
 from dtask.client import Client
 from dtask.context import Context
-from dtask.durable import DurableSignature
-from dtask.entry_identity import escape_name
+from dtask.durable.entry_identity import escape_name
+from dtask.durable.flow import Flow
+from dtask.durable.flow_steps import Steps, now_ms, random_uuid
+from dtask.durable.replay import STARTED, Commit, Replay, ReplayError
+from dtask.durable.signature import DurableSignature
 from dtask.errors import Conflict, DTaskError
-from dtask.flow import Flow
-from dtask.flow_steps import Steps, now_ms, random_uuid
-from dtask.replay import STARTED, Commit, Replay, ReplayError
 from dtask.task import Ending, Signature
 from dtask.v1 import types_pb2 as t
 from dtask.v1 import worker_pb2 as w

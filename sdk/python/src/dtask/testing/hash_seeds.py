@@ -20,7 +20,7 @@ from typing import Any
 
 from dtask import by_name, check_command
 from dtask.app import TaskFunction
-from dtask.durable import DurableSignature
+from dtask.durable.signature import DurableSignature
 from dtask.testing.cluster import capture
 from dtask.v1 import worker_pb2 as w
 

@@ -12,8 +12,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 from dtask import clock, waits
 from dtask.context import Context, current
-from dtask.durable import DurableSignature
-from dtask.replay import Commit
+from dtask.durable.replay import Commit
+from dtask.durable.signature import DurableSignature
 from dtask.task import Ending, Signature
 from dtask.worker import failures, forks, lease, log, spawned, watchdog
 from dtask.worker.attempts import Attempt, describe

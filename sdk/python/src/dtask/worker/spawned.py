@@ -22,8 +22,8 @@ from functools import cache, partial, wraps
 from multiprocessing.process import BaseProcess
 from typing import Any
 
+from dtask.durable.flow_steps import _regular
 from dtask.errors import Cancelled
-from dtask.flow_steps import _regular
 from dtask.worker import forks, lease, subprocesses
 from dtask.worker.sharing import Tracked, frames_of, is_resting, shared
 from dtask.worker.subprocesses import Subprocess

@@ -7,7 +7,7 @@ from collections.abc import Callable, Coroutine
 from typing import Any
 
 from dtask.context import Context
-from dtask.flow_steps import StepTimeout
+from dtask.durable.flow_steps import StepTimeout
 from dtask.worker import lease, spawned
 from dtask.worker.coroutine import Killable
 

@@ -7,8 +7,8 @@ import traceback
 from collections.abc import Awaitable, Callable, Coroutine
 from typing import TYPE_CHECKING, Any
 
+from dtask.durable.replay import Replay, ReplayError
 from dtask.errors import Fail, Suspended, TaskFailed
-from dtask.replay import Replay, ReplayError
 
 if TYPE_CHECKING:
     from dtask.worker.coroutine import Killable

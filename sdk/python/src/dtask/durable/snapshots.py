@@ -22,7 +22,7 @@ from itertools import islice
 from types import FunctionType, MemberDescriptorType, SimpleNamespace
 from typing import Any
 
-from dtask.entry_identity import utf8
+from dtask.durable.entry_identity import utf8
 
 OPAQUE: Any = ...
 """The copy of an object that is not data, such as a connection."""

@@ -8,11 +8,11 @@ from functools import cached_property
 from typing import Any
 
 from dtask.context import Context
+from dtask.durable.flow import Flow
+from dtask.durable.flow_values import SET_REFUSED, FlowValues, has_set
+from dtask.durable.replay import Commit, Replay, ReplayError, Yielded
 from dtask.errors import Suspended, class_name
-from dtask.flow import Flow
-from dtask.flow_values import SET_REFUSED, FlowValues, has_set
 from dtask.outcome import Outcome
-from dtask.replay import Commit, Replay, ReplayError, Yielded
 from dtask.task import Ending, PayloadMismatch, Signature
 from dtask.v1 import worker_pb2 as w
 

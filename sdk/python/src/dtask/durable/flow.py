@@ -11,18 +11,18 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, overload
 from uuid import UUID
 
-from dtask.call_site import run_iteration
-from dtask.children import Child, Children
 from dtask.context import Context
-from dtask.entry_identity import of_input
+from dtask.durable.call_site import run_iteration
+from dtask.durable.children import Child, Children
+from dtask.durable.entry_identity import of_input
+from dtask.durable.flow_calls import Calls
+from dtask.durable.flow_steps import CallOptions, Steps, now_ms, random_uuid
+from dtask.durable.flow_values import Done, FlowValues, decode, encode, read_event
+from dtask.durable.replay import Replay, ReplayError
+from dtask.durable.step_inputs import StepInput
+from dtask.durable.step_keys import idempotency_key as idempotency_key
 from dtask.errors import Fail, TimedOut
-from dtask.flow_calls import Calls
-from dtask.flow_steps import CallOptions, Steps, now_ms, random_uuid
-from dtask.flow_values import Done, FlowValues, decode, encode, read_event
-from dtask.replay import Replay, ReplayError
 from dtask.spec import Call
-from dtask.step_inputs import StepInput
-from dtask.step_keys import idempotency_key as idempotency_key
 from dtask.times import Duration, moment
 from dtask.v1 import worker_pb2 as w
 from dtask.values import to_json

@@ -10,7 +10,7 @@ from enum import Enum
 from types import FrameType
 from typing import Any
 
-from dtask.bytecode import for_operands, hides_item
+from dtask.durable.bytecode import for_operands, hides_item
 
 # The packages that have frames between a durable function and its calls.
 SDK_PACKAGES = ("dtask", "dtask.durable")

@@ -14,16 +14,16 @@ from concurrent.futures import Executor
 from functools import cached_property, partial
 from typing import Any, NamedTuple
 
-from dtask import step_keys
-from dtask.entry_identity import INPUT_MASK
+from dtask.durable import step_keys
+from dtask.durable.entry_identity import INPUT_MASK
+from dtask.durable.flow_calls import Calls, Halted
+from dtask.durable.flow_values import FlowValues, decode, encode
+from dtask.durable.replay import Named, Replay, ReplayError, check_full_name, pending, succeeded, wait_ms
+from dtask.durable.snapshots import is_immutable
+from dtask.durable.step_inputs import StepInput, Surroundings
 from dtask.errors import Fail, class_name
-from dtask.flow_calls import Calls, Halted
-from dtask.flow_values import FlowValues, decode, encode
 from dtask.option_values import flag, named
-from dtask.replay import Named, Replay, ReplayError, check_full_name, pending, succeeded, wait_ms
 from dtask.retry_rules import Action, Decision, causes, error_text, matches
-from dtask.snapshots import is_immutable
-from dtask.step_inputs import StepInput, Surroundings
 from dtask.times import Duration, milliseconds
 from dtask.v1 import worker_pb2 as w
 
@@ -85,7 +85,7 @@ def _amount(option: str, convert: Callable[[Any], int], given: object) -> int:
 
 
 class Steps:
-    """As in `dtask.children`, an error that is raised ends the attempt, and one that may be caught is returned."""
+    """As in children.py, an error that is raised ends the attempt, and one that may be caught is returned."""
 
     def __init__(self, replay: Replay, calls: Calls, values: FlowValues, threads: Executor) -> None:
         self._replay, self._context, self._calls, self._values = replay, replay.context, calls, values

@@ -18,10 +18,10 @@ from functools import lru_cache, partial
 from types import BuiltinMethodType, CellType, CodeType, FunctionType, MethodType, ModuleType
 from typing import Any, NamedTuple
 
-from dtask import bytecode
-from dtask.call_site import SDK_PACKAGES, CallSite
-from dtask.entry_identity import of_input, surrounded_by
-from dtask.snapshots import (
+from dtask.durable import bytecode
+from dtask.durable.call_site import SDK_PACKAGES, CallSite
+from dtask.durable.entry_identity import of_input, surrounded_by
+from dtask.durable.snapshots import (
     NUMBERS,
     OPAQUE,
     SHORT_TEXT_MAX,
@@ -305,7 +305,7 @@ class StepInput:
 
 def _is_sdk_handle(value: object) -> bool:
     """Whether it is the flow or the attempt's context, which are never an item. Their modules import this one."""
-    return any(vars(it).get("__module__") in ("dtask.flow", "dtask.context") for it in type(value).__mro__)
+    return any(vars(it).get("__module__") in ("dtask.durable.flow", "dtask.context") for it in type(value).__mro__)
 
 
 def _key_of(row: Any) -> Any:

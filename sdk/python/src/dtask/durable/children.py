@@ -1,6 +1,6 @@
 """The calls of a durable function that create tasks: which entries they write, and what they return.
 
-"Children" in docs/internals/durable-functions.md states the rules. As in `dtask.replay`, each error that is raised
+"Children" in docs/internals/durable-functions.md states the rules. As in replay.py, each error that is raised
 here ends the attempt. An error that the function may catch is returned instead.
 """
 
@@ -15,10 +15,20 @@ from itertools import islice
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from dtask import by_name, hooks
-from dtask.entry_identity import leading, of_task
+from dtask.durable.entry_identity import leading, of_task
+from dtask.durable.flow_values import read_event, unreadable, without_sets
+from dtask.durable.replay import (
+    Replay,
+    ReplayError,
+    Scope,
+    check_full_name,
+    check_name,
+    diverged,
+    pending,
+    succeeded,
+    wait_ms,
+)
 from dtask.errors import TaskFailed, TimedOut, task_failure
-from dtask.flow_values import read_event, unreadable, without_sets
-from dtask.replay import Replay, ReplayError, Scope, check_full_name, check_name, diverged, pending, succeeded, wait_ms
 from dtask.roles import role_of
 from dtask.spec import Call, fields
 from dtask.times import Duration

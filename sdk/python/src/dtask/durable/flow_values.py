@@ -14,9 +14,9 @@ from functools import partial, reduce
 from types import BuiltinMethodType, FunctionType, MethodType, UnionType
 from typing import Any, Generic, TypeVar
 
+from dtask.durable.replay import ReplayError, diverged
 from dtask.errors import Fail
 from dtask.middleware import signature_of
-from dtask.replay import ReplayError, diverged
 from dtask.v1 import worker_pb2 as w
 from dtask.values import from_json, from_result
 from dtask.values.codecs import Scope

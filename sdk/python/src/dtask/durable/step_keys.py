@@ -6,7 +6,7 @@ import asyncio
 import contextvars
 import threading
 
-from dtask.replay import Replay
+from dtask.durable.replay import Replay
 
 # The limit matters if the event loop is itself waiting for the thread, or if the cluster has no leader.
 _THREAD_WAIT_SECONDS = 2.0

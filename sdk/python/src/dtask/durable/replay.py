@@ -11,9 +11,9 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple, NoReturn
 
-from dtask.call_site import CallSite
 from dtask.context import Context
-from dtask.entry_identity import INPUT_BITS, INPUT_MASK, escape_name
+from dtask.durable.call_site import CallSite
+from dtask.durable.entry_identity import INPUT_BITS, INPUT_MASK, escape_name
 from dtask.errors import Suspended
 from dtask.times import Duration, milliseconds
 from dtask.v1 import worker_pb2 as w
