@@ -11,7 +11,13 @@ import { DTaskError, TaskFailed, WaitTimeout, needsUpgrade } from './errors.js';
 import { watchEvents, type EventOptions, type Events } from './events.js';
 import { outputOf, workflowResult } from './final-steps.js';
 import { hookFields, type Hooks } from './hooks.js';
-import { readJournal, sendEvent, type JournalChange, type SendOptions, type SendOutcome } from './journal.js';
+import {
+  readJournal,
+  sendEvent,
+  type JournalChange,
+  type SendOptions,
+  type SendOutcome,
+} from './durable/journal.js';
 import type { Json } from './json.js';
 import { readLog, type LogOptions } from './logs.js';
 import { checkMiddleware, submit, withRegistered, type Middleware } from './middleware.js';

@@ -10,7 +10,7 @@ export type {
   Race,
   StartedChild,
   Winner,
-} from './child.js';
+} from './durable/child.js';
 export { Client } from './client.js';
 export type {
   BatchOptions,
@@ -21,13 +21,20 @@ export type {
   SubmitOptions,
 } from './client.js';
 export type { BatchItem } from './drafts.js';
-export { durable } from './durable.js';
-export type { Done, DurableFlow, DurableRun, DurableStepOptions, Flow, StepContext } from './durable.js';
+export { durable } from './durable/index.js';
+export type {
+  Done,
+  DurableFlow,
+  DurableRun,
+  DurableStepOptions,
+  Flow,
+  StepContext,
+} from './durable/index.js';
 export { Again, DTaskError, Fail, Retry, TaskFailed, TimedOut, WaitTimeout } from './errors.js';
 export type { FieldError, Reason } from './errors.js';
 export type { EventOptions, Events, MissedEvents, StatusEvent } from './events.js';
 export type { Hook } from './hooks.js';
-export type { JournalChange, SendOptions, SendOutcome } from './journal.js';
+export type { JournalChange, SendOptions, SendOutcome } from './durable/journal.js';
 export type { Json } from './json.js';
 export type { LogOptions } from './logs.js';
 export { use } from './middleware.js';

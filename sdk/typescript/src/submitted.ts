@@ -1,7 +1,7 @@
 // The handle that a submit returns.
 import type { CallOptions } from './calls.js';
 import type { Client, ResultOptions } from './client.js';
-import type { SendOptions, SendOutcome } from './journal.js';
+import type { SendOptions, SendOutcome } from './durable/journal.js';
 import type { Progress } from './views.js';
 
 /** An accepted task. */

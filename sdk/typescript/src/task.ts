@@ -5,7 +5,7 @@ import { brand } from './classes.js';
 import type { Client, ScheduleOptions, SubmitOptions } from './client.js';
 import { sharedClient } from './client.js';
 import { declare } from './declared.js';
-import type { DurableRun } from './durable.js';
+import type { DurableRun } from './durable/index.js';
 import { hookFields } from './hooks.js';
 import { checkSchema } from './input.js';
 import type { Json } from './json.js';

@@ -1,7 +1,7 @@
 // Runs the function of a task as a worker would, without any scheduler: input and result go through JSON,
 // and the context is the real one.
 import { callsOf, sharedClient } from '../client.js';
-import { needsScheduler } from '../durable.js';
+import { needsScheduler } from '../durable/index.js';
 import { splitError } from '../error-class.js';
 import { TaskFailed } from '../errors.js';
 import { checkInput } from '../input.js';
@@ -20,11 +20,11 @@ import type { AttemptAssignment, AttemptOutcome, AttemptReport } from '../wire/s
 import { Attempt, AttemptContext, type Halt } from '../worker/attempt.js';
 import { Capture, type CaptureOptions } from '../worker/capture.js';
 import { invoke } from '../worker/invoke.js';
-import { Replay } from '../worker/replay.js';
-import type { Warn } from '../worker/replay/warnings.js';
+import { Replay } from '../worker/durable/replay.js';
+import type { Warn } from '../worker/durable/warnings.js';
 import { Scope } from '../worker/scope.js';
 import { STOP_GRACE } from '../worker/timings.js';
-import type { Writes } from '../worker/writes.js';
+import type { Writes } from '../worker/durable/writes.js';
 
 /** Every attempt has a higher one, as in a cluster. */
 let token = 0;

@@ -15,7 +15,7 @@ import {
   type Parsed,
   type Place,
 } from '../values.js';
-import type { Replay } from './replay.js';
+import type { Replay } from './durable/replay.js';
 import type { Scope } from './scope.js';
 import { describeThrown } from './thrown.js';
 

@@ -19,7 +19,7 @@ import { invoke } from './invoke.js';
 import { Link, type Speaker } from './link.js';
 import { settingsOf, type Settings, type WorkerOptions } from './options.js';
 import { opaque } from './references.js';
-import { Replay } from './replay.js';
+import { Replay } from './durable/replay.js';
 import { Scope } from './scope.js';
 import { StallDetector } from './stall.js';
 import { strayReporter } from './strays.js';
@@ -35,7 +35,7 @@ import {
 } from './timings.js';
 import { sweepNow } from './unreachable.js';
 import { Watchdog } from './watchdog.js';
-import { Writes } from './writes.js';
+import { Writes } from './durable/writes.js';
 
 /** The exit code of a process that only its end could free of a function. */
 const STUCK = 70;

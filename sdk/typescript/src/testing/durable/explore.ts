@@ -1,20 +1,20 @@
 // Runs a durable function on a real scheduler: once without a fault, and then once for each fault that it can meet.
 import { inspect } from 'node:util';
-import { Client } from '../client.js';
-import { Again, Fail } from '../errors.js';
-import type { Json } from '../json.js';
-import type { Middleware } from '../middleware.js';
-import { checkOptions, type Known } from '../options.js';
-import type { Context, Runnable, Task } from '../task.js';
-import { clearTimeout, setTimeout } from '../timers.js';
-import { millis, type Duration } from '../times.js';
-import { TaskSpec, type JournalWritten } from '../wire/schema.js';
-import { Diverged } from '../worker/replay/halts.js';
-import { escapeName } from '../worker/replay/names.js';
-import { Worker, writesOf } from '../worker/worker.js';
-import { STARTED } from '../worker/replay/entries.js';
-import type { Write } from '../worker/writes.js';
-import { connected, startScheduler, type Scheduler } from './scheduler.js';
+import { Client } from '../../client.js';
+import { Again, Fail } from '../../errors.js';
+import type { Json } from '../../json.js';
+import type { Middleware } from '../../middleware.js';
+import { checkOptions, type Known } from '../../options.js';
+import type { Context, Runnable, Task } from '../../task.js';
+import { clearTimeout, setTimeout } from '../../timers.js';
+import { millis, type Duration } from '../../times.js';
+import { TaskSpec, type JournalWritten } from '../../wire/schema.js';
+import { Diverged } from '../../worker/durable/halts.js';
+import { escapeName } from '../../worker/durable/names.js';
+import { Worker, writesOf } from '../../worker/worker.js';
+import { STARTED } from '../../worker/durable/entries.js';
+import type { Write } from '../../worker/durable/writes.js';
+import { connected, startScheduler, type Scheduler } from '../scheduler.js';
 
 /** A scenario may have this many attempts and writes, including those of its children. */
 const WORK_MAX = 10_000;

@@ -1,16 +1,16 @@
 // Children and compensations of a durable function: their types, and their form in a journal write.
 import { inspect } from 'node:util';
-import { warnIfDeclared } from './declared.js';
-import type { OutputOf } from './drafts.js';
-import { checkInput } from './input.js';
-import type { Json } from './json.js';
-import { checkOptions, defined, type Known } from './options.js';
-import { specOf } from './spec.js';
-import { POLICIES, STEP_POLICIES, type Policies, type StepPolicies } from './task-fields.js';
-import type { Task } from './task.js';
-import type { Duration } from './times.js';
-import { serialize, type Place } from './values.js';
-import { TaskSpec } from './wire/schema.js';
+import { warnIfDeclared } from '../declared.js';
+import type { OutputOf } from '../drafts.js';
+import { checkInput } from '../input.js';
+import type { Json } from '../json.js';
+import { checkOptions, defined, type Known } from '../options.js';
+import { specOf } from '../spec.js';
+import { POLICIES, STEP_POLICIES, type Policies, type StepPolicies } from '../task-fields.js';
+import type { Task } from '../task.js';
+import type { Duration } from '../times.js';
+import { serialize, type Place } from '../values.js';
+import { TaskSpec } from '../wire/schema.js';
 
 const PAYLOAD_BYTES_MAX = 1 << 20;
 

@@ -1,5 +1,5 @@
 // Replays a `first`: a race between children, events and a timeout.
-import type { Candidate, ChildType, Race } from '../../child.js';
+import type { Candidate, ChildType, Race } from '../../durable/child.js';
 import { TimedOut } from '../../errors.js';
 import { checkOptions, type Known } from '../../options.js';
 import { millis, optional } from '../../times.js';

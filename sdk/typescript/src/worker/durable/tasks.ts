@@ -7,7 +7,7 @@ import {
   type ChildType,
   type InputOptions,
   type StartedChild,
-} from '../../child.js';
+} from '../../durable/child.js';
 import { ChildFailed, Fail } from '../../errors.js';
 import { roleOf } from '../../roles.js';
 import { resultOf } from '../../views.js';

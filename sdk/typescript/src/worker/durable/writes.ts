@@ -1,7 +1,7 @@
 // The journal writes of a worker's attempts that the leader has not answered (P19.1).
-import type { Draft } from '../wire/message.js';
-import type { JournalWrite, JournalWritten } from '../wire/schema.js';
-import { REPORTS_MAX, REPORT_BYTES_MAX } from './timings.js';
+import type { Draft } from '../../wire/message.js';
+import type { JournalWrite, JournalWritten } from '../../wire/schema.js';
+import { REPORTS_MAX, REPORT_BYTES_MAX } from '../timings.js';
 
 export type Write = Draft<JournalWrite> & Pick<JournalWrite, 'token' | 'sequence'>;
 

@@ -1,5 +1,5 @@
 // Replays a `map`.
-import { ChildTask, type ChildOptions, type ChildType } from '../../child.js';
+import { ChildTask, type ChildOptions, type ChildType } from '../../durable/child.js';
 import { nextTurn } from '../../timers.js';
 import { now } from '../clock.js';
 import type { Engine } from './engine.js';

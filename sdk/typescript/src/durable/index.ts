@@ -9,9 +9,9 @@ import type {
   StartedChild,
   Winner,
 } from './child.js';
-import type { Json } from './json.js';
-import { task, type Context, type Task, type TaskOptions } from './task.js';
-import type { Duration } from './times.js';
+import type { Json } from '../json.js';
+import { task, type Context, type Task, type TaskOptions } from '../task.js';
+import type { Duration } from '../times.js';
 
 /**
  * The calls of a durable function. Await each one before you make the next, and make none inside a step. For

@@ -1,5 +1,5 @@
 // Replays a loop, whose journal keeps only the current iteration.
-import { Done } from '../../durable.js';
+import { Done } from '../../durable/index.js';
 import { encode, serialize, type Place } from '../../values.js';
 import { valueOf } from '../../views.js';
 import type { Engine } from './engine.js';

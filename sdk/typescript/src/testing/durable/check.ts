@@ -1,18 +1,18 @@
 // Replays the unfinished durable runs of a cluster with new code, to find those that a deploy would break.
-import type { Calls } from '../calls.js';
-import { callsOf, sharedClient, type Client } from '../client.js';
-import type { DurableRun } from '../durable.js';
-import { Again, DTaskError } from '../errors.js';
-import type { Middleware } from '../middleware.js';
-import { checkOptions, type Known } from '../options.js';
-import { pages } from '../pages.js';
-import type { Runnable } from '../task.js';
-import { TaskService as service, message } from '../wire/schema.js';
-import type { AttemptAssignment, JournalEntry, Run, Task, TaskStatus } from '../wire/schema.js';
-import { CallSites } from '../worker/replay/call-sites.js';
-import { UNKNOWN_SITE, type Warn } from '../worker/replay/warnings.js';
-import { Writes, type Write } from '../worker/writes.js';
-import { nextToken, runAssignment } from './attempt.js';
+import type { Calls } from '../../calls.js';
+import { callsOf, sharedClient, type Client } from '../../client.js';
+import type { DurableRun } from '../../durable/index.js';
+import { Again, DTaskError } from '../../errors.js';
+import type { Middleware } from '../../middleware.js';
+import { checkOptions, type Known } from '../../options.js';
+import { pages } from '../../pages.js';
+import type { Runnable } from '../../task.js';
+import { TaskService as service, message } from '../../wire/schema.js';
+import type { AttemptAssignment, JournalEntry, Run, Task, TaskStatus } from '../../wire/schema.js';
+import { CallSites } from '../../worker/durable/call-sites.js';
+import { UNKNOWN_SITE, type Warn } from '../../worker/durable/warnings.js';
+import { Writes, type Write } from '../../worker/durable/writes.js';
+import { nextToken, runAssignment } from '../attempt.js';
 
 const ASSIGNMENT = message<AttemptAssignment>('AttemptAssignment');
 const UNFINISHED: TaskStatus[] = ['waiting', 'ready', 'running'];

@@ -1,5 +1,5 @@
 // Replays a step, and the timers between its tries.
-import type { StepContext } from '../../durable.js';
+import type { StepContext } from '../../durable/index.js';
 import { joinError } from '../../error-class.js';
 import { encode } from '../../values.js';
 import { describeThrown, type Thrown } from '../thrown.js';

@@ -1,6 +1,6 @@
 // Commits the entries of one attempt, and obeys the leader's answers.
 import type { JournalWritten } from '../../wire/schema.js';
-import type { Writes } from '../writes.js';
+import type { Writes } from './writes.js';
 import type { Entry } from './entries.js';
 import type { Halts } from './halts.js';
 import type { Reader } from './reader.js';

@@ -1,13 +1,13 @@
 // The client's requests for durable runs: it sends them events, and reads their journals.
 import { randomUUID } from 'node:crypto';
-import { CALL, type CallOptions, type Calls } from './calls.js';
-import { splitError, splitStepError } from './error-class.js';
-import { checkOptions, type Known } from './options.js';
-import { pages } from './pages.js';
-import { date } from './times.js';
-import { encode } from './values.js';
-import { valueOf } from './views.js';
-import { TaskService as service } from './wire/schema.js';
+import { CALL, type CallOptions, type Calls } from '../calls.js';
+import { splitError, splitStepError } from '../error-class.js';
+import { checkOptions, type Known } from '../options.js';
+import { pages } from '../pages.js';
+import { date } from '../times.js';
+import { encode } from '../values.js';
+import { valueOf } from '../views.js';
+import { TaskService as service } from '../wire/schema.js';
 
 export interface SendOptions extends CallOptions {
   /** The run that receives the event. Default: the task's only unfinished run. */

@@ -1,25 +1,25 @@
 // Replays a durable function against its journal, by the rules in docs/internals/durable-functions.md.
-// This file runs the function and gives it its `flow`. The files in replay/ implement the calls.
+// This file runs the function and gives it its `flow`. The other files in this folder implement the calls.
 import { randomUUID } from 'node:crypto';
-import { Done, type DurableFlow, type DurableRun } from '../durable.js';
-import type { Context, Runnable } from '../task.js';
-import { millis } from '../times.js';
-import type { Ending } from './invoke.js';
-import { Calls } from './replay/calls.js';
-import { changed, release } from './replay/changes.js';
-import type { Engine } from './replay/engine.js';
-import { Halts } from './replay/halts.js';
-import { loop } from './replay/loops.js';
-import { map } from './replay/maps.js';
-import { first } from './replay/races.js';
-import { Reader } from './replay/reader.js';
-import { step } from './replay/steps.js';
-import { Tasks } from './replay/tasks.js';
-import { timeoutOf, wait } from './replay/waits.js';
-import { logWarnings } from './replay/warnings.js';
-import { Writer } from './replay/writer.js';
-import type { Scope } from './scope.js';
-import { describeThrown } from './thrown.js';
+import { Done, type DurableFlow, type DurableRun } from '../../durable/index.js';
+import type { Context, Runnable } from '../../task.js';
+import { millis } from '../../times.js';
+import type { Ending } from '../invoke.js';
+import { Calls } from './calls.js';
+import { changed, release } from './changes.js';
+import type { Engine } from './engine.js';
+import { Halts } from './halts.js';
+import { loop } from './loops.js';
+import { map } from './maps.js';
+import { first } from './races.js';
+import { Reader } from './reader.js';
+import { step } from './steps.js';
+import { Tasks } from './tasks.js';
+import { timeoutOf, wait } from './waits.js';
+import { logWarnings } from './warnings.js';
+import { Writer } from './writer.js';
+import type { Scope } from '../scope.js';
+import { describeThrown } from '../thrown.js';
 import type { Writes } from './writes.js';
 
 export class Replay {

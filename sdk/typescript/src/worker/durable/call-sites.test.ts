@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { runInNewContext } from 'node:vm';
-import { CallSites } from './replay/call-sites.js';
+import { CallSites } from './call-sites.js';
 
 const names = (source: string) => [...CallSites.of(runInNewContext(source) as object).looped];
 const PAY = "await flow.step('pay', pay)";
