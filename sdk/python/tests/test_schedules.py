@@ -9,7 +9,7 @@ from datetime import datetime, timedelta, timezone
 import pytest
 
 import dtask
-from dtask.testing import Scheduler
+from dtask.testing import Scheduler, capture
 from dtask.v1 import task_pb2
 from dtask.words import Words
 
@@ -163,3 +163,24 @@ def test_result_of_an_active_schedule_is_that_of_its_latest_run(client: dtask.Cl
     assert client.result("fine", "30s") == 7
     with pytest.raises(dtask.TaskFailed, match="FAILED|pages"):
         client.result("broken", "30s")
+
+
+@pytest.mark.parametrize("arguments", [NIGHT, 5, ("sales", 2), [3], report.call(3)])
+def test_arguments_that_are_not_a_dict_are_named_in_the_error(arguments: object) -> None:
+    expected = f"arguments for report must be a dict by parameter name, not {type(arguments).__name__}"
+    with capture(app), pytest.raises(TypeError, match=expected):
+        report.schedule("wrong", arguments, cron=NIGHT)
+
+
+def test_arguments_can_be_pairs_or_empty(scheduler: Scheduler) -> None:
+    own = dtask.App(server=scheduler.address)
+    function = own.task(type=report.type)(report.signature.function)
+    with own.client:
+        assert json.loads(function.schedule("pairs", [("pages", 2)], cron=NIGHT).message.payload) == {"pages": 2}
+        assert function.schedule("empty", (), cron=NIGHT).id == "empty"
+
+
+@pytest.mark.parametrize("task", [report, {"pages": 2}, "report"])
+def test_client_schedule_without_a_call_says_what_to_pass(client: dtask.Client, task: object) -> None:
+    with pytest.raises(TypeError, match=f"schedule 'wrong' needs a call, not {type(task).__name__}; pass function"):
+        client.schedule("wrong", task, cron=NIGHT)

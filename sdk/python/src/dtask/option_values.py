@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from decimal import Decimal
 from functools import partial
 from numbers import Real
@@ -116,6 +116,17 @@ def choice(prefix: str, module: ModuleType = t) -> Callable[[Any], int]:
         return int(found)
 
     return number
+
+
+def arguments_by_name(function: str, given: Any) -> dict[str, Any]:
+    """Copies the arguments of a call that takes them as one value. It accepts all that `dict` does, such as pairs."""
+    try:
+        return dict(given)
+    except (TypeError, ValueError) as error:
+        # These run the caller's own code, which may be what has failed.
+        cause = error if isinstance(given, (Mapping, Iterator)) else None
+        problem = f"the arguments for {function} must be a dict by parameter name, not {type(given).__name__}"
+        raise TypeError(f'{problem}; pass {{"parameter": value}}') from cause
 
 
 def mapping(option: str, example: str) -> Callable[[Any], dict[str, str]]:

@@ -16,6 +16,7 @@ from dtask import middleware, values
 from dtask.context import Context
 from dtask.durable.flow import Flow
 from dtask.errors import Fail, ResultRefused, ValueRefused, class_name
+from dtask.option_values import arguments_by_name
 from dtask.outcome import Outcome
 from dtask.retry_rules import Action, Exceptions, RetryRules, causes, error_text, matches, members
 from dtask.values import forms
@@ -209,7 +210,7 @@ class Signature:
 
     def split(self, arguments: Mapping[str, Any]) -> tuple[list[Any], dict[str, Any]]:
         """Arguments by parameter name, as positional and keyword arguments. Those of `*args` are a list."""
-        named = dict(arguments)
+        named = arguments_by_name(getattr(self.function, "__name__", "the task"), arguments)
         positional = []
         for one in self._leading:
             if one.name in named:

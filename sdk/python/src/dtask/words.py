@@ -201,6 +201,8 @@ class Words(Operations):
 
         Raises Conflict (TERMINAL) if the schedule was cancelled, or has ended and cannot take new fire times.
         """
+        if not hasattr(task, "when"):
+            raise TypeError(f"schedule {id!r} needs a call, not {type(task).__name__}; pass function.call(arguments)")
         if (cron is None) == (every is None):
             raise ValueError("a schedule requires exactly one of cron= and every=; use submit() for a one-off task")
         if extra := {name for name, value in (task.when or {}).items() if (name, value) != ("id", id)}:
