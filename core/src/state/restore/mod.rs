@@ -4,7 +4,6 @@ mod calendars;
 mod durable;
 mod earlier_runs;
 mod evict;
-mod families;
 mod missing_rows;
 mod plan;
 mod prepare;

@@ -15,10 +15,10 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use super::durable::families::families;
 use super::durable::restore_durable_runs;
 use super::evict::evict;
 use super::evict::record_finished_id;
-use super::families::families;
 use super::missing_rows::hold_missing;
 use super::missing_rows::tasks_stored_by;
 use super::prepare::advance_counters;

@@ -9,7 +9,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::DurableRun;
-use super::families::restore_journal;
+use super::durable::families::restore_journal;
 use crate::id::{InstanceId, RecordRef, RunNumber, Serial, Slot, Token};
 use crate::spec::workflows::steps;
 use crate::spec::{UpstreamOutcome, UpstreamResult};

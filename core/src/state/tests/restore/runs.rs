@@ -4,12 +4,12 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::edits::{every, minutely};
-use super::{StateFixture, WORKER, create, created, edit, profile, trigger};
 use crate::id::{RecordRef, RunNumber, Token};
 use crate::spec::AttemptOutcome::{Failed, Succeeded};
 use crate::spec::{Conditions, Profile, WorkerRequirements};
 use crate::state::outbox::HistoryBatch;
+use crate::state::tests::edits::{every, minutely};
+use crate::state::tests::{StateFixture, WORKER, create, created, edit, profile, trigger};
 use crate::state::view::{TaskStatus, TaskView};
 use crate::state::{Applied, Command, Create, Fire, HistoryPosition, Reconciler, State};
 

@@ -5,11 +5,11 @@ use alloc::string::String;
 use alloc::vec;
 use alloc::vec::Vec;
 
-use super::{StateFixture, create, created};
 use crate::grant::{Role, Session, SessionKind, TokenGrant};
 use crate::spec::calendars::{Calendar, CalendarRuleDraft, Lane, OnClosed, Position};
 use crate::spec::{Schedule, TaskDraft};
 use crate::state::outbox::TaskRow;
+use crate::state::tests::{StateFixture, create, created};
 use crate::state::view::TaskStatus;
 use crate::state::{
     AuditAction, Command, Create, HistoryPosition, Reconciler, SetCalendar, Start, State,

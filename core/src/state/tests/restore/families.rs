@@ -7,10 +7,9 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::reconcile_journals::{
+use super::journals::{
     copy, event, restore, restore_from, send, started, step, submit, suspend, view,
 };
-use super::{StateFixture, close, profile, trigger};
 use crate::api::RecentFailures;
 use crate::id::{RecordRef, RunNumber, Token};
 use crate::member::{LEVEL_2, LEVEL_3};
@@ -18,6 +17,7 @@ use crate::spec::AttemptOutcome::{self, Failed, Succeeded};
 use crate::spec::durable::child::encode_with_payload;
 use crate::spec::durable::{EntryKind, EntryState, JournalChanges, JournalEntry, JournalWrite};
 use crate::spec::workflows::steps::StepTask;
+use crate::state::tests::{StateFixture, close, profile, trigger};
 use crate::state::view::{TaskStatus, WaitCode};
 use crate::state::{
     Applied, Close, Command, JournalCopy, OriginalRun, Rerun, RerunKind, Start, State,

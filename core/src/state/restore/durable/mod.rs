@@ -4,6 +4,8 @@
 //! not merged into it, except by `families`, so a run that has made other progress since is held
 //! until an operator decides.
 
+pub(super) mod families;
+
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
@@ -12,12 +14,12 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt;
 
+use self::families::cancel_orphans;
+use self::families::restore_children;
+use self::families::restore_ending;
+use self::families::take_undos;
+use self::families::{Family, LiveRuns};
 use super::Reconciler;
-use super::families::cancel_orphans;
-use super::families::restore_children;
-use super::families::restore_ending;
-use super::families::take_undos;
-use super::families::{Family, LiveRuns};
 use super::plan::{TaskPlan, UnfinishedRun};
 use super::relink::DependencyLinks;
 use super::relink::run_identity;

@@ -5,12 +5,12 @@ use alloc::vec;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::edits::{every, minutely};
-use super::{StateFixture, WORKER, create, created, edit, profile, trigger};
 use crate::id::{RunNumber, Token};
 use crate::spec::AttemptOutcome::Succeeded;
 use crate::spec::{Conditions, Profile};
 use crate::state::outbox::TaskRow;
+use crate::state::tests::edits::{every, minutely};
+use crate::state::tests::{StateFixture, WORKER, create, created, edit, profile, trigger};
 use crate::state::view::PauseView;
 use crate::state::{
     Applied, Command, Create, HistoryPosition, Reconciler, Rerun, Start, UncommittedTail,

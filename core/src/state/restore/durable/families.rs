@@ -12,9 +12,9 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::durable::durable_run;
-use super::durable::interrupt;
-use super::durable::{DurableRun, LaterChanges, Names};
+use super::durable_run;
+use super::interrupt;
+use super::{DurableRun, LaterChanges, Names};
 use crate::id::{RecordRef, RunNumber, Serial, Slot, Token};
 use crate::limits;
 use crate::spec::StopReason;
@@ -33,29 +33,33 @@ const OUTCOME_LOST: &str = "its outcome was lost in a restore";
 
 /// The unfinished runs, by the serial of their task and their number. A deleted task that is still
 /// stopping cannot be found by its id.
-pub(super) type LiveRuns = BTreeMap<(Serial, RunNumber), RecordRef>;
+pub(in crate::state::restore) type LiveRuns = BTreeMap<(Serial, RunNumber), RecordRef>;
 
 /// What the backup and history show of one run's children and compensations.
 #[derive(Debug, Default)]
-pub(super) struct Family {
+pub(in crate::state::restore) struct Family {
     /// The task id of each child that is pending in the backup, by its name.
     children: BTreeMap<Box<str>, Box<str>>,
     /// How those children and their races were settled, oldest first.
     outcomes: Vec<JournalEntry>,
     /// The compensations that were registered after the backup, oldest first.
-    pub(super) undos: Vec<Undo>,
+    pub(in crate::state::restore) undos: Vec<Undo>,
     /// The compensations of the backup that were released after it.
-    pub(super) released: BTreeSet<Box<str>>,
+    pub(in crate::state::restore) released: BTreeSet<Box<str>>,
     /// The task id of each compensation that is unfinished in the backup or started after it.
     started: BTreeMap<Box<str>, Box<str>>,
     ended: BTreeMap<Box<str>, JournalEntry>,
     /// The status, other than success, with which the run began to end after the backup.
-    pub(super) ending: Option<TaskStatus>,
+    pub(in crate::state::restore) ending: Option<TaskStatus>,
 }
 
 impl Family {
     /// Takes a row from after the backup, and returns true if the run loses nothing by it.
-    pub(super) fn add(&mut self, row: &JournalChange, backup: Option<&Journal>) -> bool {
+    pub(in crate::state::restore) fn add(
+        &mut self,
+        row: &JournalChange,
+        backup: Option<&Journal>,
+    ) -> bool {
         let JournalChange { name, value, .. } = row;
         let is_in_race = backup.is_some_and(|journal| {
             journal.race_of(name).is_some()
@@ -100,7 +104,7 @@ impl Family {
     }
 
     /// The compensations that have not finished, given those that the backup has registered.
-    pub(super) fn unfinished(&self, registered: &[Undo]) -> Names {
+    pub(in crate::state::restore) fn unfinished(&self, registered: &[Undo]) -> Names {
         let undos = registered.iter().chain(&self.undos).map(|undo| &undo.name);
         let undos = undos.filter(|name| !self.released.contains(*name));
         let all = BTreeSet::from_iter(undos.chain(self.started.keys()));
@@ -109,7 +113,7 @@ impl Family {
 }
 
 /// The runs of a backup that have unfinished children or compensations.
-pub(super) fn families(state: &State) -> BTreeMap<DurableRun, LaterChanges> {
+pub(in crate::state::restore) fn families(state: &State) -> BTreeMap<DurableRun, LaterChanges> {
     let mut runs = BTreeMap::<_, LaterChanges>::new();
     for (slot, conditions) in state.records.all_conditions().all() {
         if let Some(ParentLink { run, name }) = conditions.head.parent.as_deref()
@@ -125,7 +129,11 @@ pub(super) fn families(state: &State) -> BTreeMap<DurableRun, LaterChanges> {
 }
 
 /// Gives a run the journal that it has in the backup. Its tasks are linked afterwards.
-pub(super) fn restore_journal(state: &mut State, slot: Slot, backup: &Journal) -> Option<()> {
+pub(in crate::state::restore) fn restore_journal(
+    state: &mut State,
+    slot: Slot,
+    backup: &Journal,
+) -> Option<()> {
     let run = state.records.require(slot)?;
     let (phase, has_result) = (run.phase, state.attempts.get(run.last_token).is_some());
     let attempt_bytes = state.last_attempt_bytes(slot);
@@ -150,7 +158,7 @@ pub(super) fn restore_journal(state: &mut State, slot: Slot, backup: &Journal) -
 }
 
 /// Links or settles each pending child of a run, and returns those whose outcome is lost.
-pub(super) fn restore_children(
+pub(in crate::state::restore) fn restore_children(
     state: &mut State,
     slot: Slot,
     family: &Family,
@@ -186,7 +194,7 @@ pub(super) fn restore_children(
 }
 
 /// Continues the ending of a run, and returns the compensations whose outcome is lost.
-pub(super) fn restore_ending(
+pub(in crate::state::restore) fn restore_ending(
     state: &mut State,
     slot: Slot,
     family: &Family,
@@ -240,7 +248,11 @@ pub(super) fn restore_ending(
 }
 
 /// Removes the registered compensations of a run whose names match.
-pub(super) fn take_undos(state: &mut State, slot: Slot, matches: impl Fn(&str) -> bool) {
+pub(in crate::state::restore) fn take_undos(
+    state: &mut State,
+    slot: Slot,
+    matches: impl Fn(&str) -> bool,
+) {
     if state.records.journal(slot).is_some() {
         state.edit(slot).journal(|journal| {
             let all = Vec::from_iter(core::iter::from_fn(|| journal.pop_undo()));
@@ -265,7 +277,7 @@ fn adopt_task(
     Some(task)
 }
 
-pub(super) fn cancel_orphans(state: &mut State, warnings: &mut Vec<String>) {
+pub(in crate::state::restore) fn cancel_orphans(state: &mut State, warnings: &mut Vec<String>) {
     let mut by_root = BTreeMap::<Box<str>, Names>::new();
     for slot in state.records.slab().slots() {
         if durable::is_orphan(state, slot) && !durable::is_aborting(state, slot) {

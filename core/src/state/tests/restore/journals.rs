@@ -7,7 +7,6 @@ use alloc::{format, vec};
 
 use bytes::Bytes;
 
-use super::{StateFixture, close, create, created, profile, recurring, trigger};
 use crate::id::{RecordRef, RunNumber, Token};
 use crate::member::{LEVEL_2, LEVEL_3};
 use crate::spec::durable::{
@@ -16,6 +15,7 @@ use crate::spec::durable::{
 use crate::spec::{AttemptOutcome, Conditions, Overlap, Profile};
 use crate::state::outbox::HistoryBatch;
 use crate::state::snapshot::SnapshotLoader;
+use crate::state::tests::{StateFixture, close, create, created, profile, recurring, trigger};
 use crate::state::view::{TaskStatus, TaskView, WaitCode};
 use crate::state::{
     Applied, Close, Command, Create, Fire, HistoryPosition, Reconciler, SendEvent, Start, State,
@@ -243,7 +243,7 @@ fn run_that_got_an_event_and_became_plain_is_paused_at_every_level() {
     let mut lost = StateFixture::new().at_level(LEVEL_3);
     let task = submit(&mut lost, Start::Ready);
     send(&mut lost, task, "approval");
-    let plain = Command::Update(super::edit(&lost, task, create("a")).into());
+    let plain = Command::Update(crate::state::tests::edit(&lost, task, create("a")).into());
     assert_eq!(lost.run_with(&profile(1), &[plain]), [Applied::Done]);
     for level in [LEVEL_2, LEVEL_3] {
         let (restored, warnings) = restore(StateFixture::new().at_level(level).state, &lost);
