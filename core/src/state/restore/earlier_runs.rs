@@ -17,6 +17,15 @@ use crate::state::view::{RunView, TaskStatus, TaskView, WaitCode};
 /// The reason of a run that has finished, if no row says how.
 const OUTCOME_LOST: &str = "the run finished before a restore, and its outcome is lost";
 
+/// The runs of a task that the backup or history shows.
+#[derive(Clone, Copy)]
+pub(super) struct KnownRuns<'a> {
+    /// The newest version of each run, by run number.
+    pub(super) newest: &'a BTreeMap<u32, RunView>,
+    /// The number of the first run that was created after the backup.
+    pub(super) first_new: u32,
+}
+
 /// The runs that their own rows, or the backup, show as unfinished.
 #[derive(Debug, Default)]
 pub(super) struct SettledRuns {
@@ -31,16 +40,15 @@ pub(super) struct SettledRuns {
 }
 
 impl SettledRuns {
-    /// `known` has the newest version of each run. Runs from `first_new` on were created after the
-    /// backup.
     pub(super) fn of(
         task: &TaskView,
-        (known, first_new): (&BTreeMap<u32, RunView>, u32),
+        known: KnownRuns<'_>,
         rows: &[RunRow],
         attempts: &[AttemptRow],
     ) -> Self {
         let (mut settled, is_over) = (Self::default(), earlier_runs_have_finished(task));
-        for mut run in known.values().filter(|run| !run.status.is_terminal()).cloned() {
+        for mut run in known.newest.values().filter(|run| !run.status.is_terminal()).cloned() {
+            // The latest run comes from the task's row, so nothing newer can contradict it.
             if run.run.0 >= task.runs_count {
                 settled.unfinished.push(run);
                 continue;
@@ -65,19 +73,31 @@ impl SettledRuns {
             }
             settled.unfinished.push(run);
         }
-        if task.status != TaskStatus::Waiting
-            && settled.unfinished.iter().all(|run| run.status != task.status)
-        {
-            let earlier = settled.unfinished.iter().filter(|run| run.run.0 < task.runs_count);
-            settled.in_doubt.extend(earlier.map(|run| run.run));
-            let status = task.status.name();
-            settled
-                .doubts
-                .push(format!("the history database does not show which run was {status}"));
-        }
+        settled.check_task_status(task);
         settled.doubts.extend(
             settled.in_doubt.iter().map(|run| format!("run {run} may have finished already")),
         );
+        settled.check_missing_runs(task, known, is_over);
+        settled
+    }
+
+    /// A task that is ready or running has a run with that status. If none has it, the rows of the
+    /// earlier runs are outdated, and any of those runs may have finished.
+    fn check_task_status(&mut self, task: &TaskView) {
+        if task.status != TaskStatus::Waiting
+            && self.unfinished.iter().all(|run| run.status != task.status)
+        {
+            let earlier = self.unfinished.iter().filter(|run| run.run.0 < task.runs_count);
+            self.in_doubt.extend(earlier.map(|run| run.run));
+            let status = task.status.name();
+            self.doubts.push(format!("the history database does not show which run was {status}"));
+        }
+    }
+
+    /// Reports the runs from after the backup that have no row. If `is_over`, they have finished,
+    /// and matter only if `max_runs` must be counted from the rows.
+    fn check_missing_runs(&mut self, task: &TaskView, known: KnownRuns<'_>, is_over: bool) {
+        let KnownRuns { newest: known, first_new } = known;
         let counts = task.recurrence.as_ref().is_some_and(|it| it.details.max_runs.is_some())
             && task.progress.counted_runs.is_none();
         let missing = (first_new..task.runs_count).find(|run| !known.contains_key(run));
@@ -88,9 +108,8 @@ impl SettledRuns {
                 more => format!("run {first} and {more} more"),
             };
             let effect = if is_over { "may count against max_runs" } else { "may not have run" };
-            settled.doubts.push(format!("the history database lacks {runs}, which {effect}"));
+            self.doubts.push(format!("the history database lacks {runs}, which {effect}"));
         }
-        settled
     }
 }
 
@@ -106,6 +125,7 @@ fn earlier_runs_have_finished(task: &TaskView) -> bool {
 /// Updates a run with an attempt that its row does not show yet. Upholds S45: no attempt number is
 /// used twice. Returns whether that attempt has ended, and a retry may or may not have followed.
 fn catch_up(run: &mut RunView, task: &TaskView, attempts: &[AttemptRow]) -> bool {
+    // A run's progress is ordered by attempt number, and then by whether that attempt has ended.
     let (number, seen) = (run.run, (run.attempts, run.status != TaskStatus::Running));
     let own = || attempts.iter().filter(|row| row.run == number).map(|row| &row.view);
     let newest = own().max_by_key(|attempt| attempt.attempt);

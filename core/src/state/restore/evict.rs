@@ -8,12 +8,11 @@ use alloc::vec::Vec;
 use crate::id::Slot;
 use crate::spec::codec::put_profile;
 use crate::state::index::table::id_hash;
-use crate::state::keys;
 use crate::state::outbox::TaskRow;
 use crate::state::rows::dedup::DedupEntry;
 use crate::state::rows::record::Phase;
 use crate::state::view::{TaskStatus, TaskView};
-use crate::state::{Start, State};
+use crate::state::{Start, State, keys};
 
 /// The child runs and attempts of each record, by slot, since a record does not list them all. No
 /// slot is reused while this map is in use.

@@ -12,10 +12,8 @@ use alloc::vec::Vec;
 use super::Reconciler;
 use crate::id::RecordRef;
 use crate::spec::StopReason;
-use crate::state::keys;
 use crate::state::rows::record::flag;
-use crate::state::schedules;
-use crate::state::{Changes, State};
+use crate::state::{Changes, State, keys, schedules};
 use crate::stored_text;
 
 impl Reconciler {

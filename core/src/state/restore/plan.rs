@@ -8,8 +8,8 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::Reconciler;
-use super::earlier_runs::SettledRuns;
-use super::reconcile::same_task;
+use super::earlier_runs::{KnownRuns, SettledRuns};
+use super::identity::same_task;
 use crate::limits;
 use crate::member::LEVEL_4;
 use crate::spec::schedule::{FireTimes, ParsedRule};
@@ -45,9 +45,11 @@ pub(super) struct TaskPlan {
     pub(super) finished: Vec<UnfinishedRun>,
 }
 
+/// The description of a run to recreate.
 #[derive(Debug)]
 pub(super) struct UnfinishedRun {
     pub(super) view: RunView,
+    /// The attempts that count against `max_retries`.
     pub(super) failures: u16,
     /// The attempts that count against `lost_retries`.
     pub(super) lost: u16,
@@ -55,6 +57,7 @@ pub(super) struct UnfinishedRun {
     pub(super) until: Option<Timestamp>,
     /// The row of the running attempt.
     pub(super) open: Option<Box<AttemptView>>,
+    /// The run is exempt from the overlap policy.
     pub(super) concurrent: bool,
     /// The payload that replaces the task's.
     pub(super) payload: Option<Box<[u8]>>,
@@ -116,18 +119,23 @@ impl Reconciler {
     ) -> Result<TaskPlan, &'static str> {
         let (state, view) = (&self.state, &row.view);
         let (before, all) = (self.series_in_backup(view), self.known_runs(view, rows));
+        // If the backup has no series, the rows from before it show which runs it had.
         let old = rows.iter().filter(|run| run.number <= self.after).map(|run| run.view.run.0);
         let first_new = before.map(|it| it.runs).or(old.max()).unwrap_or(0).saturating_add(1);
         let SettledRuns { unfinished, finished, in_doubt, doubts } =
-            SettledRuns::of(view, (&all, first_new), rows, attempts);
+            SettledRuns::of(view, KnownRuns { newest: &all, first_new }, rows, attempts);
         let plan_run = |run: &RunView| UnfinishedRun::of(state, view, run, attempts);
         let finished = finished.iter().map(plan_run).collect();
         let mut runs: Vec<UnfinishedRun> = unfinished.iter().map(plan_run).collect();
+        // The pause below holds the other doubtful runs until the operator has checked. It does not
+        // hold a manual run, and a careless resume must not repeat an at-most-once run.
         for run in runs.iter_mut().filter(|run| in_doubt.contains(&run.view.run)) {
             if run.view.cause.is_manual() || view.profile.conditions().at_most_once {
                 run.skip = Some(MAY_HAVE_FINISHED);
             }
         }
+        // Started runs go first, then queued ones, so that a run that waited behind them for the
+        // overlap policy or a concurrency key cannot take their place.
         runs.sort_by_key(|it| (it.view.attempts == 0, it.view.status != TaskStatus::Ready));
         warnings.extend(runs.iter().filter_map(|run| self.run_warning(run, view)));
         if !has_runs(view) {
@@ -135,6 +143,33 @@ impl Reconciler {
                 (runs.len() == 1).then_some(TaskPlan { row, schedule: None, runs, finished });
             return plan.ok_or("the task has no run");
         }
+        self.warn_of_lost_progress(view, before, &runs, warnings);
+        let mut schedule = schedule(view, before, &all, &runs)?;
+        if state.level() >= LEVEL_4 {
+            schedule.missed_before_closure = super::calendars::missed_before_closure(&all, before);
+        }
+        let has_ended = schedule.next_run_at.is_none() && runs.is_empty();
+        let note = if row.deleted { None } else { pause_note(view, has_ended, doubts, warnings) };
+        let is_cancelled = !row.deleted && may_be_cancelled(view, &schedule, &runs);
+        let cancelled = is_cancelled.then(|| stored_text::RESTORED_MAYBE_CANCELLED.into());
+        // Each note is reported. The task keeps a pause that it has, or else gets the first note.
+        for note in [cancelled, note].into_iter().flatten() {
+            warnings.push(stored_text::display(&note).into());
+            let note = note[..note.floor_char_boundary(limits::NOTE_BYTES_MAX)].into();
+            row.view.paused.get_or_insert(PauseView { since: state.at(), note });
+        }
+        Ok(TaskPlan { row, schedule: Some(Box::new(schedule)), runs, finished })
+    }
+
+    /// Warns of the parts of a schedule's progress that its rows may not show. `before` is its
+    /// series in the backup.
+    fn warn_of_lost_progress(
+        &self,
+        view: &TaskView,
+        before: Option<&RunSeries>,
+        runs: &[UnfinishedRun],
+        warnings: &mut Vec<String>,
+    ) {
         let counts = view.recurrence.as_ref().is_some_and(|it| it.details.max_runs.is_some());
         if counts && view.revision != before.map_or(1, |it| it.revision) {
             let what = "it was updated after the backup, so earlier runs may count against \
@@ -149,33 +184,6 @@ impl Reconciler {
                         that have no run";
             warnings.push(what.into());
         }
-        let mut schedule = schedule(view, before, &all, &runs)?;
-        if state.level() >= LEVEL_4 {
-            schedule.missed_before_closure = super::calendars::missed_before_closure(&all, before);
-        }
-        let has_ended = schedule.next_run_at.is_none() && runs.is_empty();
-        let note = match (row.deleted, has_ended) {
-            (true, _) => None,
-            (false, true) => {
-                warnings.extend(doubts);
-                warnings.push(end_warning(view).into());
-                None
-            }
-            (false, false) if !doubts.is_empty() => Some(format!(
-                "paused by a restore; check its runs, cancel those that must not run, and resume \
-                 it: {}",
-                doubts.join("; ")
-            )),
-            (false, false) => None,
-        };
-        let is_cancelled = !row.deleted && may_be_cancelled(view, &schedule, &runs);
-        let cancelled = is_cancelled.then(|| stored_text::RESTORED_MAYBE_CANCELLED.into());
-        for note in [cancelled, note].into_iter().flatten() {
-            warnings.push(stored_text::display(&note).into());
-            let note = note[..note.floor_char_boundary(limits::NOTE_BYTES_MAX)].into();
-            row.view.paused.get_or_insert(PauseView { since: state.at(), note });
-        }
-        Ok(TaskPlan { row, schedule: Some(Box::new(schedule)), runs, finished })
     }
 
     /// A warning about a run, if its rows are ambiguous.
@@ -207,6 +215,28 @@ impl Reconciler {
     }
 }
 
+/// The note with which doubts about a task's runs pause it. A task that has ended cannot be paused,
+/// so its doubts become warnings instead.
+fn pause_note(
+    view: &TaskView,
+    has_ended: bool,
+    doubts: Vec<String>,
+    warnings: &mut Vec<String>,
+) -> Option<String> {
+    if has_ended {
+        warnings.extend(doubts);
+        warnings.push(end_warning(view).into());
+        return None;
+    }
+    (!doubts.is_empty()).then(|| {
+        format!(
+            "paused by a restore; check its runs, cancel those that must not run, and resume it: \
+             {}",
+            doubts.join("; ")
+        )
+    })
+}
+
 /// The warning for an unfinished schedule that has neither a fire time nor a run left, and so
 /// cannot be paused.
 const fn end_warning(view: &TaskView) -> &'static str {
@@ -230,28 +260,50 @@ fn may_be_cancelled(view: &TaskView, schedule: &RunSeries, runs: &[UnfinishedRun
             || schedule.awaits_run_end && is_stopping)
 }
 
+/// How many of a run's closed attempts count against each of its retry limits.
+#[derive(Default)]
+struct UsedRetries {
+    /// Against `max_retries`.
+    failures: u16,
+    /// Against `lost_retries`.
+    lost: u16,
+}
+
+impl UsedRetries {
+    fn of(task: &TaskView, run: &RunView, attempts: &[AttemptRow]) -> Self {
+        let conditions = task.profile.conditions();
+        // Each new entry gives a durable run its retries again, which its attempts do not show.
+        if conditions.needs.durable {
+            return Self::default();
+        }
+        let count = |outcome| {
+            let own = attempts.iter().filter(|it| it.run == run.run);
+            u16::try_from(own.filter(|it| it.view.outcome == Some(outcome)).count())
+                .unwrap_or(u16::MAX)
+        };
+        let closed = run.attempts.saturating_sub((run.status == TaskStatus::Running).into());
+        let lost = conditions.lost_retries.map_or(0, |_| count(AttemptOutcome::Lost));
+        // Attempts can lack their rows, so each counts as a failure unless a row shows otherwise.
+        let failures =
+            closed.saturating_sub(count(AttemptOutcome::Interrupted)).saturating_sub(lost);
+        Self { failures: failures.min(task.profile.retry.max_retries), lost }
+    }
+}
+
 impl UnfinishedRun {
+    /// Plans the run `view` of `task`. `state` still has the backup's version of the task, if any.
     fn of(state: &State, task: &TaskView, view: &RunView, attempts: &[AttemptRow]) -> Self {
         let own = || attempts.iter().filter(|it| it.run == view.run).map(|it| &it.view);
         let running = view.status == TaskStatus::Running;
-        let closed = view.attempts.saturating_sub(running.into());
-        let count = |outcome| {
-            u16::try_from(own().filter(|it| it.outcome == Some(outcome)).count())
-                .unwrap_or(u16::MAX)
-        };
-        let lost =
-            task.profile.conditions().lost_retries.map_or(0, |_| count(AttemptOutcome::Lost));
-        let failures =
-            closed.saturating_sub(count(AttemptOutcome::Interrupted)).saturating_sub(lost);
-        // Each new entry gives a durable run its retries again, which its attempts do not show.
         let is_durable = task.profile.conditions().needs.durable;
-        let (failures, lost) = if is_durable { (0, 0) } else { (failures, lost) };
+        let UsedRetries { failures, lost } = UsedRetries::of(task, view, attempts);
         let open = own().find(|it| running && it.attempt == view.attempts && it.outcome.is_none());
         let waits = view.status == TaskStatus::Waiting && task.status == TaskStatus::Waiting;
         // Only its journal holds a suspended run, so that an event can end the wait early.
         let wait = task.wait.as_ref().filter(|it| {
             waits && !matches!(it.code, WaitCode::Sleep | WaitCode::Event | WaitCode::Children)
         });
+        // A run's row has no payload, profile or journal. Only the backup's record can supply them.
         let slot = same_task(state, task);
         let held = slot.and_then(|slot| state.records.series(slot)?.live.get(&view.run.0));
         let journal = held.and_then(|&run| state.records.journal(run));
@@ -277,7 +329,7 @@ impl UnfinishedRun {
         let is_unrunnable = unknown || moved && payload.is_some() || is_converted;
         Self {
             view: view.clone(),
-            failures: failures.min(task.profile.retry.max_retries),
+            failures,
             lost,
             until: wait.and_then(|wait| wait.until),
             open: open.cloned().map(Box::new),
@@ -318,6 +370,7 @@ fn schedule(
     if recurrence.details.calendar.is_some() {
         schedule.position.clone_from(&view.progress.position);
     }
+    // A row from below level 3 has no count, so it is estimated from the runs since the backup.
     if let Some(max_runs) = recurrence.details.max_runs {
         let (known, counted) = before.map_or((0, 0), |it| (it.runs, it.counted));
         let since = fired().filter(|it| it.run.0 > known && it.status != TaskStatus::Skipped);
@@ -331,6 +384,7 @@ fn schedule(
         }
     }
     let busy = unfinished.iter().any(|run| run.view.cause == RunCause::Schedule);
+    // The row of a paused task shows no next fire time, so recover it from the other data.
     match view.next_run_at {
         Some(next) => schedule.next_run_at = Some(next),
         None if !schedule.position.is_empty() => schedule.next_run_at = schedule.position.next(),
@@ -354,6 +408,7 @@ fn fire_time_after_pause(
     let paused_at = view.paused.as_ref().map_or(view.updated_at, |pause| pause.since);
     let paused_at = paused_at.max(last.unwrap_or_default());
     let Some(first) = clock.first(view.created_at) else { return Ok(None) };
+    // An interval without a start time takes its phase from its last fire time.
     let known = match work {
         ParsedRule::Every { start: None, .. } => last.unwrap_or(first),
         ParsedRule::Every { start: Some(_), .. } | ParsedRule::Cron(_) => first,

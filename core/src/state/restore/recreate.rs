@@ -10,11 +10,10 @@ use crate::limits;
 use crate::member::{LEVEL_2, LEVEL_3};
 use crate::spec::StopReason;
 use crate::state::index::table::id_hash;
-use crate::state::keys;
 use crate::state::rows::dedup::DedupEntry;
 use crate::state::rows::record::{PackedBody, Phase, Record, flag};
 use crate::state::view::TaskStatus;
-use crate::state::{Changes, State};
+use crate::state::{Changes, State, keys};
 
 const FULL: &str = "the cluster's task limit is exceeded";
 /// The worker of an attempt whose row history lacks. Only a workflow's attempt has an empty one.
@@ -57,8 +56,8 @@ fn recreate_task(state: &mut State, plan: &TaskPlan) -> Result<Slot, &'static st
     let profile = retain_profile_of(state, view)?;
     let name = if view.name == view.id { "" } else { &view.name };
     // The database may be newer than the backup, whose level cannot store these values.
-    let is_second = state.meta.level >= LEVEL_2;
-    let trace = if is_second { view.trace.as_stored() } else { "" };
+    let is_level_2 = state.meta.level >= LEVEL_2;
+    let trace = if is_level_2 { view.trace.as_stored() } else { "" };
     let own = plan.runs.first().filter(|_| plan.schedule.is_none());
     let due = view.at.or(own.map(|run| run.view.scheduled_for));
     let timed = if view.at.is_some() { flag::HAS_AT } else { 0 };
@@ -78,7 +77,7 @@ fn recreate_task(state: &mut State, plan: &TaskPlan) -> Result<Slot, &'static st
     match &plan.schedule {
         Some(schedule) => {
             let mut schedule = (**schedule).clone();
-            schedule.streak_start = view.streak_start.filter(|_| is_second);
+            schedule.streak_start = view.streak_start.filter(|_| is_level_2);
             let keeps_phase = state.meta.level >= LEVEL_3 && schedule.next_run_at.is_none();
             schedule.phase = view.progress.phase.filter(|_| keeps_phase);
             state.edit(slot).add_series(schedule);
@@ -96,7 +95,7 @@ fn recreate_task(state: &mut State, plan: &TaskPlan) -> Result<Slot, &'static st
         Some(_) | None => {}
     }
     state.edit(slot).extras(|extras| {
-        extras.edited_at = view.edited_at.filter(|_| is_second);
+        extras.edited_at = view.edited_at.filter(|_| is_level_2);
         extras.paused.clone_from(&view.paused);
     });
     // The task has already been debounced, and must not be replaced now.
@@ -155,6 +154,7 @@ fn restore_phase(
 ) -> Result<(), &'static str> {
     let running = run.view.status == TaskStatus::Running;
     state.edit(slot).record(|record| {
+        // Reopening the running attempt counts it again.
         record.attempts = run.view.attempts.saturating_sub(running.into());
         record.failures = run.failures;
     });
@@ -163,6 +163,7 @@ fn restore_phase(
     }
     match run.until.filter(|until| *until > state.meta.at) {
         _ if running => return reopen(state, slot, run, changes),
+        // `recreate` skips this run once all of the task's runs exist.
         _ if run.skip.is_some() => {}
         Some(until) => state.edit(slot).make_wait(until, run.view.attempts > 0),
         None => drop(state.admit(slot, None, changes)),
@@ -194,6 +195,8 @@ fn reopen(
     if open.token.0 >= state.meta.next_token || state.attempts.get(open.token.0).is_some() {
         return Err("two executions have the same id");
     }
+    // `start_attempt` takes the next fencing token and the current time. Set both back for this
+    // call, so that the attempt keeps the execution id and the start time of its row.
     let next = replace(&mut state.meta.next_token, open.token.0);
     let now = replace(&mut state.meta.at, open.opened_at);
     state.start_attempt(slot, open.ready_at, instance, changes);

@@ -5,7 +5,8 @@
 
 use alloc::format;
 
-use super::{AuditedChange, Reconciler};
+use super::Reconciler;
+use super::audit::AuditedChange;
 use crate::state::AuditAction::{RevokeToken, RotateToken};
 use crate::state::State;
 

@@ -7,11 +7,14 @@ use alloc::vec::Vec;
 use core::ops::Range;
 use core::time::Duration;
 
-use super::{DurableRun, HistoryPosition, Reconciler, UncommittedTail, revocations};
+use super::audit::AuditedChange;
+use super::identity::DurableRun;
+use super::tail::UncommittedTail;
+use super::{HistoryPosition, Reconciler, revocations};
 use crate::id::{RunNumber, Token};
 use crate::state::outbox::{AttemptRow, JournalRow, RunRow, TaskRow, WaitRow};
 use crate::state::view::TaskView;
-use crate::state::{AuditAction, RestoreError, State};
+use crate::state::{RestoreError, State};
 use crate::time::Timestamp;
 
 /// The most task ids, and the most fencing tokens, in one query. It must finish within seconds.
@@ -20,17 +23,6 @@ const TOKENS_PER_QUERY: usize = 4_096;
 /// How long before the backup revocations are checked. It limits how long a deposed leader may have
 /// been frozen before it wrote its last entries.
 const TAIL_MAX: Duration = Duration::from_secs(86_400);
-
-/// The fields of an audit entry that a restore needs.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct AuditedChange {
-    pub number: u64,
-    pub at: Timestamp,
-    /// `None` for an action of a later release.
-    pub action: Option<AuditAction>,
-    pub target: Box<str>,
-    pub detail: Box<str>,
-}
 
 /// A page of task rows, ordered by id. It can be empty although more pages follow.
 #[derive(Debug, Default)]
@@ -49,8 +41,8 @@ pub enum AttemptRange {
     After { attempt: u16, first_token: Token },
 }
 
-/// The history database of a lost cluster. A parameter `after` selects the rows with a higher change
-/// number. The database has only the latest task of each id.
+/// The history database of a lost cluster. A parameter `after` selects the rows with a higher
+/// change number. The database has only the latest task of each id.
 pub trait RestoreSource {
     type Error: From<RestoreError>;
 
@@ -152,6 +144,7 @@ impl Reconciler {
                 merge.add_audit_entry(change.at, action, &change.target, &change.detail);
             }
         }
+        // Tasks follow the audit log, which tells their plans of backfills and new settings.
         let mut next = Some(Box::default());
         while let Some(id) = next.take() {
             let page = source.tasks(&id, after).await?;
@@ -160,6 +153,7 @@ impl Reconciler {
             }
             next = page.next;
         }
+        // The remaining queries depend on which tasks are left unfinished.
         for id in merge.wanted() {
             if let Some(row) = source.task(&id).await? {
                 merge.add_lookup(&row);
@@ -180,6 +174,8 @@ impl Reconciler {
         if let Some(first) = self.first_run(task) {
             runs = source.runs(task, first).await?;
             for (run, attempt) in self.unfinished_runs(task, &runs) {
+                // Only the latest run is in the task's row. Any other can have attempts that no row
+                // of a task or run counts yet.
                 let known = (attempt > 0).then_some(AttemptRange::Through(attempt));
                 let newer = AttemptRange::After { attempt, first_token: self.first_token };
                 for range in known.into_iter().chain((run.0 < task.runs_count).then_some(newer)) {

@@ -12,54 +12,49 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::durable_run;
-use super::interrupt;
-use super::{DurableRun, LaterChanges, Names};
+use super::hold::interrupt;
+use super::names::Names;
 use crate::id::{RecordRef, RunNumber, Serial, Slot, Token};
 use crate::limits;
 use crate::spec::StopReason;
 use crate::spec::durable::{EntryKind, EntryState, JournalEntry};
 use crate::spec::role::{self, Role};
-use crate::state::durable;
-use crate::state::keys;
+use crate::state::restore::identity::{DurableRun, RunIdentity, durable_run};
 use crate::state::rows::durable::{Journal, Undo};
 use crate::state::rows::record::Phase;
 use crate::state::rows::run_conditions::ParentLink;
 use crate::state::view::TaskStatus;
-use crate::state::{Changes, JournalAction, JournalChange, State};
+use crate::state::{Changes, JournalAction, JournalChange, State, durable, keys};
 
 /// The error of a child or a compensation that is gone, if no row has its outcome.
 const OUTCOME_LOST: &str = "its outcome was lost in a restore";
 
 /// The unfinished runs, by the serial of their task and their number. A deleted task that is still
 /// stopping cannot be found by its id.
-pub(in crate::state::restore) type LiveRuns = BTreeMap<(Serial, RunNumber), RecordRef>;
+pub(super) type LiveRuns = BTreeMap<RunIdentity, RecordRef>;
 
 /// What the backup and history show of one run's children and compensations.
 #[derive(Debug, Default)]
-pub(in crate::state::restore) struct Family {
+pub(super) struct Family {
     /// The task id of each child that is pending in the backup, by its name.
     children: BTreeMap<Box<str>, Box<str>>,
     /// How those children and their races were settled, oldest first.
     outcomes: Vec<JournalEntry>,
     /// The compensations that were registered after the backup, oldest first.
-    pub(in crate::state::restore) undos: Vec<Undo>,
+    pub(super) undos: Vec<Undo>,
     /// The compensations of the backup that were released after it.
-    pub(in crate::state::restore) released: BTreeSet<Box<str>>,
+    pub(super) released: BTreeSet<Box<str>>,
     /// The task id of each compensation that is unfinished in the backup or started after it.
     started: BTreeMap<Box<str>, Box<str>>,
+    /// The outcome of each compensation that ended after the backup.
     ended: BTreeMap<Box<str>, JournalEntry>,
     /// The status, other than success, with which the run began to end after the backup.
-    pub(in crate::state::restore) ending: Option<TaskStatus>,
+    pub(super) ending: Option<TaskStatus>,
 }
 
 impl Family {
     /// Takes a row from after the backup, and returns true if the run loses nothing by it.
-    pub(in crate::state::restore) fn add(
-        &mut self,
-        row: &JournalChange,
-        backup: Option<&Journal>,
-    ) -> bool {
+    pub(super) fn add(&mut self, row: &JournalChange, backup: Option<&Journal>) -> bool {
         let JournalChange { name, value, .. } = row;
         let is_in_race = backup.is_some_and(|journal| {
             journal.race_of(name).is_some()
@@ -78,12 +73,15 @@ impl Family {
             (Some(kind @ EntryKind::Change), Some(state))
                 if row.entry(kind, state).released_call().is_some() =>
             {
+                // A release cancels a registration from after the backup, or else one in it.
                 match self.undos.iter().rposition(|undo| *undo.name.as_bytes() == **value) {
                     Some(position) => drop(self.undos.remove(position)),
                     None => drop(self.released.insert(String::from_utf8_lossy(value).into())),
                 }
                 return false;
             }
+            // Only a run that is ending gets these. Any other must replay its function to register
+            // them again, so they count as progress that it has lost.
             (Some(EntryKind::Undo), _) => {
                 self.undos.push(Undo { name: name.clone(), task: (**value).into() });
                 return false;
@@ -104,7 +102,7 @@ impl Family {
     }
 
     /// The compensations that have not finished, given those that the backup has registered.
-    pub(in crate::state::restore) fn unfinished(&self, registered: &[Undo]) -> Names {
+    pub(super) fn unfinished(&self, registered: &[Undo]) -> Names {
         let undos = registered.iter().chain(&self.undos).map(|undo| &undo.name);
         let undos = undos.filter(|name| !self.released.contains(*name));
         let all = BTreeSet::from_iter(undos.chain(self.started.keys()));
@@ -113,14 +111,14 @@ impl Family {
 }
 
 /// The runs of a backup that have unfinished children or compensations.
-pub(in crate::state::restore) fn families(state: &State) -> BTreeMap<DurableRun, LaterChanges> {
-    let mut runs = BTreeMap::<_, LaterChanges>::new();
+pub(super) fn families(state: &State) -> BTreeMap<DurableRun, Family> {
+    let mut runs = BTreeMap::<_, Family>::new();
     for (slot, conditions) in state.records.all_conditions().all() {
         if let Some(ParentLink { run, name }) = conditions.head.parent.as_deref()
             && let Some(parent) = durable_run(state, run.slot)
             && let Some(id) = state.id_of(state.records.reference(slot))
         {
-            let Family { children, started, .. } = &mut runs.entry(parent).or_default().family;
+            let Family { children, started, .. } = runs.entry(parent).or_default();
             let tasks = if Role::of(id) == Role::Child { children } else { started };
             tasks.insert(name.clone(), id.into());
         }
@@ -158,7 +156,7 @@ pub(in crate::state::restore) fn restore_journal(
 }
 
 /// Links or settles each pending child of a run, and returns those whose outcome is lost.
-pub(in crate::state::restore) fn restore_children(
+pub(super) fn restore_children(
     state: &mut State,
     slot: Slot,
     family: &Family,
@@ -168,7 +166,7 @@ pub(in crate::state::restore) fn restore_children(
     let settled = BTreeSet::from_iter(family.outcomes.iter().map(|it| &it.name));
     let mut lost = Vec::new();
     for (name, id) in family.children.iter().filter(|(name, _)| !settled.contains(name)) {
-        if let Some(task) = adopt_task(state, slot, (name, id), live) {
+        if let Some(task) = adopt_task(state, slot, name, id, live) {
             state.edit(slot).journal(|journal| journal.add_child(name, task));
         } else {
             let error = format!("{id}\n{OUTCOME_LOST}").into();
@@ -188,28 +186,23 @@ pub(in crate::state::restore) fn restore_children(
             state.edit(slot).journal(|journal| journal.settle(&entry));
         }
     }
+    // These come last, so that a lost outcome cannot win a race over a recorded one.
     lost.iter().for_each(|entry| durable::settle_entry(state, slot, entry, changes));
     durable::release_suspended(state, slot, changes);
     lost.iter().map(|entry| &*entry.name).collect()
 }
 
 /// Continues the ending of a run, and returns the compensations whose outcome is lost.
-pub(in crate::state::restore) fn restore_ending(
+pub(super) fn restore_ending(
     state: &mut State,
     slot: Slot,
     family: &Family,
     live: &LiveRuns,
 ) -> Names {
-    let (changes, mut lost) = (&mut Changes::default(), Names::default());
-    take_undos(state, slot, |name| family.released.contains(name));
-    for undo in &family.undos {
-        state.edit(slot).journal(|journal| {
-            let undos = journal.undos();
-            if undos.len() < limits::UNDOS_MAX && undos.iter().all(|it| it.name != undo.name) {
-                journal.push_undo(undo.clone());
-            }
-        });
-    }
+    let changes = &mut Changes::default();
+    update_undos(state, slot, family);
+    // The function must not resume with a journal that has its later compensations but not its
+    // later steps.
     if family.ending.is_some() || !family.undos.is_empty() || !family.released.is_empty() {
         let token = state.records.require(slot).map_or(0, |run| run.last_token);
         interrupt(state, slot, Token(token), changes);
@@ -222,15 +215,37 @@ pub(in crate::state::restore) fn restore_ending(
         state.finish(slot, status, changes);
     }
     if state.records.ending(slot).is_none() {
-        return lost;
+        return Names::default();
     }
+    resume_compensations(state, slot, family, live)
+}
+
+/// Applies the releases and registrations of compensations from after the backup.
+fn update_undos(state: &mut State, slot: Slot, family: &Family) {
+    take_undos(state, slot, |name| family.released.contains(name));
+    for undo in &family.undos {
+        state.edit(slot).journal(|journal| {
+            let undos = journal.undos();
+            if undos.len() < limits::UNDOS_MAX && undos.iter().all(|it| it.name != undo.name) {
+                journal.push_undo(undo.clone());
+            }
+        });
+    }
+}
+
+/// Records the outcomes of an ending run's compensations, and links the one that is unfinished.
+/// Returns those whose outcome is lost.
+fn resume_compensations(state: &mut State, slot: Slot, family: &Family, live: &LiveRuns) -> Names {
+    let mut lost = Names::default();
+    // A compensation that has started must not start again.
     take_undos(state, slot, |it| family.started.contains_key(it) || family.ended.contains_key(it));
     let failures = family.ended.values().filter(|it| it.state != EntryState::Succeeded);
     failures.for_each(|outcome| durable::end_compensation(state, slot, outcome.clone()));
+    // Compensations run one at a time, so the run waits for one at most.
     let mut running = None;
     for (name, id) in family.started.iter().filter(|it| !family.ended.contains_key(it.0)) {
         if running.is_none()
-            && let Some(task) = adopt_task(state, slot, (name, id), live)
+            && let Some(task) = adopt_task(state, slot, name, id, live)
         {
             running = Some(task);
             continue;
@@ -248,11 +263,7 @@ pub(in crate::state::restore) fn restore_ending(
 }
 
 /// Removes the registered compensations of a run whose names match.
-pub(in crate::state::restore) fn take_undos(
-    state: &mut State,
-    slot: Slot,
-    matches: impl Fn(&str) -> bool,
-) {
+pub(super) fn take_undos(state: &mut State, slot: Slot, matches: impl Fn(&str) -> bool) {
     if state.records.journal(slot).is_some() {
         state.edit(slot).journal(|journal| {
             let all = Vec::from_iter(core::iter::from_fn(|| journal.pop_undo()));
@@ -266,18 +277,21 @@ pub(in crate::state::restore) fn take_undos(
 fn adopt_task(
     state: &mut State,
     slot: Slot,
-    (name, id): (&str, &str),
+    name: &str,
+    id: &str,
     live: &LiveRuns,
 ) -> Option<RecordRef> {
     let serial = Serial(id.rsplit_once('.')?.1.parse().ok()?);
-    let task =
-        *live.get(&(serial, RunNumber(1))).filter(|task| durable::is_orphan(state, task.slot))?;
+    let first_run = RunIdentity { task: serial, number: RunNumber(1) };
+    let task = *live.get(&first_run).filter(|task| durable::is_orphan(state, task.slot))?;
     let link = ParentLink { run: state.records.reference(slot), name: name.into() };
     state.edit(task.slot).conditions_head(|head| head.parent = Some(Box::new(link)));
     Some(task)
 }
 
-pub(in crate::state::restore) fn cancel_orphans(state: &mut State, warnings: &mut Vec<String>) {
+/// Cancels the children and compensations that no run has adopted, with one warning for each root
+/// task.
+pub(super) fn cancel_orphans(state: &mut State, warnings: &mut Vec<String>) {
     let mut by_root = BTreeMap::<Box<str>, Names>::new();
     for slot in state.records.slab().slots() {
         if durable::is_orphan(state, slot) && !durable::is_aborting(state, slot) {
