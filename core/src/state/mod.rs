@@ -5,6 +5,41 @@
 //! Tasks and runs are *records* in a slab, identified by slot and serial (creation number). Other
 //! rows refer to them by slot or fencing token. Fields marked *derived* are not replicated, and are
 //! rebuilt when a snapshot is loaded.
+//!
+//! # The kernel
+//!
+//! The kernel has what every task needs, and all formats, including those of features:
+//!
+//! - `command`: the commands in log entries, and their encoding.
+//! - `apply`: the dispatch of commands, and the lifecycle of tasks, runs and attempts.
+//! - `rows`: the replicated rows, and their encoding.
+//! - `tables`: the owners of those rows, which keep the digest and a running snapshot correct.
+//! - `index`: the containers, and the derived indexes such as timers and ready queues.
+//! - `outbox`: the changes that history has not stored yet.
+//! - `snapshot`: the format of snapshots, and their loader.
+//! - `read` and `view`: queries, and the types that they return.
+//!
+//! # Features
+//!
+//! Each feature has one module, whose comment explains it and whose exports are its interface:
+//!
+//! - `schedules`: fire times, triggers, the overlap policy and backfills.
+//! - `calendars`: the calendars that schedules name.
+//! - `workflows`: upstream tasks, and the steps of workflows.
+//! - `durable`: the journals, children and compensations of durable functions.
+//! - `keys`: concurrency keys, their rates, debounce and unique keys.
+//! - `notifications` and `hooks`: the tasks that report an event or follow a run.
+//! - `access`: access tokens, authorization and the audit log.
+//! - `restore`: the offline merge of a backup with history. The kernel never calls it.
+//!
+//! A feature is a set of free functions over [`State`]. The kernel calls them by name, as in
+//! `keys::promote_touched_keys(self)`, so each step of the lifecycle shows which features take
+//! part. **The order of these calls is stored behaviour**: it assigns serials, change numbers and
+//! queue positions, and every release must compute the same state from the same log.
+//!
+//! A feature reaches the kernel through `State`'s methods, such as `edit`, `admit` and `finish`,
+//! and through the tables in its fields. Queries that code outside this module needs remain methods
+//! of `State`, in the feature's folder.
 
 mod access;
 mod apply;
@@ -66,10 +101,9 @@ pub use read::retries::{OwnPayload, RunInput};
 pub use read::samples::{AttemptEvent, AttemptSample};
 pub use read::troubles::{BusySchedule, FailingSchedule, OneOffRun};
 pub use read::upcoming::{DuePosition, StoredFire};
-pub use restore::RestoreError;
 pub use restore::{
     AttemptRange, AuditedChange, ChangedTasks, DurableRun, HistoryPosition, ReconcileReport,
-    Reconciler, RestoreSource, UncommittedTail,
+    Reconciler, RestoreError, RestoreSource, UncommittedTail,
 };
 pub use rows::attempt_details::ProgressRef;
 pub use rows::audit_log::{AuditAction, AuditEntry, BulkPart, ScheduleFields};
