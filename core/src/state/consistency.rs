@@ -8,14 +8,13 @@ use alloc::string::String;
 use super::State;
 use crate::id::{InstanceId, Slot};
 use crate::state::digest::{Digest, Sign};
-use crate::state::durable;
 use crate::state::index::queues::QueueId;
 use crate::state::index::table::id_hash;
-use crate::state::keys;
 use crate::state::rows::record::{Phase, Record, flag};
 use crate::state::rows::run_conditions::{Dependency, RunConditions};
 use crate::state::tables::RecordTotals;
 use crate::state::view::RunCause;
+use crate::state::{durable, keys};
 
 /// Returns early with a formatted finding unless the condition holds.
 macro_rules! demand {

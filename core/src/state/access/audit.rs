@@ -5,34 +5,47 @@ use alloc::format;
 use alloc::string::String;
 
 use super::audit_diff::values_edited_by;
-use crate::grant::BulkAction;
+use crate::grant::{BulkAction, NO_ACTOR};
 use crate::id::RecordRef;
 use crate::member::LEVEL_2;
 use crate::spec::workflows::steps;
-use crate::state::calendars;
 use crate::state::changes::Changes;
 use crate::state::entry_profiles::EntryProfiles;
 use crate::state::rows::appended::AppendedRow;
 use crate::state::rows::record::flag;
 use crate::state::{
     Applied, AuditAction, AuditEntry, BulkPart, Command, Rerun, RerunKind, ScheduleFields, Start,
-    State,
+    State, calendars,
 };
 use crate::stored_text;
 
-/// Applies a command, and audits it as an action of `by` unless it is refused or a repeat.
+/// The origin of a command, as its audit entry records it.
+#[derive(Clone, Copy)]
+pub(in crate::state) struct Actor<'a> {
+    /// The name in the audit log. It is empty for a client that used the cluster key.
+    pub(super) name: &'a str,
+    /// The id and filter of the bulk action that the command belongs to.
+    pub(super) bulk: Option<(u64, &'a str)>,
+}
+
+impl Actor<'_> {
+    /// The actor of a command that has no caller.
+    pub(in crate::state) const NONE: Self = Self { name: NO_ACTOR, bulk: None };
+}
+
+/// Applies a command, and audits it as an action of `actor` unless it is refused or a repeat.
 pub(in crate::state) fn apply_audited(
     state: &mut State,
-    (by, bulk): (&str, Option<(u64, &str)>),
+    actor: Actor<'_>,
     command: &Command<'_>,
     table: &mut EntryProfiles<'_>,
     newest: u64,
     changes: &mut Changes,
 ) -> Applied {
-    let Some(mut entry) = audit_entry_for(state, by, command) else {
+    let Some(mut entry) = audit_entry_for(state, actor.name, command) else {
         return state.apply_command(command, table, newest, changes);
     };
-    entry.bulk = bulk.map(|(id, filter)| {
+    entry.bulk = actor.bulk.map(|(id, filter)| {
         let action = BulkAction { id, filter: filter.into() };
         Box::new(BulkPart { action, is_schedule: changes_schedule(state, command) })
     });

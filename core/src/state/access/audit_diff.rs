@@ -1,7 +1,7 @@
-//! The detail of the audit entries `update` and `limit_queue`: the old and new value of each field that
-//! changed. It is replicated state, so its wording is frozen with feature level 2. A newer field adds
-//! one line here, which changes nothing for tasks without it. Other new entries store data, and
-//! their text is built when they are read.
+//! The detail of the audit entries `update` and `limit_queue`: the old and new value of each field
+//! that changed. It is replicated state, so its wording is frozen with feature level 2. A newer
+//! field adds one line here, which changes nothing for tasks without it. Other new entries store
+//! data, and their text is built when they are read.
 
 use alloc::boxed::Box;
 use alloc::format;
@@ -134,8 +134,8 @@ impl FieldValues {
     }
 
     fn conditions(&mut self, conditions: &Conditions) {
-        // Naming every field makes a new one fail to compile here. `after` and the unique key cannot
-        // be updated.
+        // Naming every field makes a new one fail to compile here. `after` and the unique key
+        // cannot be updated.
         let Conditions {
             queue_timeout_ms,
             deadline_ms,

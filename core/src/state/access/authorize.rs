@@ -1,6 +1,6 @@
 //! Authorizes a client's command when it is applied (P12.4). This applies only to secured clusters.
 
-use super::audit::apply_audited;
+use super::audit::{Actor, apply_audited};
 use crate::grant::{NO_ACTOR, Role, TokenGrant};
 use crate::id::RecordRef;
 use crate::namespace;
@@ -9,15 +9,23 @@ use crate::spec::access::MissingAccess;
 use crate::spec::workflows::steps;
 use crate::state::changes::Changes;
 use crate::state::entry_profiles::EntryProfiles;
-use crate::state::workflows;
-use crate::state::{Applied, Backfill, Command, PrincipalRef, Refusal, Rerun, SendEvent, State};
+use crate::state::{
+    Applied, Backfill, Command, PrincipalRef, Refusal, Rerun, SendEvent, State, workflows,
+};
+
+/// The definition of work that a command can start. A workflow's payload has its steps' profiles.
+#[derive(Clone, Copy)]
+struct Work<'a> {
+    profile: u32,
+    payload: &'a [u8],
+}
 
 /// The resources that an access token's scope must cover for a command.
 enum CommandScope<'a> {
     /// A task that the command only stops.
     Task(RecordRef),
     /// Work that the command can start: the current task, and the profile and payload that it gets.
-    Starts(Option<RecordRef>, Option<(u32, &'a [u8])>),
+    Starts(Option<RecordRef>, Option<Work<'a>>),
     /// All tasks of a queue. The empty name is the whole cluster.
     Queue(&'a str),
     /// All tasks of a namespace. The default namespace needs an unrestricted token.
@@ -43,7 +51,7 @@ pub(in crate::state) fn apply_on_behalf_of(
     let is_anonymous = principal.bulk.is_some() && principal.name == NO_ACTOR;
     let by = if principal.hash.is_some() || is_anonymous { principal.name } else { "" };
     let by = state.cluster.grants.get(by).map_or(by, |grant| grant.actor(by));
-    apply_audited(state, (by, principal.bulk), command, table, newest, changes)
+    apply_audited(state, Actor { name: by, bulk: principal.bulk }, command, table, newest, changes)
 }
 
 fn authorize(
@@ -71,7 +79,8 @@ fn authorize(
         CommandScope::Task(task) => may_see(state, grant, task),
         CommandScope::Starts(task, new) => {
             let held = task.and_then(|task| state.record(state.task_of(task)?));
-            let held = held.map(|task| (task.profile, task.body.payload()));
+            let held =
+                held.map(|task| Work { profile: task.profile, payload: task.body.payload() });
             held.into_iter().chain(new).all(|it| may_start(state, grant, it))
         }
         CommandScope::Queue("") | CommandScope::Namespace("") => !grant.is_scoped(),
@@ -93,7 +102,7 @@ fn may_see(state: &State, grant: &TokenGrant, task: RecordRef) -> bool {
 }
 
 /// The grant must cover all that the task starts, and all its upstream tasks (P18.8).
-fn may_start(state: &State, grant: &TokenGrant, (profile, payload): (u32, &[u8])) -> bool {
+fn may_start(state: &State, grant: &TokenGrant, Work { profile, payload }: Work<'_>) -> bool {
     let Some(held) = state.records.profile(profile) else { return true };
     let is_covered = |it: &Profile| MissingAccess::to_start(grant, it).is_none();
     let mut before = workflows::upstream_ids(state, profile).filter_map(|id| state.find(id));
@@ -114,14 +123,15 @@ fn required_access<'a>(
     Ok(match command {
         Command::Create(create) => {
             let profile = table.resolve(state, create.profile)?;
-            (Role::Submit, CommandScope::Starts(None, Some((profile, create.payload))))
+            (
+                Role::Submit,
+                CommandScope::Starts(None, Some(Work { profile, payload: create.payload })),
+            )
         }
         Command::Update(update) => {
             let profile = table.resolve(state, update.profile)?;
-            (
-                Role::Submit,
-                CommandScope::Starts(Some(update.target), Some((profile, update.payload))),
-            )
+            let new = Work { profile, payload: update.payload };
+            (Role::Submit, CommandScope::Starts(Some(update.target), Some(new)))
         }
         Command::Rerun { archived, .. }
         | Command::DeleteArchived { archived, .. }
@@ -133,13 +143,15 @@ fn required_access<'a>(
                 Command::Rerun { rerun: Rerun { payload: Some(own), .. }, .. } => own,
                 _ => archived.payload,
             };
-            (Role::Submit, CommandScope::Starts(back, Some((profile, payload))))
+            (Role::Submit, CommandScope::Starts(back, Some(Work { profile, payload })))
         }
         Command::Cancel { target, .. }
         | Command::Delete { target, .. }
         | Command::Pause { target, .. } => (Role::Submit, CommandScope::Task(*target)),
         Command::Trigger { target, rerun } => {
-            (Role::Submit, CommandScope::Starts(Some(*target), of(target).zip(rerun.payload)))
+            let own = of(target).zip(rerun.payload);
+            let own = own.map(|(profile, payload)| Work { profile, payload });
+            (Role::Submit, CommandScope::Starts(Some(*target), own))
         }
         Command::Resume { target, .. }
         | Command::Backfill(Backfill { target, .. })

@@ -6,14 +6,13 @@
 use crate::id::{InstanceId, Slot, Token};
 use crate::seeded_bugs::Bug;
 use crate::spec::Overlap;
-use crate::state::State;
 use crate::state::changes::Changes;
 use crate::state::index::keys::KeyedRun;
-use crate::state::keys;
 use crate::state::rows::meta::FIRST_SEQUENCE;
 use crate::state::rows::record::{Hold, Phase, Record, RunHead, flag};
 use crate::state::rows::schedules::RunSeries;
 use crate::state::tables::Records;
+use crate::state::{State, keys};
 
 impl State {
     /// Moves a touched, unlinked run to its ready queue, unless something holds it. If the worker

@@ -14,14 +14,13 @@ use crate::seeded_bugs::Bug;
 use crate::spec::durable::Suspension;
 use crate::spec::{AttemptOutcome, Backoff, Profile, RetryPolicy};
 use crate::state::changes::Changes;
-use crate::state::durable;
 use crate::state::outbox::ChangeRef;
 use crate::state::rows::attempt_details::{AttemptDetails, ProgressRef};
 use crate::state::rows::attempts::{Attempt, AttemptEnd};
 use crate::state::rows::record::{Phase, Record, flag};
 use crate::state::rows::run_conditions::FinishReason;
 use crate::state::view::TaskStatus;
-use crate::state::{Applied, Close, Open, Refusal, State, digest};
+use crate::state::{Applied, Close, Open, Refusal, State, digest, durable};
 use crate::stored_text;
 
 /// How many times an interrupted run is requeued without delay. After that it backs off, so that a

@@ -11,20 +11,26 @@ use crate::member::{LEVEL_2, LEVEL_4};
 use crate::seeded_bugs::Bug;
 use crate::spec::calendars::Position;
 use crate::spec::{ReasonCode, Recurrence};
-use crate::state::calendars;
 use crate::state::changes::Changes;
 use crate::state::entry_profiles::EntryProfiles;
-use crate::state::keys;
 use crate::state::rows::extras::TaskExtras;
 use crate::state::rows::record::{PackedBody, Phase, Record, flag};
-use crate::state::schedules;
 use crate::state::tables::Records;
-use crate::state::workflows;
-use crate::state::{Applied, Refusal, Start, State, Update};
+use crate::state::{Applied, Refusal, Start, State, Update, calendars, keys, schedules, workflows};
 use crate::time::Timestamp;
 
 /// A payload, and the numbers of the runs that use it.
 type PayloadForRuns = (Box<[u8]>, Vec<u32>);
+
+/// The rule that an edit gives a schedule.
+#[derive(Clone, Copy)]
+struct EditedRule<'a> {
+    recurrence: &'a Recurrence,
+    /// The next fire time under this rule. It applies only if the edit changes the fire times.
+    next: Option<Timestamp>,
+    /// The calendar position that belongs to `next`.
+    position: &'a Position,
+}
 
 impl State {
     pub(super) fn update(
@@ -73,7 +79,8 @@ impl State {
         }
         match &update.start {
             Start::Recurring { recurrence, next, position } => {
-                self.update_recurring(update, profile, recurrence, (*next, position), changes)
+                let rule = EditedRule { recurrence, next: *next, position };
+                self.update_recurring(update, profile, rule, changes)
             }
             Start::Ready => self.update_one_off(update, profile, None, changes),
             Start::At(at) => self.update_one_off(update, profile, Some(*at), changes),
@@ -124,8 +131,7 @@ impl State {
         &mut self,
         update: &Update<'_>,
         profile: u32,
-        recurrence: &Recurrence,
-        (next, position): (Option<Timestamp>, &Position),
+        EditedRule { recurrence, next, position }: EditedRule<'_>,
         changes: &mut Changes,
     ) -> Result<Applied, Refusal> {
         let task = update.target;
@@ -258,7 +264,8 @@ impl Records {
     }
 
     /// The old payload and the started runs that must retain it, if an edit changes the payload.
-    /// With `counts_retries`, so must a queued retry, whose journal has the results of that payload.
+    /// With `counts_retries`, so must a queued retry, whose journal has the results of that
+    /// payload.
     fn payload_to_retain(
         &self,
         slot: Slot,

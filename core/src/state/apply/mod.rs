@@ -2,7 +2,32 @@
 //!
 //! The code below this module is deterministic and must not panic or read anything but the state
 //! and the entry. A command that does not fit the current state is refused and changes nothing. A
-//! case that no command can cause is reported through [`crate::invariant`].
+//! case that no command can cause is reported through [`crate::invariant`]. The same holds for the
+//! features that it calls.
+//!
+//! # The kernel's commands
+//!
+//! The files here are `State` methods for the lifecycle that all tasks share. `create` adds a task,
+//! `admit` queues a run that is due, `attempt` handles its attempts, and `lifecycle` starts an
+//! attempt and finishes a run. `edit`, `pause`, `stop` and `rerun` are a client's actions on a
+//! task. `alarms` checks runs that wait for a time or an event, and `history` frees stored rows.
+//!
+//! # Calls to features
+//!
+//! A feature's command goes straight to its function, such as `schedules::fire`. A feature that
+//! takes part in a shared step is called there by name: `finish_now` calls `durable::run_finished`,
+//! then `workflows::run_finished`, and so on. There is no trait or list of callbacks, because the
+//! order is stored behaviour. Each call can take serials, change numbers and queue positions, so a
+//! release that reordered two calls would compute another state from the same log.
+//!
+//! # The order within an entry
+//!
+//! 1. Replicated time advances to the entry's timestamp.
+//! 2. Work that this time makes due is done, in batches of limited size: the notification window
+//!    closes, waiting runs are admitted, keys reopen, and old dedup entries and claims are removed.
+//! 3. Each command is applied, through `access` if it has a caller or is audited. The concurrency
+//!    keys that it touched are evaluated before the next command.
+//! 4. Due alarms run, and the digest is updated for the touched records.
 
 mod admit;
 mod alarms;
@@ -22,20 +47,14 @@ mod rerun;
 mod settings;
 mod stop;
 
-use super::{Applied, ApplyError, Changes, Command, NO_ACTOR, Refusal, State};
+use super::{Applied, ApplyError, Changes, Command, Refusal, State};
 use crate::id::Slot;
 use crate::limits;
 use crate::member::LEVEL_2;
-use crate::state::access;
-use crate::state::calendars;
 use crate::state::command::entry::EntryRef;
-use crate::state::durable;
 use crate::state::entry_profiles::EntryProfiles;
-use crate::state::keys;
-use crate::state::notifications;
 use crate::state::rows::record::Phase;
-use crate::state::schedules;
-use crate::state::workflows;
+use crate::state::{access, calendars, durable, keys, notifications, schedules, workflows};
 
 impl State {
     /// Applies the log entry at `index` and appends one result for each command to `changes`.
@@ -82,7 +101,8 @@ impl State {
                     (Ok(Command::RaiseLevel(_)), _) if position > 0 => {
                         Applied::Refused(Refusal::Malformed)
                     }
-                    // Upholds S24: a node of the older release cannot decode it, and refuses it too.
+                    // Upholds S24: a node of the older release cannot decode it, and refuses it
+                    // too.
                     (Ok(command), _) if command.level() > self.meta.level => {
                         Applied::Refused(Refusal::Malformed)
                     }
@@ -93,7 +113,7 @@ impl State {
                     (Ok(command), None) if access::is_audited_without_caller(self, &command) => {
                         access::apply_audited(
                             self,
-                            (NO_ACTOR, None),
+                            access::Actor::NONE,
                             &command,
                             &mut table,
                             newest,

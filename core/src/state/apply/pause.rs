@@ -7,13 +7,11 @@ use super::queue_limits::has_room;
 use crate::id::{RecordRef, Slot};
 use crate::limits;
 use crate::spec::ReasonCode;
-use crate::state::calendars;
 use crate::state::changes::Changes;
 use crate::state::rows::record::{Phase, Record, flag};
-use crate::state::schedules;
 use crate::state::schedules::NewRun;
 use crate::state::view::PauseView;
-use crate::state::{Applied, Refusal, ResumePoint, SkippedFires, State};
+use crate::state::{Applied, Refusal, ResumePoint, SkippedFires, State, calendars, schedules};
 use crate::stored_text::skip_reason;
 use crate::time::Timestamp;
 

@@ -7,9 +7,8 @@ use core::ops::Bound;
 
 use crate::state::command::limits::{LimitsPatch, Patch};
 use crate::state::index::queues::ClassId;
-use crate::state::keys;
 use crate::state::rows::limits::{QueueLimits, UNLIMITED};
-use crate::state::{Applied, Refusal, State};
+use crate::state::{Applied, Refusal, State, keys};
 use crate::{limits, namespace};
 
 impl State {

@@ -10,13 +10,19 @@ use crate::state::changes::Changes;
 use crate::state::command::durable::copy;
 use crate::state::entry_profiles::EntryProfiles;
 use crate::state::index::table::id_hash;
-use crate::state::keys;
 use crate::state::rows::record::{PackedBody, Phase, Record, flag};
 use crate::state::rows::schedules::RunSeries;
-use crate::state::schedules;
 use crate::state::schedules::NewRun;
 use crate::state::view::{RunCause, RunView, TaskStatus};
-use crate::state::{Applied, ArchivedTaskRef, Refusal, Rerun, RerunKind, State};
+use crate::state::{Applied, ArchivedTaskRef, Refusal, Rerun, RerunKind, State, keys, schedules};
+
+/// What a run's record keeps of its attempts. A run that was loaded from history has the default.
+#[derive(Clone, Copy, Default)]
+struct PastAttempts {
+    /// The fencing token of the newest attempt in memory, or 0.
+    last_token: u64,
+    failures: u16,
+}
 
 impl State {
     /// Applies a trigger or a manual retry. A repeated request id changes nothing (P8.3).
@@ -203,8 +209,8 @@ impl State {
         schedules::new_run(self, task, &NewRun::manual(rerun, retry_of, at), rerun.open, changes)
     }
 
-    /// Lets a finished or cancelled task with child runs get runs again. Runs that are still stopping
-    /// have their own flag, and stay cancelled.
+    /// Lets a finished or cancelled task with child runs get runs again. Runs that are still
+    /// stopping have their own flag, and stay cancelled.
     pub(in crate::state) fn reactivate(&mut self, slot: Slot) -> RecordRef {
         let at = self.meta.at;
         self.edit(slot).record(|record| {
@@ -246,7 +252,8 @@ impl State {
         Ok(retry_of)
     }
 
-    /// Upholds S60: from level 2 on, a retry carries the fire time and payload of the very run that it repeats.
+    /// Upholds S60: from level 2 on, a retry carries the fire time and payload of the very run that
+    /// it repeats.
     fn check_original(
         &self,
         rerun: &Rerun<'_>,
@@ -272,13 +279,13 @@ impl State {
     fn split_first_run(&mut self, slot: Slot, changes: &mut Changes) -> Result<(), Refusal> {
         let Some(record) = self.records.require(slot) else { return Err(Refusal::NotFound) };
         let ended_at = record.updated_at;
-        let held = (record.last_token, record.failures);
+        let held = PastAttempts { last_token: record.last_token, failures: record.failures };
         if record.has(flag::RECURRING) {
             // A one-off task that was loaded from history has no record of its first run either.
             let first = self.records.series(slot).filter(|schedule| schedule.recurrence.is_none());
             let run = first.and_then(|schedule| schedule.last_run.clone());
             return match run.filter(|run| run.cause == RunCause::Submit) {
-                Some(run) => self.insert_first_run(slot, &run, (0, 0)).map(drop),
+                Some(run) => self.insert_first_run(slot, &run, PastAttempts::default()).map(drop),
                 None => Ok(()),
             };
         }
@@ -305,13 +312,12 @@ impl State {
         Ok(())
     }
 
-    /// Stores the finished first run of a one-off task as a child record. `last_token` is its
-    /// newest attempt in memory, or 0.
+    /// Stores the finished first run of a one-off task as a child record.
     fn insert_first_run(
         &mut self,
         parent: Slot,
         run: &RunView,
-        (last_token, failures): (u64, u16),
+        PastAttempts { last_token, failures }: PastAttempts,
     ) -> Result<RecordRef, Refusal> {
         let Some(task) = self.records.require(parent) else { return Err(Refusal::NotFound) };
         let body = PackedBody::run(task.reference(parent), run.run, run.into(), &run.reason);

@@ -6,14 +6,11 @@ use crate::id::{InstanceId, RecordRef, Serial, Slot, Token};
 use crate::invariant::Assume;
 use crate::spec::StopReason;
 use crate::state::changes::Changes;
-use crate::state::durable;
 use crate::state::index::table::id_hash;
-use crate::state::keys;
 use crate::state::outbox::ChangeRef;
 use crate::state::rows::record::{Phase, flag};
-use crate::state::schedules;
 use crate::state::view::TaskStatus;
-use crate::state::{Applied, Refusal, State};
+use crate::state::{Applied, Refusal, State, durable, keys, schedules};
 
 impl State {
     pub(in crate::state) fn cancel(
@@ -94,8 +91,8 @@ impl State {
         Ok(Applied::Done)
     }
 
-    /// Whether a task has an open attempt, or a durable run that is between two of its steps. A retry
-    /// that has reused entries is such a run.
+    /// Whether a task has an open attempt, or a durable run that is between two of its steps. A
+    /// retry that has reused entries is such a run.
     fn has_running(&self, slot: Slot) -> bool {
         self.records.unfinished_slots(slot).into_iter().any(|slot| {
             self.records.require(slot).is_some_and(|run| {

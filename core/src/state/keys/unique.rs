@@ -10,10 +10,9 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::id::Slot;
 use crate::limits;
 use crate::seeded_bugs::Bug;
-use crate::state::durable;
 use crate::state::rows::claims::{Claim, ClaimId, key_hash};
 use crate::state::rows::record::flag;
-use crate::state::{Applied, Refusal, State, digest};
+use crate::state::{Applied, Refusal, State, digest, durable};
 
 impl State {
     /// The task behind an [`Applied::Duplicate`] of the entry that was applied last.

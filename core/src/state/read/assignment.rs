@@ -9,9 +9,8 @@ use crate::namespace;
 use crate::spec::role::{Role, Step};
 use crate::spec::task::defaults;
 use crate::spec::{RecurrenceRule, TraceContext};
-use crate::state::State;
 use crate::state::rows::record::flag;
-use crate::state::workflows;
+use crate::state::{State, workflows};
 
 impl State {
     pub fn assignment(&self, run: RecordRef, token: Token) -> Option<Assignment> {
@@ -48,8 +47,8 @@ impl State {
             attempt: attempt.number,
             kind: profile.kind.clone(),
             payload: Bytes::copy_from_slice(payload),
-            // A step works on its run's fire time. That time is part of an `http` step's idempotency key,
-            // so it must not depend on the release of the leader.
+            // A step works on its run's fire time. That time is part of an `http` step's
+            // idempotency key, so it must not depend on the release of the leader.
             scheduled_for: workflow
                 .filter(|_| self.meta.level >= LEVEL_2)
                 .and_then(|workflow| self.record(workflow))

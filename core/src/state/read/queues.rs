@@ -9,13 +9,12 @@ use crate::id::Slot;
 use crate::seeded_bugs::Bug;
 use crate::spec::workflows::steps;
 use crate::spec::{Rate, WorkerRequirements};
-use crate::state::State;
 use crate::state::index::queues::{ClassId, QueueGate, QueueId, QueueState};
 use crate::state::index::ready::ReadyClass;
-use crate::state::keys;
 use crate::state::rows::limits::UNLIMITED;
 use crate::state::rows::waits::LineReason;
 use crate::state::view::{PauseView, TaskStatus, TaskView, WaitCode, WaitView};
+use crate::state::{State, keys};
 use crate::stored_text;
 use crate::time::Timestamp;
 

@@ -10,9 +10,6 @@ use bytes::Bytes;
 use super::queues::paused;
 use crate::id::{InstanceId, RecordRef, RunNumber, Slot, Token};
 use crate::spec::{AttemptOutcome, TraceContext};
-use crate::state::State;
-use crate::state::durable;
-use crate::state::keys;
 use crate::state::rows::attempts::{Attempt, AttemptEnd};
 use crate::state::rows::record::{Hold, Phase, Record, flag};
 use crate::state::rows::schedules::RunSeries;
@@ -20,7 +17,7 @@ use crate::state::view::{
     AttemptView, PauseView, RunCause, RunView, TaskStatus, TaskSummary, TaskView, WaitCode,
     WaitView,
 };
-use crate::state::workflows;
+use crate::state::{State, durable, keys, workflows};
 use crate::stored_text::COMPENSATION_FAILED;
 use crate::time::Timestamp;
 
@@ -55,8 +52,8 @@ impl State {
         self.attempts.get(token.0).and_then(|it| it.result.as_deref()).map_or(&[], AttemptEnd::tail)
     }
 
-    /// The result of a one-off task that has had one run, which a worker has completed. `None` if the
-    /// task has been edited or deleted, since its submitter may then not be allowed to read it.
+    /// The result of a one-off task that has had one run, which a worker has completed. `None` if
+    /// the task has been edited or deleted, since its submitter may then not be allowed to read it.
     pub fn sole_result(&self, task: RecordRef) -> Option<&[u8]> {
         let record = self.record(task)?;
         let is_as_submitted = self.records.series(task.slot).is_none()

@@ -2,9 +2,8 @@
 //! samples do.
 
 use crate::id::{RecordRef, Slot};
-use crate::state::keys;
 use crate::state::view::WaitCode;
-use crate::state::{ClassId, State};
+use crate::state::{ClassId, State, keys};
 
 impl State {
     /// Why a run waits, unless the reason depends on workers.

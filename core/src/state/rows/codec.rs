@@ -21,12 +21,19 @@ use crate::spec::codec::{put_recurrence, read_outcome, read_recurrence};
 use crate::state::view::{BackfillView, PauseView, RunView, TaskStatus};
 use crate::time::Timestamp;
 
+/// The parts of a record's row that are kept in other tables. A plain task has neither.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct SideRows<'a> {
+    pub(crate) series: Option<&'a RunSeries>,
+    pub(crate) extras: Option<&'a TaskExtras>,
+}
+
 /// Appends a record's row, without its body, profile and retained payloads.
 pub(crate) fn put_record(
     out: &mut Vec<u8>,
     slot: Slot,
     record: &Record,
-    (schedule, extras): (Option<&RunSeries>, Option<&TaskExtras>),
+    SideRows { series: schedule, extras }: SideRows<'_>,
 ) {
     out.put_fixed::<58>(|out| {
         out.put_u32(slot.0);

@@ -1,7 +1,7 @@
 //! Backfills. A backfill cursor advances over a schedule's past fire times, independently of its
 //! next fire time. Backfill runs are exempt from the overlap policy and from `max_runs`.
 
-use super::recurring::new_run;
+use super::recurring::{NewRun, new_run};
 use crate::id::RecordRef;
 use crate::limits;
 use crate::seeded_bugs::Bug;
@@ -10,8 +10,6 @@ use crate::state::rows::record::{Phase, flag};
 use crate::state::rows::schedules::RunSeries;
 use crate::state::view::{BackfillView, RunCause};
 use crate::state::{Applied, Backfill, Fire, Refusal, State};
-
-use super::recurring::NewRun;
 
 /// Starts a backfill, or stops the current one. Existing runs continue.
 pub(in crate::state) fn backfill(

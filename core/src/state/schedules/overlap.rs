@@ -71,8 +71,8 @@ impl Records {
         }
     }
 
-    /// Whether an unfinished run costs the schedule a fire time if one comes now: either the new one is
-    /// skipped, or it replaces an earlier one that waits for that run.
+    /// Whether an unfinished run costs the schedule a fire time if one comes now: either the new
+    /// one is skipped, or it replaces an earlier one that waits for that run.
     pub(in crate::state) fn loses_fire_time(&self, schedule: &RunSeries) -> bool {
         let Some(overlap) = schedule.recurrence.as_ref().map(|it| it.overlap) else { return false };
         let is_replaced =

@@ -2,28 +2,25 @@
 
 use alloc::format;
 
-use super::details::advance_schedule;
-use super::details::jittered_time;
-use super::details::set_next_fire;
+use super::details::{advance_schedule, jittered_time, set_next_fire};
 use super::overlap::displace_earlier_runs;
 use crate::id::{InstanceId, RecordRef, RunNumber, Slot};
 use crate::limits;
 use crate::member::{LEVEL_2, LEVEL_4};
 use crate::spec::ReasonCode;
 use crate::spec::workflows::steps;
-use crate::state::calendars;
 use crate::state::changes::Changes;
-use crate::state::durable;
-use crate::state::keys;
-use crate::state::notifications;
 use crate::state::rows::record::{PackedBody, Phase, Record, RunOrigin, flag};
 use crate::state::view::{RunCause, TaskStatus};
-use crate::state::workflows;
-use crate::state::{Applied, AuditAction, Fire, Refusal, Rerun, RerunKind, Reschedule, State};
+use crate::state::{
+    Applied, AuditAction, Fire, Refusal, Rerun, RerunKind, Reschedule, State, calendars, durable,
+    keys, notifications, workflows,
+};
 use crate::stored_text;
 use crate::stored_text::skip_reason;
 use crate::time::Timestamp;
 
+/// The description of a child run for [`new_run`] to create.
 pub(in crate::state) struct NewRun<'a> {
     pub(in crate::state) cause: RunCause,
     pub(in crate::state) retry_of: Option<RunNumber>,
@@ -86,6 +83,7 @@ impl<'a> NewRun<'a> {
     }
 }
 
+/// Consumes a schedule's next fire time, and creates its run, which may be a skipped one.
 pub(in crate::state) fn fire(
     state: &mut State,
     fire: &Fire<'_>,

@@ -1,10 +1,10 @@
-//! Revives a cancelled schedule. It keeps its id, incarnation, runs and history, and fires again from now on.
+//! Revives a cancelled schedule. It keeps its id, incarnation, runs and history, and fires again
+//! from now on.
 
 use super::details::reset_next_fire;
-use crate::state::calendars;
 use crate::state::entry_profiles::EntryProfiles;
 use crate::state::rows::record::flag;
-use crate::state::{Applied, ArchivedTaskRef, Refusal, State};
+use crate::state::{Applied, ArchivedTaskRef, Refusal, State, calendars};
 use crate::time::Timestamp;
 
 pub(in crate::state) fn revive(

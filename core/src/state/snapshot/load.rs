@@ -1,8 +1,8 @@
 //! Builds a new state from a snapshot stream that arrives in pieces of any size (P10.2).
 //!
 //! Arbitrary bytes give an error, never a panic. Derived structures are built as rows arrive, or at
-//! the end if they need sorting or are faster to build in bulk. The state is used only if it matches
-//! the stream's digest.
+//! the end if they need sorting or are faster to build in bulk. The state is used only if it
+//! matches the stream's digest.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -13,9 +13,7 @@ use crate::id::{IndexKey, InstanceId, Slot};
 use crate::member::FeatureLevels;
 use crate::seeded_bugs::Bug;
 use crate::spec::calendars::StoredCalendar;
-use crate::state::State;
 use crate::state::index::table::id_hash;
-use crate::state::keys;
 use crate::state::outbox::{ChangeRef, HistoryOutbox};
 use crate::state::rows::appended::AppendedRow;
 use crate::state::rows::claims::Claim;
@@ -34,11 +32,13 @@ use crate::state::rows::settings::SettingsRow;
 use crate::state::rows::tags::kind;
 use crate::state::rows::troubles::{FailedCompensation, TroubleRow};
 use crate::state::tables::{IdIndex, IdLoader};
+use crate::state::{State, keys};
 use crate::{limits, member};
 
 /// The size of an item's kind and length.
 const ITEM_HEAD: usize = 5;
-/// The largest item: a record with its payload and journal, or an attempt with result, tail and error.
+/// The largest item: a record with its payload and journal, or an attempt with result, tail and
+/// error.
 const ITEM_BYTES_MAX: usize = limits::PAYLOAD_BYTES_MAX
     + limits::KEPT_PAYLOADS_MAX as usize
     + limits::RESULT_BYTES_MAX

@@ -20,7 +20,7 @@ use crate::state::index::queues::ClassId;
 use crate::state::index::slab::Slab;
 use crate::state::index::timers::TimerHeap;
 use crate::state::rows::claims::key_hash;
-use crate::state::rows::codec;
+use crate::state::rows::codec::{self, SideRows};
 use crate::state::rows::extras::{AllExtras, TaskExtras};
 use crate::state::rows::record::{Record, flag};
 use crate::state::rows::run_conditions::{RunConditions, RunConditionsTable};
@@ -36,7 +36,8 @@ pub(crate) struct Records {
     pub(super) conditions: RunConditionsTable,
     /// Waiting runs by due time. Derived.
     pub(super) timers: TimerHeap,
-    /// The hash of the unique key, the serial and the slot of each unfinished task with one. Derived.
+    /// The hash of the unique key, the serial and the slot of each unfinished task with one.
+    /// Derived.
     unique: BTreeSet<(u64, Serial, Slot)>,
     seed: u64,
     pub(super) digest: Digest,
@@ -100,7 +101,8 @@ impl Records {
         self.slab.get(slot).assume("the slot holds a record")
     }
 
-    /// A profile that a record or the current entry holds. `None` is reported like a missing record.
+    /// A profile that a record or the current entry holds. `None` is reported like a missing
+    /// record.
     #[inline]
     #[track_caller]
     pub(crate) fn profile(&self, number: u32) -> Option<&InternedProfile> {
@@ -183,7 +185,8 @@ impl Records {
         self.slab.vacant()
     }
 
-    /// Adds a child run to the derived fields of its task's series. Returns `None` if there is none.
+    /// Adds a child run to the derived fields of its task's series. Returns `None` if there is
+    /// none.
     pub(crate) fn link_run(&mut self, slot: Slot) -> Option<()> {
         let run = self.slab.get(slot)?;
         let head = run.body.run_head();
@@ -214,14 +217,14 @@ impl Records {
     pub(super) fn count_row(&mut self, sign: Sign, slot: Slot) {
         let Self { slab, profiles, schedules, extras, digest, .. } = self;
         if let Some(record) = slab.get(slot) {
-            count_row(digest, sign, (slot, record), (profiles, schedules, extras));
+            count_row(digest, sign, slot, record, SideTables { profiles, schedules, extras });
         }
     }
 
     /// Adds all rows of a record to another digest.
     pub(crate) fn add_rows_to(&self, digest: &mut Digest, slot: Slot, record: &Record) {
-        let side_tables = (&self.profiles, &self.schedules, &self.extras);
-        count_row(digest, Sign::Add, (slot, record), side_tables);
+        let Self { profiles, schedules, extras, .. } = self;
+        count_row(digest, Sign::Add, slot, record, SideTables { profiles, schedules, extras });
         digest.body(Sign::Add, slot, record);
         if let Some(conditions) = self.conditions(slot) {
             digest.run_conditions(Sign::Add, slot, conditions);
@@ -324,16 +327,26 @@ impl Records {
     }
 }
 
+/// The tables that hold parts of a record's row, borrowed apart from the digest.
+struct SideTables<'a> {
+    profiles: &'a Profiles,
+    schedules: &'a Schedules,
+    extras: &'a AllExtras,
+}
+
 fn count_row(
     digest: &mut Digest,
     sign: Sign,
-    (slot, record): (Slot, &Record),
-    (profiles, schedules, extras): (&Profiles, &Schedules, &AllExtras),
+    slot: Slot,
+    record: &Record,
+    SideTables { profiles, schedules, extras }: SideTables<'_>,
 ) {
     let profile = profiles.get(record.profile).assume("a record's profile is interned");
     let side_rows = match record.has(flag::RECURRING | flag::EXTRAS) {
-        true => (schedules.get(slot), extras.get(&slot).map(Box::as_ref)),
-        false => (None, None),
+        true => {
+            SideRows { series: schedules.get(slot), extras: extras.get(&slot).map(Box::as_ref) }
+        }
+        false => SideRows::default(),
     };
     digest.row(sign, kind::RECORD, |out| {
         out.put_u128(profile.map_or(0, |interned| interned.hash));

@@ -215,8 +215,8 @@ impl SnapshotWalk {
         }
     }
 
-    /// Makes the cursor skip a record, and returns whether it would have encoded it. A record that is
-    /// loaded from history has an old serial, but is not part of the snapshot (P8.5).
+    /// Makes the cursor skip a record, and returns whether it would have encoded it. A record that
+    /// is loaded from history has an old serial, but is not part of the snapshot (P8.5).
     pub(super) fn exclude(&mut self, slot: Slot, serial: u64) -> bool {
         (self.slot..self.slot_end).contains(&slot.0)
             && serial < self.serial_end
@@ -241,7 +241,7 @@ impl SnapshotWalk {
     fn record(&mut self, records: &Records, slot: Slot, record: &Record) {
         let profile = self.profile(records, record.profile);
         let extras = records.extras(slot);
-        let side_rows = (records.series(slot), extras);
+        let side_rows = codec::SideRows { series: records.series(slot), extras };
         records.add_rows_to(&mut self.digest, slot, record);
         self.item(kind::RECORD, |out| {
             out.put_u32(profile);

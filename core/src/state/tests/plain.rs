@@ -7,7 +7,7 @@ use super::{StateFixture, create};
 use crate::state::Command;
 use crate::state::command::codec::put_command;
 use crate::state::rows::attempts::{Attempt, AttemptEnd};
-use crate::state::rows::codec::put_record;
+use crate::state::rows::codec::{SideRows, put_record};
 use crate::state::rows::record::Record;
 
 #[test]
@@ -34,7 +34,7 @@ fn plain_task_row_has_no_optional_fields() {
     let task = rig.submit("a");
     let record = rig.state.records.get(task.slot).expect("task exists");
     let mut out = Vec::new();
-    put_record(&mut out, task.slot, record, (None, None));
+    put_record(&mut out, task.slot, record, SideRows::default());
     // Slot, serial, change, 3 times, token, 2 counts, priority, flags, and the phase with its
     // sequence.
     assert_eq!(out.len(), 4 + 8 + 8 + 3 * 8 + 8 + 2 + 2 + 1 + 1 + (1 + 8));
