@@ -10,6 +10,7 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
+use super::error::JournalError;
 use super::fingerprint::Fingerprint;
 use super::names::check_full_name;
 use crate::id::Token;
@@ -123,13 +124,6 @@ pub struct Committed {
     pub should_yield: bool,
     /// The [`Identity::child_number`] of the write's first entry.
     pub child_number: u64,
-}
-
-/// Why a journal cannot be changed. The attempt fails with this error.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct JournalError {
-    pub message: Box<str>,
-    pub retryable: bool,
 }
 
 /// Why an attempt of a durable run was interrupted. `T` is an owned or a borrowed text.
@@ -324,25 +318,6 @@ impl JournalWritten {
             Ok(committed) => committed.waits.iter().map(JournalEntry::size_bytes).sum(),
             Err(error) => error.message.len(),
         }
-    }
-}
-
-impl JournalError {
-    pub fn permanent(message: impl Into<Box<str>>) -> Self {
-        Self { message: message.into(), retryable: false }
-    }
-
-    /// The level can still rise, so the attempt is retried.
-    pub fn release_needs_level() -> Self {
-        let message = "`release` needs feature level 4; upgrade all nodes";
-        Self { message: message.into(), retryable: true }
-    }
-
-    /// The error for a write that no correct worker sends.
-    pub fn malformed() -> Self {
-        Self::permanent(
-            "the worker sent an invalid journal write; please report this bug in its SDK",
-        )
     }
 }
 

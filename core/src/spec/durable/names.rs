@@ -6,7 +6,7 @@ use alloc::string::String;
 
 use sha2::{Digest, Sha256};
 
-use super::JournalError;
+use super::error::JournalError;
 use super::fingerprint::leading;
 use crate::limits;
 

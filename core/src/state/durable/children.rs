@@ -1,35 +1,77 @@
-//! Creates the children and compensations of durable runs, and reports their outcomes to their
-//! parents (P19.6).
+//! Validates, creates and cancels the children of durable runs (P19.6). A compensation is validated
+//! and created in the same way. `child_outcomes` handles both once they have finished.
 
 use alloc::boxed::Box;
 use alloc::format;
+use alloc::string::String;
 use alloc::vec::Vec;
 
-use bytes::Bytes;
-
-use super::ending::end_compensation;
-use super::journal::append_change;
-use super::journal::check_journal_memory;
-use super::journal::end_due_waits;
-use super::journal::journal_change;
-use super::journal::release_suspended;
-use super::journal::settle_entry;
+use super::history::{append_change, journal_change};
 use crate::id::{RecordRef, Slot, Token};
 use crate::invariant::Assume;
 use crate::limits;
-use crate::seeded_bugs::Bug;
-use crate::spec::StopReason;
-use crate::spec::durable::{EntryKind, EntryState, Fingerprint, Identity, JournalEntry};
-use crate::spec::role;
+use crate::spec::durable::{
+    EntryKind, Fingerprint, Identity, JournalChanges, JournalEntry, JournalError, child,
+};
+use crate::spec::role::{self, Role};
 use crate::spec::workflows::steps::StepTask;
+use crate::spec::{Conditions, Profile, StopReason};
 use crate::state::changes::Changes;
-use crate::state::rows::record::flag;
+use crate::state::rows::record::{Record, flag};
 use crate::state::rows::run_conditions::ParentLink;
-use crate::state::view::TaskStatus;
 use crate::state::{JournalAction, JournalChange, State};
 
-/// A value of this size takes less memory than the finished child frees.
-const SMALL_VALUE_BYTES: usize = 256;
+impl State {
+    /// The tasks that a write of an open attempt defines, or the reason why its run cannot have them.
+    pub fn tasks_of_write(
+        &self,
+        token: Token,
+        write: &JournalChanges,
+    ) -> Result<Vec<StepTask>, JournalError> {
+        let run = self.attempts.open(token.0).filter(|_| !write.tasks.is_empty());
+        let Some(run) = run.map(|open| self.records.reference(open.slot)) else {
+            return Ok(Vec::new());
+        };
+        let lineage = Vec::from_iter(self.lineage(run).filter_map(|run| self.profile_of(run)));
+        let read = |(position, encoded): (u32, &bytes::Bytes)| {
+            let task = child::read(encoded, self.id_of(run).unwrap_or_default());
+            task.and_then(|task| adopt(self, &lineage, task)).map_err(|error| {
+                let entry = write.entries.iter().find(|it| it.has_task() && it.task == position);
+                let name = entry.map_or("", |entry| &entry.name);
+                JournalError::permanent(format!("cannot create the task `{name}`: {error}"))
+            })
+        };
+        (0..).zip(&write.tasks).map(read).collect()
+    }
+}
+
+/// Checks a task against the profiles of its parent and that run's ancestors, and lets it inherit.
+fn adopt(state: &State, lineage: &[&Profile], mut task: StepTask) -> Result<StepTask, String> {
+    let Profile { queue, key, .. } = &task.profile;
+    let queues = &state.classes.queues;
+    let is_ordered = || {
+        queues.find(queue).and_then(|it| queues.get(it)).is_some_and(|it| it.gate.limits.ordered)
+    };
+    if lineage.len() > limits::CHILD_DEPTH_MAX {
+        let max = limits::CHILD_DEPTH_MAX;
+        return Err(format!("children can be nested only {max} levels deep; use `loop` or `map`"));
+    } else if !key.is_empty()
+        && lineage.iter().any(|it| it.key == *key && it.queue == *queue)
+        && is_ordered()
+    {
+        return Err(format!(
+            "its parent has the same key in the ordered queue {queue}, so it could never start; \
+             use another key"
+        ));
+    }
+    let own = task.profile.conditions();
+    if let (None, Some(retain)) =
+        (own.retain_ms, lineage.first().and_then(|it| it.conditions().retain_ms))
+    {
+        task.profile.conditions = Conditions { retain_ms: Some(retain), ..own.clone() }.boxed();
+    }
+    Ok(task)
+}
 
 pub(super) fn add_child(
     state: &mut State,
@@ -86,78 +128,10 @@ pub(super) fn cancel_children(state: &mut State, children: Vec<RecordRef>, chang
     }
 }
 
-/// Gives the outcome of a task that has just finished to its parent, if it has one. Upholds S122,
-/// and L23: a run that is ending continues in the entry in which its last child finishes.
-pub(in crate::state) fn run_finished(
-    state: &mut State,
-    slot: Slot,
-    status: TaskStatus,
-    changes: &mut Changes,
-) -> Option<()> {
-    let ParentLink { run, name } = state.records.conditions(slot)?.head.parent.as_deref()?.clone();
-    let (task, parent) = (state.records.reference(slot), run.slot);
-    state.record(run)?;
-    let outcome = child_outcome(state, slot, &name, status)?;
-    if state.records.ending(parent).is_some_and(|it| it.compensation == Some(task)) {
-        end_compensation(state, parent, JournalEntry { kind: EntryKind::Compensation, ..outcome });
-        return Some(());
-    }
-    state.records.journal(parent)?.children().get(&name).filter(|it| **it == task)?;
-    // A race whose time has passed has no winner, even if its alarm has not run yet (P19.3).
-    end_due_waits(state, parent, changes);
-    let entry = within_journal(state, parent, outcome);
-    settle_entry(state, parent, &entry, changes);
-    if state.records.ending(parent).is_none() {
-        release_suspended(state, parent, changes);
-    } else if state.records.journal(parent)?.children().is_empty()
-        && !Bug::LastChildDoesNotWakeParent.is_on()
-    {
-        state.alarm_now(parent);
-    }
-    Some(())
-}
-
-fn child_outcome(
-    state: &State,
-    slot: Slot,
-    name: &str,
-    status: TaskStatus,
-) -> Option<JournalEntry> {
-    let task = state.records.require(slot)?;
-    let last = state.attempts.get(task.last_token).and_then(|it| it.result.as_deref());
-    let entry = |outcome, value| JournalEntry::new(name, EntryKind::Child, outcome, value);
-    if status == TaskStatus::Succeeded {
-        let result = last.assume("a run that has just succeeded has its attempt")?.output();
-        return Some(entry(EntryState::Succeeded, Bytes::copy_from_slice(result)));
-    }
-    let is_failed = status == TaskStatus::Failed;
-    let outcome = if is_failed { EntryState::Failed } else { EntryState::Cancelled };
-    // A reason such as a deadline replaces the last attempt's error.
-    let has_reason = state.records.conditions(slot)?.head.finish_reason.is_some();
-    let class = last.filter(|_| is_failed && !has_reason).map_or("", |it| it.details().error_class);
-    let value = format!("{}\n{}", task.body.id(), state.run_view(slot)?.reason);
-    Some(entry(outcome, value.into()).with_error_class(class))
-}
-
-/// Cuts a child's error short, or drops its result, if its parent's journal has no room for it.
-fn within_journal(state: &State, slot: Slot, mut entry: JournalEntry) -> JournalEntry {
-    let used = state.records.journal(slot).map_or(0, |journal| journal.bytes());
-    let mut room = limits::JOURNAL_BYTES_MAX.saturating_sub(used);
-    if check_journal_memory(state, slot, 2 * limits::JOURNALS_BYTES_MAX).is_err() {
-        room = room.min(SMALL_VALUE_BYTES);
-    }
-    // The class may take room from the error, but not from the child's id.
-    let id_bytes = || crate::spec::durable::child_failure(&entry.value).0.len();
-    match room.checked_sub(entry.error_class.len()) {
-        Some(left) if left == room || left > id_bytes() => room = left,
-        Some(_) | None => entry.error_class = Box::default(),
-    }
-    if entry.value.len() <= room {
-        entry
-    } else if entry.state == EntryState::Succeeded {
-        JournalEntry { state: EntryState::Oversized, value: Bytes::new(), ..entry }
-    } else {
-        let text = core::str::from_utf8(&entry.value).unwrap_or_default();
-        JournalEntry { value: entry.value.slice(..text.floor_char_boundary(room)), ..entry }
-    }
+/// Whether a slot holds the unfinished first run of a child or compensation without a parent.
+pub(in crate::state) fn is_orphan(state: &State, slot: Slot) -> bool {
+    let is_task = |it: &&Record| !it.is_done() && !it.has(flag::RUN) && !it.has(flag::RECURRING);
+    let id = state.records.get(slot).filter(is_task).map_or("", |it| it.body.id());
+    (Role::of(id).is_created_by_function())
+        && state.records.conditions(slot).is_none_or(|it| it.head.parent.is_none())
 }

@@ -7,16 +7,12 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::children::cancel_children;
-use super::children::spawn_child;
-use super::journal::append_change;
-use super::journal::at_own_level;
-use super::journal::journal_change;
+use super::children::{cancel_children, spawn_child};
+use super::history::{append_change, at_own_level, journal_change};
 use crate::id::Slot;
 use crate::limits;
 use crate::seeded_bugs::Bug;
-use crate::spec::durable::child;
-use crate::spec::durable::{EntryKind, EntryState, JournalEntry};
+use crate::spec::durable::{EntryKind, EntryState, JournalEntry, child};
 use crate::state::changes::Changes;
 use crate::state::notifications;
 use crate::state::rows::durable::{Ending, Journal, Undo};

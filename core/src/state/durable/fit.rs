@@ -1,15 +1,16 @@
-//! Checks that a write fits its journal, before `apply` changes anything.
+//! Checks that a write fits its journal, and that journals fit in memory, before `apply` changes
+//! anything.
 
 use alloc::collections::BTreeMap;
 
+use crate::id::Slot;
 use crate::limits;
-use crate::spec::durable::child;
 use crate::spec::durable::{
-    EntryKind, EntryState, JournalChanges, entry_bytes, event_of, is_below,
+    EntryKind, EntryState, JournalChanges, child, entry_bytes, event_of, is_below,
 };
 use crate::spec::workflows::steps::StepTask;
-use crate::state::Refusal;
 use crate::state::rows::durable::Journal;
+use crate::state::{Refusal, State};
 
 /// Checks a valid write against a journal, and returns the journal's size after it.
 pub(super) fn check_write(
@@ -56,4 +57,12 @@ pub(super) fn check_write(
     }
     let fits = len <= limits::JOURNAL_ENTRIES_MAX && bytes <= limits::JOURNAL_BYTES_MAX;
     if fits { Ok(bytes) } else { Err(Refusal::JournalFull) }
+}
+
+/// Refuses to let a journal grow once all journals take `max` bytes, or its namespace is full.
+pub(super) fn check_journal_memory(state: &State, slot: Slot, max: u64) -> Result<(), Refusal> {
+    if state.records.all_conditions().journals_cost() >= max {
+        return Err(Refusal::JournalsFull);
+    }
+    if state.is_at_hard_quota(slot) { Err(Refusal::NamespaceFull) } else { Ok(()) }
 }

@@ -5,14 +5,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use crate::id::{RecordRef, Slot, Token};
-use crate::limits;
-use crate::spec::durable::child;
-use crate::spec::durable::{
-    EntryKind, JournalChanges, JournalEntry, JournalError, Suspension, event_of, is_below,
-};
-use crate::spec::role::Role;
-use crate::spec::workflows::steps::StepTask;
-use crate::spec::{Conditions, Profile};
+use crate::spec::durable::{EntryKind, JournalEntry, Suspension, event_of, is_below};
 use crate::state::rows::appended::AppendedRow;
 use crate::state::rows::durable::{Awaited, Ending, Journal};
 use crate::state::rows::record::{Hold, Record, flag};
@@ -60,28 +53,6 @@ impl State {
             || self.pause_of("").or_else(|| self.pause_of(&profile.queue)).is_some()
     }
 
-    /// The tasks that a write of an open attempt defines, or the reason why its run cannot have them.
-    pub fn tasks_of_write(
-        &self,
-        token: Token,
-        write: &JournalChanges,
-    ) -> Result<Vec<StepTask>, JournalError> {
-        let run = self.attempts.open(token.0).filter(|_| !write.tasks.is_empty());
-        let Some(run) = run.map(|open| self.records.reference(open.slot)) else {
-            return Ok(Vec::new());
-        };
-        let lineage = Vec::from_iter(self.lineage(run).filter_map(|run| self.profile_of(run)));
-        let read = |(position, encoded): (u32, &bytes::Bytes)| {
-            let task = child::read(encoded, self.id_of(run).unwrap_or_default());
-            task.and_then(|task| adopt(self, &lineage, task)).map_err(|error| {
-                let entry = write.entries.iter().find(|it| it.has_task() && it.task == position);
-                let name = entry.map_or("", |entry| &entry.name);
-                JournalError::permanent(format!("cannot create the task `{name}`: {error}"))
-            })
-        };
-        (0..).zip(&write.tasks).map(read).collect()
-    }
-
     /// The work of freeing a run's journal, counted in records (P1.5).
     pub fn journal_records(&self, run: RecordRef) -> usize {
         self.records.journal(run.slot).map_or(0, |journal| journal.len() / 16)
@@ -109,42 +80,6 @@ impl State {
             })
         })
     }
-}
-
-/// Checks a task against the profiles of its parent and that run's ancestors, and lets it inherit.
-fn adopt(state: &State, lineage: &[&Profile], mut task: StepTask) -> Result<StepTask, String> {
-    let Profile { queue, key, .. } = &task.profile;
-    let queues = &state.classes.queues;
-    let is_ordered = || {
-        queues.find(queue).and_then(|it| queues.get(it)).is_some_and(|it| it.gate.limits.ordered)
-    };
-    if lineage.len() > limits::CHILD_DEPTH_MAX {
-        let max = limits::CHILD_DEPTH_MAX;
-        return Err(format!("children can be nested only {max} levels deep; use `loop` or `map`"));
-    } else if !key.is_empty()
-        && lineage.iter().any(|it| it.key == *key && it.queue == *queue)
-        && is_ordered()
-    {
-        return Err(format!(
-            "its parent has the same key in the ordered queue {queue}, so it could never start; \
-             use another key"
-        ));
-    }
-    let own = task.profile.conditions();
-    if let (None, Some(retain)) =
-        (own.retain_ms, lineage.first().and_then(|it| it.conditions().retain_ms))
-    {
-        task.profile.conditions = Conditions { retain_ms: Some(retain), ..own.clone() }.boxed();
-    }
-    Ok(task)
-}
-
-/// Whether a slot holds the unfinished first run of a child or compensation without a parent.
-pub(in crate::state) fn is_orphan(state: &State, slot: Slot) -> bool {
-    let is_task = |it: &&Record| !it.is_done() && !it.has(flag::RUN) && !it.has(flag::RECURRING);
-    let id = state.records.get(slot).filter(is_task).map_or("", |it| it.body.id());
-    (Role::of(id).is_created_by_function())
-        && state.records.conditions(slot).is_none_or(|it| it.head.parent.is_none())
 }
 
 /// Whether a run was cancelled, or is ending without success.

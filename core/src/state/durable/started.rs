@@ -5,8 +5,7 @@ use alloc::boxed::Box;
 
 use bytes::Bytes;
 
-use super::journal::append_change;
-use super::journal::journal_change;
+use super::history::{append_change, journal_change};
 use crate::id::{Slot, Token};
 use crate::limits;
 use crate::spec::durable::{

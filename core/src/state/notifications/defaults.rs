@@ -5,10 +5,9 @@ use alloc::format;
 use core::time::Duration;
 
 use super::message;
-use super::notify::{OUTCOME_EVENTS, work};
+use super::task::work;
 use crate::id::{RecordRef, Slot};
 use crate::limits;
-use crate::member::LEVEL_4;
 use crate::spec::role::Role;
 use crate::spec::{NotifyEvent, TaskMetadata};
 use crate::state::changes::Changes;
@@ -23,25 +22,6 @@ pub(super) fn defaults_for(state: &State, source: RecordRef) -> Option<&Settings
     let applies = state.profile_of(source)?.conditions().uses_default_notify()
         && Role::of(state.id_of(source)?) == Role::Submitted;
     applies.then_some(row)
-}
-
-/// The default URL that a hook or a compensation notifies in addition to its own.
-pub(super) fn added_default_url(
-    state: &State,
-    source: RecordRef,
-    event: NotifyEvent,
-) -> Option<&str> {
-    let url = state.settings()?.values.notify.url(event)?;
-    let (id, own) = (state.id_of(source)?, state.profile_of(source)?.conditions());
-    // A namespace has its own workers and secrets, so an equal URL can be another receiver.
-    let is_repeat = own.url(event) == Some(url) && crate::namespace::of(id).is_empty();
-    let applies = notifies_for_root(state, id) && OUTCOME_EVENTS.contains(&event);
-    (applies && !own.no_default_notify && !is_repeat).then_some(url)
-}
-
-/// Whether a task notifies the receivers of the task from which it descends (P17.7).
-pub(super) fn notifies_for_root(state: &State, id: &str) -> bool {
-    state.meta.level >= LEVEL_4 && Role::of(id).is_follow_up()
 }
 
 /// Whether runs without conditions can need an alarm.

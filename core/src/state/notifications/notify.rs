@@ -4,57 +4,20 @@
 use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::String;
-use alloc::vec::Vec;
 
-use super::defaults::added_default_url;
-use super::defaults::admit_default;
-use super::defaults::defaults_for;
-use super::defaults::notifies_for_root;
+use super::defaults::{admit_default, defaults_for};
+use super::follow_ups::{added_default_url, notifies_for_root};
 use super::message::{self, Notice};
+use super::task::work;
 use crate::id::{RecordRef, Slot};
 use crate::invariant::Assume;
-use crate::member::{LEVEL_2, LEVEL_3, LEVEL_4};
+use crate::member::{LEVEL_2, LEVEL_3};
 use crate::namespace;
 use crate::seeded_bugs::Bug;
-use crate::spec::conditions::{NOTIFY_KIND, NOTIFY_QUEUE};
-use crate::spec::role;
-use crate::spec::task::defaults;
-use crate::spec::workflows::steps::StepTask;
-use crate::spec::{Backoff, Conditions, NotifyEvent, Profile, RetryPolicy, TaskMetadata};
+use crate::spec::{NotifyEvent, TaskMetadata, role};
 use crate::state::State;
 use crate::state::changes::Changes;
 use crate::state::view::{RunCause, TaskStatus};
-
-/// These retries outlast a receiver that is unavailable for 30 minutes.
-const RETRY: RetryPolicy = RetryPolicy {
-    max_retries: 10,
-    backoff: Backoff::Exponential,
-    backoff_base_ms: 10_000,
-    backoff_max_ms: defaults::BACKOFF_MAX_MS * 2,
-    no_retry_exit: Vec::new(),
-};
-const RUN_TIMEOUT_MS: u64 = 30_000;
-/// The events that hooks and compensations notify.
-pub(super) const OUTCOME_EVENTS: [NotifyEvent; 2] = [NotifyEvent::Failure, NotifyEvent::Recovered];
-
-/// Gives a new hook or compensation of `run` the notification settings of its root. They are
-/// copied, because the root may have left memory when the task fails or is retried.
-pub(in crate::state) fn inherit_notify(
-    state: &State,
-    run: RecordRef,
-    mut task: Profile,
-) -> Profile {
-    if state.meta.level >= LEVEL_4
-        && !task.conditions().no_default_notify
-        && let Some(root) = state.root_profile_of(run).map(Profile::conditions)
-    {
-        let mut own = task.conditions().clone();
-        own.notify.extend(root.notify.iter().filter(|it| OUTCOME_EVENTS.contains(&it.0)).cloned());
-        own.no_default_notify = root.no_default_notify;
-        task.conditions = own.boxed();
-    }
-    task
-}
 
 /// Sends `failure` or `recovered` for a run that has just finished. Call it before the run is
 /// counted in its task's failure streak.
@@ -143,24 +106,4 @@ pub(super) fn post_notice(
     let work = work(home, about, own.conditions().retain_ms, payload);
     // This is refused only with 20 million records in memory.
     state.spawn_task((&id, &name), &work, changes).is_ok()
-}
-
-/// A notification task in the namespace `home`.
-pub(super) fn work(
-    home: &str,
-    about: TaskMetadata,
-    retain_ms: Option<u64>,
-    payload: String,
-) -> StepTask {
-    let profile = Profile {
-        kind: NOTIFY_KIND.into(),
-        queue: namespace::qualify(home, NOTIFY_QUEUE).into(),
-        retry: RETRY,
-        run_timeout_ms: RUN_TIMEOUT_MS,
-        key: Box::default(),
-        debounce: None,
-        about,
-        conditions: Conditions { retain_ms, ..Conditions::default() }.boxed(),
-    };
-    StepTask { priority: defaults::PRIORITY, profile, payload: payload.into(), reused_result: None }
 }

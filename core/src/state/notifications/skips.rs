@@ -8,8 +8,7 @@ use core::time::Duration;
 
 use super::defaults::defaults_for;
 use super::message::Notice;
-use super::notify::notify_url;
-use super::notify::post_notice;
+use super::notify::{notify_url, post_notice};
 use crate::id::{RecordRef, Serial};
 use crate::invariant::Assume;
 use crate::member::LEVEL_2;

@@ -17,8 +17,7 @@ pub use self::risks::RepeatedWork;
 use crate::id::RunNumber;
 use crate::seeded_bugs::Bug;
 use crate::spec::durable::{self, EntryKind, EntryState, JournalEntry, StartedStep, is_below};
-use crate::state::command::durable::copy::encode;
-use crate::state::command::durable::copy::{CopiedRow, read};
+use crate::state::command::durable::copy::{CopiedRow, encode, read};
 use crate::state::{JournalAction, JournalChange};
 
 /// Why a journal cannot be reused.

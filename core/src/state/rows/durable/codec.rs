@@ -3,7 +3,8 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-use super::{BufferedEvent, Ending, Journal, JournalHead, Settled, Undo, Wait};
+use super::settled::{Settled, put_identity, read_identity};
+use super::{BufferedEvent, Ending, Journal, JournalHead, Undo, Wait};
 use crate::cursor::{Cursor, DecodeError, Put};
 use crate::id::{RecordRef, RunNumber, Serial, Slot};
 use crate::limits;
@@ -24,7 +25,6 @@ const HAS_IDENTITY: u8 = 1 << 7;
 const HAS_IDENTITIES: u32 = 1 << 31;
 const HAS_KEY_RUN: u64 = 1 << 63;
 const HAS_STARTED: u64 = 1 << 62;
-pub(super) const IDENTITY_BYTES: u8 = 16;
 
 impl Journal {
     /// Encodes the row of the digest. With `recount`, the sum is computed from the entries again.
@@ -190,18 +190,6 @@ pub(crate) fn read_kind(from: &mut Cursor<'_>) -> Result<(EntryKind, Identity), 
     let tag = from.u8()?;
     let kind = Cursor::new(&[tag & !HAS_IDENTITY]).one_of("an entry's kind", &EntryKind::ALL)?;
     Ok((kind, if tag & HAS_IDENTITY == 0 { Identity::default() } else { read_identity(from)? }))
-}
-
-pub(super) fn put_identity(out: &mut Vec<u8>, identity: Identity) {
-    out.put_u64(identity.fingerprint.bits());
-    out.put_u64(identity.child_number);
-}
-
-pub(super) fn read_identity(from: &mut Cursor<'_>) -> Result<Identity, DecodeError> {
-    let (bits, child_number) = (from.u64()?, from.u64()?);
-    let identity = Identity { fingerprint: Fingerprint::from_bits(bits), child_number };
-    let is_valid = identity.fingerprint.bits() == bits && identity != Identity::default();
-    is_valid.then_some(identity).ok_or(DecodeError::Range("an entry's identity"))
 }
 
 /// Reads an entry's state and the class of its error.

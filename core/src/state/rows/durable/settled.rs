@@ -5,11 +5,14 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::codec::{IDENTITY_BYTES, put_identity, read_identity};
 use super::{Totals, hash};
-use crate::cursor::Cursor;
-use crate::spec::durable::{EntryKind, EntryState, Identity, JournalEntry, entry_bytes};
+use crate::cursor::{Cursor, DecodeError, Put};
+use crate::spec::durable::{
+    EntryKind, EntryState, Fingerprint, Identity, JournalEntry, entry_bytes,
+};
 use crate::spec::error_class;
+
+const IDENTITY_BYTES: u8 = 16;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Settled {
@@ -69,4 +72,16 @@ impl Settled {
             .with_error_class(class)
             .with_identity(self.identity())
     }
+}
+
+pub(super) fn put_identity(out: &mut Vec<u8>, identity: Identity) {
+    out.put_u64(identity.fingerprint.bits());
+    out.put_u64(identity.child_number);
+}
+
+pub(super) fn read_identity(from: &mut Cursor<'_>) -> Result<Identity, DecodeError> {
+    let (bits, child_number) = (from.u64()?, from.u64()?);
+    let identity = Identity { fingerprint: Fingerprint::from_bits(bits), child_number };
+    let is_valid = identity.fingerprint.bits() == bits && identity != Identity::default();
+    is_valid.then_some(identity).ok_or(DecodeError::Range("an entry's identity"))
 }

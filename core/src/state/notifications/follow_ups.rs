@@ -1,0 +1,48 @@
+//! Chooses who is notified when a hook or a compensation fails or recovers (P17.7).
+
+use crate::id::RecordRef;
+use crate::member::LEVEL_4;
+use crate::spec::role::Role;
+use crate::spec::{NotifyEvent, Profile};
+use crate::state::State;
+
+/// The events that hooks and compensations notify.
+const OUTCOME_EVENTS: [NotifyEvent; 2] = [NotifyEvent::Failure, NotifyEvent::Recovered];
+
+/// Gives a new hook or compensation of `run` the notification settings of its root. They are
+/// copied, because the root may have left memory when the task fails or is retried.
+pub(in crate::state) fn inherit_notify(
+    state: &State,
+    run: RecordRef,
+    mut task: Profile,
+) -> Profile {
+    if state.meta.level >= LEVEL_4
+        && !task.conditions().no_default_notify
+        && let Some(root) = state.root_profile_of(run).map(Profile::conditions)
+    {
+        let mut own = task.conditions().clone();
+        own.notify.extend(root.notify.iter().filter(|it| OUTCOME_EVENTS.contains(&it.0)).cloned());
+        own.no_default_notify = root.no_default_notify;
+        task.conditions = own.boxed();
+    }
+    task
+}
+
+/// The default URL that a hook or a compensation notifies in addition to its own.
+pub(super) fn added_default_url(
+    state: &State,
+    source: RecordRef,
+    event: NotifyEvent,
+) -> Option<&str> {
+    let url = state.settings()?.values.notify.url(event)?;
+    let (id, own) = (state.id_of(source)?, state.profile_of(source)?.conditions());
+    // A namespace has its own workers and secrets, so an equal URL can be another receiver.
+    let is_repeat = own.url(event) == Some(url) && crate::namespace::of(id).is_empty();
+    let applies = notifies_for_root(state, id) && OUTCOME_EVENTS.contains(&event);
+    (applies && !own.no_default_notify && !is_repeat).then_some(url)
+}
+
+/// Whether a task notifies the receivers of the task from which it descends (P17.7).
+pub(super) fn notifies_for_root(state: &State, id: &str) -> bool {
+    state.meta.level >= LEVEL_4 && Role::of(id).is_follow_up()
+}
