@@ -11,7 +11,7 @@ use crate::spec::error_class;
 use crate::spec::role::Role;
 use crate::spec::task::defaults;
 use crate::spec::text::{JsonString, as_plain_text};
-use crate::spec::workflows::steps::{self, StepTask};
+use crate::spec::workflows::steps::{self, StepTask, TaskNames};
 use crate::spec::{AttemptOutcome, Backoff, Conditions, Profile, RetryPolicy};
 use crate::state::State;
 use crate::state::changes::Changes;
@@ -49,7 +49,7 @@ pub(super) fn run_finished(state: &mut State, slot: Slot, changes: &mut Changes)
     for (id, name, work) in hooks {
         // After a restore, a run can finish again although history has supplied its hook. That
         // hook stays the only one. Any other refusal needs a spec that the API does not accept.
-        let _ = state.spawn_unlimited((&id, &name), &work, changes);
+        let _ = state.spawn_unlimited(TaskNames { id: &id, name: &name }, &work, changes);
     }
 }
 

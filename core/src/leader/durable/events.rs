@@ -21,7 +21,8 @@ use crate::time::Timestamp;
 impl Leader {
     pub(in crate::leader) fn plan_event(
         &mut self,
-        (at, ticket): (Timestamp, Ticket),
+        at: Timestamp,
+        ticket: Ticket,
         event: &Event,
         target: RecordRef,
         state: &State,

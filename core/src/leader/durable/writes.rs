@@ -17,7 +17,6 @@ use crate::limits;
 use crate::member::{LEVEL_3, LEVEL_4};
 use crate::spec::durable::{
     Committed, EntryKind, Identity, JournalError, JournalWrite, JournalWritten, StartedStep,
-    WriteResult,
 };
 use crate::state::{Applied, Command, Refusal, State};
 use crate::time::Timestamp;
@@ -70,8 +69,8 @@ impl Writes {
         }
     }
 
-    fn answer(&mut self, session: SessionId, (token, sequence): (Token, u64), result: WriteResult) {
-        self.answers.entry(session).or_default().push(JournalWritten { token, sequence, result });
+    fn answer(&mut self, session: SessionId, answer: JournalWritten) {
+        self.answers.entry(session).or_default().push(answer);
     }
 
     pub(in crate::leader) fn on_writes(
@@ -103,7 +102,10 @@ impl Writes {
             };
             match checked {
                 Ok(()) => drop(self.received.insert(write.token, (id, write))),
-                Err(error) => self.answer(id, (write.token, write.sequence), Err(error)),
+                Err(error) => {
+                    let JournalWrite { token, sequence, .. } = write;
+                    self.answer(id, JournalWritten { token, sequence, result: Err(error) });
+                }
             }
         }
     }
@@ -130,7 +132,7 @@ impl Writes {
             should_yield: state.level() >= LEVEL_4 && should_yield(write, sessions, leases, state),
             child_number: child.as_ref().map_or(0, |name| state.child_number(*token, name)),
         });
-        self.answer(*session, (*token, *sequence), result);
+        self.answer(*session, JournalWritten { token: *token, sequence: *sequence, result });
     }
 }
 

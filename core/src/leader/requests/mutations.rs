@@ -170,7 +170,7 @@ impl Leader {
     ) {
         let PendingMutation { ticket, mut mutation, .. } = pending;
         if let Mutation::SendEvent(event) = &mutation {
-            return self.plan_event((at, ticket), event, target, state, out);
+            return self.plan_event(at, ticket, event, target, state, out);
         }
         let has_hooks =
             state.profile_of(target).is_some_and(|it| it.conditions().hooks.kinds().count() > 0);

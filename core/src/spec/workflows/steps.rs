@@ -43,6 +43,16 @@ pub struct StepTask {
     pub reused_result: Option<UpstreamResult>,
 }
 
+/// The id and name of a task that the cluster creates: a step, a child, a compensation, a hook or a
+/// notification.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct TaskNames<'a> {
+    /// It has a `~`, so no client can have submitted it. It determines the task's role.
+    pub(crate) id: &'a str,
+    /// The name in lists of tasks, or empty. Unlike the id, it is the same in every run.
+    pub(crate) name: &'a str,
+}
+
 /// A borrowed row of a step table, decoded only far enough to tell whether the step can start.
 #[derive(Clone, Copy, Debug)]
 pub struct StepRow<'a> {

@@ -146,8 +146,13 @@ impl State {
                 false
             }
             AfterAttempt::Retry { wait, counts } => {
-                let ending = (bounded.outcome, bounded.error);
-                durable::record_suspension(self, (slot, close.token), ending, bounded.suspension());
+                let attempt = durable::RetriedAttempt {
+                    token: close.token,
+                    outcome: bounded.outcome,
+                    error: bounded.error,
+                    suspension: bounded.suspension(),
+                };
+                durable::record_suspension(self, slot, attempt);
                 if self.lost_retries_left(slot, bounded.outcome).is_some() {
                     self.edit(slot).conditions_head(|head| head.lost = head.lost.saturating_add(1));
                 } else {

@@ -10,12 +10,13 @@ use crate::limits;
 use crate::seeded_bugs::Bug;
 use crate::spec::Recurrence;
 use crate::spec::codec::{put_profile, put_recurrence};
-use crate::spec::workflows::steps::StepTask;
+use crate::spec::workflows::steps::{StepTask, TaskNames};
 use crate::state::calendars;
 use crate::state::changes::Changes;
 use crate::state::entry_profiles::EntryProfiles;
 use crate::state::index::table::id_hash;
 use crate::state::keys;
+use crate::state::rows::dedup::SpecTexts;
 use crate::state::rows::record::{PackedBody, Record, flag};
 use crate::state::rows::schedules::RunSeries;
 use crate::state::rows::tags::start;
@@ -92,7 +93,7 @@ impl State {
     /// from accepted work, so the limit on live tasks does not apply.
     pub(in crate::state) fn spawn_task(
         &mut self,
-        names: (&str, &str),
+        names: TaskNames<'_>,
         work: &StepTask,
         changes: &mut Changes,
     ) -> Result<RecordRef, Refusal> {
@@ -103,10 +104,11 @@ impl State {
     /// Like [`Self::spawn_task`], but even beyond the limit on records.
     pub(in crate::state) fn spawn_unlimited(
         &mut self,
-        (id, name): (&str, &str),
+        names: TaskNames<'_>,
         work: &StepTask,
         changes: &mut Changes,
     ) -> Result<RecordRef, Refusal> {
+        let TaskNames { id, name } = names;
         Self::check_names(id, name)?;
         if self.slot_of(id.as_bytes()).is_some() || self.finished_task(id).is_some() {
             return Err(Refusal::IdConflict);
@@ -176,7 +178,7 @@ impl State {
         let Some(((known, first), deleted, live)) = known else {
             return IdLookup::Unknown;
         };
-        let texts = (create.id, create.name, create.payload);
+        let texts = SpecTexts { id: create.id, name: create.name, payload: create.payload };
         let spec = self.spec_hash_of(texts, create.priority, profile, &create.start);
         // Upholds S9: the task may have been edited since it was accepted.
         let same = known == Some(spec) || first == Some(spec);
@@ -278,8 +280,8 @@ impl State {
             Some(_) | None if record.has(flag::HAS_AT) => SpecTiming::At(record.scheduled_for),
             Some(_) | None => SpecTiming::Now,
         };
-        let texts = (own_name(record.body.id_bytes(), record.body.name()), record.body.payload());
-        self.hash_spec(texts, record.priority, record.profile, &when)
+        let name = own_name(record.body.id_bytes(), record.body.name());
+        self.hash_spec(name, record.body.payload(), record.priority, record.profile, &when)
     }
 
     pub(super) fn first_spec_hash(&self, slot: Slot, record: &Record) -> u64 {
@@ -289,7 +291,7 @@ impl State {
 
     pub(in crate::state) fn spec_hash_of(
         &self,
-        (id, name, payload): (&str, &str, &[u8]),
+        texts: SpecTexts<'_>,
         priority: u8,
         profile: u32,
         start: &Start,
@@ -299,20 +301,22 @@ impl State {
             Start::At(at) => SpecTiming::At(*at),
             Start::Recurring { recurrence, .. } => SpecTiming::Recurring(recurrence),
         };
-        self.hash_spec((own_name(id.as_bytes(), name), payload), priority, profile, &when)
+        let name = own_name(texts.id.as_bytes(), texts.name);
+        self.hash_spec(name, texts.payload, priority, profile, &when)
     }
 
     fn hash_spec(
         &self,
-        texts: (&str, &[u8]),
+        name: &str,
+        payload: &[u8],
         priority: u8,
         profile: u32,
         when: &SpecTiming<'_>,
     ) -> u64 {
         let seed = digest::seed(self.key);
-        let payload = xxh3_128_with_seed(texts.1, seed);
+        let payload = xxh3_128_with_seed(payload, seed);
         let profile = self.records.profile(profile).map_or(0, |stored| stored.hash);
-        if let ("", SpecTiming::Now) = (texts.0, when) {
+        if let ("", SpecTiming::Now) = (name, when) {
             // A fast path for plain tasks: the same bytes as below, without an allocation.
             let mut row = [0; 36];
             row[2..18].copy_from_slice(&payload.to_le_bytes());
@@ -321,7 +325,7 @@ impl State {
             return xxh3_64_with_seed(&row, seed);
         }
         let mut row = Vec::with_capacity(128);
-        row.put_text(texts.0);
+        row.put_text(name);
         row.put_u128(payload);
         row.put_u8(priority);
         row.put_u128(profile);

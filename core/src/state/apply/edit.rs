@@ -13,6 +13,7 @@ use crate::spec::calendars::Position;
 use crate::spec::{ReasonCode, Recurrence};
 use crate::state::changes::Changes;
 use crate::state::entry_profiles::EntryProfiles;
+use crate::state::rows::dedup::SpecTexts;
 use crate::state::rows::extras::TaskExtras;
 use crate::state::rows::record::{PackedBody, Phase, Record, flag};
 use crate::state::tables::Records;
@@ -238,7 +239,7 @@ impl State {
 
     fn same_spec(&self, slot: Slot, update: &Update<'_>, profile: u32) -> bool {
         let Some(record) = self.records.require(slot) else { return false };
-        let texts = (record.body.id(), update.name, update.payload);
+        let texts = SpecTexts { id: record.body.id(), name: update.name, payload: update.payload };
         let new = self.spec_hash_of(texts, update.priority, profile, &update.start);
         self.spec_hash(slot, record) == new
     }

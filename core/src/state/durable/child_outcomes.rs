@@ -13,7 +13,7 @@ use crate::id::Slot;
 use crate::invariant::Assume;
 use crate::limits;
 use crate::seeded_bugs::Bug;
-use crate::spec::durable::{EntryKind, EntryState, JournalEntry};
+use crate::spec::durable::{EntryKind, EntryState, JournalEntry, child_failure};
 use crate::state::State;
 use crate::state::changes::Changes;
 use crate::state::rows::run_conditions::ParentLink;
@@ -34,10 +34,12 @@ pub(in crate::state) fn run_finished(
     let (task, parent) = (state.records.reference(slot), run.slot);
     state.record(run)?;
     let outcome = child_outcome(state, slot, &name, status)?;
+    // A compensation has no entry in the journal. Only the ending refers to it.
     if state.records.ending(parent).is_some_and(|it| it.compensation == Some(task)) {
         end_compensation(state, parent, JournalEntry { kind: EntryKind::Compensation, ..outcome });
         return Some(());
     }
+    // Only the task that the pending entry refers to may settle it.
     state.records.journal(parent)?.children().get(&name).filter(|it| **it == task)?;
     // A race whose time has passed has no winner, even if its alarm has not run yet (P19.3).
     end_due_waits(state, parent, changes);
@@ -53,6 +55,7 @@ pub(in crate::state) fn run_finished(
     Some(())
 }
 
+/// The entry for a finished task: its result, or else its id and its reason on separate lines.
 fn child_outcome(
     state: &State,
     slot: Slot,
@@ -76,6 +79,7 @@ fn child_outcome(
 }
 
 /// Cuts a child's error short, or drops its result, if its parent's journal has no room for it.
+/// Unlike a write, an outcome cannot be refused, because the parent would wait for it forever.
 fn within_journal(state: &State, slot: Slot, mut entry: JournalEntry) -> JournalEntry {
     let used = state.records.journal(slot).map_or(0, |journal| journal.bytes());
     let mut room = limits::JOURNAL_BYTES_MAX.saturating_sub(used);
@@ -83,7 +87,7 @@ fn within_journal(state: &State, slot: Slot, mut entry: JournalEntry) -> Journal
         room = room.min(SMALL_VALUE_BYTES);
     }
     // The class may take room from the error, but not from the child's id.
-    let id_bytes = || crate::spec::durable::child_failure(&entry.value).0.len();
+    let id_bytes = || child_failure(&entry.value).0.len();
     match room.checked_sub(entry.error_class.len()) {
         Some(left) if left == room || left > id_bytes() => room = left,
         Some(_) | None => entry.error_class = Box::default(),

@@ -14,7 +14,7 @@ use crate::spec::durable::{
     EntryKind, Fingerprint, Identity, JournalChanges, JournalEntry, JournalError, child,
 };
 use crate::spec::role::{self, Role};
-use crate::spec::workflows::steps::StepTask;
+use crate::spec::workflows::steps::{StepTask, TaskNames};
 use crate::spec::{Conditions, Profile, StopReason};
 use crate::state::changes::Changes;
 use crate::state::rows::record::{Record, flag};
@@ -73,6 +73,19 @@ fn adopt(state: &State, lineage: &[&Profile], mut task: StepTask) -> Result<Step
     Ok(task)
 }
 
+/// A child or a compensation whose task is about to be created.
+#[derive(Clone, Copy)]
+pub(super) struct NewChild<'a> {
+    /// The full name of the call in the parent's function.
+    pub(super) name: &'a str,
+    /// `Child` or `Compensation`.
+    pub(super) kind: EntryKind,
+    pub(super) work: &'a StepTask,
+    /// The fencing token of the attempt that starts a child. No attempt starts a compensation.
+    pub(super) token: Option<Token>,
+}
+
+/// Creates the task of a child's entry, and adds it to the journal as a pending child.
 pub(super) fn add_child(
     state: &mut State,
     slot: Slot,
@@ -86,9 +99,8 @@ pub(super) fn add_child(
     let identity = Identity { fingerprint, child_number };
     // This comes first, because the child's row in history has its identity.
     state.edit(slot).journal(|journal| journal.identify_child(name, identity));
-    if let Some(task) =
-        spawn_child(state, slot, (name, EntryKind::Child), work, Some(token), changes)
-    {
+    let child = NewChild { name, kind: EntryKind::Child, work, token: Some(token) };
+    if let Some(task) = spawn_child(state, slot, child, changes) {
         state.edit(slot).journal(|journal| journal.add_child(name, task));
     }
 }
@@ -97,17 +109,18 @@ pub(super) fn add_child(
 pub(super) fn spawn_child(
     state: &mut State,
     slot: Slot,
-    (name, kind): (&str, EntryKind),
-    work: &StepTask,
-    token: Option<Token>,
+    child: NewChild<'_>,
     changes: &mut Changes,
 ) -> Option<RecordRef> {
+    let NewChild { name, kind, work, token } = child;
     let row = journal_change(state, slot, JournalAction::Waiting, token);
     let root = role::root_of(&row.task_id);
     let role = if kind == EntryKind::Child { "child" } else { "undo" };
     let id = format!("{root}~{role}.{}", state.meta.next_serial);
     let shown = &name[name.ceil_char_boundary(name.len().saturating_sub(limits::NAME_CHARS_MAX))..];
-    let made = state.spawn_unlimited((&id, &format!("{root}~{shown}")), work, changes);
+    let shown = format!("{root}~{shown}");
+    // The limits on tasks were checked once for the whole write, which must not fail halfway.
+    let made = state.spawn_unlimited(TaskNames { id: &id, name: &shown }, work, changes);
     let task = made.ok().assume("a checked child with a new id can be created")?;
     let link = ParentLink { run: state.records.reference(slot), name: name.into() };
     state.edit(task.slot).conditions_head(|head| head.parent = Some(Box::new(link)));
@@ -120,6 +133,8 @@ pub(super) fn spawn_child(
     Some(task)
 }
 
+/// Cancels each of these children, unless it has finished or was already cancelled. A child without
+/// an open attempt can finish during this call, and so change its parent's journal.
 pub(super) fn cancel_children(state: &mut State, children: Vec<RecordRef>, changes: &mut Changes) {
     for task in children {
         if state.record(task).is_some_and(|it| !it.is_done() && !it.has(flag::CANCEL)) {

@@ -29,5 +29,5 @@ pub(super) use self::read::{is_aborting, wait_for_entry, wait_for_retry};
 pub use self::retry::{CopyError, CopyTarget, JournalCopy, Repeat, RepeatedWork};
 pub(super) use self::reuse::copy_journal;
 pub(super) use self::started::report_started;
-pub(super) use self::waits::{end_due_waits, record_suspension, release_suspended};
+pub(super) use self::waits::{RetriedAttempt, end_due_waits, record_suspension, release_suspended};
 pub(super) use self::writes::write_journal;

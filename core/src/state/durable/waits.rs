@@ -41,14 +41,23 @@ pub(in crate::state) fn end_due_waits(state: &mut State, slot: Slot, changes: &m
     }
 }
 
-/// Records how an attempt ended, if its run is durable and gets another one. `error` is the
-/// attempt's, within its limit.
+/// How an attempt has ended, after which its run gets another one.
+#[derive(Clone, Copy)]
+pub(in crate::state) struct RetriedAttempt<'a> {
+    pub(in crate::state) token: Token,
+    pub(in crate::state) outcome: AttemptOutcome,
+    /// The attempt's error, within its size limit.
+    pub(in crate::state) error: &'a str,
+    pub(in crate::state) suspension: Option<Suspension<&'a str>>,
+}
+
+/// Records how an attempt ended, if its run is durable.
 pub(in crate::state) fn record_suspension(
     state: &mut State,
-    (slot, token): (Slot, Token),
-    (outcome, error): (AttemptOutcome, &str),
-    suspension: Option<Suspension<&str>>,
+    slot: Slot,
+    attempt: RetriedAttempt<'_>,
 ) {
+    let RetriedAttempt { token, outcome, error, suspension } = attempt;
     if !state.records.is_durable(slot) {
         return;
     }

@@ -2,6 +2,7 @@
 //! Upholds S48.
 
 use alloc::format;
+use alloc::string::String;
 use core::time::Duration;
 
 use super::message;
@@ -9,6 +10,7 @@ use super::task::work;
 use crate::id::{RecordRef, Slot};
 use crate::limits;
 use crate::spec::role::Role;
+use crate::spec::workflows::steps::TaskNames;
 use crate::spec::{NotifyEvent, TaskMetadata};
 use crate::state::changes::Changes;
 use crate::state::rows::settings::{ClusterFault, FAULTS_MAX, NotifyWindow, SettingsRow};
@@ -135,9 +137,10 @@ pub(in crate::state) fn set_trouble(
 fn post_for_cluster(
     state: &mut State,
     event: &str,
-    payload: alloc::string::String,
+    payload: String,
     changes: &mut Changes,
 ) -> bool {
     let id = format!("cluster~{event}.{}", state.meta.next_serial);
-    state.spawn_task((&id, ""), &work("", TaskMetadata::default(), None, payload), changes).is_ok()
+    let work = work("", TaskMetadata::default(), None, payload);
+    state.spawn_task(TaskNames { id: &id, name: "" }, &work, changes).is_ok()
 }

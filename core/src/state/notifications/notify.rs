@@ -14,6 +14,7 @@ use crate::invariant::Assume;
 use crate::member::{LEVEL_2, LEVEL_3};
 use crate::namespace;
 use crate::seeded_bugs::Bug;
+use crate::spec::workflows::steps::TaskNames;
 use crate::spec::{NotifyEvent, TaskMetadata, role};
 use crate::state::State;
 use crate::state::changes::Changes;
@@ -105,5 +106,5 @@ pub(super) fn post_notice(
     let about = if is_default { TaskMetadata::default() } else { own.about.clone() };
     let work = work(home, about, own.conditions().retain_ms, payload);
     // This is refused only with 20 million records in memory.
-    state.spawn_task((&id, &name), &work, changes).is_ok()
+    state.spawn_task(TaskNames { id: &id, name: &name }, &work, changes).is_ok()
 }

@@ -9,7 +9,7 @@ use crate::id::Slot;
 use crate::spec::codec::put_profile;
 use crate::state::index::table::id_hash;
 use crate::state::outbox::TaskRow;
-use crate::state::rows::dedup::DedupEntry;
+use crate::state::rows::dedup::{DedupEntry, SpecTexts};
 use crate::state::rows::record::Phase;
 use crate::state::view::{TaskStatus, TaskView};
 use crate::state::{Start, State, keys};
@@ -75,7 +75,7 @@ pub(super) fn record_finished_id(state: &mut State, row: &TaskRow) -> Result<(),
         (None, None) => Start::Ready,
     };
     let profile = retain_profile_of(state, view)?;
-    let texts = (&*view.id, &*view.name, &*view.payload);
+    let texts = SpecTexts { id: &view.id, name: &view.name, payload: &view.payload };
     let spec = state.spec_hash_of(texts, view.priority, profile, &start);
     state.release_profile(profile);
     let first = state.ids.finished(id).filter(|ended| ended.serial == view.serial);

@@ -10,6 +10,15 @@ use crate::limits;
 use crate::state::view::TaskStatus;
 use crate::time::Timestamp;
 
+/// The fields of variable length in the hash by which a repeated submit is recognized.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct SpecTexts<'a> {
+    /// It is not hashed, but a name that equals it counts as no name.
+    pub(crate) id: &'a str,
+    pub(crate) name: &'a str,
+    pub(crate) payload: &'a [u8],
+}
+
 /// Identifies a FIFO queue of the dedup table. It is a hash of the namespace, which limits the
 /// number of queues. Two namespaces share one with a probability of 1 in 32,767.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

@@ -13,14 +13,14 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::read::graph;
-use super::upstreams::resolve_dependency;
+use super::upstreams::{DependencyRef, resolve_dependency};
 use crate::id::{InstanceId, RecordRef, Slot, Token};
 use crate::invariant::Assume;
 use crate::limits;
 use crate::seeded_bugs::Bug;
 use crate::spec::conditions::WORKER_LABEL;
 use crate::spec::task::defaults;
-use crate::spec::workflows::steps::{self, StepRow, StepTask};
+use crate::spec::workflows::steps::{self, StepRow, StepTask, TaskNames};
 use crate::spec::{
     AttemptOutcome, Conditions, Profile, ReasonCode, StopReason, UpstreamOutcome, UpstreamResult,
     WorkerRequirements,
@@ -72,7 +72,7 @@ pub(in crate::state) fn begin(
     let priority = state.records.require(slot).map_or(0, |run| run.priority);
     for (index, profile) in (first..).zip(profiles) {
         let work = StepTask { priority, profile, payload: payload.clone(), reused_result: None };
-        begin_step(state, (slot, index), token, &work, changes);
+        begin_step(state, DependencyRef { slot, index }, token, &work, changes);
     }
     Ok(Applied::Opened { token, target })
 }
@@ -90,13 +90,10 @@ pub(in crate::state) fn advance(state: &mut State, slot: Slot, token: u64, chang
     for (step, action) in
         step_actions(&state.records.step_rows(slot), run_conditions.steps(), stop.is_some())
     {
+        let step = DependencyRef { slot, index: first + step };
         match action {
-            StepAction::Start(work) => {
-                begin_step(state, (slot, first + step), Token(token), &work, changes)
-            }
-            StepAction::Finish(end, reason) => {
-                resolve_dependency(state, (slot, first + step), &end, reason)
-            }
+            StepAction::Start(work) => begin_step(state, step, Token(token), &work, changes),
+            StepAction::Finish(end, reason) => resolve_dependency(state, step, &end, reason),
         }
     }
     if let Some(why) = stop {
@@ -122,11 +119,12 @@ fn steps_of(state: &State, slot: Slot) -> &[Dependency] {
 
 fn begin_step(
     state: &mut State,
-    (slot, index): (Slot, usize),
+    step: DependencyRef,
     token: Token,
     work: &StepTask,
     changes: &mut Changes,
 ) {
+    let DependencyRef { slot, index } = step;
     let Some(part) =
         state.records.conditions(slot).and_then(|it| it.dependencies().get(index)).cloned()
     else {
@@ -136,19 +134,15 @@ fn begin_step(
         state.id_of(state.records.reference(slot)).assume("a run has a task").unwrap_or_default();
     // Unlike the id, the name is the same in every run.
     let (id, name) = (steps::id_of(task, token, &part.name), format!("{task}~{}", part.name));
+    let names = TaskNames { id: &id, name: &name };
     let made = match state.is_at_hard_quota(slot) {
         true => Err(stored_text::NAMESPACE_FULL),
-        false => state.spawn_task((&id, &name), work, changes).or(Err(stored_text::CLUSTER_FULL)),
+        false => state.spawn_task(names, work, changes).or(Err(stored_text::CLUSTER_FULL)),
     };
     match made {
         Ok(made) => state.edit(slot).set_dependency(index, Dependency { task: Some(made), ..part }),
         Err(why) => {
-            resolve_dependency(
-                state,
-                (slot, index),
-                &UpstreamResult::bare(UpstreamOutcome::Failed),
-                why,
-            );
+            resolve_dependency(state, step, &UpstreamResult::bare(UpstreamOutcome::Failed), why);
             state.alarm_now(slot);
         }
     }

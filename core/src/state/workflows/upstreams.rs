@@ -19,6 +19,13 @@ use crate::state::{Refusal, State};
 /// The longest excerpt of a step's error that its workflow run keeps.
 const REASON_BYTES_MAX: usize = 100;
 
+/// One dependency of a run. Its upstream tasks come first, and then its steps.
+#[derive(Clone, Copy)]
+pub(super) struct DependencyRef {
+    pub(super) slot: Slot,
+    pub(super) index: usize,
+}
+
 /// Resolves the upstream tasks of a new task. Only history has the result of an archived task,
 /// so the submit is refused until the command carries that result in `archived`.
 pub(in crate::state) fn resolve_upstreams(
@@ -130,7 +137,7 @@ pub(in crate::state) fn run_finished(
         let reason = &reason[..reason.floor_char_boundary(REASON_BYTES_MAX)];
         changes.resolved_dependencies += runs.len();
         for (run, index) in runs {
-            resolve_dependency(state, (run, index), &end, reason);
+            resolve_dependency(state, DependencyRef { slot: run, index }, &end, reason);
             state.alarm_now(run);
         }
     }
@@ -146,7 +153,7 @@ pub(in crate::state) fn run_finished(
 /// upstream task may leave memory.
 pub(super) fn resolve_dependency(
     state: &mut State,
-    (slot, index): (Slot, usize),
+    DependencyRef { slot, index }: DependencyRef,
     outcome: &UpstreamResult,
     reason: &str,
 ) {
