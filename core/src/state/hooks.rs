@@ -1,5 +1,38 @@
-//! Creates the hooks of a run in the entry that finishes it (P17.13). Upholds S110: each hook exists
-//! exactly once, whatever ended the run and whichever node was the leader.
+//! Creates the hooks of a run in the log entry that finishes it (P17.13).
+//!
+//! A *hook* is a task whose payload describes a finished run. `on_finish` follows every run, and
+//! `on_failure` a failed one. Their types are in the task's profile (`spec/hooks.rs`). This feature
+//! stores nothing else and adds no query. The kernel calls it once, from `State::finish_now`.
+//!
+//! **Invariants.** Each hook exists exactly once, whatever ended the run and whichever node was the
+//! leader, because its id has the run's serial (S110). No limit refuses a hook, but a fire time
+//! that is skipped in a namespace at its hard limit gets none. Only submitted tasks have hooks.
+//!
+//! **Where a hook's failure is reported.** A hook is an ordinary task, so its failure reaches
+//! `notifications::run_finished`. The rules for hooks are in `notifications/follow_ups.rs`:
+//!
+//! - `inherit_notify` copies the task's `failure` and `recovered` URLs to the new hook.
+//! - `added_default_url` adds the cluster's default URL when the hook fails.
+//!
+//! **Where a hook's failure is silenced.** All of this code is in `state/notifications`:
+//!
+//! - Below feature level 4, neither function applies, and `defaults_for` excludes hooks at every
+//!   level. No notification is sent.
+//! - If the task has opted out (`--notify none`), the hook inherits `no_default_notify`, and
+//!   `added_default_url` returns nothing.
+//! - `admit_default` suppresses a default notification beyond the rate limit, and counts it.
+//! - `post_notice` drops the notification to the task's own URL if the namespace is at its hard
+//!   limit, and either notification if the cluster has its maximum of records.
+//!
+//! **Example.** The task `report` has both hooks and a `failure` URL. The cluster has another
+//! `failure` URL as its default.
+//!
+//! ```text
+//! report, serial 41, fails     report~failure.41 (serial 42) notifies the task's URL
+//!                              report~on_finish.41 (43) and report~on_failure.41 (44) are created
+//! report~on_failure.41 fails   report~failure.44 notifies the task's URL
+//!   after its 10 retries       cluster~failure.44 notifies the default URL
+//! ```
 
 use alloc::boxed::Box;
 use alloc::format;
@@ -13,11 +46,10 @@ use crate::spec::task::defaults;
 use crate::spec::text::{JsonString, as_plain_text};
 use crate::spec::workflows::steps::{self, StepTask, TaskNames};
 use crate::spec::{AttemptOutcome, Backoff, Conditions, Profile, RetryPolicy};
-use crate::state::State;
 use crate::state::changes::Changes;
-use crate::state::notifications;
 use crate::state::rows::run_conditions::FinishReason;
 use crate::state::view::{RunCause, RunView, TaskStatus};
+use crate::state::{State, notifications};
 use crate::{limits, namespace};
 
 /// Creates the hooks of a run that has just finished, while its task still retains its payload.

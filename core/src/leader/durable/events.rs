@@ -11,9 +11,10 @@ use crate::effect::Effect;
 use crate::id::{RecordRef, Ticket};
 use crate::leader::Leader;
 use crate::leader::origin::Origin;
-use crate::leader::requests::replies::refused;
+use crate::leader::requests::replies::{refused, require_level};
 use crate::limits;
 use crate::machine::Outbox;
+use crate::member::LEVEL_3;
 use crate::spec::durable;
 use crate::state::{Applied, Command, Refusal, RequestId, SendEvent, State};
 use crate::time::Timestamp;
@@ -39,11 +40,7 @@ impl Leader {
 }
 
 fn check(event: &Event, state: &State) -> Result<(), Rejection> {
-    crate::leader::requests::replies::require_level(
-        "sending an event",
-        crate::member::LEVEL_3,
-        state,
-    )?;
+    require_level("sending an event", LEVEL_3, state)?;
     let invalid = |field: &str, detail| Rejection::Invalid { field: field.into(), detail };
     durable::check_name(&event.name).map_err(|detail| invalid("name", detail.into()))?;
     let (bytes, max) = (event.value.len(), limits::EVENT_BYTES_MAX);

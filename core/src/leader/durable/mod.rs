@@ -1,4 +1,6 @@
 //! The leader's part of durable functions: journal writes from workers, and events from clients.
+//!
+//! `state/durable/mod.rs` explains the feature.
 
 mod events;
 mod writes;

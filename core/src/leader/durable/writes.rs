@@ -165,8 +165,8 @@ fn write_error(refusal: Refusal) -> JournalError {
             (2 * limits::JOURNALS_BYTES_MAX) >> 30
         )),
         Refusal::Full => transient(
-            "QUEUE_FULL: the cluster holds its maximum of tasks, so no child can be created; cancel \
-             tasks, or wait for them to finish",
+            "QUEUE_FULL: the cluster holds its maximum of tasks, so no child can be created; \
+             cancel tasks, or wait for them to finish",
         ),
         Refusal::JournalFull => JournalError::permanent(format!(
             "JOURNAL_FULL: the run's journal would exceed {} MiB or {} entries; \
@@ -175,8 +175,8 @@ fn write_error(refusal: Refusal) -> JournalError {
             limits::JOURNAL_ENTRIES_MAX
         )),
         Refusal::UndosFull => JournalError::permanent(format!(
-            "JOURNAL_FULL: the run would exceed {} compensations, which a loop does not forget; call \
-             `release` for those that are no longer needed",
+            "JOURNAL_FULL: the run would exceed {} compensations, which a loop does not forget; \
+             call `release` for those that are no longer needed",
             limits::UNDOS_MAX
         )),
         Refusal::UnknownUndo => JournalError::permanent(

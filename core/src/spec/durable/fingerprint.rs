@@ -4,7 +4,8 @@
 use sha2::{Digest, Sha256};
 
 /// A hash of a task's type in 16 bits, and then one of a call's input in 32. An unknown part is 0.
-/// A step or a loop has no type, and can use those bits for its [surroundings](Self::surrounded_by).
+/// A step or a loop has no type, and can use those bits for its
+/// [surroundings](Self::surrounded_by).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Fingerprint(u64);
 

@@ -42,7 +42,8 @@ pub enum EntryKind {
     Compensation,
 }
 
-/// An entry that is not pending is *settled*, and never changes. The position of a variant is stored.
+/// An entry that is not pending is *settled*, and never changes. The position of a variant is
+/// stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EntryState {
     Pending,
@@ -91,8 +92,8 @@ pub struct JournalChanges {
     /// The entries whose names start with this name and `/` are removed first.
     pub forget: Option<Box<str>>,
     pub entries: Vec<JournalEntry>,
-    /// The definitions of the entries' tasks. A worker sends each as a protobuf `TaskSpec`, which the
-    /// node's host replaces by [`crate::spec::durable::child::encode`] of it.
+    /// The definitions of the entries' tasks. A worker sends each as a protobuf `TaskSpec`, which
+    /// the node's host replaces by [`crate::spec::durable::child::encode`] of it.
     pub tasks: Vec<Bytes>,
 }
 
@@ -349,7 +350,7 @@ pub fn check_payload(name: &str, payload: &[u8]) -> Result<(), JournalError> {
         return Ok(());
     }
     Err(JournalError::permanent(format!(
-        "PAYLOAD_TOO_LARGE: the payload of `{name}` has {bytes} bytes, but the limit is {max}; store \
-         the data elsewhere and pass a reference to it"
+        "PAYLOAD_TOO_LARGE: the payload of `{name}` has {bytes} bytes, but the limit is {max}; \
+         store the data elsewhere and pass a reference to it"
     )))
 }

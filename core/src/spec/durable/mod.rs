@@ -1,5 +1,7 @@
 //! The data of durable functions that workers and nodes share: journal entries, the names and
 //! fingerprints of calls, and the tasks that a function creates.
+//!
+//! `state/durable/mod.rs` explains the feature.
 
 pub mod child;
 mod error;

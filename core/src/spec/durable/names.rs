@@ -29,7 +29,8 @@ pub fn retry_timer(step: &str, number: u32) -> String {
     format!("{step}/retry-{number}")
 }
 
-/// The step that the timer with this full name delays. The name of a sleep has an odd number of parts.
+/// The step that the timer with this full name delays. The name of a sleep has an odd number of
+/// parts.
 pub fn step_of_timer(timer: &str) -> Option<&str> {
     timer.rsplit_once('/').map(|(step, _)| step).filter(|_| timer.matches('/').count() % 2 == 1)
 }

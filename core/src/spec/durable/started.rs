@@ -35,7 +35,8 @@ impl StartedStep {
             .with_fingerprint(self.input)
     }
 
-    /// The name of the entry that keeps the input of a started step after changed code has passed it.
+    /// The name of the entry that keeps the input of a started step after changed code has passed
+    /// it.
     pub fn tried_name(step: &str) -> String {
         format!("{step}{TRIED}")
     }

@@ -45,7 +45,8 @@ pub struct UpstreamResult {
     /// The output of a success or, from level 3, the error of a failure, if it is passed by value.
     /// All dependents share the allocation.
     pub output: Option<Arc<str>>,
-    /// The class of a failure's error, if that is known. It is short, and no budget counts it. Level 4.
+    /// The class of a failure's error, if that is known. It is short, and no budget counts it.
+    /// Level 4.
     pub error_class: Option<Arc<str>>,
 }
 
@@ -94,8 +95,8 @@ impl UpstreamResult {
         Self { outcome, execution, output, error_class: None }
     }
 
-    /// Adds the error of a task that has left memory, if it has failed. `reason` is that of its last
-    /// run, and `attempt` has the error and class of that run's last attempt. Level 4.
+    /// Adds the error of a task that has left memory, if it has failed. `reason` is that of its
+    /// last run, and `attempt` has the error and class of that run's last attempt. Level 4.
     #[must_use]
     pub fn with_archived_error(self, reason: &str, attempt: Option<(&str, &str)>) -> Self {
         if self.outcome != UpstreamOutcome::Failed {

@@ -10,15 +10,11 @@ use crate::id::Slot;
 use crate::limits;
 use crate::seeded_bugs::Bug;
 use crate::spec::{NotifyEvent, Profile, StopReason};
-use crate::state::State;
 use crate::state::changes::Changes;
-use crate::state::durable;
-use crate::state::keys;
-use crate::state::notifications;
 use crate::state::rows::record::{Hold, Phase, Record, flag};
 use crate::state::rows::run_conditions::FinishReason;
 use crate::state::view::{RunCause, TaskStatus};
-use crate::state::workflows;
+use crate::state::{State, durable, keys, notifications, workflows};
 use crate::time::Timestamp;
 
 /// The times at which a run's conditions still need a check.

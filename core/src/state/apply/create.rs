@@ -11,18 +11,15 @@ use crate::seeded_bugs::Bug;
 use crate::spec::Recurrence;
 use crate::spec::codec::{put_profile, put_recurrence};
 use crate::spec::workflows::steps::{StepTask, TaskNames};
-use crate::state::calendars;
 use crate::state::changes::Changes;
 use crate::state::entry_profiles::EntryProfiles;
 use crate::state::index::table::id_hash;
-use crate::state::keys;
 use crate::state::rows::dedup::SpecTexts;
 use crate::state::rows::record::{PackedBody, Record, flag};
 use crate::state::rows::schedules::RunSeries;
 use crate::state::rows::tags::start;
 use crate::state::view::TaskStatus;
-use crate::state::workflows;
-use crate::state::{Applied, Create, Refusal, Start, State, digest};
+use crate::state::{Applied, Create, Refusal, Start, State, calendars, digest, keys, workflows};
 use crate::time::Timestamp;
 
 /// A character takes at most 4 bytes in UTF-8.
@@ -101,7 +98,8 @@ impl State {
         self.spawn_unlimited(names, work, changes)
     }
 
-    /// Like [`Self::spawn_task`], but even beyond the limit on records.
+    /// Creates a hook, a child or a compensation. Unlike [`Self::spawn_task`], it does so even
+    /// beyond the limit on records.
     pub(in crate::state) fn spawn_unlimited(
         &mut self,
         names: TaskNames<'_>,

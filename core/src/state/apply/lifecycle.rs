@@ -7,20 +7,14 @@ use crate::id::{InstanceId, RunNumber, Slot, Token};
 use crate::invariant::Assume;
 use crate::member::{LEVEL_2, LEVEL_4};
 use crate::seeded_bugs::Bug;
-use crate::state::State;
 use crate::state::changes::{Changes, Finished};
-use crate::state::durable;
-use crate::state::hooks;
 use crate::state::index::table::id_hash;
-use crate::state::keys;
-use crate::state::notifications;
 use crate::state::outbox::ChangeRef;
 use crate::state::rows::attempts::Attempt;
 use crate::state::rows::dedup::DedupEntry;
 use crate::state::rows::record::{Phase, flag};
-use crate::state::schedules;
 use crate::state::view::{RunCause, RunView, TaskStatus};
-use crate::state::workflows;
+use crate::state::{State, durable, hooks, keys, notifications, schedules, workflows};
 use crate::time::Timestamp;
 
 /// An attempt that starts at least this late records when its run was queued (P9.7).
@@ -106,7 +100,8 @@ impl State {
         Token(token)
     }
 
-    /// Finishes a touched, unlinked run or schedule, unless it must wait for children or compensate.
+    /// Finishes a touched, unlinked run or schedule, unless it must wait for children or
+    /// compensate.
     pub(in crate::state) fn finish(
         &mut self,
         slot: Slot,
@@ -138,6 +133,9 @@ impl State {
         keys::unindex_debounced(self, slot);
         durable::review_compensation(self, target, status);
         if !self.records.are_plain() {
+            // These calls create tasks and touch records, so their order assigns serials and change
+            // numbers. Never change it: nodes of two releases would diverge on the same log.
+            // `durable` also reads the link to the parent, which `workflows` then drops.
             durable::run_finished(self, slot, status, changes);
             workflows::run_finished(self, slot, status, changes);
             notifications::run_finished(self, slot, status, changes);
@@ -146,6 +144,7 @@ impl State {
             }
             keys::update_key_claim(self, slot);
         } else if self.settings().is_some() {
+            // A plain task has no parent, dependent or hook, but the default notifications apply.
             notifications::run_finished(self, slot, status, changes);
         }
         if !child {

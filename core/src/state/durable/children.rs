@@ -22,7 +22,8 @@ use crate::state::rows::run_conditions::ParentLink;
 use crate::state::{JournalAction, JournalChange, State};
 
 impl State {
-    /// The tasks that a write of an open attempt defines, or the reason why its run cannot have them.
+    /// The tasks that a write of an open attempt defines, or the reason why its run cannot have
+    /// them.
     pub fn tasks_of_write(
         &self,
         token: Token,
@@ -119,7 +120,8 @@ pub(super) fn spawn_child(
     let id = format!("{root}~{role}.{}", state.meta.next_serial);
     let shown = &name[name.ceil_char_boundary(name.len().saturating_sub(limits::NAME_CHARS_MAX))..];
     let shown = format!("{root}~{shown}");
-    // The limits on tasks were checked once for the whole write, which must not fail halfway.
+    // A child's write has checked the limits on tasks, and must not fail halfway. No limit applies
+    // to a compensation.
     let made = state.spawn_unlimited(TaskNames { id: &id, name: &shown }, work, changes);
     let task = made.ok().assume("a checked child with a new id can be created")?;
     let link = ParentLink { run: state.records.reference(slot), name: name.into() };

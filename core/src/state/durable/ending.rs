@@ -31,11 +31,10 @@ use crate::limits;
 use crate::seeded_bugs::Bug;
 use crate::spec::durable::{EntryKind, EntryState, JournalEntry, child};
 use crate::state::changes::Changes;
-use crate::state::notifications;
 use crate::state::rows::durable::{Ending, Journal, Undo};
 use crate::state::rows::record::{Phase, flag};
 use crate::state::view::TaskStatus;
-use crate::state::{JournalAction, JournalChange, State};
+use crate::state::{JournalAction, JournalChange, State, notifications};
 
 /// The size at which a run's reason names no further compensations. History has all of them.
 const FAILED_UNDOS_BYTES_MAX: usize = 200;

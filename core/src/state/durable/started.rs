@@ -1,5 +1,5 @@
-//! Keeps the step that has started but not succeeded (P19.11). It is not an entry: it counts against
-//! no limit, is no progress, and reaches history only if a manual retry can need it.
+//! Keeps the step that has started but not succeeded (P19.11). It is not an entry: it counts
+//! against no limit, is no progress, and reaches history only if a manual retry can need it.
 
 use alloc::boxed::Box;
 

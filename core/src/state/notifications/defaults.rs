@@ -16,14 +16,24 @@ use crate::state::changes::Changes;
 use crate::state::rows::settings::{ClusterFault, FAULTS_MAX, NotifyWindow, SettingsRow};
 use crate::state::{Applied, Refusal, State, TroubleNotice};
 
-/// The settings, if the default notifications apply to this task or run. They do not apply to
-/// tasks that the cluster created, which have a `~` in their ids, except for
-/// [`Self::added_default_url`].
+/// The settings, if the default notifications apply to this task or run instead of its own URLs.
 pub(super) fn defaults_for(state: &State, source: RecordRef) -> Option<&SettingsRow> {
     let row = state.settings().filter(|row| !row.values.notify.tasks.is_empty())?;
     let applies = state.profile_of(source)?.conditions().uses_default_notify()
-        && Role::of(state.id_of(source)?) == Role::Submitted;
+        && gets_defaults(Role::of(state.id_of(source)?));
     applies.then_some(row)
+}
+
+const fn gets_defaults(role: Role<'_>) -> bool {
+    match role {
+        Role::Submitted => true,
+        // `follow_ups::added_default_url` reports a failed hook or compensation instead.
+        Role::Hook | Role::Compensation => false,
+        // The run that waits for the task gets its outcome.
+        Role::Step(_) | Role::Child => false,
+        // A receiver that is unavailable would cause an endless chain of notifications.
+        Role::Notification => false,
+    }
 }
 
 /// Whether runs without conditions can need an alarm.
@@ -110,7 +120,7 @@ pub(in crate::state) fn set_fault(
     Ok(Applied::Done)
 }
 
-/// Like [`Self::set_fault`], for a trouble of a queue (P17.16). Upholds S116.
+/// Like [`set_fault`], for a trouble of a queue (P17.16). Upholds S116.
 pub(in crate::state) fn set_trouble(
     state: &mut State,
     notice: &TroubleNotice,

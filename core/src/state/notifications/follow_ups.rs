@@ -1,4 +1,10 @@
 //! Chooses who is notified when a hook or a compensation fails or recovers (P17.7).
+//!
+//! The failure of a step or a child reaches the run that waits for it. Hooks and compensations, the
+//! *follow-ups*, start after their run has its outcome, so they must report their own failures.
+//! From feature level 4, each notifies the URL of its *root*, the submitted task from which it
+//! descends, and also the cluster's default URL. Below that level, they inherit no URL and get no
+//! default one.
 
 use crate::id::RecordRef;
 use crate::member::LEVEL_4;
@@ -42,7 +48,7 @@ pub(super) fn added_default_url(
     (applies && !own.no_default_notify && !is_repeat).then_some(url)
 }
 
-/// Whether a task notifies the receivers of the task from which it descends (P17.7).
+/// Whether a task is a hook or a compensation that notifies the receivers of its root (P17.7).
 pub(super) fn notifies_for_root(state: &State, id: &str) -> bool {
     state.meta.level >= LEVEL_4 && Role::of(id).is_follow_up()
 }

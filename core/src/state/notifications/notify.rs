@@ -37,6 +37,8 @@ pub(in crate::state) fn run_finished(
     }
 }
 
+/// Notifies an event of a run. A hook or a compensation can have 2 receivers: the URL that it has
+/// inherited, and the cluster's default. Any other task has at most one.
 pub(in crate::state) fn notify(
     state: &mut State,
     slot: Slot,

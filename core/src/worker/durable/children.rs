@@ -44,8 +44,8 @@ impl ChildCall {
 }
 
 impl Replay {
-    /// The task id of the child with this full name, whose parent is the task `parent`. `None` if it
-    /// was started below feature level 4 or by a worker of 0.3.0.
+    /// The task id of the child with this full name, whose parent is the task `parent`. `None` if
+    /// it was started below feature level 4 or by a worker of 0.3.0.
     pub fn child_id(&self, parent: &str, name: &str) -> Option<String> {
         let number = self.children.get(name)?.identity.child_number;
         (number != 0).then(|| format!("{}~child.{number}", role::root_of(parent)))
@@ -77,8 +77,8 @@ impl Replay {
     pub(super) fn join(&self, name: &str) -> Result<Answer, Halt> {
         let Some(entry) = self.children.get(name) else {
             return Err(misuse(&format!(
-                "cannot join `{name}`; join a child that this run has started, in the same iteration \
-                 of its loop"
+                "cannot join `{name}`; join a child that this run has started, in the same \
+                 iteration of its loop"
             )));
         };
         check_fits(entry)?;
@@ -114,7 +114,8 @@ impl Replay {
             (self.name(name, EntryKind::Map)?.full, tasks.len(), limits::MAP_ITEMS_MAX);
         if count > max {
             return Err(misuse(&format!(
-                "the map `{name}` has {count} items, but the limit is {max}; give each child several items"
+                "the map `{name}` has {count} items, but the limit is {max}; give each child \
+                 several items"
             )));
         }
         let hash = tasks.iter().fold(0, |hash, task| {

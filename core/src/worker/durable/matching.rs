@@ -140,8 +140,9 @@ impl Replay {
         Ok(())
     }
 
-    /// The surroundings can hold the call's item, but just as well the name of a temporary directory,
-    /// which then differs for every call. So this never diverges, and warns once for each difference.
+    /// The surroundings can hold the call's item, but just as well the name of a temporary
+    /// directory, which then differs for every call. So this never diverges, and warns once for
+    /// each difference.
     fn warn_of_surroundings(&mut self, Named { full, kind, .. }: &Named, both: [Fingerprint; 2]) {
         let difference = both.map(|it| it.bits() ^ it.input_only().bits());
         let known = &mut self.other_surroundings;

@@ -83,7 +83,8 @@ pub enum Call {
         tasks: Vec<ChildCall>,
     },
     /// Answered with the winner's entry, whose name ends with `/` and its escaped key, or with an
-    /// entry that has timed out. A candidate without a task is the event that has its key as its name.
+    /// entry that has timed out. A candidate without a task is the event that has its key as its
+    /// name.
     First {
         name: Box<str>,
         candidates: Vec<(Box<str>, Option<ChildCall>)>,
@@ -133,7 +134,8 @@ pub struct Replay {
     outermost: Scope,
     /// The iterations in progress, outermost first.
     loops: Vec<Iteration>,
-    /// The children that were started by themselves or in a race, as far as this attempt knows them.
+    /// The children that were started by themselves or in a race, as far as this attempt knows
+    /// them.
     children: BTreeMap<Box<str>, JournalEntry>,
     progress: Progress,
     should_yield: bool,
@@ -141,7 +143,8 @@ pub struct Replay {
     /// The step that an earlier attempt has started, until this one reaches it or a new step.
     started: Option<StartedStep>,
     warnings: Vec<String>,
-    /// The surroundings of the calls that have got a warning about them, and those of their entries.
+    /// The surroundings of the calls that have got a warning about them, and those of their
+    /// entries.
     other_surroundings: Vec<[u64; 2]>,
 }
 

@@ -1,5 +1,5 @@
-//! Selects the entries that a manual retry reuses, from the rows that history has of a run's journal
-//! (P19.8).
+//! Selects the entries that a manual retry reuses, from the rows that history has of a run's
+//! journal (P19.8).
 
 mod coverage;
 mod risks;
@@ -67,12 +67,14 @@ pub struct JournalCopy {
     /// The first call that runs again, if the retry names one.
     from: Option<Box<str>>,
     has_reached_from: bool,
-    /// `from` is in an iteration that an earlier run has finished, of which this run has only undos.
+    /// `from` is in an iteration that an earlier run has finished, of which this run has only
+    /// undos.
     is_from_inherited: bool,
     /// How many rows were added.
     position: u64,
     entries: BTreeMap<Box<str>, Recorded>,
-    /// The undos and releases that a loop has forgotten, and the rows that forgot them, by position.
+    /// The undos and releases that a loop has forgotten, and the rows that forgot them, by
+    /// position.
     forgotten: BTreeMap<u64, CopiedRow>,
     /// The position and the name of the latest write.
     last_write: (u64, Box<str>),
@@ -84,7 +86,8 @@ pub struct JournalCopy {
     has_written_since_restore: bool,
     repeats_all: bool,
     coverage: Coverage,
-    /// The first undo that was released. It is always copied, so that a later retry knows of it too.
+    /// The first undo that was released. It is always copied, so that a later retry knows of it
+    /// too.
     released: Option<Box<str>>,
     /// The names and values of the events that no wait has taken, oldest first.
     events: Vec<(Box<str>, Bytes)>,

@@ -23,8 +23,8 @@ pub enum RepeatedWork {
 
 impl JournalCopy {
     /// One call of each kind, gravest first. With `is_covered`, the compensation of an ancestor
-    /// covers the run, so its successes count as undone, unless their own compensation has failed or
-    /// was released.
+    /// covers the run, so its successes count as undone, unless their own compensation has failed
+    /// or was released.
     pub fn repeated_work(&self, is_covered: bool) -> Vec<RepeatedWork> {
         let coverage = &self.coverage;
         let not_undone = self.failed_compensation.as_ref().or(self.released.as_ref());

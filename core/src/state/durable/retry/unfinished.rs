@@ -120,7 +120,8 @@ impl JournalCopy {
     }
 
     /// The task ids of the children without a success that a plain retry starts again. With `all`,
-    /// also those whose failure it would reuse. Each comes with whether a compensation has covered it.
+    /// also those whose failure it would reuse. Each comes with whether a compensation has covered
+    /// it.
     pub fn failed_children(&self, all: bool) -> impl Iterator<Item = (&str, bool)> {
         let failed = self.entries.values().filter(move |it| {
             it.entry.kind == EntryKind::Child

@@ -34,8 +34,9 @@ pub struct JournalChange {
     /// For [`JournalAction::Waiting`]: when the wait ends or times out.
     pub due: Option<Timestamp>,
     /// The entry's value, or the error for `Diverged`. For a waiting child or compensation, its
-    /// task's id. For an undo, its [task](crate::spec::durable::child::read). For a release, the full name
-    /// of its undo. For `Copied`, the number of the run whose idempotency keys are kept, as text.
+    /// task's id. For an undo, its [task](crate::spec::durable::child::read). For a release, the
+    /// full name of its undo. For `Copied`, the number of the run whose idempotency keys are kept,
+    /// as text.
     pub value: Bytes,
     /// For [`JournalAction::Failed`], the class of the error if that is known. Level 4.
     pub error_class: Box<str>,
@@ -70,8 +71,9 @@ pub enum JournalAction {
     Ending,
     /// A restore has reset the journal to a backup's, so some earlier rows no longer apply.
     Restored,
-    /// An attempt ended while the journal had this [`StartedStep`](crate::spec::durable::StartedStep), or
-    /// a retry took it over. The value is empty unless the step is known to read its key. Level 4.
+    /// An attempt ended while the journal had this
+    /// [`StartedStep`](crate::spec::durable::StartedStep), or a retry took it over. The value is
+    /// empty unless the step is known to read its key. Level 4.
     Started,
 }
 

@@ -18,9 +18,9 @@ use crate::state::view::TaskStatus;
 const ENDINGS: [TaskStatus; 4] =
     [TaskStatus::Succeeded, TaskStatus::Failed, TaskStatus::Cancelled, TaskStatus::Skipped];
 
-/// Each of these bits announces a part that exists from level 4, so that a journal without those has
-/// the same bytes as at level 3. They are set in an entry's kind, in the number of children, and in
-/// the sequence number of the latest write.
+/// Each of these bits announces a part that exists from level 4, so that a journal without those
+/// has the same bytes as at level 3. They are set in an entry's kind, in the number of children,
+/// and in the sequence number of the latest write.
 const HAS_IDENTITY: u8 = 1 << 7;
 const HAS_IDENTITIES: u32 = 1 << 31;
 const HAS_KEY_RUN: u64 = 1 << 63;

@@ -27,8 +27,8 @@ use crate::time::Timestamp;
 /// The memory of an entry or event besides its name and value.
 const ROW_COST: usize = 112;
 
-/// A journal is one row of the digest, which has the sum of its settled entries and events. A change
-/// therefore hashes only its own entry.
+/// A journal is one row of the digest, which has the sum of its settled entries and events. A
+/// change therefore hashes only its own entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Journal {
     pub(crate) head: JournalHead,
@@ -75,8 +75,8 @@ pub(crate) struct Ending {
     pub(crate) cancelled: Box<str>,
     /// The compensation in progress.
     pub(crate) compensation: Option<RecordRef>,
-    /// The memory of the run's last attempt, which stays until the run finishes. It counts as part of
-    /// the journal instead of the history backlog, because storing it does not free it.
+    /// The memory of the run's last attempt, which stays until the run finishes. It counts as part
+    /// of the journal instead of the history backlog, because storing it does not free it.
     pub(crate) attempt_bytes: u64,
 }
 
@@ -335,7 +335,8 @@ impl Journal {
         }
     }
 
-    /// Removes the compensation of [`Self::newest_undo`]. The hashes of later ones have their positions.
+    /// Removes the compensation of [`Self::newest_undo`]. The hashes of later ones have their
+    /// positions.
     pub(crate) fn release_undo(&mut self, call: &str) -> Option<Undo> {
         let positions = self.newest_undo(call)?..self.undos.len();
         let mut later = Vec::from_iter(positions.filter_map(|_| self.pop_undo()));

@@ -49,7 +49,8 @@ impl Settled {
             .unwrap_or_default()
     }
 
-    /// The bytes that count against the journal's limit. A run that fitted without identities still does.
+    /// The bytes that count against the journal's limit. A run that fitted without identities still
+    /// does.
     pub(super) fn counted(&self) -> &[u8] {
         &self.packed[self.identity_bytes.into()..]
     }
