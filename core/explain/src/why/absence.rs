@@ -5,7 +5,6 @@ use alloc::string::String;
 use core::ops::Range;
 
 use dtask_core::spec::cron::CronSchedule;
-use dtask_core::spec::schedule::{FireTimes, ParsedRule};
 use dtask_core::spec::text::parse_time;
 use dtask_core::spec::{Recurrence, RecurrenceRule, ScheduleDetails};
 use dtask_core::state::AuditAction;
@@ -14,12 +13,12 @@ use dtask_core::time::Timestamp;
 
 use super::calendars::{self, Verdict};
 use super::evidence::{self, Evidence};
-use super::search::{Found, Nearby};
+use super::nearby::Nearby;
 use super::source::{LIVE, Reader, Source, Window};
 use super::specs::Edits;
-use super::{Finding, Question, words};
+use super::times::{DAY_MICROS, fire_in};
+use super::{Finding, Found, Question, words};
 
-pub(super) const DAY_MICROS: i64 = 86_400_000_000;
 /// How far back to look for the edit that removed a fire time. It covers a monthly schedule.
 const EDITED_WITHIN_MICROS: i64 = 35 * DAY_MICROS;
 const FIRES_PER_MINUTE_MAX: usize = 60;
@@ -184,27 +183,6 @@ async fn by_calendars<S: Source>(
         }
         run @ Found::Run(..) => run,
     })
-}
-
-/// The first fire time in a period, or why it cannot be computed.
-pub(super) fn fire_in(
-    recurrence: &Recurrence,
-    details: &ScheduleDetails,
-    anchor: Option<Timestamp>,
-    period: &Range<Timestamp>,
-) -> Result<Option<Timestamp>, &'static str> {
-    let rule = ParsedRule::new(&recurrence.rule).or(Err("this version lacks the rule's zone"))?;
-    let times = FireTimes::new(&rule, details);
-    let before = period.start.plus_micros(-1);
-    let fire = match rule {
-        ParsedRule::Every { start: Some(_), .. } => times.first(period.start),
-        ParsedRule::Every { start: None, .. } => {
-            let anchor = anchor.ok_or("history has no run that shows when the interval fired")?;
-            times.next_after(anchor, before)
-        }
-        ParsedRule::Cron(_) => times.first(before),
-    };
-    Ok(fire.filter(|fire| period.contains(fire)))
 }
 
 /// Explains a fire time without a run of its own. `fire` is `None` for an interval that counts from

@@ -19,12 +19,12 @@ use dtask_core::state::view::{RunCause, RunView, TaskView};
 use dtask_core::time::Timestamp;
 
 use super::Question;
-use super::absence::{DAY_MICROS, fire_in};
 use super::evidence::ROWS;
-use super::search::{minute_of, read_near};
+use super::facts::RunFacts;
+use super::nearby::read_near;
 use super::source::{Reader, Source, Window};
-use super::spans::RunFacts;
 use super::specs::Edits;
+use super::times::{DAY_MICROS, fire_in, minute_of};
 
 /// No fire time moves further than this.
 const MOVE_MICROS: i64 = (MOVE_DAYS_MAX + 1) * DAY_MICROS;

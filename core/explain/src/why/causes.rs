@@ -16,11 +16,12 @@ use dtask_core::state::outbox::AttemptRow;
 use dtask_core::state::view::{AttemptView, RunCause, RunView, TaskStatus, WaitCode};
 use dtask_core::time::Timestamp;
 
+use super::durable::Suspension;
 use super::evidence::{self, Evidence};
-use super::journal::Suspension;
+use super::facts::RunFacts;
 use super::lines::{self, LineRecord};
 use super::source::{Reader, Source, Window};
-use super::spans::{RunFacts, push};
+use super::spans::push;
 use super::specs::{Edits, Place, Spec};
 use super::{Code, Question, Span, words};
 

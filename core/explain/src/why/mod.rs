@@ -3,23 +3,37 @@
 //! [`explain`] decides which rows it needs and reads them from a [`Source`], so the server and the
 //! simulator run the same code. It names a cause only if a row shows it, or if complete records
 //! rule out every other cause. Otherwise it reports `unknown`. Upholds S82.
+//!
+//! An answer is built in this order:
+//!
+//! 1. `search` finds the run, or `absence` explains why there is none.
+//! 2. `facts` reads the run's attempts, and `timeline` divides its life into spans.
+//! 3. `causes` decides the cause of each wait, from `evidence`, `lines` and `specs`.
+//! 4. `subtasks` adds the waits of the run's steps and children.
+//! 5. `summary` writes the first line.
+//!
+//! `calendars`, `durable` and `workflows` hold what is specific to those features.
 
 mod absence;
 mod calendars;
 mod causes;
-mod children;
+mod durable;
 mod evidence;
-mod journal;
+mod facts;
 mod lines;
+mod nearby;
 mod search;
 mod source;
 mod spans;
 mod specs;
-mod steps;
+mod subtasks;
 mod summary;
 #[cfg(test)]
 mod tests;
+mod timeline;
+mod times;
 mod words;
+mod workflows;
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -30,9 +44,8 @@ use dtask_core::spec::{RecurrenceRule, zone};
 use dtask_core::state::view::{RunView, TaskView, WaitCode};
 use dtask_core::time::Timestamp;
 
-use self::search::Found;
-use self::source::Reader;
 pub use self::source::{ChildQuery, GAPS_MAX, Source, Window};
+use self::source::{Reader, Run};
 
 /// The most spans in an answer. The last one then covers the remaining time.
 pub const SPANS_MAX: usize = 200;
@@ -164,6 +177,14 @@ impl Span {
     }
 }
 
+/// The result of the search for the run that a question selects.
+enum Found {
+    /// A run, and the text that precedes its summary.
+    Run(Run, String),
+    /// The finding and the summary of an answer without a run.
+    Nothing(Finding, String),
+}
+
 /// The time zone of a task's answers: its cron zone, or UTC.
 pub fn timezone(task: &TaskView) -> &str {
     match task.recurrence.as_ref().map(|recurrence| &recurrence.rule) {
@@ -197,7 +218,7 @@ async fn has_run_early<S: Source>(
     at: Timestamp,
 ) -> Result<bool, WhyError<S::Error>> {
     let mut reader = Reader::new(source, question).await.map_err(WhyError::Source)?;
-    let moved = calendars::recorded_move(&mut reader, &search::minute_of(at)).await;
+    let moved = calendars::recorded_move(&mut reader, &times::minute_of(at)).await;
     Ok(moved.map_err(WhyError::Source)?.is_some())
 }
 
@@ -205,16 +226,18 @@ async fn answer<S: Source>(source: &S, question: &Question<'_>) -> Result<Answer
     let mut reader = Reader::new(source, question).await?;
     let (finding, mut summary, run, spans) = match search::find(&mut reader).await? {
         Found::Run(run, note) => {
-            let facts = spans::RunFacts::read(&mut reader, run).await?;
+            let facts = facts::RunFacts::read(&mut reader, run).await?;
             let moved = calendars::origin(&mut reader, &facts).await?;
-            let own = spans::of_run(&mut reader, &facts).await?;
-            let mut steps = steps::StepWaits::read(&mut reader, &facts).await?;
+            let own = timeline::of_run(&mut reader, &facts).await?;
+            let mut steps = workflows::StepWaits::read(&mut reader, &facts).await?;
             let last = own.last().cloned();
+            let spans = steps.overlay(own);
             let spans =
-                children::overlay(&mut reader, &facts, steps.overlay(own), &mut steps).await?;
-            let mut summary = note + &summary::of_run(question, &facts, last.as_ref(), &steps);
+                subtasks::overlay_children(&mut reader, &facts, spans, &mut steps.totals).await?;
+            let mut summary =
+                note + &summary::of_run(question, &facts, last.as_ref(), &steps.totals);
             summary += &moved;
-            summary += &children::origin(&reader).await?;
+            summary += &durable::origin(&reader).await?;
             let spans = spans::limited(&mut reader, spans);
             if matches!(question.select, Select::Latest) {
                 summary += &absence::since_latest_run(question);

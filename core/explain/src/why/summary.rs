@@ -10,8 +10,9 @@ use dtask_core::stored_text;
 use dtask_core::time::Timestamp;
 
 use super::causes::may_block;
-use super::spans::{RESOLUTION, RunFacts};
-use super::steps::StepWaits;
+use super::facts::RunFacts;
+use super::spans::RESOLUTION;
+use super::subtasks::WaitTotals;
 use super::{Code, Question, Span, words};
 
 /// `last` is the run's last span.
@@ -19,9 +20,9 @@ pub(super) fn of_run(
     question: &Question<'_>,
     facts: &RunFacts,
     last: Option<&Span>,
-    steps: &StepWaits,
+    subtasks: &WaitTotals,
 ) -> String {
-    let step = steps.summary();
+    let step = subtasks.summary();
     let run = &facts.run.view;
     let time = question.zoned(run.scheduled_for);
     let origin = match (run.cause, run.retry_of) {

@@ -15,8 +15,8 @@ use dtask_core::state::view::{AttemptView, WaitCode};
 use dtask_core::time::Timestamp;
 
 use super::children::Child;
-use super::source::{LIVE, Reader, Source};
-use super::{Code, Span, words};
+use crate::why::source::{LIVE, Reader, Source};
+use crate::why::{Code, Span, words};
 
 /// The most rows that are read. An answer has room for 100 waits. A sleep has 3 rows, and a race
 /// between 3 events has 9.
@@ -25,9 +25,9 @@ const ROWS: u32 = 1_000;
 const ERROR_BYTES_MAX: usize = 300;
 
 /// The end of an attempt that was suspended or diverged, or the start of a part of a run's ending.
-pub(super) struct Suspension {
-    pub(super) code: WaitCode,
-    pub(super) at: Timestamp,
+pub(in crate::why) struct Suspension {
+    pub(in crate::why) code: WaitCode,
+    pub(in crate::why) at: Timestamp,
     change: u64,
     /// The wait, without its times.
     span: Span,
@@ -36,24 +36,24 @@ pub(super) struct Suspension {
     /// The name of the timer or event.
     name: String,
     /// When the awaited entry was settled, if a row shows that.
-    pub(super) settled_at: Option<Timestamp>,
+    pub(in crate::why) settled_at: Option<Timestamp>,
 }
 
 /// The suspensions of one run, by the fencing token of the attempt.
 #[derive(Default)]
-pub(super) struct Suspensions {
+pub(in crate::why) struct Suspensions {
     by_attempt: BTreeMap<Token, Suspension>,
     /// The wait for the remaining children, and then each compensation.
     ending: Vec<Suspension>,
     /// The run is durable, and its journal was read.
-    pub(super) is_durable: bool,
+    pub(in crate::why) is_durable: bool,
     /// The run has more rows than were read.
-    pub(super) is_cut: bool,
+    pub(in crate::why) is_cut: bool,
 }
 
 impl Suspensions {
     /// Reads the rows of a durable run, and removes the attempts that they do not cover.
-    pub(super) async fn read<S: Source>(
+    pub(in crate::why) async fn read<S: Source>(
         reader: &mut Reader<'_, S>,
         run: RunNumber,
         attempts: &mut Vec<AttemptRow>,
@@ -94,12 +94,12 @@ impl Suspensions {
     }
 
     /// When the run got its outcome, if it then had children or compensations left.
-    pub(super) fn ending_at(&self) -> Option<Timestamp> {
+    pub(in crate::why) fn ending_at(&self) -> Option<Timestamp> {
         self.ending.first().map(|it| it.at)
     }
 
     /// The spans from [`Self::ending_at`] to the run's `end`, which precedes the change `before`.
-    pub(super) fn ending<S: Source>(
+    pub(in crate::why) fn ending<S: Source>(
         &self,
         reader: &mut Reader<'_, S>,
         end: Timestamp,
@@ -125,7 +125,7 @@ impl Suspensions {
     }
 
     /// Each wait for a child or a compensation, in a run that lasts until `end`.
-    pub(super) fn children(&self, end: Timestamp) -> impl Iterator<Item = (Span, Child)> {
+    pub(in crate::why) fn children(&self, end: Timestamp) -> impl Iterator<Item = (Span, Child)> {
         let suspended =
             self.by_attempt.values().map(move |it| (it, self.ending_at().unwrap_or(end)));
         suspended.chain(self.ending.iter().map(move |it| (it, end))).filter_map(|(it, end)| {
@@ -136,17 +136,17 @@ impl Suspensions {
         })
     }
 
-    pub(super) fn after(&self, attempt: &AttemptView) -> Option<&Suspension> {
+    pub(in crate::why) fn after(&self, attempt: &AttemptView) -> Option<&Suspension> {
         self.by_attempt.get(&attempt.token)
     }
 
     /// The name of the timer or event that the attempt with this token was suspended for.
-    pub(super) fn awaited(&self, token: Option<Token>) -> Option<&str> {
+    pub(in crate::why) fn awaited(&self, token: Option<Token>) -> Option<&str> {
         self.by_attempt.get(&token?).map(|it| &*it.name).filter(|name| !name.is_empty())
     }
 
     /// How long the run spent in the waits that have ended, as the end of a summary.
-    pub(super) fn summary(&self) -> String {
+    pub(in crate::why) fn summary(&self) -> String {
         let total = |code| {
             let waits = self.by_attempt.values().chain(&self.ending).filter(|it| it.code == code);
             let total: Duration = waits.filter_map(|it| Some(it.settled_at?.since(it.at))).sum();
@@ -300,13 +300,13 @@ impl Suspension {
         Ok(parts)
     }
 
-    pub(super) fn span(&self) -> Span {
+    pub(in crate::why) fn span(&self) -> Span {
         self.span.clone()
     }
 
     /// Whether the awaited entry was certainly pending at `at`, which precedes the change number
     /// `before`. A gap in history may hide the row that settled it.
-    pub(super) fn is_pending<S: Source>(
+    pub(in crate::why) fn is_pending<S: Source>(
         &self,
         reader: &Reader<'_, S>,
         at: Timestamp,
