@@ -9,7 +9,7 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::failures::{ATTEMPTS_MIN, RATIO, STREAK, WINDOW};
+use super::thresholds::{ATTEMPTS_MIN, RATIO, STREAK, WINDOW};
 use crate::time::Timestamp;
 
 /// The groups that are counted separately, at about 300 bytes each.

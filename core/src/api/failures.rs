@@ -10,6 +10,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::causes::{CauseView, Causes, Failure};
+use super::thresholds::{ATTEMPTS_MIN, BUCKET, BUCKETS, RATIO, STREAK, WINDOW};
 use super::{AffectedTask, error_group};
 use crate::id::{RecordRef, Serial};
 use crate::spec::ReasonCode;
@@ -18,16 +19,6 @@ use crate::state::view::TaskStatus;
 use crate::state::{Applied, Changes, OneOffRun, State};
 use crate::time::Timestamp;
 
-/// Results are counted in buckets of 10 minutes, so a failure counts for 50 to 60 minutes.
-const BUCKET: Duration = Duration::from_secs(600);
-const BUCKETS: usize = 6;
-pub(super) const WINDOW: Duration = BUCKET.saturating_mul(BUCKETS as u32);
-/// Fewer failed attempts than this are never reported.
-pub(super) const ATTEMPTS_MIN: u64 = 3;
-/// Failures are reported when at least 1 in this many runs fails.
-pub(super) const RATIO: u64 = 20;
-/// This many failures with no success after them are reported whatever the ratio is.
-pub(super) const STREAK: u64 = 10;
 /// Pairs of queue and type that are counted: about 1.5 KiB each. Half are reserved for failing ones.
 const TYPES_MAX: usize = 2_000;
 /// Runs in retry that are remembered. Beyond this the oldest run is forgotten.

@@ -10,6 +10,7 @@ mod reply;
 mod request;
 mod resend;
 mod status;
+mod thresholds;
 mod trouble;
 
 pub use crate::state::{DuePosition, QueueView};

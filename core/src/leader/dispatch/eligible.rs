@@ -4,10 +4,10 @@
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 
-use super::ids::WorkerId;
+use super::ids::{LabelHash, WorkerId};
 use super::ranking::Ranking;
 use super::routes::Route;
-use super::slots::{LabelHash, SlotTable, Worker};
+use super::slots::{SlotTable, Worker};
 use crate::id::InstanceId;
 use crate::leader::workers::sessions::{Sessions, WorkerSession};
 use crate::spec::WorkerRequirements;

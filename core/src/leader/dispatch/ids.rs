@@ -1,4 +1,8 @@
-//! The numbers by which the planner's tables refer to each other.
+//! The numbers by which the planner's tables refer to each other and to labels.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+
+use xxhash_rust::xxh3::xxh3_64;
 
 /// A position in the table of pools. It is reused once the pool is evicted.
 pub(super) type PoolId = usize;
@@ -8,3 +12,20 @@ pub(super) type RouteId = usize;
 pub(super) type WorkerId = usize;
 /// The number in a `WorkerGroupId`.
 pub(super) type GroupId = usize;
+
+/// The hash of a label. It only narrows a search, so a collision costs one needless comparison.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct LabelHash(u64);
+
+impl LabelHash {
+    pub(super) fn of(label: &str) -> Self {
+        Self(xxh3_64(label.as_bytes()))
+    }
+}
+
+/// Removes `item` from the set at `key`, and the set from the map if it is then empty.
+pub(super) fn remove_from<K: Ord>(map: &mut BTreeMap<K, BTreeSet<usize>>, key: &K, item: usize) {
+    if map.get_mut(key).is_some_and(|set| set.remove(&item) && set.is_empty()) {
+        map.remove(key);
+    }
+}

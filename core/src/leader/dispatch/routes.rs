@@ -12,10 +12,9 @@ use core::ops::{Index, IndexMut};
 
 use slab::Slab;
 
-use super::ids::{GroupId, PoolId, RouteId};
+use super::ids::{GroupId, PoolId, RouteId, remove_from};
 use super::ranking::{Ranking, replace};
 use super::slots::{FreeShare, SlotTable};
-use super::waitlist::remove_from;
 use crate::leader::workers::groups::Capabilities;
 use crate::spec::WorkerRequirements;
 use crate::state::QueueId;

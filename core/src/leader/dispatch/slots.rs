@@ -9,19 +9,14 @@ use alloc::vec::Vec;
 use core::cmp::{Ordering, Reverse};
 
 use slab::Slab;
-use xxhash_rust::xxh3::xxh3_64;
 
-use super::ids::{GroupId, WorkerId};
+use super::ids::{GroupId, LabelHash, WorkerId, remove_from};
 use crate::change_list::ChangeList;
 use crate::id::{InstanceId, SessionId};
 use crate::leader::workers::groups::Capabilities;
 use crate::leader::workers::sessions::{Sessions, WorkerSession};
 use crate::spec::conditions::WORKER_LABEL;
 use crate::time::Instant;
-
-/// The hash of a label. It only narrows a search, so a collision costs one needless comparison.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct LabelHash(u64);
 
 /// All connected workers, including those that cannot take a run now.
 #[derive(Debug, Default)]
@@ -172,7 +167,7 @@ impl SlotTable {
         self.groups[group].workers.remove(&worker);
         self.by_session.remove(&session);
         for label in labels {
-            super::waitlist::remove_from(&mut self.by_label, &label, worker);
+            remove_from(&mut self.by_label, &label, worker);
         }
         self.worker_changes.record(worker);
         group
@@ -298,12 +293,6 @@ impl SlotTable {
     /// Records each change of a group's [`FreeShare`].
     pub(super) const fn group_changes(&self) -> &ChangeList {
         &self.group_changes
-    }
-}
-
-impl LabelHash {
-    pub(super) fn of(label: &str) -> Self {
-        Self(xxh3_64(label.as_bytes()))
     }
 }
 

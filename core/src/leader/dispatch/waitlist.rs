@@ -3,8 +3,7 @@
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
-use super::ids::{PoolId, RouteId};
-use super::slots::LabelHash;
+use super::ids::{LabelHash, PoolId, RouteId, remove_from};
 
 /// The event for which a pool waits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,12 +67,5 @@ impl Waitlist {
             pools.extend(served.flat_map(|(_, pools)| pools));
         }
         pools
-    }
-}
-
-/// Removes `item` from the set at `key`, and the set from the map if it is then empty.
-pub(super) fn remove_from<K: Ord>(map: &mut BTreeMap<K, BTreeSet<usize>>, key: &K, item: usize) {
-    if map.get_mut(key).is_some_and(|set| set.remove(&item) && set.is_empty()) {
-        map.remove(key);
     }
 }
