@@ -4,6 +4,17 @@
 //! Its state is volatile and is dropped at step-down, which can cost time but never correctness. At
 //! the end of each turn (event-loop iteration) it proposes commands. Only `State::apply` changes
 //! the replicated state.
+//!
+//! `plan` drafts those commands, `pipeline` tracks their entries, and `settle` handles the results.
+//! Every task depends on `requests`, `dispatch`, `workers` and `history`, and a schedule also on
+//! `firing`. `waits` records why runs wait. These features have folders of their own:
+//!
+//! - `calendars`: edits of calendars, and the fire times of the schedules that name them.
+//! - `durable`: journal writes from workers, and events from clients.
+//! - `troubles`: the report of `dtask troubles`, and the notifications of troubles and faults.
+//!
+//! `spec` and `state` have `calendars` and `durable` folders too, for the other parts of those
+//! features.
 
 mod calendars;
 pub mod clock;
@@ -42,8 +53,7 @@ use history::HistorySync;
 use pipeline::Pipeline;
 use requests::admission::Admission;
 use roster::Roster;
-use troubles::FaultMonitor;
-use troubles::TroubleMonitor;
+use troubles::{FaultMonitor, TroubleMonitor};
 use waits::WaitObserver;
 use workers::Workers;
 

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::group::{SCAN_MAX, TroubleGroup, TroubleText, because};
-use super::{calendars, compensations, journals};
+use super::{calendars, durable};
 use crate::api::{FailingType, RecentFailures, Reply, Trouble, TroubleKind, pattern};
 use crate::leader::Leader;
 use crate::limits;
@@ -31,8 +31,8 @@ impl Leader {
         troubles.extend(missed(now, state));
         troubles.extend(self.waiting(now, state));
         troubles.extend(busy(state));
-        troubles.extend(compensations::trouble(state));
-        troubles.extend(journals::troubles(state));
+        troubles.extend(durable::failed_compensations(state));
+        troubles.extend(durable::journals(state));
         troubles.extend(calendars::troubles(now.wall, state));
         let (paused, more) = paused(now, state);
         troubles.extend(paused);
@@ -128,6 +128,7 @@ fn missed(now: Now, state: &State) -> Option<Trouble> {
         },
     )
 }
+
 /// Schedules whose runs outlast their next fire time.
 fn busy(state: &State) -> Vec<Trouble> {
     let (mut overrunning, mut skipping) = (TroubleGroup::new(), TroubleGroup::new());

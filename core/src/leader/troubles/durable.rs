@@ -1,9 +1,11 @@
-//! Finds the durable runs whose code has diverged from their journals, or whose journals are long.
+//! The troubles of durable runs: their code has diverged from their journals, their journals are
+//! long, or their compensations have failed.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::cmp::Reverse;
 
 use super::group::{SCAN_MAX, TroubleGroup, TroubleText, because};
 use crate::api::{Trouble, TroubleKind, pattern};
@@ -13,7 +15,7 @@ use crate::state::State;
 
 /// One trouble for each pattern of divergence, and for each reason why journals are long. The state
 /// does not record when they began, so they date from the run's latest start or wait.
-pub(super) fn troubles(state: &State) -> Vec<Trouble> {
+pub(super) fn journals(state: &State) -> Vec<Trouble> {
     let mut diverged: BTreeMap<String, (TroubleGroup, &str)> = BTreeMap::new();
     let (mut long, mut undos) = (TroubleGroup::new(), TroubleGroup::new());
     for journal in state.troubled_journals().take(SCAN_MAX) {
@@ -84,5 +86,39 @@ fn many_undos(group: TroubleGroup) -> Option<Trouble> {
         TroubleKind::LongJournal,
         |_| text("the durable run has"),
         |count| text(&format!("{count} durable runs have each")),
+    )
+}
+
+/// One trouble for all the failed compensations that the state lists (P19.10). It names the newest,
+/// so that old failures do not hide a new one.
+pub(super) fn failed_compensations(state: &State) -> Option<Trouble> {
+    let mut rows = Vec::from_iter(state.failed_compensations());
+    rows.sort_by_key(|(_, row)| Reverse(row.since));
+    let kind = &rows.first()?.1.kind;
+    let mut group = TroubleGroup::new();
+    for (id, row) in &rows {
+        group.add(state, row.since, id);
+    }
+    for (task, (_, row)) in group.tasks.iter_mut().zip(&rows) {
+        if state.find(&task.id).is_none() {
+            (task.name, task.kind, task.queue) =
+                (task.id.clone(), row.kind.clone(), row.queue.clone());
+        }
+    }
+    let advice = |id: &str| {
+        format!(
+            "see the error with `dtask task get {id}`, then run `dtask task retry {id}`, or dismiss \
+             it with `dtask task delete {id}`"
+        )
+    };
+    group.into_trouble(
+        TroubleKind::CompensationFailed,
+        |id| {
+            TroubleText::new(
+                format!("a compensation of type {kind} has failed"),
+                advice(&shell_operand(id)),
+            )
+        },
+        |count| TroubleText::new(format!("{count} compensations have failed"), advice("ID")),
     )
 }
