@@ -2,8 +2,8 @@
 
 use alloc::vec::Vec;
 
-use super::Leader;
 use super::tests::{at, leading, profile};
+use super::{EntryId, Leader};
 use crate::api::RecentFailures;
 use crate::id::{IndexKey, InstanceId, NodeId};
 use crate::machine::Outbox;
@@ -72,8 +72,9 @@ impl LeaderFixture {
                 return self.state.check_consistency().expect("the state is consistent");
             }
             while let Some(data) = self.leader.next_proposal() {
-                let entry = (self.leader.term(), self.state.applied_index() + 1);
-                self.leader.on_proposed(entry.0, entry.1);
+                let entry =
+                    EntryId { term: self.leader.term(), index: self.state.applied_index() + 1 };
+                self.leader.on_proposed(entry.term, entry.index);
                 self.commit(&data);
                 self.leader.on_applied(self.now, entry, &self.state, &self.changes, out);
             }

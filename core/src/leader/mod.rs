@@ -68,6 +68,7 @@ use crate::time::{Instant, Now, Timestamp};
 pub use confirm::Unconfirmed;
 pub use history::delay::HistoryPacing;
 pub use history::fit::HistoryCursor;
+pub use settle::EntryId;
 
 #[derive(Clone, Debug)]
 pub struct LeaderConfig {

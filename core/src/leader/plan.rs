@@ -63,7 +63,7 @@ impl Leader {
         self.dispatcher.begin_plan(now.mono, at, state, self.workers.sessions_mut());
         self.plan_planning_entry(now, at, state, out);
         self.expire_waits(at, state);
-        self.plan_mutations((at, may_edit), state, unknown, out);
+        self.plan_mutations(at, may_edit, state, unknown, out);
         self.plan_creates(at, state, out);
         self.drafts.set_principal(None);
         self.history.plan(at, state, &self.config, &mut self.drafts, out);

@@ -8,7 +8,7 @@ use super::calendars::calendar_reply;
 use super::durable::event_reply;
 use super::origin::Origin;
 use super::pipeline::InFlight;
-use super::requests::replies::{accepted, refused, rejection_if_refused};
+use super::requests::replies::{ObjectLimit, accepted, refused, rejection_if_refused};
 use crate::api::{Rejection, Reply};
 use crate::effect::{Effect, LogEvent};
 use crate::id::{Serial, Ticket};
@@ -18,12 +18,20 @@ use crate::state::view::{TaskStatus, TaskView};
 use crate::state::{Applied, Changes, Refusal, State};
 use crate::time::{Now, Timestamp};
 
+/// Identifies an entry of the Raft log. The index alone does not, because another leader's entry
+/// can replace one that is not committed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct EntryId {
+    pub term: u64,
+    pub index: u64,
+}
+
 impl Leader {
-    /// Handles an applied entry and its `changes`. Entries in flight up to `index` are settled.
+    /// Handles an applied entry and its `changes`. Entries in flight up to `applied` are settled.
     pub fn on_applied(
         &mut self,
         now: Now,
-        (term, index): (u64, u64),
+        applied: EntryId,
         state: &State,
         changes: &Changes,
         out: &mut Outbox<Effect>,
@@ -39,8 +47,8 @@ impl Leader {
         }
         self.admission.reset_budget();
         let before = self.pipeline.len();
-        while let Some(entry) = self.pipeline.pop_applied(index) {
-            self.settle_entry(now, entry, (term, index), state, changes, out);
+        while let Some(entry) = self.pipeline.pop_applied(applied.index) {
+            self.settle_entry(now, entry, applied, state, changes, out);
         }
         let unapplied = self.pipeline.len();
         self.firing.on_applied(changes.calendars_changed, before - unapplied, unapplied);
@@ -50,12 +58,12 @@ impl Leader {
         &mut self,
         now: Now,
         entry: InFlight,
-        (term, index): (u64, u64),
+        applied: EntryId,
         state: &State,
         changes: &Changes,
         out: &mut Outbox<Effect>,
     ) {
-        let ours = entry.index == index && entry.term == term;
+        let ours = entry.index == applied.index && entry.term == applied.term;
         let mut answers = changes.answers.iter();
         for origin in entry.origins {
             if let Some((instance, slots)) = origin.reserved_slots() {
@@ -82,7 +90,7 @@ impl Leader {
         self.back_off_if_refused(now, &origin, answer);
         match origin {
             Origin::Submit { id, submit, position, status, due, open: _, unreserved: _ } => {
-                let answer = accepted(&id, answer, at, (status, due), state);
+                let answer = accepted(&id, answer, at, status, due, state);
                 if let Some((ticket, reply)) =
                     self.admission.record_result(submit, position, answer)
                 {
@@ -123,12 +131,15 @@ impl Leader {
             }
             Origin::QueueSettings { ticket, queue } => {
                 let limit = match crate::namespace::of(&queue) {
-                    "" => (limits::QUEUES_LIMITED_MAX, "queues with settings"),
-                    _ => (
-                        limits::QUEUES_PER_NAMESPACE_MAX,
-                        "queues with settings per namespace (or 10 times that over all \
-                         namespaces)",
-                    ),
+                    "" => ObjectLimit {
+                        max: limits::QUEUES_LIMITED_MAX,
+                        objects: "queues with settings",
+                    },
+                    _ => ObjectLimit {
+                        max: limits::QUEUES_PER_NAMESPACE_MAX,
+                        objects: "queues with settings per namespace (or 10 times that over all \
+                                  namespaces)",
+                    },
                 };
                 let reply = rejection_if_refused(answer, &queue, limit, state)
                     .unwrap_or_else(|| Reply::Queues(alloc::vec![state.queue(&queue)]));
@@ -137,8 +148,8 @@ impl Leader {
             Origin::Acknowledged { ticket, name, is_session } => {
                 let (index, changes) = (state.applied_index(), state.changes());
                 let limit = match is_session {
-                    true => (limits::SESSIONS_MAX, "sessions"),
-                    false => (limits::GRANTS_MAX, "access tokens"),
+                    true => ObjectLimit { max: limits::SESSIONS_MAX, objects: "sessions" },
+                    false => ObjectLimit { max: limits::GRANTS_MAX, objects: "access tokens" },
                 };
                 let reply = rejection_if_refused(answer, &name, limit, state)
                     .unwrap_or(Reply::Applied { index, changes });
@@ -148,7 +159,10 @@ impl Leader {
                 out.push(Effect::Reply { ticket, reply: calendar_reply(name, answer, state) });
             }
             Origin::Settings { ticket } => {
-                let limit = (limits::NAMESPACE_QUOTAS_MAX, "namespaces with their own quota");
+                let limit = ObjectLimit {
+                    max: limits::NAMESPACE_QUOTAS_MAX,
+                    objects: "namespaces with their own quota",
+                };
                 let reply = rejection_if_refused(answer, "", limit, state)
                     .unwrap_or_else(|| Reply::settings(state));
                 out.push(Effect::Reply { ticket, reply });

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::requests::replies::refused;
-use super::{Leader, LeaderConfig};
+use super::{EntryId, Leader, LeaderConfig};
 use crate::api::{Rejection, Reply};
 use crate::effect::{Effect, LogEvent};
 use crate::id::{ClusterId, IndexKey, InstanceId, NodeId, Token};
@@ -201,7 +201,7 @@ fn schedule_with_unknown_time_zone_waits_and_is_reported() {
     let mut state = state;
     let mut changes = Changes::default();
     state.apply(2, &data, &mut changes).expect("the level is supported");
-    leader.on_applied(at(20), (2, 2), &state, &changes, &mut out);
+    leader.on_applied(at(20), EntryId { term: 2, index: 2 }, &state, &changes, &mut out);
     leader.plan(at(21), &state, &mut Vec::new(), &mut out);
     assert_eq!(leader.next_proposal(), None);
     let due = state.fires().next().expect("it keeps its fire time");

@@ -124,7 +124,7 @@ impl Machine for Node {
             Input::SnapshotWritten { bytes } => self.snapshots.on_written(bytes),
             Input::SnapshotSaved { index } => self.snapshot_saved(index, out),
             Input::Request { ticket, request, by } => {
-                self.on_request(now, ticket, (request, by), out)
+                self.on_request(now, ticket, request, by, out)
             }
             Input::Abandon { ticket } => self.abandon(ticket),
             Input::OutputConsumed { ticket, offset } => {

@@ -10,6 +10,7 @@ use crate::consensus::RaftRole;
 use crate::effect::Effect;
 use crate::id::{NodeId, RecordRef, Ticket, Token};
 use crate::leader::requests::intake::is_history_backlog_full;
+use crate::leader::workers::ReaderPosition;
 use crate::machine::Outbox;
 use crate::state::view::{TaskStatus, TaskView, WaitCode, WaitView};
 
@@ -48,8 +49,8 @@ impl Node {
             Request::Cluster => Reply::Cluster(Box::new(self.cluster_view())),
             Request::Follow { id, token, offset, attached } => match &mut self.leader {
                 Some(leader) => {
-                    let place = (offset, attached);
-                    leader.workers.follow((ticket, &id, token, place), &self.state, out);
+                    let position = ReaderPosition { offset, attached };
+                    leader.workers.follow(ticket, &id, token, position, &self.state, out);
                     return;
                 }
                 None => Reply::Rejected(self.not_leader()),

@@ -7,7 +7,7 @@ use super::reads::PendingRead;
 use crate::api::{MembershipRequest, Rejection, Reply, Request, Requester};
 use crate::effect::Effect;
 use crate::id::Ticket;
-use crate::leader::requests::admission::PendingMutation;
+use crate::leader::requests::admission::{PendingMutation, Submission};
 use crate::machine::Outbox;
 use crate::seeded_bugs::Bug;
 use crate::time::Now;
@@ -22,7 +22,8 @@ impl Node {
         &mut self,
         now: Now,
         ticket: Ticket,
-        (request, by): (Request, Requester),
+        request: Request,
+        by: Requester,
         out: &mut Outbox<Effect>,
     ) {
         if self.has_diverged() && request != Request::Cluster {
@@ -62,7 +63,7 @@ impl Node {
             | Request::Members(_)
             | Request::Transfer { .. }
             | Request::Troubles
-            | Request::Workers => self.on_leader_request(now, ticket, (request, by), out),
+            | Request::Workers => self.on_leader_request(now, ticket, request, by, out),
         }
     }
 
@@ -70,7 +71,8 @@ impl Node {
         &mut self,
         now: Now,
         ticket: Ticket,
-        (request, by): (Request, Requester),
+        request: Request,
+        by: Requester,
         out: &mut Outbox<Effect>,
     ) {
         if self.leader.is_none() {
@@ -113,10 +115,10 @@ impl Node {
 
         match request {
             Request::Submit(tasks) => {
-                leader.submit(ticket, (tasks, false), by, &self.state, out);
+                leader.submit(ticket, Submission { tasks, retry: false }, by, &self.state, out);
             }
             Request::Resubmit(tasks) => {
-                leader.submit(ticket, (tasks, true), by, &self.state, out);
+                leader.submit(ticket, Submission { tasks, retry: true }, by, &self.state, out);
             }
             Request::Mutate(mutation) => {
                 leader.mutate_for(

@@ -11,7 +11,7 @@ use super::{Node, start};
 use crate::api::Rejection;
 use crate::consensus::{DigestCheckpoint, LogEntry, RaftRole, RoleState, Turn};
 use crate::effect::{Effect, LogEvent};
-use crate::leader::{Leader, LeaderConfig};
+use crate::leader::{EntryId, Leader, LeaderConfig};
 use crate::machine::Outbox;
 use crate::seeded_bugs::Bug;
 use crate::time::Now;
@@ -210,7 +210,8 @@ impl Node {
             });
         }
         if let Some(leader) = &mut self.leader {
-            leader.on_applied(now, (entry.term, entry.index), &self.state, &self.changes, out);
+            let applied = EntryId { term: entry.term, index: entry.index };
+            leader.on_applied(now, applied, &self.state, &self.changes, out);
             if !leader.is_awake() && entry.term == leader.term() {
                 leader.wake(now, &self.state, out);
             }

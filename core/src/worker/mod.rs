@@ -153,7 +153,7 @@ impl Worker {
             LeaderFrame::Welcome { session, lease_ttl_ms, heartbeat_ms, extends } => {
                 let granted = Duration::from_millis(lease_ttl_ms);
                 let fence = FenceTimeouts::of(granted.min(self.config.lease));
-                self.on_welcome(now, (session, fence, heartbeat_ms), extends, out);
+                self.on_welcome(now, session, fence, heartbeat_ms, extends, out);
             }
             LeaderFrame::NotLeader { leader } => {
                 self.attempts.on_session_ended();
@@ -211,7 +211,9 @@ impl Worker {
     fn on_welcome(
         &mut self,
         now: Now,
-        (session, fence, heartbeat_ms): (SessionId, FenceTimeouts, u64),
+        session: SessionId,
+        fence: FenceTimeouts,
+        heartbeat_ms: u64,
         extends: Vec<Token>,
         out: &mut Outbox<Effect>,
     ) {

@@ -8,8 +8,8 @@ use dtask_core::api::{Mutation, Rejection, Reply, Requester};
 use dtask_core::effect::Effect;
 use dtask_core::frame::{Assignment, Hello, LeaderFrame, WorkerFrame};
 use dtask_core::id::{ClusterId, IndexKey, NodeId, SessionId, Ticket};
-use dtask_core::leader::requests::admission::PendingMutation;
-use dtask_core::leader::{HistoryPacing, Leader, LeaderConfig};
+use dtask_core::leader::requests::admission::{PendingMutation, Submission};
+use dtask_core::leader::{EntryId, HistoryPacing, Leader, LeaderConfig};
 use dtask_core::limits;
 use dtask_core::machine::Outbox;
 use dtask_core::member::NodeInfo;
@@ -159,7 +159,8 @@ impl<'a> Engine<'a> {
 
     pub(super) fn submit(&mut self, subject: &str, task: NewTask) -> Result<(), ForecastError> {
         let (by, has_key) = (Requester::default(), !task.profile.key.is_empty());
-        self.leader.submit(Ticket(0), (vec![task], false), by, &self.state, &mut self.out);
+        let submission = Submission { tasks: vec![task], retry: false };
+        self.leader.submit(Ticket(0), submission, by, &self.state, &mut self.out);
         // A node plans again while it commits a submit, and keeping a worker clear uses that worker's
         // turn. This decides where a run starts if its key denies it the slot that was reserved.
         if has_key {
@@ -245,9 +246,9 @@ impl<'a> Engine<'a> {
 
     fn apply(&mut self, data: &[u8]) -> Result<(), ForecastError> {
         let (at, max) = (self.now.wall, self.options.runs_max);
-        let entry = (self.leader.term(), self.state.applied_index() + 1);
+        let entry = EntryId { term: self.leader.term(), index: self.state.applied_index() + 1 };
         self.changes.clear();
-        let applied = self.state.apply(entry.1, data, &mut self.changes);
+        let applied = self.state.apply(entry.index, data, &mut self.changes);
         applied.map_err(|_| ForecastError::Stalled { at })?;
         self.leader.on_applied(self.now, entry, &self.state, &self.changes, &mut self.out);
         self.tally.on_applied(&self.state, &self.changes, self.on_event);

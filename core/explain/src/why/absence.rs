@@ -156,7 +156,7 @@ async fn by_calendars<S: Source>(
     let (question, at) = (reader.question, nearby.at);
     let all = calendars::read(reader, Some(recurrence)).await?;
     let change = calendars::last_change(reader, recurrence, all.as_ref(), at).await?;
-    let found = match calendars::verdict(question, recurrence, all.as_ref(), (period, at)) {
+    let found = match calendars::verdict(question, recurrence, all.as_ref(), period, at) {
         Verdict::Unknown => return Ok(unknown("the rule's calendars or time zone are missing")),
         Verdict::Fires(fire) => missing_fire(reader, nearby, Some(fire)).await?,
         // By earlier dates, one of the missing runs may have been due then.

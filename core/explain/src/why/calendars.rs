@@ -191,7 +191,8 @@ pub(super) fn verdict(
     question: &Question<'_>,
     recurrence: &Recurrence,
     calendars: Option<&Calendars>,
-    (period, at): (&Range<Timestamp>, Timestamp),
+    period: &Range<Timestamp>,
+    at: Timestamp,
 ) -> Verdict {
     let fires = calendars.and_then(|calendars| fires_of(recurrence, calendars));
     let Some((fires, rule)) = fires.zip(recurrence.details.calendar.as_ref()) else {

@@ -20,7 +20,8 @@ pub(super) fn plan(
     now: Instant,
     at: Timestamp,
     state: &State,
-    (classes, opens): (&[ClassId], &[Pairing]),
+    classes: &[ClassId],
+    opens: &[Pairing],
     workers: &Workers,
     drafts: &mut Drafts,
 ) {

@@ -65,7 +65,7 @@ impl Dispatcher {
         let sessions = workers.sessions();
         let pairings = self.planner.pair(at, state, sessions, OPENS_MAX);
         let beginning = self.planner.beginning(state, sessions);
-        begin::plan(now, at, state, (&beginning, &pairings), workers, drafts);
+        begin::plan(now, at, state, &beginning, &pairings, workers, drafts);
         self.next_start = state.next_start(at);
         self.report(DispatchEvent::Paired {
             state,

@@ -308,7 +308,7 @@ impl Projection {
             | ProjectionPhase::Storing { .. }
             | ProjectionPhase::Doubtful(_) => {}
             ProjectionPhase::Disabled { counted, next_at } => {
-                self.count(now, (counted, next_at), state, out)
+                self.count(now, counted, next_at, state, out)
             }
             ProjectionPhase::Behind { epoch, rewrite } => {
                 self.store_rewrite(now, epoch, rewrite, state, out)
@@ -330,7 +330,8 @@ impl Projection {
     fn count(
         &mut self,
         now: Instant,
-        (counted, next_at): (u64, Instant),
+        counted: u64,
+        next_at: Instant,
         state: &State,
         out: &mut Outbox<Effect>,
     ) {

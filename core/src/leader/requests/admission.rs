@@ -20,6 +20,14 @@ const QUEUED_PER_FREE_BYTE: usize = 7;
 /// When a refused client should retry. One commit takes less, and draining the quota takes several.
 const FULL_RETRY_MS: u64 = 100;
 
+/// The tasks of one submit request.
+#[derive(Debug)]
+pub struct Submission {
+    pub tasks: Vec<NewTask>,
+    /// The request is a resend, so an earlier one may have created the tasks (P8.2).
+    pub retry: bool,
+}
+
 /// A mutation that waits for the next plan.
 #[derive(Clone, Debug, PartialEq)]
 pub struct PendingMutation {
@@ -109,11 +117,11 @@ impl Admission {
         }
     }
 
-    /// Queues a submit, or a resend if `retry` is set. Returns the reply if it is already known.
+    /// Queues a submit. Returns the reply if it is already known.
     pub fn submit(
         &mut self,
         ticket: Ticket,
-        (tasks, retry): (Vec<NewTask>, bool),
+        Submission { tasks, retry }: Submission,
         Requester { actor: by, principal }: Requester,
         quota: InflightQuota,
     ) -> Option<Reply> {

@@ -18,12 +18,19 @@ use crate::state::view::{BackfillView, TaskStatus};
 use crate::state::{Command, MissedFires, ResumePoint, SkippedFires, Start, State, Update};
 use crate::time::Timestamp;
 
+/// A client's request to replace the spec of a task.
+pub(super) struct UpdateRequest {
+    pub(super) ticket: Ticket,
+    pub(super) task: Box<NewTask>,
+    pub(super) expected: ExpectedVersion,
+}
+
 impl Leader {
     /// Plans an update. A change of the schedule waits until a due fire time has been fired.
     pub(super) fn plan_update(
         &mut self,
         at: Timestamp,
-        (ticket, task, expected): (Ticket, Box<NewTask>, ExpectedVersion),
+        UpdateRequest { ticket, task, expected }: UpdateRequest,
         target: RecordRef,
         state: &State,
         out: &mut Outbox<Effect>,
@@ -252,7 +259,8 @@ impl Leader {
     pub(super) fn plan_queue_pause(
         &mut self,
         at: Timestamp,
-        (ticket, queue): (Ticket, Box<str>),
+        ticket: Ticket,
+        queue: Box<str>,
         pause: Option<&str>,
         state: &State,
     ) {

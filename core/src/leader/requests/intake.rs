@@ -2,14 +2,13 @@
 
 use alloc::boxed::Box;
 
-use super::admission::{InflightQuota, PendingMutation};
+use super::admission::{InflightQuota, PendingMutation, Submission};
 use crate::api::{Limit, Rejection, Reply, Requester};
 use crate::effect::Effect;
 use crate::fair_queue::Principal;
 use crate::id::{RecordRef, Serial, Ticket};
 use crate::leader::{Leader, firing};
 use crate::machine::Outbox;
-use crate::spec::NewTask;
 use crate::state::State;
 use crate::state::view::{TaskStatus, TaskView, WaitCode, WaitView};
 
@@ -22,14 +21,14 @@ impl Leader {
     pub fn submit(
         &mut self,
         ticket: Ticket,
-        (tasks, retry): (alloc::vec::Vec<NewTask>, bool),
+        submission: Submission,
         by: Requester,
         state: &State,
         out: &mut Outbox<Effect>,
     ) {
         let reply = match self.history_backpressure(state) {
             Some(full) => Some(Reply::Rejected(full)),
-            None => self.admission.submit(ticket, (tasks, retry), by, self.inflight_quota()),
+            None => self.admission.submit(ticket, submission, by, self.inflight_quota()),
         };
         if let Some(reply) = reply {
             out.push(Effect::Reply { ticket, reply });

@@ -8,6 +8,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::admission::PendingMutation;
 use super::cost::{authorization_cost, recurrence_of};
+use super::edit::UpdateRequest;
 use super::replies::{check_grant_level, require_level};
 use super::retry::{inputs_to_keep, original};
 use crate::api::{ArchivedTask, Mutation, Rejection, Reply};
@@ -32,7 +33,8 @@ use crate::time::Timestamp;
 impl Leader {
     pub(in crate::leader) fn plan_mutations(
         &mut self,
-        (at, may_edit): (Timestamp, bool),
+        at: Timestamp,
+        may_edit: bool,
         state: &State,
         unknown: &mut Vec<PendingMutation>,
         out: &mut Outbox<Effect>,
@@ -46,14 +48,11 @@ impl Leader {
                     self.drafts.push(at, &command, Origin::Claim { ticket });
                 }
                 Mutation::SetQueuePause { queue, pause } => {
-                    self.plan_queue_pause(at, (ticket, queue), pause.as_deref(), state);
+                    self.plan_queue_pause(at, ticket, queue, pause.as_deref(), state);
                 }
                 Mutation::SkipAhead => {
-                    self.drafts.push(
-                        at,
-                        &Command::SkipAhead,
-                        Origin::QueueSettings { ticket, queue: "".into() },
-                    );
+                    let origin = Origin::QueueSettings { ticket, queue: "".into() };
+                    self.drafts.push(at, &Command::SkipAhead, origin);
                 }
                 Mutation::SetQueueLimits { queue, mut new } => {
                     if let Err(why) = require_level("key_rate, burst or ordered", LEVEL_3, state) {
@@ -179,7 +178,8 @@ impl Leader {
             weight * state.unfinished_runs(target) + state.journal_records(target),
         );
         if let Mutation::Update { task, expected } = mutation {
-            return self.plan_update(at, (ticket, task, expected), target, state, out);
+            let request = UpdateRequest { ticket, task, expected };
+            return self.plan_update(at, request, target, state, out);
         }
         let (Mutation::Cancel { id, .. }
         | Mutation::Trigger { id, .. }

@@ -16,19 +16,26 @@ use crate::state::{Applied, Refusal, State};
 use crate::time::Timestamp;
 use crate::{limits, namespace};
 
-/// The rejection if a named object, such as a queue setting or an access token, was not stored. The
-/// tuple has the limit on such objects and their plural name.
+/// How many named objects of one kind the state stores.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::leader) struct ObjectLimit {
+    pub(in crate::leader) max: usize,
+    /// The plural name of the objects, such as `access tokens`.
+    pub(in crate::leader) objects: &'static str,
+}
+
+/// The rejection if a named object, such as a queue setting or an access token, was not stored.
 pub(in crate::leader) fn rejection_if_refused(
     answer: Applied,
     name: &str,
-    (limit, objects): (usize, &str),
+    limit: ObjectLimit,
     state: &State,
 ) -> Option<Reply> {
     let Applied::Refused(refusal) = answer else { return None };
     if refusal != Refusal::Full {
         return Some(refused(name, refusal, None, state));
     }
-    let what = format!("the limit of {limit} {objects} is reached");
+    let what = format!("the limit of {} {} is reached", limit.max, limit.objects);
     Some(Reply::Rejected(Rejection::full(what, 10_000)))
 }
 
@@ -36,7 +43,8 @@ pub(in crate::leader) fn accepted(
     id: &str,
     answer: Applied,
     at: Timestamp,
-    (status, due): (TaskStatus, Option<Timestamp>),
+    status: TaskStatus,
+    due: Option<Timestamp>,
     state: &State,
 ) -> Result<Accepted, Rejection> {
     match answer {

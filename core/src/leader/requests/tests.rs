@@ -9,13 +9,13 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::admission::PendingMutation;
+use super::admission::{PendingMutation, Submission};
 use crate::api::{ArchivedTask, BackfillRange, ExpectedVersion, Mutation, Rejection, Reply};
 use crate::effect::Effect;
 use crate::frame::{Hello, LeaderFrame, WorkerFrame};
 use crate::id::{IndexKey, InstanceId, RunNumber, SessionId, Ticket};
 use crate::leader::tests::{at, leading, profile};
-use crate::leader::{Leader, Unconfirmed};
+use crate::leader::{EntryId, Leader, Unconfirmed};
 use crate::limits;
 use crate::machine::Outbox;
 use crate::spec::{
@@ -67,7 +67,7 @@ impl MutationFixture {
     fn submit(&mut self, task: NewTask) {
         self.leader.submit(
             Ticket(1),
-            ([task].into(), false),
+            Submission { tasks: [task].into(), retry: false },
             Default::default(),
             &self.state,
             &mut self.out,
@@ -96,7 +96,7 @@ impl MutationFixture {
             self.state.apply(self.index, &entry, &mut changes).expect("the level is supported");
             let runs = self.state.find("r").into_iter().flat_map(|task| self.state.run_views(task));
             self.runs.extend(runs.map(|run| (run.run, run)));
-            let place = (2, self.index);
+            let place = EntryId { term: 2, index: self.index };
             self.leader.on_applied(now, place, &self.state, &changes, &mut self.out);
         }
         self.leader.end_turn(now, &self.state, &mut self.out);

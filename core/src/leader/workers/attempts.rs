@@ -4,7 +4,7 @@
 use core::time::Duration;
 
 use super::Workers;
-use super::leases::AttemptExpiry;
+use super::leases::{AttemptExpiry, LeaseHolder};
 use crate::effect::{Effect, LogEvent};
 use crate::frame::LeaderFrame;
 use crate::id::{InstanceId, SessionId, Token};
@@ -29,12 +29,12 @@ impl Workers {
             let spent = state.at().since(attempt.opened_at);
             let left = Duration::from_millis(attempt.run_timeout_ms).saturating_sub(spent);
             // P7.3: a full TTL from now outlasts every lease that an earlier leader granted.
-            let (token, target) = (attempt.token, attempt.target);
-            let mut lease = (attempt.instance, state.lease_of(attempt.instance));
+            let (token, target, instance) = (attempt.token, attempt.target, attempt.instance);
+            let mut holder = LeaseHolder { instance, ttl: state.lease_of(instance) };
             if Bug::ShortestLeaseAfterElection.is_on() {
-                lease.1 = limits::LEASE_TTL_MIN;
+                holder.ttl = limits::LEASE_TTL_MIN;
             }
-            self.leases.start(now.mono, token, target, lease, left);
+            self.leases.start(now.mono, token, target, holder, left);
             if let Some(why) = attempt.stop {
                 self.leases.stop(now.mono, token, why);
             }
@@ -59,8 +59,8 @@ impl Workers {
                 continue;
             };
             let timeout = Duration::from_millis(attempt.run_timeout_ms);
-            let lease = (*instance, state.lease_of(*instance));
-            self.leases.start(now.mono, *token, *target, lease, timeout);
+            let holder = LeaseHolder { instance: *instance, ttl: state.lease_of(*instance) };
+            self.leases.start(now.mono, *token, *target, holder, timeout);
             self.sessions.opened(&attempt);
             self.send_attempt(now.mono, state, *token, *target);
             self.send_subscriptions(*token, *instance);

@@ -38,6 +38,21 @@ struct OutputReader {
     consumed: Option<u64>,
 }
 
+impl OutputReader {
+    const fn position(&self) -> ReaderPosition {
+        ReaderPosition { offset: self.next, attached: self.consumed.is_some() }
+    }
+}
+
+/// Where a reader continues in the output of an attempt.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ReaderPosition {
+    /// The offset of the first byte that the reader lacks.
+    pub(crate) offset: u64,
+    /// The reader applies backpressure to the worker.
+    pub(crate) attached: bool,
+}
+
 #[derive(Clone, Copy, Debug)]
 pub(super) struct OutputChunk<'a> {
     pub(super) offset: u64,
@@ -57,7 +72,7 @@ impl OutputRelay {
         ticket: Ticket,
         target: RecordRef,
         token: Token,
-        (offset, attached): (u64, bool),
+        ReaderPosition { offset, attached }: ReaderPosition,
     ) {
         let consumed = attached.then_some(offset);
         self.readers
@@ -69,7 +84,7 @@ impl OutputRelay {
         &mut self,
         ticket: Ticket,
         target: RecordRef,
-        (offset, attached): (u64, bool),
+        ReaderPosition { offset, attached }: ReaderPosition,
     ) {
         let consumed = attached.then_some(offset);
         self.readers.insert(ticket, OutputReader { token: None, target, next: offset, consumed });
@@ -163,8 +178,7 @@ impl OutputRelay {
     pub(super) fn closed(&mut self, token: Token, tail: &Bytes, out: &mut Outbox<Effect>) {
         for ticket in self.watched.remove(&token).unwrap_or_default() {
             if let Some(reader) = self.readers.remove(&ticket) {
-                let position = (reader.next, reader.consumed.is_some());
-                out.push(final_chunk(ticket, token, tail, position));
+                out.push(final_chunk(ticket, token, tail, reader.position()));
             }
         }
     }
@@ -173,8 +187,7 @@ impl OutputRelay {
     pub(super) fn finished(&mut self, target: RecordRef, out: &mut Outbox<Effect>) {
         for ticket in self.awaiting.remove(&target).unwrap_or_default() {
             if let Some(reader) = self.readers.remove(&ticket) {
-                let position = (reader.next, reader.consumed.is_some());
-                out.push(final_chunk(ticket, Token(0), &Bytes::new(), position));
+                out.push(final_chunk(ticket, Token(0), &Bytes::new(), reader.position()));
             }
         }
     }
@@ -220,7 +233,7 @@ pub(super) fn final_chunk(
     ticket: Ticket,
     token: Token,
     tail: &Bytes,
-    (next, attached): (u64, bool),
+    ReaderPosition { offset: next, attached }: ReaderPosition,
 ) -> Effect {
     let (begin, kept) = tail::read(tail);
     let end = begin + kept.len() as u64;
@@ -240,8 +253,9 @@ mod tests {
         let (token, target) = (Token(1), RecordRef { slot: Slot(0), serial: Serial(1) });
         let (dead, alive) = (Ticket(1), Ticket(2));
         let mut follow = OutputRelay::default();
-        follow.watch(dead, target, token, (0, true));
-        follow.watch(alive, target, token, (0, true));
+        let start = ReaderPosition { offset: 0, attached: true };
+        follow.watch(dead, target, token, start);
+        follow.watch(alive, target, token, start);
         let data = Bytes::from_static(b"0123456789");
         let chunk = OutputChunk {
             offset: 0,

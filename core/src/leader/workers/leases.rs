@@ -42,6 +42,13 @@ pub struct Lease {
     stop_by: Option<Instant>,
 }
 
+/// The worker that gets a lease, and the duration of that worker's leases.
+#[derive(Clone, Copy, Debug)]
+pub struct LeaseHolder {
+    pub instance: InstanceId,
+    pub ttl: Duration,
+}
+
 /// The timing of a durable attempt's journal writes.
 #[derive(Debug)]
 struct Pace {
@@ -90,7 +97,7 @@ impl Leases {
         now: Instant,
         token: Token,
         target: RecordRef,
-        (instance, ttl): (InstanceId, Duration),
+        LeaseHolder { instance, ttl }: LeaseHolder,
         run_left: Duration,
     ) {
         let lease = Lease {
@@ -270,6 +277,7 @@ mod tests {
     use crate::id::{Serial, Slot};
 
     const TTL: Duration = Duration::from_secs(15);
+    const HOLDER: LeaseHolder = LeaseHolder { instance: WORKER, ttl: TTL };
     const HOUR: Duration = Duration::from_secs(3_600);
     const WORKER: InstanceId = InstanceId(7);
     const TARGET: RecordRef = RecordRef { slot: Slot(1), serial: Serial(1) };
@@ -280,7 +288,7 @@ mod tests {
 
     fn one_lease() -> Leases {
         let mut leases = Leases::default();
-        leases.start(at(0), Token(1), TARGET, (WORKER, TTL), HOUR);
+        leases.start(at(0), Token(1), TARGET, HOLDER, HOUR);
         leases
     }
 
@@ -326,9 +334,10 @@ mod tests {
     #[test]
     fn worker_holds_only_its_own_open_leases() {
         let mut leases = one_lease();
-        leases.start(at(0), Token(2), TARGET, (InstanceId(8), TTL), HOUR);
-        leases.start(at(0), Token(3), TARGET, (WORKER, TTL), HOUR);
-        leases.start(at(0), Token(4), TARGET, (WORKER, TTL), HOUR);
+        let other = LeaseHolder { instance: InstanceId(8), ttl: TTL };
+        leases.start(at(0), Token(2), TARGET, other, HOUR);
+        leases.start(at(0), Token(3), TARGET, HOLDER, HOUR);
+        leases.start(at(0), Token(4), TARGET, HOLDER, HOUR);
         leases.close(Token(3));
         let held: Vec<Token> = leases.held_by(WORKER).map(|(token, _)| token).collect();
         assert_eq!((held, leases.by_instance.len()), ([Token(1), Token(4)].into(), 3));
@@ -362,7 +371,7 @@ mod tests {
     #[test]
     fn run_timeout_expires_once() {
         let mut leases = Leases::default();
-        leases.start(at(0), Token(1), TARGET, (WORKER, TTL), Duration::from_secs(5));
+        leases.start(at(0), Token(1), TARGET, HOLDER, Duration::from_secs(5));
         assert_eq!(leases.take_expired(at(10), 10), [AttemptExpiry::TimedOut(Token(1), TARGET)]);
         assert!(leases.take_expired(at(11), 10).is_empty());
     }

@@ -38,6 +38,8 @@ use registry::InstanceRegistry;
 use reports::Reports;
 use sessions::Sessions;
 
+pub(crate) use follow::ReaderPosition;
+
 /// The leader's side of the worker protocol. It keeps sessions, leases and unsent attempts
 /// consistent with each other and with the open attempts in the replicated state.
 #[derive(Debug)]

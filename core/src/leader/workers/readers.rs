@@ -1,6 +1,7 @@
 //! Connects clients that follow an attempt's live output to the worker that runs it (P7.9).
 
-use super::{Workers, follow};
+use super::Workers;
+use super::follow::{self, ReaderPosition};
 use crate::api::Reply;
 use crate::effect::Effect;
 use crate::frame::LeaderFrame;
@@ -11,7 +12,10 @@ use crate::state::State;
 impl Workers {
     pub(crate) fn follow(
         &mut self,
-        (ticket, id, token, position): (Ticket, &str, Option<Token>, (u64, bool)),
+        ticket: Ticket,
+        id: &str,
+        token: Option<Token>,
+        position: ReaderPosition,
         state: &State,
         out: &mut Outbox<Effect>,
     ) {

@@ -8,8 +8,8 @@ use dtask_core::api::{Mutation, Reply, Requester};
 use dtask_core::effect::Effect;
 use dtask_core::frame::{Assignment, Hello, LeaderFrame, WorkerFrame};
 use dtask_core::id::{ClusterId, IndexKey, NodeId, SessionId, Ticket};
-use dtask_core::leader::requests::admission::PendingMutation;
-use dtask_core::leader::{HistoryPacing, Leader, LeaderConfig};
+use dtask_core::leader::requests::admission::{PendingMutation, Submission};
+use dtask_core::leader::{EntryId, HistoryPacing, Leader, LeaderConfig};
 use dtask_core::limits;
 use dtask_core::machine::Outbox;
 use dtask_core::member::{FeatureLevels, LEVEL_1, NodeInfo};
@@ -90,8 +90,8 @@ impl Solo {
     }
 
     pub(super) fn submit(&mut self, tasks: impl IntoIterator<Item = NewTask>) -> Verdict {
-        let (tasks, by) = ((Vec::from_iter(tasks), false), Requester::default());
-        self.leader.submit(Ticket(0), tasks, by, &self.state, &mut self.out);
+        let submission = Submission { tasks: Vec::from_iter(tasks), retry: false };
+        self.leader.submit(Ticket(0), submission, Requester::default(), &self.state, &mut self.out);
         self.settle()
     }
 
@@ -175,7 +175,8 @@ impl Solo {
         let (index, mut changes) = (self.state.applied_index() + 1, Changes::default());
         let is_applied = self.state.apply(index, data, &mut changes).is_ok();
         hold!("S24", is_applied, "entry {index} exceeds the feature level");
-        self.leader.on_applied(self.now, (1, index), &self.state, &changes, &mut self.out);
+        let entry = EntryId { term: 1, index };
+        self.leader.on_applied(self.now, entry, &self.state, &changes, &mut self.out);
         Ok(())
     }
 }

@@ -25,18 +25,27 @@ pub(in crate::why) struct Child {
     pub(super) settled_at: Option<Timestamp>,
 }
 
+/// The children among which [`Child::find`] searches. The fields are those of [`ChildQuery`].
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Candidates<'a> {
+    pub(super) run: RunNumber,
+    pub(super) scope: &'a str,
+    pub(super) before: u64,
+}
+
 impl Child {
     /// Finds the child that was settled last by `ended`. If the wait has not ended, finds one that
     /// is pending, if there is one.
     pub(super) async fn find<S: Source>(
         reader: &mut Reader<'_, S>,
-        (run, scope, before): (RunNumber, &str, u64),
+        among: Candidates<'_>,
         ended: Option<Timestamp>,
     ) -> Result<Option<Self>, S::Error> {
         if reader.allow(LOOKUP_ROWS) == 0 {
             return Ok(None);
         }
         reader.spend(LOOKUP_ROWS as usize);
+        let Candidates { run, scope, before } = among;
         let query = ChildQuery { run, scope, before, settled_by: ended };
         let mut rows = reader.source.child(query).await?;
         if rows.is_empty() && ended.is_none() {

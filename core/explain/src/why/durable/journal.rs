@@ -14,7 +14,7 @@ use dtask_core::state::outbox::{AttemptRow, JournalRow};
 use dtask_core::state::view::{AttemptView, WaitCode};
 use dtask_core::time::Timestamp;
 
-use super::children::Child;
+use super::children::{Candidates, Child};
 use crate::why::source::{LIVE, Reader, Source};
 use crate::why::{Code, Span, words};
 
@@ -221,7 +221,7 @@ impl Suspension {
         let is_race = row.change.kind == Some(EntryKind::First);
         let decides = |it: &&JournalRow| is_race && *it.change.name == *name;
         let end = later.find(|it| matches!(it.change.action, Suspended | Ending) || decides(it));
-        let among = (run, name, end.map_or(LIVE, |it| it.number));
+        let among = Candidates { run, scope: name, before: end.map_or(LIVE, |it| it.number) };
         if !is_race {
             let Some(child) = Child::find(reader, among, resumed).await? else { return Ok(None) };
             let message = match child.label.strip_prefix("child ") == Some(name) {
@@ -271,7 +271,7 @@ impl Suspension {
         let (run, first) = (start.change.run, undos.first());
         let mut child = None;
         if first.is_none_or(|it| it.change.at > start.change.at) {
-            let among = (run, "", first.map_or(LIVE, |it| it.number));
+            let among = Candidates { run, scope: "", before: first.map_or(LIVE, |it| it.number) };
             child = Child::find(reader, among, first.map(|it| it.change.at)).await?;
         }
         let child = child.filter(|it| it.settled_at.is_none_or(|at| at >= start.change.at));
@@ -292,8 +292,8 @@ impl Suspension {
                 WaitCode::Compensating,
                 format!("it waited for the compensation {name}{result}"),
             );
-            let (among, ended) =
-                ((run, name, end.unwrap_or(row).number + 1), end.map(|it| it.change.at));
+            let among = Candidates { run, scope: name, before: end.unwrap_or(row).number + 1 };
+            let ended = end.map(|it| it.change.at);
             let child = Child::find(reader, among, ended).await?;
             parts.push(Self { settled_at: ended, ..part }.with_child(reader, child));
         }
