@@ -93,7 +93,8 @@ pub struct CauseView<'a> {
     pub since: Timestamp,
     /// The failed attempts since then.
     pub count: u64,
-    /// True if the group is frequent, and false if that is over. `None` if it has not been frequent.
+    /// True if the group is frequent, and false if that is over. `None` if it has not been
+    /// frequent.
     pub is_trouble: Option<bool>,
     /// The failures are too many to be chance, whatever happened before them.
     pub has_surged: bool,
@@ -201,8 +202,8 @@ impl Episode {
         self.earlier_runs.unwrap_or(0) + if self.has_surged { self.failed_runs } else { 0 }
     }
 
-    /// Whether the error has become rare, or has stopped for at least `quiet`. It has stopped if the
-    /// later successes would, at its rate, have included all its failures again, or [`STREAK`].
+    /// Whether the error has become rare, or has stopped for at least `quiet`. It has stopped if
+    /// the later successes would, at its rate, have included all its failures again, or [`STREAK`].
     fn is_over(&self, now: Position, quiet: Duration) -> bool {
         let (later, age) = (now.successes - self.last.successes, now.at.since(self.last.at));
         let results = self.count + self.last.successes - self.first.successes;

@@ -1,8 +1,8 @@
 //! Recent failures of one-off tasks, by queue and type.
 //!
 //! A finished task leaves the replicated state, so every node keeps these counts from the entries
-//! that it applies. A new leader therefore has them, and a restarted node rebuilds them from the log
-//! since its last snapshot. They are not replicated and decide nothing.
+//! that it applies. A new leader therefore has them, and a restarted node rebuilds them from the
+//! log since its last snapshot. They are not replicated and decide nothing.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -19,7 +19,8 @@ use crate::state::view::TaskStatus;
 use crate::state::{Applied, Changes, OneOffRun, State};
 use crate::time::Timestamp;
 
-/// Pairs of queue and type that are counted: about 1.5 KiB each. Half are reserved for failing ones.
+/// Pairs of queue and type that are counted: about 1.5 KiB each. Half are reserved for failing
+/// ones.
 const TYPES_MAX: usize = 2_000;
 /// Runs in retry that are remembered. Beyond this the oldest run is forgotten.
 const RETRYING_MAX: usize = 10_000;
@@ -174,8 +175,8 @@ impl RecentFailures {
         })
     }
 
-    /// Whether this node has seen enough of a queue and type to know that a group of errors which it
-    /// does not list is over. After a restart, it may have missed the failures.
+    /// Whether this node has seen enough of a queue and type to know that a group of errors which
+    /// it does not list is over. After a restart, it may have missed the failures.
     pub fn has_observed(&self, queue: &str, kind: &str, now: Timestamp) -> bool {
         let results = self.results.get(queue).and_then(|types| types.get(kind));
         results.is_some_and(|it| it.succeeded(now) >= RATIO * STREAK)
@@ -279,8 +280,9 @@ impl TypeResults {
         (self.failures_in_a_row, self.last_success_at) = (0, Some(at));
     }
 
-    /// Whether one more success shows that a reported problem is fixed: at the earlier failure rate,
-    /// the successes in a row would have included all the failures again, or [`STREAK`] of them.
+    /// Whether one more success shows that a reported problem is fixed: at the earlier failure
+    /// rate, the successes in a row would have included all the failures again, or [`STREAK`] of
+    /// them.
     fn recovers(&self, at: Timestamp) -> bool {
         let tally = self.tally(at);
         let ResultCounts { failed, succeeded, .. } = tally.counts;

@@ -141,8 +141,8 @@ impl Leader {
         out.push(Effect::Note(LogEvent::Leading { term: self.term }));
     }
 
-    /// Handles a message whose ReadIndex round has completed. This node was therefore the leader when
-    /// the message arrived, and has applied everything committed before it (P7.3).
+    /// Handles a message whose ReadIndex round has completed. This node was therefore the leader
+    /// when the message arrived, and has applied everything committed before it (P7.3).
     pub fn on_confirmed(
         &mut self,
         now: Now,

@@ -184,7 +184,8 @@ impl Node {
             let (grpc, http) = self.state.addresses(id).or(known).unwrap_or(("", ""));
             let peer = progress.iter().find(|peer| peer.id == id);
             let leads = standing.leader == Some(id);
-            // Upholds L11: a follower with a slow disk delays its Raft responses, but not its vitals.
+            // Upholds L11: a follower with a slow disk delays its Raft responses, but not its
+            // vitals.
             let responsive = self.fitness.vitals().is_responsive(self.now, id);
             NodeView {
                 id,

@@ -1,4 +1,5 @@
-//! Routes a request: answers it locally, queues it for a ReadIndex round, or passes it to the leader.
+//! Routes a request: answers it locally, queues it for a ReadIndex round, or passes it to the
+//! leader.
 
 use alloc::boxed::Box;
 

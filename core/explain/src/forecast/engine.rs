@@ -161,8 +161,9 @@ impl<'a> Engine<'a> {
         let (by, has_key) = (Requester::default(), !task.profile.key.is_empty());
         let submission = Submission { tasks: vec![task], retry: false };
         self.leader.submit(Ticket(0), submission, by, &self.state, &mut self.out);
-        // A node plans again while it commits a submit, and keeping a worker clear uses that worker's
-        // turn. This decides where a run starts if its key denies it the slot that was reserved.
+        // A node plans again while it commits a submit, and keeping a worker clear uses that
+        // worker's turn. This decides where a run starts if its key denies it the slot that was
+        // reserved.
         if has_key {
             self.leader.plan(self.now, &self.state, &mut Vec::new(), &mut self.out);
             if let Some(data) = self.leader.next_proposal() {

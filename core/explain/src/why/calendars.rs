@@ -77,8 +77,8 @@ fn original(recurrence: &Recurrence, period: &Range<Timestamp>) -> Option<Timest
     nominal(recurrence, period).filter(|_| rule.business_day.is_none())
 }
 
-/// Whether one of the moved fire times was in `minute`. Those between the first and the last are not
-/// listed, so only the rule shows them.
+/// Whether one of the moved fire times was in `minute`. Those between the first and the last are
+/// not listed, so only the rule shows them.
 fn includes(
     question: &Question<'_>,
     moved: &Move,

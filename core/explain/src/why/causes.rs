@@ -395,8 +395,8 @@ impl<'a> Causes<'a> {
             let jitter = Duration::from_millis(recurrence.details.jitter_ms);
             let others = self.facts.others.iter().map(|other| &other.view);
             let mut others = others.filter(|other| may_block(other, at));
-            // A manual run may have been exempt from the overlap policy, which no row records. A run
-            // that has not started blocks no other while the task is paused.
+            // A manual run may have been exempt from the overlap policy, which no row records. A
+            // run that has not started blocks no other while the task is paused.
             let blocks = |other: &&RunView| {
                 other.run < run.run
                     && [other.cause, run.cause] == [RunCause::Schedule; 2]

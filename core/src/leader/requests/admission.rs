@@ -33,8 +33,8 @@ pub struct Submission {
 pub struct PendingMutation {
     pub ticket: Ticket,
     pub mutation: Mutation,
-    /// A ReadIndex round has confirmed this leader since the mutation arrived, so the leader may reply
-    /// that the task does not exist.
+    /// A ReadIndex round has confirmed this leader since the mutation arrived, so the leader may
+    /// reply that the task does not exist.
     pub confirmed: bool,
     pub by: Option<Arc<Principal>>,
 }

@@ -78,8 +78,8 @@ fn many_undos(group: TroubleGroup) -> Option<Trouble> {
                 "{runs} registered half of the {} compensations that a run can have",
                 limits::UNDOS_MAX
             ),
-            "call `release` for those that are no longer needed, because a loop keeps them, and one \
-             too many fails the run and starts all of them",
+            "call `release` for those that are no longer needed, because a loop keeps them, and \
+             one too many fails the run and starts all of them",
         )
     };
     group.into_trouble(
@@ -107,8 +107,8 @@ pub(super) fn failed_compensations(state: &State) -> Option<Trouble> {
     }
     let advice = |id: &str| {
         format!(
-            "see the error with `dtask task get {id}`, then run `dtask task retry {id}`, or dismiss \
-             it with `dtask task delete {id}`"
+            "see the error with `dtask task get {id}`, then run `dtask task retry {id}`, or \
+             dismiss it with `dtask task delete {id}`"
         )
     };
     group.into_trouble(

@@ -163,8 +163,8 @@ impl Leases {
         lease
     }
 
-    /// Records a journal write, and returns whether another step may not end before the run timeout:
-    /// less than a fifth of it is left, or less than 1.5 times the longest step so far.
+    /// Records a journal write, and returns whether another step may not end before the run
+    /// timeout: less than a fifth of it is left, or less than 1.5 times the longest step so far.
     pub fn note_write(&mut self, token: Token, run_timeout: Duration) -> bool {
         let Some(&Lease { timeout: Some(end), sent, .. }) = self.open.get(&token) else {
             return false;
