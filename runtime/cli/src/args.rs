@@ -136,7 +136,7 @@ In release.sh:
   dtask flow event approval --timeout 1d || exit
   dtask flow step deploy -- ./deploy.sh \"$image\""
     )]
-    Flow(crate::flow::FlowCommand),
+    Flow(crate::durable::FlowCommand),
     /// Create or update tasks and calendars from YAML or JSON files
     Apply(apply::ApplyArgs),
     /// Export tasks and calendars as YAML for `dtask apply`
@@ -146,7 +146,7 @@ In release.sh:
     Import(import::ImportCommand),
     /// List, inspect, import and delete business calendars
     #[command(subcommand)]
-    Calendar(crate::calendar::CalendarCommand),
+    Calendar(crate::calendars::CalendarCommand),
     /// Check cron expressions, and compare time zone rules before an upgrade
     #[command(subcommand)]
     Cron(cron::CronCommand),

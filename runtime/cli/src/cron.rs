@@ -14,8 +14,7 @@ use dtask_server::convert::spec::new_task;
 use jiff::tz::TimeZone;
 use serde::Serialize;
 
-use super::calendar::options::CalendarOptions;
-use super::calendar::{NO_LIMIT, calls};
+use super::calendars::{self, CalendarOptions, NO_LIMIT};
 use super::client::Client;
 use super::failure::Failure;
 use super::show::out::{self, Printer};
@@ -158,7 +157,7 @@ impl NextArgs {
         let namespace = spec.calendars.first().map_or("", |name| namespace::of(name));
         spec.id = namespace::qualify(namespace, "preview");
         new_task(spec.clone(), String::new)?;
-        let fires = schedule::calendar_fires(&spec, &calls::of_task(client, &spec).await?);
+        let fires = schedule::calendar_fires(&spec, &calendars::of_task(client, &spec).await?);
         let fires = fires.ok_or_else(|| Failure::usage("cannot apply the calendars"))?;
         let mut fires =
             if self.after.is_some() { fires.after(after) } else { fires.starting(after) };

@@ -1,11 +1,48 @@
 //! Gives the fuzz targets access to the private parsers, with bytes in place of files. An error is
 //! the text that the command would print.
 
+use dtask_core::time::Timestamp;
 use dtask_proto::v1;
 
 use crate::files::{SourceFile, input, read, write};
 pub use crate::forecast::fuzzing::read_model;
-pub use crate::import::fuzzing::{Format, Imported, import};
+pub use crate::import::fuzzing::Imported;
+use crate::import::fuzzing::{crontab, dkron, k8s};
+
+/// An importer with its options.
+#[derive(Clone, Copy, Debug)]
+pub enum Format<'a> {
+    /// `previous` has the tasks of `--keep-ids`.
+    Crontab {
+        system: Option<bool>,
+        previous: &'a [v1::TaskSpec],
+    },
+    /// An iCalendar file or a list of dates. The result has no tasks.
+    Calendar {
+        now: Timestamp,
+    },
+    Dkron {
+        now: Timestamp,
+    },
+    K8s {
+        docker: bool,
+        args_as_command: bool,
+    },
+}
+
+/// Runs an importer on the content of a file.
+pub fn import(format: Format<'_>, bytes: &[u8], timezone: &str) -> Result<Imported, String> {
+    match format {
+        Format::Crontab { system, previous } => crontab(bytes, timezone, system, previous),
+        Format::Calendar { now } => {
+            let rendered = crate::calendars::import_bytes(bytes, timezone, now);
+            let file = rendered.map_err(|failure| failure.to_string())?.file;
+            Ok(Imported { tasks: Vec::new(), file })
+        }
+        Format::Dkron { now } => dkron(bytes, timezone, now),
+        Format::K8s { docker, args_as_command } => k8s(bytes, timezone, docker, args_as_command),
+    }
+}
 
 /// Decodes the content of a file.
 pub(crate) fn source(name: &str, bytes: &[u8]) -> Result<SourceFile, String> {

@@ -5,16 +5,17 @@
 //! same checks that the nodes apply.
 
 mod args;
-mod calendar;
+mod bulk;
+mod calendars;
 mod client;
 mod cluster;
 mod complete;
 pub mod config;
 mod config_as_code;
 mod cron;
+mod durable;
 mod failure;
 mod files;
-mod flow;
 mod forecast;
 #[doc(hidden)]
 pub mod fuzzing;
@@ -92,7 +93,7 @@ pub fn main(program: Program, version: String) -> ExitCode {
     }
     let mut result = run(program, &argv, version);
     if argv.get(1).is_some_and(|verb| verb == "flow") {
-        result = result.map_err(flow::halt_attempt);
+        result = result.map_err(durable::halt_attempt);
     }
     match result {
         Ok(()) => ExitCode::from(code::SUCCESS),

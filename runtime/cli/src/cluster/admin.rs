@@ -10,12 +10,12 @@ use dtask_proto::v1;
 
 use super::limit::LimitArgs;
 use super::queue_counts::GetQueueArgs;
+use crate::bulk::{self, ConfirmArgs};
 use crate::client::Client;
 use crate::failure::{Failure, code};
 use crate::show::attempts::first_few;
 use crate::show::out::{Printer, counted, table};
 use crate::show::tables;
-use crate::task::bulk::{self, ConfirmArgs};
 use crate::task::filter::not_empty;
 
 /// How long the node may hold a drain request while it waits for the worker to confirm.

@@ -16,9 +16,9 @@ use crate::client::Client;
 use crate::failure::Failure;
 use crate::show::out::{self, Printer};
 use crate::size::parse_size;
-use crate::task::conditions::{notify, retain};
 use crate::task::delivery::Delivery;
 use crate::task::parse::duration_ms;
+use crate::task::policies::{notify, retain};
 
 /// The events of a URL that lists none. From feature level 3, it also gets `trouble`.
 const ALL_EVENTS: &str = "failure,recovered,late,missed,overlap,node";

@@ -182,7 +182,7 @@ impl ApplyArgs {
             calendars::require(&wanted, known)?;
         }
         let planned = match checked.filter(|_| row.result == ApplyResult::Updated) {
-            Some(it) => crate::calendar::edits::predict(client, &it, &wanted, known).await?,
+            Some(it) => crate::calendars::predict_edit(client, &it, &wanted, known).await?,
             None => None,
         };
         let predicted = |paused| Timing::predicted(&wanted, crate::now(), paused, known);

@@ -11,7 +11,7 @@ use serde_json::Value;
 use super::apply::with_retry_hint;
 use super::prune;
 use super::row::{ApplyResult, ApplyRow};
-use crate::calendar::{calls, effects};
+use crate::calendars;
 use crate::client::Client;
 use crate::failure::{Failure, code};
 use crate::files::calendar::{checked, date_fields, ranges, weekday_ranges, window_fields};
@@ -29,7 +29,7 @@ pub(super) async fn apply_all(
 ) -> Result<Calendars, Failure> {
     let mut known = Calendars::new();
     let mut others: BTreeSet<_> =
-        files.tasks.iter().flat_map(|it| calls::names_of(&it.spec)).collect();
+        files.tasks.iter().flat_map(|it| calendars::names_of(&it.spec)).collect();
     for wanted in &files.calendars {
         let row = match apply(client, wanted, owner, dry_run).await {
             Ok(row) => row,
@@ -37,14 +37,14 @@ pub(super) async fn apply_all(
             Err(failure) => ApplyRow::failed(wanted.name.clone(), &with_retry_hint(failure)),
         };
         if row.result != ApplyResult::Failed {
-            calls::insert(&mut known, &wanted.name, wanted)?;
+            calendars::insert(&mut known, &wanted.name, wanted)?;
         }
         others.remove(&wanted.name);
         rows.push(ApplyRow { is_calendar: true, ..row });
     }
     for name in others {
-        if let Some(calendar) = calls::fetch(client, &name).await? {
-            calls::insert(&mut known, &name, &calendar)?;
+        if let Some(calendar) = calendars::fetch(client, &name).await? {
+            calendars::insert(&mut known, &name, &calendar)?;
         }
     }
     Ok(known)
@@ -52,7 +52,7 @@ pub(super) async fn apply_all(
 
 /// Fails if a task names a calendar that [`apply_all`] did not return.
 pub(super) fn require(task: &v1::TaskSpec, known: &Calendars) -> Result<(), Failure> {
-    let Some(name) = calls::names_of(task).find(|name| !known.contains_key(&**name)) else {
+    let Some(name) = calendars::names_of(task).find(|name| !known.contains_key(&**name)) else {
         return Ok(());
     };
     let why = format!("calendar {name} does not exist or was not applied");
@@ -66,21 +66,21 @@ async fn apply(
     owner: Option<&str>,
     dry_run: bool,
 ) -> Result<ApplyRow, Failure> {
-    let current = calls::fetch(client, &wanted.name).await?;
+    let current = calendars::fetch(client, &wanted.name).await?;
     let mut row = plan(current.as_ref(), wanted, owner)?;
     if !matches!(row.result, ApplyResult::Created | ApplyResult::Updated) {
         return Ok(row);
     }
-    let weekdays = effects::closed_weekdays(&wanted.name, &checked(wanted)?);
+    let weekdays = calendars::closed_weekdays(&wanted.name, &checked(wanted)?);
     row.messages.extend(weekdays.map(|text| format!("note: {text}")));
     if let Some(current) = &current {
         let unknown = |why: Failure| vec![format!("cannot check which runs move: {}", why.message)];
-        let moved = effects::moved_runs(client, current, wanted).await.unwrap_or_else(unknown);
+        let moved = calendars::moved_runs(client, current, wanted).await.unwrap_or_else(unknown);
         let label = row.label();
         row.messages.extend(moved.iter().map(|text| format!("warning: {label}: {text}")));
     }
     if !dry_run {
-        calls::put(client, wanted, current.map_or(0, |it| it.revision)).await?;
+        calendars::put(client, wanted, current.map_or(0, |it| it.revision)).await?;
     }
     Ok(row)
 }
@@ -153,7 +153,7 @@ pub(super) async fn prune(
     dry_run: bool,
     rows: &mut Vec<ApplyRow>,
 ) -> Result<(), Failure> {
-    'listed: for listed in calls::list(client).await?.unwrap_or_default().calendars {
+    'listed: for listed in calendars::list(client).await?.unwrap_or_default().calendars {
         // An owner of the same name in another namespace is a different owner.
         if listed.owner != owner || !namespace::of(&listed.name).is_empty() {
             continue;
@@ -162,7 +162,9 @@ pub(super) async fn prune(
         for name in files.calendars.iter().map(|it| &*it.name) {
             if name == listed.name
                 || namespace::local_name(namespace::of(name), name) == listed.name
-                    && calls::fetch(client, name).await?.is_some_and(|it| it.name == listed.name)
+                    && calendars::fetch(client, name)
+                        .await?
+                        .is_some_and(|it| it.name == listed.name)
             {
                 continue 'listed;
             }
@@ -173,7 +175,7 @@ pub(super) async fn prune(
             own.any(|row| matches!(row.result, ApplyResult::Updated | ApplyResult::Removed))
         };
         let mut specs = files.tasks.iter().map(|task| &task.spec);
-        let user = specs.find(|spec| calls::names_of(spec).any(|name| name == listed.name));
+        let user = specs.find(|spec| calendars::names_of(spec).any(|name| name == listed.name));
         let user =
             user.map(|spec| &spec.id).or_else(|| listed.schedules.iter().find(|id| !changes(id)));
         let deleted = match user {
@@ -183,7 +185,7 @@ pub(super) async fn prune(
             )
             .hint("add the calendar to the files, or remove it from that schedule")),
             None if dry_run => Ok(()),
-            None => calls::delete(client, &listed.name).await.map(drop),
+            None => calendars::delete(client, &listed.name).await.map(drop),
         };
         let row = match deleted {
             Ok(()) => ApplyRow::new(listed.name, ApplyResult::Removed),

@@ -14,7 +14,7 @@ use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 use serde_json::{Map, Value};
 
-use crate::calendar::calls;
+use crate::calendars;
 use crate::client::Client;
 use crate::failure::{Failure, code};
 use crate::files::{self, write};
@@ -83,8 +83,8 @@ impl ExportArgs {
     async fn calendars(&self, client: &Client) -> Result<Vec<v1::Calendar>, Failure> {
         let mut calendars = Vec::new();
         if self.ids.is_empty() {
-            for listed in calls::list(client).await?.unwrap_or_default().calendars {
-                calendars.extend(calls::fetch(client, &listed.name).await?);
+            for listed in calendars::list(client).await?.unwrap_or_default().calendars {
+                calendars.extend(calendars::fetch(client, &listed.name).await?);
             }
         }
         Ok(calendars)

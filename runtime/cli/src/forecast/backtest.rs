@@ -21,7 +21,7 @@ use super::model::owner_of;
 use super::summary::Figure;
 use super::table::{LINES_MAX, duration, more};
 use super::trials::Plan;
-use crate::calendar::calls::names_of;
+use crate::calendars::names_of;
 use crate::client::Client;
 use crate::failure::Failure;
 use crate::show::out::{self, Printer, table};

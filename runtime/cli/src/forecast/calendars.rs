@@ -11,7 +11,7 @@ use dtask_proto::v1;
 use dtask_server::convert::calendar::view;
 
 use super::model::Model;
-use crate::calendar::calls;
+use crate::calendars;
 use crate::client::Client;
 use crate::config_as_code::apply::{ApplyResult, ApplyRow};
 use crate::config_as_code::calendars::plan;
@@ -37,8 +37,8 @@ pub(super) fn insert(calendars: &mut Calendars, calendar: v1::Calendar) -> Resul
 /// Reads all calendars of a cluster. An older cluster has none.
 pub(super) async fn read(client: &Client) -> Result<Calendars, Failure> {
     let mut calendars = Calendars::new();
-    for listed in calls::list(client).await?.unwrap_or_default().calendars {
-        if let Some(calendar) = calls::fetch(client, &listed.name).await? {
+    for listed in calendars::list(client).await?.unwrap_or_default().calendars {
+        if let Some(calendar) = calendars::fetch(client, &listed.name).await? {
             insert(&mut calendars, calendar)?;
         }
     }
@@ -62,7 +62,7 @@ pub(super) async fn apply(
     for mut wanted in wanted.into_iter().map(strip) {
         // Within a namespace, the cluster returns local names for qualified ones.
         if let Some(client) = client.filter(|_| !model.calendars.contains_key(&*wanted.name))
-            && let Some(current) = calls::fetch(client, &wanted.name).await?
+            && let Some(current) = calendars::fetch(client, &wanted.name).await?
         {
             wanted.name = current.name;
         }
@@ -90,12 +90,14 @@ pub(super) fn prune(
             && namespace::of(name).is_empty()
             && kept.iter().all(|row| row.id != ***name)
     });
-    let row = |name: &str| match model.specs().find(|it| calls::names_of(it).any(|it| it == name)) {
-        Some(user) => Err(refusal(name, &format!("the schedule {} uses it", user.id))),
-        None => {
-            Ok(ApplyRow { is_calendar: true, ..ApplyRow::new(name.into(), ApplyResult::Removed) })
-        }
-    };
+    let row =
+        |name: &str| match model.specs().find(|it| calendars::names_of(it).any(|it| it == name)) {
+            Some(user) => Err(refusal(name, &format!("the schedule {} uses it", user.id))),
+            None => Ok(ApplyRow {
+                is_calendar: true,
+                ..ApplyRow::new(name.into(), ApplyResult::Removed)
+            }),
+        };
     pruned.map(|(name, _)| row(name)).collect()
 }
 

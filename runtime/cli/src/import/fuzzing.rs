@@ -3,29 +3,10 @@
 use dtask_core::time::Timestamp;
 use dtask_proto::v1;
 
-use super::{calendar, crontab, dkron, k8s};
+use super::report::Report;
+use super::{crontab, dkron, k8s};
+use crate::failure::Failure;
 use crate::files::input;
-
-/// An importer with its options.
-#[derive(Clone, Copy, Debug)]
-pub enum Format<'a> {
-    /// `previous` has the tasks of `--keep-ids`.
-    Crontab {
-        system: Option<bool>,
-        previous: &'a [v1::TaskSpec],
-    },
-    /// An iCalendar file or a list of dates. The result has no tasks.
-    Calendar {
-        now: Timestamp,
-    },
-    Dkron {
-        now: Timestamp,
-    },
-    K8s {
-        docker: bool,
-        args_as_command: bool,
-    },
-}
 
 /// The result of an import.
 #[derive(Debug)]
@@ -36,23 +17,31 @@ pub struct Imported {
     pub file: String,
 }
 
-pub fn import(format: Format<'_>, bytes: &[u8], timezone: &str) -> Result<Imported, String> {
-    let report = match format {
-        Format::Crontab { system, previous } => {
-            let options = crontab::Options { timezone, system, prefix: "", previous };
-            crontab::import(&crontab::decode(bytes.to_vec())?, &options)
-        }
-        Format::Calendar { now } => {
-            let rendered = calendar::import_bytes(bytes, timezone, now);
-            let file = rendered.map_err(|failure| failure.to_string())?.file;
-            return Ok(Imported { tasks: Vec::new(), file });
-        }
-        Format::Dkron { now } => dkron::import(&input::decode(bytes)?, timezone, now),
-        Format::K8s { docker, args_as_command } => {
-            let options = k8s::ContainerOptions { docker, args_as_command };
-            k8s::import(&input::decode(bytes)?, timezone, options)
-        }
-    };
+pub(crate) fn crontab(
+    bytes: &[u8],
+    timezone: &str,
+    system: Option<bool>,
+    previous: &[v1::TaskSpec],
+) -> Result<Imported, String> {
+    let options = crontab::Options { timezone, system, prefix: "", previous };
+    render(crontab::import(&crontab::decode(bytes.to_vec())?, &options))
+}
+
+pub(crate) fn dkron(bytes: &[u8], timezone: &str, now: Timestamp) -> Result<Imported, String> {
+    render(dkron::import(&input::decode(bytes)?, timezone, now))
+}
+
+pub(crate) fn k8s(
+    bytes: &[u8],
+    timezone: &str,
+    docker: bool,
+    args_as_command: bool,
+) -> Result<Imported, String> {
+    let options = k8s::ContainerOptions { docker, args_as_command };
+    render(k8s::import(&input::decode(bytes)?, timezone, options))
+}
+
+fn render(report: Result<Report, Failure>) -> Result<Imported, String> {
     let mut report = report.map_err(|failure| failure.to_string())?;
     let tasks = report.entries_mut().iter().filter_map(|entry| entry.task.clone().ok()).collect();
     let rendered = report.render().map_err(|failure| failure.to_string())?;

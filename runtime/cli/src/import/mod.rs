@@ -1,7 +1,6 @@
 //! `dtask import`: converts the jobs of another scheduler into a task file for `dtask apply`. Every
 //! field of a job is either carried over or reported on standard error (docs/guides/import.md).
 
-mod calendar;
 mod crontab;
 mod dkron;
 mod fields;
@@ -19,8 +18,8 @@ use clap::{Args, Subcommand};
 use dtask_core::spec::draft::check_id;
 use dtask_core::spec::zone;
 
-pub(crate) use self::calendar::CalendarImportArgs;
-use self::report::{Rendered, Report};
+use self::report::Report;
+pub(crate) use self::report::{Rendered, check_count, comment};
 use super::failure::Failure;
 use super::files::{self, input};
 use super::show::out;
@@ -156,7 +155,7 @@ fn parse_prefix(text: &str) -> Result<String, String> {
 }
 
 /// This machine's time zone, or UTC if it is unknown.
-fn local_zone() -> String {
+pub(crate) fn local_zone() -> String {
     let named = std::env::var("TZ").ok().map(|name| name.trim_start_matches(':').to_owned());
     let linked = || {
         let path = std::fs::canonicalize(Path::new("/etc/localtime")).ok()?;

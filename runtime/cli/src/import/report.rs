@@ -69,7 +69,7 @@ pub(super) struct Report {
 }
 
 #[derive(Debug)]
-pub(super) struct Rendered {
+pub(crate) struct Rendered {
     pub file: String,
     /// The lines for standard error. The last one counts the entries.
     pub messages: Vec<String>,
@@ -153,7 +153,7 @@ impl Report {
     }
 }
 
-pub(super) fn check_count(entries: usize) -> Result<(), Failure> {
+pub(crate) fn check_count(entries: usize) -> Result<(), Failure> {
     if entries <= ENTRIES_MAX {
         return Ok(());
     }
@@ -197,7 +197,7 @@ fn document(task: &v1::TaskSpec, paused: bool) -> Result<String, String> {
 }
 
 /// Prefixes each line with `#`, and replaces characters that YAML forbids or reads as line ends.
-pub(super) fn comment(text: &str) -> String {
+pub(crate) fn comment(text: &str) -> String {
     let is_unsafe = |c: char| {
         c.is_control() && c != '\t'
             || matches!(c, '\u{2028}' | '\u{2029}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}')

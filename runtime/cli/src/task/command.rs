@@ -3,11 +3,11 @@
 use clap::Subcommand;
 
 use super::ListArgs;
-use super::bulk::BulkArgs;
 use super::runs::{DueArgs, PageArgs};
-use super::send::SendArgs;
 use super::steps::StepsArgs;
 use super::update::UpdateArgs;
+use crate::bulk::BulkArgs;
+use crate::durable::SendArgs;
 
 /// `dtask task …`
 #[derive(Debug, Subcommand)]

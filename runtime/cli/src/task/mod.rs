@@ -1,26 +1,22 @@
 //! The `dtask task` commands, and the other commands that submit or follow one task.
 
 mod attach;
-pub(super) mod bulk;
-mod bulk_report;
 mod command;
-pub(super) mod conditions;
 mod counts;
 pub(super) mod delivery;
 pub(super) mod filter;
-mod journal;
 mod logs;
 pub(super) mod options;
 pub(super) mod parse;
+pub(super) mod policies;
 pub(super) mod run;
 pub(super) mod runs;
-mod send;
 mod steps;
 mod stopping;
 pub(super) mod submit;
 mod undelete;
 pub(super) mod update;
-mod wait;
+pub(super) mod wait;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -37,6 +33,7 @@ use super::client::Client;
 use super::failure::{Failure, code};
 use super::show::out::{Printer, note};
 use super::show::tables;
+use super::{bulk, durable};
 pub(crate) use command::TaskCommand;
 use filter::FilterArgs;
 use logs::LogSelector;
@@ -192,7 +189,7 @@ impl TaskCommand {
                     })
                     .await?;
                 if task.durable && out.is_table() {
-                    journal::note_reused(client, &task).await;
+                    durable::note_reused(client, &task).await;
                 }
                 task.retry_warnings.iter().for_each(|it| note(&format!("warning: {it}")));
                 out.show(&task, status_line)

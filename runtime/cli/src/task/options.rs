@@ -12,9 +12,9 @@ use dtask_server::convert;
 use serde::de::IgnoredAny;
 use serde_json::{Map, Value};
 
-use super::conditions::ConditionOptions;
 use super::parse::{duration_ms, enum_value, number, parse_ms};
-use crate::calendar::options::CalendarOptions;
+use super::policies::PolicyOptions;
+use crate::calendars::CalendarOptions;
 use crate::cron;
 use crate::failure::Failure;
 use crate::files::input;
@@ -54,7 +54,7 @@ pub(crate) struct SpecOptions {
     #[command(flatten)]
     pub retry: RetryOptions,
     #[command(flatten)]
-    pub conditions: ConditionOptions,
+    pub policies: PolicyOptions,
     /// Display name (default: the task id)
     #[arg(long, help_heading = "Metadata and retention")]
     pub name: Option<String>,
@@ -307,7 +307,7 @@ impl SpecOptions {
                 .iter()
                 .map(|tag| convert::spec::tag("tag", tag))
                 .collect::<Result<_, _>>()?,
-            ..when.calendar.add_to(self.conditions.spec()?)?
+            ..when.calendar.add_to(self.policies.spec()?)?
         })
     }
 

@@ -52,7 +52,7 @@ impl RunArgs {
                 command.join(" ")
             )));
         }
-        if self.options.what.conditions.broadcast && !self.detach {
+        if self.options.what.policies.broadcast && !self.detach {
             let hint = "use `dtask submit --broadcast --wait -- COMMAND`, then \
                         `dtask task steps ID`";
             return Err(Failure::usage(
@@ -60,7 +60,7 @@ impl RunArgs {
             )
             .hint(hint));
         }
-        if self.options.what.conditions.durable {
+        if self.options.what.policies.durable {
             let hint =
                 "use `dtask submit --durable -- COMMAND`, then `dtask task logs --follow ID`";
             return Err(Failure::usage(

@@ -6,9 +6,10 @@ use clap::Args;
 use dtask_core::client::ResendPolicy;
 use dtask_proto::v1;
 
+use super::fetch_task;
 use super::logs::{self, LogSelector};
-use super::{fetch_task, journal};
 use crate::client::Client;
+use crate::durable;
 use crate::failure::{Failure, code};
 use crate::show::out::{self, Printer, table};
 use crate::show::tables::name;
@@ -37,7 +38,7 @@ impl StepsArgs {
     pub(crate) async fn run(&self, client: &Client, out: &Printer) -> Result<(), Failure> {
         let task = fetch_task(client, &self.id).await?;
         if let Some(task) = task.as_ref().filter(|task| task.durable) {
-            return journal::show(client, out, task, self.run, self.expand).await;
+            return durable::show_journal(client, out, task, self.run, self.expand).await;
         }
         let request = v1::GetGraphRequest { id: self.id.clone(), run: self.run };
         let graph = client
@@ -46,8 +47,8 @@ impl StepsArgs {
         let graph = match (graph, task) {
             (Ok(graph), _) => graph,
             // A task that is no longer durable keeps the journals of its earlier runs.
-            (Err(_), Some(task)) if journal::exists(client, &task.id, self.run).await => {
-                return journal::show(client, out, &task, self.run, self.expand).await;
+            (Err(_), Some(task)) if durable::has_journal(client, &task.id, self.run).await => {
+                return durable::show_journal(client, out, &task, self.run, self.expand).await;
             }
             (Err(failure), _) => return Err(failure),
         };

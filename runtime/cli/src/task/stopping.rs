@@ -7,9 +7,8 @@ use dtask_core::spec::text::shell_quote;
 use dtask_proto::v1::{self, Act, TaskStatus};
 use dtask_server::convert::views::is_schedule;
 
-use super::bulk::{BulkArgs, confirm};
-use super::bulk_report::undo;
 use super::{bulk_request, fetch_task, status_line};
+use crate::bulk::{BulkArgs, confirm, undo};
 use crate::client::Client;
 use crate::failure::Failure;
 use crate::show::out::{self, Printer};

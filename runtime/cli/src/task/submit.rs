@@ -107,8 +107,7 @@ impl SubmitArgs {
         if accepted.created && accepted.status() != TaskStatus::Skipped {
             let spec = v1::TaskSpec { id: accepted.id.clone(), at, ..spec };
             // The task exists, so a failure here only makes its description less exact.
-            let calendars =
-                crate::calendar::calls::of_task(client, &spec).await.unwrap_or_default();
+            let calendars = crate::calendars::of_task(client, &spec).await.unwrap_or_default();
             schedule::announce(&spec, Timing::accepted(&accepted), &calendars);
         }
         if !self.wait {

@@ -62,7 +62,7 @@ async fn undelete(client: &Client, id: &str) -> Result<(), Failure> {
             .hint("submit it again if you want it to run"));
     }
     let spec = spec_of(&task)?;
-    let calendars = crate::calendar::calls::of_task(client, &spec).await?;
+    let calendars = crate::calendars::of_task(client, &spec).await?;
     let no_fire_time = || Failure::new(code::REFUSED, "the schedule has no fire time left");
     // A submit would replace the deleted row with a schedule that has ended.
     Timing::predicted(&spec, crate::now(), false, &calendars).next.ok_or_else(no_fire_time)?;

@@ -10,7 +10,7 @@ use dtask_server::convert::{spec, views};
 use serde_json::{Map, Value};
 
 use super::options::{SpecOptions, payload};
-use crate::calendar::edits;
+use crate::calendars;
 use crate::client::Client;
 use crate::failure::{Failure, code};
 use crate::show::out::{self, Printer};
@@ -63,7 +63,7 @@ impl UpdateArgs {
         let keeps_clock = keeps_clock(&current, &after)?;
         self.options.warn_of_empty_values(true);
         // The node validates the calendars of a real update, which needs them only for its note.
-        let calendars = crate::calendar::calls::of_task(client, &wanted).await;
+        let calendars = calendars::of_task(client, &wanted).await;
         let calendars = if self.dry_run { calendars? } else { calendars.unwrap_or_default() };
         let announce = |timing| {
             if !keeps_clock || wanted.at != current.at {
@@ -79,7 +79,7 @@ impl UpdateArgs {
                     format!("cannot update task {}: it has already started or ended", self.id);
                 return Err(Failure::new(code::REFUSED, why));
             }
-            let planned = edits::predict(client, &current, &wanted, &calendars).await?;
+            let planned = calendars::predict_edit(client, &current, &wanted, &calendars).await?;
             note_backfill_end(&current, keeps_clock);
             let plain =
                 || Timing::predicted(&wanted, crate::now(), current.paused.is_some(), &calendars);

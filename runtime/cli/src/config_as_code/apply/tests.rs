@@ -93,7 +93,7 @@ fn schedule_that_ended_after_its_last_business_day_is_not_taken_for_cancelled() 
     let text = r#"{"id":"a","type":"x","cron_expr":"0 2 * * *","calendars":["bank"],
         "business_day":-1,"starts_at":"2089-01-10T00:00:00Z","ends_at":"2089-01-20T00:00:00Z"}"#;
     let mut known = Calendars::new();
-    crate::calendar::calls::insert(&mut known, "bank", &v1::Calendar::default()).expect("valid");
+    crate::calendars::insert(&mut known, "bank", &v1::Calendar::default()).expect("valid");
     let result = |text: &str| {
         let status = v1::TaskStatus::Succeeded.into();
         let ended = v1::Task { finished_at: Some(1), status, ..stored_task(text) };

@@ -8,11 +8,11 @@ use dtask_proto::v1;
 use dtask_server::convert::keys::is_step_key;
 use dtask_server::service::fresh_id;
 
-use super::options;
 use crate::client::Client;
 use crate::failure::{Failure, code};
 use crate::show::out::Printer;
 use crate::show::tables;
+use crate::task::options;
 
 /// `dtask task send`
 #[derive(Args, Debug)]

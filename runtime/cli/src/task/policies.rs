@@ -15,7 +15,7 @@ use crate::failure::Failure;
 
 /// Of `submit`, `run` and `task update`.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct ConditionOptions {
+pub(crate) struct PolicyOptions {
     /// Fail a run that waits this long for a worker (default: no limit)
     #[arg(long, value_name = "DURATION", help_heading = "Retries and timeouts")]
     queue_timeout: Option<String>,
@@ -93,7 +93,7 @@ pub(crate) struct ConditionOptions {
     retain: Option<String>,
 }
 
-impl ConditionOptions {
+impl PolicyOptions {
     /// A spec with only these options set.
     pub(crate) fn spec(&self) -> Result<v1::TaskSpec, Failure> {
         let rule = self.on_upstream_failure.as_ref();

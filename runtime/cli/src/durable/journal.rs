@@ -6,11 +6,11 @@ use dtask_core::client::ResendPolicy;
 use dtask_core::spec::durable::{KeptKey, event_of};
 use dtask_proto::v1;
 
-use super::wait;
 use crate::client::Client;
 use crate::failure::Failure;
 use crate::show::out::{self, Printer, counted, table};
 use crate::show::tables::{excerpt, format_time, took};
+use crate::task::wait;
 
 /// The most characters that a line shows of a value, and of an error.
 const VALUE_CHARS: usize = 60;
@@ -29,11 +29,11 @@ struct Line<'a> {
     items: Vec<Self>,
 }
 
-pub(super) async fn exists(client: &Client, id: &str, run: Option<u32>) -> bool {
+pub(crate) async fn has_journal(client: &Client, id: &str, run: Option<u32>) -> bool {
     fetch(client, id, run).await.is_ok_and(|journal| !journal.changes.is_empty())
 }
 
-pub(super) async fn show(
+pub(crate) async fn show_journal(
     client: &Client,
     out: &Printer,
     task: &v1::Task,
@@ -65,7 +65,7 @@ pub(super) async fn show(
 }
 
 /// Says what the latest run has taken over from the run that it retries, if history shows that.
-pub(super) async fn note_reused(client: &Client, task: &v1::Task) {
+pub(crate) async fn note_reused(client: &Client, task: &v1::Task) {
     let journal = fetch(client, &task.id, Some(task.runs_count)).await;
     let Some(journal) = journal.ok().filter(|journal| !journal.partial) else { return };
     let copied = journal.changes.iter().position(|change| change.action == "copied");

@@ -1,5 +1,4 @@
-//! Bulk cancel, retry, delete, pause and resume. The node selects and changes the tasks. This
-//! module previews the selection, asks for confirmation and reports progress.
+//! The options of a bulk operation, and its requests: the preview, then one for each page of tasks.
 
 use std::io::{self, IsTerminal as _};
 use std::time::Duration;
@@ -10,12 +9,12 @@ use dtask_core::client::ResendPolicy;
 use dtask_proto::v1::{self, Act};
 use dtask_server::service::fresh_id;
 
-use super::bulk_report as report;
-use super::filter::FilterArgs;
+use super::report;
 use crate::client::Client;
 use crate::failure::{Failure, code};
 use crate::show::out::{self, Printer, counted};
 use crate::signals::Signals;
+use crate::task::filter::FilterArgs;
 
 /// The number of tasks per request. Progress is reported after each request.
 const PAGE_SIZE: u32 = 1_000;
@@ -78,7 +77,7 @@ impl BulkArgs {
         }
     }
 
-    pub(super) const fn is_confirmed(&self) -> bool {
+    pub(crate) const fn is_confirmed(&self) -> bool {
         self.confirm.yes
     }
 
@@ -190,7 +189,7 @@ fn is_one_off(request: &v1::ActOnTasksRequest) -> bool {
 }
 
 /// The failure for a request that a node of version 0.2.0 or older does not understand.
-pub(super) fn too_old(action: &str) -> Failure {
+pub(crate) fn too_old(action: &str) -> Failure {
     let why = format!("the node cannot {action}, because it runs DTask 0.2.0 or older");
     Failure { no_effect: true, ..Failure::new(code::REFUSED, why).hint(NEWER_NODE) }
 }
@@ -317,7 +316,7 @@ fn add(sum: &mut v1::ActOnTasksResponse, page: v1::ActOnTasksResponse) {
 }
 
 /// Asks for confirmation on the terminal, and fails without it.
-pub(super) fn confirm(question: &str) -> Result<(), Failure> {
+pub(crate) fn confirm(question: &str) -> Result<(), Failure> {
     if ask(question)? { Ok(()) } else { Err(not_confirmed()) }
 }
 

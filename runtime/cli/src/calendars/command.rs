@@ -1,23 +1,16 @@
 //! The `dtask calendar` commands (docs/guides/calendars.md). `dtask apply` creates and changes
 //! calendars.
 
-pub(crate) mod calls;
-pub(crate) mod edits;
-pub(crate) mod effects;
-pub(crate) mod options;
-
 use clap::Subcommand;
-use dtask_core::time::Timestamp;
 use dtask_proto::v1;
 
+use super::calls;
+use super::import::CalendarImportArgs;
 use crate::failure::Failure;
 use crate::files::calendar::{ranges, weekday_ranges};
 use crate::show::out::{self, Printer, key_values, table};
 use crate::show::tables::format_time;
 use crate::{ClusterTarget, with_client};
-
-/// The end of a search for an open fire time that only its own limit on closures stops.
-pub(crate) const NO_LIMIT: Timestamp = Timestamp::from_micros(i64::MAX);
 
 /// `dtask calendar …`
 #[derive(Debug, Subcommand)]
@@ -38,7 +31,7 @@ pub(crate) enum CalendarCommand {
     #[command(after_help = "Examples:
   dtask calendar import bank holidays.ics company-days.csv > calendars/bank.yaml
   dtask calendar import freeze releases.ics --only freeze --weekdays mon-sun")]
-    Import(Box<crate::import::CalendarImportArgs>),
+    Import(Box<CalendarImportArgs>),
     /// Delete a calendar that no schedule uses
     #[command(after_help = "Examples:\n  dtask calendar delete bank")]
     Delete {
@@ -49,7 +42,7 @@ pub(crate) enum CalendarCommand {
 }
 
 impl CalendarCommand {
-    pub(super) fn run(&self, to: &ClusterTarget, out: &Printer) -> Result<(), Failure> {
+    pub(crate) fn run(&self, to: &ClusterTarget, out: &Printer) -> Result<(), Failure> {
         match self {
             Self::List => with_client(to, async |client| {
                 let list = calls::list(client).await?.ok_or_else(calls::node_too_old)?;

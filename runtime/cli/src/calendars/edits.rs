@@ -16,7 +16,7 @@ use crate::show::schedule::{Timing, calendar_fires};
 /// The timing of `current` after an edit to `wanted`, whose calendars are in `calendars`. `None`
 /// unless calendars are involved. Fails if they close every fire time, or if the edit would drop or
 /// repeat a moved run.
-pub(crate) async fn predict(
+pub(crate) async fn predict_edit(
     client: &Client,
     current: &v1::Task,
     wanted: &v1::TaskSpec,

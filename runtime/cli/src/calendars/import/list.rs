@@ -10,7 +10,7 @@ use jiff::civil::Date;
 use super::closures::Closures;
 use super::table::Table;
 use super::{day_of, one_line, printable};
-use crate::import::report::check_count;
+use crate::import::check_count;
 
 const MONTHS: [&str; 12] = [
     "january",

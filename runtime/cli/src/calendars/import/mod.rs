@@ -24,9 +24,9 @@ use jiff::SignedDuration;
 use jiff::civil::{Date, date};
 
 use self::closures::Closures;
-use super::report::Rendered;
 use crate::failure::Failure;
 use crate::files::input;
+use crate::import::{Rendered, local_zone};
 use crate::show::out;
 
 const DAY_SECONDS: i64 = 86_400;
@@ -83,7 +83,7 @@ impl CalendarImportArgs {
             let bytes = input::read_bytes(path, input::MAX_BYTES).map_err(Failure::usage)?;
             Ok((input::name_of(path), bytes))
         });
-        let Rendered { file, messages } = self.import(files, &super::local_zone(), crate::now())?;
+        let Rendered { file, messages } = self.import(files, &local_zone(), crate::now())?;
         let written = out::raw(file.as_bytes());
         messages.iter().for_each(|message| out::note(message));
         written
@@ -118,7 +118,7 @@ impl CalendarImportArgs {
 }
 
 /// Imports one file with the default options.
-pub(super) fn import_bytes(bytes: &[u8], zone: &str, now: Timestamp) -> Result<Rendered, Failure> {
+pub(crate) fn import_bytes(bytes: &[u8], zone: &str, now: Timestamp) -> Result<Rendered, Failure> {
     let args = CalendarImportArgs { name: "imported".to_owned(), ..Default::default() };
     args.import([Ok(("input".to_owned(), bytes.to_vec()))], zone, now)
 }

@@ -13,7 +13,7 @@ use jiff::tz::TimeZone;
 use super::table::Condition;
 use super::{CalendarImportArgs, DAY_SECONDS, date_of, day_of, printable, review};
 use crate::failure::Failure;
-use crate::import::report::{Rendered, comment};
+use crate::import::{Rendered, comment};
 use crate::show::out::counted;
 
 /// The number of events that one message names.

@@ -101,7 +101,7 @@ pub(super) fn result(act: Act, done: &v1::ActOnTasksResponse) -> String {
 }
 
 /// Says how to undo an action on the schedules `ids`, which need no quoting.
-pub(super) fn undo(act: Act, ids: &[String]) -> Option<String> {
+pub(crate) fn undo(act: Act, ids: &[String]) -> Option<String> {
     let verb = match act {
         Act::Cancel | Act::Pause => "resume",
         Act::Resume => "pause",
