@@ -18,8 +18,6 @@ mod changes;
 #[cfg(not(madsim))]
 mod claim;
 #[cfg(not(madsim))]
-mod conditions;
-#[cfg(not(madsim))]
 mod default_sweep;
 #[cfg(not(madsim))]
 mod erase;
@@ -66,6 +64,8 @@ mod stored_ids;
 mod sweep;
 #[cfg(not(madsim))]
 mod tables;
+#[cfg(not(madsim))]
+mod task_options;
 #[cfg(not(madsim))]
 mod timeline;
 #[cfg(not(madsim))]

@@ -15,9 +15,9 @@ use serde::{Deserialize, Serialize};
 use sqlx::{Error, Result};
 
 use super::calendars::{StoredLane, StoredRule, read_position, write_position};
-use super::conditions::{StoredConditions, is_default};
 use super::spans::FilterStrategy;
 use super::sql::Sql;
+use super::task_options::{StoredConditions, is_default};
 
 /// The content of the column. Unknown fields from a newer release are ignored.
 #[derive(Debug, Default, Deserialize, PartialEq, Serialize)]

@@ -8,10 +8,10 @@ use dtask_core::time::Timestamp;
 use serde::{Deserialize, Serialize};
 use sqlx::Result;
 
-use super::conditions::StoredConditions;
 use super::keywords::word;
 use super::more::StoredSchedule;
 use super::rows::{self, Columns, keyword, required};
+use super::task_options::StoredConditions;
 
 #[derive(Default, Deserialize, Serialize)]
 #[serde(default)]

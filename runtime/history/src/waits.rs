@@ -9,10 +9,10 @@ use dtask_core::time::Timestamp;
 use serde::{Deserialize, Serialize};
 use sqlx::Result;
 
-use super::conditions::is_default;
 use super::keywords::{WAITS, word};
 use super::rows::{self, Columns, required};
 use super::tables::BindRow;
+use super::task_options::is_default;
 use crate::read::LEADER_LINE;
 
 /// The `code` of a leader row.

@@ -12,8 +12,8 @@ use dtask_core::time::Timestamp;
 use dtask_proto::v1;
 use serde_json::value::RawValue;
 
-use super::conditions;
 use super::scalars::{choice, decode_enum};
+use super::task_options;
 
 /// Validates a spec that has no steps.
 pub(super) fn check(spec: &mut v1::TaskSpec, id: &str) -> Result<NewTask, Vec<FieldError>> {
@@ -67,8 +67,8 @@ pub(crate) fn check_fields(
             run_timeout_ms: spec.timeout,
             key: &spec.key,
             owner: &spec.owner,
-            tags: conditions::pairs(&spec.tags),
-            conditions: conditions::draft(spec, &mut unknown),
+            tags: task_options::pairs(&spec.tags),
+            conditions: task_options::draft(spec, &mut unknown),
             traceparent: &spec.traceparent,
             tracestate: &spec.tracestate,
         }

@@ -1,9 +1,8 @@
 //! Converts between the API's protobuf messages and the requests, views and rejections of
 //! `dtask_core`. gRPC, HTTP and the CLI all use these functions, so they cannot drift apart.
 
-pub mod calendar;
+pub mod calendars;
 pub(crate) mod check;
-mod conditions;
 pub mod edit;
 pub(crate) mod error_group;
 pub(crate) mod grant;
@@ -17,10 +16,12 @@ mod rejection;
 mod scalars;
 pub mod spec;
 mod steps;
+mod task_options;
 pub mod trace;
 pub mod views;
 mod waits;
 
+pub use calendars as calendar;
 pub use history_lag::{HISTORY_LAG_HINT, history_lag_message};
 pub use outcome::failure_text;
 pub use rejection::rejected;

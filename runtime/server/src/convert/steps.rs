@@ -11,7 +11,7 @@ use dtask_proto::v1::{self, Delivery};
 
 use super::check::check;
 use super::scalars::choice;
-use super::{conditions, views};
+use super::{task_options, views};
 
 /// The most invalid fields that one error lists. A thousand steps can all have the same mistake.
 const ERRORS_MAX: usize = 20;
@@ -143,7 +143,7 @@ fn step_to_proto(step: WorkflowStep, task: &v1::Task) -> v1::Step {
     v1::Step {
         name: step.name.into(),
         after: step.after.into_iter().map(Into::into).collect(),
-        on_upstream_failure: conditions::on_failure_to_proto(step.on_failure),
+        on_upstream_failure: task_options::on_failure_to_proto(step.on_failure),
         delivery: unless_inherited(delivery(&own), &delivery(task)).unwrap_or_default(),
         r#type: own.r#type,
         payload: own.payload,

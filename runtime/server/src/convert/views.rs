@@ -21,7 +21,7 @@ use dtask_proto::v1::{self, EveryFrom};
 use super::scalars::{Choice as _, Plain as _, millis};
 use super::waits::wait;
 pub use super::waits::{leaders_wait, wait_code_name};
-use super::{conditions, steps};
+use super::{steps, task_options};
 
 /// The time zone shown for a task without a cron expression.
 const UTC: &str = "UTC";
@@ -116,7 +116,7 @@ pub fn from_spec(spec: NewTask) -> v1::Task {
         ..v1::Task::default()
     };
     if let Some(conditions) = conditions {
-        conditions::fill_task(&conditions, &mut task);
+        task_options::fill_task(&conditions, &mut task);
     }
     steps::fill_task(&mut task);
     match schedule {
@@ -157,8 +157,8 @@ pub fn schedule_fields(fields: ScheduleFields) -> v1::ScheduleFields {
         max_runs: task.max_runs,
         pause_after_failures: task.pause_after_failures,
         jitter: task.jitter,
-        require: conditions::labels(&needs.require),
-        prefer: conditions::labels(&needs.prefer),
+        require: task_options::labels(&needs.require),
+        prefer: task_options::labels(&needs.prefer),
         slots: needs.slots(),
         broadcast: needs.broadcast,
     }
@@ -280,7 +280,7 @@ pub fn worker(view: WorkerView) -> v1::Worker {
         running: view.running,
         types: view.kinds.into_iter().map(Into::into).collect(),
         queues: view.queues.into_iter().map(Into::into).collect(),
-        labels: conditions::labels(&view.labels),
+        labels: task_options::labels(&view.labels),
         draining: view.draining,
         connected: view.connected,
         silent: millis(view.silent_ms),

@@ -7,7 +7,7 @@ use dtask_client::api::{ApiError, Reason};
 use dtask_proto::v1;
 use tonic::Code;
 
-use super::conditions::tags;
+use super::etag::tags;
 use super::input::{self, BodyRules, Path};
 use super::plain::respond;
 use super::response::{HttpResult, json_response};

@@ -5,8 +5,8 @@
 
 mod calendars;
 mod cluster;
-mod conditions;
 mod durable;
+mod etag;
 mod events;
 mod executions;
 mod files;

@@ -14,7 +14,7 @@ use serde_json::Value;
 use super::input::{BodyRules, IdempotencyHeaders, Path, QueryString};
 use super::plain::respond;
 use super::response::{HttpResult, json_response, json_response_with, method_not_allowed};
-use super::{conditions, input};
+use super::{etag, input};
 use crate::service::{Api, ID_MAX, REQUEST_ID_OF_BATCH_MAX, REQUEST_ID_OF_BULK_MAX, op};
 
 /// A body with one task. JSON escaping can make its payload up to 6 times larger.
@@ -205,9 +205,8 @@ async fn edit(
     how: EditMode,
 ) -> HttpResult {
     input::set_from_path("id", &mut task.id, id)?;
-    let conditions::ETag { incarnation, revision } =
-        conditions::if_match(api, &task.id, headers).await?;
-    conditions::if_none_match(api, &task.id, headers).await?;
+    let etag::ETag { incarnation, revision } = etag::if_match(api, &task.id, headers).await?;
+    etag::if_none_match(api, &task.id, headers).await?;
     let (replace, reset) = match how {
         EditMode::Whole => (true, Vec::new()),
         EditMode::Fields { reset } => (false, reset),
@@ -263,7 +262,7 @@ pub(super) async fn delete(
     headers: HeaderMap,
 ) -> HttpResult {
     let request: v1::DeleteTaskRequest = input::query(&pairs, &[("id", id.into())])?;
-    conditions::if_none_match(&api, &request.id, &headers).await?;
+    etag::if_none_match(&api, &request.id, &headers).await?;
     respond::<op::DeleteTask>(&api, request).await
 }
 

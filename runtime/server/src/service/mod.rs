@@ -3,9 +3,12 @@
 //! An operation first asks this node. If only the leader can serve it, it is forwarded, at most
 //! once (P3.6). Data that has left memory is read from the history database (P8.7).
 
+mod bulk;
 mod calendars;
 mod cluster;
+mod durable;
 mod forward;
+mod history_check;
 mod idempotency;
 mod levels;
 mod names;
@@ -16,10 +19,10 @@ pub mod page;
 mod reads;
 mod replies;
 mod scope;
+mod search;
 #[cfg(all(test, not(madsim)))]
 mod tests;
-
-mod history_check;
+mod workflows;
 mod writes;
 
 use std::ops::Deref;
@@ -44,13 +47,13 @@ use crate::host::inbox::{NodeHandle, NodeStopped};
 use crate::host::memory;
 use crate::host::status::NodeStatus;
 
+pub use bulk::REQUEST_ID_OF_BULK_MAX;
 pub(crate) use calendars::revision_mismatch;
 pub use cluster::backup::BackupReader;
 pub use idempotency::{ID_MAX, REQUEST_ID_OF_BATCH_MAX, fresh_id};
 pub(crate) use names::Localize;
 pub use reads::events::EventReader;
 pub use reads::logs::LogReader;
-pub use writes::bulk::REQUEST_ID_OF_BULK_MAX;
 pub(crate) use writes::order::BatchOrder;
 pub(crate) use writes::submit::batch_bytes;
 

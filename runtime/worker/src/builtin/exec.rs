@@ -6,8 +6,8 @@ use dtask_core::id::RunNumber;
 use dtask_core::spec::durable::child::is_child_id;
 use dtask_core::worker::HandlerExit;
 
+use super::durable::Flow;
 use super::environment::{task_env, trace_env};
-use super::flow::Flow;
 use super::outcome::StdoutUse;
 use super::process::{ProcessSettings, ProcessSpec};
 use super::secrets::{SecretMask, Secrets};

@@ -1,9 +1,9 @@
 //! The handlers of `dtask work` and `dtask dev`: commands, and the task types `exec` and `http`.
 
 mod attempt_dir;
+mod durable;
 mod environment;
 mod exec;
-mod flow;
 mod group;
 mod http;
 mod last_line;
@@ -16,7 +16,7 @@ mod secrets;
 mod settings;
 pub mod watchdog;
 
-pub use flow::wire as flow_wire;
+pub use durable::wire as flow_wire;
 pub use http::retry_after::delay as retry_after;
 pub use http::{HttpSettings, UrlPrefix};
 pub use last_line::StderrTail;

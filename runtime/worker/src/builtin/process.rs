@@ -19,8 +19,8 @@ use tokio::process::{ChildStdin, Command};
 use tokio::sync::{mpsc, watch};
 
 use super::attempt_dir::{AttemptDir, RequestedDelays, random_stem};
+use super::durable::{self, Flow, FlowControl};
 use super::environment::{task_env, trace_env};
-use super::flow::{self, Flow, FlowControl};
 use super::group::ProcessGroup;
 use super::last_line::StderrTail;
 use super::outcome::{CapturedStdout, StdoutUse, ending, exit_code, not_started};
@@ -207,7 +207,7 @@ impl ProcessSpec {
             }
         };
         self.env.extend(files);
-        let listen = |_| flow::listen(&folder, self.dtask_directory.as_deref(), &mut self.env);
+        let listen = |_| durable::listen(&folder, self.dtask_directory.as_deref(), &mut self.env);
         let listener = match flow.as_ref().map(listen).transpose() {
             Ok(listener) => listener,
             Err(error) => {

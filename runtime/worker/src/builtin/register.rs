@@ -7,9 +7,9 @@ use std::sync::Arc;
 use dtask_client::api::exec::EXEC;
 use dtask_client::api::http::HTTP;
 
+use super::durable::dtask_directory;
 use super::environment::base_env;
 use super::exec::ExecRunner;
-use super::flow::dtask_directory;
 use super::http::{HttpRunner, HttpSettings};
 use super::process::{CommandRunner, ProcessSettings};
 use super::secrets::Secrets;

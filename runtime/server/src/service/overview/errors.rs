@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use crate::convert::error_group;
 use crate::service::Api;
 use crate::service::page::{PAGE_MAX, PageSize};
-use crate::service::reads::search::{OpenedRange, in_range};
+use crate::service::search::{OpenedRange, in_range};
 
 /// A request reads no further page of attempts after this time.
 const WORK_MAX: Duration = Duration::from_secs(4);

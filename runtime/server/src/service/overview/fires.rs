@@ -25,9 +25,8 @@ use dtask_core::state::view::{TaskView, WaitCode};
 use dtask_core::time::Timestamp;
 use dtask_proto::v1;
 
-use super::calendar_fires::ShownFires;
 use crate::convert::spec::{dst_policies, invalid_fields};
-use crate::service::calendars::{CalendarsNow, has_calendars};
+use crate::service::calendars::{CalendarsNow, ShownFires, has_calendars};
 use crate::service::page::PagePosition;
 use crate::service::replies::{TaskPage, UpcomingPage};
 use crate::service::{Api, page};

@@ -1,7 +1,6 @@
 //! API operations that summarize all tasks, such as troubles, fire times, statistics and metrics.
 
 mod audit;
-mod calendar_fires;
 pub(super) mod counts;
 mod due;
 mod errors;

@@ -15,10 +15,10 @@ use futures_util::{StreamExt as _, stream};
 
 use super::labels::TaskLabels;
 use super::runs::{in_order, is_current_incarnation};
-use super::search::{OpenedRange, SearchResult, search_attempts};
 use super::stored::RejectedRows;
 use crate::service::page::{CONCURRENT_LOOKUPS, PagePosition, PageSize, cut};
 use crate::service::replies::LiveTask;
+use crate::service::search::{OpenedRange, SearchResult, search_attempts};
 use crate::service::{Api, page};
 
 impl Api {

@@ -289,7 +289,7 @@ impl Api {
     }
 }
 
-pub(super) fn no_such_run(task: &TaskView, run: u32) -> ApiError {
+pub(in crate::service) fn no_such_run(task: &TaskView, run: u32) -> ApiError {
     let latest = match task.runs_count {
         0 => "it has not run yet".to_owned(),
         runs => format!("its latest run is {runs}"),

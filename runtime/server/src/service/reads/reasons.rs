@@ -22,7 +22,7 @@ impl Api {
 
     /// Adds reasons to a page. Tasks with the same worker requirements wait for the same reason, so
     /// one of each group is looked up.
-    pub(super) async fn add_reasons(&self, tasks: &mut [v1::Task]) {
+    pub(in crate::service) async fn add_reasons(&self, tasks: &mut [v1::Task]) {
         let mut groups = BTreeMap::<_, Vec<&mut v1::Task>>::new();
         for task in tasks {
             if task.status() == v1::TaskStatus::Ready && task.wait.is_none() {

@@ -15,13 +15,13 @@ use dtask_core::state::{Repeat, RerunKind, RunInput};
 use dtask_proto::v1;
 use tonic::Code;
 
-use super::journal_copy::{other_payload, unusable};
-use super::steps::{optional, repeated_run};
 use crate::convert::check::payload_error;
 use crate::convert::spec::invalid_fields;
 use crate::convert::views;
+use crate::service::durable::{other_payload, unusable};
 use crate::service::reads::one::CATCH_UP_MAX;
 use crate::service::replies::Mutated;
+use crate::service::workflows::{optional, repeated_run};
 use crate::service::{Api, NotServed, op};
 
 /// The most times that one request rereads history. Another client may change the task each time.
@@ -341,7 +341,7 @@ impl Api {
     }
 
     /// The error for a task that is not in memory: it has finished, or does not exist.
-    pub(super) async fn not_live(&self, id: &str) -> ApiError {
+    pub(in crate::service) async fn not_live(&self, id: &str) -> ApiError {
         match self.stored(id).await {
             Ok(TaskView { status, .. }) => ApiError::new(
                 Code::FailedPrecondition,

@@ -12,7 +12,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 
-use crate::builtin::flow::children::without_secrets;
+use crate::builtin::durable::children::without_secrets;
 use crate::builtin::secrets::SecretMask;
 
 /// The fields that say what a call is. The value of each is the call's name.

@@ -22,7 +22,7 @@ use tokio::sync::mpsc;
 
 use super::HttpResponse;
 use super::with_upstreams;
-use crate::builtin::flow::yielded;
+use crate::builtin::durable::yielded;
 use crate::builtin::secrets::SecretMask;
 use crate::{AttemptLog, CallWarnings};
 use calls::ListedCall;

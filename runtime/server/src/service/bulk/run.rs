@@ -13,12 +13,12 @@ use tokio::time::{Instant, sleep_until};
 use tonic::Code;
 
 use super::archived::Batched;
-use super::bulk_cursor::BulkCursor;
-use super::bulk_one::{RETRY_MAX, is_gone, is_unknown, retry_delay};
+use super::cursor::BulkCursor;
 use super::dependents::{
     after_first_stage, may_cancel_dependents, waiting_newest_first, was_in_first_stage, waves,
 };
 use super::erase::ErasedWorkflows;
+use super::one::{RETRY_MAX, is_gone, is_unknown, retry_delay};
 use super::seen::{ONE_OFF, SeenRevisions};
 use super::selection::{
     Selection, count_schedule, is_kept_hook, is_one_off, merge_schedules, owner_of,

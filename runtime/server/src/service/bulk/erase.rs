@@ -13,7 +13,7 @@ use dtask_proto::v1::{self, Act, TaskStatus};
 use tokio::time::{Instant, sleep};
 use tonic::Code;
 
-use super::bulk::needs_finishing;
+use super::run::needs_finishing;
 use super::selection::owner_of;
 use crate::edge::authz::out_of_scope;
 use crate::service::replies::{Applied, Troubles};
@@ -65,7 +65,10 @@ impl Api {
 
     /// Dismisses a failed compensation that `dtask troubles` names, but that history does not have,
     /// and returns whether `id` is one. Only an erase can name a task without its row.
-    pub(super) async fn dismiss_missing_compensation(&self, id: &str) -> Result<bool, NotServed> {
+    pub(in crate::service) async fn dismiss_missing_compensation(
+        &self,
+        id: &str,
+    ) -> Result<bool, NotServed> {
         let applies = child::is_compensation_id(id) && self.context.scoped_token().is_none();
         let serial = id.rsplit_once('.').and_then(|(_, serial)| serial.parse().ok());
         let Some(serial) = serial.filter(|_| applies).map(Serial) else { return Ok(false) };

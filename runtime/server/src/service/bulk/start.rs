@@ -8,7 +8,7 @@ use dtask_proto::v1::{self, Act};
 use serde_json::Value;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::bulk::REQUEST_ID_OF_BULK_MAX;
+use super::run::REQUEST_ID_OF_BULK_MAX;
 use super::selection::{Selection, which};
 use crate::service::idempotency::IdempotencyKey;
 use crate::service::{Api, fresh_id, op};

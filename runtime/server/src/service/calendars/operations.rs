@@ -11,23 +11,23 @@ use dtask_core::state::view::TaskView;
 use dtask_core::time::Timestamp;
 use dtask_proto::v1;
 
-use super::replies::CalendarSet;
-use super::{Api, NotServed, op};
-use crate::convert::calendar;
+use crate::convert::calendars;
 use crate::convert::spec::invalid_fields;
+use crate::service::replies::CalendarSet;
+use crate::service::{Api, NotServed, op};
 
 impl Api {
-    pub(super) async fn list_calendars(
+    pub(in crate::service) async fn list_calendars(
         &self,
         _: v1::ListCalendarsRequest,
     ) -> Result<v1::ListCalendarsResponse, ApiError> {
         let set = self.calendar_set().await?;
         let visible = set.calendars.iter().filter(|(name, _)| self.context.check_id(name).is_ok());
-        let listed = visible.map(|(name, it)| self.with_uses(calendar::summary(name, it), &set));
+        let listed = visible.map(|(name, it)| self.with_uses(calendars::summary(name, it), &set));
         Ok(v1::ListCalendarsResponse { calendars: listed.collect() })
     }
 
-    pub(super) async fn calendar(
+    pub(in crate::service) async fn calendar(
         &self,
         v1::GetCalendarRequest { name }: v1::GetCalendarRequest,
     ) -> Result<v1::Calendar, ApiError> {
@@ -36,7 +36,7 @@ impl Api {
         Ok(self.with_uses(named(&set.calendars, &name)?, &set))
     }
 
-    pub(super) async fn put_calendar(
+    pub(in crate::service) async fn put_calendar(
         &self,
         mut request: v1::PutCalendarRequest,
     ) -> Result<v1::Calendar, ApiError> {
@@ -44,14 +44,14 @@ impl Api {
         self.qualify(&mut [&mut given.name]);
         self.check_calendar_name(&given.name)?;
         self.take_turn().await;
-        let (name, calendar) = (given.name.clone(), Some(calendar::check(given, when::now())?));
+        let (name, calendar) = (given.name.clone(), Some(calendars::check(given, when::now())?));
         let change =
             SetCalendar { name: name.as_str().into(), calendar, revision: request.revision };
         let stored = self.set_calendar(change).await.and_then(|it| Ok(named(&it, &name)?));
         self.or_forward::<op::PutCalendar>(stored, request).await
     }
 
-    pub(super) async fn delete_calendar(
+    pub(in crate::service) async fn delete_calendar(
         &self,
         v1::DeleteCalendarRequest { name }: &v1::DeleteCalendarRequest,
     ) -> Result<v1::Calendar, NotServed> {
@@ -63,13 +63,16 @@ impl Api {
     }
 
     /// All calendars, whether or not the caller may read them.
-    pub(super) async fn calendars(&self, stale: bool) -> Result<Calendars, ApiError> {
+    pub(in crate::service) async fn calendars(&self, stale: bool) -> Result<Calendars, ApiError> {
         let request = Request::Calendars { with_uses: false, stale };
         Ok(self.ask_local::<CalendarSet>(request).await?.calendars)
     }
 
     /// The calendars for tasks that were just read. It costs nothing unless one of them names some.
-    pub(super) async fn calendars_for(&self, tasks: &[TaskView]) -> Result<CalendarsNow, ApiError> {
+    pub(in crate::service) async fn calendars_for(
+        &self,
+        tasks: &[TaskView],
+    ) -> Result<CalendarsNow, ApiError> {
         if !tasks.iter().any(has_calendars) {
             return Ok(CalendarsNow::default());
         }
@@ -83,7 +86,7 @@ impl Api {
     /// The task as the API shows it, with its position and, if its next fire time is closed, the
     /// next open one.
     /// `calendars` keeps them for the further tasks of a page.
-    pub(super) async fn with_next_open(
+    pub(in crate::service) async fn with_next_open(
         &self,
         view: TaskView,
         calendars: &mut CalendarsNow,
@@ -92,7 +95,7 @@ impl Api {
             *calendars = self.calendars_for(std::slice::from_ref(&view)).await?;
         }
         let next_open = calendars.next_open_at(&view);
-        let position = calendar::position::write(&view.progress.position);
+        let position = calendars::position::write(&view.progress.position);
         let mut task = crate::convert::views::task(view);
         task.calendar_position = position;
         task.next_open_at = next_open.map(Timestamp::as_micros);
@@ -144,37 +147,37 @@ pub(crate) fn revision_mismatch(name: &str) -> String {
 
 fn named(calendars: &Calendars, name: &str) -> Result<v1::Calendar, ApiError> {
     let stored = calendars.get(name).ok_or_else(|| ApiError::not_found("calendar", name))?;
-    Ok(calendar::view(name, stored))
+    Ok(calendars::view(name, stored))
 }
 
-pub(super) fn has_calendars(task: &TaskView) -> bool {
+pub(in crate::service) fn has_calendars(task: &TaskView) -> bool {
     task.recurrence.as_ref().is_some_and(|it| it.details.calendar.is_some())
 }
 
 /// The calendars with which tasks are described.
 #[derive(Debug, Default)]
-pub(super) struct CalendarsNow {
-    pub(super) all: Calendars,
+pub(in crate::service) struct CalendarsNow {
+    pub(in crate::service) all: Calendars,
     /// The replicated time, by which the leader plans.
-    pub(super) now: Timestamp,
+    pub(in crate::service) now: Timestamp,
 }
 
 impl CalendarsNow {
     /// A schedule's fire times, not yet placed. `None` if it has no calendars, or if one of them or
     /// its time zone is unknown.
-    pub(super) fn fires(&self, task: &TaskView) -> Option<CalendarFires> {
+    pub(in crate::service) fn fires(&self, task: &TaskView) -> Option<CalendarFires> {
         let recurrence = task.recurrence.as_ref().filter(|_| has_calendars(task))?;
         CalendarFires::new(recurrence, &ParsedRule::new(&recurrence.rule).ok()?, &self.all)
     }
 
     /// Those fire times from the next one on.
-    pub(super) fn upcoming(&self, task: &TaskView) -> Option<CalendarFires> {
+    pub(in crate::service) fn upcoming(&self, task: &TaskView) -> Option<CalendarFires> {
         let fires = self.fires(task)?.resumed(task.next_run_at?, &task.progress.position);
         Some(fires.replan(self.now, None))
     }
 
     /// The first open fire time of a schedule whose next one is closed.
-    pub(super) fn next_open_at(&self, task: &TaskView) -> Option<Timestamp> {
+    pub(in crate::service) fn next_open_at(&self, task: &TaskView) -> Option<Timestamp> {
         let mut fires = self.upcoming(task)?;
         fires.closure(task.next_run_at?)?;
         Some(fires.next_open(Timestamp::MAX)?.at)

@@ -85,7 +85,7 @@ impl Api {
     }
 
     /// Returns a rerun's step table, which marks the reused steps, and its upstream outcomes.
-    pub(super) async fn rerun_inputs(
+    pub(in crate::service) async fn rerun_inputs(
         &self,
         task: Option<&TaskView>,
         kind: RerunKind,
@@ -178,7 +178,10 @@ impl Api {
     }
 
     /// Gives tasks the outcomes of their finished upstream tasks. Returns whether any is new.
-    pub(super) async fn load_upstreams(&self, tasks: &mut [NewTask]) -> Result<bool, ApiError> {
+    pub(in crate::service) async fn load_upstreams(
+        &self,
+        tasks: &mut [NewTask],
+    ) -> Result<bool, ApiError> {
         let (mut known, mut changed) = (BTreeMap::new(), false);
         // The budget is shared, so that many dependents of one large result still fit in a batch.
         let mut left = limits::INFLIGHT_BYTES_MAX / 4;
@@ -237,14 +240,14 @@ impl Api {
 }
 
 /// The run that a retry repeats.
-pub(super) const fn repeated_run(task: &TaskView, kind: RerunKind) -> RunNumber {
+pub(in crate::service) const fn repeated_run(task: &TaskView, kind: RerunKind) -> RunNumber {
     match kind {
         RerunKind::Retry(run) => run,
         RerunKind::RetryLatest | RerunKind::Trigger => RunNumber(task.runs_count),
     }
 }
 
-pub(super) fn optional<T>(result: Result<T, ApiError>) -> Result<Option<T>, ApiError> {
+pub(in crate::service) fn optional<T>(result: Result<T, ApiError>) -> Result<Option<T>, ApiError> {
     match result {
         Err(error) if error.is(Reason::NotFound) => Ok(None),
         other => other.map(Some),

@@ -14,7 +14,7 @@ use dtask_core::state::{
 use dtask_history::read::{HistoryRead, JournalQuery, RunQuery};
 use tonic::Code;
 
-use super::steps::optional;
+use crate::service::workflows::optional;
 use crate::service::{Api, NotServed};
 
 const PAGE_ROWS: u32 = 2_000;
@@ -27,7 +27,7 @@ pub(super) const ALL_STEPS: &str =
 impl Api {
     /// The inputs of a finished run, with the part of its journal that is not repeated, and the
     /// retry's warnings.
-    pub(super) async fn run_with_journal(
+    pub(in crate::service) async fn run_with_journal(
         &self,
         task: &TaskView,
         run: RunNumber,
@@ -142,7 +142,7 @@ impl Api {
     }
 
     /// Refuses to repeat a compensation once its task has run again, because it could undo that work.
-    pub(super) async fn check_compensation_is_current(
+    pub(in crate::service) async fn check_compensation_is_current(
         &self,
         undo: &TaskView,
     ) -> Result<(), NotServed> {
@@ -235,7 +235,7 @@ impl Api {
 
 /// Stands for a journal that cannot be reused. No run has its number, so the leader refuses the
 /// retry with `RUN_INPUT_UNKNOWN`, unless it repeats a request that was applied (P8.3).
-pub(super) fn unusable(task: &TaskView) -> RunInput {
+pub(in crate::service) fn unusable(task: &TaskView) -> RunInput {
     RunInput {
         serial: task.serial,
         run: RunNumber(0),
@@ -254,7 +254,7 @@ fn needs_choice(detail: impl Into<String>) -> ApiError {
     ApiError::invalid("all_steps", detail, hint)
 }
 
-pub(super) fn other_payload(detail: impl Into<String>) -> ApiError {
+pub(in crate::service) fn other_payload(detail: impl Into<String>) -> ApiError {
     let hint = format!(
         "if the results are still valid, pass `--from {FROM_FAILED}`, which keeps the idempotency \
          keys unless you pass a payload; otherwise name the first step to repeat with `--from` or \

@@ -12,8 +12,8 @@ use dtask_history::read::{JOURNAL_PAGE_BYTES, JournalQuery};
 use dtask_proto::v1;
 use tonic::Code;
 
-use super::one::no_such_run;
 use crate::service::page::PagePosition;
+use crate::service::reads::one::no_such_run;
 use crate::service::{Api, page};
 
 impl Api {

@@ -8,8 +8,8 @@ use dtask_core::spec::durable::child;
 use dtask_core::state::{JournalCopy, RepeatedWork};
 
 use super::journal_copy::{ALL_STEPS, FROM_FAILED};
-use super::steps::optional;
 use crate::service::Api;
+use crate::service::workflows::optional;
 
 const CHILDREN_PER_QUERY: usize = 1_000;
 

@@ -12,12 +12,12 @@ use dtask_core::time::Timestamp;
 use dtask_proto::v1;
 use jiff::tz::TimeZone;
 
-use crate::convert::calendar;
+use crate::convert::calendars;
 use crate::convert::spec::invalid_fields;
 use crate::service::Api;
 
 /// Iterates over fire times as the API shows them, including the closed ones.
-pub(super) struct ShownFires {
+pub(in crate::service) struct ShownFires {
     fires: CalendarFires,
     zone: TimeZone,
     zone_name: Box<str>,
@@ -25,7 +25,7 @@ pub(super) struct ShownFires {
 
 impl ShownFires {
     /// `None` unless `rule` is a cron rule that this version can parse.
-    pub(super) fn new(fires: CalendarFires, rule: &RecurrenceRule) -> Option<Self> {
+    pub(in crate::service) fn new(fires: CalendarFires, rule: &RecurrenceRule) -> Option<Self> {
         let RecurrenceRule::Cron { expr, zone: name, gap, fold } = rule else { return None };
         let zone = CronUnion::parse(expr, name, *gap, *fold).ok()?.zone().clone();
         Some(Self { fires, zone, zone_name: name.clone() })
@@ -55,7 +55,7 @@ impl Iterator for ShownFires {
 impl Api {
     /// If the request names calendars, returns the sentences that describe their effect, and the
     /// fire times of a schedule that is created at `from`. The expression has been validated.
-    pub(super) async fn cron_with_calendars(
+    pub(in crate::service) async fn cron_with_calendars(
         &self,
         request: &v1::ExplainCronRequest,
         (zone, gap, fold): (&str, DstGap, DstFold),
@@ -63,7 +63,7 @@ impl Api {
     ) -> Result<Option<(String, ShownFires)>, ApiError> {
         let rule =
             RecurrenceRule::Cron { expr: (*request.expr).into(), zone: zone.into(), gap, fold };
-        let Some(own) = calendar::rule_of(request, &rule)? else { return Ok(None) };
+        let Some(own) = calendars::rule_of(request, &rule)? else { return Ok(None) };
         own.names.iter().try_for_each(|name| self.context.check_id(name))?;
         let calendars = self.calendars(false).await?;
         let missing = own.missing(&calendars).unwrap_or_default().to_owned();
