@@ -32,7 +32,8 @@ pub(super) fn latest_incarnation(task_id: &str) -> Sql {
 /// would scan a whole table of 100,000 rows for an ordinary join, but cannot for a lateral one.
 fn first_of_each(
     columns: &str,
-    (table, lookup): (&str, &str),
+    table: &str,
+    lookup: &str,
     task_ids: &[Box<str>],
     strategy: FilterStrategy,
 ) -> Sql {
@@ -60,14 +61,14 @@ pub(super) fn latest_attempts(
     // With `=`, PostgreSQL could read the primary key backwards until it reaches the task.
     let latest = "task_id BETWEEN ids.value AND ids.value ORDER BY task_id DESC, id DESC";
     let columns = super::queries::with_details(ATTEMPTS.readable(false), has_details);
-    first_of_each(&columns, (ATTEMPTS.name, latest), task_ids, strategy)
+    first_of_each(&columns, ATTEMPTS.name, latest, task_ids, strategy)
 }
 
 /// The tasks with small payloads whose rows are certain to include change `through`. It is one
 /// statement, so the database cannot be restored between the checks and the read.
 pub(super) fn small_tasks(task_ids: &[Box<str>], through: u64, strategy: FilterStrategy) -> Sql {
     let mut sql =
-        first_of_each(&TASKS.to_string(), (TASKS.name, "id = ids.value"), task_ids, strategy);
+        first_of_each(&TASKS.to_string(), TASKS.name, "id = ids.value", task_ids, strategy);
     sql.push(format_args!(
         " AND NOT deleted AND length(payload) <= {SMALL_PAYLOAD_BYTES} \
          AND NOT EXISTS (SELECT 1 FROM dtask_rejected r WHERE r.task_id = tasks.id) \

@@ -421,8 +421,8 @@ impl<S: ReadBackend> HistoryRead for HistoryReader<S> {
     ) -> QueryFuture<'_, Vec<AttemptRow>> {
         let task_id = task_id.to_owned();
         Box::pin(async move {
-            let (run, is_migrated) = ((&*task_id, incarnation, run), self.has_waits().await?);
-            let times = if is_migrated { ", ready_at" } else { "" };
+            let run = timeline::RunKey { task_id: &task_id, incarnation, run };
+            let times = if self.has_waits().await? { ", ready_at" } else { "" };
             let columns = ATTEMPTS.readable(false) + times;
             let columns = queries::with_details(columns, self.has_details().await?);
             let query = timeline::run_attempts(run, latest, limit, &columns);

@@ -1,4 +1,5 @@
-//! The JSON form of a task's conditions in the column `more`. Durations are in milliseconds.
+//! The JSON form of a task's options (`Conditions`) in the column `more`. Durations are in
+//! milliseconds.
 
 use std::collections::BTreeMap;
 

@@ -100,10 +100,18 @@ pub(super) fn in_order<R>(
     rows
 }
 
+/// Identifies a run. The incarnation excludes earlier tasks with the same id.
+#[derive(Clone, Copy)]
+pub(super) struct RunKey<'a> {
+    pub(super) task_id: &'a str,
+    pub(super) incarnation: u64,
+    pub(super) run: RunNumber,
+}
+
 /// The latest attempts of a run, newest first. No index has the run number, so the query examines
 /// only the task's last [`RUN_ATTEMPTS_SCAN`] attempts up to `latest`.
 pub(super) fn run_attempts(
-    (task_id, incarnation, run): (&str, u64, RunNumber),
+    RunKey { task_id, incarnation, run }: RunKey<'_>,
     latest: Option<Token>,
     limit: u32,
     columns: &str,
@@ -184,7 +192,12 @@ mod tests {
 
         let search = "SEARCH execution_logs USING INDEX execution_logs_by_task";
         assert_eq!(
-            sqlite_plan(&run_attempts(("t", 1, RunNumber(1)), None, 9, "*")),
+            sqlite_plan(&run_attempts(
+                RunKey { task_id: "t", incarnation: 1, run: RunNumber(1) },
+                None,
+                9,
+                "*"
+            )),
             ["rowid>? AND rowid<?", "rowid<?"].map(|it| format!("{search} (task_id=? AND {it})"))
         );
     }

@@ -95,7 +95,7 @@ impl PostgresReader {
                 PostgresBackend::FILTER_STRATEGY,
             ),
             ExplainQuery::RunAttempts(id, incarnation, run, latest) => timeline::run_attempts(
-                (&id, incarnation, run),
+                timeline::RunKey { task_id: &id, incarnation, run },
                 Some(latest),
                 200,
                 &crate::tables::ATTEMPTS.brief(),

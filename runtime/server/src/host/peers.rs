@@ -242,25 +242,21 @@ async fn run_lane(
         // The prefix of all trouble messages about this address.
         let prefix = format!("node {to} at {address}: ");
         let began = tokio::time::Instant::now();
-        let result = match status
-            .authenticator()
-            .client()
-            .connect_peer(&address, activity.clone())
-            .await
-        {
-            Ok(channel) => {
-                if std::mem::take(&mut broken) {
-                    tracing::info!(peer = to.0, %address, ?lane, "reconnected to peer");
+        let result =
+            match status.authenticator().client().connect_peer(&address, activity.clone()).await {
+                Ok(channel) => {
+                    if std::mem::take(&mut broken) {
+                        tracing::info!(peer = to.0, %address, ?lane, "reconnected to peer");
+                    }
+                    let detected = detect_wrong_peer(to, channel.clone(), &node, &status, &prefix);
+                    tokio::select! {
+                        biased;
+                        wrong_peer = detected => Err(wrong_peer),
+                        ended = forward(lane, channel, queue.clone(), status.clone()) => ended,
+                    }
                 }
-                let about = (&*status, &*prefix);
-                tokio::select! {
-                    biased;
-                    wrong_peer = detect_wrong_peer(to, channel.clone(), &node, about) => Err(wrong_peer),
-                    ended = forward(lane, channel, queue.clone(), status.clone()) => ended,
-                }
-            }
-            Err(status) => Err(status),
-        };
+                Err(status) => Err(status),
+            };
         let Err(error) = result else { continue };
         attempt += 1;
         let error = match net::status_text(&error) {
@@ -299,7 +295,8 @@ async fn detect_wrong_peer(
     to: NodeId,
     channel: Channel,
     node: &NodeHandle,
-    (status, prefix): (&NodeStatus, &str),
+    status: &NodeStatus,
+    prefix: &str,
 ) -> Status {
     let found = ClusterServiceClient::new(channel).get_cluster(v1::GetClusterRequest {}).await;
     let Ok(found) = found.map(Response::into_inner) else { return std::future::pending().await };

@@ -15,14 +15,21 @@ use crate::operations::Permission;
 /// The web UI's cookie for its session. The prefix binds it to this host and to HTTPS.
 pub const COOKIE: &str = "__Host-dtask";
 
+/// Where a request comes from.
+#[derive(Clone, Copy)]
+pub(crate) struct RequestSource {
+    /// The connection presented a node certificate.
+    pub(crate) is_node: bool,
+    /// That node sends the request on a client's behalf.
+    pub(crate) forwarded: bool,
+}
+
 impl Authenticator {
-    /// Identifies the caller and checks that it has the required permission. `is_node` means that
-    /// the connection presented a node certificate, and `forwarded` that this node sends the
-    /// request on a client's behalf. After `NO_LEADER`, call it again with the result of
-    /// [`Self::catch_up`].
+    /// Identifies the caller and checks that it has the required permission. After `NO_LEADER`,
+    /// call it again with the result of [`Self::catch_up`].
     pub(crate) fn admit(
         &self,
-        (is_node, forwarded): (bool, bool),
+        RequestSource { is_node, forwarded }: RequestSource,
         needs: Permission,
         headers: &HeaderMap,
         freshness: Freshness,

@@ -18,6 +18,7 @@ use dtask_client::ClientConfig;
 use dtask_core::grant::{Principal, TokenGrant, TokenGrants};
 use tokio::sync::watch;
 
+pub(crate) use self::admit::RequestSource;
 pub use self::admit::{COOKIE, cookies, presented_hash, unauthenticated};
 pub(crate) use self::catch_up::Freshness;
 use super::context::TokenIdentity;

@@ -30,7 +30,7 @@ use futures_util::task::AtomicWaker;
 use tokio::sync::{Notify, Semaphore};
 
 use crate::edge::account::{Account, NodeBudget};
-use crate::edge::authn::{Authenticator, Freshness};
+use crate::edge::authn::{Authenticator, Freshness, RequestSource};
 use crate::edge::context::{Caller, FORWARDED, RequestContext};
 use crate::edge::quota::ConnectionQuota;
 use crate::operations::Permission;
@@ -328,7 +328,7 @@ impl Connection {
         // Only a node can forward requests, so the header is ignored for other clients.
         let forwarded = shows_key && headers.contains_key(FORWARDED);
         let caller = self.limiter.authenticator.admit(
-            (shows_key, forwarded),
+            RequestSource { is_node: shows_key, forwarded },
             permission,
             headers,
             freshness,

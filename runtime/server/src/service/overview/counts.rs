@@ -139,7 +139,12 @@ fn stretches(request: &v1::CountFiresRequest) -> Result<Intervals, ApiError> {
 type CronRule =
     (Box<str>, Box<str>, DstGap, DstFold, Vec<ExcludedDate>, Timestamp, Option<Timestamp>);
 /// An interval schedule's next fire time, period and end, in microseconds.
-type IntervalRule = (i64, i64, i64);
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct IntervalRule {
+    next: i64,
+    period: i64,
+    last: i64,
+}
 
 /// Accumulates the number of fire times in each interval.
 struct FireCounter {
@@ -171,7 +176,8 @@ impl FireCounter {
             Some((RecurrenceRule::Every { period_ms, .. }, details)) => {
                 let period = i64::try_from(period_ms).unwrap_or(i64::MAX).saturating_mul(1_000);
                 let last = details.ends_at.map_or(i64::MAX, Timestamp::as_micros);
-                *self.periods.entry((next.as_micros(), period.max(1), last)).or_default() += 1;
+                let rule = IntervalRule { next: next.as_micros(), period: period.max(1), last };
+                *self.periods.entry(rule).or_default() += 1;
             }
             Some((RecurrenceRule::Cron { expr, zone, gap, fold }, details)) => {
                 let dates = (expr, zone, gap, fold, details.except, next, details.ends_at);
@@ -218,7 +224,8 @@ impl FireCounter {
 
     /// Adds `next` and each later fire time up to `last`. If the period is shorter than an
     /// interval, it counts per interval instead of per fire time.
-    fn add_periodic(&mut self, (next, period, last): IntervalRule, times: u64) {
+    fn add_periodic(&mut self, rule: IntervalRule, times: u64) {
+        let IntervalRule { next, period, last } = rule;
         let Intervals { from, step, len } = self.intervals;
         // The number of fire times before `at`.
         let before = |at: i64| {
@@ -290,7 +297,9 @@ mod tests {
         let stretches = Intervals { from: 600 * second, step: 60 * second, len: 5 };
         for (next, period) in [(613, 7), (0, 60), (599, 60), (601, 90), (700, 61), (10, 1_000)] {
             let mut counts = FireCounter::new(stretches);
-            counts.add_periodic((next * second, period * second, i64::MAX), 1);
+            let rule =
+                IntervalRule { next: next * second, period: period * second, last: i64::MAX };
+            counts.add_periodic(rule, 1);
             let mut expected = vec![0; 5];
             for at in (next..900).step_by(period as usize).filter(|at| *at >= 600) {
                 expected[(at as usize - 600) / 60] += 1;
