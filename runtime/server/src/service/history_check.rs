@@ -81,6 +81,19 @@ impl Api {
         }
     }
 
+    /// The cluster's time once this node has applied everything committed so far, and whether the
+    /// history database has caught up to that point.
+    pub(super) async fn sync_point(&self) -> Result<(i64, bool), ApiError> {
+        let changes = self.read_barrier().await?;
+        let at = self.cluster().await?.at;
+        let level = match self.verified_history().await {
+            Ok(Some(history)) => self.await_history(history, changes, CATCH_UP_MAX).await,
+            Ok(None) => true,
+            Err(_away) => false,
+        };
+        Ok((at, level))
+    }
+
     /// The history reader, which queues as the caller's principal. It does not verify the database.
     pub(super) fn history_reader(&self) -> Option<&dyn HistoryRead> {
         let history = self.history.as_deref()?;

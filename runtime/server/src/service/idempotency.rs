@@ -82,6 +82,15 @@ pub fn fresh_id() -> String {
     format!("sim-{}", NEXT.replace(NEXT.get() + 1))
 }
 
+/// Validates an idempotency key. An empty string means no key.
+pub(super) fn checked_request_id(request_id: &str) -> Result<Option<Box<str>>, ApiError> {
+    if request_id.is_empty() {
+        return Ok(None);
+    }
+    check_qualified_id("request_id", request_id).map_err(|wrong| invalid_fields(&[wrong]))?;
+    Ok(Some(request_id.into()))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

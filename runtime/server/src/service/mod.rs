@@ -2,6 +2,10 @@
 //!
 //! An operation first asks this node. If only the leader can serve it, it is forwarded, at most
 //! once (P3.6). Data that has left memory is read from the history database (P8.7).
+//!
+//! `reads` and `writes` have the operations on tasks and runs, `overview` summarizes them, and
+//! `cluster` administers the cluster. `bulk`, `calendars`, `durable`, `search` and `workflows` each
+//! have one feature, which their `mod.rs` explains.
 
 mod bulk;
 mod calendars;

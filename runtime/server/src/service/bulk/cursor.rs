@@ -40,6 +40,11 @@ impl BulkCursor {
         }
     }
 
+    /// Whether no page comes before the cursor, in any stage.
+    pub(super) const fn is_at_start(&self) -> bool {
+        self.position.is_empty() && !self.skips_dependents
+    }
+
     /// Moves to `next`, which is empty at the end of a stage. Returns true at the end of the last.
     pub(super) fn advance(&mut self, next: String) -> bool {
         self.position = next;

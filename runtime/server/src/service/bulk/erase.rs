@@ -13,8 +13,7 @@ use dtask_proto::v1::{self, Act, TaskStatus};
 use tokio::time::{Instant, sleep};
 use tonic::Code;
 
-use super::run::needs_finishing;
-use super::selection::owner_of;
+use super::selection::{needs_finishing, owner_of};
 use crate::edge::authz::out_of_scope;
 use crate::service::replies::{Applied, Troubles};
 use crate::service::{Api, NotServed, op};

@@ -10,6 +10,9 @@ use super::archived::{self, Batched};
 use super::selection::missing_action;
 use crate::service::{Api, op};
 
+/// Single operations in flight. They share one sync of the log, and leave most of the leader's
+/// inbox to other clients.
+pub(super) const CONCURRENCY: usize = 64;
 /// How long the actions of a page are retried while there is no leader. An election takes less.
 pub(super) const RETRY_MAX: Duration = Duration::from_secs(5);
 

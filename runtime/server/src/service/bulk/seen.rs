@@ -29,7 +29,7 @@ pub(super) struct SeenRevisions {
 
 impl SeenRevisions {
     /// Decodes the result of [`SeenRevisions::encode`]. An empty string records nothing.
-    pub(in crate::service) fn decode(text: &str) -> Result<Self, ApiError> {
+    pub(super) fn decode(text: &str) -> Result<Self, ApiError> {
         if text.is_empty() {
             return Ok(Self { edited: BTreeMap::new(), all: false });
         }
@@ -50,7 +50,7 @@ impl SeenRevisions {
         Some(Self { edited: named.map(pair).collect::<Option<_>>()?, all })
     }
 
-    pub(in crate::service) fn add(&mut self, task: &v1::Task) {
+    pub(super) fn add(&mut self, task: &v1::Task) {
         if task.revision > 1 {
             self.edited.insert(task.incarnation, task.revision);
         }
@@ -61,7 +61,7 @@ impl SeenRevisions {
         self.edited.len() >= EDITED_MAX
     }
 
-    pub(in crate::service) fn contains(&self, task: &v1::Task) -> bool {
+    pub(super) fn contains(&self, task: &v1::Task) -> bool {
         self.edited.contains_key(&task.incarnation)
     }
 
@@ -74,7 +74,7 @@ impl SeenRevisions {
     }
 
     /// Encodes the revisions for the client. `more` means that the dry run stopped early.
-    pub(in crate::service) fn encode(&self, more: bool) -> String {
+    pub(super) fn encode(&self, more: bool) -> String {
         let pair = |(incarnation, revision)| format!("{incarnation:x}.{revision}");
         let named: Vec<String> = self.edited.iter().map(pair).collect();
         format!("{}{}", if more { MORE } else { ALL }, named.join(","))

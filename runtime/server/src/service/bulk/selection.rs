@@ -1,21 +1,18 @@
-//! Which tasks a bulk action selects, and how it accounts for the schedules among them.
+//! Which tasks a bulk action selects, and which of them it leaves alone.
 
-use dtask_client::api::ApiError;
 use dtask_client::api::search::is_search;
+use dtask_client::api::{ApiError, Reason};
 use dtask_core::api::Request;
 use dtask_core::limits;
 use dtask_core::spec::durable::child;
 use dtask_core::spec::workflows::steps;
 use dtask_proto::v1::{self, Act, TaskStatus};
+use tonic::Code;
 
 use crate::convert::spec::check_one_off;
 use crate::convert::views::is_schedule;
 use crate::service::Api;
 use crate::service::replies::{FromReply as _, InMemory};
-
-/// The most schedules that a response names. The CLI processes as many tasks in each request, so it
-/// can name all that it changed.
-const SCHEDULES_NAMED_MAX: usize = 1_000;
 
 pub(super) enum Selection {
     Ids(Vec<String>),
@@ -75,28 +72,27 @@ pub(super) fn is_kept_hook(request: &v1::ActOnTasksRequest, task: &v1::Task) -> 
     is_kept && request.filter.as_ref().is_none_or(|filter| filter.r#type.is_empty())
 }
 
-/// Counts and names a selected or changed task, if it is a schedule.
-pub(super) fn count_schedule(task: &v1::Task, response: &mut v1::ActOnTasksResponse) {
-    if !is_schedule(task) {
-        return;
-    }
-    *response.schedule_count.get_or_insert(0) += 1;
-    if response.schedules.len() < SCHEDULES_NAMED_MAX {
-        response.schedules.push(task.id.clone());
+/// Whether the action would have no effect on a task that a filter has matched.
+pub(super) fn is_no_op(act: Act, task: &v1::Task) -> bool {
+    match act {
+        Act::Pause => task.paused.is_some(),
+        Act::Resume => {
+            task.paused.is_none() && !(is_schedule(task) && task.status() == TaskStatus::Cancelled)
+        }
+        // A step or a child is retried with the task that created it.
+        Act::Retry => owner_of(&task.id).is_some(),
+        Act::Unspecified | Act::Cancel | Act::Delete | Act::Erase => false,
     }
 }
 
-/// Adds the schedules of another pass over the same selection. The count is a lower bound if either
-/// pass has more than it names.
-pub(super) fn merge_schedules(
-    response: &mut v1::ActOnTasksResponse,
-    other: v1::ActOnTasksResponse,
-) {
-    let new = Vec::from_iter(other.schedules.iter().filter(|id| !response.schedules.contains(id)));
-    let named = u32::try_from(response.schedules.len() + new.len()).ok();
-    response.schedule_count = response.schedule_count.max(other.schedule_count).max(named);
-    let room = SCHEDULES_NAMED_MAX - response.schedules.len();
-    response.schedules.extend(new.into_iter().take(room).cloned());
+/// The refusal that a dry run foresees for a task that has not finished.
+pub(super) fn needs_finishing(act: Act, task: &v1::Task) -> Option<ApiError> {
+    let needs = act == Act::Erase || act == Act::Retry && !is_schedule(task);
+    // A deleted task has no status.
+    let is_unfinished = task.finished_at.is_none() && task.status() != TaskStatus::Unspecified;
+    let refusal =
+        || ApiError::new(Code::FailedPrecondition, Reason::Running, "it has not finished");
+    (needs && is_unfinished).then(refusal)
 }
 
 /// Parses the request's selection. An empty one is refused, because it would match every task.

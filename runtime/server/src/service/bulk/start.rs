@@ -8,13 +8,17 @@ use dtask_proto::v1::{self, Act};
 use serde_json::Value;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::run::REQUEST_ID_OF_BULK_MAX;
+use super::run::BulkRun;
 use super::selection::{Selection, which};
-use crate::service::idempotency::IdempotencyKey;
+use crate::service::idempotency::{ID_MAX, IdempotencyKey};
 use crate::service::{Api, fresh_id, op};
 
 /// The most ids that the audit record of a bulk action lists.
 const IDS_NAMED_MAX: usize = 5;
+/// The suffix that a task adds to the request id: a dot and its incarnation in hexadecimal.
+const SUFFIX_CHARS_MAX: usize = 17;
+/// The longest request id of a bulk action, in characters.
+pub const REQUEST_ID_OF_BULK_MAX: usize = ID_MAX - SUFFIX_CHARS_MAX;
 
 impl Api {
     /// Applies an action to the tasks that a filter or list of ids selects. A dry run counts them.
@@ -37,7 +41,7 @@ impl Api {
             self.check_may_erase().await?;
         }
         if request.dry_run {
-            return self.act_on_selection(request, which).await;
+            return BulkRun::begin(self, request, which).await?.preview().await;
         }
         if let Some(leader) = self.leader_for_bulk().await? {
             match self.forward::<op::ActOnTasks>(&leader, sent).await {
@@ -57,7 +61,7 @@ impl Api {
             api.context.set_bulk(self.bulk_action(&request, &which));
             api.context.forwarded = false;
         }
-        let mut response = api.act_on_selection(request, which).await?;
+        let mut response = BulkRun::begin(&api, request, which).await?.apply().await?;
         if erases && response.done > 0 {
             self.await_erasures(&mut response).await;
         }

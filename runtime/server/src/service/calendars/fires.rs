@@ -5,9 +5,7 @@ use dtask_core::namespace;
 use dtask_core::spec::calendars::{CalendarFire, CalendarFires, CalendarRule, OnClosed};
 use dtask_core::spec::cron::{CronUnion, LocalTime};
 use dtask_core::spec::schedule::ParsedRule;
-use dtask_core::spec::{
-    DstFold, DstGap, Misfire, Overlap, Recurrence, RecurrenceRule, ScheduleDetails,
-};
+use dtask_core::spec::{Misfire, Overlap, Recurrence, RecurrenceRule, ScheduleDetails};
 use dtask_core::time::Timestamp;
 use dtask_proto::v1;
 use jiff::tz::TimeZone;
@@ -54,15 +52,13 @@ impl Iterator for ShownFires {
 
 impl Api {
     /// If the request names calendars, returns the sentences that describe their effect, and the
-    /// fire times of a schedule that is created at `from`. The expression has been validated.
+    /// fire times of a schedule that is created at `from`. `rule` has been validated.
     pub(in crate::service) async fn cron_with_calendars(
         &self,
         request: &v1::ExplainCronRequest,
-        (zone, gap, fold): (&str, DstGap, DstFold),
+        rule: RecurrenceRule,
         from: Timestamp,
     ) -> Result<Option<(String, ShownFires)>, ApiError> {
-        let rule =
-            RecurrenceRule::Cron { expr: (*request.expr).into(), zone: zone.into(), gap, fold };
         let Some(own) = calendars::rule_of(request, &rule)? else { return Ok(None) };
         own.names.iter().try_for_each(|name| self.context.check_id(name))?;
         let calendars = self.calendars(false).await?;

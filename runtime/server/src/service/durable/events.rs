@@ -4,7 +4,7 @@ use dtask_core::api::{Event, EventOutcome, Mutation, Request};
 use dtask_core::id::RunNumber;
 use dtask_proto::v1;
 
-use crate::service::writes::single::checked_request_id;
+use crate::service::idempotency::checked_request_id;
 use crate::service::{Api, NotServed};
 
 impl Api {

@@ -1,23 +1,19 @@
 //! Reads the journal that the retry of a durable run reuses (P19.8). A missing row would repeat a
 //! step, so the retry is refused unless history provably has all of them.
 
-use bytes::Bytes;
 use dtask_client::api::{ApiError, Reason, when};
 use dtask_core::api::Request;
 use dtask_core::id::RunNumber;
 use dtask_core::spec::conditions::KEEP_FOREVER;
 use dtask_core::spec::durable::child;
 use dtask_core::state::view::{RunView, TaskStatus, TaskView};
-use dtask_core::state::{
-    CopyError, CopyTarget, JournalCopy, OwnPayload, Repeat, RunInput, SettingsRow, copy_has_entries,
-};
-use dtask_history::read::{HistoryRead, JournalQuery, RunQuery};
+use dtask_core::state::{JournalCopy, SettingsRow};
+use dtask_history::read::{HistoryRead, JournalQuery};
 use tonic::Code;
 
-use crate::service::workflows::optional;
-use crate::service::{Api, NotServed};
+use crate::service::Api;
 
-const PAGE_ROWS: u32 = 2_000;
+pub(super) const PAGE_ROWS: u32 = 2_000;
 /// The `from_step` that repeats the same calls as a plain retry, even with another payload. No full
 /// name starts with `/`.
 pub(super) const FROM_FAILED: &str = "/failed";
@@ -25,151 +21,6 @@ pub(super) const ALL_STEPS: &str =
     "to run every step again, retry the task with `--all-steps` or `all_steps`";
 
 impl Api {
-    /// The inputs of a finished run, with the part of its journal that is not repeated, and the
-    /// retry's warnings.
-    pub(in crate::service) async fn run_with_journal(
-        &self,
-        task: &TaskView,
-        run: RunNumber,
-        asked: Repeat<'_>,
-        has_new_payload: bool,
-    ) -> Result<(RunInput, Vec<String>), ApiError> {
-        let latest = task.last_run.as_ref().filter(|it| it.run == run);
-        if latest.is_some_and(|it| !it.status.is_terminal()) {
-            return Err(unfinished());
-        }
-        let row = self.current_history().await?.run(&task.id, task.serial, run).await;
-        let row = row.map_err(|away| self.history_failed(&away))?;
-        let (view, payload) = match (&row, latest) {
-            (Some(row), _) => (&row.view, row.payload.clone()),
-            // The only run of a one-off task has no row.
-            (None, Some(latest)) => (latest, OwnPayload::Unrecorded),
-            (None, None) => return Err(incomplete(run, "is no longer in the history database")),
-        };
-        if !view.status.is_terminal() {
-            return Err(unfinished());
-        }
-        let repeat = if asked == Repeat::From(FROM_FAILED) { Repeat::Failed } else { asked };
-        let copy = self.read_journal(task, run, JournalCopy::new(repeat)).await?;
-        if self.may_have_expired(task, view).await? {
-            return Err(incomplete(run, "is older than its retention"));
-        }
-        let mut warnings = match asked {
-            Repeat::Failed => self.check_repeated_work(&task.id, &copy).await?,
-            Repeat::From(_) | Repeat::All => Vec::new(),
-        };
-        let is_latest = run.0 == task.runs_count;
-        // An earlier retry may have used the keys, and then have been compensated.
-        let keeps_keys = is_latest || !self.may_have_been_retried(task, view).await?;
-        if !keeps_keys && asked == Repeat::Failed && copy.has_open_key() {
-            warnings.push(format!(
-                "a later run already repeats run {run}, so the step that failed gets a new \
-                 idempotency key, and its effect may happen twice"
-            ));
-        }
-        // After a compensation, only the caller can know that an old key is still right.
-        let keeps_keys = keeps_keys && !(asked == Repeat::Failed && copy.is_compensated());
-        let has_own_payload = matches!(payload, OwnPayload::Given { .. });
-        // With an old key, a receiver could skip the work for a new input.
-        let is_edited =
-            task.edited_at.zip(view.started_at).is_some_and(|(edit, start)| edit > start);
-        let may_have_changed = has_new_payload
-            || asked == Repeat::Failed && is_edited && !has_own_payload && !copy.knows_payload();
-        if may_have_changed && asked == Repeat::Failed && copy.has_open_key() {
-            return Err(other_payload(
-                "a step may have had its effect before the task was changed",
-            ));
-        }
-        let target = CopyTarget {
-            is_latest,
-            key_run: (keeps_keys && !may_have_changed).then_some(run),
-            payload: (asked == Repeat::Failed && !has_own_payload).then_some(&task.payload),
-        };
-        let journal = copy.finish(target).map_err(|error| match &error {
-            CopyError::OtherPayload => other_payload(error.to_string()),
-            CopyError::MaybeNotUndone { undo, .. } => {
-                let undo = dtask_core::spec::text::shell_operand(undo);
-                let hint = format!(
-                    "name the first call that was undone with `--from` or `from_step`, which is \
-                     `--from {undo}` if that `undo` comes before its step, or {ALL_STEPS}"
-                );
-                ApiError::invalid("all_steps", error.to_string(), hint)
-            }
-            CopyError::WithoutUndo(_) => {
-                let hint = format!("if that is safe, or once you have undone it: {ALL_STEPS}");
-                ApiError::invalid("all_steps", error.to_string(), hint)
-            }
-            CopyError::Invalid => incomplete(run, "is too large or damaged"),
-            CopyError::Restored => incomplete(run, "has two versions, because of a restore"),
-            CopyError::NotUndone(_) | CopyError::Released(_) => {
-                ApiError::invalid("all_steps", error.to_string(), ALL_STEPS)
-            }
-            CopyError::UnknownCall(_)
-            | CopyError::MapItem(_)
-            | CopyError::Compensated(_)
-            | CopyError::Superseded(_) => {
-                ApiError::invalid("from_step", error.to_string(), ALL_STEPS)
-            }
-        })?;
-        if view.status == TaskStatus::Succeeded
-            && repeat == Repeat::Failed
-            && copy_has_entries(&journal)
-        {
-            let detail = format!("run {run} has succeeded, so its retry would only replay results");
-            return Err(needs_choice(detail));
-        }
-        let input = RunInput::of(task.serial, view, payload);
-        Ok((RunInput { journal: Some(journal), revision: Some(task.revision), ..input }, warnings))
-    }
-
-    /// Whether a later run repeats this one. It would have the same due time.
-    async fn may_have_been_retried(
-        &self,
-        task: &TaskView,
-        run: &RunView,
-    ) -> Result<bool, ApiError> {
-        let query = RunQuery {
-            task_id: task.id.clone(),
-            newest_first: false,
-            after: Some((task.serial, run.run)),
-            from: Some(run.scheduled_for),
-            to: Some(run.scheduled_for + std::time::Duration::from_millis(1)),
-            limit: PAGE_ROWS,
-        };
-        let later = self.current_history().await?.runs(query).await;
-        let later = later.map_err(|away| self.history_failed(&away))?;
-        Ok(later.iter().any(|row| row.view.retry_of.is_some()))
-    }
-
-    /// Refuses to repeat a compensation once its task has run again, because it could undo that work.
-    pub(in crate::service) async fn check_compensation_is_current(
-        &self,
-        undo: &TaskView,
-    ) -> Result<(), NotServed> {
-        if !child::is_compensation_id(&undo.id) || undo.finished_at.is_none() {
-            return Ok(());
-        }
-        let Some(root) = optional(self.read_task(child::root_of(&undo.id), false).await)? else {
-            return Ok(());
-        };
-        // No attempt of a run starts after one of its own compensations.
-        let started = root.last_run.as_ref().and_then(|run| run.started_at);
-        let is_latest = root.runs_count == 1 || started.is_some_and(|at| at <= undo.created_at);
-        if is_latest && root.created_at <= undo.created_at {
-            return Ok(());
-        }
-        let detail = format!(
-            "{} may have run again since this compensation, which could undo that work",
-            root.id
-        );
-        Err(ApiError::invalid(
-            "id",
-            detail,
-            "if it is still needed, submit its type and payload as a new task",
-        )
-        .into())
-    }
-
     pub(super) async fn read_journal(
         &self,
         task: &TaskView,
@@ -233,40 +84,6 @@ impl Api {
     }
 }
 
-/// Stands for a journal that cannot be reused. No run has its number, so the leader refuses the
-/// retry with `RUN_INPUT_UNKNOWN`, unless it repeats a request that was applied (P8.3).
-pub(in crate::service) fn unusable(task: &TaskView) -> RunInput {
-    RunInput {
-        serial: task.serial,
-        run: RunNumber(0),
-        scheduled_for: task.created_at,
-        moved_from: None,
-        payload: OwnPayload::Unrecorded,
-        journal: Some(Bytes::new()),
-        revision: None,
-    }
-}
-
-/// The refusal of a retry that must say which steps run again.
-fn needs_choice(detail: impl Into<String>) -> ApiError {
-    let hint =
-        format!("name the first step to repeat with `--from` or `from_step`, or {ALL_STEPS}");
-    ApiError::invalid("all_steps", detail, hint)
-}
-
-pub(in crate::service) fn other_payload(detail: impl Into<String>) -> ApiError {
-    let hint = format!(
-        "if the results are still valid, pass `--from {FROM_FAILED}`, which keeps the idempotency \
-         keys unless you pass a payload; otherwise name the first step to repeat with `--from` or \
-         `from_step`, or {ALL_STEPS}"
-    );
-    ApiError::invalid("all_steps", detail, hint)
-}
-
-fn incomplete(run: RunNumber, why: &str) -> ApiError {
+pub(super) fn incomplete(run: RunNumber, why: &str) -> ApiError {
     ApiError::invalid("all_steps", format!("the journal of run {run} {why}"), ALL_STEPS)
-}
-
-fn unfinished() -> ApiError {
-    crate::convert::rejected(dtask_core::api::Rejection::Running)
 }

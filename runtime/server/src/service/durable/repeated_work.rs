@@ -9,7 +9,7 @@ use dtask_core::state::{JournalCopy, RepeatedWork};
 
 use super::journal_copy::{ALL_STEPS, FROM_FAILED};
 use crate::service::Api;
-use crate::service::workflows::optional;
+use crate::service::reads::one::optional;
 
 const CHILDREN_PER_QUERY: usize = 1_000;
 

@@ -143,9 +143,9 @@ impl Api {
         let explanation = explain(&request.expr).map_err(|error| wrong(error.into()))?;
         let from = request.from.map_or_else(when::now, Timestamp::from_micros);
         let calendars = calendars.into_iter().map(Arc::new).collect();
-        if let Some((effect, fires)) =
-            self.cron_with_calendars(&request, (zone, gap, fold), from).await?
-        {
+        let rule =
+            RecurrenceRule::Cron { expr: (*request.expr).into(), zone: zone.into(), gap, fold };
+        if let Some((effect, fires)) = self.cron_with_calendars(&request, rule, from).await? {
             let mut listed = Vec::new();
             for (_, fire) in fires.take(count as usize) {
                 listed.push(fire);

@@ -1,4 +1,4 @@
-//! API operations that read tasks, runs, executions and logs from memory, then history (P8.7).
+//! API operations that read a task, runs, executions and logs from memory, then history (P8.7).
 
 mod attach;
 pub(super) mod events;

@@ -297,3 +297,11 @@ pub(in crate::service) fn no_such_run(task: &TaskView, run: u32) -> ApiError {
     let detail = format!("task {} has no run {run}: {latest}", task.id);
     ApiError::new(Code::NotFound, Reason::NotFound, detail)
 }
+
+/// Turns `NOT_FOUND` into `None`.
+pub(in crate::service) fn optional<T>(result: Result<T, ApiError>) -> Result<Option<T>, ApiError> {
+    match result {
+        Err(error) if error.is(Reason::NotFound) => Ok(None),
+        other => other.map(Some),
+    }
+}

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use dtask_client::api::ApiError;
 use dtask_core::api::Request;
 use dtask_core::id::RunNumber;
-use dtask_core::state::view::RunView;
+use dtask_core::state::RerunKind;
+use dtask_core::state::view::{RunView, TaskView};
 use dtask_core::time::Timestamp;
 use dtask_history::read::{HistoryRead, HistoryUnavailable, RejectedQuery, RunQuery};
 use dtask_proto::v1;
@@ -83,7 +84,7 @@ impl Api {
         let is_live = |number| live.iter().flat_map(|live| &live.runs).any(|run| run.run == number);
         rows.retain(|((serial, run), _)| !losses.has_run(*serial, *run) || is_live(*run));
         for ((serial, _), run) in &mut rows {
-            let added = add_lost_attempt(history, (&task_id, *serial), run).await;
+            let added = add_lost_attempt(history, &task_id, *serial, run).await;
             partial |= added.is_err();
         }
         Ok(v1::ListRunsResponse {
@@ -103,7 +104,7 @@ impl Api {
         let shown = |run| views::run(task_id, run);
         let completed = async |serial, mut run| {
             if lacks_attempt(&run) {
-                let added = add_lost_attempt(self.history().await?, (task_id, serial), &mut run);
+                let added = add_lost_attempt(self.history().await?, task_id, serial, &mut run);
                 added.await.map_err(|away| self.history_failed(&away))?;
             }
             Ok::<_, ApiError>(shown(run))
@@ -247,7 +248,8 @@ fn lacks_attempt(run: &RunView) -> bool {
 
 async fn add_lost_attempt(
     history: Option<&dyn HistoryRead>,
-    (task_id, serial): (&str, u64),
+    task_id: &str,
+    serial: u64,
     run: &mut RunView,
 ) -> Result<(), HistoryUnavailable> {
     let Some(history) = history.filter(|_| lacks_attempt(run)) else { return Ok(()) };
@@ -256,4 +258,12 @@ async fn add_lost_attempt(
         (run.token, run.started_at) = (Some(row.view.token), Some(row.view.opened_at));
     }
     Ok(())
+}
+
+/// The run that a retry repeats.
+pub(in crate::service) const fn repeated_run(task: &TaskView, kind: RerunKind) -> RunNumber {
+    match kind {
+        RerunKind::Retry(run) => run,
+        RerunKind::RetryLatest | RerunKind::Trigger => RunNumber(task.runs_count),
+    }
 }

@@ -17,7 +17,7 @@ pub(super) fn first_match<'a>(prefix: &str, task: &'a TaskView) -> Option<&'a st
 impl Api {
     /// A page of matching tasks, sorted by the matching id or name. While the database is
     /// unavailable, only live tasks are searched.
-    pub(in crate::service) async fn search_by_prefix(
+    pub(super) async fn search_by_prefix(
         &self,
         prefix: Box<str>,
         walk: ListParams,

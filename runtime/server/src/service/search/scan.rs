@@ -14,14 +14,14 @@ use crate::service::replies::TaskPage;
 /// The time limit for one page's scan. The client continues from the page token.
 pub(super) const SCAN_MAX: Duration = Duration::from_secs(1);
 
-pub(in crate::service) struct ListParams {
-    pub(in crate::service) filter: TaskFilter,
-    pub(in crate::service) limit: u32,
-    pub(in crate::service) stale: bool,
-    pub(in crate::service) full: bool,
+pub(super) struct ListParams {
+    pub(super) filter: TaskFilter,
+    pub(super) limit: u32,
+    pub(super) stale: bool,
+    pub(super) full: bool,
     /// Tasks that have left memory could match too.
-    pub(in crate::service) partial: bool,
-    pub(in crate::service) fingerprint: u32,
+    pub(super) partial: bool,
+    pub(super) fingerprint: u32,
 }
 
 /// Rows that are fetched between two checks of the page's size. With tags, each can have 16 KiB.
@@ -29,7 +29,7 @@ pub(super) const SCAN_STEP: u32 = 128;
 
 impl Api {
     /// A page of live tasks, starting at slot `cursor`.
-    pub(in crate::service) async fn scan(
+    pub(super) async fn scan(
         &self,
         walk: ListParams,
         cursor: u64,

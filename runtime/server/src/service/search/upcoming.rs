@@ -11,7 +11,7 @@ use crate::service::replies::UpcomingPage;
 
 impl Api {
     /// A page of schedules by next fire time. Those without one come last, in no particular order.
-    pub(in crate::service) async fn upcoming(
+    pub(super) async fn upcoming(
         &self,
         walk: ListParams,
         place: Option<PagePosition>,

@@ -11,10 +11,10 @@ use dtask_core::state::view::TaskView;
 use dtask_core::time::Timestamp;
 use dtask_proto::v1;
 
-use super::single::checked_request_id;
 use crate::convert::spec::invalid_fields;
 use crate::convert::views;
 use crate::service::calendars::CalendarsNow;
+use crate::service::idempotency::checked_request_id;
 use crate::service::{Api, NotServed};
 
 /// Fire times that are computed between two yields, because other connections share the thread.

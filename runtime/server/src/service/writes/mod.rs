@@ -6,5 +6,5 @@ pub(super) mod edit;
 mod late_cancel;
 pub(super) mod order;
 mod resend;
-pub(super) mod single;
+mod single;
 pub(super) mod submit;

@@ -8,7 +8,6 @@ use dtask_client::api::{ApiError, Reason};
 use dtask_core::api::{ArchivedTask, Mutation, Request};
 use dtask_core::id::RunNumber;
 use dtask_core::limits;
-use dtask_core::spec::qualify::check_qualified_id;
 use dtask_core::spec::workflows::steps;
 use dtask_core::state::view::TaskView;
 use dtask_core::state::{Repeat, RerunKind, RunInput};
@@ -19,9 +18,10 @@ use crate::convert::check::payload_error;
 use crate::convert::spec::invalid_fields;
 use crate::convert::views;
 use crate::service::durable::{other_payload, unusable};
-use crate::service::reads::one::CATCH_UP_MAX;
+use crate::service::idempotency::checked_request_id;
+use crate::service::reads::one::{CATCH_UP_MAX, optional};
+use crate::service::reads::runs::repeated_run;
 use crate::service::replies::Mutated;
-use crate::service::workflows::{optional, repeated_run};
 use crate::service::{Api, NotServed, op};
 
 /// The most times that one request rereads history. Another client may change the task each time.
@@ -49,14 +49,17 @@ impl Api {
         &self,
         request: &v1::TriggerTaskRequest,
     ) -> Result<v1::Task, NotServed> {
-        let own = RunOptions {
+        let rerun = Rerun {
+            id: &request.id,
+            kind: RerunKind::Trigger,
+            request_id: &request.request_id,
+            is_resend: request.retry,
             overlap: request.overlap,
             payload: request.payload.clone(),
             all_steps: true,
             from_step: None,
         };
-        let asked = (&*request.request_id, request.retry);
-        self.rerun(&request.id, (RerunKind::Trigger, own), asked).await
+        self.rerun(rerun).await
     }
 
     /// Starts a run that repeats a finished one.
@@ -66,14 +69,17 @@ impl Api {
     ) -> Result<v1::Task, NotServed> {
         let kind =
             request.run.map_or(RerunKind::RetryLatest, |run| RerunKind::Retry(RunNumber(run)));
-        let own = RunOptions {
+        let rerun = Rerun {
+            id: &request.id,
+            kind,
+            request_id: &request.request_id,
+            is_resend: request.retry,
             overlap: 0,
             payload: request.payload.clone(),
             all_steps: request.all_steps,
             from_step: Some(request.from_step.clone()).filter(|name| !name.is_empty()),
         };
-        let asked = (&*request.request_id, request.retry);
-        let run = self.rerun(&request.id, (kind, own), asked).await;
+        let run = self.rerun(rerun).await;
         // If the run does not exist, say which runs do.
         if let Err(NotServed::Refused(error)) = &run
             && error.0.errors.iter().any(|wrong| wrong.field == "run")
@@ -100,12 +106,8 @@ impl Api {
         deleted.map_err(|no| no.with_remedy(Reason::Running, remedy))
     }
 
-    async fn rerun(
-        &self,
-        id: &str,
-        (kind, own): (RerunKind, RunOptions),
-        (request_id, retry): (&str, bool),
-    ) -> Result<v1::Task, NotServed> {
+    async fn rerun(&self, own: Rerun<'_>) -> Result<v1::Task, NotServed> {
+        let Rerun { id, kind, request_id, is_resend: retry, .. } = own;
         let request = checked_request_id(request_id)?;
         let ignore_overlap = own.allows_overlap()?;
         let payload = Some(own.payload.clone()).filter(|payload| !payload.is_empty());
@@ -353,7 +355,14 @@ impl Api {
     }
 }
 
-struct RunOptions {
+/// A request to trigger or retry a task.
+struct Rerun<'a> {
+    id: &'a str,
+    kind: RerunKind,
+    /// The idempotency key. Empty means none.
+    request_id: &'a str,
+    /// The client has sent this request before, and does not know its outcome.
+    is_resend: bool,
     /// Rerun every step. Otherwise a workflow or a durable task reuses results.
     all_steps: bool,
     /// The first call of a durable task that runs again.
@@ -364,7 +373,7 @@ struct RunOptions {
     payload: Bytes,
 }
 
-impl RunOptions {
+impl Rerun<'_> {
     /// The calls that a retry makes again, if the task is durable.
     fn repeated_calls(&self, task: &TaskView) -> Result<Option<Repeat<'_>>, ApiError> {
         let is_durable = task.profile.conditions().needs.durable;
@@ -396,15 +405,4 @@ impl RunOptions {
             }
         }
     }
-}
-
-/// Validates an idempotency key. An empty string means no key.
-pub(in crate::service) fn checked_request_id(
-    request_id: &str,
-) -> Result<Option<Box<str>>, ApiError> {
-    if request_id.is_empty() {
-        return Ok(None);
-    }
-    check_qualified_id("request_id", request_id).map_err(|wrong| invalid_fields(&[wrong]))?;
-    Ok(Some(request_id.into()))
 }
