@@ -9,10 +9,9 @@ use dtask_client::api::json;
 use dtask_proto::v1;
 use futures_util::stream;
 
-use super::input::{Path, QueryString};
+use super::input::{Path, QueryString, SMALL};
 use super::plain::respond;
 use super::response::HttpResult;
-use super::tasks::SMALL;
 use super::{HttpState, input};
 use crate::service::{Api, op};
 

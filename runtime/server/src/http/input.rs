@@ -25,6 +25,13 @@ pub(super) struct BodyRules {
     pub(super) array_hint: &'static str,
 }
 
+/// A body with a few short fields.
+pub(super) const SMALL: BodyRules = BodyRules {
+    max: 64 << 10,
+    too_large: Reason::PayloadTooLarge,
+    array_hint: "send a JSON object or an empty body",
+};
+
 /// Reads a JSON body as a message. An empty body is the default message.
 pub(super) async fn message<T: DeserializeOwned>(
     body: Body,

@@ -4,9 +4,8 @@ use axum::body::Body;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::input::{self, Path, QueryString};
+use super::input::{self, Path, QueryString, SMALL};
 use super::response::{HttpResult, json_response};
-use super::tasks::SMALL;
 use crate::service::Api;
 use crate::service::op::Operation;
 

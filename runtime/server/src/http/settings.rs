@@ -6,9 +6,9 @@ use dtask_proto::v1;
 use serde_json::Value;
 
 use super::input;
+use super::input::SMALL;
 use super::plain::respond;
 use super::response::HttpResult;
-use super::tasks::SMALL;
 use crate::service::{Api, op};
 
 pub(super) async fn update(api: Api, body: Body) -> HttpResult {

@@ -11,7 +11,7 @@ use dtask_proto::v1;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::input::{BodyRules, IdempotencyHeaders, Path, QueryString};
+use super::input::{BodyRules, IdempotencyHeaders, Path, QueryString, SMALL};
 use super::plain::respond;
 use super::response::{HttpResult, json_response, json_response_with, method_not_allowed};
 use super::{etag, input};
@@ -31,12 +31,6 @@ const BATCH: BodyRules = BodyRules {
 };
 const BULK: BodyRules =
     BodyRules { array_hint: "send {\"ids\":[…]} or {\"filter\":{…}}", ..BATCH };
-/// A body with a few short fields.
-pub(super) const SMALL: BodyRules = BodyRules {
-    max: 64 << 10,
-    too_large: Reason::PayloadTooLarge,
-    array_hint: "send a JSON object or an empty body",
-};
 
 pub(super) async fn submit(api: Api, headers: HeaderMap, body: Body) -> HttpResult {
     let mut task = json::read_task(&input::text(body, TASK).await?)?;

@@ -16,10 +16,9 @@ use tonic::Code;
 
 use super::HttpState;
 use super::input;
-use super::input::Path;
+use super::input::{Path, SMALL};
 use super::plain::respond;
 use super::response::{HttpResult, Problem, json_response_with};
-use super::tasks::SMALL;
 use crate::convert::grant::view;
 use crate::edge::authn::{COOKIE, cookies, local, presented_hash};
 use crate::edge::context::TokenIdentity;

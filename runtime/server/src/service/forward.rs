@@ -8,15 +8,13 @@ use dtask_client::api::{ApiError, Reason, level};
 use dtask_client::net::{Channel, ClientConfig};
 use dtask_core::api::{Reply, Request as Ask};
 use dtask_core::limits;
-use dtask_proto::newer_fields::NewerField;
 use dtask_proto::v1;
 use dtask_proto::v1::cluster_service_client::ClusterServiceClient;
 use dtask_proto::v1::task_service_client::TaskServiceClient;
-use futures_util::future::BoxFuture;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::{Code, Response, Status};
 
-use super::op::Operation;
+use super::op::{ForwardKind, Forwarded};
 use super::{Api, NotServed};
 use crate::host::inbox::NodeHandle;
 
@@ -24,28 +22,6 @@ pub(super) type TaskClient = TaskServiceClient<Channel>;
 
 /// The most cached connections. Elections are rare, so more than this means that some are stale.
 const CHANNELS_MAX: usize = 8;
-
-/// Decides which error a lost connection gives.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ForwardKind {
-    /// The request can safely be retried.
-    Read,
-    /// The request may have been applied, so its outcome is unknown.
-    Write,
-}
-
-/// An operation that a node can send to the leader.
-pub(super) trait Forwarded: Operation {
-    const KIND: ForwardKind;
-
-    /// The newest field in the request that an older leader would ignore.
-    fn newer_field(request: &Self::Request) -> Option<NewerField>;
-
-    fn send(to: Channel, request: tonic::Request<Self::Request>) -> LeaderCall<Self>;
-}
-
-pub(super) type LeaderCall<O> =
-    BoxFuture<'static, Result<Response<<O as Operation>::Response>, Status>>;
 
 impl Api {
     /// Returns this node's result for a write, or sends the request to the leader.

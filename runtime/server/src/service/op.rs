@@ -6,8 +6,9 @@ use dtask_client::net::Channel;
 use dtask_core::limits::MESSAGE_BYTES_MAX;
 use dtask_proto::newer_fields::NewerField;
 use dtask_proto::v1;
+use futures_util::future::BoxFuture;
+use tonic::{Response, Status};
 
-use super::forward::{ForwardKind, Forwarded, LeaderCall};
 use super::idempotency::ID_MAX;
 use super::{Api, Localize};
 use crate::operations::operations;
@@ -22,6 +23,28 @@ pub(crate) trait Operation: 'static {
         request: Self::Request,
     ) -> impl Future<Output = Result<Self::Response, ApiError>> + Send;
 }
+
+/// Decides which error a lost connection gives.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ForwardKind {
+    /// The request can safely be retried.
+    Read,
+    /// The request may have been applied, so its outcome is unknown.
+    Write,
+}
+
+/// An operation that a node can send to the leader.
+pub(super) trait Forwarded: Operation {
+    const KIND: ForwardKind;
+
+    /// The newest field in the request that an older leader would ignore.
+    fn newer_field(request: &Self::Request) -> Option<NewerField>;
+
+    fn send(to: Channel, request: tonic::Request<Self::Request>) -> LeaderCall<Self>;
+}
+
+pub(super) type LeaderCall<O> =
+    BoxFuture<'static, Result<Response<<O as Operation>::Response>, Status>>;
 
 impl Api {
     /// Runs an operation. The names in its response are qualified; see [`Self::localize`].

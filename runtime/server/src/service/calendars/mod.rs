@@ -9,7 +9,7 @@
 //! | List, get, put and delete | The operation table | `operations` |
 //! | [`revision_mismatch`] | The HTTP API | `operations` |
 //! | `Api::with_next_open` | Reads and lists of tasks | `schedules` |
-//! | `Api::calendars_for`, [`CalendarsNow`] | Fire times, their counts, gauges, backfills | `schedules` |
+//! | `Api::calendars_for`, [`CalendarsNow`] | Overviews and backfills | `schedules` |
 //! | `Api::calendars` | The explanation of a run | `schedules` |
 //! | `Api::cron_with_calendars`, [`ShownFires`] | `ExplainCron`, the list of fire times | `fires` |
 //!

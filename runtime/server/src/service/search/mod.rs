@@ -5,7 +5,7 @@
 //!
 //! | Module | Job |
 //! |---|---|
-//! | `criteria`, `matches` | The filters without an index: error, exit code, worker, end and payload. |
+//! | `criteria`, `matches` | The filters without an index, such as error and payload. |
 //! | `list` | Chooses the source of a page, and overlays stored rows with live ones. |
 //! | `scan` | Lists from memory alone. |
 //! | `prefix` | Lists by a prefix of the id or name. |

@@ -8,7 +8,7 @@
 //! | `Api::graph` | The operation table, for `GetGraph` | `graph` |
 //! | `Api::started_graph` | The explanation of a run | `graph` |
 //! | `Api::rerun_inputs` | The trigger or retry of a task | `steps` |
-//! | `Api::load_upstreams` | A submit that the leader refused with `UpstreamUnknown` | `upstreams` |
+//! | `Api::load_upstreams` | A submit, after `UpstreamUnknown` | `upstreams` |
 //!
 //! The order in which a bulk action cancels dependent tasks is in `bulk`.
 //!

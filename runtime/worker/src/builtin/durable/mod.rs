@@ -412,7 +412,9 @@ impl Flow {
     ) -> Result<Call, Halt> {
         match (self.callers.last().and_then(|caller| caller.role.as_ref()), code) {
             (Some(Role::Loop { is_done: true }), 0) => Ok(Call::Done(data)),
-            (Some(Role::Loop { is_done: false }), 0) => next_state(data).map(Call::Next),
+            (Some(Role::Loop { is_done: false }), 0) => {
+                next_state(data).map(Call::Next).map_err(|error| fail(error, false))
+            }
             (Some(Role::Loop { .. }), _) => {
                 self.exit(shell_code(code), b"").await.map(|()| Call::Leave)
             }

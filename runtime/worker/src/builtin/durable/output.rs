@@ -4,7 +4,6 @@ use bytes::Bytes;
 use dtask_core::spec::durable::{EntryKind, EntryState, JournalEntry, child_failure, escape_name};
 use serde::de::IgnoredAny;
 
-use super::halt::{Halt, fail};
 use crate::builtin::last_line::StderrTail;
 use crate::builtin::secrets::SecretMask;
 
@@ -111,16 +110,15 @@ fn unquoted(value: &[u8]) -> Vec<u8> {
 }
 
 /// Converts an iteration's stdout to the next state. Like `$(...)`, it removes final newlines.
-pub(super) fn next_state(mut stdout: Bytes) -> Result<Bytes, Halt> {
+pub(super) fn next_state(mut stdout: Bytes) -> Result<Bytes, String> {
     stdout.truncate(stdout.iter().rposition(|byte| *byte != b'\n').map_or(0, |last| last + 1));
     if stdout.len() <= STATE_BYTES_MAX && !stdout.contains(&0) {
         return Ok(stdout);
     }
-    let error = format!(
+    Err(format!(
         "the state of a loop exceeds {STATE_BYTES_MAX} bytes or contains a NUL byte; print only \
          the next state to stdout, and everything else to stderr"
-    );
-    Err(fail(error, false))
+    ))
 }
 
 pub(super) fn step_error(name: &str, error: &str) -> String {
