@@ -22,7 +22,7 @@ use super::args::CommandLine;
 use super::client::Client;
 use super::failure::Failure;
 use super::server_cache::ServerCache;
-use super::{add_credentials, has_explicit_servers};
+use super::{ServerOption, add_credentials, has_explicit_servers};
 use crate::config;
 
 /// The command that the scripts call. It is not in [`CommandLine`], or they would offer it.
@@ -145,7 +145,8 @@ fn parse_query(line: &str) -> Option<CompletionQuery> {
     let path = |name| matches.try_get_one::<PathBuf>(name).ok().flatten().map(PathBuf::as_path);
     let namespace = matches.try_get_one::<String>("namespace").ok()?.map_or("", |it| it);
     let config = ClientConfig::default().with_namespace(namespace).ok()?;
-    let named = (&*servers, has_explicit_servers(matches, &file));
+    let named =
+        ServerOption { addresses: &servers, is_explicit: has_explicit_servers(matches, &file) };
     // With --socket, offer nothing rather than the names of a different cluster.
     if path("socket").is_some() {
         return None;

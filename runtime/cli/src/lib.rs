@@ -138,7 +138,8 @@ fn run(program: Program, argv: &[OsString], version: String) -> Result<(), Failu
     let is_server = matches!(line.command, Command::Serve(_) | Command::Work(_) | Command::Dev(_));
     let skips_login = is_server || refreshes || matches!(line.command, Command::Login(_));
     if !skips_login && options.access.is_none() && credentials.is_none() {
-        options.access = login::saved_access((&options.server, named));
+        options.access =
+            login::saved_access(ServerOption { addresses: &options.server, is_explicit: named });
     }
     let to = &ClusterTarget { options, has_explicit_servers: named, credentials, socket };
     if matches!(line.command, Command::Work(_) | Command::Dev(_)) {
@@ -248,7 +249,7 @@ impl ClusterTarget {
         }
         let (servers, config) = add_credentials(
             config,
-            (server, self.has_explicit_servers),
+            ServerOption { addresses: server, is_explicit: self.has_explicit_servers },
             access.as_deref(),
             self.credentials.as_ref(),
         )?;
@@ -257,10 +258,18 @@ impl ClusterTarget {
     }
 }
 
-/// Adds the credentials to `config`. The access file's addresses apply unless `named` is set.
+/// The value of `--server`.
+#[derive(Clone, Copy, Default)]
+struct ServerOption<'a> {
+    addresses: &'a [String],
+    /// Whether the user set the option. Otherwise `addresses` is its default.
+    is_explicit: bool,
+}
+
+/// Adds the credentials to `config`. The access file's addresses apply unless `--server` is set.
 fn add_credentials(
     mut config: ClientConfig,
-    (servers, named): (&[String], bool),
+    servers: ServerOption<'_>,
     access: Option<&Path>,
     proof: Option<&CredentialSource>,
 ) -> Result<(Vec<String>, ClientConfig), Failure> {
@@ -270,12 +279,14 @@ fn add_credentials(
         let config = config.with_access(&access);
         let config =
             config.map_err(|why| wrong("--access", format!("{}: {why}", path.display())))?;
-        return Ok((if named { servers.to_vec() } else { access.servers }, config));
+        let addresses =
+            if servers.is_explicit { servers.addresses.to_vec() } else { access.servers };
+        return Ok((addresses, config));
     }
     if let Some(proof) = proof {
         config = config.with_credentials_from(proof).map_err(|why| wrong(proof.option(), why))?;
     }
-    Ok((servers.to_vec(), config))
+    Ok((servers.addresses.to_vec(), config))
 }
 
 fn block_on<T>(work: impl Future<Output = T>) -> Result<T, Failure> {

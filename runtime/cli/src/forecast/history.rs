@@ -2,6 +2,7 @@
 //! `read`, and keeps no payloads, outputs or error messages.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -130,7 +131,7 @@ impl History {
     pub(super) async fn observed(
         &self,
         client: &Client,
-        (since, now): (Timestamp, Timestamp),
+        Range { start: since, end: now }: Range<Timestamp>,
         default_retain: Option<i64>,
     ) -> Result<Option<Duration>, Failure> {
         let older = v1::ListExecutionsRequest {

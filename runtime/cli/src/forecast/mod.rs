@@ -250,7 +250,7 @@ impl ForecastArgs {
             ));
         }
         let model = history.model(now, since..now, None);
-        let observed = history.observed(client, (since, now), default_retain).await?;
+        let observed = history.observed(client, since..now, default_retain).await?;
         let retain = default_retain.and_then(|it| u64::try_from(it).ok());
         let is_erased = |it: &u64| model.arrivals.is_empty() && Duration::from_millis(*it) < repeat;
         if let Some(retain) = retain.filter(|it| is_erased(it) && !self.fail_on.is_empty()) {

@@ -9,6 +9,7 @@ use dtask_client::api::when::now;
 use dtask_client::credentials::access::AccessFile;
 use serde::{Deserialize, Serialize};
 
+use crate::ServerOption;
 use crate::failure::{Failure, code};
 use crate::show::times;
 
@@ -71,11 +72,11 @@ pub(super) fn default_path() -> Option<PathBuf> {
 }
 
 /// The access file of the last login, for a command without credentials. It does not apply if the
-/// user has `named` servers that it does not list, which may belong to another cluster.
-pub(crate) fn saved_access((servers, named): (&[String], bool)) -> Option<PathBuf> {
+/// user has named servers that it does not list, which may belong to another cluster.
+pub(crate) fn saved_access(servers: ServerOption<'_>) -> Option<PathBuf> {
     let path = default_path().filter(|path| path.exists())?;
-    let lists = |access: AccessFile| servers.iter().all(|it| access.servers.contains(it));
-    (!named || AccessFile::read(&path).is_ok_and(lists)).then_some(path)
+    let lists = |access: AccessFile| servers.addresses.iter().all(|it| access.servers.contains(it));
+    (!servers.is_explicit || AccessFile::read(&path).is_ok_and(lists)).then_some(path)
 }
 
 /// Reads any access file. Fails if it holds a session that has expired.

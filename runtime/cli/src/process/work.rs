@@ -13,6 +13,7 @@ use dtask_worker::{self, Grace, Handlers, HttpSettings, UrlPrefix, WorkConfig, W
 use super::log::{self, LogOptions};
 use super::secrets::SecretOptions;
 use super::serve::startup_failure;
+use crate::ServerOption;
 use crate::failure::{Failure, code};
 use crate::login::saved_access;
 use crate::show::out;
@@ -205,7 +206,9 @@ impl WorkArgs {
     /// anyone who can submit a command would be an administrator (P11.7). A saved login only
     /// gets a warning, because developers run workers as themselves.
     pub(crate) fn check_user(&self, admin_path: Option<PathBuf>) -> Result<(), Failure> {
-        if let Some(login) = saved_access((&[], false)).filter(|_| self.starts_commands()) {
+        if let Some(login) =
+            saved_access(ServerOption::default()).filter(|_| self.starts_commands())
+        {
             out::note(&format!(
                 "warning: any task's command can use your login in {}; run the worker as a \
                  separate user, or run `dtask login --logout`",
