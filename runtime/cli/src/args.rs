@@ -94,21 +94,10 @@ pub(crate) struct GlobalOptions {
     pub config: Option<PathBuf>,
 }
 
-/// The commands, in the order of the help. `help::GROUPS` names the first command of each group.
+/// The commands, in the order of the help, which starts with those in daily use. `help::GROUPS`
+/// names the first command of each group.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Start a local cluster with workers, for development
-    ///
-    /// Runs the scheduler nodes, the workers, the web UI and an SQLite history database in one
-    /// process, without authentication. The workers run any command that is submitted.
-    Dev(dev::DevArgs),
-    /// Start a scheduler node
-    Serve(serve::ServeArgs),
-    /// Start a worker
-    ///
-    /// A worker needs at least one of --handler, --allow-exec and --allow-http.
-    Work(work::WorkArgs),
-
     /// Submit a one-off or recurring task and print its id
     Submit(submit::SubmitArgs),
     /// Run a command on a worker and stream its output
@@ -118,38 +107,36 @@ pub(crate) enum Command {
     /// cancels the task.
     Run(run::RunArgs),
     /// Inspect, update, pause, cancel, retry and delete tasks
-    #[command(subcommand)]
-    Task(task::TaskCommand),
-    /// Record steps and wait inside a durable script
-    ///
-    /// These commands work in a task that was submitted with --durable. A wait kills the script and
-    /// frees its slot. The script later runs again from its start, and each call that has finished
-    /// returns its recorded result. Put everything that has an effect, or whose result can change,
-    /// in a step. Calls must not overlap or occur inside a step.
     #[command(
         subcommand,
         after_help = "Examples:
-  dtask submit --durable --id release-7 -- ./release.sh
-
-In release.sh:
-  image=$(dtask flow step build -- ./build.sh)
-  dtask flow event approval --timeout 1d || exit
-  dtask flow step deploy -- ./deploy.sh \"$image\""
+  dtask task list --failing
+  dtask task get report
+  dtask task logs -f report
+  dtask task retry report"
     )]
-    Flow(crate::durable::FlowCommand),
+    Task(task::TaskCommand),
     /// Create or update tasks and calendars from YAML or JSON files
     Apply(apply::ApplyArgs),
     /// Export tasks and calendars as YAML for `dtask apply`
     Export(export::ExportArgs),
-    /// Convert crontab, Dkron or Kubernetes jobs to task files
-    #[command(subcommand)]
-    Import(import::ImportCommand),
-    /// List, inspect, import and delete business calendars
-    #[command(subcommand)]
-    Calendar(crate::calendars::CalendarCommand),
-    /// Check cron expressions, and compare time zone rules before an upgrade
-    #[command(subcommand)]
-    Cron(cron::CronCommand),
+    /// List, inspect, limit, pause and resume queues
+    #[command(
+        subcommand,
+        after_help = "Examples:
+  dtask queue list
+  dtask queue limit reports --concurrency 5
+  dtask queue pause mail --note 'the relay is down'"
+    )]
+    Queue(admin::QueueCommand),
+    /// List and drain workers
+    #[command(
+        subcommand,
+        after_help = "Examples:
+  dtask worker list
+  dtask worker drain w1 --wait"
+    )]
+    Worker(admin::WorkerCommand),
 
     /// List current problems and their fixes; exit with status 4 if any
     Troubles(troubles::TroublesArgs),
@@ -167,30 +154,48 @@ In release.sh:
     Stats(stats::StatsArgs),
     /// Show who changed tasks, queues and access tokens, and what changed
     Audit(audit::AuditArgs),
-    /// Verify a node's kept log, or show or back up a past state
-    ///
-    /// Applies the log in a data directory again, without a cluster and without changing the
-    /// directory. Exits with status 1 if this version computes another state or other fire times
-    /// than the log has, and with 2 if the log is damaged or does not cover --at.
-    Replay(crate::replay::ReplayArgs),
     /// Simulate the coming days to predict late runs, skips and queue depths
     ///
     /// Runs the scheduler in virtual time, with durations from the cluster's history or from a
     /// model file. It changes nothing in the cluster. Exits with status 1 if a limit of --fail-on
     /// is exceeded.
     Forecast(Box<crate::forecast::ForecastArgs>),
+    /// Verify a node's kept log, or show or back up a past state
+    ///
+    /// Applies the log in a data directory again, without a cluster and without changing the
+    /// directory. Exits with status 1 if this version computes another state or other fire times
+    /// than the log has, and with 2 if the log is damaged or does not cover --at.
+    Replay(crate::replay::ReplayArgs),
 
-    /// List, inspect, limit, pause and resume queues
-    #[command(subcommand)]
-    Queue(admin::QueueCommand),
-    /// List and drain workers
-    #[command(subcommand)]
-    Worker(admin::WorkerCommand),
+    /// Start a local cluster with workers, for development
+    ///
+    /// Runs the scheduler nodes, the workers, the web UI and an SQLite history database in one
+    /// process, without authentication. The workers run any command that is submitted.
+    Dev(dev::DevArgs),
+    /// Start a scheduler node
+    Serve(serve::ServeArgs),
+    /// Start a worker
+    ///
+    /// A worker needs at least one of --handler, --allow-exec and --allow-http.
+    Work(work::WorkArgs),
+
     /// Manage the cluster: status, membership, backups and keys
-    #[command(subcommand)]
+    #[command(
+        subcommand,
+        after_help = "Examples:
+  dtask cluster status
+  dtask cluster doctor
+  dtask cluster backup nightly.dtask"
+    )]
     Cluster(cluster::ClusterCommand),
     /// Manage the access tokens of a secured cluster
-    #[command(subcommand)]
+    #[command(
+        subcommand,
+        after_help = "Examples:
+  dtask token create ci --role submit --expires 90d --out ci.access
+  dtask token list
+  dtask token revoke ci"
+    )]
     Token(token::TokenCommand),
     /// Log in with single sign-on, or log out
     ///
@@ -199,10 +204,57 @@ In release.sh:
     /// --namespace to choose among your namespaces.
     Login(crate::login::LoginArgs),
 
+    /// Check cron expressions, and compare time zone rules before an upgrade
+    #[command(
+        subcommand,
+        after_help = "Examples:
+  dtask cron explain '30 2 * * 1-5'
+  dtask cron next '30 2 * * *' --timezone Europe/Paris --count 3"
+    )]
+    Cron(cron::CronCommand),
+    /// List, inspect, import and delete business calendars
+    #[command(
+        subcommand,
+        after_help = "Examples:
+  dtask calendar import bank holidays.ics > bank.yaml
+  dtask apply -f bank.yaml
+  dtask calendar get bank"
+    )]
+    Calendar(crate::calendars::CalendarCommand),
+    /// Convert crontab, Dkron or Kubernetes jobs to task files
+    #[command(
+        subcommand,
+        after_help = "Examples:
+  dtask import crontab /etc/crontab > schedules.yaml
+  dtask apply -f schedules.yaml --dry-run"
+    )]
+    Import(import::ImportCommand),
+    /// Record steps and wait inside a durable script
+    ///
+    /// These commands work in a task that was submitted with --durable. A wait kills the script and
+    /// frees its slot. The script later runs again from its start, and each call that has finished
+    /// returns its recorded result. Put everything that has an effect, or whose result can change,
+    /// in a step. Calls must not overlap or occur inside a step.
+    #[command(
+        subcommand,
+        after_help = "Examples:
+  dtask submit --durable --id release-7 -- ./release.sh
+
+In release.sh:
+  image=$(dtask flow step build -- ./build.sh)
+  dtask flow event approval --timeout 1d || exit
+  dtask flow step deploy -- ./deploy.sh \"$image\""
+    )]
+    Flow(crate::durable::FlowCommand),
+
     /// Measure a cluster's throughput and latency with no-op tasks
     Bench(bench::BenchArgs),
     /// Inspect the configuration
-    #[command(subcommand)]
+    #[command(
+        subcommand,
+        after_help = "Examples:
+  dtask config print"
+    )]
     Config(ConfigCommand),
     /// Print a shell completion script
     ///

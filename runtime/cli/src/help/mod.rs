@@ -1,15 +1,17 @@
 //! The layout of `--help`: commands in groups, one compact entry for each option, and the global
-//! options on the top-level page only.
+//! options on the top-level page only. `short` has the layout of `-h`, which fits on one screen.
 //!
 //! The layout is applied to a copy of the parser that does nothing but print help, so it cannot
 //! change which command lines are accepted. That copy never sees the configuration file or shows
 //! the values of environment variables, either of which may contain a password.
 
+mod common;
 pub(crate) mod man;
 #[cfg(test)]
 mod reference;
 #[cfg(test)]
 mod shell;
+mod short;
 #[cfg(test)]
 mod tests;
 
@@ -25,11 +27,12 @@ use crate::task::options::SCHEDULE;
 const WIDTH_MAX: usize = 100;
 
 /// The heading of each group of commands, and the group's first command.
-const GROUPS: [(&str, &str); 5] = [
-    ("Server commands", "dev"),
-    ("Task commands", "submit"),
+const GROUPS: [(&str, &str); 6] = [
+    ("Everyday commands", "submit"),
     ("Monitoring commands", "troubles"),
-    ("Administration commands", "queue"),
+    ("Server commands", "dev"),
+    ("Administration commands", "cluster"),
+    ("Schedule and script commands", "cron"),
     ("Other commands", "bench"),
 ];
 
@@ -49,15 +52,23 @@ const GLOBAL: &str = "Global options";
 const FOOTER: &str =
     "Run `dtask --help` for global options such as --server, --access and --output.";
 
-/// Every page starts like this. `before_help` holds the command's full description.
+/// Every page of `--help` starts like this. `before_help` holds the command's full description.
 const HEAD: &str = "{before-help}{usage-heading} {usage}\n\n";
 
 /// Returns the page that `words` ask for, or `None` if they do not ask for help.
 pub(crate) fn page(program: Program, words: &[OsString]) -> Option<String> {
-    let root = commands();
-    let text = match program.alias() {
-        Some((name, verb)) => standalone(&root, name, verb)?.render_help(),
-        None => top_level(root).try_get_matches_from(words).err()?.render(),
+    render(commands(), program, words)
+}
+
+fn render(root: Command, program: Program, words: &[OsString]) -> Option<String> {
+    let is_short = short::is_requested(root.clone(), words);
+    let text = if let Some((name, verb)) = program.alias() {
+        let command = standalone(&root, name, verb)?;
+        if is_short { short::standalone(command, verb) } else { lay_out(command, None) }
+            .render_help()
+    } else {
+        let root = if is_short { short::top_level(root) } else { top_level(root) };
+        root.try_get_matches_from(words).err()?.render()
     };
     Some(text.to_string())
 }
@@ -124,8 +135,8 @@ fn top_level(root: Command) -> Command {
     root.help_template(format!("{HEAD}{}\n\n{GLOBAL}:\n{{options}}{{after-help}}", list.trim()))
 }
 
-/// The page of a binary that runs only the command `verb`. It lists all global options, because
-/// the `dtask` binary may not be installed beside it.
+/// The command `verb` as the binary `name`. It lists all global options, because the `dtask` binary
+/// may not be installed beside it.
 fn standalone(root: &Command, name: &'static str, verb: &str) -> Option<Command> {
     let command = root.find_subcommand(verb)?.clone().mut_args(|arg| {
         if arg.is_global_set() && arg.is_hide_set() {
@@ -135,19 +146,23 @@ fn standalone(root: &Command, name: &'static str, verb: &str) -> Option<Command>
         }
     });
     let examples = command.get_after_help()?.to_string().replace(&format!("dtask {verb}"), name);
-    let command = command.name(name).version(env!("CARGO_PKG_VERSION")).after_help(examples);
-    Some(lay_out(command, None))
+    Some(command.name(name).version(env!("CARGO_PKG_VERSION")).after_help(examples))
 }
 
-/// Gives a command the same page for `-h` and `--help`, ending with `footer`.
-fn lay_out(command: Command, footer: Option<&str>) -> Command {
+/// Explains the formats that the command's listed options use.
+fn format_notes(command: &Command) -> Vec<String> {
     let uses = |format: &str| {
         let visible = command.get_arguments().filter(|arg| !arg.is_hide_set());
         let mut names = visible.flat_map(|arg| arg.get_value_names().unwrap_or_default());
         names.any(|name| name.contains(format))
     };
     let formats = FORMATS.iter().filter(|(name, _)| uses(name));
-    let mut notes: Vec<_> = formats.map(|(name, format)| format!("{name} {format}.")).collect();
+    formats.map(|(name, format)| format!("{name} {format}.")).collect()
+}
+
+/// Gives a command its page for `--help`, ending with `footer`.
+fn lay_out(command: Command, footer: Option<&str>) -> Command {
+    let mut notes = format_notes(&command);
     notes.extend(footer.map(str::to_owned));
     let examples = command.get_after_help().map(ToString::to_string).unwrap_or_default();
     let end = format!("{examples}\n\n{}", notes.join("\n"));

@@ -15,9 +15,43 @@ fn parser() -> Command {
     isolate(crate::command())
 }
 
+/// The page that `line` asks for, at 100 columns whatever the terminal's width.
 fn help(program: Program, line: &str) -> String {
-    let words: Vec<_> = line.split(' ').map(OsString::from).collect();
-    page(program, &words).expect("the line asks for help")
+    fn widen(command: Command) -> Command {
+        command.term_width(WIDTH_MAX).mut_subcommands(widen)
+    }
+    let mut words: Vec<_> = line.split(' ').map(OsString::from).collect();
+    if let Some((_, verb)) = program.alias() {
+        words.insert(1, verb.into());
+    }
+    render(widen(commands()), program, &words).expect("the line asks for help")
+}
+
+/// Every command of every binary, with the words that run it.
+fn all_commands() -> Vec<(Program, String, Command)> {
+    let mut root = commands().disable_help_subcommand(true);
+    root.build();
+    let (mut all, mut pending) = (Vec::new(), vec![&root]);
+    while let Some(command) = pending.pop() {
+        let name = command.get_bin_name().unwrap_or("dtask");
+        all.push((Program::Dtask, name.to_owned(), command.clone()));
+        pending.extend(command.get_subcommands());
+    }
+    for program in [Program::Scheduler, Program::Worker] {
+        let (name, verb) = program.alias().expect("it runs one command");
+        let command = root.find_subcommand(verb).expect("the command exists");
+        all.push((program, name.to_owned(), command.clone()));
+    }
+    all
+}
+
+/// The long names of the options that a page has entries for.
+fn entries(page: &str) -> Vec<&str> {
+    let (_, rest) = page.split_once("Usage: ").expect("every page has a usage line");
+    let names = rest.lines().filter_map(|line| line.get(..8)?.ends_with(" --").then(|| &line[8..]));
+    // Clap indents less if no option of the group has a short name.
+    let names = names.chain(rest.lines().filter_map(|line| line.strip_prefix("  --")));
+    names.filter_map(|it| it.split([' ', '[']).next()).collect()
 }
 
 /// Whether a page has an entry for the option `--long`.
@@ -145,7 +179,7 @@ fn standalone_binaries_list_all_global_options() {
     for (program, name) in
         [(Program::Scheduler, "dtask-scheduler"), (Program::Worker, "dtask-worker")]
     {
-        let page = help(program, "--help");
+        let page = help(program, &format!("{name} --help"));
         assert!(page.contains(&format!("Usage: {name} [OPTIONS]")), "{page}");
         assert!(
             crate::command().get_arguments().all(|it| lists(&page, it.get_long().unwrap_or("")))
@@ -158,6 +192,84 @@ fn every_group_of_commands_has_its_heading() {
     let page = help(Program::Dtask, "dtask --help");
     for (heading, first) in GROUPS {
         assert!(page.contains(&format!("\n\n{heading}:\n  {first} ")), "{page}");
+    }
+}
+
+#[test]
+fn short_help_fits_on_a_screen_and_long_help_has_every_option() {
+    let mut errors = Vec::new();
+    for (program, name, command) in all_commands() {
+        let short = help(program, &format!("{name} -h"));
+        let lines: Vec<_> = short.trim_end().lines().collect();
+        if lines.len() > 40 || lines.iter().any(|line| line.chars().count() > WIDTH_MAX) {
+            errors.push(format!("{name} -h has {} lines:\n{short}", lines.len()));
+        }
+        let second = short.split("\n\n").nth(1).unwrap_or_default();
+        assert!(second.starts_with("Examples:\n"), "{short}");
+        let footer = format!("Run `{name} --help` to see everything");
+        assert!(lines.last().is_some_and(|line| line.starts_with(&footer)), "{short}");
+
+        let long = help(program, &format!("{name} --help"));
+        let listed = entries(&long);
+        let visible = command.get_arguments().filter(|arg| !arg.is_hide_set());
+        let missing = visible.filter_map(Arg::get_long).filter(|it| !listed.contains(it));
+        errors.extend(missing.map(|option| format!("{name} --help lacks --{option}")));
+    }
+    assert!(errors.is_empty(), "{}", errors.join("\n"));
+}
+
+#[test]
+fn short_help_has_the_required_options_and_those_of_its_examples() {
+    let mut errors = Vec::new();
+    for (program, name, command) in all_commands() {
+        let page = help(program, &format!("{name} -h"));
+        let full_name = command.get_bin_name().unwrap_or("dtask");
+        let path: Vec<_> = full_name.split(' ').skip(1).map(str::to_owned).collect();
+        let examples = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+        let examples: Vec<_> = examples.lines().filter(|line| line.starts_with("  ")).collect();
+        let examples = shell::commands(&examples.join("\n"));
+        let own = examples.iter().filter_map(|it| arguments(it)).filter(|it| it.starts_with(&path));
+        let words: Vec<_> = own.flat_map(|it| it.into_iter().take_while(|it| it != "--")).collect();
+
+        let listed = entries(&page);
+        for arg in command.get_arguments().filter(|arg| !arg.is_hide_set()) {
+            let Some(long) = arg.get_long() else { continue };
+            let is_used = words.contains(&format!("--{long}"))
+                || arg.get_short().is_some_and(|short| words.contains(&format!("-{short}")));
+            if (is_used || arg.is_required_set()) && !listed.contains(&long) {
+                errors.push(format!("{name} -h lacks --{long}"));
+            }
+        }
+        let selected = common::options(&path.join(" ")).into_iter().flat_map(|it| it.split(' '));
+        let unknown = selected.filter(|it| !listed.contains(it));
+        errors.extend(unknown.map(|option| format!("{name} has no --{option}")));
+    }
+    assert!(errors.is_empty(), "{}", errors.join("\n"));
+}
+
+#[test]
+fn short_help_names_every_command() {
+    let page = help(Program::Dtask, "dtask -h");
+    let (described, named) = page.split_once("More commands:").expect("the page has both lists");
+    for name in common::COMMANDS.split(' ') {
+        assert!(described.contains(&format!("\n  {name}  ")), "{name}");
+    }
+    for name in crate::command().get_subcommands().map(Command::get_name) {
+        let is_named = named.split([' ', ',', '\n']).any(|it| it == name);
+        assert_ne!(described.contains(&format!("\n  {name}  ")), is_named, "{name}");
+    }
+}
+
+#[test]
+fn first_help_flag_selects_the_page() {
+    let page = |line| help(Program::Dtask, line);
+    let (short, long) = (page("dtask task logs -h"), page("dtask task logs --help"));
+    assert_ne!(short, long);
+    for line in ["dtask task logs -fh", "dtask -o json task logs a -h --help"] {
+        assert_eq!(page(line), short, "{line}");
+    }
+    for line in ["dtask help task logs", "dtask task help logs", "dtask task logs --help -h"] {
+        assert_eq!(page(line), long, "{line}");
     }
 }
 

@@ -52,8 +52,6 @@ pub(crate) enum ChildCommand {
         handle: Box<str>,
     },
     /// Print the task id of a child that the script has started
-    ///
-    /// Exits with status 1 if the child was started below feature level 4 or by a worker of 0.3.0.
     #[command(after_help = "Examples:
   id=$(dtask flow id \"$tests\")")]
     Id {
@@ -114,7 +112,7 @@ pub(crate) enum ChildCommand {
     /// Remove the newest compensation with this name, so that it never runs
     ///
     /// Use it once the work is final, such as at the end of each iteration of a long loop. The run
-    /// fails if there is no such compensation. Needs feature level 4.
+    /// fails if there is no such compensation.
     #[command(after_help = "Examples:
   dtask flow release refund")]
     Release {
@@ -159,8 +157,7 @@ struct TaskArgs {
         conflicts_with = "command"
     )]
     kind: Option<String>,
-    /// Keep the command's output as text even if it is valid JSON, such as `"x"`. Nodes and workers
-    /// of 0.3.0 refuse such a task
+    /// Keep the command's output as text even if it is valid JSON, such as `"x"`
     #[arg(long, conflicts_with = "kind")]
     text: bool,
     #[command(flatten)]
