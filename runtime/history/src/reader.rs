@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use dtask_core::api::{StoredId, TaskFilter};
 use dtask_core::id::{ClusterId, RunNumber, Token};
-use dtask_core::spec::durable::child;
+use dtask_core::spec::role;
 use dtask_core::state::outbox::{self, AttemptRow, JournalRow, RunRow, WaitRow};
 use dtask_core::state::view::{TaskStatus, TaskView};
 use dtask_core::state::{AuditAction, Retention};
@@ -389,7 +389,7 @@ impl<S: ReadBackend> HistoryRead for HistoryReader<S> {
 
     fn journal_creation(&self, id: String, at: Timestamp) -> QueryFuture<'_, Vec<JournalRow>> {
         Box::pin(async move {
-            let root = child::root_of(&id);
+            let root = role::root_of(&id);
             let (first, last) = (format!("{root}~"), format!("{root}~~"));
             for parents in [root..=root, &*first..=&*last] {
                 let mut rows = self

@@ -4,7 +4,7 @@ use dtask_core::member::LEVEL_3;
 use dtask_core::spec::calendars::{Calendar, CalendarFires, Calendars, Position, WEEKDAYS};
 use dtask_core::time::Timestamp;
 use dtask_proto::v1;
-use dtask_server::convert::calendar::position;
+use dtask_server::convert::calendars::position;
 use dtask_server::convert::edit::spec_of;
 
 use super::calls;

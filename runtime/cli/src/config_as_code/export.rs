@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use dtask_client::api::ApiError;
 use dtask_core::client::ResendPolicy;
+use dtask_core::spec::role::Role;
 use dtask_proto::v1;
 use dtask_server::convert::edit::spec_of;
 use rustix::fs::{Mode, OFlags};
@@ -117,7 +118,9 @@ impl ExportArgs {
                 |task: &v1::Task| task.last_run.as_ref().is_some_and(|run| run.attempts > 0);
             let recurring = |task: &v1::Task| task.every.is_some() || task.cron_expr.is_some();
             // Steps and notifications, whose ids contain `~`, are created by the cluster.
-            tasks.retain(|id, task| recurring(task) || !started(task) && !id.contains('~'));
+            tasks.retain(|id, task| {
+                recurring(task) || !started(task) && Role::of(id) == Role::Submitted
+            });
         }
         Ok(tasks)
     }

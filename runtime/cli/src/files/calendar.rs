@@ -159,7 +159,7 @@ fn validate(calendar: v1::Calendar) -> Result<v1::Calendar, ApiError> {
 /// Validates a calendar as a node does. One from the cluster is checked as of its last change.
 pub(crate) fn checked(calendar: &v1::Calendar) -> Result<Calendar, ApiError> {
     let now = calendar.updated_at.map_or_else(crate::now, Timestamp::from_micros);
-    convert::calendar::check(calendar, now)
+    convert::calendars::check(calendar, now)
 }
 
 /// Formats a calendar as a YAML document for `dtask apply`, without a `---` separator.

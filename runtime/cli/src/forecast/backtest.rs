@@ -8,7 +8,7 @@ use std::time::Duration;
 use dtask_client::Services;
 use dtask_core::client::ResendPolicy::Read;
 use dtask_core::spec::ReasonCode;
-use dtask_core::spec::workflows::steps;
+use dtask_core::spec::role::{Role, Step};
 use dtask_core::state::view::WaitCode;
 use dtask_core::time::Timestamp;
 use dtask_explain::forecast::{self as engine, Trial};
@@ -291,7 +291,7 @@ fn add_actual_durations(history: &History, model: &mut engine::Model) {
         let Some((row, _)) = history.row_of(id) else { continue };
         let workflow =
             |token: dtask_core::id::Token| history.attempts.get(owner_of(id))?.get(&token.0);
-        let workflow = steps::run_token(id).and_then(workflow);
+        let workflow = Role::of(id).step().and_then(Step::run).and_then(workflow);
         let runs = model.actual.entry(row.into()).or_default();
         for (attempt, sample) in history.samples_of(id) {
             runs.entry(workflow.unwrap_or(attempt).due).or_default().push(sample);

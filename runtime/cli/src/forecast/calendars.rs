@@ -8,7 +8,7 @@ use dtask_core::spec::calendars::{CalendarFires, Calendars, StoredCalendar};
 use dtask_core::spec::schedule::ParsedRule;
 use dtask_core::time::Timestamp;
 use dtask_proto::v1;
-use dtask_server::convert::calendar::view;
+use dtask_server::convert::calendars::view;
 
 use super::model::Model;
 use crate::calendars;

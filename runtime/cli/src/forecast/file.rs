@@ -10,7 +10,7 @@ use dtask_core::spec::FieldError;
 use dtask_core::spec::text::{format_duration_ms, parse_duration_ms, parse_time};
 use dtask_explain::forecast::{Arrival, Outcome, Sample};
 use dtask_proto::v1;
-use dtask_server::convert::calendar::view;
+use dtask_server::convert::calendars::view;
 use dtask_server::convert::spec::{invalid_fields, new_task};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};

@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use dtask_core::spec::defaults;
+use dtask_core::spec::role::{Role, Step};
 use dtask_core::spec::workflows::steps;
 use dtask_core::time::Timestamp;
 use dtask_explain::forecast::{Arrival, Outcome, Sample};
@@ -20,8 +21,8 @@ impl History {
     /// The row of the report that a task belongs to, and its definition. `None` for a notification,
     /// and for a task that was neither listed as a schedule nor created recently.
     pub(super) fn row_of(&self, id: &str) -> Option<(String, &v1::TaskSpec)> {
-        if let Some((task, step)) = steps::parse_id(id) {
-            return self.row_of(task).map(|(row, spec)| (format!("{row}~{step}"), spec));
+        if let Some(Step { workflow, name, .. }) = Role::of(id).step() {
+            return self.row_of(workflow).map(|(row, spec)| (format!("{row}~{name}"), spec));
         }
         let schedule = self.schedules.get(id).map(|(_, spec)| spec);
         let spec = schedule.or_else(|| Some(&self.templates[self.one_offs.get(id)?.template]))?;
@@ -179,7 +180,7 @@ impl History {
 }
 
 fn step_of<'a>(id: &str, workflow: &'a v1::TaskSpec) -> Option<&'a v1::Step> {
-    let (_, name) = steps::parse_id(id)?;
+    let name = Role::of(id).step()?.name;
     workflow.steps.iter().find(|step| step.name == name)
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dtask_client::api::{ApiError, exec, http};
 use dtask_core::spec::calendars::Calendars;
-use dtask_core::spec::durable::child;
+use dtask_core::spec::role::{self, Role};
 use dtask_core::spec::workflows::steps;
 use dtask_core::state::LimitsPatch;
 use dtask_explain::forecast::{self as engine, Arrival, Sample};
@@ -231,6 +231,6 @@ pub(super) fn is_schedule(spec: &v1::TaskSpec) -> bool {
 /// The task or group that a row of the report belongs to. The row of a step is `ID~STEP`. The
 /// id of a hook or a notification has that form too, but a child or compensation is its own task.
 pub(super) fn owner_of(row: &str) -> &str {
-    let is_own = |id: &&str| child::is_child_id(id) || child::is_compensation_id(id);
-    Some(row).filter(is_own).unwrap_or_else(|| child::root_of(row))
+    let is_own = |id: &&str| Role::of(id).is_created_by_function();
+    Some(row).filter(is_own).unwrap_or_else(|| role::root_of(row))
 }

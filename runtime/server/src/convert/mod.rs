@@ -20,8 +20,6 @@ mod task_options;
 pub mod trace;
 pub mod views;
 mod waits;
-
-pub use calendars as calendar;
 pub use history_lag::{HISTORY_LAG_HINT, history_lag_message};
 pub use outcome::failure_text;
 pub use rejection::rejected;

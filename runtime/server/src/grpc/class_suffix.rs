@@ -7,8 +7,8 @@ use std::any::Any;
 use bytes::Bytes;
 use dtask_client::api::{ApiError, Reason};
 use dtask_core::frame::LeaderFrame;
-use dtask_core::spec::durable::child;
 use dtask_core::spec::durable::{EntryKind, JournalEntry};
+use dtask_core::spec::role::Role;
 use dtask_proto::v1;
 use serde_json::Value;
 use tonic::Request;
@@ -78,7 +78,7 @@ pub(super) fn add_to_frame(frame: &mut LeaderFrame) {
             edit_json(&mut it.upstreams, |all| {
                 all.as_object_mut().into_iter().flatten().for_each(|(_, it)| add_to_object(it));
             });
-            if child::is_hook_id(&it.task_id) {
+            if Role::of(&it.task_id) == Role::Hook {
                 edit_json(&mut it.payload, add_to_object);
             }
         }

@@ -3,7 +3,7 @@
 use dtask_client::api::exec::{EXAMPLE, parse};
 use dtask_core::frame::Assignment;
 use dtask_core::id::RunNumber;
-use dtask_core::spec::durable::child::is_child_id;
+use dtask_core::spec::role::Role;
 use dtask_core::worker::HandlerExit;
 
 use super::durable::Flow;
@@ -56,7 +56,7 @@ impl Runner for ExecRunner {
         env.extend(task_env(&assignment));
         let flow = Flow::take(&mut assignment, payload.cwd.as_deref());
         // A parent would mistake the tail of its child's output for all of it.
-        let is_child = is_child_id(&assignment.task_id);
+        let is_child = Role::of(&assignment.task_id) == Role::Child;
         let launch = ProcessSpec {
             argv: payload.argv,
             env,

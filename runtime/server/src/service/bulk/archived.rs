@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use dtask_client::api::{ApiError, Reason};
 use dtask_core::api::{ArchivedTask, Mutation, Request};
-use dtask_core::spec::durable::child;
+use dtask_core::spec::role::Role;
 use dtask_core::spec::workflows::steps;
 use dtask_core::state::RerunKind;
 use dtask_proto::v1::{self, Act};
@@ -115,7 +115,7 @@ fn mutation(
         && task.r#type != steps::KIND
         && task.after_task.is_empty()
         && !task.durable
-        && !child::is_compensation_id(&task.id);
+        && Role::of(&task.id) != Role::Compensation;
     match request.act() {
         Act::Delete => Some(Mutation::Delete { id, cancel: request.cancel, past }),
         Act::Retry if is_plain => Some(Mutation::Trigger {

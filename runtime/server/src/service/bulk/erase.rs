@@ -7,7 +7,7 @@ use std::time::Duration;
 use dtask_client::api::{ApiError, Reason};
 use dtask_core::api::{Mutation, Request, TroubleKind};
 use dtask_core::id::Serial;
-use dtask_core::spec::durable::child;
+use dtask_core::spec::role::{self, Role};
 use dtask_core::spec::workflows::steps;
 use dtask_proto::v1::{self, Act, TaskStatus};
 use tokio::time::{Instant, sleep};
@@ -48,7 +48,7 @@ impl ErasedWorkflows {
 
 /// The task that has a copy of the payload or the result of the task `id`, or whose descendant has.
 fn holder_of_copy(id: &str) -> Option<&str> {
-    owner_of(id).or_else(|| child::is_compensation_id(id).then(|| child::root_of(id)))
+    owner_of(id).or_else(|| (Role::of(id) == Role::Compensation).then(|| role::root_of(id)))
 }
 
 impl Api {
@@ -68,7 +68,7 @@ impl Api {
         &self,
         id: &str,
     ) -> Result<bool, NotServed> {
-        let applies = child::is_compensation_id(id) && self.context.scoped_token().is_none();
+        let applies = Role::of(id) == Role::Compensation && self.context.scoped_token().is_none();
         let serial = id.rsplit_once('.').and_then(|(_, serial)| serial.parse().ok());
         let Some(serial) = serial.filter(|_| applies).map(Serial) else { return Ok(false) };
         let Troubles { troubles, .. } = self.ask(Request::Troubles).await?;

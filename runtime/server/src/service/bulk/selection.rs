@@ -4,8 +4,7 @@ use dtask_client::api::search::is_search;
 use dtask_client::api::{ApiError, Reason};
 use dtask_core::api::Request;
 use dtask_core::limits;
-use dtask_core::spec::durable::child;
-use dtask_core::spec::workflows::steps;
+use dtask_core::spec::role::{self, Role};
 use dtask_proto::v1::{self, Act, TaskStatus};
 use tonic::Code;
 
@@ -48,7 +47,7 @@ impl Api {
 
 /// The workflow of a step, or the top-level durable task of a child.
 pub(super) fn owner_of(id: &str) -> Option<&str> {
-    (steps::parse_id(id).is_some() || child::is_child_id(id)).then(|| child::root_of(id))
+    Role::of(id).is_part_of_run().then(|| role::root_of(id))
 }
 
 pub(super) fn is_one_off(request: &v1::ActOnTasksRequest) -> bool {
@@ -59,14 +58,11 @@ pub(super) fn is_one_off(request: &v1::ActOnTasksRequest) -> bool {
 /// protects both from a purge, because their run has already ended. The retry of a compensation
 /// could undo the work of its parent's retry.
 pub(super) fn is_kept_hook(request: &v1::ActOnTasksRequest, task: &v1::Task) -> bool {
-    let is_hook = || child::is_hook_id(&task.id);
     let is_kept = match request.act() {
         Act::Cancel | Act::Delete => {
-            is_one_off(request)
-                && task.finished_at.is_none()
-                && (is_hook() || child::is_compensation_id(&task.id))
+            is_one_off(request) && task.finished_at.is_none() && Role::of(&task.id).is_follow_up()
         }
-        Act::Retry => child::is_compensation_id(&task.id),
+        Act::Retry => Role::of(&task.id) == Role::Compensation,
         Act::Unspecified | Act::Erase | Act::Pause | Act::Resume => false,
     };
     is_kept && request.filter.as_ref().is_none_or(|filter| filter.r#type.is_empty())

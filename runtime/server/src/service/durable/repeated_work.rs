@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use dtask_client::api::ApiError;
-use dtask_core::spec::durable::child;
+use dtask_core::spec::role;
 use dtask_core::state::{JournalCopy, RepeatedWork};
 
 use super::journal_copy::{ALL_STEPS, FROM_FAILED};
@@ -140,7 +140,7 @@ impl Api {
 
 /// The children of a run of the task `id` that have succeeded, and that no compensation covers.
 fn succeeded_children(id: &str, run: &JournalCopy) -> impl Iterator<Item = Child> {
-    let root = child::root_of(id);
+    let root = role::root_of(id);
     run.uncovered_successes().map(move |number| (format!("{root}~child.{number}").into(), false))
 }
 

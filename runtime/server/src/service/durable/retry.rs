@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use dtask_client::api::ApiError;
 use dtask_core::id::RunNumber;
-use dtask_core::spec::durable::child;
+use dtask_core::spec::role::{self, Role};
 use dtask_core::state::view::{RunView, TaskStatus, TaskView};
 use dtask_core::state::{
     CopyError, CopyTarget, JournalCopy, OwnPayload, Repeat, RunInput, copy_has_entries,
@@ -137,10 +137,10 @@ impl Api {
         &self,
         undo: &TaskView,
     ) -> Result<(), NotServed> {
-        if !child::is_compensation_id(&undo.id) || undo.finished_at.is_none() {
+        if Role::of(&undo.id) != Role::Compensation || undo.finished_at.is_none() {
             return Ok(());
         }
-        let Some(root) = optional(self.read_task(child::root_of(&undo.id), false).await)? else {
+        let Some(root) = optional(self.read_task(role::root_of(&undo.id), false).await)? else {
             return Ok(());
         };
         // No attempt of a run starts after one of its own compensations.

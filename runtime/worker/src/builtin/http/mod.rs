@@ -16,7 +16,7 @@ use dtask_client::cause::cause;
 use dtask_client::net::http::{HttpResponse, send, tls_connector, tls_connector_trusting};
 use dtask_core::frame::Assignment;
 use dtask_core::limits;
-use dtask_core::spec::durable::child::{is_child_id, is_compensation_id};
+use dtask_core::spec::role::Role;
 use dtask_core::spec::secret::URL_PREFIX;
 use dtask_core::worker::HandlerExit;
 use hyper::header::{CONTENT_TYPE, HeaderValue, LOCATION};
@@ -121,7 +121,9 @@ impl HttpSettings {
                      this worker; check the path too"
                 );
                 // A notification cannot choose its queue, and another worker may allow its URL.
-                return Some(HandlerExit::failure(error, is_notification(assignment)));
+                let role = Role::of(&assignment.task_id);
+                let is_retryable = matches!(role, Role::Notification | Role::Hook);
+                return Some(HandlerExit::failure(error, is_retryable));
             }
             if url.origin() != first_origin {
                 // This also holds after a redirect back, because the other origin chose that URL.
@@ -171,11 +173,6 @@ impl HttpSettings {
 
 fn aborted() -> HandlerExit {
     HandlerExit::failure("the request was aborted because the attempt was stopped", true)
-}
-
-/// Only the ids of steps, children, compensations and notifications contain a `~`.
-fn is_notification(Assignment { task_id: id, step, .. }: &Assignment) -> bool {
-    step.is_empty() && id.contains('~') && !is_child_id(id) && !is_compensation_id(id)
 }
 
 /// Reads the result after a success status. The server has done the work, so the attempt succeeds

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use dtask_core::spec::durable::child::root_of;
 use dtask_core::spec::durable::{
     EntryKind, EntryState, JournalEntry, child_failure, step_of_timer,
 };
+use dtask_core::spec::role::root_of;
 use serde::Serialize;
 
 use super::names;
