@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 
 use jiff::civil::Date;
 
-use super::days::{DAY_SECONDS, date_of};
+use super::open_days::{DAY_SECONDS, date_of};
 use super::{Calendar, ClosedDate, ClosedWindow, FOREVER};
 use crate::limits;
 use crate::spec::details::ExcludedDate;
@@ -68,13 +68,15 @@ impl CalendarDraft<'_> {
             }
         };
         let weekdays = if weekdays == 0 { MONDAY_TO_FRIDAY } else { weekdays };
-        let calendar = Calendar::new(weekdays, dates, self.windows);
+        let mut calendar = Calendar::new(weekdays, dates, self.windows);
         if !opens_soon(&calendar, now) {
             let detail = format!("the calendar closes all of the next {OPEN_WITHIN_DAYS} days");
             let hint = "leave a working day open; to stop a schedule, pause it instead";
             return Err(FieldError::invalid("calendar", detail, hint));
         }
-        Ok(Calendar { owner: self.owner.into(), covers_until, ..calendar })
+        calendar.owner = self.owner.into();
+        calendar.covers_until = covers_until;
+        Ok(calendar)
     }
 }
 

@@ -6,7 +6,7 @@ use alloc::string::{String, ToString as _};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use super::days::{Closure, OpenDays, date_of};
+use super::open_days::{Closure, OpenDays, date_of};
 use super::{Calendars, Lane, OnClosed, Position};
 use crate::limits;
 use crate::seeded_bugs::Bug;

@@ -10,7 +10,7 @@
 
 use alloc::vec::Vec;
 
-use super::days::DAY_SECONDS;
+use super::open_days::DAY_SECONDS;
 use crate::cursor::{Cursor, DecodeError, Put};
 use crate::limits;
 use crate::member::LEVEL_4;
