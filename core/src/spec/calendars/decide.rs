@@ -5,7 +5,7 @@
 
 use alloc::vec::Vec;
 
-use super::{CalendarFire, CalendarFires};
+use super::fires::{CalendarFire, CalendarFires};
 use crate::limits::{FIRE_ALL_MAX, FIRE_ON_TIME_MS};
 use crate::spec::{Misfire, ReasonCode, Recurrence};
 use crate::time::Timestamp;

@@ -6,8 +6,8 @@ use alloc::vec::Vec;
 
 use jiff::civil::Date;
 
-use super::open_days::{DAY_SECONDS, date_of};
-use super::{Calendar, ClosedDate, ClosedWindow, FOREVER};
+use super::calendar::{Calendar, ClosedDate, ClosedWindow, FOREVER};
+use super::day::{DAY_SECONDS, Day};
 use crate::limits;
 use crate::spec::details::ExcludedDate;
 use crate::spec::error::{FieldError, excerpt};
@@ -152,7 +152,7 @@ fn opens_soon(calendar: &Calendar, now: Timestamp) -> bool {
     while day_of(at) <= day_of(now) + OPEN_WITHIN_DAYS {
         at = match calendar.window_at(at) {
             Some(window) => window.until,
-            None if calendar.is_open_on(date_of(day_of(at))) => return true,
+            None if calendar.is_open_on(Day(day_of(at)).date()) => return true,
             None => Timestamp::from_seconds((day_of(at) + 1) * DAY_SECONDS),
         };
     }

@@ -5,7 +5,9 @@ use alloc::format;
 use alloc::string::String;
 use core::time::Duration;
 
-use super::{CalendarFires, Position};
+use super::day::Day;
+use super::fires::CalendarFires;
+use super::position::Position;
 use crate::spec::Recurrence;
 use crate::time::Timestamp;
 
@@ -18,8 +20,8 @@ pub struct ScheduleEdit {
     at: Timestamp,
     /// The position from which the new rule continues. Empty if the schedule counts as new.
     position: Position,
-    /// The day of the first occurrence that has moved past `at`, if the new rule inherits it.
-    late_day: Option<i64>,
+    /// The base day of the first occurrence that has moved past `at`, if the new rule inherits it.
+    late_day: Option<Day>,
     /// The last time to which an occurrence has moved past `at`.
     late_until: Option<Timestamp>,
     /// The last original time after `at` whose run has already started.
@@ -39,6 +41,8 @@ impl ScheduleEdit {
         let mut fires = fires.map(|it| it.replan(at, Some(at)));
         fires.iter_mut().for_each(|fires| fires.skip_through(at));
         let late = || fires.iter().flat_map(|fires| fires.late(at));
+        // A nominal day stands for a whole month with `business_day`, and for one day without it.
+        // A position of one kind would therefore be misread as the other.
         let is_monthly =
             |it: &Recurrence| Some(it.details.calendar.as_ref()?.business_day.is_some());
         // The occurrences before a future start count as consumed, so they would stay excluded.
@@ -49,8 +53,8 @@ impl ScheduleEdit {
         Self {
             at,
             position: position.filter(|_| carries).cloned().unwrap_or_default(),
-            late_day: late().map(|(day, _)| day).min().filter(|_| carries),
-            late_until: late().map(|(_, planned)| planned).max(),
+            late_day: late().map(|run| run.base).min().filter(|_| carries),
+            late_until: late().map(|run| run.planned).max(),
             ahead: fires.as_ref().and_then(|fires| fires.ahead(at)),
         }
     }
@@ -74,6 +78,7 @@ impl ScheduleEdit {
                 .and_then(|(next, it)| it.resumed(next, position).next_open(Timestamp::MAX));
             open.map(|fire| fire.at).or(next).is_some_and(|next| next >= *planned + DAY)
         });
+        // A rule that moves nothing has no position, and so cannot know which runs are early.
         let repeated =
             self.ahead.filter(|last| position.is_empty() && next.is_some_and(|it| it <= *last));
         let (what, until) = match (dropped, repeated) {

@@ -1,7 +1,7 @@
 //! Combines a schedule's calendars in its time zone, and finds the day to which a fire time moves.
 //!
-//! A *day* is a local date, counted from 1970-01-01, and a *second* is a local time of day. Every
-//! search ends after [`MOVE_DAYS_MAX`] days.
+//! This file knows nothing of the cron expression or of what has run. A search for the day of a
+//! move ends after [`MOVE_DAYS_MAX`] days, so that no calendar can stall the leader.
 
 use alloc::boxed::Box;
 use alloc::format;
@@ -9,15 +9,18 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt;
 
-use jiff::civil::{Date, DateTime};
 use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
 
-use super::{CalendarRule, Calendars, OnClosed, Position, StoredCalendar};
+use super::calendar::{Calendars, StoredCalendar};
+use super::day::{DAY_SECONDS, Day, NominalDay, TimeOfDay, saturating_timestamp};
+use super::rule::{CalendarRule, OnClosed};
 use crate::limits::MOVE_DAYS_MAX;
 use crate::namespace;
+use crate::spec::DstFold;
 use crate::time::Timestamp;
 
-pub(super) const DAY_SECONDS: i64 = 86_400;
+/// The most days that a search for any open time visits. This covers a year.
+pub(super) const SEARCH_DAYS_MAX: usize = 400;
 
 /// Why a time is closed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,10 +45,16 @@ impl fmt::Display for Closure {
 pub(super) struct OpenDays {
     calendars: Vec<(Box<str>, Arc<StoredCalendar>)>,
     zone: TimeZone,
-    /// A local time that occurs twice means its second occurrence.
-    second_pass: bool,
-    pub(super) on_closed: OnClosed,
-    pub(super) business_day: Option<i32>,
+    /// Selects one of the two instants of a local time that the clocks show twice.
+    fold: DstFold,
+    on_closed: OnClosed,
+    business_day: Option<i32>,
+}
+
+#[derive(Clone, Copy)]
+enum Direction {
+    Later,
+    Earlier,
 }
 
 impl OpenDays {
@@ -54,7 +63,7 @@ impl OpenDays {
         rule: &CalendarRule,
         calendars: &Calendars,
         zone: TimeZone,
-        second_pass: bool,
+        fold: DstFold,
     ) -> Option<Self> {
         let named = rule.names.iter().map(|name| {
             let local = namespace::local_name(namespace::of(name), name);
@@ -62,14 +71,25 @@ impl OpenDays {
         });
         let CalendarRule { on_closed, business_day, names: _ } = *rule;
         let calendars = named.collect::<Option<_>>()?;
-        Some(Self { calendars, zone, second_pass, on_closed, business_day })
+        Some(Self { calendars, zone, fold, on_closed, business_day })
     }
 
+    /// Whether a closed fire time moves to an earlier day.
+    pub(super) fn moves_ahead(&self) -> bool {
+        self.on_closed == OnClosed::Previous
+    }
+
+    /// Whether the schedule has `business_day`, and so one occurrence a month for each time of day.
+    pub(super) const fn is_monthly(&self) -> bool {
+        self.business_day.is_some()
+    }
+
+    /// Why `at` is closed, according to the first calendar that closes it.
     pub(super) fn closure(&self, at: Timestamp) -> Option<Closure> {
         let day = self.day_of(at);
         self.calendars.iter().find_map(|(calendar, it)| {
-            let (name, until) = match it.calendar.closure_on(date_of(day)) {
-                Some(name) => (name, self.instant(day + 1, 0)),
+            let (name, until) = match it.calendar.closure_on(day.date()) {
+                Some(name) => (name, self.instant(day + 1, TimeOfDay::MIDNIGHT)),
                 None => match it.calendar.window_at(at)? {
                     it if it.name.is_empty() => (format!("until {}", it.until).into(), it.until),
                     it => (it.name.clone(), it.until),
@@ -79,81 +99,97 @@ impl OpenDays {
         })
     }
 
-    /// The time at which the clocks show `second` on `day`, or else the end of the gap that skips it.
-    pub(super) fn instant(&self, day: i64, second: u32) -> Timestamp {
-        let civil = day * DAY_SECONDS + i64::from(second);
-        let with = |offset: Offset| civil - i64::from(offset.seconds());
-        Timestamp::from_seconds(match self.zone.to_ambiguous_timestamp(datetime(civil)).offset() {
+    /// The instant at which the clocks show `time` on `day`, or the end of the gap that skips it.
+    /// Each day has exactly one, so a change of the clocks neither repeats nor drops an occurrence.
+    pub(super) fn instant(&self, day: Day, time: TimeOfDay) -> Timestamp {
+        let with = |offset: Offset| day.local_seconds(time) - i64::from(offset.seconds());
+        Timestamp::from_seconds(match self.zone.to_ambiguous_timestamp(day.at(time)).offset() {
             AmbiguousOffset::Unambiguous { offset } => with(offset),
-            AmbiguousOffset::Fold { after, .. } if self.second_pass => with(after),
+            AmbiguousOffset::Fold { after, .. } if self.fold == DstFold::Second => with(after),
             AmbiguousOffset::Fold { before, .. } => with(before),
             AmbiguousOffset::Gap { before, after } => {
-                let change = self.zone.following(stamp(with(after))).next();
+                let change = self.zone.following(saturating_timestamp(with(after))).next();
                 change.map_or(with(before), |change| change.timestamp().as_second())
             }
         })
     }
 
-    /// The last day on which `second` is not after `at`.
-    pub(super) fn last_day(&self, at: Timestamp, second: u32) -> i64 {
+    /// The last day on which `time` has passed by `at`, including `at` itself.
+    pub(super) fn last_day(&self, at: Timestamp, time: TimeOfDay) -> Day {
         let today = self.day_of(at);
-        let mut days = (today - 1..=today + 1).rev();
-        days.find(|day| self.instant(*day, second) <= at).unwrap_or(today - 2)
+        // Where clocks go back across midnight, a time of the next day can have passed already.
+        let mut days = [today + 1, today, today - 1].into_iter();
+        days.find(|day| self.instant(*day, time) <= at).unwrap_or(today - 2)
     }
 
     /// The day of an occurrence before `on_closed` applies. A month with too few business days
     /// gives its nearest one, and a month without any gives its last or first day.
-    pub(super) fn base(&self, nominal: i64) -> i64 {
+    pub(super) fn base(&self, NominalDay(nominal): NominalDay) -> Day {
         let Some(number) = self.business_day else { return nominal };
-        let length = i64::from(date_of(nominal).days_in_month());
+        let length = i64::from(nominal.date().days_in_month());
         let nth = |step| nominal + if number > 0 { step } else { length - 1 - step };
         let open = (0..length).map(nth).filter(|day| self.is_business_day(*day));
         open.take(number.unsigned_abs() as usize).last().unwrap_or(nth(length - 1))
     }
 
     /// When an occurrence on the day `base` fires. It stays in place if it cannot move.
-    pub(super) fn target(&self, base: i64, second: u32) -> Timestamp {
+    pub(super) fn target(&self, base: Day, time: TimeOfDay) -> Timestamp {
         let day = match self.on_closed {
             OnClosed::Skip => None,
-            OnClosed::Next => self.find_open(base, 1, second),
-            OnClosed::Previous => self.find_open(base, -1, second),
+            OnClosed::Next => self.find_open(base, Direction::Later, time),
+            OnClosed::Previous => self.find_open(base, Direction::Earlier, time),
         };
-        self.instant(day.unwrap_or(base), second)
+        self.instant(day.unwrap_or(base), time)
     }
 
-    /// The last `base` whose [`Self::target`] is not after `at`.
-    pub(super) fn last_base(&self, at: Timestamp, second: u32) -> i64 {
-        let today = self.last_day(at, second);
-        let before = || self.find_open(today, -1, second);
-        let after = || self.find_open(today + 1, 1, second);
+    /// The last base day whose [`Self::target`] is not after `at`.
+    pub(super) fn last_base(&self, at: Timestamp, time: TimeOfDay) -> Day {
+        let today = self.last_day(at, time);
+        let last_open = || self.find_open(today, Direction::Earlier, time);
+        let next_open = || self.find_open(today + 1, Direction::Later, time);
         match self.on_closed {
             OnClosed::Skip => today,
-            OnClosed::Next => after().map_or(today, |open| {
-                today.min(before().unwrap_or(i64::MIN).max(open - MOVE_DAYS_MAX - 1))
+            // The closed days since the last open one move past `at`, unless that is too far.
+            OnClosed::Next => next_open().map_or(today, |open| {
+                let too_far = open - MOVE_DAYS_MAX - 1;
+                today.min(last_open().map_or(too_far, |last| last.max(too_far)))
             }),
-            OnClosed::Previous => before().map_or(today, |open| {
-                today.max((after().unwrap_or(i64::MAX) - 1).min(open + MOVE_DAYS_MAX))
+            // The closed days before the next open one have moved ahead, unless that is too far.
+            OnClosed::Previous => last_open().map_or(today, |open| {
+                let farthest = open + MOVE_DAYS_MAX;
+                today.max(next_open().map_or(farthest, |next| farthest.min(next - 1)))
             }),
         }
     }
 
-    /// The first open time after `at` with this time of day, or the first closed one if none is near.
-    pub(super) fn open_after(&self, at: Timestamp, second: u32) -> Timestamp {
-        let first = self.last_day(at, second) + 1;
-        self.instant(self.find_open(first, 1, second).unwrap_or(first), second)
+    /// The first open instant after `at` with this time of day, or the first closed one if no open
+    /// one is near.
+    pub(super) fn open_after(&self, at: Timestamp, time: TimeOfDay) -> Timestamp {
+        let first = self.last_day(at, time) + 1;
+        self.instant(self.find_open(first, Direction::Later, time).unwrap_or(first), time)
     }
 
-    /// The first open time after `at` with the time of day of a lane, if there is one within a year.
-    pub(super) fn first_open(&self, at: Timestamp, position: &Position) -> Option<Timestamp> {
-        let days = (self.day_of(at)..).take(400).filter(|day| self.is_business_day(*day));
-        let mut times =
-            days.flat_map(|day| position.0.iter().map(move |it| self.instant(day, it.second)));
-        times.find(|time| *time > at && self.is_open(*time))
+    /// The first open instant after `at` with one of these times of day, if a year has one.
+    pub(super) fn first_open(
+        &self,
+        at: Timestamp,
+        times: impl Iterator<Item = TimeOfDay> + Clone,
+    ) -> Option<Timestamp> {
+        let today = self.day_of(at);
+        (0..SEARCH_DAYS_MAX as i64)
+            .map(|distance| today + distance)
+            .filter(|day| self.is_business_day(*day))
+            .flat_map(|day| times.clone().map(move |time| self.instant(day, time)))
+            .find(|instant| *instant > at && self.is_open(*instant))
     }
 
-    fn find_open(&self, from: i64, step: i64, second: u32) -> Option<i64> {
-        let mut days = (0..=MOVE_DAYS_MAX).map(|distance| from + distance * step);
-        days.find(|day| self.is_business_day(*day) && self.is_open(self.instant(*day, second)))
+    /// The nearest day on which `time` is open, starting with `from` itself.
+    fn find_open(&self, from: Day, direction: Direction, time: TimeOfDay) -> Option<Day> {
+        let mut days = (0..=MOVE_DAYS_MAX).map(|distance| match direction {
+            Direction::Later => from + distance,
+            Direction::Earlier => from - distance,
+        });
+        days.find(|day| self.is_business_day(*day) && self.is_open(self.instant(*day, time)))
     }
 
     /// It checks the day again, because a gap just before midnight ends on the following day.
@@ -163,26 +199,14 @@ impl OpenDays {
     }
 
     /// Windows do not count, because a day with a maintenance window is still a business day.
-    fn is_business_day(&self, day: i64) -> bool {
-        let date = date_of(day);
+    fn is_business_day(&self, day: Day) -> bool {
+        let date = day.date();
         self.calendars.iter().all(|(_, it)| it.calendar.is_open_on(date))
     }
 
-    fn day_of(&self, at: Timestamp) -> i64 {
-        let second = at.clamped().as_micros().div_euclid(1_000_000);
-        (second + i64::from(self.zone.to_offset(stamp(second)).seconds())).div_euclid(DAY_SECONDS)
+    fn day_of(&self, at: Timestamp) -> Day {
+        let seconds = at.clamped().as_micros().div_euclid(1_000_000);
+        let offset = self.zone.to_offset(saturating_timestamp(seconds));
+        Day((seconds + i64::from(offset.seconds())).div_euclid(DAY_SECONDS))
     }
-}
-
-pub(super) fn date_of(day: i64) -> Date {
-    datetime(day * DAY_SECONDS).date()
-}
-
-fn datetime(civil: i64) -> DateTime {
-    Offset::UTC.to_datetime(stamp(civil))
-}
-
-fn stamp(second: i64) -> jiff::Timestamp {
-    let limit = if second < 0 { jiff::Timestamp::MIN } else { jiff::Timestamp::MAX };
-    jiff::Timestamp::from_second(second).unwrap_or(limit)
 }

@@ -7,10 +7,13 @@
 //!
 //! With `previous`, the last run before a closure consumes all occurrences in it, but is the run of
 //! only the first. A second number marks the others, which return if their days are reopened.
+//!
+//! Commands, snapshots and history hold positions, so the encoding is frozen. The public fields of
+//! a `Lane` are those stored numbers. The rest of this folder uses the typed methods.
 
 use alloc::vec::Vec;
 
-use super::open_days::DAY_SECONDS;
+use super::day::{DAY_SECONDS, NominalDay, TimeOfDay};
 use crate::cursor::{Cursor, DecodeError, Put};
 use crate::limits;
 use crate::member::LEVEL_4;
@@ -18,22 +21,55 @@ use crate::time::Timestamp;
 
 /// A bit of a lane's encoded time of day: [`Lane::shared_after`] follows.
 const SHARED: u32 = 1 << 31;
+/// The value of [`Lane::done`] that means that nothing is consumed. `lanes` never produces it, but
+/// a decoded position may have it.
+const NOTHING_DONE: i32 = i32::MIN;
 
 /// The lanes of a schedule, by time of day. Empty unless its calendars move fire times.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Position(pub Vec<Lane>);
 
-/// The occurrences of one time of day.
+/// A schedule's progress through the occurrences of one time of day.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lane {
-    /// The local time of day, in seconds.
+    /// The local time of day, in seconds after midnight.
     pub second: u32,
     /// Every occurrence with a nominal day up to this one is consumed. Day 0 is 1970-01-01.
     pub done: i32,
-    /// When the first other occurrence is planned. `None` if there is none.
+    /// When the first other occurrence is planned. `None` if there is none. The leader corrects
+    /// this time when a calendar changes.
     pub at: Option<Timestamp>,
     /// The consumed occurrences after this nominal day have only shared its run. Level 4.
     pub shared_after: Option<i32>,
+}
+
+impl Lane {
+    /// A lane without shared occurrences.
+    pub(super) const fn new(time: TimeOfDay, consumed: NominalDay, at: Option<Timestamp>) -> Self {
+        Self { second: time.0, done: consumed.to_stored(), at, shared_after: None }
+    }
+
+    pub(super) const fn time(&self) -> TimeOfDay {
+        TimeOfDay(self.second)
+    }
+
+    /// All occurrences through this nominal day are consumed. `None` if none is.
+    pub(super) fn consumed(&self) -> Option<NominalDay> {
+        (self.done != NOTHING_DONE).then(|| NominalDay::from_stored(self.done))
+    }
+
+    pub(super) fn has_consumed(&self, day: NominalDay) -> bool {
+        self.consumed().is_some_and(|last| day <= last)
+    }
+
+    /// The occurrence that had the run which all later consumed ones have only shared.
+    pub(super) fn run_owner(&self) -> Option<NominalDay> {
+        self.shared_after.map(NominalDay::from_stored)
+    }
+
+    pub(super) fn with_run_owner(self, owner: Option<NominalDay>) -> Self {
+        Self { shared_after: owner.map(NominalDay::to_stored), ..self }
+    }
 }
 
 impl Position {
@@ -46,8 +82,8 @@ impl Position {
         self.0.iter().filter_map(|lane| lane.at).min()
     }
 
-    pub(super) fn lane(&self, second: u32) -> Option<&Lane> {
-        self.0.iter().find(|lane| lane.second == second)
+    pub(super) fn lane(&self, time: TimeOfDay) -> Option<&Lane> {
+        self.0.iter().find(|lane| lane.time() == time)
     }
 
     pub fn needs_level_4(&self) -> bool {

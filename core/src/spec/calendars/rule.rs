@@ -5,7 +5,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::Calendars;
+use super::calendar::Calendars;
 use crate::cursor::{Cursor, DecodeError, Put};
 use crate::spec::cron::CronUnion;
 use crate::spec::error::FieldError;
@@ -16,7 +16,7 @@ use crate::{limits, namespace};
 /// How a cron schedule uses calendars. Level 3.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CalendarRule {
-    /// The qualified names of one or more calendars, sorted. A time is open if it is in all of them.
+    /// The qualified names of one or more calendars, sorted. A time is closed if any closes it.
     pub names: Vec<Box<str>>,
     pub on_closed: OnClosed,
     /// Fires only on this business day of the month, where 1 is the first and -1 the last.
