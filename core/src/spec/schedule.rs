@@ -43,7 +43,7 @@ impl ParsedRule {
 
 /// The fire times of a schedule: its parsed rule, limited by its start, end and excluded dates.
 ///
-/// It ignores calendars. A schedule that names some needs [`super::calendar::CalendarFires`].
+/// It ignores calendars. A schedule that names some needs [`super::calendars::CalendarFires`].
 #[derive(Clone, Copy, Debug)]
 pub struct FireTimes<'a> {
     rule: &'a ParsedRule,
@@ -63,9 +63,9 @@ impl<'a> FireTimes<'a> {
             ParsedRule::Every { period, start: Some(start) } => {
                 every_after(*start, *period, accepted.plus_micros(-1))
             }
-            ParsedRule::Cron(calendars) => {
+            ParsedRule::Cron(cron) => {
                 let begin = self.details.starts_at.map(|start| start.plus_micros(-1));
-                calendars.next_except(
+                cron.next_except(
                     begin.map_or(accepted, |at| at.max(accepted)),
                     &self.details.except,
                 )
@@ -80,7 +80,7 @@ impl<'a> FireTimes<'a> {
         let next = match self.rule {
             ParsedRule::Every { .. } if self.details.from_finish => None,
             ParsedRule::Every { period, .. } => every_after(known, *period, after),
-            ParsedRule::Cron(calendars) => calendars.next_except(after, &self.details.except),
+            ParsedRule::Cron(cron) => cron.next_except(after, &self.details.except),
         };
         next.filter(|next| self.is_before_end(*next))
     }
@@ -161,7 +161,7 @@ pub fn decide(
     }
     decision.skip = true;
     if let (ParsedRule::Every { period, .. }, Some(next)) = (rule, decision.next) {
-        skip_intervals(&mut decision, next, *period, (recurrence, now));
+        skip_intervals(&mut decision, next, *period, recurrence, now);
         filter.look_ahead(times, due, decision.next.unwrap_or(next));
     } else {
         filter.step();
@@ -220,6 +220,7 @@ pub fn cost(recurrence: &Recurrence) -> u32 {
     super::cron::count(expr) * (1 + except.len() as u32 / 16 + 4 * u32::from(calendar.is_some()))
 }
 
+/// Applies the misfire policy to one due fire time after another.
 struct MisfireFilter<'a> {
     recurrence: &'a Recurrence,
     now: Timestamp,
@@ -228,7 +229,8 @@ struct MisfireFilter<'a> {
 }
 
 struct Lookahead<'a> {
-    clock: FireTimes<'a>,
+    times: FireTimes<'a>,
+    /// Any fire time of the schedule. It anchors an interval.
     known: Timestamp,
     /// `None` once it is in the future.
     at: Option<Timestamp>,
@@ -262,14 +264,14 @@ impl<'a> MisfireFilter<'a> {
     /// Positions the lookahead [`FIRE_ALL_MAX`] fire times after `from`.
     fn look_ahead(&mut self, times: FireTimes<'a>, known: Timestamp, from: Timestamp) {
         if self.recurrence.misfire == Misfire::FireAll {
-            self.lookahead = Some(Lookahead { clock: times, known, at: Some(from) });
+            self.lookahead = Some(Lookahead { times, known, at: Some(from) });
             (0..FIRE_ALL_MAX).for_each(|_| self.step());
         }
     }
 
     fn step(&mut self) {
         let Some(lookahead) = &mut self.lookahead else { return };
-        let next = lookahead.at.and_then(|at| lookahead.clock.next_after(lookahead.known, at));
+        let next = lookahead.at.and_then(|at| lookahead.times.next_after(lookahead.known, at));
         lookahead.at = next.filter(|next| *next <= self.now);
     }
 }
@@ -279,7 +281,8 @@ fn skip_intervals(
     decision: &mut FireDecision,
     next: Timestamp,
     period: i64,
-    (recurrence, now): (&Recurrence, Timestamp),
+    recurrence: &Recurrence,
+    now: Timestamp,
 ) {
     // Fire times that are on time or may still run are left to be evaluated individually.
     let many = period.saturating_mul(i64::from(FIRE_ALL_MAX));

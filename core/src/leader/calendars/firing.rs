@@ -1,11 +1,11 @@
-//! Plans the fire times of schedules that name calendars (P20). `spec::calendar` computes them.
+//! Plans the fire times of schedules that name calendars (P20). `spec::calendars` computes them.
 
 use alloc::boxed::Box;
 use alloc::string::ToString as _;
 
 use crate::api::Rejection;
 use crate::id::RecordRef;
-use crate::leader::firing::ScheduleEvaluator;
+use crate::leader::firing::{ScheduleEvaluator, unknown};
 use crate::leader::requests::replies::require_level;
 use crate::limits;
 use crate::member::{LEVEL_3, LEVEL_4};
@@ -41,13 +41,14 @@ impl ScheduleEvaluator {
         let invalid =
             |detail: &str| Rejection::Invalid { field: "calendars".into(), detail: detail.into() };
         let Some(fires) = self.calendar_fires(recurrence, state).map(place) else {
-            return Err(invalid(&crate::leader::firing::unknown(recurrence, state)));
+            return Err(invalid(&unknown(recurrence, state)));
         };
         fires.check_opens().map_err(invalid)?;
         Ok((fires.peek(), fires.position().for_level(state.level())))
     }
 
-    /// P20.4: the command that brings a schedule's planned times in line with its calendars.
+    /// The command that moves a schedule's planned times to where its calendars now put them
+    /// (P20.4). `None` if they are there already, or cannot be computed.
     pub fn replan(&mut self, task: RecordRef, state: &State, at: Timestamp) -> Option<Reschedule> {
         let (from, stored) = (state.due_time(task, Timestamp::MAX)?, state.position(task)?);
         let fires = self.stored_fires(task, state)?.replan(at, None);
@@ -62,6 +63,7 @@ impl ScheduleEvaluator {
         })
     }
 
+    /// The command that runs or skips a due fire time. `None` if the zone or a calendar is unknown.
     pub(in crate::leader) fn fire_with_calendars(
         &mut self,
         due: &DueSchedule,
@@ -102,6 +104,8 @@ impl ScheduleEvaluator {
         fires.next().filter(|fire| fire.at == fire_time)?.moved_from
     }
 
+    /// Skips the fire times from `due` up to `at`, and returns where the schedule continues. `None`
+    /// if its zone or a calendar is unknown.
     pub(in crate::leader) fn skip_missed_with_calendars(
         &mut self,
         task: RecordRef,
@@ -112,6 +116,7 @@ impl ScheduleEvaluator {
         let mut fires = self.stored_fires(task, state)?.replan(at, Some(at));
         let first = fires.clone().next().filter(|fire| fire.at == due && state.level() >= LEVEL_4);
         let moved_from = first.and_then(|fire| fire.moved_from);
+        // Only the count is limited. The last `skip_through` consumes any that remain.
         let mut passed = 0;
         while passed <= limits::FIRES_COUNTED_MAX
             && let Some(next) = fires.peek().filter(|next| *next <= at)
@@ -128,6 +133,7 @@ impl ScheduleEvaluator {
         })
     }
 
+    /// The schedule's fire times from its stored next fire time and position on, not replanned.
     pub(in crate::leader) fn stored_fires(
         &mut self,
         task: RecordRef,

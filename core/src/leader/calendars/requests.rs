@@ -18,6 +18,7 @@ use crate::state::{Applied, Command, Refusal, SetCalendar, State};
 use crate::time::Timestamp;
 
 impl Leader {
+    /// Proposes a change of a calendar. [`calendar_reply`] answers it once it is applied.
     pub(in crate::leader) fn plan_calendar(
         &mut self,
         at: Timestamp,
@@ -33,8 +34,8 @@ impl Leader {
         self.drafts.push(at, &Command::SetCalendar(change), origin);
     }
 
-    /// P20.5: the next fire time and position of a schedule that has or gets calendars, after an edit
-    /// of its fire times. Fails if the edit would drop or repeat a run that has moved.
+    /// The next fire time and position of a schedule that has or gets calendars, after an edit of
+    /// its fire times (P20.5). Fails if the edit would drop or repeat a run that has moved.
     pub(in crate::leader) fn edit_with_calendars(
         &mut self,
         (new, current): (&Recurrence, &Recurrence),
@@ -66,8 +67,8 @@ pub(in crate::leader) fn calendar_reply(name: Box<str>, answer: Applied, state: 
         }
         Applied::Refused(Refusal::Full) => {
             let what = format!(
-                "the limit of {} calendars or of {} dates and windows in all is reached, or a tenth \
-                 of either in the namespace; delete calendars or past dates",
+                "the limit of {} calendars or of {} dates and windows in all is reached, or a \
+                 tenth of either in the namespace; delete calendars or past dates",
                 limits::CALENDARS_MAX,
                 limits::CALENDAR_ENTRIES_MAX
             );

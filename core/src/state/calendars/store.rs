@@ -15,6 +15,7 @@ use crate::{limits, namespace};
 /// The most changed dates or windows that an audit entry lists.
 const LISTED_MAX: usize = 10;
 
+/// Creates, replaces or deletes a calendar. It edits no schedule: the leader replans them (P20.4).
 pub(in crate::state) fn set_calendar(
     state: &mut State,
     command: &SetCalendar,
@@ -59,6 +60,8 @@ fn check_calendar_limits(state: &State, name: &str, calendar: &Calendar) -> Resu
     if fits { Ok(()) } else { Err(Refusal::Full) }
 }
 
+/// Refuses a schedule that names a missing calendar. The leader's check is not enough, because a
+/// deletion may have been applied since.
 pub(in crate::state) fn check_calendars(
     state: &State,
     recurrence: &Recurrence,
