@@ -16,6 +16,7 @@ pub mod draft;
 pub mod durable;
 pub mod error;
 pub mod error_class;
+mod excluded_date;
 pub mod hooks;
 pub mod keywords;
 mod names;
@@ -39,14 +40,12 @@ pub mod workflows;
 pub mod zone;
 mod zone_hints;
 
-pub use self::workflows::upstream::{
-    ArchivedUpstreams, OnFailure, UpstreamOutcome, UpstreamResult,
-};
 pub use conditions::{Conditions, NotifyEvent, WorkerRequirements};
 pub use conditions_draft::ConditionsDraft;
-pub use details::{ExcludedDate, ScheduleDetails};
+pub use details::ScheduleDetails;
 pub use draft::TaskDraft;
 pub use error::{FieldError, InvalidReason};
+pub use excluded_date::ExcludedDate;
 pub use hooks::{Hooks, HooksDraft};
 pub use outcome::{AttemptOutcome, StopReason};
 pub use overlap::{Debounce, Overlap};
@@ -60,3 +59,4 @@ pub use task::{
     Schedule, TaskMetadata,
 };
 pub use trace::TraceContext;
+pub use workflows::upstream::{ArchivedUpstreams, OnFailure, UpstreamOutcome, UpstreamResult};

@@ -11,7 +11,7 @@ use jiff::civil::Date;
 
 use crate::cursor::{Cursor, DecodeError, Put};
 use crate::limits;
-use crate::spec::details::ExcludedDate;
+use crate::spec::excluded_date::ExcludedDate;
 use crate::time::Timestamp;
 
 /// The calendars of a cluster, by their qualified names.

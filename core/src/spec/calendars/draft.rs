@@ -9,8 +9,8 @@ use jiff::civil::Date;
 use super::calendar::{Calendar, ClosedDate, ClosedWindow, FOREVER};
 use super::day::{DAY_SECONDS, Day};
 use crate::limits;
-use crate::spec::details::ExcludedDate;
 use crate::spec::error::{FieldError, excerpt};
+use crate::spec::excluded_date::ExcludedDate;
 use crate::spec::names::{check_name, check_time};
 use crate::time::Timestamp;
 

@@ -46,7 +46,8 @@
 //!
 //! | File | Job |
 //! |---|---|
-//! | `calendar`, `draft`, `rule` | A calendar, its validation, and a schedule's calendar fields |
+//! | `calendar`, `draft` | A calendar, and its validation |
+//! | `rule`, `rule_draft` | A schedule's calendar fields, and their validation |
 //! | `day` | The types for days and times of day |
 //! | `open_days` | Which times are open, and the day to which a closed one moves |
 //! | `occurrences` | The occurrences of one time of day, and their times |
@@ -69,6 +70,7 @@ mod occurrences;
 mod open_days;
 mod position;
 mod rule;
+mod rule_draft;
 
 pub use self::calendar::{Calendar, Calendars, ClosedDate, ClosedWindow, FOREVER, StoredCalendar};
 pub use self::decide::{CalendarDecision, decide};
@@ -78,4 +80,5 @@ pub use self::fires::{CalendarFire, CalendarFires};
 pub use self::moves::Move;
 pub use self::open_days::Closure;
 pub use self::position::{Lane, Position};
-pub use self::rule::{CalendarRule, CalendarRuleDraft, OnClosed};
+pub use self::rule::{CalendarRule, OnClosed};
+pub use self::rule_draft::CalendarRuleDraft;

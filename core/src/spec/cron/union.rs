@@ -12,8 +12,8 @@ use jiff::tz::TimeZone;
 
 use super::{CronError, CronExpression, CronSchedule, civil_datetime};
 use crate::limits::EXPRESSIONS_MAX;
-use crate::spec::details::ExcludedDate;
 use crate::spec::error::FieldError;
+use crate::spec::excluded_date::ExcludedDate;
 use crate::spec::task::{DstFold, DstGap};
 use crate::spec::zone;
 use crate::time::Timestamp;

@@ -11,8 +11,8 @@ use std::ops::RangeInclusive;
 
 use clap::Args;
 use dtask_core::client::ResendPolicy;
+use dtask_core::spec::ExcludedDate;
 use dtask_core::spec::cron::{CronUnion, LocalTime, end_of_excluded};
-use dtask_core::spec::details::ExcludedDate;
 use dtask_core::spec::text::format_time_in;
 use dtask_core::spec::zone;
 use dtask_core::time::Timestamp;

@@ -8,8 +8,8 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use dtask_client::api::{ApiError, when};
+use dtask_core::spec::ExcludedDate;
 use dtask_core::spec::cron::CronUnion;
-use dtask_core::spec::details::ExcludedDate;
 use dtask_core::spec::{DstFold, DstGap, RecurrenceRule};
 use dtask_core::state::view::TaskView;
 use dtask_core::time::Timestamp;

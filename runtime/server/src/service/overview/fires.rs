@@ -16,11 +16,11 @@ use dtask_core::spec::cron::{
     AnnotatedFire, AnnotatedFires, CronSchedule, DstEffect, EXCLUDED_MAX, LocalTime, check,
     end_of_excluded, explain,
 };
-use dtask_core::spec::details::{ExcludedDate, ScheduleDetails};
 use dtask_core::spec::schedule;
 use dtask_core::spec::schedule::ParsedRule;
 use dtask_core::spec::zone::UTC;
 use dtask_core::spec::{DstFold, DstGap, FieldError, RecurrenceRule};
+use dtask_core::spec::{ExcludedDate, ScheduleDetails};
 use dtask_core::state::view::{TaskView, WaitCode};
 use dtask_core::time::Timestamp;
 use dtask_proto::v1;
