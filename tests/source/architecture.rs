@@ -23,7 +23,6 @@ const CORE: Layers = Layers {
         "fair_queue",
         "id",
         "invariant",
-        "journal",
         "time",
         "limits",
         "rng",
@@ -52,25 +51,80 @@ const CORE: Layers = Layers {
     ],
 };
 
+/// A feature's functions can be called only through an import, so this lists every call between
+/// features, and every part of the kernel that calls one.
 const STATE: Layers = Layers {
     folder: "core/src/state",
     prefix: "crate::state::",
-    base: &["view"],
+    base: &["changes", "entry_profiles", "outcome", "view"],
     modules: &[
+        // The formats and the tables.
         ("rows", &[]),
-        ("journal_copy", &["rows"]),
-        ("command", &["journal_copy", "rows"]),
+        ("command", &["rows"]),
         ("digest", &["rows"]),
         ("index", &["digest", "rows"]),
         ("outbox", &["index", "rows"]),
         ("tables", &["digest", "index", "outbox", "rows"]),
-        ("read", &["digest", "index", "rows", "tables"]),
         ("quota", &["index", "rows", "tables"]),
-        ("apply", &["command", "digest", "index", "journal_copy", "outbox", "rows", "tables"]),
-        ("consistency", &["digest", "index", "rows", "tables"]),
-        ("snapshot", &["digest", "index", "outbox", "rows", "tables"]),
-        ("level", &["apply", "command", "snapshot"]),
-        ("restore", &["command"]),
+        // The features.
+        ("calendars", &[]),
+        ("workflows", &["rows", "tables"]),
+        ("notifications", &["rows"]),
+        ("hooks", &["notifications", "rows"]),
+        ("durable", &["command", "notifications", "rows", "tables"]),
+        ("keys", &["digest", "durable", "index", "rows", "tables"]),
+        (
+            "schedules",
+            &[
+                "calendars",
+                "digest",
+                "durable",
+                "keys",
+                "notifications",
+                "rows",
+                "tables",
+                "workflows",
+            ],
+        ),
+        ("access", &["calendars", "rows", "workflows"]),
+        // The parts of the kernel that call features.
+        ("read", &["durable", "index", "keys", "rows", "workflows"]),
+        (
+            "apply",
+            &[
+                "access",
+                "calendars",
+                "command",
+                "digest",
+                "durable",
+                "hooks",
+                "index",
+                "keys",
+                "notifications",
+                "outbox",
+                "rows",
+                "schedules",
+                "tables",
+                "workflows",
+            ],
+        ),
+        ("consistency", &["digest", "durable", "index", "keys", "rows", "tables"]),
+        ("snapshot", &["apply", "digest", "index", "keys", "outbox", "rows", "tables"]),
+        ("level", &["command", "snapshot"]),
+        (
+            "restore",
+            &[
+                "access",
+                "command",
+                "durable",
+                "index",
+                "keys",
+                "outbox",
+                "rows",
+                "schedules",
+                "workflows",
+            ],
+        ),
     ],
 };
 
