@@ -272,10 +272,21 @@ fn erase(incident: &Incident) -> Result<()> {
 
     // At this rate, the steps are on later pages than their workflow.
     incident.run(&["queue", "resume", "pay"])?;
-    let steps = ["a", "b"].map(|name| json!({"name": name, "type": "pay", "queue": "pay"}));
+    let steps = [("a", &[][..]), ("b", &["a"])]
+        .map(|(name, after)| json!({"name": name, "after": after, "type": "pay", "queue": "pay"}));
     let flow = json!({"id": "flow", "queue": "pay", "steps": steps});
     http::post(&incident.cluster, 1, "/v1/tasks", &flow)?;
     incident.run(&["task", "wait", "flow"])?;
+    // A preview refuses a step if it skips the step's workflow, which has changed after `as_of`.
+    let list = incident.run(&["task", "list", "--prefix=flow~"])?;
+    let steps = list["tasks"].as_array().context("no list")?;
+    let step = steps.iter().find(|it| it["name"] == "flow~a").context("no step")?;
+    let mut request = json!({"ids": ["flow", step["id"]], "as_of": step["updated_at"]});
+    for dry_run in [true, false] {
+        request["dry_run"] = dry_run.into();
+        let reply = http::post(&incident.cluster, 1, "/v1/tasks/erase", &request)?.body;
+        ensure!(reply["left"] == 1 && reply["refused"] == 1, "dry run {dry_run}: {reply}");
+    }
     let since = incident.run(&["task", "get", "flow"])?["created_at"].clone();
     let since = format!("--created-after={}", since.as_str().context("no time")?);
     let erased = incident.run(&["task", "erase", "--queue=pay", &since, "--rate=19", "--yes"])?;

@@ -9,7 +9,7 @@ use super::archived::Batched;
 use super::dependents::waves;
 use super::erase::ErasedWorkflows;
 use super::one::{CONCURRENCY, RETRY_MAX, is_unknown, retry_delay};
-use super::response::{count_schedule, refuse, warn};
+use super::response::{count_as_left, count_schedule, refuse, warn};
 use crate::service::Api;
 
 impl Api {
@@ -74,7 +74,7 @@ impl Api {
                 }
                 Ok(None) => {
                     erased.remove(&task.id);
-                    (response.count, response.left) = (response.count - 1, response.left + 1);
+                    count_as_left(response);
                     continue;
                 }
                 Err(api_error) => api_error,
@@ -82,7 +82,7 @@ impl Api {
             erased.remove(&task.id);
             // The task finished between the read and the action.
             if task.finished_at.is_none() && api_error.is(Reason::Terminal) {
-                response.left += 1;
+                count_as_left(response);
                 continue;
             }
             // Keep an unknown outcome, so that the error never claims that nothing was done.

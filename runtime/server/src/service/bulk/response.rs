@@ -18,6 +18,12 @@ pub(super) fn count_selected(task: &v1::Task, response: &mut v1::ActOnTasksRespo
     }
 }
 
+/// Takes a task out of the selected ones, because it changed between its selection and the action.
+pub(super) const fn count_as_left(response: &mut v1::ActOnTasksResponse) {
+    response.count -= 1;
+    response.left += 1;
+}
+
 /// Counts a refused task, and lists it if it is among the first.
 pub(super) fn refuse(response: &mut v1::ActOnTasksResponse, refused: v1::RefusedTask) {
     response.refused += 1;

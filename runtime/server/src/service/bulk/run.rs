@@ -43,10 +43,10 @@ pub(super) struct BulkRun<'a> {
     response: v1::ActOnTasksResponse,
 }
 
-/// One page of a selection, divided by whether the action applies to a task.
+/// One page of a selection.
 struct SelectedPage {
+    /// The tasks to which the action applies.
     tasks: Vec<v1::Task>,
-    skipped: Vec<v1::Task>,
     /// The next page's position. It is empty at the end of a stage.
     next: String,
     /// The response so far, with this page's missing and skipped tasks. It is a copy, because the
@@ -121,7 +121,7 @@ impl<'a> BulkRun<'a> {
             let (page_begun, count_before) = (Instant::now(), self.response.count);
             let is_first_stage = self.cursor.has_only_dependents;
             let (is_over, acted) = match self.select_page(size).await {
-                Ok(SelectedPage { tasks, next, mut counted, .. }) => {
+                Ok(SelectedPage { tasks, next, mut counted }) => {
                     for task in &tasks {
                         count_selected(task, &mut counted);
                     }
@@ -184,12 +184,13 @@ impl<'a> BulkRun<'a> {
                 Some(_) | None => refuse(&mut counted, missing),
             }
         }
-        let (mut tasks, mut skipped) = (Vec::new(), Vec::new());
+        let mut tasks = Vec::new();
         for task in found.tasks {
-            let is_selected = self.selects(&task, &mut counted).await?;
-            if is_selected { &mut tasks } else { &mut skipped }.push(task);
+            if self.selects(&task, &mut counted).await? {
+                tasks.push(task);
+            }
         }
-        Ok(SelectedPage { tasks, skipped, next: found.next, counted })
+        Ok(SelectedPage { tasks, next: found.next, counted })
     }
 
     /// Whether the action applies to a task. One that `one_off` keeps, or that has changed, is
@@ -243,12 +244,10 @@ impl<'a> BulkRun<'a> {
 
     /// Counts a page, with the refusals that can be foreseen. Returns true after the last page.
     async fn preview_page(&mut self) -> Result<bool, ApiError> {
-        let SelectedPage { tasks, skipped, next, mut counted } =
-            self.select_page(DRY_RUN_PAGE).await?;
+        let SelectedPage { tasks, next, mut counted } = self.select_page(DRY_RUN_PAGE).await?;
         let act = self.request.act();
         // A list of ids can name a step before its workflow, so the whole page is recorded first.
         self.erased.add(act, &tasks);
-        self.erased.add(act, &skipped);
         for task in tasks {
             self.seen.add(&task);
             let mut refusal = needs_finishing(act, &task);
