@@ -21,6 +21,7 @@ pub(crate) mod gate;
 pub mod listener;
 pub(crate) mod overloaded;
 pub mod quota;
+pub(crate) mod secrets;
 #[cfg(not(madsim))]
 pub mod sso;
 #[cfg_attr(madsim, path = "tls/simulated.rs")]

@@ -21,14 +21,6 @@ use crate::threads::Spawners;
 /// The address of one port of a node. It is bound when serving starts.
 pub type Socket = std::net::SocketAddr;
 
-pub(crate) fn generate_token() -> Option<String> {
-    unreachable!("only a secured node creates access tokens")
-}
-
-pub(crate) fn sha256(_: &str) -> [u8; 32] {
-    unreachable!("only a secured node hashes access tokens")
-}
-
 pub fn proxy_permits(_: &Socket) -> Arc<Semaphore> {
     Arc::new(Semaphore::new(Semaphore::MAX_PERMITS))
 }

@@ -11,7 +11,7 @@ use dtask_core::grant::{Session, TokenGrant, TokenGrants};
 use dtask_core::limits::{SESSIONS_MAX, SESSIONS_PER_SUBJECT_MAX};
 use dtask_core::time::Timestamp;
 
-use super::listener::sha256;
+use super::secrets::sha256;
 
 /// What a login has presented.
 pub(crate) enum Proof {

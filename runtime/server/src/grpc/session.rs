@@ -21,7 +21,7 @@ use tokio::time::timeout;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{api, children, class_suffix};
-use crate::edge::listener;
+use crate::edge::secrets;
 use crate::edge::turns::{Party, SMALL_BYTES, take_turn};
 use crate::host::session::FrameReceiver;
 use crate::service::{Api, Service};
@@ -204,7 +204,7 @@ fn apply_scope(hello: &mut Hello, grant: &TokenGrant) -> Result<(), String> {
     }
     // Bind the instance id to the token, so that an id found in a backup cannot be used to
     // impersonate its worker.
-    let hash = listener::sha256(&format!("{:x?} {}", grant.hash, hello.instance.0));
+    let hash = secrets::sha256(&format!("{:x?} {}", grant.hash, hello.instance.0));
     hello.instance.0 = u64::from_le_bytes(std::array::from_fn(|place| hash[place])) >> 2 | 1;
     Ok(())
 }

@@ -32,7 +32,7 @@ use super::tokens::{end_replaced_session, session_cookie};
 use crate::convert::spec::invalid_fields;
 use crate::edge::authn::{cookies, presented_hash, unauthenticated};
 use crate::edge::connections::Connection;
-use crate::edge::listener::sha256;
+use crate::edge::secrets::sha256;
 use crate::edge::sso::messages::{ExchangeRequest, Exchanged, SessionInfo, StartRequest};
 use crate::edge::sso::{Admitted, Callback, Purpose, Sso, refused_by_provider, state_of};
 use crate::edge::users::Proof;

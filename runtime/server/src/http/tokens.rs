@@ -22,7 +22,7 @@ use super::response::{HttpResult, Problem, json_response_with};
 use crate::convert::grant::view;
 use crate::edge::authn::{COOKIE, cookies, local, presented_hash};
 use crate::edge::context::TokenIdentity;
-use crate::edge::listener::{generate_token, sha256};
+use crate::edge::secrets::{generate_token, sha256};
 use crate::edge::users::Proof;
 use crate::service::{Api, op};
 

@@ -20,6 +20,8 @@ mod options;
 #[cfg(not(madsim))]
 mod restore;
 #[cfg(not(madsim))]
+mod snapshot_job;
+#[cfg(not(madsim))]
 mod snapshots;
 #[cfg(not(madsim))]
 mod thread;

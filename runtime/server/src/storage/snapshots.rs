@@ -14,28 +14,12 @@ use dtask_core::node::Input;
 
 use super::directory::DiskError;
 use super::kept::Pruner;
+use super::snapshot_job::SnapshotJob;
 use super::thread::DurableSender;
 use crate::ports::SnapshotRead;
 
 /// Bytes written between syncs. A long final fsync could delay an fsync of the log.
 const SYNC_EVERY: u64 = 8 << 20;
-
-/// A request to the snapshot thread. `index` is the log index that the snapshot covers.
-#[derive(Debug)]
-pub(super) enum SnapshotJob {
-    Write {
-        index: u64,
-        data: Bytes,
-    },
-    Finish {
-        index: u64,
-    },
-    Abort {
-        index: u64,
-    },
-    /// The log thread has added files to the kept log.
-    Prune,
-}
 
 struct PartialFile {
     file: fs::File,

@@ -9,7 +9,7 @@ use tokio::sync::watch;
 
 use super::directory::{Directory, DiskError};
 use super::kept::Keeper;
-use super::snapshots::SnapshotJob;
+use super::snapshot_job::SnapshotJob;
 
 /// The entry bytes in one group commit. This is about the largest append from a peer, and takes a
 /// few milliseconds to write.

@@ -1,15 +1,15 @@
 //! Authenticates a request from its headers and checks its role, before any of its body is read.
 
-use dtask_client::api::{ApiError, Reason, when};
-use dtask_core::grant::{Role, SessionKind};
+use dtask_client::api::{ApiError, when};
+use dtask_core::grant::SessionKind;
 use hyper::HeaderMap;
 use hyper::header::{AUTHORIZATION, COOKIE as COOKIES, HeaderValue};
-use tonic::Code;
 
+use super::errors::{role_too_low, unauthenticated};
 use super::{Authenticator, Freshness};
 use crate::edge::authz::out_of_scope;
-use crate::edge::context::{CALLER_HEADER, Caller, Credential, TokenIdentity};
-use crate::edge::listener;
+use crate::edge::context::{CALLER_HEADER, Caller, Credential};
+use crate::edge::secrets;
 use crate::operations::Permission;
 
 /// The web UI's cookie for its session. The prefix binds it to this host and to HTTPS.
@@ -100,7 +100,7 @@ pub fn presented_hash(headers: &HeaderMap) -> Option<[u8; 32]> {
         if kind.eq_ignore_ascii_case("bearer") { token.trim() } else { "" }
     });
     let cookie = || cookies(headers).find(|(name, _)| *name == COOKIE).map(|(_, value)| value);
-    bearer.or_else(cookie).map(listener::sha256)
+    bearer.or_else(cookie).map(secrets::sha256)
 }
 
 /// The names and values of a request's cookies.
@@ -113,23 +113,6 @@ pub fn cookies(headers: &HeaderMap) -> impl Iterator<Item = (&str, &str)> {
 
 fn text(value: &HeaderValue) -> Option<&str> {
     value.to_str().ok()
-}
-
-/// The error for any bad credential. It does not reveal what was wrong with it.
-pub fn unauthenticated() -> ApiError {
-    ApiError::new(
-        Code::Unauthenticated,
-        Reason::Unauthenticated,
-        "authentication required: the access token is missing, invalid, expired or revoked. Pass \
-         --access FILE, set DTASK_ACCESS, or send `Authorization: Bearer TOKEN`. Create a token \
-         with `dtask token create`, or log in again with `dtask login`",
-    )
-}
-
-fn role_too_low(holder: &TokenIdentity, required: Role) -> ApiError {
-    let (name, has, needs) = (holder.describe(), holder.grant.role.name(), required.name());
-    let detail = format!("{name} has the {has} role, but this request requires the {needs} role");
-    ApiError::new(Code::PermissionDenied, Reason::Forbidden, detail)
 }
 
 #[cfg(test)]
@@ -145,7 +128,7 @@ mod tests {
 
     #[test]
     fn token_takes_precedence_over_the_node_certificate() {
-        let holder = Some(Credential::Token(listener::sha256("t")));
+        let holder = Some(Credential::Token(secrets::sha256("t")));
         for is_node in [false, true] {
             for value in [("authorization", "Bearer t"), ("authorization", "bearer  t")] {
                 assert_eq!(presented_credential(is_node, false, &headers(&[value])), holder);

@@ -6,6 +6,7 @@
 
 mod admit;
 mod catch_up;
+mod errors;
 pub(crate) mod local;
 pub(crate) mod rate;
 mod usage;
@@ -19,8 +20,9 @@ use dtask_core::grant::{Principal, TokenGrant, TokenGrants};
 use tokio::sync::watch;
 
 pub(crate) use self::admit::RequestSource;
-pub use self::admit::{COOKIE, cookies, presented_hash, unauthenticated};
+pub use self::admit::{COOKIE, cookies, presented_hash};
 pub(crate) use self::catch_up::Freshness;
+pub use self::errors::unauthenticated;
 use super::context::TokenIdentity;
 use super::tls::ServerTls;
 

@@ -11,7 +11,6 @@ mod placement;
 
 use std::sync::Arc;
 
-pub(crate) use dtask_client::credentials::token::{generate_token, sha256};
 use tokio::sync::Semaphore;
 
 pub(crate) use self::grpc::{grpc_context, grpc_router, request_releaser, serve_grpc};

@@ -1,6 +1,5 @@
 //! Reads and validates the file of `--sso`. It contacts no issuer.
 
-use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -12,12 +11,11 @@ use serde::Deserialize;
 
 use super::Sso;
 use super::issuer::{ClientAuth, Issuer, KeySource, OidcClient};
-use super::jwt::Keys;
 use super::redemptions::Redemptions;
 use super::rules::RuleEntry;
+use super::sources::{read_keys, read_secret, read_text, secure_url};
 use crate::edge::authn::rate::LoginRate;
 
-const FILE_BYTES_MAX: usize = 1 << 20;
 const CLI_REDIRECT: &str = "http://127.0.0.1:7199/callback";
 /// A session outlasts changes at the provider, so it must not last long.
 const LIFETIME_MS_MAX: u64 = 24 * 3_600_000;
@@ -215,38 +213,4 @@ impl IssuerEntry {
             keys.iter().find(|(_, is_set, of_people)| *is_set && *of_people != for_people);
         misplaced.map_or(Ok(()), |(key, ..)| Err(format!("{key} applies only to a [[{other}]]")))
     }
-}
-
-/// Parses an issuer's address. It must use HTTPS, unless it is on loopback and that is allowed.
-pub(super) fn secure_url(key: &str, text: &str, allow_loopback: bool) -> Result<Url, String> {
-    let url = parse_url(None, text).map_err(|why| format!("{key} {why}"))?;
-    if url.scheme() == "https" || allow_loopback && is_loopback(&url) {
-        return Ok(url);
-    }
-    Err(format!("{key} must use HTTPS, but is at http://{}", url.authority()))
-}
-
-pub(super) fn is_loopback(url: &Url) -> bool {
-    let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
-    host.parse().map_or(host == "localhost", |ip: std::net::IpAddr| ip.is_loopback())
-}
-
-pub(super) fn read_keys(path: &Path) -> Result<Keys, String> {
-    Keys::parse(read_text(path)?.as_bytes()).map_err(|why| format!("{}: {why}", path.display()))
-}
-
-pub(super) fn read_secret(path: &Path) -> Result<String, String> {
-    let secret = read_text(path)?.trim().to_owned();
-    if secret.is_empty() { Err(format!("{} is empty", path.display())) } else { Ok(secret) }
-}
-
-fn read_text(path: &Path) -> Result<String, String> {
-    let wrong = |why: &dyn std::fmt::Display| format!("cannot read {}: {why}", path.display());
-    let (file, mut bytes) = (std::fs::File::open(path).map_err(|it| wrong(&it))?, Vec::new());
-    file.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes).map_err(|it| wrong(&it))?;
-    if bytes.len() > FILE_BYTES_MAX {
-        return Err(wrong(&"it is larger than 1 MiB"));
-    }
-    let text = String::from_utf8(bytes).map_err(|_| wrong(&"it is not UTF-8; save it as UTF-8"))?;
-    Ok(text.trim_start_matches('\u{feff}').to_owned())
 }

@@ -13,10 +13,10 @@ use serde::Deserialize;
 use tokio::time::{Instant, sleep_until, timeout};
 use tonic::Code;
 
-use super::config::{is_loopback, read_keys, read_secret, secure_url};
 use super::jwt::{self, Claims, Keys, text};
 use super::redemptions::Redemptions;
 use super::rules::{Rule, entries, with_verified_email};
+use super::sources::{is_loopback, read_keys, read_secret, secure_url};
 use super::{printable, refused_by_provider};
 use crate::edge::authn::rate::LoginRate;
 

@@ -10,6 +10,7 @@ mod jwt;
 pub mod messages;
 mod redemptions;
 mod rules;
+mod sources;
 #[cfg(test)]
 mod tests;
 
@@ -25,7 +26,7 @@ use self::jwt::Claims;
 use self::messages::{StartRequest, Started};
 pub(crate) use self::rules::Purpose;
 use super::authn::rate::LoginRate;
-use super::listener::{generate_token, sha256};
+use super::secrets::{generate_token, sha256};
 use super::users::user_hash;
 
 /// The issuers that a node trusts.

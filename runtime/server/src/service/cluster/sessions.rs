@@ -13,7 +13,7 @@ use tonic::Code;
 
 use crate::convert::grant::{requested_grant, view};
 use crate::edge::context::{Caller, RequestContext};
-use crate::edge::listener;
+use crate::edge::secrets;
 use crate::edge::users::{self, Proof};
 use crate::service::replies::Applied;
 use crate::service::{Api, NotServed, Service, op};
@@ -108,7 +108,7 @@ impl Api {
         }
         authenticator.logins.count(subject)?;
         let session = Session { kind, subject: subject.into(), parent };
-        let random = listener::generate_token().map(|it| listener::sha256(&it));
+        let random = secrets::generate_token().map(|it| secrets::sha256(&it));
         let name = prefix + &hex::encode(&random.unwrap_or_default()[..8]);
         let grant =
             requested_grant(&v1::CreateTokenRequest { name: subject.to_owned(), ..asked.clone() })?;

@@ -12,7 +12,7 @@ use tonic::Code;
 
 use crate::convert::grant::{check_expiry, requested_grant, view};
 use crate::convert::spec::invalid_fields;
-use crate::edge::listener;
+use crate::edge::secrets;
 use crate::service::replies::Applied;
 use crate::service::{Api, NotServed, op};
 
@@ -100,10 +100,10 @@ impl Api {
         conflict: impl FnOnce() -> ApiError,
     ) -> Result<v1::CreateTokenResponse, NotServed> {
         let Some(tls) = self.status.authenticator().tls() else { return Err(not_secured().into()) };
-        let secret = listener::generate_token().ok_or_else(|| {
+        let secret = secrets::generate_token().ok_or_else(|| {
             ApiError::internal("cannot generate a token: the random number generator failed")
         })?;
-        let grant = grant(listener::sha256(&secret))?;
+        let grant = grant(secrets::sha256(&secret))?;
         let mutation =
             Mutation::SetTokenGrant { name: name.into(), pass: Some(Box::new(grant.clone())) };
         self.ask::<Applied>(Request::Mutate(mutation)).await.map_err(|no| match no {
