@@ -16,7 +16,8 @@ use dtask_core::time::Timestamp;
 
 use super::keywords::actor;
 use super::sql::{Sql, SqlValue, signed};
-use super::sweep::{self, SLICE, SweepBackend};
+use super::sweep;
+use super::sweep_backend::{SLICE, SweepBackend};
 use super::tables::{AUDIT, BULK_TASKS};
 use crate::read::AuditQuery;
 

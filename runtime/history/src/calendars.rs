@@ -8,8 +8,8 @@ use dtask_core::time::Timestamp;
 use serde::{Deserialize, Serialize};
 use sqlx::{Error, Result};
 
+use super::columns::keyword;
 use super::keywords::word;
-use super::rows::keyword;
 
 #[derive(Debug, Deserialize, PartialEq, Serialize)]
 pub(super) struct StoredRule {

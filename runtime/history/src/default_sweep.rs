@@ -6,8 +6,9 @@
 use dtask_core::state::Retention;
 use dtask_core::time::Timestamp;
 
-use super::journal;
-use super::sweep::{Expired, SLICE, SweepBackend};
+use super::durable;
+use super::sweep::Expired;
+use super::sweep_backend::{SLICE, SweepBackend};
 use super::writer::DefaultSweep;
 
 pub(super) trait PagedSweep: SweepBackend {
@@ -30,7 +31,7 @@ pub(super) async fn slice<D: PagedSweep>(
     let Some(last) = database.text(window_end::<D>(&pass.after, SLICE)).await? else {
         return Ok(false);
     };
-    let (mut deleted, has_journals) = (0, journal::has_rows(database).await?);
+    let (mut deleted, has_journals) = (0, durable::has_rows(database).await?);
     for sql in expired::<D>(now, pass.retention, (&pass.after, &last)).statements(has_journals) {
         deleted += database.delete(sql).await?;
         if deleted >= SLICE {

@@ -9,9 +9,9 @@ use std::collections::BTreeMap;
 use dtask_core::state::AuditAction;
 use dtask_core::state::outbox::AuditRow;
 
-use super::journal;
+use super::durable;
 use super::sql::{Sql, SqlValue, signed};
-use super::sweep::{SLICE, SweepBackend};
+use super::sweep_backend::{SLICE, SweepBackend};
 
 /// Replaces `last_run_reason`, which can hold an error, and marks the row as erased.
 const MARK: &str = "'[erased]'";
@@ -100,7 +100,7 @@ pub(super) async fn slice<D: SweepBackend>(database: &mut D) -> Result<bool, Str
         ("execution_logs", "id", "r.id"),
         ("runs", "(task_id, incarnation, run)", "r.task_id, r.incarnation, r.run"),
     ];
-    if journal::has_rows(database).await? {
+    if durable::has_rows(database).await? {
         let key = "(task_id, incarnation, run, change)";
         tables.push(("dtask_journal", key, "r.task_id, r.incarnation, r.run, r.change"));
     }

@@ -18,11 +18,15 @@ mod changes;
 #[cfg(not(madsim))]
 mod claim;
 #[cfg(not(madsim))]
+mod cleanup;
+#[cfg(not(madsim))]
+mod columns;
+#[cfg(not(madsim))]
 mod default_sweep;
 #[cfg(not(madsim))]
-mod erase;
+mod durable;
 #[cfg(not(madsim))]
-mod journal;
+mod erase;
 #[cfg(not(madsim))]
 mod keywords;
 #[cfg(not(madsim))]
@@ -62,6 +66,8 @@ mod stats;
 mod stored_ids;
 #[cfg(not(madsim))]
 mod sweep;
+#[cfg(not(madsim))]
+mod sweep_backend;
 #[cfg(not(madsim))]
 mod tables;
 #[cfg(not(madsim))]

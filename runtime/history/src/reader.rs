@@ -24,12 +24,12 @@ use tokio::sync::oneshot;
 pub(super) use backend::{QueryResult, QueryResults, ReadBackend, RowSet};
 
 use self::schema::KnownSchema;
-use super::rows::Columns;
+use super::columns::{Columns, number};
 use super::spans::FilterStrategy;
 use super::sql::Sql;
 use super::tables::ATTEMPTS;
 use super::{
-    audit, claim, erase, journal, lookups, losses, overviews, postgres, queries, rows, stored_ids,
+    audit, claim, durable, erase, lookups, losses, overviews, postgres, queries, rows, stored_ids,
     timeline, waits,
 };
 use crate::read::{
@@ -271,7 +271,7 @@ impl<S: ReadBackend> HistoryRead for HistoryReader<S> {
     }
 
     fn latest_incarnation(&self, task_id: &str) -> QueryFuture<'_, Option<u64>> {
-        self.first(lookups::latest_incarnation(task_id), |row| rows::number(row, "incarnation"))
+        self.first(lookups::latest_incarnation(task_id), |row| number(row, "incarnation"))
     }
 
     fn audit(&self, query: AuditQuery) -> QueryFuture<'_, Vec<AuditRow>> {
@@ -287,7 +287,7 @@ impl<S: ReadBackend> HistoryRead for HistoryReader<S> {
     }
 
     fn bulk_count(&self, id: u64, act: &str) -> QueryFuture<'_, Option<u64>> {
-        self.first(audit::bulk_count(id, act), |row| rows::number(row, "count"))
+        self.first(audit::bulk_count(id, act), |row| number(row, "count"))
     }
 
     fn count_expired(
@@ -311,13 +311,12 @@ impl<S: ReadBackend> HistoryRead for HistoryReader<S> {
             FilterStrategy::Indexes => audit::count_expired::<postgres::Dialect>(before),
             FilterStrategy::Spans => audit::count_expired::<rusqlite::Connection>(before),
         };
-        let count = self.first(query, |row| rows::number(row, "count"));
+        let count = self.first(query, |row| number(row, "count"));
         Box::pin(async move { Ok(count.await?.unwrap_or(0)) })
     }
 
     fn erasures(&self) -> QueryFuture<'_, (u64, u64)> {
-        let counts =
-            |row: &dyn Columns| Ok((rows::number(row, "pending")?, rows::number(row, "due")?));
+        let counts = |row: &dyn Columns| Ok((number(row, "pending")?, number(row, "due")?));
         let counts = self.first(erase::count(), counts);
         Box::pin(async move { Ok(counts.await?.unwrap_or_default()) })
     }
@@ -367,8 +366,8 @@ impl<S: ReadBackend> HistoryRead for HistoryReader<S> {
             if !self.has_journal().await? {
                 return Ok(Vec::new());
             }
-            let page = journal::page(&query, self.has_journal_level_4().await?);
-            self.all(page, move |row| journal::decode(row, query.with_values)).await
+            let page = durable::page(&query, self.has_journal_level_4().await?);
+            self.all(page, move |row| durable::decode(row, query.with_values)).await
         })
     }
 
@@ -377,13 +376,13 @@ impl<S: ReadBackend> HistoryRead for HistoryReader<S> {
             if !self.has_journal().await? {
                 return Ok(Vec::new());
             }
-            self.all(journal::waits(&query), |row| journal::decode(row, false)).await
+            self.all(durable::waits(&query), |row| durable::decode(row, false)).await
         })
     }
 
     fn journal_child(&self, query: JournalChildQuery) -> QueryFuture<'_, Vec<JournalRow>> {
         Box::pin(
-            async move { self.all(journal::child(&query), |row| journal::decode(row, true)).await },
+            async move { self.all(durable::child(&query), |row| durable::decode(row, true)).await },
         )
     }
 
@@ -393,7 +392,7 @@ impl<S: ReadBackend> HistoryRead for HistoryReader<S> {
             let (first, last) = (format!("{root}~"), format!("{root}~~"));
             for parents in [root..=root, &*first..=&*last] {
                 let mut rows = self
-                    .all(journal::creations(parents, at), |row| journal::decode(row, true))
+                    .all(durable::creations(parents, at), |row| durable::decode(row, true))
                     .await?;
                 rows.retain(|row| row.change.value == id.as_bytes());
                 if !rows.is_empty() {
@@ -405,7 +404,7 @@ impl<S: ReadBackend> HistoryRead for HistoryReader<S> {
     }
 
     fn journal_has_gap(&self, query: JournalQuery, created_at: Timestamp) -> QueryFuture<'_, bool> {
-        let gap = journal::gap(&query, created_at);
+        let gap = durable::gap(&query, created_at);
         Box::pin(async move {
             Ok(self.has_journal().await? && self.first(gap, |_| Ok(())).await?.is_some())
         })
@@ -433,7 +432,7 @@ impl<S: ReadBackend> HistoryRead for HistoryReader<S> {
     }
 
     fn gaps(&self, limit: u32) -> QueryFuture<'_, Vec<RangeInclusive<u64>>> {
-        let gap = |row: &dyn Columns| Ok(rows::number(row, "first")?..=rows::number(row, "last")?);
+        let gap = |row: &dyn Columns| Ok(number(row, "first")?..=number(row, "last")?);
         Box::pin(
             async move { self.all(timeline::gaps(limit, self.has_rejected().await?), gap).await },
         )

@@ -15,8 +15,9 @@ use dtask_core::state::{
 use dtask_core::time::Timestamp;
 
 use super::claim::cluster_text;
+use super::columns::{self, Columns};
 use super::rejected::IS_RESTORE;
-use super::rows::{self, Columns};
+use super::rows;
 use super::sql::{Sql, SqlValue, signed};
 use super::tables::{ATTEMPTS, RUNS, TASKS, WAITS};
 use super::writer::{CursorPosition, HistoryWriter as _};
@@ -296,7 +297,7 @@ impl RestoreSource for SurvivingHistory {
                 ") wanted WHERE (SELECT change FROM dtask_journal WHERE task_id = column2 AND \
                  incarnation = column3 AND run = column4 AND change > {after} LIMIT 1) > 0"
             ));
-            let changed = self.query(sql, |row| rows::number::<usize>(row, "place")).await?;
+            let changed = self.query(sql, |row| columns::number::<usize>(row, "place")).await?;
             for run in changed.into_iter().filter_map(|place| page.get(place)) {
                 let DurableRun { task_id, incarnation, run } = run.clone();
                 let (limit, with_values) = (WINDOW as u32, true);

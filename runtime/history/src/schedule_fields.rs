@@ -8,9 +8,9 @@ use dtask_core::time::Timestamp;
 use serde::{Deserialize, Serialize};
 use sqlx::Result;
 
+use super::columns::{self, Columns, keyword, required};
 use super::keywords::word;
 use super::more::StoredSchedule;
-use super::rows::{self, Columns, keyword, required};
 use super::task_options::StoredConditions;
 
 #[derive(Default, Deserialize, Serialize)]
@@ -68,7 +68,7 @@ pub(super) fn write(fields: &ScheduleFields) -> Option<String> {
 }
 
 pub(super) fn read(row: &dyn Columns, column: &str) -> Result<Option<Box<ScheduleFields>>> {
-    let Some(stored) = rows::json::<StoredFields>(row, column)? else { return Ok(None) };
+    let Some(stored) = columns::json::<StoredFields>(row, column)? else { return Ok(None) };
     let rule = match stored.every {
         Some(period_ms) => {
             RecurrenceRule::Every { period_ms, start: stored.starts_at.map(Timestamp::from_micros) }

@@ -6,8 +6,9 @@
 use dtask_core::api::StoredId;
 use dtask_core::state::outbox::TaskRow;
 
+use super::columns::Columns;
 use super::rejected::IS_REJECTED_ROW;
-use super::rows::{self, Columns};
+use super::rows;
 use super::sql::{Sql, SqlValue, signed};
 use super::tables::TASKS;
 use crate::read::ResentId;

@@ -4,39 +4,12 @@
 
 use dtask_core::time::Timestamp;
 
-use crate::journal;
+use crate::durable;
 use crate::read::WAITS_KEPT;
-use crate::writer::Cleanup;
-
-/// Rows deleted per statement: the size of a batch, so that sweeping keeps up with writing.
-pub(super) const SLICE: i64 = 2_000;
+use crate::sweep_backend::{SLICE, SweepBackend};
 
 /// The minimum cost of a statement, in rows. Clients can create thousands of `retain` values.
 const STATEMENT_COST: i64 = 10;
-
-/// A database connection and the SQL dialect that a sweep needs.
-pub(super) trait SweepBackend {
-    /// The expression for a task's `retain`, exactly as in the index `tasks_to_forget`.
-    const RETAIN: &'static str;
-    /// The literal of an empty blob.
-    const NO_BYTES: &'static str;
-
-    fn time_literal(at: Timestamp) -> String;
-
-    async fn number(&mut self, sql: String) -> Result<Option<i64>, String>;
-
-    /// Runs a statement, and returns the number of rows that it changed.
-    async fn delete(&mut self, sql: String) -> Result<i64, String>;
-}
-
-/// Does one slice of a cleanup, and returns whether more may be due.
-pub(super) async fn clean(database: &mut impl SweepBackend, work: Cleanup) -> Result<bool, String> {
-    match work {
-        Cleanup::Erasures => super::erase::slice(database).await,
-        Cleanup::AuditCopies => super::audit::copy_earlier(database).await,
-        Cleanup::Audit { before } => super::audit::sweep(database, before).await,
-    }
-}
 
 /// Deletes a slice of the wait rows from before a time, and returns whether more are due.
 pub(super) async fn waits<D: SweepBackend>(
@@ -64,7 +37,7 @@ pub(super) async fn slice<D: SweepBackend>(
     if waits(database, now.plus_micros(-(WAITS_KEPT.as_micros() as i64))).await? {
         return Ok(true);
     }
-    let (retain, has_journals) = (D::RETAIN, journal::has_rows(database).await?);
+    let (retain, has_journals) = (D::RETAIN, durable::has_rows(database).await?);
     let with = format!("FROM tasks WHERE more IS NOT NULL AND {retain} IS NOT NULL AND {retain}");
     // A `retain` of 0 means forever, and `through` is never below 0.
     let (mut through, mut deleted) = (std::mem::take(done), 0);

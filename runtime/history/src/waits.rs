@@ -9,8 +9,8 @@ use dtask_core::time::Timestamp;
 use serde::{Deserialize, Serialize};
 use sqlx::Result;
 
+use super::columns::{self, Columns, required};
 use super::keywords::{WAITS, word};
-use super::rows::{self, Columns, required};
 use super::tables::BindRow;
 use super::task_options::is_default;
 use crate::read::LEADER_LINE;
@@ -81,8 +81,8 @@ pub(super) fn bind<'r>(row: &mut impl BindRow<'r>, WaitRow { number, entry }: &'
 }
 
 pub(super) fn decode(row: &dyn Columns) -> Result<WaitRow> {
-    let detail: Detail = required(rows::json(row, "detail")?, "detail")?;
-    let line = rows::text(row, "line")?;
+    let detail: Detail = required(columns::json(row, "detail")?, "detail")?;
+    let line = columns::text(row, "line")?;
     let event = match row.text("code")? {
         Some(LEADER) => WaitEvent::Leader {
             node: NodeId(required(detail.node, "detail")?),
@@ -110,6 +110,6 @@ pub(super) fn decode(row: &dyn Columns) -> Result<WaitRow> {
             WaitEvent::Line { line, reason }
         }
     };
-    let entry = WaitEntry { at: rows::time(row, "at")?, event };
-    Ok(WaitRow { number: rows::number(row, "change")?, entry })
+    let entry = WaitEntry { at: columns::time(row, "at")?, event };
+    Ok(WaitRow { number: columns::number(row, "change")?, entry })
 }

@@ -14,7 +14,7 @@ use sqlx::{
     ValueRef as _,
 };
 
-use crate::rows::Columns;
+use crate::columns::Columns;
 use crate::sql::SqlValue;
 
 /// PostgreSQL counts microseconds from 2000-01-01, and DTask from 1970-01-01.

@@ -10,11 +10,11 @@ use sqlx::{Error, Row as _};
 use super::columns::{arguments, sqlstate};
 use super::pool::Pool;
 use super::url::PostgresUrl;
+use crate::columns::Columns;
 use crate::read::{
     BadRunQuery, ExecutionQuery, HistoryUnavailable, RunQuery, StatsQuery, TaskQuery, TimeWindow,
 };
 use crate::reader::{HistoryReader, QueryResult, ReadBackend};
-use crate::rows::Columns;
 use crate::spans::FilterStrategy;
 use crate::sql::Sql;
 use crate::{overviews, queries, timeline};

@@ -138,7 +138,7 @@ impl<'b> WritePlan<'b> {
         let waits = Vec::from_iter(&self.batch.waits);
         upsert(db, &WAITS, &INSERT_WAITS, &waits, crate::waits::bind).await?;
         let journal = Vec::from_iter(&self.batch.journal);
-        upsert(db, &JOURNAL, &INSERT_JOURNAL, &journal, crate::journal::bind).await
+        upsert(db, &JOURNAL, &INSERT_JOURNAL, &journal, crate::durable::bind).await
     }
 }
 

@@ -21,9 +21,10 @@ use crate::claim::{check_cluster, cluster_text, fresh_epoch};
 use crate::default_sweep::{self, PagedSweep};
 use crate::rejected::{self, RejectedRow};
 use crate::sql::signed;
-use crate::sweep::{self, SweepBackend};
+use crate::sweep_backend::SweepBackend;
 use crate::writer::{CursorPosition, HistoryWriter, WriteError};
 use crate::{Cleanup, DefaultSweep};
+use crate::{cleanup, sweep};
 
 /// Server-side timeout for one statement and for one lock wait.
 const STATEMENT_MAX: Duration = Duration::from_secs(20);
@@ -322,7 +323,7 @@ impl HistoryWriter for PostgresWriter {
 
     async fn clean(&mut self, work: Cleanup) -> Result<bool, WriteError> {
         let Some(mut connection) = self.connection.take() else { return Ok(false) };
-        let slice = async { Ok(sweep::clean(&mut connection, work).await) };
+        let slice = async { Ok(cleanup::clean(&mut connection, work).await) };
         let swept = with_timeout(self.transaction_max(), slice).await;
         let swept = swept.map_err(|error| self.unavailable(&error))?;
         self.connection = Some(connection);

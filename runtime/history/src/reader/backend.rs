@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use crate::rows::Columns;
+use crate::columns::Columns;
 use crate::spans::FilterStrategy;
 use crate::sql::Sql;
 

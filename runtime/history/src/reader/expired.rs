@@ -4,9 +4,9 @@ use dtask_core::state::Retention;
 use dtask_core::time::Timestamp;
 
 use super::{HistoryReader, ReadBackend};
+use crate::columns::{self, Columns};
 use crate::default_sweep::{self, PagedSweep};
 use crate::read::{ExpiredTasks, HistoryUnavailable};
-use crate::rows::{self, Columns};
 use crate::sql::Sql;
 
 /// The tasks of one query, which stays far below the time limit of a statement.
@@ -25,7 +25,7 @@ impl<S: ReadBackend> HistoryReader<S> {
         let counts =
             Sql::new(default_sweep::expired::<D>(now, retention, (&after, &last)).counts());
         let count = |row: &dyn Columns| {
-            Ok((row.text("status")?.unwrap_or_default().to_owned(), rows::number(row, "count")?))
+            Ok((row.text("status")?.unwrap_or_default().to_owned(), columns::number(row, "count")?))
         };
         Ok(Some((last, self.all(counts, count).await?)))
     }

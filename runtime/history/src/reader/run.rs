@@ -6,8 +6,8 @@ use futures_util::future::{BoxFuture, OptionFuture};
 use tokio::sync::oneshot;
 
 use super::{HistoryReader, QueryResults, ReadBackend, RowSet};
+use crate::columns::Columns;
 use crate::read::{HistoryUnavailable, QueryFuture};
-use crate::rows::Columns;
 use crate::sql::Sql;
 
 impl<S: ReadBackend> HistoryReader<S> {

@@ -11,8 +11,8 @@ use rusqlite::{Connection, OpenFlags};
 use sqlx::Error;
 
 use super::BUSY_TIMEOUT;
+use crate::columns::Columns;
 use crate::reader::RowSet;
-use crate::rows::Columns;
 use crate::sql::{Sql, SqlValue};
 
 /// Prepared statements kept for each connection. Each combination of filters is a statement.

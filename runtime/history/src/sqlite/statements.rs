@@ -100,7 +100,7 @@ pub(super) fn journal(db: &Connection, rows: &[JournalRow]) -> rusqlite::Result<
     if rows.is_empty() {
         return Ok(());
     }
-    upsert(db, &INSERT_JOURNAL, rows, crate::journal::bind)
+    upsert(db, &INSERT_JOURNAL, rows, crate::durable::bind)
 }
 
 pub(super) fn attempts(db: &Connection, rows: &[AttemptRow]) -> rusqlite::Result<()> {

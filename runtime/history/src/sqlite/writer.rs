@@ -19,9 +19,10 @@ use crate::default_sweep::{self, PagedSweep};
 use crate::migrations;
 use crate::rejected::{self, BisectTransaction, RejectedRow};
 use crate::sql::{Sql, SqlValue, signed};
-use crate::sweep::{self, SweepBackend};
+use crate::sweep_backend::SweepBackend;
 use crate::writer::{CursorPosition, HistoryWriter, WriteError};
 use crate::{Cleanup, DefaultSweep, audit, changes, erase};
+use crate::{cleanup, sweep};
 
 /// Writes history into one SQLite file.
 ///
@@ -329,7 +330,7 @@ impl HistoryWriter for SqliteWriter {
 
     async fn clean(&mut self, work: Cleanup) -> Result<bool, WriteError> {
         let Some(open) = &mut self.open else { return Ok(false) };
-        sweep::clean(&mut open.connection, work).await.map_err(WriteError::Unavailable)
+        cleanup::clean(&mut open.connection, work).await.map_err(WriteError::Unavailable)
     }
 
     fn rejected_at(&self) -> Option<Timestamp> {

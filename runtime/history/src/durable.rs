@@ -11,9 +11,9 @@ use dtask_core::state::{JournalAction, JournalChange};
 use dtask_core::time::Timestamp;
 use sqlx::Result;
 
-use super::rows::{self, Columns};
+use super::columns::{self, Columns};
 use super::sql::{Sql, SqlValue, signed};
-use super::sweep::SweepBackend;
+use super::sweep_backend::SweepBackend;
 use super::tables::{BindRow, JOURNAL};
 use crate::read::{JOURNAL_PAGE_BYTES, JournalChildQuery, JournalQuery};
 
@@ -142,26 +142,26 @@ pub(super) fn creations(parents: RangeInclusive<&str>, at: Timestamp) -> Sql {
 pub(super) fn decode(row: &dyn Columns, with_value: bool) -> Result<JournalRow> {
     let kinds = EntryKind::ALL.map(|kind| (kind.name(), kind));
     let actions = JournalAction::ALL.map(|action| (action.name(), action));
-    let rare = |name| rows::if_selected(row.number(name)).map(|it| it.map(i64::unsigned_abs));
+    let rare = |name| columns::if_selected(row.number(name)).map(|it| it.map(i64::unsigned_abs));
     let change = JournalChange {
         identity: Identity {
             fingerprint: Fingerprint::from_bits(rare("fingerprint")?.unwrap_or(0)),
             child_number: rare("child_number")?.unwrap_or(0),
         },
         payload_hash: rare("payload_hash")?,
-        at: rows::time(row, "at")?,
-        task_id: rows::text(row, "task_id")?,
-        incarnation: rows::number(row, "incarnation")?,
-        run: RunNumber(rows::number(row, "run")?),
+        at: columns::time(row, "at")?,
+        task_id: columns::text(row, "task_id")?,
+        incarnation: columns::number(row, "incarnation")?,
+        run: RunNumber(columns::number(row, "run")?),
         token: row.number("execution_id")?.map(|id| Token(id.unsigned_abs())),
-        name: rows::text(row, "name")?,
-        kind: row.text("kind")?.map(|kind| rows::keyword(kind, "kind", &kinds)).transpose()?,
-        action: rows::keyword(&rows::text(row, "action")?, "action", &actions)?,
+        name: columns::text(row, "name")?,
+        kind: row.text("kind")?.map(|kind| columns::keyword(kind, "kind", &kinds)).transpose()?,
+        action: columns::keyword(&columns::text(row, "action")?, "action", &actions)?,
         due: row.time("due_at")?,
-        error_class: rows::if_selected(row.text("error_class"))?.unwrap_or_default().into(),
+        error_class: columns::if_selected(row.text("error_class"))?.unwrap_or_default().into(),
         value: if with_value { row.bytes("value")?.into() } else { Bytes::new() },
     };
-    Ok(JournalRow { number: rows::number(row, "change")?, change })
+    Ok(JournalRow { number: columns::number(row, "change")?, change })
 }
 
 /// Whether the table has a row. If it has none, a cleanup skips its statements for the table.
