@@ -9,9 +9,7 @@ use dtask_core::spec::durable::{
 use dtask_core::spec::role::root_of;
 use serde::Serialize;
 
-use super::names;
-
-pub(super) type Journal = BTreeMap<Box<str>, JournalEntry>;
+use super::{Journal, names};
 
 #[derive(Default, Serialize)]
 pub(super) struct Outcome {

@@ -27,13 +27,15 @@ use crate::builtin::secrets::SecretMask;
 use crate::{AttemptLog, CallWarnings};
 use calls::ListedCall;
 
+type Journal = BTreeMap<Box<str>, JournalEntry>;
+
 /// The limit for a 202 response, which repeats the payloads of all maps.
 const RESPONSE_BYTES_MAX: usize = 16 << 20;
 
 /// One attempt of a durable `http` task.
 pub(super) struct HttpFlow {
     /// The assignment's journal, with this attempt's committed writes.
-    journal: BTreeMap<Box<str>, JournalEntry>,
+    journal: Journal,
     written: mpsc::UnboundedReceiver<WriteResult>,
     is_level_4: bool,
     warnings: CallWarnings,

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use dtask_core::spec::durable::{EntryKind, EntryState, JournalEntry, escape_name};
 use dtask_core::worker::durable::Call;
 
-use super::journal::Journal;
+use super::Journal;
 
 /// The entries that must be recorded before the first entry of the call with this given name.
 pub(super) fn missing(journal: &Journal, name: &str, call: &Call) -> Vec<JournalEntry> {
