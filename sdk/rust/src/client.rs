@@ -8,6 +8,7 @@ mod logs;
 mod queue;
 mod read;
 mod submit;
+mod version;
 
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;

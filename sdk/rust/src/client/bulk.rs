@@ -7,7 +7,7 @@ use dtask_core::client::ResendPolicy;
 use dtask_proto::v1;
 
 use super::control::request_id;
-use super::queue::too_old;
+use super::version::too_old;
 use crate::{Client, Error, Filter};
 
 /// A node works on one request for 20 seconds, and then finishes its current page.

@@ -8,7 +8,7 @@ use dtask_proto::v1;
 use futures_util::{TryStreamExt as _, stream};
 use tonic::Streaming;
 
-use super::queue::too_old;
+use super::version::too_old;
 use crate::time::from_micros;
 use crate::{Client, Error, Items, Status};
 

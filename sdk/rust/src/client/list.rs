@@ -7,7 +7,7 @@ use dtask_core::client::ResendPolicy;
 use dtask_proto::v1;
 use futures_util::{TryStreamExt as _, stream};
 
-use super::queue::too_old;
+use super::version::too_old;
 use crate::time::timestamp;
 use crate::{Client, Error, Items, RunInfo, Status, TaskInfo};
 

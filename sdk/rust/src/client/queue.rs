@@ -7,6 +7,7 @@ use dtask_core::client::ResendPolicy;
 use dtask_core::namespace;
 use dtask_proto::v1;
 
+use super::version::too_old;
 use crate::{Action, BulkResult, Client, Error, Filter};
 
 /// A handle to a queue, from [`Client::queue`]. A queue needs no creation.
@@ -244,8 +245,4 @@ impl Limits {
         self.0.reset.extend(value.is_none().then(|| name.to_owned()));
         value
     }
-}
-
-pub(super) fn too_old(features: &str) -> Error {
-    Error::refused(level::node_too_old(features))
 }
