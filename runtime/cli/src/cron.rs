@@ -2,10 +2,11 @@
 //! `next --calendar` need a cluster.
 
 mod compare;
+pub(crate) mod syntax;
 
 use clap::{Args, Subcommand};
 use dtask_core::namespace;
-use dtask_core::spec::cron::{self, CronUnion, explain};
+use dtask_core::spec::cron::{CronUnion, explain};
 use dtask_core::spec::text::{format_time_in, parse_time};
 use dtask_core::spec::{DstFold, DstGap, zone};
 use dtask_core::time::Timestamp;
@@ -14,16 +15,13 @@ use dtask_server::convert::spec::new_task;
 use jiff::tz::TimeZone;
 use serde::Serialize;
 
-use super::calendars::{self, CalendarOptions, NO_LIMIT};
+use super::calendars::{self, CalendarOptions};
 use super::client::Client;
 use super::failure::Failure;
 use super::show::out::{self, Printer};
 use super::show::{pitfalls, schedule};
 use super::task::parse::enum_value;
 use super::{ClusterTarget, with_client};
-
-/// The longest expression whose error is underlined. A longer one would wrap in a terminal.
-const MAX_UNDERLINED_LEN: usize = 100;
 
 /// `dtask cron …`
 #[derive(Debug, Subcommand)]
@@ -101,7 +99,7 @@ impl CronCommand {
             Self::Compare(args) => with_client(to, async |client| args.run(client, out).await),
             Self::Next(args) => args.run(to, out),
             Self::Explain { expr } => {
-                check(expr)?;
+                syntax::check(expr)?;
                 let explanation = explain(expr).map_err(dtask_core::spec::FieldError::from)?;
                 warn(pitfalls::of_cron(expr, zone::UTC));
                 let explained = ExplainOutput { cron_expr: expr, explanation };
@@ -118,7 +116,7 @@ impl NextArgs {
         let gap: DstGap = parse_keyword("dst_gap", gap, &keywords::DST_GAP)?;
         let fold = self.dst_fold.as_deref().unwrap_or("auto");
         let fold: DstFold = parse_keyword("dst_fold", fold, &keywords::DST_FOLD)?;
-        check(&self.expr)?;
+        syntax::check(&self.expr)?;
         let calendar = CronUnion::parse(&self.expr, &self.timezone, gap, fold)?;
         let after: Timestamp = match &self.after {
             Some(after) => parse_time("after", after, Some(&self.timezone))?,
@@ -163,7 +161,7 @@ impl NextArgs {
             if self.after.is_some() { fires.after(after) } else { fires.starting(after) };
         let (show, mut times) = (|at| format_time_in(at, zone), Vec::new());
         while times.len() < self.count as usize {
-            let Some(fire) = fires.next_open(NO_LIMIT) else {
+            let Some(fire) = fires.next_open(schedule::NO_LIMIT) else {
                 warn(["the calendars leave no further open fire time".to_owned()]);
                 break;
             };
@@ -187,18 +185,4 @@ fn warn(notes: impl IntoIterator<Item = String>) {
     for note in notes {
         out::note(&format!("note: {note}"));
     }
-}
-
-/// Validates a cron expression. The error underlines the invalid part.
-pub(super) fn check(expr: &str) -> Result<(), Failure> {
-    let Err(error) = cron::check(expr) else { return Ok(()) };
-    if expr.len() > MAX_UNDERLINED_LEN {
-        return Err(dtask_core::spec::FieldError::from(error).into());
-    }
-    let before = expr.get(..error.span.start).unwrap_or_default().chars().count();
-    let wrong = expr.get(error.span.clone()).unwrap_or_default().chars().count().max(1);
-    let pointer = format!("{}{}", " ".repeat(before), "^".repeat(wrong));
-    let shown: String = expr.chars().map(|c| if c.is_control() { ' ' } else { c }).collect();
-    Err(Failure::usage(format!("cron_expr: {}\n  {shown}\n  {pointer}", error.detail))
-        .hint(error.hint))
 }

@@ -4,7 +4,7 @@
 use dtask_core::time::Timestamp;
 use dtask_proto::v1;
 
-use crate::files::{SourceFile, input, read, write};
+use crate::files::{input, read, source, write};
 pub use crate::forecast::fuzzing::read_model;
 pub use crate::import::fuzzing::Imported;
 use crate::import::fuzzing::{crontab, dkron, k8s};
@@ -42,11 +42,6 @@ pub fn import(format: Format<'_>, bytes: &[u8], timezone: &str) -> Result<Import
         Format::Dkron { now } => dkron(bytes, timezone, now),
         Format::K8s { docker, args_as_command } => k8s(bytes, timezone, docker, args_as_command),
     }
-}
-
-/// Decodes the content of a file.
-pub(crate) fn source(name: &str, bytes: &[u8]) -> Result<SourceFile, String> {
-    Ok(SourceFile { name: name.to_owned(), text: input::decode(bytes)? })
 }
 
 /// Reads a task file as `dtask apply` does.

@@ -7,6 +7,7 @@
 mod args;
 mod bulk;
 mod calendars;
+mod clap_error;
 mod client;
 mod cluster;
 mod complete;
@@ -19,6 +20,7 @@ mod files;
 mod forecast;
 #[doc(hidden)]
 pub mod fuzzing;
+mod global_options;
 mod help;
 mod import;
 mod login;
@@ -45,10 +47,11 @@ use dtask_client::credentials::node::CredentialSource;
 use dtask_client::{ClientConfig, this_thread};
 use dtask_server::serve::config::DEFAULT_GRPC_PORT;
 
-use args::{Command, CommandLine, ConfigCommand, GlobalOptions};
+use args::{Command, CommandLine, ConfigCommand};
 use client::Client;
 use config::File;
 use failure::{Failure, code};
+use global_options::GlobalOptions;
 use server_cache::ServerCache;
 use show::out::Printer;
 
@@ -119,7 +122,8 @@ fn run(program: Program, argv: &[OsString], version: String) -> Result<(), Failu
         Ok(matches) => matches,
         Err(error) => return usage::explain(program, &error, &file, argv),
     };
-    let line = CommandLine::from_arg_matches(&matches).map_err(|error| usage::failure(&error))?;
+    let line =
+        CommandLine::from_arg_matches(&matches).map_err(|error| clap_error::failure(&error))?;
     let out = Printer::new(line.shared.output);
     let named = has_explicit_servers(&matches, &file);
     let mut options = line.shared;

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use dtask_client::admin_socket::{self, NAME};
 use dtask_client::net::SOCKET_PREFIX;
 
-use super::args::GlobalOptions;
 use super::failure::Failure;
+use super::global_options::GlobalOptions;
 use crate::config::File;
 
 /// The data directory and cluster key that the documentation uses.

@@ -1,4 +1,5 @@
-//! Converts clap errors into the CLI's format of a one-line message and a hint.
+//! Responds to a command line that clap does not accept: prints the help or version, or reports the
+//! error with a suggested correction.
 
 use std::ffi::OsString;
 
@@ -7,6 +8,7 @@ use dtask_core::spec::text::shell_quote;
 
 use super::failure::Failure;
 use super::show::out;
+use crate::clap_error::{command, failure};
 use crate::config::File;
 use crate::{Program, help};
 
@@ -31,27 +33,6 @@ pub(crate) fn explain(
         }
         None => Err(failure),
     }
-}
-
-pub(crate) fn failure(error: &clap::Error) -> Failure {
-    let text = error.render().to_string();
-    if let ErrorKind::MissingSubcommand | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand =
-        error.kind()
-    {
-        let command = command(&text);
-        return Failure::usage(format!("`{command}` requires a subcommand"))
-            .hint(format!("run `{command} --help` to list them"));
-    }
-    let mut lines = text.lines().map(str::trim);
-    let message: Vec<_> = lines.by_ref().take_while(|line| !line.is_empty()).collect();
-    let message = message.join(" ");
-    let message = message.strip_prefix("error: ").unwrap_or(&message).to_owned();
-    let tip = text.lines().find_map(|line| line.trim().strip_prefix("tip: "));
-    let hint = match tip {
-        Some(tip) => tip.to_owned(),
-        None => format!("run `{} --help` for usage", command(&text)),
-    };
-    Failure::usage(message).hint(hint)
 }
 
 /// Suggests the full form of a nested command, such as `logs`, that was typed without its group.
@@ -114,18 +95,6 @@ fn suggest_correction(error: &clap::Error, words: &[OsString]) -> Option<Failure
         }
     };
     Some(failure(error).hint(hint))
-}
-
-/// Extracts the command path from the usage line of a clap message.
-fn command(text: &str) -> String {
-    let usage = text.lines().find_map(|line| line.trim().strip_prefix("Usage: "));
-    let mut words = usage.unwrap_or("dtask").split_whitespace().peekable();
-    // These binaries insert their only subcommand themselves.
-    if let Some(name) = words.next_if(|word| ["dtask-scheduler", "dtask-worker"].contains(word)) {
-        return name.to_owned();
-    }
-    let path: Vec<_> = words.take_while(|word| word.chars().all(char::is_alphanumeric)).collect();
-    if path.is_empty() { "dtask".to_owned() } else { path.join(" ") }
 }
 
 /// The `file:line` of the configuration value that a message refers to.

@@ -64,27 +64,6 @@ impl CalendarCommand {
     }
 }
 
-/// Describes how a schedule uses calendars, as a clause that follows its cron expression.
-pub(crate) fn clause(names: &[String], on_closed: v1::OnClosed, day: Option<i32>) -> String {
-    if names.is_empty() {
-        return String::new();
-    }
-    let action = match on_closed {
-        v1::OnClosed::Unspecified | v1::OnClosed::Skip => "skipped",
-        v1::OnClosed::Next => "moved to the next open day",
-        v1::OnClosed::Previous => "moved to the previous open day",
-    };
-    let day = match day {
-        None => return format!(", {action} if calendar {} is closed", names.join(" or ")),
-        Some(-1) => "the last business day".to_owned(),
-        Some(day @ ..0) => format!("business day {} from the end", day.unsigned_abs()),
-        Some(day) => format!("business day {day}"),
-    };
-    // Only a window can close a business day.
-    let names = names.join(" and ");
-    format!(", on {day} of the month by calendar {names}, {action} in a closed window")
-}
-
 fn overview(calendars: &[v1::Calendar]) -> String {
     let rows = calendars.iter().map(|it| {
         [

@@ -1,7 +1,7 @@
-//! Describes what a calendar does to schedules, where that may not be what its author expects.
+//! Predicts which runs a change of a calendar moves, because its author may not expect that.
 
 use dtask_core::member::LEVEL_3;
-use dtask_core::spec::calendars::{Calendar, CalendarFires, Calendars, Position, WEEKDAYS};
+use dtask_core::spec::calendars::{CalendarFires, Calendars, Position};
 use dtask_core::time::Timestamp;
 use dtask_proto::v1;
 use dtask_server::convert::calendars::position;
@@ -9,26 +9,12 @@ use dtask_server::convert::edit::spec_of;
 
 use super::calls;
 use crate::client::Client;
-use crate::config_as_code::prune::schedules_of;
 use crate::failure::Failure;
 use crate::show::schedule::{calendar_fires, time};
+use crate::task::schedules::schedules_of;
 
-const MONDAY_TO_FRIDAY: u8 = 0b1_1111;
 /// The most schedules that one change names.
 const NAMED_MAX: usize = 20;
-
-/// Names the weekdays that a calendar closes, if there are any.
-pub(crate) fn closed_weekdays(name: &str, calendar: &Calendar) -> Option<String> {
-    let closed = (0_u8..).zip(WEEKDAYS).filter(|(bit, _)| calendar.weekdays >> bit & 1 == 0);
-    let closed = Vec::from_iter(closed.map(|(_, day)| &day[..3]));
-    let is_only_freeze = calendar.dates().is_empty() && !calendar.windows().is_empty();
-    let advice = match is_only_freeze && calendar.weekdays == MONDAY_TO_FRIDAY {
-        true => ", which is the default; if it is only for freezes, give it `weekdays: [mon-sun]`",
-        false => "",
-    };
-    (!closed.is_empty())
-        .then(|| format!("calendar {name} closes the weekdays {}{advice}", closed.join(", ")))
-}
 
 /// Names the schedules whose next run moves if the calendar `current` becomes `wanted`.
 pub(crate) async fn moved_runs(

@@ -12,6 +12,7 @@
 //!
 //! The file format is in `files::calendar`, because one file can hold both tasks and calendars.
 //! `config_as_code` and `forecast` each apply such files in their own `calendars` module.
+//! `show::calendars` has the wording for calendars in the description of a schedule.
 //!
 //! # Example
 //!
@@ -32,14 +33,9 @@ mod effects;
 mod import;
 mod options;
 
-use dtask_core::time::Timestamp;
-
 pub(crate) use calls::{delete, fetch, insert, list, names_of, of_task, put};
-pub(crate) use command::{CalendarCommand, clause};
+pub(crate) use command::CalendarCommand;
 pub(crate) use edits::predict_edit;
-pub(crate) use effects::{closed_weekdays, moved_runs};
+pub(crate) use effects::moved_runs;
 pub(crate) use import::import_bytes;
 pub(crate) use options::CalendarOptions;
-
-/// The end of a search for an open fire time that only its own limit on closures stops.
-pub(crate) const NO_LIMIT: Timestamp = Timestamp::from_micros(i64::MAX);

@@ -5,7 +5,7 @@ use clap::Args;
 use dtask_core::spec::FieldError;
 use dtask_proto::v1;
 
-use crate::task::options::SCHEDULE;
+use crate::help::SCHEDULE;
 use crate::task::parse::enum_value;
 
 /// The options for a task's `calendars`, `on_closed` and `business_day`.

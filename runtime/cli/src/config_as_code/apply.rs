@@ -13,6 +13,7 @@ use dtask_proto::v1;
 use futures_util::{StreamExt as _, stream};
 use serde::Serialize;
 
+use super::row::with_retry_hint;
 pub(crate) use super::row::{ApplyResult, ApplyRow};
 use super::{calendars, pause, prune};
 use crate::client::Client;
@@ -432,11 +433,6 @@ async fn update(
     };
     let send = async |mut to: dtask_client::Services| to.tasks.update_task(request.clone()).await;
     client.call(ResendPolicy::SameId, send).await
-}
-
-/// Hints that another apply resolves an unknown outcome.
-pub(super) fn with_retry_hint(failure: Failure) -> Failure {
-    if failure.code == code::UNKNOWN { failure.hint("run `dtask apply` again") } else { failure }
 }
 
 impl ApplyReport {

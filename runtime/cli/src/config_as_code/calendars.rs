@@ -8,15 +8,15 @@ use dtask_core::spec::calendars::{Calendar, Calendars, WEEKDAYS};
 use dtask_proto::v1;
 use serde_json::Value;
 
-use super::apply::with_retry_hint;
 use super::prune;
-use super::row::{ApplyResult, ApplyRow};
+use super::row::{ApplyResult, ApplyRow, with_retry_hint};
 use crate::calendars;
 use crate::client::Client;
 use crate::failure::{Failure, code};
 use crate::files::calendar::{checked, date_fields, ranges, weekday_ranges, window_fields};
 use crate::files::diff::Difference;
 use crate::files::read::Definitions;
+use crate::show::calendars::closed_weekdays;
 
 /// Applies the calendars of the files, and adds a row for each. Returns the calendars that the tasks
 /// can use: those that were applied, and those that the tasks name and only the cluster has.
@@ -71,7 +71,7 @@ async fn apply(
     if !matches!(row.result, ApplyResult::Created | ApplyResult::Updated) {
         return Ok(row);
     }
-    let weekdays = calendars::closed_weekdays(&wanted.name, &checked(wanted)?);
+    let weekdays = closed_weekdays(&wanted.name, &checked(wanted)?);
     row.messages.extend(weekdays.map(|text| format!("note: {text}")));
     if let Some(current) = &current {
         let unknown = |why: Failure| vec![format!("cannot check which runs move: {}", why.message)];

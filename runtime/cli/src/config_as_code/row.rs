@@ -3,7 +3,7 @@
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::failure::Failure;
+use crate::failure::{Failure, code};
 use crate::files::diff::Difference;
 use crate::show::out::sanitize;
 
@@ -76,6 +76,11 @@ impl ApplyRow {
             }
         }
     }
+}
+
+/// Hints that another apply resolves an unknown outcome.
+pub(super) fn with_retry_hint(failure: Failure) -> Failure {
+    if failure.code == code::UNKNOWN { failure.hint("run `dtask apply` again") } else { failure }
 }
 
 /// Formats an added or removed entry of a calendar, as in `+ date 12-25 (Christmas Day)`.

@@ -166,7 +166,7 @@ impl Comparison {
 /// Lists the cron schedules that have not ended. No other task depends on a time zone database.
 async fn schedules_by_zone(client: &Client) -> Result<BTreeMap<String, Vec<v1::Task>>, Failure> {
     let mut zones = BTreeMap::<_, Vec<_>>::new();
-    for task in crate::config_as_code::prune::schedules_of(client, "").await? {
+    for task in crate::task::schedules::schedules_of(client, "").await? {
         if task.cron_expr.is_some() {
             zones.entry(task.timezone.clone()).or_default().push(task);
         }

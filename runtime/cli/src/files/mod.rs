@@ -69,6 +69,11 @@ pub(super) fn read_sources(
     Ok(found)
 }
 
+/// Decodes the content of a file.
+pub(crate) fn source(name: &str, bytes: &[u8]) -> Result<SourceFile, String> {
+    Ok(SourceFile { name: name.to_owned(), text: input::decode(bytes)? })
+}
+
 /// Reads a text file, or standard input for `-`.
 pub(super) fn read_source(path: &Path) -> Result<SourceFile, Failure> {
     let text = input::read_text_up_to(path, MAX_BYTES).map_err(Failure::usage)?;

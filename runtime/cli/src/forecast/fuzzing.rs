@@ -3,7 +3,7 @@
 use dtask_explain::forecast::Model;
 
 use super::file;
-use crate::fuzzing::source;
+use crate::files::source;
 
 /// Reads a model file. Returns the model to simulate, and the text that `--save-model` would write.
 pub fn read_model(bytes: &[u8]) -> Result<(Model, String), String> {

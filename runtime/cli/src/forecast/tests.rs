@@ -63,7 +63,8 @@ impl Folder {
         let folder = format!("{}/", self.0.path().display());
         let line = format!("forecast --model @model.yaml {options}");
         let words = line.split_whitespace().map(|word| word.replace('@', &folder));
-        let line = Line::try_parse_from(words).map_err(|error| crate::usage::failure(&error))?;
+        let line =
+            Line::try_parse_from(words).map_err(|error| crate::clap_error::failure(&error))?;
         Ok(line.args)
     }
 

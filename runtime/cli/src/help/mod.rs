@@ -21,10 +21,12 @@ use clap::builder::{PossibleValue, PossibleValuesParser};
 use clap::{Arg, Command};
 
 use crate::Program;
-use crate::task::options::SCHEDULE;
 
 /// The widest that help is wrapped, even on a wider terminal.
 const WIDTH_MAX: usize = 100;
+
+/// The help heading of the options that set a task's schedule.
+pub(crate) const SCHEDULE: &str = "Schedule";
 
 /// The heading of each group of commands, and the group's first command.
 const GROUPS: [(&str, &str); 6] = [

@@ -91,7 +91,7 @@ fn check(parser: &Command, place: &str, script: &str, errors: &mut Vec<String>) 
         }
         let Err(error) = parser.try_get_matches_from(arguments) else { continue };
         if ![ErrorKind::DisplayHelp, ErrorKind::DisplayVersion].contains(&error.kind()) {
-            let why = crate::usage::failure(&error).message;
+            let why = crate::clap_error::failure(&error).message;
             errors.push(format!("{place}: `{}`: {why}", command.join(" ")));
         }
     }

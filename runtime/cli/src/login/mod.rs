@@ -22,9 +22,9 @@ use serde_json::Value;
 
 use self::file::Login;
 pub(crate) use self::file::{read_access, saved_access};
-use crate::args::GlobalOptions;
 use crate::failure::{Failure, code};
 use crate::files::input::read_text_up_to;
+use crate::global_options::GlobalOptions;
 use crate::show::out::{self, Printer};
 use crate::show::times;
 

@@ -1,6 +1,7 @@
 //! Formats and prints the output of commands.
 
 pub(super) mod attempts;
+pub(super) mod calendars;
 pub(super) mod changes;
 mod extra_fields;
 pub(super) mod out;

@@ -9,12 +9,16 @@ use dtask_core::time::Timestamp;
 use dtask_proto::v1;
 use dtask_server::convert::spec::new_task;
 
+use super::calendars::{clause, closed_weekdays};
 use super::{out, pitfalls, tables, times};
-use crate::calendars;
+use crate::calendars::names_of;
 
 /// A time that is further in the past than this, in microseconds, is probably a typing mistake
 /// rather than a slow script or a skewed clock.
 const FAR_PAST: i64 = 5 * 60 * 1_000_000;
+
+/// The end of a search for an open fire time that only its own limit on closures stops.
+pub(crate) const NO_LIMIT: Timestamp = Timestamp::from_micros(i64::MAX);
 
 /// The state of a task once its new schedule is in effect.
 #[derive(Clone, Copy, Debug)]
@@ -86,9 +90,9 @@ pub(crate) fn lines(spec: &v1::TaskSpec, timing: Timing, calendars: &Calendars) 
         let (time, ago) = (time(spec, at), times::relative(timing.now, at));
         notes.push(format!("{time} is in the past ({ago}), so the task is due immediately"));
     }
-    for name in calendars::names_of(spec) {
+    for name in names_of(spec) {
         let stored = calendars.get(&*name);
-        notes.extend(stored.and_then(|it| calendars::closed_weekdays(&name, &it.calendar)));
+        notes.extend(stored.and_then(|it| closed_weekdays(&name, &it.calendar)));
     }
     let sentence =
         sentence(spec, timing, calendars).map(|it| format!("schedule of {}: {it}", spec.id));
@@ -117,7 +121,7 @@ fn sentence(spec: &v1::TaskSpec, timing: Timing, calendars: &Calendars) -> Optio
         (None, Some(at)) => return Some(format!("once, at {}{paused}", with_distance(at))),
         (None, None) => return None,
     };
-    text.push_str(&calendars::clause(&spec.calendars, spec.on_closed(), spec.business_day));
+    text.push_str(&clause(&spec.calendars, spec.on_closed(), spec.business_day));
     text.extend(spec.starts_at.map(|at| format!(", from {}", time(spec, at))));
     text.extend(spec.ends_at.map(|at| format!(", until {}", time(spec, at))));
     if !spec.except.is_empty() {
@@ -146,7 +150,7 @@ fn sentence(spec: &v1::TaskSpec, timing: Timing, calendars: &Calendars) -> Optio
 fn first_open(fires: CalendarFires, next: Timestamp) -> Option<Timestamp> {
     match fires.closure(next) {
         None => Some(next),
-        Some(_) => fires.after(next).next_open(calendars::NO_LIMIT).map(|fire| fire.at),
+        Some(_) => fires.after(next).next_open(NO_LIMIT).map(|fire| fire.at),
     }
 }
 
@@ -171,7 +175,7 @@ mod tests {
         let (now, mut calendars) = (Timestamp::from_seconds(1_767_603_600), Calendars::new());
         let bank = r#"{"name":"bank","dates":[{"date":"01-06"}]}"#;
         let bank = serde_json::from_str(bank).expect("a calendar");
-        calendars::insert(&mut calendars, "bank", &bank).expect("it is valid");
+        crate::calendars::insert(&mut calendars, "bank", &bank).expect("it is valid");
         lines(&spec, Timing::predicted(&spec, now, false, &calendars), &calendars)
     }
 

@@ -350,7 +350,7 @@ fn schedule(task: &v1::Task) -> String {
         (Some(expr), _, _) => {
             let from = task.starts_at.map(|at| format!(", from {}", format_time(Some(at))));
             let days =
-                crate::calendars::clause(&task.calendars, task.on_closed(), task.business_day);
+                super::calendars::clause(&task.calendars, task.on_closed(), task.business_day);
             format!("{} ({}){days}{}", describe_cron(expr), task.timezone, from.unwrap_or_default())
         }
         (None, Some(every), _) => {

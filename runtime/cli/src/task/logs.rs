@@ -41,8 +41,6 @@ pub(crate) enum StreamEnd {
 
 /// The time limit for the first chunk. A task may wait days for a worker.
 pub(super) const FOLLOW_TIMEOUT: Duration = Duration::from_secs(365 * 86_400);
-/// The time limit for fetching the log of a failed attempt.
-const FETCH_TIMEOUT: Duration = Duration::from_secs(2);
 /// The interval between checks of a task that has no output yet.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -147,27 +145,6 @@ pub(super) async fn follow_run(
             }
         };
     }
-}
-
-/// Fetches the retained log of a finished attempt. Errors are ignored.
-pub(crate) async fn fetch_retained(client: &Client, execution: &v1::Execution) -> Vec<u8> {
-    let request = v1::StreamLogsRequest {
-        task_id: execution.task_id.clone(),
-        execution_id: Some(execution.id),
-        ..v1::StreamLogsRequest::default()
-    };
-    let read = async {
-        let chunks = client
-            .call(ResendPolicy::Read, async |mut to| to.tasks.stream_logs(request.clone()).await)
-            .await;
-        let mut chunks = chunks.ok()?;
-        let mut log = Vec::new();
-        while let Ok(Some(chunk)) = chunks.message().await {
-            log.extend_from_slice(&chunk.data);
-        }
-        Some(log)
-    };
-    tokio::time::timeout(FETCH_TIMEOUT, read).await.ok().flatten().unwrap_or_default()
 }
 
 pub(crate) async fn is_finished(client: &Client, id: &str) -> Result<bool, Failure> {

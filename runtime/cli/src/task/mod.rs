@@ -11,6 +11,7 @@ pub(super) mod parse;
 pub(super) mod policies;
 pub(super) mod run;
 pub(super) mod runs;
+pub(super) mod schedules;
 mod steps;
 mod stopping;
 pub(super) mod submit;

@@ -18,10 +18,8 @@ use crate::calendars::CalendarOptions;
 use crate::cron;
 use crate::failure::Failure;
 use crate::files::input;
+use crate::help::SCHEDULE;
 use crate::show::{out, pitfalls};
-
-/// The help heading of [`ScheduleOptions`].
-pub(crate) const SCHEDULE: &str = "Schedule";
 
 /// The options that define a task, of `submit` and `run`.
 #[derive(Args, Clone, Debug)]
@@ -265,7 +263,7 @@ impl SpecOptions {
         let starts_at = when.starts_at.as_ref().map(|text| parse_time("starts_at", text, zone));
         let ends_at = when.ends_at.as_ref().map(|text| parse_end_time("ends_at", text, zone));
         if let Some(expr) = &when.cron {
-            cron::check(expr)?;
+            cron::syntax::check(expr)?;
         }
         Ok(v1::TaskSpec {
             name: self.name.clone().unwrap_or_default(),

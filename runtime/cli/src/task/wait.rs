@@ -12,7 +12,6 @@ use dtask_proto::v1::{self, TaskStatus};
 use dtask_server::convert::failure_text;
 use tokio::time::sleep;
 
-use super::logs;
 use crate::client::Client;
 use crate::failure::{Failure, code};
 use crate::show::out::{self, Printer};
@@ -22,6 +21,8 @@ use crate::show::tables;
 const MAX_REQUEST_WAIT: Duration = Duration::from_secs(20);
 /// The interval between checks of a task's wait reason.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The time limit for fetching the log of a failed attempt.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A task whose awaited run has finished.
 #[derive(Debug)]
@@ -150,7 +151,7 @@ impl WaitOutcome {
         }
         let outcome = self.outcome(execution.as_ref());
         if let (Err(_), Some(execution), true) = (&outcome, &execution, out.is_table()) {
-            let log = logs::fetch_retained(client, execution).await;
+            let log = fetch_retained(client, execution).await;
             let shown =
                 log_without_output(&String::from_utf8_lossy(&log), &unquoted(&execution.output));
             if !shown.is_empty() {
@@ -198,6 +199,27 @@ impl WaitOutcome {
         }
         Err(Failure::new(code::TASK_FAILED, message).hint(hint))
     }
+}
+
+/// Fetches the retained log of a finished attempt. Errors are ignored.
+async fn fetch_retained(client: &Client, execution: &v1::Execution) -> Vec<u8> {
+    let request = v1::StreamLogsRequest {
+        task_id: execution.task_id.clone(),
+        execution_id: Some(execution.id),
+        ..v1::StreamLogsRequest::default()
+    };
+    let read = async {
+        let chunks = client
+            .call(ResendPolicy::Read, async |mut to| to.tasks.stream_logs(request.clone()).await)
+            .await;
+        let mut chunks = chunks.ok()?;
+        let mut log = Vec::new();
+        while let Ok(Some(chunk)) = chunks.message().await {
+            log.extend_from_slice(&chunk.data);
+        }
+        Some(log)
+    };
+    tokio::time::timeout(FETCH_TIMEOUT, read).await.ok().flatten().unwrap_or_default()
 }
 
 /// Removes the already printed output from a command's log, which contains it too. Lines are

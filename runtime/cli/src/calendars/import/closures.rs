@@ -10,7 +10,7 @@ use dtask_proto::v1;
 use jiff::civil::{Date, date};
 use jiff::tz::TimeZone;
 
-use super::table::Condition;
+use super::condition::Condition;
 use super::{CalendarImportArgs, DAY_SECONDS, date_of, day_of, printable, review};
 use crate::failure::Failure;
 use crate::import::{Rendered, comment};

@@ -17,7 +17,6 @@ use dtask_core::spec::zone;
 use jiff::tz::{Offset, TimeZone};
 
 use super::closures::Closures;
-use super::ics::text;
 use super::{DAY_SECONDS, date_of, day_of, printable};
 
 /// Limits the time for each day of a rule. Published rules have fewer than 20 values.
@@ -491,4 +490,10 @@ fn expand(rule: &Rule, start: i64, end: i64) -> Option<Vec<i64>> {
     let expanded = ICalendar { components: vec![event] }.expand_dates(floating, usize::MAX);
     let starts = expanded.events.iter().map(|event| event.start.timestamp());
     expanded.errors.is_empty().then(|| starts.collect())
+}
+
+/// The first value of a property as text, or nothing.
+pub(super) fn text<'a>(component: &'a Component, name: &str) -> &'a str {
+    let entry = component.entries.iter().find(|it| it.name.as_str().eq_ignore_ascii_case(name));
+    entry.and_then(|entry| entry.values.first()?.as_text()).unwrap_or_default()
 }

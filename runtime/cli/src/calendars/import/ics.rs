@@ -10,8 +10,8 @@ use calcard::icalendar::{
 use calcard::{Entry, Parser};
 
 use super::closures::Closures;
-use super::event::{Event, Occurrence, Zones};
-use super::table::{Condition, fold};
+use super::condition::{Condition, fold};
+use super::event::{Event, Occurrence, Zones, text};
 use super::{one_line, printable};
 use crate::files::input;
 
@@ -225,12 +225,6 @@ fn is_observance(description: &str) -> bool {
     let (kind, advice) = description.split_once('\n').unwrap_or((description, ""));
     kind == "Observance"
         || advice.contains("Google") && advice.contains('>') && !advice.contains('<')
-}
-
-/// The first value of a property as text, or nothing.
-pub(super) fn text<'a>(component: &'a Component, name: &str) -> &'a str {
-    let entry = component.entries.iter().find(|it| it.name.as_str().eq_ignore_ascii_case(name));
-    entry.and_then(|entry| entry.values.first()?.as_text()).unwrap_or_default()
 }
 
 fn sequence(event: &Component) -> i64 {

@@ -1,15 +1,18 @@
 //! `dtask calendar import`: converts iCalendar files and lists of dates into a calendar file for
 //! `dtask apply` (docs/guides/calendar-import.md).
 //!
-//! `ics` and `list` read the two formats, `event` finds the occurrences of an iCalendar event, and
-//! `table` looks at the columns of a list. `closures` collects the result, and `review` checks that
-//! it is plausible. A *day* is a local date, counted from 1970-01-01.
+//! `ics` and `list` read the two formats, and `event` finds the occurrences of an iCalendar event.
+//! `row` parses the rows of a list, and `table` looks at its columns. `condition` parses `--where`.
+//! `closures` collects the result, and `review` checks that it is plausible. A *day* is a local
+//! date, counted from 1970-01-01.
 
 mod closures;
+mod condition;
 mod event;
 mod ics;
 mod list;
 mod review;
+mod row;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -58,7 +61,7 @@ pub(crate) struct CalendarImportArgs {
     /// Import only rows with this value in a column, given by its header or number, or events of
     /// this type, as in type=holiday; can be repeated
     #[arg(long = "where", value_name = "COLUMN=VALUE")]
-    conditions: Vec<table::Condition>,
+    conditions: Vec<condition::Condition>,
     /// Also import the observances whose name contains this text; can be repeated
     #[arg(long, value_name = "TEXT")]
     observance: Vec<String>,
@@ -73,7 +76,7 @@ pub(crate) struct CalendarImportArgs {
     covers_until: Option<String>,
     /// Order of day and month in a list's dates, such as 03/04/2027
     #[arg(long, value_name = "ORDER")]
-    date_order: Option<list::DateOrder>,
+    date_order: Option<row::DateOrder>,
 }
 
 impl CalendarImportArgs {

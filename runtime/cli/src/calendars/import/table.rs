@@ -2,12 +2,12 @@
 //! finds a column that says which rows are holidays.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::str::FromStr;
 
 use jiff::civil::{Date, Weekday};
 
 use super::closures::Closures;
-use super::list::{Line, mentions_a_date, mentions_a_day, starts_like_a_date};
+use super::condition::{Condition, fold};
+use super::row::{Line, mentions_a_date, mentions_a_day, starts_like_a_date};
 use super::{day_of, printable, review};
 
 /// A list with a row for this many days of one year has all days, or with a flag all weekdays.
@@ -26,22 +26,6 @@ const REGIONS: &str = "state|states|region|regions|zone|zones|country|province|j
 const LENGTHS: &str = "days|duration|length|number of days";
 const DOUBTFUL_TITLES: &str = "skipped as titles, but may be holidays with an unreadable date";
 const NO_DATE: &str = "|tba|tbc|tbd|n/a|?|-";
-
-/// One `--where COLUMN=VALUE`.
-#[derive(Clone, Debug)]
-pub(super) struct Condition {
-    pub column: String,
-    pub value: String,
-}
-
-impl FromStr for Condition {
-    type Err = &'static str;
-
-    fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let (column, value) = text.split_once('=').ok_or("write it as COLUMN=VALUE")?;
-        Ok(Self { column: fold(column), value: fold(value) })
-    }
-}
 
 pub(super) struct Table {
     /// Other separators are part of a column's text.
@@ -216,11 +200,6 @@ impl Table {
         let values: Vec<_> = self.values[index].iter().map(|it| printable(it)).collect();
         format!("--where '{name}=VALUE', where the values include {values:?}")
     }
-}
-
-/// The form in which the names and values of columns are compared.
-pub(super) fn fold(text: &str) -> String {
-    text.trim().to_lowercase()
 }
 
 fn is_in(words: &str, text: &str) -> bool {

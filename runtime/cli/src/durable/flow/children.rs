@@ -11,8 +11,9 @@ use super::key::{self, KEY_VARIABLE};
 use super::optional_ms;
 use crate::failure::Failure;
 use crate::files::input;
+use crate::help::SCHEDULE;
 use crate::show::out;
-use crate::task::options::{self, SCHEDULE, SpecOptions};
+use crate::task::options::{self, SpecOptions};
 
 /// Separates the tasks of `dtask flow first`.
 const SEPARATOR: &str = ";";
@@ -216,7 +217,7 @@ fn candidate(words: &[String], any_input: bool) -> Result<(Box<str>, Task), Fail
             Failure::usage(format!(
                 "the task `{}`: {}",
                 words[0],
-                crate::usage::failure(&error).message
+                crate::clap_error::failure(&error).message
             ))
             .hint("write each task as KEY [OPTIONS] -- COMMAND, after any --event and --timeout")
         })?;
