@@ -15,7 +15,7 @@ use dtask_core::limits::{LEASE_TTL, TICK};
 use dtask_core::log::Recovered;
 use dtask_core::machine::{Machine as _, Outbox};
 use dtask_core::node::{Input, Node, NodeConfig};
-use dtask_core::spec::conditions::ConditionsDraft;
+use dtask_core::spec::ConditionsDraft;
 use dtask_core::spec::{AttemptOutcome, NewTask, TaskDraft};
 use dtask_core::state::{LimitsPatch, Patch};
 use dtask_core::time::{Instant, Now, Timestamp};

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use dtask_core::spec::defaults;
 use dtask_core::spec::role::{Role, Step};
-use dtask_core::spec::workflows::steps;
 use dtask_core::time::Timestamp;
 use dtask_explain::forecast::{Arrival, Outcome, Sample};
 use dtask_proto::v1::{self, ExecutionStatus};

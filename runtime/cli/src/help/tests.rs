@@ -48,7 +48,11 @@ fn all_commands() -> Vec<(Program, String, Command)> {
 /// The long names of the options that a page has entries for.
 fn entries(page: &str) -> Vec<&str> {
     let (_, rest) = page.split_once("Usage: ").expect("every page has a usage line");
-    let names = rest.lines().filter_map(|line| line.get(..8)?.ends_with(" --").then(|| &line[8..]));
+    let names = rest
+        .lines()
+        .filter_map(|line| line.split_at_checked(8))
+        .filter(|it| it.0.ends_with(" --"))
+        .map(|it| it.1);
     // Clap indents less if no option of the group has a short name.
     let names = names.chain(rest.lines().filter_map(|line| line.strip_prefix("  --")));
     names.filter_map(|it| it.split([' ', '[']).next()).collect()

@@ -5,7 +5,6 @@ use dtask_client::api::{ApiError, Reason, when};
 use dtask_core::api::Request;
 use dtask_core::id::RunNumber;
 use dtask_core::spec::conditions::KEEP_FOREVER;
-use dtask_core::spec::durable::child;
 use dtask_core::state::view::{RunView, TaskStatus, TaskView};
 use dtask_core::state::{JournalCopy, SettingsRow};
 use dtask_history::read::{HistoryRead, JournalQuery};
