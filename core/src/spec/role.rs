@@ -1,4 +1,4 @@
-//! The role of a task, which its id shows. This is the only code that parses an id.
+//! The role of a task, which its id shows.
 //!
 //! A client cannot submit an id with a `~`. The cluster names each task that it creates after the
 //! submitted task from which it descends, the *root*, so suffixes never nest.

@@ -33,6 +33,11 @@
 //! report~on_failure.41 fails   report~failure.44 notifies the task's URL
 //!   after its 10 retries       cluster~failure.44 notifies the default URL
 //! ```
+//!
+//! The SDKs decode the payload in their `outcome` modules, and their `testing` modules build it.
+//! The tests are in `state/tests/hooks.rs`, and for a hook's failure in
+//! `leader/troubles/tests/compensations.rs`. The simulator's model is in `sim/src/check/ledger`:
+//! `hooks.rs` and `escalations.rs`.
 
 use alloc::boxed::Box;
 use alloc::format;
@@ -85,7 +90,8 @@ pub(super) fn run_finished(state: &mut State, slot: Slot, changes: &mut Changes)
     }
 }
 
-/// The payload of a hook. docs/guides/hooks.md lists its fields.
+/// The payload of a hook. docs/guides/hooks.md lists its fields. It is replicated state, so a new
+/// field needs the unreleased feature level, or replicas of different releases would diverge.
 fn outcome_json(state: &State, slot: Slot, task: &str, own: &Profile, run: &RunView) -> String {
     let ending = run.token.and_then(|token| state.attempts.get(token.0)?.result.as_deref());
     let condition = state.records.conditions(slot).and_then(|it| it.head.finish_reason);

@@ -110,7 +110,7 @@ fn find_run_owner(
     now: Timestamp,
 ) -> Option<NominalDay> {
     let last = lane.consumed().filter(|last| before.is_none_or(|before| *last > before))?;
-    if !occurrences.moves_ahead() || !occurrences.exists(last) {
+    if !occurrences.moves_earlier() || !occurrences.exists(last) {
         return None;
     }
     let base = occurrences.base(last);

@@ -11,15 +11,19 @@
 //! `business_day` applies, and gives its *original time*. Its *target* is the time after
 //! `on_closed` applies. It is *consumed* once it has run, was skipped or was left out. Only the
 //! nominal day is independent of the calendars, so a schedule's stored [`Position`] counts in
-//! nominal days. It has one [`Lane`] for each time of day: `done` is the last consumed day, and
-//! `at` the next fire time.
+//! nominal days. It has one [`Lane`] for each time of day: `done` is the last consumed day, which
+//! need not have an occurrence, and `at` is the next fire time. If later occurrences have shared a
+//! run, `shared_after` is the day of the one that *owns* it.
 //!
 //! # Invariants
 //!
-//! - Each occurrence is consumed once, however the calendars or the schedule are edited (S127).
-//!   Only one that shared the run of an earlier occurrence can return, if its day is reopened.
+//! - Each occurrence is consumed once, however the calendars are edited (S127). Only one that
+//!   shared the run of an earlier occurrence can return, if its day is reopened.
+//! - An edit of the schedule is refused if it would drop or repeat a run that has moved. A time of
+//!   day that it adds is new, and starts a lane of its own.
 //! - An edit never moves a run into the past. The run moves to the next open day instead.
-//! - Occurrences that land on one fire time share one run, and a [`Move`] records them.
+//! - Occurrences that land on one fire time share one run. A [`Move`] in the audit log counts
+//!   those that moved there. They get no skipped runs.
 //!
 //! # Example
 //!
@@ -56,7 +60,9 @@
 //! | `fires` | [`CalendarFires`], the iterator that merges the lanes |
 //! | `decide`, `edit` | The misfire policy, and edits of a schedule whose runs have moved |
 //!
-//! `docs/internals/decisions/0073-calendars.md` has the reasons for this design.
+//! `docs/internals/decisions/0073-calendars.md` has the reasons for this design. The tests are in
+//! `core/tests/integration/calendar_fires.rs` and `leader/requests/tests/calendars.rs`, and the
+//! simulator's model is in `sim/src/check/occurrences.rs` and `business_days.rs`.
 
 mod calendar;
 mod day;

@@ -39,7 +39,7 @@ impl Move {
         // The calendars alone explain neither a move from an open time nor a move to a later time
         // with `previous`. Both come from an edit that would have put the run in the past (P20.4).
         let cause = match days.closure(first) {
-            Some(closure) if days.moves_ahead() && first < at => {
+            Some(closure) if days.moves_earlier() && first < at => {
                 format!("{closure}, and an edit came too late for an earlier day")
             }
             Some(closure) => closure.to_string(),

@@ -41,8 +41,8 @@ impl<'a> Occurrences<'a> {
     }
 
     /// Whether a closed occurrence moves to an earlier day.
-    pub(super) fn moves_ahead(self) -> bool {
-        self.days.moves_ahead()
+    pub(super) fn moves_earlier(self) -> bool {
+        self.days.moves_earlier()
     }
 
     /// The first occurrence after `after`, or the first of all for `None`. It ignores `starts_at`

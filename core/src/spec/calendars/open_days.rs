@@ -75,7 +75,7 @@ impl OpenDays {
     }
 
     /// Whether a closed fire time moves to an earlier day.
-    pub(super) fn moves_ahead(&self) -> bool {
+    pub(super) fn moves_earlier(&self) -> bool {
         self.on_closed == OnClosed::Previous
     }
 

@@ -5,8 +5,8 @@
 //! or the first of the month with `business_day`. The occurrences of one time of day never overtake
 //! each other, so one number for each time of day records the consumed ones.
 //!
-//! With `previous`, the last run before a closure consumes all occurrences in it, but is the run of
-//! only the first. A second number marks the others, which return if their days are reopened.
+//! With `previous`, the last run before a closure consumes all occurrences in it, but only the
+//! first owns it. `shared_after` is that day. The others return if their days are reopened.
 //!
 //! Commands, snapshots and history hold positions, so the encoding is frozen. The public fields of
 //! a `Lane` are those stored numbers. The rest of this folder uses the typed methods.

@@ -43,6 +43,9 @@
 //!
 //! Roles and scopes are in `grant.rs`, the rule for starting a task is in `spec/access.rs`, and
 //! authentication is in `runtime/server/src/edge/authn`.
+//!
+//! The tests are `authorization.rs` and `grants.rs` in `state/tests`. The simulator's model is in
+//! `sim/src/check/ledger`: `access.rs`.
 
 mod audit;
 mod audit_diff;

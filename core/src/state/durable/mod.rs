@@ -27,11 +27,12 @@
 //!
 //! **Children** are:
 //!
-//! - validated by `tasks_of_write` in `children.rs`. The leader calls it to give the worker an
-//!   error, and `write_journal` calls it again because `apply` trusts no command.
+//! - parsed and authorized in the server's `grpc/children.rs`, and validated by `tasks_of_write` in
+//!   `children.rs`, with `spec/durable/child.rs`. The leader calls it to give the worker an error,
+//!   and `write_journal` calls it again because `apply` trusts no command.
 //! - created by `add_child` in `children.rs`, and settled in `child_outcomes.rs`.
 //! - cancelled by `cancel_children` in `children.rs`, when they lose a race (`entries.rs`) or their
-//!   parent ends without success (`ending.rs`).
+//!   parent ends without success (`ending.rs`). Those two callers choose the order.
 //! - restored in `state/restore`, which links them to their parents again and cancels orphans. The
 //!   remaining exports of this module are mainly for that.
 //!
@@ -53,6 +54,9 @@
 //! Close: failed, no retry left     the run is ending; its alarm creates order-7~undo.53
 //! order-7~undo.53 succeeds         no compensation is left, so the run finishes as failed
 //! ```
+//!
+//! The tests are in `state/tests/durable`. The simulator's model is in `sim/src/check/ledger`:
+//! `journals.rs` and `children.rs`.
 
 mod child_outcomes;
 mod children;

@@ -48,6 +48,9 @@
 //! Open a     Running    BehindKey   the key has no capacity, so nothing is promoted
 //! Close a    Done       Ready       `promote_touched_keys` puts b at the back of the ready queue
 //! ```
+//!
+//! The tests are in `state/tests`: `keys.rs`, `key_limits.rs`, `debounce.rs` and `unique.rs`. The
+//! simulator's model has the last three names, in `sim/src/check/ledger`.
 
 mod debounce;
 mod promote;

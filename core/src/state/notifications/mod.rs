@@ -42,6 +42,9 @@
 //! run 9, serial 95, fails      nothing, because the streak continues
 //! run 10, serial 97, succeeds  the task backup~recovered.97 is created
 //! ```
+//!
+//! The tests are in `leader/troubles/tests`. The simulator's model is in `sim/src/check/ledger`:
+//! `alerts.rs`, `derived.rs` and, for hooks and compensations, `escalations.rs`.
 
 mod defaults;
 mod follow_ups;

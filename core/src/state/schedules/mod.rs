@@ -43,6 +43,9 @@
 //! Fire 12:01, next 12:02   run 2 is skipped: run 1 is unfinished  12:02
 //! Fire 12:02, next 12:03   run 3 is admitted                      12:03
 //! ```
+//!
+//! The tests are in `state/tests`: `recurring.rs`, `overlap.rs` and `details.rs`. The simulator's
+//! model is in `sim/src/check/ledger`: `fires.rs`, `overlap.rs` and `backfill.rs`.
 
 mod backfill;
 mod details;

@@ -42,6 +42,9 @@
 //! etl~17~extract succeeds  its result is copied to the run, whose alarm creates etl~17~load
 //! etl~17~load succeeds     the alarm closes attempt 17, and the run succeeds
 //! ```
+//!
+//! The tests are in `state/tests/steps.rs`. The simulator's model is in `sim/src/check/ledger`:
+//! `steps.rs`.
 
 mod read;
 mod steps;

@@ -201,8 +201,8 @@ pub(super) fn restore_ending(
 ) -> Names {
     let changes = &mut Changes::default();
     update_undos(state, slot, family);
-    // The function must not resume with a journal that has its later compensations but not its
-    // later steps.
+    // A run that has begun to end must not keep an open attempt. Nor may a function resume with a
+    // journal that has its later compensations but not its later steps.
     if family.ending.is_some() || !family.undos.is_empty() || !family.released.is_empty() {
         let token = state.records.require(slot).map_or(0, |run| run.last_token);
         interrupt(state, slot, Token(token), changes);
