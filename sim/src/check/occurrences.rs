@@ -172,8 +172,9 @@ impl Occurrences {
                 late = late.into_iter().chain([rule.original_day(day)]).min();
                 latest = latest.max(Some(at));
             }
+            // With `business_day`, this month's occurrence has a nominal day that has passed.
             let ahead = rule
-                .days_after(rule.open.day_of(now), second)
+                .days_after(rule.open.day_of(now) - 31, second)
                 .take_while(|day| *day <= series.consumed);
             let mut ahead = ahead.filter(|day| !rule.is_before_start(*day, second));
             let repeats = stops_moving && ahead.any(|day| next <= rule.original(day, second));

@@ -72,15 +72,22 @@ impl ScheduleEdit {
         position: &Position,
         fires: impl FnOnce() -> Option<CalendarFires>,
     ) -> Result<(), String> {
+        let Some(next) = next.filter(|_| self.late_until.or(self.ahead).is_some()) else {
+            return Ok(());
+        };
+        let fires = fires().map(|it| it.resumed(next, position));
         let dropped = self.late_until.filter(|planned| {
             // A closed fire time is skipped, so it cannot take the place of that run.
-            let open = (next.zip(fires()))
-                .and_then(|(next, it)| it.resumed(next, position).next_open(Timestamp::MAX));
-            open.map(|fire| fire.at).or(next).is_some_and(|next| next >= *planned + DAY)
+            let open = fires.clone().and_then(|mut it| it.next_open(Timestamp::MAX));
+            open.map_or(next, |fire| fire.at) >= *planned + DAY
         });
-        // A rule that moves nothing has no position, and so cannot know which runs are early.
-        let repeated =
-            self.ahead.filter(|last| position.is_empty() && next.is_some_and(|it| it <= *last));
+        // A rule cannot know which runs were early if it has no position, because it moves nothing,
+        // or if it does not inherit the old one. Its first occurrence may itself have moved.
+        let forgets = position.is_empty() || self.position.is_empty();
+        let repeated = self.ahead.filter(|_| forgets).filter(|last| {
+            let moved = fires.and_then(|mut it| it.next()?.moved);
+            moved.map_or(next, |it| it.first) <= *last
+        });
         let (what, until) = match (dropped, repeated) {
             (Some(planned), _) => ("drop a run that has moved to", planned),
             (None, Some(last)) => ("repeat a run that has moved ahead of", last),

@@ -188,14 +188,16 @@ pub(super) fn late_run(
     (occurrences.original_time(base) <= now).then_some(LateRun { base, planned })
 }
 
-/// The original time of the last consumed occurrence whose nominal day is still to come.
+/// The original time of the last consumed occurrence whose base day is still to come.
 pub(super) fn consumed_ahead(
     occurrences: Occurrences<'_>,
     lane: Lane,
     now: Timestamp,
 ) -> Option<Timestamp> {
-    let passed = NominalDay(occurrences.or_before_start(occurrences.last_passed_day(now)));
-    let later = occurrences.all_after(Some(passed)).take(MERGED_MAX);
+    let passed = occurrences.or_before_start(occurrences.last_passed_day(now));
+    // With `business_day`, that can be an occurrence whose nominal day has passed.
+    let later = occurrences.all_after(Some(occurrences.search_start(passed, None)));
+    let later = later.filter(|day| occurrences.base(*day) > passed).take(MERGED_MAX);
     let last = later.take_while(|day| lane.has_consumed(*day)).last()?;
     Some(occurrences.original_time(occurrences.base(last)))
 }

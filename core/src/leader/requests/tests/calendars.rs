@@ -268,6 +268,21 @@ fn edit_of_the_schedule_neither_loses_nor_repeats_a_moved_run() {
 }
 
 #[test]
+fn removing_business_day_does_not_repeat_a_run_that_moved_ahead() {
+    for on_closed in [OnClosed::Skip, OnClosed::Next, OnClosed::Previous] {
+        for (cron, is_refused) in [("0 9 31 * *", true), ("0 9 15 * *", false)] {
+            let task = schedule("0 9 * * *", OnClosed::Previous, Some(-1));
+            let mut rig = MutationFixture::with_calendar(freeze(31, 32), task);
+            rig.run_until(jan(30, 12));
+            let reply = rig.change(update(schedule(cron, on_closed, None)), jan(30, 12));
+            assert_eq!(format!("{reply:?}").contains("would repeat"), is_refused, "{reply:?}");
+            rig.run_until(jan(35, 0));
+            assert_eq!(rig.runs(), ["30/9"], "{cron}, {on_closed:?}");
+        }
+    }
+}
+
+#[test]
 fn fire_time_that_an_edit_records_as_skipped_does_not_run_later() {
     let task = schedule("0 9 3 * *", OnClosed::Previous, None);
     let mut rig = MutationFixture::with_calendar(closing(&[]), task);
