@@ -1,7 +1,8 @@
 import assert from 'node:assert/strict';
-import type { ClientHttp2Stream } from 'node:http2';
+import { constants, type ClientHttp2Stream } from 'node:http2';
 import { EventEmitter } from 'node:events';
 import { test } from 'node:test';
+import { setImmediate as nextTurn } from 'node:timers/promises';
 import { CODES, Call, CallError } from './grpc.js';
 
 /** Feeds events to a call, and returns its messages and the code of its end. */
@@ -41,4 +42,23 @@ test('a call succeeds only if its status says so and all its data was read', () 
   assert.deepEqual(outcomeOf([['response', { ':status': 502 }], ...OK]), [CODES.UNAVAILABLE]);
   assert.deepEqual(outcomeOf([['response', { ':status': 200, 'grpc-status': '12' }], ...OK]), [12]);
   assert.deepEqual(outcomeOf([['data', Buffer.of(0, 255, 0, 0, 0)], ...OK]), [CODES.INTERNAL]);
+});
+
+test('a cancelled call sends nothing more, and resets its stream only after the current read', async () => {
+  const sent: unknown[] = [];
+  const record = (it: unknown) => sent.push(it);
+  const methods = { writable: true, close: record, write: record, end: record, resume() {} };
+  const stream = Object.assign(new EventEmitter(), methods);
+  const call = new Call(
+    stream as unknown as ClientHttp2Stream,
+    { message() {}, ended() {} },
+    () => new CallError(CODES.UNAVAILABLE, 'lost'),
+  );
+  stream.emit('response', { ':status': 504 });
+  call.write(Buffer.of(1));
+  call.end();
+  await new Promise((resolve) => process.nextTick(resolve));
+  assert.deepEqual(sent, []);
+  await nextTurn();
+  assert.deepEqual(sent, [constants.NGHTTP2_CANCEL]);
 });

@@ -1,6 +1,7 @@
 // One gRPC call on a stream of `node:http2`: the framing of its messages, and its status.
 import { constants, type ClientHttp2Stream, type IncomingHttpHeaders } from 'node:http2';
 import { unescape } from 'node:querystring';
+import { setImmediate } from './timers.js';
 
 export const MESSAGE_BYTES_MAX = 16 << 20;
 /** Each message begins with a flag byte and its length. */
@@ -64,6 +65,7 @@ export interface Listener {
 export class Call {
   readonly #stream: ClientHttp2Stream;
   #listener: Listener | undefined;
+  #isCancelled = false;
   /** The bytes that are not a whole message yet, and how many it takes to get further. */
   #chunks: Buffer[] = [];
   #buffered = 0;
@@ -110,12 +112,12 @@ export class Call {
 
   /** Sends one message, which is the concatenation of `parts`. */
   write(...parts: Uint8Array[]): void {
-    if (this.#stream.writable) this.#stream.write(frame(parts));
+    if (!this.#isCancelled && this.#stream.writable) this.#stream.write(frame(parts));
   }
 
   /** Sends a last message, if there is one, and closes this side of the call. */
   end(message?: Uint8Array): void {
-    if (this.#stream.writable) this.#stream.end(message && frame([message]));
+    if (!this.#isCancelled && this.#stream.writable) this.#stream.end(message && frame([message]));
   }
 
   /** Stops or continues reading from the network. */
@@ -125,15 +127,19 @@ export class Call {
   }
 
   cancel(error?: CallError): void {
-    if (this.#listener) this.#finish(error ?? new CallError(CODES.CANCELLED, 'the call was cancelled'), true);
+    if (!this.#listener) return;
+    this.#isCancelled = true;
+    // Node runs a stream's events, and the promises that they settle, while nghttp2 is reading a frame.
+    // A reset at that moment frees the stream, and nghttp2 then writes to the freed memory.
+    setImmediate(() => this.#stream.close(constants.NGHTTP2_CANCEL));
+    this.#finish(error ?? new CallError(CODES.CANCELLED, 'the call was cancelled'));
   }
 
-  #finish(error: CallError | undefined, isCancelled = false): void {
+  #finish(error: CallError | undefined): void {
     const listener = this.#listener;
     if (!listener) return;
     this.#listener = undefined;
-    if (isCancelled) this.#stream.close(constants.NGHTTP2_CANCEL);
-    else this.end();
+    this.end();
     // A stream with unread data is never released.
     this.#stream.resume();
     listener.ended(error);
