@@ -235,7 +235,9 @@ export const firstIds = (ids) => [...ids.slice(0, 20), ...(ids.length > 20 ? ['â
 function undo(verb, { schedules = [] }) {
   const command = { pause: 'resume', cancel: 'resume', delete: 'undelete', retry: '', erase: '' }[verb];
   if (!command || !schedules.length) return '';
-  return `To undo this for schedules, run: dtask task ${command} ${schedules.join(' ')}`;
+  // A resume is no exact undo of a cancel: it also starts a schedule that was paused before.
+  const aim = verb === 'cancel' ? 'start the schedules again' : 'undo this for schedules';
+  return `To ${aim}, run: dtask task ${command} ${schedules.join(' ')}`;
 }
 
 /**

@@ -53,7 +53,7 @@ pub(crate) enum Command {
     #[command(
         subcommand,
         after_help = "Examples:
-  dtask task list --failing
+  dtask task list --status failed
   dtask task get report
   dtask task logs -f report
   dtask task retry report"

@@ -18,11 +18,17 @@ pub(crate) fn failure(error: &clap::Error) -> Failure {
     let message = message.join(" ");
     let message = message.strip_prefix("error: ").unwrap_or(&message).to_owned();
     let tip = text.lines().find_map(|line| line.trim().strip_prefix("tip: "));
-    let hint = match tip {
+    // An unknown long option is hardly ever meant as a task id or a queue name.
+    let hint = match tip.filter(|tip| !tip.starts_with("to pass '--") || takes_command(&text)) {
         Some(tip) => tip.to_owned(),
         None => format!("run `{} --help` for usage", command(&text)),
     };
     Failure::usage(message).hint(hint)
+}
+
+/// Whether the usage line of a clap message ends in a command line after `--`.
+fn takes_command(text: &str) -> bool {
+    text.lines().any(|line| line.trim().starts_with("Usage: ") && line.contains("-- <"))
 }
 
 /// Extracts the command path from the usage line of a clap message.

@@ -24,7 +24,8 @@ pub(crate) fn explain(
         let page = (error.kind() == ErrorKind::DisplayHelp).then(|| help::page(program, words));
         return out::text(page.flatten().unwrap_or_else(|| error.render().to_string()).trim_end());
     }
-    let failure = suggest_nested_command(error)
+    let failure = suggest_own_term(error)
+        .or_else(|| suggest_nested_command(error))
         .or_else(|| suggest_correction(error, words))
         .unwrap_or_else(|| failure(error));
     match config_location(&failure.message, file, words) {
@@ -33,6 +34,24 @@ pub(crate) fn explain(
         }
         None => Err(failure),
     }
+}
+
+/// Translates a word that other schedulers use, for which clap's similar spelling would mislead.
+fn suggest_own_term(error: &clap::Error) -> Option<Failure> {
+    let unknown = match error.kind() {
+        ErrorKind::UnknownArgument => error.get(ContextKind::InvalidArg),
+        ErrorKind::InvalidSubcommand => error.get(ContextKind::InvalidSubcommand),
+        _ => None,
+    };
+    let hint = match (command(&error.render().to_string()).as_str(), &*unknown?.to_string()) {
+        ("dtask submit", "--delay" | "--countdown") => "to delay a task, use --in, as in --in 10m",
+        ("dtask", "schedule" | "schedules") | ("dtask cron", "add" | "create" | "list") => {
+            "a schedule is a recurring task: create one with `dtask submit --cron EXPRESSION`, \
+             and list them with `dtask task list --recurring`"
+        }
+        _ => return None,
+    };
+    Some(failure(error).hint(hint))
 }
 
 /// Suggests the full form of a nested command, such as `logs`, that was typed without its group.
@@ -125,6 +144,22 @@ mod tests {
         assert_eq!(hint("logs x").as_deref(), Some("did you mean `dtask task logs`?"));
         assert_eq!(hint("status").as_deref(), Some("did you mean `dtask cluster status`?"));
         assert_eq!([hint("nonsense"), hint("task status")], [None, None]);
+    }
+
+    #[test]
+    fn hints_do_not_mislead() {
+        for (line, expected) in [
+            ("submit mail --delay 5s", "use --in"),
+            ("schedule", "dtask submit --cron"),
+            ("cron add", "dtask submit --cron"),
+            ("task cancel --prefix a", "run `dtask task cancel --help`"),
+            ("task cancel --queu a", "'--queue'"),
+        ] {
+            let words = ["dtask"].into_iter().chain(line.split(' '));
+            let error = crate::args::CommandLine::try_parse_from(words).expect_err(line);
+            let hint = suggest_own_term(&error).unwrap_or_else(|| failure(&error)).hint;
+            assert!(hint.contains(expected), "{line}: {hint}");
+        }
     }
 
     #[test]

@@ -102,13 +102,15 @@ pub(super) fn result(act: Act, done: &v1::ActOnTasksResponse) -> String {
 
 /// Says how to undo an action on the schedules `ids`, which need no quoting.
 pub(crate) fn undo(act: Act, ids: &[String]) -> Option<String> {
-    let verb = match act {
-        Act::Cancel | Act::Pause => "resume",
-        Act::Resume => "pause",
-        Act::Delete => "undelete",
+    let (aim, verb) = match act {
+        // This is no exact undo: it also starts a schedule that was paused before the cancel.
+        Act::Cancel => ("start firing again", "resume"),
+        Act::Pause => ("undo this", "resume"),
+        Act::Resume => ("undo this", "pause"),
+        Act::Delete => ("undo this", "undelete"),
         Act::Retry | Act::Erase | Act::Unspecified => return None,
     };
-    (!ids.is_empty()).then(|| format!("to undo this, run `dtask task {verb} {}`", ids.join(" ")))
+    (!ids.is_empty()).then(|| format!("to {aim}, run `dtask task {verb} {}`", ids.join(" ")))
 }
 
 /// Says what `one_off` excluded, because the queue may not be empty afterwards.

@@ -33,6 +33,7 @@ pub(super) fn top_level(root: Command) -> Command {
         root.get_subcommands().filter(|it| !is_common(it)).map(Command::get_name).collect();
     let footer = format!(
         "More commands: {}\n\n\
+         DTASK_SERVER, DTASK_ACCESS and DTASK_NAMESPACE set the first three options.\n\
          Run `dtask --help` to see everything, and `dtask COMMAND -h` for one command.",
         others.join(", ")
     );

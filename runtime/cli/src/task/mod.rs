@@ -43,8 +43,8 @@ use runs::{PageArgs, time_option};
 /// `dtask task list`
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
-  dtask task list --failing
   dtask task list --status pending,running
+  dtask task list --recurring
   dtask task list --queue mail --error 'connection refused' --count
   dtask task list --queue mail --created-after -24h -o json")]
 pub(crate) struct ListArgs {
