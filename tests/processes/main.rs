@@ -9,6 +9,7 @@ mod calendars;
 mod daily;
 mod deleted_ids;
 mod durable;
+mod exact_recovery;
 mod explain;
 mod incident;
 mod kill;
