@@ -6,4 +6,5 @@ mod history_lost;
 mod output;
 mod overload;
 mod scale;
+mod soak;
 mod week;

@@ -329,9 +329,13 @@ impl Cluster {
         Ok(kill_process(self.pid(id)?, signal)?)
     }
 
-    pub fn signal_worker(&self, number: usize, signal: Signal) -> Result<()> {
+    pub fn worker_pid(&self, number: usize) -> Result<Pid> {
         let child = self.workers[number - 1].child.as_ref().context("the worker does not run")?;
-        Ok(kill_process(Pid::from_child(child), signal)?)
+        Ok(Pid::from_child(child))
+    }
+
+    pub fn signal_worker(&self, number: usize, signal: Signal) -> Result<()> {
+        Ok(kill_process(self.worker_pid(number)?, signal)?)
     }
 
     /// The highest peak resident memory of any running process, in bytes.

@@ -94,6 +94,16 @@ impl Postgres {
         Ok(server)
     }
 
+    /// Starts a server that also listens on a Unix socket, and returns it with that socket's URL.
+    pub fn start_with_socket() -> Result<(Self, String)> {
+        let mut server = Self::new(&[])?;
+        let (folder, port) = (server.folder.path().display().to_string(), server.port);
+        server.options.push(format!("unix_socket_directories={folder}"));
+        server.begin()?;
+        let url = format!("postgres://{USER}:{PASSWORD_IN_URL}@/dtask?host={folder}&port={port}");
+        Ok((server, url))
+    }
+
     fn new(options: &[&str]) -> Result<Self> {
         let bin = programs()?;
         let folder = tempfile::Builder::new().prefix("dtask-postgres").tempdir()?;
