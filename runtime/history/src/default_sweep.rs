@@ -71,14 +71,17 @@ pub(super) fn expired<D: PagedSweep>(
     let failed_before = (retention.failed_ms != Some(retention.retain_ms))
         .then(|| D::time_literal(retention.failed_ms.map_or_else(Timestamp::default, ago)));
     if let Some(before) = &failed_before {
-        // The retry of a failed workflow run needs the results of the steps that succeeded.
+        // The retry of a failed workflow run needs the results of the steps that succeeded, however
+        // long before the run they ended. The only run of a one-off task has no row in `runs`.
         tasks += &format!(
-            " AND (finished_at IS NULL OR finished_at < {before} OR status <> 'failed' \
+            " AND (finished_at IS NULL OR (finished_at < {before} OR status <> 'failed' \
              AND NOT EXISTS (SELECT 1 FROM runs f WHERE f.task_id = tasks.id \
              AND f.incarnation = tasks.incarnation AND f.status = 'failed' \
-             AND f.finished_at >= {before}) \
+             AND f.finished_at >= {before})) \
              AND (id NOT LIKE '%~%' OR NOT EXISTS (SELECT 1 FROM tasks creator \
-             WHERE creator.id = {creator} AND creator.last_run_status = 'failed') \
+             WHERE creator.id = {creator} AND creator.last_run_status = 'failed' \
+             AND (tasks.finished_at >= {before} \
+             OR creator.runs_count = 1 AND creator.finished_at >= {before})) \
              AND NOT EXISTS (SELECT 1 FROM execution_logs w CROSS JOIN runs f WHERE w.id = {attempt} \
              AND (f.task_id, f.incarnation, f.run) = (w.task_id, w.incarnation, w.run) \
              AND f.status = 'failed' AND f.finished_at >= {before})))"

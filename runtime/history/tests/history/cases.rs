@@ -52,6 +52,7 @@ macro_rules! contract_tests {
             sweep_deletes_only_expired_rows
             default_retention_spares_own_retentions_and_earlier_history
             failures_are_kept_longer_and_the_preview_is_exact
+            steps_are_kept_as_long_as_their_failed_run
             bulk_action_is_one_record_that_each_task_shows
             audit_table_has_each_task_of_a_bulk_action
             audit_table_is_complete_after_a_return_to_level_3

@@ -169,3 +169,36 @@ pub(crate) async fn failures_are_kept_longer_and_the_preview_is_exact<B: Backend
         assert_eq!(db.backend.numbers(counts).await, left);
     }
 }
+
+pub(crate) async fn steps_are_kept_as_long_as_their_failed_run<B: Backend>() {
+    let mut db = Database::<B>::fresh().await;
+    // Two workflow runs fail at second 100. Task 1 has only that run, and task 2 is unfinished.
+    let mut batch = db.task_batch(1, 4);
+    let last = batch.tasks[0].view.last_run.clone().expect("it has run");
+    let failed = RunView { status: TaskStatus::Failed, finished_at: Some(at(100)), ..last };
+    let first = &mut batch.tasks[0].view;
+    (first.status, first.finished_at) = (failed.status, failed.finished_at);
+    first.last_run = Some(failed.clone());
+    (batch.tasks[1].view.finished_at, batch.tasks[1].view.runs_count) = (None, 2);
+    batch.runs.push(RunRow {
+        payload: OwnPayload::Unrecorded,
+        number: 2,
+        task_id: "task-000002".into(),
+        incarnation: 2,
+        queue: "mail".into(),
+        kind: Box::default(),
+        view: failed,
+    });
+    // Tasks 3 and 4 are their steps, which succeeded in the first seconds.
+    for (step, id) in [(2, "task-000001~1~a"), (3, "task-000002~2~a")] {
+        (batch.tasks[step].view.id, batch.attempts[step].task_id) = (id.into(), id.into());
+    }
+    db.writer.store(&batch).await.expect("stored");
+    let counts = "SELECT (SELECT count(*) FROM tasks), (SELECT count(*) FROM execution_logs)";
+    let retention = Retention { retain_ms: 3_600_000, since: at(0), failed_ms: Some(7_200_000) };
+    for (now, left) in [(7_300, [4, 4]), (7_301, [1, 0])] {
+        let mut pass = DefaultSweep { retention, after: String::new() };
+        while db.writer.sweep_default(at(now), &mut pass).await.expect("swept") {}
+        assert_eq!(db.backend.numbers(counts).await, left, "at second {now}");
+    }
+}
