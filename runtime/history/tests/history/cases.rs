@@ -49,6 +49,7 @@ macro_rules! contract_tests {
             change_events_are_ordered_and_the_oldest_expire
             every_read_of_an_attempt_has_its_details
             status_counts_cover_the_current_tasks_of_one_queue
+            reused_id_does_not_hide_a_first_attempt
             sweep_deletes_only_expired_rows
             default_retention_spares_own_retentions_and_earlier_history
             failures_are_kept_longer_and_the_preview_is_exact
