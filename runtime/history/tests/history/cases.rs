@@ -74,6 +74,11 @@ macro_rules! contract_tests {
             erasing_deletes_the_journals_of_earlier_incarnations_too
             covers_waits_for_the_cursor
             closed_database_can_be_read_and_reopened
+            retention_matches_the_model
+            erasing_matches_the_model
+            lists_match_the_model
+            counts_match_the_model
+            journals_match_the_model
         }
     };
 }

@@ -33,6 +33,7 @@ use dtask_history::{CursorPosition, HistoryWriter, WriteError};
 use crate::rows::{at, attempt, one_shot, recurring};
 
 pub(crate) use crate::id_reuse::reused_id_does_not_inherit_history;
+pub(crate) use crate::model::*;
 
 pub(crate) use attempt_details::*;
 pub(crate) use audit::*;
@@ -55,6 +56,8 @@ pub(crate) const CLUSTER: ClusterId = ClusterId(0xfeed);
 pub(crate) trait Backend: Sized + Send + 'static {
     type Writer: HistoryWriter;
     type Reader: HistoryRead;
+    /// A connection for a test's own SQL.
+    type Connection;
 
     /// Statements that make it reject tasks named `bad` and executions whose error is `bad`.
     const REJECT_BAD: [&'static str; 2];
@@ -62,11 +65,16 @@ pub(crate) trait Backend: Sized + Send + 'static {
     const MIGRATIONS_TABLE: &'static str;
     /// A statement that records a migration of a newer release.
     const NEWER_MIGRATION: &'static str;
+    /// The tables with data that the other backend lacks.
+    const OWN_TABLES: &'static [&'static str];
 
     /// Creates an empty database.
     fn empty() -> Self;
     fn writer(&self) -> Self::Writer;
     fn reader(&self) -> Self::Reader;
+    async fn connect(&self) -> Self::Connection;
+    /// Runs a statement whose rows, if it has any, consist of an integer and a text.
+    async fn select(connection: &mut Self::Connection, sql: &str) -> Vec<(i64, String)>;
     /// Runs SQL on a separate connection.
     async fn execute(&self, sql: &'static str);
     /// Runs a query on a separate connection and returns the integers of its first row.

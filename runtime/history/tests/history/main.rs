@@ -3,5 +3,6 @@
 mod cases;
 mod contract;
 mod id_reuse;
+mod model;
 mod rows;
 mod sqlite;

@@ -17,7 +17,7 @@ use dtask_history::{HistoryWriter as _, PostgresReader, PostgresUrl, PostgresWri
 use dtask_tests::commit_proxy::{CommitProxy, CutPoint};
 use dtask_tests::postgres::{PASSWORD, Postgres, ShutdownMode};
 use sqlx::postgres::PgConnection;
-use sqlx::{Connection as _, Row as _};
+use sqlx::{AssertSqlSafe, Connection as _, Row as _};
 
 use crate::contract::{Backend, CLUSTER, Database, check_stats_backfill, count, inserts};
 use crate::rows::{attempt, one_shot};
@@ -53,11 +53,6 @@ impl PostgresDatabase {
         server().url_of(&self.name, port).parse().expect("a URL")
     }
 
-    async fn connect(&self) -> PgConnection {
-        let url = server().url_of(&self.name, server().port());
-        PgConnection::connect(&url).await.expect("connects")
-    }
-
     /// A writer whose connections go through a proxy.
     fn writer_through(&self, cutter: &CommitProxy) -> PostgresWriter {
         PostgresWriter::new(self.url(cutter.port()))
@@ -71,6 +66,7 @@ pub(crate) fn server() -> &'static Postgres {
 impl Backend for PostgresDatabase {
     type Writer = PostgresWriter;
     type Reader = PostgresReader;
+    type Connection = PgConnection;
 
     const REJECT_BAD: [&'static str; 2] = [
         "ALTER TABLE tasks ADD CONSTRAINT bad_task CHECK (name <> 'bad')",
@@ -80,6 +76,7 @@ impl Backend for PostgresDatabase {
     const NEWER_MIGRATION: &'static str = "INSERT INTO dtask_migrations \
         (version, description, success, checksum, execution_time) \
         SELECT 9999, 'newer', success, checksum, 1 FROM dtask_migrations WHERE version = 1";
+    const OWN_TABLES: &'static [&'static str] = &[];
 
     fn empty() -> Self {
         static NEXT: AtomicU32 = AtomicU32::new(1);
@@ -96,6 +93,15 @@ impl Backend for PostgresDatabase {
 
     fn reader(&self) -> PostgresReader {
         PostgresReader::new(self.url(server().port())).expect("a thread")
+    }
+
+    async fn connect(&self) -> PgConnection {
+        let url = server().url_of(&self.name, server().port());
+        PgConnection::connect(&url).await.expect("connects")
+    }
+
+    async fn select(connection: &mut PgConnection, sql: &str) -> Vec<(i64, String)> {
+        sqlx::query_as(AssertSqlSafe(sql)).fetch_all(connection).await.expect("executed")
     }
 
     async fn execute(&self, sql: &'static str) {

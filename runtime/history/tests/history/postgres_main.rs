@@ -8,6 +8,7 @@ mod encodings;
 mod id_reuse;
 mod indexes;
 mod libpq;
+mod model;
 mod postgres;
 mod rows;
 mod timeline;

@@ -20,16 +20,10 @@ struct SqliteFile {
     path: PathBuf,
 }
 
-impl SqliteFile {
-    async fn connect(&self) -> SqliteConnection {
-        let url = format!("sqlite:{}", self.path.display());
-        SqliteConnection::connect(&url).await.expect("a file")
-    }
-}
-
 impl Backend for SqliteFile {
     type Writer = SqliteWriter;
     type Reader = SqliteReader;
+    type Connection = SqliteConnection;
 
     const REJECT_BAD: [&'static str; 2] = [
         "CREATE TRIGGER bad_task BEFORE INSERT ON tasks WHEN new.name = 'bad' \
@@ -41,6 +35,7 @@ impl Backend for SqliteFile {
     const NEWER_MIGRATION: &'static str = "INSERT INTO _sqlx_migrations \
         (version, description, success, checksum, execution_time) \
         SELECT 9999, 'newer', success, checksum, 1 FROM _sqlx_migrations WHERE version = 1";
+    const OWN_TABLES: &'static [&'static str] = &["dtask_spans"];
 
     fn empty() -> Self {
         let dir = tempfile::tempdir().expect("a temporary directory");
@@ -54,6 +49,15 @@ impl Backend for SqliteFile {
 
     fn reader(&self) -> SqliteReader {
         SqliteReader::new(&self.path).expect("a thread")
+    }
+
+    async fn connect(&self) -> SqliteConnection {
+        let url = format!("sqlite:{}", self.path.display());
+        SqliteConnection::connect(&url).await.expect("a file")
+    }
+
+    async fn select(connection: &mut SqliteConnection, sql: &str) -> Vec<(i64, String)> {
+        sqlx::query_as(AssertSqlSafe(sql)).fetch_all(connection).await.expect("executed")
     }
 
     async fn execute(&self, sql: &'static str) {
