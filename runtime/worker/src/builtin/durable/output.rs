@@ -55,7 +55,7 @@ pub(super) fn recorded_failure(code: i32, line: Option<String>) -> String {
 
 /// The status that a shell gives for an exit code, which is -N for signal N.
 pub(super) fn shell_code(code: i32) -> u8 {
-    u8::try_from(if code < 0 { 128 - code } else { code }).unwrap_or(u8::MAX)
+    u8::try_from(if code < 0 { 128_i32.saturating_sub(code) } else { code }).unwrap_or(u8::MAX)
 }
 
 pub(super) fn last_line(stderr: &[u8], mask: &SecretMask) -> Option<String> {
