@@ -3,6 +3,10 @@
 //! corpora. docs/internals/fuzzing.md explains how to run and add one.
 
 mod apply;
+#[cfg(feature = "edges")]
+mod calendar_files;
+#[cfg(feature = "edges")]
+mod calendar_models;
 mod calendars;
 #[cfg(feature = "edges")]
 mod certificate;
@@ -14,6 +18,8 @@ mod config;
 mod cron;
 mod cron_oracle;
 mod disk;
+#[cfg(feature = "edges")]
+mod durable_calls;
 mod entries;
 mod entry;
 #[cfg(feature = "edges")]
@@ -37,8 +43,12 @@ mod replay;
 #[cfg(feature = "edges")]
 mod requests;
 mod restart;
+#[cfg(feature = "edges")]
+mod search;
 pub mod seeds;
 mod sessions;
+#[cfg(feature = "edges")]
+mod sign_on;
 #[cfg(feature = "edges")]
 mod small_parsers;
 mod snapshot;
@@ -181,6 +191,30 @@ pub const TARGETS: &[FuzzTarget] = &[
         name: "small_parsers",
         description: "secret masks, URL prefixes, headers, page tokens and backup headers",
         run: small_parsers::run,
+    },
+    #[cfg(feature = "edges")]
+    FuzzTarget {
+        name: "sign_on",
+        description: "JWTs, key sets, discovery documents, callbacks and --sso files",
+        run: sign_on::run,
+    },
+    #[cfg(feature = "edges")]
+    FuzzTarget {
+        name: "calendar_files",
+        description: "calendar files, iCalendar files and lists of dates",
+        run: calendar_files::run,
+    },
+    #[cfg(feature = "edges")]
+    FuzzTarget {
+        name: "durable_calls",
+        description: "the calls, names and output of durable services and scripts",
+        run: durable_calls::run,
+    },
+    #[cfg(feature = "edges")]
+    FuzzTarget {
+        name: "search",
+        description: "search filters, error groups and the tokens of bulk actions",
+        run: search::run,
     },
 ];
 

@@ -11,15 +11,19 @@ use dtask_core::rng::Rng;
 use dtask_fuzz::{FuzzTarget, TARGETS};
 
 /// The targets that exist only with the feature `edges`.
-const EDGES: [&str; 10] = [
+const EDGES: [&str; 14] = [
+    "calendar_files",
     "certificate",
     "config",
+    "durable_calls",
     "forecast",
     "http2",
     "import",
     "json",
     "postgres",
     "requests",
+    "search",
+    "sign_on",
     "small_parsers",
     "task_file",
 ];

@@ -4,7 +4,8 @@
 use dtask_core::time::Timestamp;
 use dtask_proto::v1;
 
-use crate::files::{input, read, source, write};
+pub use crate::durable::scan_script;
+use crate::files::{calendar, input, read, source, write};
 pub use crate::forecast::fuzzing::read_model;
 pub use crate::import::fuzzing::Imported;
 use crate::import::fuzzing::{crontab, dkron, k8s};
@@ -35,13 +36,34 @@ pub fn import(format: Format<'_>, bytes: &[u8], timezone: &str) -> Result<Import
     match format {
         Format::Crontab { system, previous } => crontab(bytes, timezone, system, previous),
         Format::Calendar { now } => {
-            let rendered = crate::calendars::import_bytes(bytes, timezone, now);
-            let file = rendered.map_err(|failure| failure.to_string())?.file;
+            let file = import_calendar(bytes, &[], timezone, now)?;
             Ok(Imported { tasks: Vec::new(), file })
         }
         Format::Dkron { now } => dkron(bytes, timezone, now),
         Format::K8s { docker, args_as_command } => k8s(bytes, timezone, docker, args_as_command),
     }
+}
+
+/// Runs `dtask calendar import` with these options, and returns the calendar file.
+pub fn import_calendar(
+    bytes: &[u8],
+    options: &[&str],
+    timezone: &str,
+    now: Timestamp,
+) -> Result<String, String> {
+    let rendered = crate::calendars::import_bytes(bytes, options, timezone, now);
+    rendered.map(|it| it.file).map_err(|failure| failure.to_string())
+}
+
+/// Reads the calendars of a file as `dtask apply` does.
+pub fn read_calendars(name: &str, bytes: &[u8]) -> Result<Vec<v1::Calendar>, String> {
+    let read = read::definitions(&[source(name, bytes)?]);
+    read.map(|it| it.calendars).map_err(|failure| failure.to_string())
+}
+
+/// Writes a calendar as `dtask export` does.
+pub fn write_calendar(shown: &v1::Calendar) -> Result<String, String> {
+    calendar::document(shown).map_err(|error| error.0.detail)
 }
 
 /// Reads a task file as `dtask apply` does.

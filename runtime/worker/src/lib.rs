@@ -27,7 +27,9 @@ use tokio::sync::oneshot;
 pub use builtin::{HttpSettings, SecretPattern, Secrets, SecretsError, UrlPrefix, watchdog};
 #[cfg(feature = "builtin")]
 #[doc(hidden)]
-pub use builtin::{SecretMask, StderrTail, exit_code, flow_wire, retry_after};
+pub use builtin::{
+    SecretMask, StderrTail, commit_calls, exit_code, flow_fuzzing, flow_wire, retry_after,
+};
 pub use call_warnings::{CallWarnings, ReplayedSteps};
 pub use config::{Drained, WorkConfig, WorkError, random_instance};
 pub use detached::run_detached;

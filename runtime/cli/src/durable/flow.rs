@@ -22,6 +22,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use self::body::{body, run_body};
 use self::children::ChildCommand;
+pub use self::hidden_item::scan_script;
 use self::step::StepArgs;
 use crate::block_on;
 use crate::failure::{Failure, code};

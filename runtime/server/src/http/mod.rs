@@ -36,6 +36,9 @@ use axum::middleware::{self, Next};
 
 use self::origin::AllowedHosts;
 use self::response::HttpResult;
+#[cfg(not(madsim))]
+#[doc(hidden)]
+pub use self::sso::fuzzing::{ParsedCallback, parse_callback};
 use crate::edge::listener;
 use crate::service::Service;
 

@@ -1,6 +1,8 @@
 //! The public HTTP handlers of single sign-on. `edge::sso` verifies logins, and this file carries
 //! them in cookies, redirects and JSON.
 
+pub(super) mod fuzzing;
+
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;

@@ -52,12 +52,16 @@ use crate::host::memory;
 use crate::host::status::NodeStatus;
 
 pub use bulk::REQUEST_ID_OF_BULK_MAX;
+#[doc(hidden)]
+pub use bulk::fuzzing::{reread_bulk_token, reread_seen};
 pub(crate) use calendars::revision_mismatch;
 pub use cluster::backup::BackupReader;
 pub use idempotency::{ID_MAX, REQUEST_ID_OF_BATCH_MAX, fresh_id};
 pub(crate) use names::Localize;
 pub use reads::events::EventReader;
 pub use reads::logs::LogReader;
+#[doc(hidden)]
+pub use search::fuzzing::search_selects;
 pub(crate) use writes::order::BatchOrder;
 pub(crate) use writes::submit::batch_bytes;
 

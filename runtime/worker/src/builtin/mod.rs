@@ -16,9 +16,9 @@ mod secrets;
 mod settings;
 pub mod watchdog;
 
-pub use durable::wire as flow_wire;
+pub use durable::{fuzzing as flow_fuzzing, wire as flow_wire};
 pub use http::retry_after::delay as retry_after;
-pub use http::{HttpSettings, UrlPrefix};
+pub use http::{HttpSettings, UrlPrefix, commit_calls};
 pub use last_line::StderrTail;
 pub use outcome::exit_code;
 pub use secrets::{SecretMask, SecretPattern, Secrets, SecretsError};

@@ -20,7 +20,7 @@ mod tests;
 use std::path::PathBuf;
 
 use chardetng::{EncodingDetector, Iso2022JpDetection, Utf8Detection};
-use clap::Args;
+use clap::{Args, FromArgMatches as _};
 use dtask_core::spec::draft::check_id;
 use dtask_core::time::Timestamp;
 use jiff::SignedDuration;
@@ -120,9 +120,17 @@ impl CalendarImportArgs {
     }
 }
 
-/// Imports one file with the default options.
-pub(crate) fn import_bytes(bytes: &[u8], zone: &str, now: Timestamp) -> Result<Rendered, Failure> {
-    let args = CalendarImportArgs { name: "imported".to_owned(), ..Default::default() };
+/// Imports one file with these command-line options, for the fuzz targets.
+pub(crate) fn import_bytes(
+    bytes: &[u8],
+    options: &[&str],
+    zone: &str,
+    now: Timestamp,
+) -> Result<Rendered, Failure> {
+    let args = CalendarImportArgs::augment_args(clap::Command::new("import"))
+        .try_get_matches_from(["import", "imported", "input"].iter().chain(options))
+        .and_then(|matches| CalendarImportArgs::from_arg_matches(&matches))
+        .map_err(|error| Failure::usage(error.to_string()))?;
     args.import([Ok(("input".to_owned(), bytes.to_vec()))], zone, now)
 }
 

@@ -37,6 +37,11 @@ pub(super) fn list_of(name: &str, command: &[OsString]) -> Option<String> {
     rewritten_list(&calling_script()?, name, &String::from_iter(body)).map(str::to_owned)
 }
 
+/// Both findings for the call with this name in a given script, for the fuzz targets.
+pub fn scan_script<'a>(script: &'a str, name: &str) -> (bool, Option<&'a str>) {
+    (hides_item(script, name), rewritten_list(script, name, ""))
+}
+
 fn calling_script() -> Option<String> {
     let arguments = parent_arguments();
     match arguments.iter().position(|it| it.starts_with('-') && it.ends_with('c')) {

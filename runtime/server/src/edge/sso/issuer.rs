@@ -1,6 +1,8 @@
 //! A trusted issuer of JWTs, and all requests that a node sends to it. Their addresses come from
 //! the configuration or from the issuer's discovery document, never from a client.
 
+pub(super) mod fuzzing;
+
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;

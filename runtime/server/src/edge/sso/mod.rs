@@ -21,6 +21,8 @@ use dtask_client::net::http::Url;
 use dtask_proto::v1;
 use tonic::Code;
 
+#[doc(hidden)]
+pub use self::issuer::fuzzing::OfflineSso;
 use self::issuer::{Issuer, OidcClient};
 use self::jwt::Claims;
 use self::messages::{StartRequest, Started};

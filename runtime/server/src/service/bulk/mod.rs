@@ -43,6 +43,7 @@ mod archived;
 mod cursor;
 mod dependents;
 mod erase;
+pub(super) mod fuzzing;
 mod one;
 mod pages;
 mod response;

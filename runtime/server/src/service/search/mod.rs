@@ -42,6 +42,7 @@
 mod attempts;
 mod count;
 mod criteria;
+pub(super) mod fuzzing;
 mod list;
 mod matches;
 mod prefix;

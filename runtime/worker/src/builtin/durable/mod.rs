@@ -4,6 +4,7 @@
 //! their output, and callers that can be killed.
 
 pub(super) mod children;
+pub mod fuzzing;
 mod halt;
 mod inputs;
 mod output;

@@ -27,6 +27,7 @@ use tokio_util::sync::CancellationToken;
 use url::Url;
 
 pub use allow::UrlPrefix;
+pub use durable::fuzzing::commit_calls;
 pub(super) use runner::HttpRunner;
 
 use super::outcome::result_of;

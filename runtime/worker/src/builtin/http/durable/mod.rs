@@ -2,6 +2,7 @@
 //! response lists the calls that the service has made. [`Replay`] decides them as for any function.
 
 mod calls;
+pub(super) mod fuzzing;
 mod journal;
 mod names;
 
