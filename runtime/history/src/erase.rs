@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use dtask_core::spec::NotifyEvent;
 use dtask_core::state::AuditAction;
 use dtask_core::state::outbox::AuditRow;
 
@@ -64,6 +65,18 @@ pub(super) fn count() -> Sql {
     ))
 }
 
+/// True for a row `t` with the id `cluster~…` that a user's task with the id `cluster` created.
+/// Default notifications share that prefix. Those about a task have a name of their own, and those
+/// about the cluster have other events.
+fn descends_from_task_named_cluster() -> String {
+    let any_of = |suffixes: &[&str]| {
+        Vec::from_iter(suffixes.iter().map(|it| format!("t.id LIKE 'cluster~{it}.%'"))).join(" OR ")
+    };
+    let roles = any_of(&["child", "undo", "on_finish", "on_failure"]);
+    let events = any_of(&NotifyEvent::ALL.map(NotifyEvent::name));
+    format!("t.id LIKE 'cluster~%~%' OR {roles} OR t.name = t.id AND ({events})")
+}
+
 /// Does one slice of the erasures, and returns whether more may be due.
 pub(super) async fn slice<D: SweepBackend>(database: &mut D) -> Result<bool, String> {
     let through =
@@ -81,8 +94,9 @@ pub(super) async fn slice<D: SweepBackend>(database: &mut D) -> Result<bool, Str
     let has_data = has_data("t");
     // Steps, hooks and notifications have copies. Their ids start with the task's id and `~`, except
     // for default notifications, whose names do.
+    let has_its_id = format!("(p.task_id <> 'cluster' OR {})", descends_from_task_named_cluster());
     let created = [
-        ("id", "p.task_id <> 'cluster'"),
+        ("id", &*has_its_id),
         ("name", "t.name <> t.id AND NOT t.deleted AND t.id LIKE 'cluster~%'"),
     ];
     let created = created.map(|(column, condition)| {

@@ -59,6 +59,7 @@ macro_rules! contract_tests {
             audit_table_is_complete_after_a_return_to_level_3
             audit_retention_spares_tokens_and_pauses_that_last
             erasing_removes_every_copy_and_nothing_else
+            erasing_the_id_cluster_spares_other_notifications
             wait_rows_round_trip_and_are_stored_once
             window_has_its_rows_and_one_on_each_side
             audit_entries_keep_the_schedule_before_and_after

@@ -1,4 +1,4 @@
-//! The contract case for erasing a task's data.
+//! The contract cases for erasing a task's data.
 
 use dtask_core::state::AuditAction;
 use dtask_history::Cleanup;
@@ -73,4 +73,39 @@ pub(crate) async fn erasing_removes_every_copy_and_nothing_else<B: Backend>() {
     while db.writer.clean(Cleanup::Erasures).await.expect("dropped") {}
     assert_eq!(reader.erasures().await, Ok((0, 0)));
     assert_eq!(db.backend.numbers(counts).await, [4, 4, 4]);
+}
+
+pub(crate) async fn erasing_the_id_cluster_spares_other_notifications<B: Backend>() {
+    // The id, the name, and whether the task descends from the one with the id `cluster`.
+    let tasks = [
+        ("cluster", "cluster", true),
+        ("cluster~failure.1", "cluster~failure.1", true),
+        ("cluster~late.2", "cluster~late", true),
+        ("cluster~3~load", "cluster~3~load", true),
+        ("cluster~child.4", "resize", true),
+        ("cluster~undo.5", "refund", true),
+        ("cluster~on_failure.6", "cluster~on_failure.6", true),
+        ("cluster~failure.7", "ann~failure", false),
+        ("cluster~node_fault.8", "cluster~node_fault.8", false),
+        ("cluster~suppressed.9", "cluster~suppressed.9", false),
+    ];
+    let mut db = Database::<B>::fresh().await;
+    let mut batch = db.task_batch(1, tasks.len() as u64);
+    batch.attempts.clear();
+    for (task, (id, name, _)) in batch.tasks.iter_mut().zip(tasks) {
+        (task.view.id, task.view.name) = (id.into(), name.into());
+        task.view.payload = "secret".into();
+    }
+    batch.tasks[0] = TaskRow { number: 21, deleted: true, ..batch.tasks[0].clone() };
+    let mut request = audit_row(20, 30, AuditAction::Erase, "cluster");
+    request.entry.detail = "1".into();
+    (batch.audit_entries, batch.through) = (vec![request], 21);
+    db.writer.store(&batch).await.expect("stored");
+    while db.writer.clean(Cleanup::Erasures).await.expect("erased") {}
+    for (id, _, descends) in tasks {
+        let kept = db.reader().task(id).await.expect("read");
+        assert_eq!(kept.is_none(), descends, "{id}");
+    }
+    let with_data = "SELECT count(*) FROM tasks WHERE length(payload) > 0";
+    assert_eq!(db.backend.numbers(with_data).await, [3]);
 }

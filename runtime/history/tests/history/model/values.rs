@@ -16,7 +16,7 @@ pub(super) const END_HOUR: u64 = 25;
 
 pub(super) const IDS: [&str; 24] = [
     "a", "a_", "a_b", "axb", "a%", "a!", "a.1", "a-1", "a:1", "A", "ab", "ann", "anna", "Ann",
-    "it's", "\"q\"", "back\\", "größe", "grö", "日本", "shop/a", "shop/ann", "clusters", "z",
+    "it's", "\"q\"", "back\\", "größe", "grö", "日本", "shop/a", "shop/ann", "cluster", "z",
 ];
 /// Display names. A client can also choose one that looks like that of a step or a notification.
 pub(super) const NAMES: [&str; 10] =
