@@ -3,11 +3,11 @@
 //! Each finished attempt and each skipped run is counted exactly once, because it is in one batch and
 //! the cursor admits each batch once. Tasks that are written again (P9.3) bring neither.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use dtask_core::spec::ReasonCode;
 use dtask_core::state::outbox::HistoryBatch;
-use dtask_core::state::view::{RunCause, TaskStatus};
+use dtask_core::state::view::TaskStatus;
 use dtask_core::time::Timestamp;
 
 use super::keywords::{OUTCOMES, STATUSES, word};
@@ -104,19 +104,12 @@ pub(super) struct StatsDelta<'b> {
     pub(super) expired: Timestamp,
 }
 
-/// Whether such a run has a due time from before it was requested, so that its wait means nothing.
-const fn is_repeat(cause: RunCause) -> bool {
-    matches!(cause, RunCause::Backfill | RunCause::Retry)
-}
-
 /// Returns `None` if the batch adds nothing.
 pub(super) fn of(batch: &HistoryBatch) -> Option<StatsDelta<'_>> {
     let mut minutes: BTreeMap<StatsKey<'_>, Sums> = BTreeMap::new();
     let millis =
         |from: Timestamp, to: Timestamp| to.since(from).as_millis().min(COUNTED_MS_MAX) as i64;
-    // A batch can have several tasks with one id, so the incarnation identifies a run's task.
-    let repeated = batch.runs.iter().filter(|row| is_repeat(row.view.cause));
-    let repeated = BTreeSet::from_iter(repeated.map(|row| (row.incarnation, row.view.run)));
+    let repeated = batch.repeated_runs();
     let mut bins: BTreeMap<(i64, StatsKey<'_>), i64> = BTreeMap::new();
     // The latest time that is known to have passed. A skipped run can be due in the future.
     let mut newest = Timestamp::default();

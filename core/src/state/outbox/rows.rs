@@ -42,12 +42,13 @@ pub struct HistoryBatch {
 }
 
 impl HistoryBatch {
-    /// The runs in this batch that repeat a past fire time: backfills and manual retries. The time since
-    /// their fire time is not a wait.
-    pub fn repeated_runs(&self) -> BTreeSet<(&str, RunNumber)> {
+    /// The runs in this batch that repeat a past fire time: backfills and manual retries. The time
+    /// since their fire time is not a wait. A batch can have several tasks with one id, so each
+    /// run comes with its task's incarnation.
+    pub fn repeated_runs(&self) -> BTreeSet<(u64, RunNumber)> {
         let repeats =
             |row: &&RunRow| matches!(row.view.cause, RunCause::Backfill | RunCause::Retry);
-        self.runs.iter().filter(repeats).map(|row| (&*row.task_id, row.view.run)).collect()
+        self.runs.iter().filter(repeats).map(|row| (row.incarnation, row.view.run)).collect()
     }
 }
 

@@ -268,18 +268,18 @@ impl Metrics {
                 self.fires.get_or_create(&ResultLabel { result }).inc();
             }
         }
-        let scheduled: HashSet<(&str, RunNumber)> =
-            scheduled.iter().map(|row| (&*row.task_id, row.view.run)).collect();
+        let scheduled: HashSet<(u64, RunNumber)> =
+            scheduled.iter().map(|row| (row.incarnation, row.view.run)).collect();
         let repeated = batch.repeated_runs();
         for row in batch.attempts.iter().filter(|row| row.number > counted) {
             let view = &row.view;
             let Some(outcome) = view.outcome else { continue };
             let outcome = outcome.name();
             self.attempts.get_or_create(&OutcomeLabel { outcome }).inc();
-            if view.attempt == 1 && !repeated.contains(&(&*row.task_id, row.run)) {
+            if view.attempt == 1 && !repeated.contains(&(row.incarnation, row.run)) {
                 let wait = view.opened_at.since(view.scheduled_for).as_secs_f64();
                 self.wait_seconds.observe(wait);
-                if scheduled.contains(&(&*row.task_id, row.run)) {
+                if scheduled.contains(&(row.incarnation, row.run)) {
                     self.lateness_seconds.observe(wait);
                 }
             }
