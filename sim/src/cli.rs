@@ -52,8 +52,8 @@ enum Command {
         /// First seed.
         #[arg(long, default_value_t = 0)]
         first: u64,
-        /// Fault profile: swarm, elections, disk, snapshot, leases, history, cron, clock, durable or
-        /// calm (default: rotate through the profiles that inject faults).
+        /// Fault profile: swarm, elections, disk, snapshot, leases, history, cron, clock, durable,
+        /// service or calm (default: rotate through the profiles that inject faults).
         #[arg(long)]
         profile: Option<FaultProfile>,
         /// Run seeds for this much real time.

@@ -165,9 +165,13 @@ impl RunPlan {
 }
 
 /// The fault profile of a seed when none is specified: seeds rotate through those with faults,
-/// and 2 in 11 add durable functions to the faults of their turn.
+/// 3 in 11 add durable functions to the faults of their turn, and 1 in 11 judges the service.
 pub const fn default_profile(seed: u64) -> FaultProfile {
-    if matches!(seed % 11, 6 | 7) { FaultProfile::Durable } else { FaultProfile::in_rotation(seed) }
+    match seed % 11 {
+        6..=8 => FaultProfile::Durable,
+        10 => FaultProfile::Service,
+        _ => FaultProfile::in_rotation(seed),
+    }
 }
 
 /// Runs the seeds in parallel, and passes each outcome to `seen` in the order of the seeds. A few

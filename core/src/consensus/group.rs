@@ -26,6 +26,7 @@ use crate::consensus::RaftRole;
 use crate::consensus::Recovered;
 use crate::id::{Incarnation, NodeId};
 use crate::member::REPLACE;
+use crate::seeded_bugs::Bug;
 
 /// Entry bytes in one append message, which a follower writes with one fsync.
 const APPEND_BYTES_MAX: u64 = 1 << 20;
@@ -425,7 +426,7 @@ fn raft_config(config: &ConsensusConfig, applied: u64) -> Config {
         max_size_per_msg: APPEND_BYTES_MAX.min(config.uncommitted_bytes_max as u64),
         max_inflight_msgs: APPENDS_MAX,
         check_quorum: true,
-        pre_vote: true,
+        pre_vote: !Bug::ReturningNodeDeposesLeader.is_on(),
         max_uncommitted_size: config.uncommitted_bytes_max as u64,
         max_committed_size_per_ready: COMMITTED_BYTES_MAX,
         ..Config::default()

@@ -48,6 +48,7 @@ use crate::id::{NodeId, SessionId, Ticket};
 use crate::leader::dispatch::observer::DispatchObserver;
 use crate::leader::{HistoryCursor, Leader, Unconfirmed};
 use crate::machine::{Deadline, Machine, Outbox, WakeTime};
+use crate::seeded_bugs::Bug;
 use crate::state::{Changes, State};
 use crate::time::Now;
 
@@ -300,6 +301,9 @@ impl Node {
 
     fn not_leader(&self) -> Rejection {
         match self.other_leader() {
+            Some(_) if Bug::FollowerHidesLeader.is_on() && self.role.term > 1 => {
+                Rejection::NoLeader
+            }
             Some(leader) => {
                 let leader = self.address(leader).map(|address| (leader, address));
                 Rejection::NotLeader { leader }

@@ -74,6 +74,7 @@ impl Node {
     fn may_read(&self) -> bool {
         match &self.leader {
             Some(leader) => leader.is_awake(),
+            None if Bug::FollowerReadsTimeOut.is_on() && self.role.term > 1 => false,
             None => self.role.leader.is_some(),
         }
     }

@@ -35,6 +35,11 @@ catalog! {
     RemovalAckedUnconfirmed: "A removal is acknowledged before a quorum knows that it committed.",
     TornWriteLooksCorrupt: "Recovery takes a complete record after a torn one for corruption.",
 
+    // Service
+    FollowerHidesLeader: "After a second election, a follower answers that there is no leader.",
+    FollowerReadsTimeOut: "After a second election, a follower starts no ReadIndex round.",
+    ReturningNodeDeposesLeader: "Without pre-vote, a node that was cut off forces an election.",
+
     // Leases and workers
     LateResultFinishesRun: "A result that commits after its lease's expiry finishes the run.",
     CancelledRunRetries: "An attempt that fails before a cancel reaches its worker is retried.",

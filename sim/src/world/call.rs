@@ -207,6 +207,7 @@ impl World {
             self.settled.caller_waits(ticket, id, self.chain.ledger());
         }
         self.response_times.on_request(self.at, node, ticket, &request);
+        self.service.on_request(self.at, &request);
         let actor = self.calls.open.get(&ticket).and_then(|call| call.by.clone());
         // Clients without an access token share 3 connections.
         let principal = match &actor {
@@ -226,7 +227,11 @@ impl World {
         if self.outputs.awaits(ticket) {
             return self.send_output(node, ticket, reply);
         }
-        self.response_times.on_done(node, ticket);
+        if let Some(since) = self.response_times.on_done(node, ticket)
+            && let Err(violation) = self.l26_request_is_served((node, ticket), since, &reply)
+        {
+            return self.violate(violation);
+        }
         if let Err(violation) = self.check_denials(node, ticket, &reply) {
             return self.violate(violation);
         }
@@ -332,7 +337,7 @@ impl World {
         self.note(201 + call.client as u32, "times out", [ticket.0, 0, 0]);
         // A node that has forwarded the request cancels it at the leader too.
         for who in 0..self.nodes.len() {
-            if self.response_times.on_done(who, ticket) || who == call.node {
+            if self.response_times.on_done(who, ticket).is_some() || who == call.node {
                 let node = ProcessRef { who, incarnation: self.nodes[who].incarnation };
                 self.on_stream_input(node, Box::new(Input::Abandon { ticket }));
             }

@@ -143,7 +143,31 @@ impl Config {
         config.draw_snapshot_io(&mut rng.fork("snapshot files"));
         // Separate generators keep a new draw from changing the other values of a seed.
         config.history.draw_limits(&mut rng.fork("history bounds"), profile);
+        if profile == FaultProfile::Service {
+            config.keep_only_known_faults(&mut rng.fork("service"));
+        }
         config
+    }
+
+    /// Leaves only the faults of nodes and links whose start and end L26 knows, and makes them rare
+    /// enough for the cluster to settle between them.
+    fn keep_only_known_faults(&mut self, rng: &mut Rng) {
+        let mut every = || log_uniform(rng, 20_000_000, 80_000_000);
+        self.net.partition_every = every();
+        self.process.crash_every = every();
+        self.process.pause_every = every();
+        self.process.down_max = 30_000_000;
+        self.members.change_every *= 6;
+        self.safety_micros = self.safety_micros.max(60_000_000);
+        self.nodes = self.nodes.max(3);
+        self.workers = self.workers.max(2);
+        (self.net.drop_permille, self.net.spike_permille) = (0, 0);
+        self.net.delay_micros = self.net.delay_micros.min(5_000);
+        let DiskFaults { sync_micros, lossy, .. } = self.disk;
+        self.disk = DiskFaults { sync_micros, lossy, ..DiskFaults::default() };
+        self.clock = ClockFaults::default();
+        self.piece_bytes = self.piece_bytes.max(16_384);
+        self.has_backlogs = false;
     }
 
     /// Makes a dense seed use every operation, and usually gives it workers and failing handlers,
@@ -196,7 +220,7 @@ impl Config {
 
     fn bias(&mut self, rng: &mut Rng) {
         match self.profile {
-            FaultProfile::Swarm | FaultProfile::Durable => {}
+            FaultProfile::Swarm | FaultProfile::Durable | FaultProfile::Service => {}
             FaultProfile::Elections => {
                 self.nodes = if rng.chance(1, 2) { 3 } else { 5 };
                 self.net.partition_every = log_uniform(rng, 1_000_000, 8_000_000);

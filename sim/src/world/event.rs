@@ -107,6 +107,8 @@ pub enum SimEvent {
     Flood,
     /// The periodic checks run.
     Sample,
+    /// The periodic checks of L26 run.
+    Service,
 }
 
 /// A fault that the operator injects, or another of its actions.

@@ -36,15 +36,19 @@ pub struct IdleSlots {
 }
 
 impl World {
-    /// Checks L6 in the liveness phase. `calm` is false while a degraded node is being tested.
-    pub(super) fn l6_no_slot_stays_idle(&mut self, calm: bool) -> Verdict {
+    /// The leader to which L6 applies in the liveness phase.
+    pub(super) fn undisturbed_leader(&self) -> Option<usize> {
+        let is_calm = self.at - self.healed_at > HEALED_MICROS && self.flood_is_over();
+        self.leader().filter(|_| is_calm && !self.is_split())
+    }
+
+    /// Checks L6. `leader` is `None` unless the cluster is healthy.
+    pub(super) fn l6_no_slot_stays_idle(&mut self, leader: Option<usize>) -> Verdict {
         let stamped = self.chain.ledger().at();
         if self.idle.stamped.1 != stamped {
             self.idle.stamped = (self.at, stamped);
         }
-        let leader = self.nodes.iter().position(|node| node.leads_since.is_some());
-        let well = calm && self.at - self.healed_at > HEALED_MICROS && self.flood_is_over();
-        let Some(leader) = leader.filter(|_| well && !self.is_split()) else {
+        let Some(leader) = leader else {
             self.idle.workers.clear();
             return Ok(());
         };

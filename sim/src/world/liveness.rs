@@ -78,7 +78,7 @@ impl World {
         hold!("L3", since - self.progress.resumed_after <= DUE_MICROS, "a pause cannot be lifted");
         self.l3_due_tasks_end(since)?;
         let odd = self.l9_degraded_node_does_not_lead()?;
-        self.l6_no_slot_stays_idle(odd)?;
+        self.l6_no_slot_stays_idle(self.undisturbed_leader().filter(|_| odd))?;
         self.l15_requests_get_replies()?;
         self.l11_doctor_reports_faults()?;
         let seats = self.l10_free_seats_are_taken(since)?;

@@ -65,6 +65,7 @@ mod resends;
 pub mod response_times;
 mod restored;
 mod schedules;
+mod service;
 mod settings;
 pub mod snapshot_thread;
 mod specs;
@@ -187,6 +188,7 @@ pub struct World {
     idle: IdleSlots,
     idle_period: IdlePeriod,
     response_times: PendingReplies,
+    service: service::Service,
     reasons: TrueReasons,
     /// The reply that the quota phase is waiting for.
     quota_reply: Option<Reply>,
@@ -259,6 +261,7 @@ impl World {
             fault_timeline: FaultTimeline::default(),
             editors: ChangeClients::draw(root.fork("editors"), &config),
             steering: Steering::draw(root.fork("steering"), &config),
+            service: service::Service::new(nodes.len() + workers.len()),
             workers,
             first_spare,
             without_spares: false,
@@ -321,6 +324,7 @@ impl World {
         self.start_operator();
         self.start_changes();
         self.start_sampling();
+        self.agenda.push(0, SimEvent::Service);
         self.run_until(|world| world.over);
         if self.failure.is_none()
             && let Err(violation) = self
@@ -408,6 +412,11 @@ impl World {
             SimEvent::Fault(fault) => self.fault(fault),
             SimEvent::Flood => {
                 if let Err(violation) = self.flood_step() {
+                    self.violate(violation);
+                }
+            }
+            SimEvent::Service => {
+                if let Err(violation) = self.check_service() {
                     self.violate(violation);
                 }
             }

@@ -26,7 +26,12 @@ impl Net {
     }
 
     pub fn is_reachable(&self, at: u64, from: Endpoint, to: Endpoint) -> bool {
-        self.until[from * self.places + to] <= at
+        self.blocked_until(from, to) <= at
+    }
+
+    /// When the latest partition of one direction ends or has ended.
+    pub fn blocked_until(&self, from: Endpoint, to: Endpoint) -> u64 {
+        self.until[from * self.places + to]
     }
 
     /// Blocks one direction until `until`.

@@ -57,6 +57,7 @@ impl World {
         let (kind, number) = match note {
             LogEvent::Leading { term } => {
                 self.nodes[who].leads_since = Some(self.at);
+                self.service.on_elected(self.at, who);
                 self.steer_after_fault(Some(who));
                 self.flood_on_leader_change();
                 if self.may_have_diverged(who)

@@ -56,6 +56,10 @@ pub(super) struct Disturbances {
 }
 
 impl Disturbances {
+    pub(super) const fn is_shutting_down(&self) -> bool {
+        self.exits_at.is_some()
+    }
+
     pub(super) fn on_crash(&mut self) {
         *self = Self { stalled_until: self.stalled_until, ..Self::default() };
     }

@@ -25,6 +25,8 @@ pub enum FaultProfile {
     Clock,
     /// Durable functions and their events, under the faults of one of the profiles above.
     Durable,
+    /// Rare faults of whole machines and links, between which the cluster must serve (L26).
+    Service,
     /// No faults, for measurements.
     Calm,
 }
@@ -59,6 +61,7 @@ impl FaultProfile {
             Self::Cron => "cron",
             Self::Clock => "clock",
             Self::Durable => "durable",
+            Self::Service => "service",
             Self::Calm => "calm",
         }
     }
@@ -70,7 +73,7 @@ impl FromStr for FaultProfile {
     fn from_str(text: &str) -> Result<Self, String> {
         Self::WITH_FAULTS
             .into_iter()
-            .chain([Self::Durable, Self::Calm])
+            .chain([Self::Durable, Self::Service, Self::Calm])
             .find(|profile| profile.name() == text)
             .ok_or_else(|| format!("unknown profile {text}: see `dtask-sim run --help`"))
     }

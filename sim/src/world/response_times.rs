@@ -104,9 +104,15 @@ impl PendingReplies {
         self.on_request.insert((node, ticket), PendingReply { since: at, what });
     }
 
-    /// Removes a request that was replied to or abandoned, and returns whether the node had it.
-    pub fn on_done(&mut self, node: usize, ticket: Ticket) -> bool {
-        self.on_request.remove(&(node, ticket)).is_some()
+    /// Removes a request that was replied to or abandoned, and returns since when the node had it.
+    pub fn on_done(&mut self, node: usize, ticket: Ticket) -> Option<u64> {
+        self.on_request.remove(&(node, ticket)).map(|it| it.since)
+    }
+
+    /// The node, the ticket and the arrival of each request that does not wait for a task.
+    pub fn reads_and_writes(&self) -> impl Iterator<Item = (usize, Ticket, u64)> {
+        let pending = self.on_request.iter().filter(|(_, it)| it.what.id().is_none());
+        pending.map(|(&(node, ticket), it)| (node, ticket, it.since))
     }
 
     /// Removes the requests of a node that died.

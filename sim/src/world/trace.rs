@@ -127,6 +127,8 @@ probes! {
     Recalled = "restored with history",
     RestoreLedgerContinued = "ledger continued after a restore",
     RestoreWorkloadContinued = "workload continued after reconciling",
+    Served = "served by a healthy cluster",
+    ServedDespiteFault = "served beside a faulty voter",
     FaultNamed = "doctor reported a fault",
     Moved = "all addresses new",
     TwoOperators = "two operators",
