@@ -67,6 +67,7 @@ mod restored;
 mod schedules;
 mod service;
 mod settings;
+mod short_states;
 pub mod snapshot_thread;
 mod specs;
 mod steering;
@@ -155,6 +156,7 @@ pub struct World {
     fault_timeline: FaultTimeline,
     editors: ChangeClients,
     steering: Steering,
+    short_states: short_states::ShortStates,
     counted: crate::check::counted::Counted,
     workers: Vec<WorkerHost>,
     /// The index of the first of the 2 spare workers, which start with the liveness phase.
@@ -261,6 +263,7 @@ impl World {
             fault_timeline: FaultTimeline::default(),
             editors: ChangeClients::draw(root.fork("editors"), &config),
             steering: Steering::draw(root.fork("steering"), &config),
+            short_states: short_states::ShortStates::draw(root.fork("short states"), &config),
             service: service::Service::new(nodes.len() + workers.len()),
             workers,
             first_spare,

@@ -170,8 +170,13 @@ impl World {
 
     /// Performs `operation` on a task about `delay` µs from now.
     pub(super) fn steer(&mut self, id: &str, operation: Operation, delay: u64) {
-        let (at, node) = (self.near(delay), self.leader());
-        let (task, operation) = (Some(id.into()), Some(operation));
+        let at = self.near(delay);
+        self.send_follow_up(id, Some(operation), at);
+    }
+
+    /// Sends `operation`, or a random one, for a task to the leader at the time `at`.
+    pub(super) fn send_follow_up(&mut self, id: &str, operation: Option<Operation>, at: u64) {
+        let (task, node) = (Some(id.into()), self.leader());
         self.agenda.push(at, SimEvent::FollowUp(FollowUp { task, operation, node, by: None }));
     }
 

@@ -141,6 +141,7 @@ impl World {
             host.written.trim(index.saturating_sub(64));
             if !meanings.is_empty() {
                 self.b1_within_bounds()?;
+                self.aim_at_short_states();
             }
             self.b1_history_is_bounded()?;
             for meaning in meanings {
