@@ -103,7 +103,7 @@ pub use read::troubles::{BusySchedule, FailingSchedule, OneOffRun};
 pub use read::upcoming::{DuePosition, StoredFire};
 pub use restore::{
     AttemptRange, AuditedChange, ChangedTasks, DurableRun, HistoryPosition, ReconcileReport,
-    Reconciler, RestoreError, RestoreSource, UncommittedTail,
+    Reconciler, RestoreError, RestoreSource, RestoreWarning, UncommittedTail, WarningKind,
 };
 pub use rows::attempt_details::ProgressRef;
 pub use rows::audit_log::{AuditAction, AuditEntry, BulkPart, ScheduleFields};

@@ -13,7 +13,7 @@ use dtask_core::id::RunNumber;
 use dtask_core::member::LEVEL_3;
 use dtask_core::spec::AttemptOutcome;
 use dtask_core::state::view::{RunCause, TaskView, WaitCode};
-use dtask_core::state::{AuditAction, ReconcileReport, State};
+use dtask_core::state::{AuditAction, ReconcileReport, RestoreWarning, State};
 use dtask_core::time::Timestamp;
 
 use self::fields::Comparison;
@@ -176,7 +176,7 @@ impl RestoreBaseline {
     pub fn s45_every_field_is_restored(
         &self,
         [backup, lost, restored]: [&State; 3],
-        warnings: &[String],
+        warnings: &[RestoreWarning],
         remembers_all_ids: bool,
     ) -> Verdict {
         // An uncommitted tail and the database use the same change numbers for different changes,

@@ -209,7 +209,7 @@ impl World {
             self.probes.hit(Probe::Recalled);
         }
         let with_warnings = |Violation { id, detail }| {
-            Violation::new(id, format!("{detail}\n  warnings: {:?}", report.warnings))
+            Violation::new(id, format!("{detail}\n  warnings: {:?}", report.lines()))
         };
         baseline.s45_nothing_known_is_lost(&original, &state).map_err(with_warnings)?;
         baseline

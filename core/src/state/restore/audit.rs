@@ -4,7 +4,7 @@
 use alloc::boxed::Box;
 use alloc::format;
 
-use super::Reconciler;
+use super::{Reconciler, WarningKind};
 use crate::state::{AuditAction, Changes, access};
 use crate::time::Timestamp;
 
@@ -41,10 +41,10 @@ impl Reconciler {
                     && access::set_grant(&mut self.state, target, None, &mut Changes::default())
                         .is_ok()
                 {
-                    self.warn(format!(
+                    self.warn(WarningKind::TokenRevoked.about_cluster(format!(
                         "access token {target} was rotated after the backup and is now revoked; \
                          create it again"
-                    ));
+                    )));
                 }
                 true
             }
@@ -82,17 +82,17 @@ impl Reconciler {
                     let doubt = "the cluster was resumed with --missed skip after the backup; pass \
                          --missed skip again when you resume it, or the remaining missed fire \
                          times will run";
-                    self.warn(doubt.into());
+                    self.warn(WarningKind::ActionLost.about_cluster(doubt));
                 }
                 true
             }
         };
         if !is_restored {
-            self.warn(format!(
+            self.warn(WarningKind::ActionLost.about_cluster(format!(
                 "the action `{} {target}` happened after the backup and was not restored; repeat \
                  it",
                 verb.name()
-            ));
+            )));
         }
     }
 }

@@ -3,9 +3,8 @@
 
 use alloc::collections::BTreeMap;
 use alloc::format;
-use alloc::string::String;
 
-use super::Reconciler;
+use super::{Reconciler, RestoreWarning, WarningKind};
 use crate::member::LEVEL_3;
 use crate::spec::ReasonCode;
 use crate::state::State;
@@ -21,12 +20,10 @@ impl Reconciler {
             && task.recurrence.as_mut().and_then(|it| it.details.calendar.take()).is_some()
         {
             self.unsupported.push(task.id.clone());
-            self.warn(format!(
-                "task {}: cancelled by a restore because it names calendars, and the backup's \
-                 feature level is below 3; do not resume it, because it would ignore them; delete \
-                 it and submit it again at level 3",
-                task.id
-            ));
+            let what = "cancelled by a restore because it names calendars, and the backup's \
+                        feature level is below 3; do not resume it, because it would ignore them; \
+                        delete it and submit it again at level 3";
+            self.warn(WarningKind::Unsupported.about_task(&task.id, what));
         }
     }
 }
@@ -45,14 +42,14 @@ pub(super) fn missed_before_closure(
 }
 
 /// A warning for each calendar that a schedule names and that does not exist (P20.1).
-pub(super) fn missing(state: &State) -> impl Iterator<Item = String> {
+pub(super) fn missing(state: &State) -> impl Iterator<Item = RestoreWarning> {
     let uses = state.calendar_uses().into_iter();
     uses.filter(|(name, _)| !state.calendars().contains_key(name)).map(|(name, used)| {
         let more = if used.count > used.tasks.len() as u64 { " and others" } else { "" };
-        format!(
+        WarningKind::CalendarMissing.about_cluster(format!(
             "calendar {name} is not in the backup; create it again, because these schedules cannot \
              fire without it: {}{more}",
             used.tasks.join(", ")
-        )
+        ))
     })
 }

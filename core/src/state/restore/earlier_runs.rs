@@ -9,6 +9,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use super::WarningKind;
 use crate::id::RunNumber;
 use crate::spec::AttemptOutcome;
 use crate::state::outbox::{AttemptRow, RunRow};
@@ -36,7 +37,7 @@ pub(super) struct SettledRuns {
     /// The runs in `unfinished` that may have finished.
     pub(super) in_doubt: BTreeSet<RunNumber>,
     /// What the rows leave open, one phrase each. The task must not run until someone has checked.
-    pub(super) doubts: Vec<String>,
+    pub(super) doubts: Vec<(WarningKind, String)>,
 }
 
 impl SettledRuns {
@@ -74,9 +75,9 @@ impl SettledRuns {
             settled.unfinished.push(run);
         }
         settled.check_task_status(task);
-        settled.doubts.extend(
-            settled.in_doubt.iter().map(|run| format!("run {run} may have finished already")),
-        );
+        settled.doubts.extend(settled.in_doubt.iter().map(|&run| {
+            (WarningKind::RunMayHaveFinished(run), format!("run {run} may have finished already"))
+        }));
         settled.check_missing_runs(task, known, is_over);
         settled
     }
@@ -90,7 +91,8 @@ impl SettledRuns {
             let earlier = self.unfinished.iter().filter(|run| run.run.0 < task.runs_count);
             self.in_doubt.extend(earlier.map(|run| run.run));
             let status = task.status.name();
-            self.doubts.push(format!("the history database does not show which run was {status}"));
+            let doubt = format!("the history database does not show which run was {status}");
+            self.doubts.push((WarningKind::RunsUnknown, doubt));
         }
     }
 
@@ -108,7 +110,8 @@ impl SettledRuns {
                 more => format!("run {first} and {more} more"),
             };
             let effect = if is_over { "may count against max_runs" } else { "may not have run" };
-            self.doubts.push(format!("the history database lacks {runs}, which {effect}"));
+            let doubt = format!("the history database lacks {runs}, which {effect}");
+            self.doubts.push((WarningKind::RunsUnknown, doubt));
         }
     }
 }

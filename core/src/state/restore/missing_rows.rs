@@ -6,10 +6,9 @@
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::format;
-use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::Reconciler;
+use super::{Reconciler, RestoreWarning, WarningKind};
 use crate::id::RecordRef;
 use crate::spec::StopReason;
 use crate::state::rows::record::flag;
@@ -42,7 +41,7 @@ pub(super) fn tasks_stored_by(state: &State, through: u64) -> Vec<RecordRef> {
 }
 
 /// Keeps a task without a row from running, and says so.
-pub(super) fn hold_missing(state: &mut State, task: RecordRef, warnings: &mut Vec<String>) {
+pub(super) fn hold_missing(state: &mut State, task: RecordRef, warnings: &mut Vec<RestoreWarning>) {
     let Some(view) = state.task_brief(task) else { return };
     let (changes, note) = (&mut Changes::default(), stored_text::RESTORED_WITHOUT_ROW);
     // This also writes the row again, even if the task is being stopped and cannot be paused.
@@ -53,17 +52,19 @@ pub(super) fn hold_missing(state: &mut State, task: RecordRef, warnings: &mut Ve
     {
         return;
     }
-    let mut warn = |what: &str| warnings.push(format!("task {}: {what}", view.id));
-    warn(&stored_text::display(note));
+    let mut warn = |kind: WarningKind, what: &str| warnings.push(kind.about_task(&view.id, what));
+    warn(WarningKind::Paused, &stored_text::display(note));
     // A pause holds neither a backfill nor a manual run.
     if view.backfill.is_some() {
         schedules::stop_backfill(state, task);
-        warn("its backfill is stopped; start it again for the fire times that have no run");
+        let what = "its backfill is stopped; start it again for the fire times that have no run";
+        warn(WarningKind::BackfillStopped, what);
     }
     for slot in state.records.unfinished_slots(task.slot).into_iter().rev() {
         if let Some(run) = state.run_view(slot).filter(|run| run.cause.is_manual()) {
             state.stop(slot, state.records.reference(slot), StopReason::Cancelled, changes);
-            warn(&format!("run {} is cancelled; retry it unless it had finished", run.run));
+            let what = format!("run {} is cancelled; retry it unless it had finished", run.run);
+            warn(WarningKind::RunCancelled(run.run), &what);
         }
     }
     state.finish_schedule_if_done(task.slot, changes);

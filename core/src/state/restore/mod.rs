@@ -67,6 +67,7 @@ mod relink;
 mod revocations;
 mod source;
 mod tail;
+mod warning;
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -86,6 +87,7 @@ pub use self::identity::DurableRun;
 pub use self::prepare::RestoreError;
 pub use self::source::{AttemptRange, ChangedTasks, RestoreSource};
 pub use self::tail::UncommittedTail;
+pub use self::warning::{RestoreWarning, WarningKind};
 
 /// The cursor of a history database, with the highest numbers that it holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -107,10 +109,16 @@ pub struct ReconcileReport {
     pub accepted: u64,
     /// Unfinished tasks of the backup that changed after it.
     pub changed: u64,
-    /// Cases that the rows cannot settle and that an operator should check, one line each.
-    pub warnings: Vec<String>,
+    pub warnings: Vec<RestoreWarning>,
     /// A change number that no row has. It stands for the lost changes in `dtask_gaps`.
     pub gap: u64,
+}
+
+impl ReconcileReport {
+    /// The warnings as the operator reads them.
+    pub fn lines(&self) -> Vec<String> {
+        self.warnings.iter().map(|it| it.line.clone()).collect()
+    }
 }
 
 /// Updates the state of a backup with history rows, one row at a time.
@@ -151,7 +159,7 @@ pub struct Reconciler {
 }
 
 impl Reconciler {
-    pub(crate) fn warn(&mut self, line: String) {
-        self.report.warnings.push(line);
+    fn warn(&mut self, warning: RestoreWarning) {
+        self.report.warnings.push(warning);
     }
 }

@@ -7,9 +7,9 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::Reconciler;
 use super::earlier_runs::{KnownRuns, SettledRuns};
 use super::identity::same_task;
+use super::{Reconciler, RestoreWarning, WarningKind};
 use crate::limits;
 use crate::member::LEVEL_4;
 use crate::spec::schedule::{FireTimes, ParsedRule};
@@ -107,15 +107,14 @@ impl Reconciler {
     pub(super) fn plan(&mut self, rows: TaskRows<'_>) -> Result<TaskPlan, &'static str> {
         let mut warnings = Vec::new();
         let plan = self.plan_with_warnings(rows, &mut warnings)?;
-        let id = &plan.row.view.id;
-        self.report.warnings.extend(warnings.iter().map(|what| format!("task {id}: {what}")));
+        self.report.warnings.append(&mut warnings);
         Ok(plan)
     }
 
     fn plan_with_warnings(
         &self,
         TaskRows { mut row, runs: rows, attempts }: TaskRows<'_>,
-        warnings: &mut Vec<String>,
+        warnings: &mut Vec<RestoreWarning>,
     ) -> Result<TaskPlan, &'static str> {
         let (state, view) = (&self.state, &row.view);
         let (before, all) = (self.series_in_backup(view), self.known_runs(view, rows));
@@ -154,7 +153,8 @@ impl Reconciler {
         let cancelled = is_cancelled.then(|| stored_text::RESTORED_MAYBE_CANCELLED.into());
         // Each note is reported. The task keeps a pause that it has, or else gets the first note.
         for note in [cancelled, note].into_iter().flatten() {
-            warnings.push(stored_text::display(&note).into());
+            warnings
+                .push(WarningKind::Paused.about_task(&row.view.id, stored_text::display(&note)));
             let note = note[..note.floor_char_boundary(limits::NOTE_BYTES_MAX)].into();
             row.view.paused.get_or_insert(PauseView { since: state.at(), note });
         }
@@ -168,13 +168,13 @@ impl Reconciler {
         view: &TaskView,
         before: Option<&RunSeries>,
         runs: &[UnfinishedRun],
-        warnings: &mut Vec<String>,
+        warnings: &mut Vec<RestoreWarning>,
     ) {
         let counts = view.recurrence.as_ref().is_some_and(|it| it.details.max_runs.is_some());
         if counts && view.revision != before.map_or(1, |it| it.revision) {
             let what = "it was updated after the backup, so earlier runs may count against \
                         max_runs; check how many runs remain";
-            warnings.push(what.into());
+            warnings.push(WarningKind::MaxRunsInDoubt.about_task(&view.id, what));
         }
         if before.is_some_and(|it| it.backfill.is_some())
             || self.backfilled.contains(&view.id)
@@ -182,28 +182,33 @@ impl Reconciler {
         {
             let what = "a backfill may have been in progress; start it again for the fire times \
                         that have no run";
-            warnings.push(what.into());
+            warnings.push(WarningKind::BackfillInDoubt.about_task(&view.id, what));
         }
     }
 
     /// A warning about a run, if its rows are ambiguous.
-    fn run_warning(&self, run: &UnfinishedRun, task: &TaskView) -> Option<String> {
+    fn run_warning(&self, run: &UnfinishedRun, task: &TaskView) -> Option<RestoreWarning> {
         let overdue = |open: &AttemptView| {
             task.updated_at.since(open.opened_at).as_millis() >= task.profile.run_timeout_ms.into()
         };
-        let what = match run.open.as_deref() {
-            _ if run.skip.is_some() => "cannot be continued; trigger or retry it if it must run",
-            Some(open) if open.stop_requested && overdue(open) => {
-                "was being stopped and is now cancelled; retry it if it was stopped by its \
-                 timeout"
-            }
-            Some(open) if run.has_steps && self.may_have_expired(task, open.opened_at) => {
+        let number = run.view.run;
+        let (kind, what) = match run.open.as_deref() {
+            _ if run.skip.is_some() => (
+                WarningKind::RunDropped(number),
+                "cannot be continued; trigger or retry it if it must run",
+            ),
+            Some(open) if open.stop_requested && overdue(open) => (
+                WarningKind::RunCancelled(number),
+                "was being stopped and is now cancelled; retry it if it was stopped by its timeout",
+            ),
+            Some(open) if run.has_steps && self.may_have_expired(task, open.opened_at) => (
+                WarningKind::StepsMayRepeat(number),
                 "may be older than its `retain` period, so steps that are no longer in the \
-                 history database will run again"
-            }
+                 history database will run again",
+            ),
             Some(_) | None => return None,
         };
-        Some(format!("run {} {what}", run.view.run))
+        Some(kind.about_task(&task.id, format_args!("run {number} {what}")))
     }
 
     /// Whether retention may have deleted the task's history from time `then`.
@@ -220,19 +225,19 @@ impl Reconciler {
 fn pause_note(
     view: &TaskView,
     has_ended: bool,
-    doubts: Vec<String>,
-    warnings: &mut Vec<String>,
+    doubts: Vec<(WarningKind, String)>,
+    warnings: &mut Vec<RestoreWarning>,
 ) -> Option<String> {
     if has_ended {
-        warnings.extend(doubts);
-        warnings.push(end_warning(view).into());
+        warnings.extend(doubts.into_iter().map(|(kind, what)| kind.about_task(&view.id, what)));
+        warnings.push(WarningKind::Finished.about_task(&view.id, end_warning(view)));
         return None;
     }
     (!doubts.is_empty()).then(|| {
         format!(
             "paused by a restore; check its runs, cancel those that must not run, and resume it: \
              {}",
-            doubts.join("; ")
+            Vec::from_iter(doubts.into_iter().map(|(_, what)| what)).join("; ")
         )
     })
 }

@@ -4,7 +4,6 @@
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
-use alloc::string::String;
 use alloc::vec::Vec;
 use core::ops::RangeInclusive;
 
@@ -17,7 +16,7 @@ use super::plan::{self, TaskRows};
 use super::prepare::{RestoreError, advance_counters, pause_and_clear_members};
 use super::recreate::recreate;
 use super::relink::relink;
-use super::{HistoryPosition, ReconcileReport, Reconciler, calendars};
+use super::{HistoryPosition, ReconcileReport, Reconciler, RestoreWarning, WarningKind, calendars};
 use crate::id::{RunNumber, Slot, Token};
 use crate::limits;
 use crate::seeded_bugs::Bug;
@@ -297,19 +296,19 @@ fn cancel_unsupported(state: &mut State, ids: &[Box<str>]) {
 
 /// Turns off the backup's retention periods after the settings have changed. A period may have been
 /// extended since, and the old one would then delete rows that the operator wants to keep.
-fn turn_off_retention(state: &mut State, warnings: &mut Vec<String>) {
+fn turn_off_retention(state: &mut State, warnings: &mut Vec<RestoreWarning>) {
     if state.settings().is_some_and(|row| row.retention().is_some()) {
         state.cluster.edit_settings(|row| row.values.retain_ms = KEEP_FOREVER);
         let doubt = "the settings changed after the backup, so its default retention is turned \
                      off; set it again with `dtask cluster settings --retain DURATION`";
-        warnings.push(doubt.into());
+        warnings.push(WarningKind::RetentionOff.about_cluster(doubt));
     }
     if state.settings().is_some_and(|row| row.audit_retention_ms().is_some()) {
         state.cluster.edit_settings(|row| row.values.retain_audit_ms = KEEP_FOREVER);
         let doubt = "the settings changed after the backup, so its retention of the audit log is \
                      turned off; set it again with \
                      `dtask cluster settings --retain-audit DURATION`";
-        warnings.push(doubt.into());
+        warnings.push(WarningKind::RetentionOff.about_cluster(doubt));
     }
 }
 

@@ -3,19 +3,23 @@
 
 use alloc::boxed::Box;
 use alloc::format;
-use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::durable::restore_journal;
 use super::identity::RunIdentity;
 use super::links::DependencyLinks;
+use super::{RestoreWarning, WarningKind};
 use crate::id::Slot;
 use crate::spec::{UpstreamOutcome, UpstreamResult};
 use crate::state::rows::run_conditions::{ConditionsHead, Dependency, RunConditions};
 use crate::state::{State, keys};
 
 /// Rebuilds the run conditions of every unfinished run that needs them.
-pub(super) fn relink(state: &mut State, links: &DependencyLinks, warnings: &mut Vec<String>) {
+pub(super) fn relink(
+    state: &mut State,
+    links: &DependencyLinks,
+    warnings: &mut Vec<RestoreWarning>,
+) {
     let none = RunConditions::default();
     for slot in state.records.slab().slots() {
         let Some(run) = RunIdentity::of(state, slot) else { continue };
@@ -71,7 +75,7 @@ impl Dependent<'_> {
         self,
         state: &State,
         links: &DependencyLinks,
-        warnings: &mut Vec<String>,
+        warnings: &mut Vec<RestoreWarning>,
     ) -> Vec<Dependency> {
         let Self { slot, run, after, before, waits } = self;
         let mut parts = Vec::new();
@@ -82,17 +86,26 @@ impl Dependent<'_> {
             };
             let part = links.dependency(state, before.upstreams(), id, id).filter(came_before);
             let task = state.id_of(state.records.reference(slot)).unwrap_or_default();
+            let mut warn = |kind, line| {
+                warnings.push(RestoreWarning { kind, task: Some(task.into()), line });
+            };
             if waits && part.as_ref().is_some_and(|part| has_missed_upstream_run(state, slot, part))
             {
-                warnings.push(format!(
-                    "task {task} will wait for the next run of {id}, although an earlier run \
+                warn(
+                    WarningKind::UpstreamRunMissed,
+                    format!(
+                        "task {task} will wait for the next run of {id}, although an earlier run \
                      has finished"
-                ));
+                    ),
+                );
             } else if part.is_none() && waits {
-                warnings.push(format!(
-                    "task {task} depends on {id}, which is not in the history database and is \
+                warn(
+                    WarningKind::UpstreamMissing(id.clone()),
+                    format!(
+                        "task {task} depends on {id}, which is not in the history database and is \
                      treated as cancelled"
-                ));
+                    ),
+                );
                 parts.push(Dependency {
                     outcome: Some(UpstreamResult::bare(UpstreamOutcome::Cancelled)),
                     ..Dependency::named(id)

@@ -5,8 +5,8 @@
 
 use alloc::format;
 
-use super::Reconciler;
 use super::audit::AuditedChange;
+use super::{Reconciler, WarningKind};
 use crate::state::AuditAction::{RevokeToken, RotateToken};
 use crate::state::State;
 
@@ -39,10 +39,10 @@ impl Reconciler {
         let AuditedChange { at, action: Some(action), target, detail, .. } = change else { return };
         let may_be_later = self.state.grants().get(target).is_some_and(|it| it.created_at >= *at);
         if *action == RevokeToken && may_be_later {
-            self.warn(format!(
+            self.warn(WarningKind::TokenRevoked.about_cluster(format!(
                 "access token {target} is now revoked, because it may be the token with that name \
                  that was revoked at {at}; create it again if you need it"
-            ));
+            )));
         }
         self.add_audit_entry(*at, *action, target, detail);
     }

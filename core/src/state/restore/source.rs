@@ -10,7 +10,7 @@ use core::time::Duration;
 use super::audit::AuditedChange;
 use super::identity::DurableRun;
 use super::tail::UncommittedTail;
-use super::{HistoryPosition, Reconciler, revocations};
+use super::{HistoryPosition, Reconciler, WarningKind, revocations};
 use crate::id::{RunNumber, Token};
 use crate::state::outbox::{AttemptRow, JournalRow, RunRow, TaskRow, WaitRow};
 use crate::state::view::TaskView;
@@ -128,13 +128,13 @@ impl Reconciler {
             let warning = "the history database has a gap after the backup (see table dtask_gaps): \
                  tasks that finished during the gap will run again, as will the steps that durable \
                  runs recorded, and access tokens revoked during it are valid again";
-            merge.warn(warning.into());
+            merge.warn(WarningKind::ChangesLost.about_cluster(warning));
         }
         if is_older {
             let warning = "the history database is older than the backup: tasks that finished \
                  after the backup will run again, as will the steps that durable runs recorded, \
                  and access tokens revoked after it are valid again";
-            merge.warn(warning.into());
+            merge.warn(WarningKind::ChangesLost.about_cluster(warning));
         }
         for change in &older {
             merge.add_missed_revocation(change);

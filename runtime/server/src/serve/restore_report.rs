@@ -81,7 +81,7 @@ impl RecoveryPoint {
             history: reconciled.as_ref().map(counts),
             valid_tokens: valid.map(|(name, _)| name.to_string()).collect(),
             warnings: match reconciled {
-                Some(report) => report.warnings,
+                Some(report) => report.lines(),
                 None => Vec::from_iter(state.durable_runs().next().map(|_| JOURNALS_LOST.into())),
             },
         }

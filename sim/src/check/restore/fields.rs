@@ -9,7 +9,7 @@ use dtask_core::member::{LEVEL_2, LEVEL_3};
 use dtask_core::state::outbox::AttemptRow;
 use dtask_core::state::view::WaitCode::{Backoff, Children, Event, KeyLimit, NotDue, Sleep};
 use dtask_core::state::view::{AttemptView, TaskStatus, TaskView};
-use dtask_core::state::{AuditAction, QueueView, State};
+use dtask_core::state::{AuditAction, QueueView, RestoreWarning, State, WarningKind};
 use dtask_core::time::Timestamp;
 
 use super::{KnownAttempt, Source, tasks};
@@ -40,7 +40,7 @@ pub(super) struct Comparison<'a> {
     pub(super) history: &'a HistoryDb,
     pub(super) restored: &'a State,
     /// The restore's warnings to the operator.
-    pub(super) warnings: &'a [String],
+    pub(super) warnings: &'a [RestoreWarning],
     /// The attempts in `history`, by task serial and run.
     pub(super) attempts: &'a BTreeMap<(u64, RunNumber), Vec<KnownAttempt>>,
     /// The attempts that are open according to `history`.
@@ -218,25 +218,38 @@ impl Comparison<'_> {
         Ok(())
     }
 
-    pub(super) fn warnings_of(&self, id: &str) -> impl Iterator<Item = &str> {
-        let prefix = format!("task {id}: ");
-        self.warnings.iter().filter_map(move |line| line.strip_prefix(&prefix))
+    pub(super) fn warnings_of(&self, id: &str) -> impl Iterator<Item = &WarningKind> {
+        let own = self.warnings.iter().filter(move |it| it.task.as_deref() == Some(id));
+        own.map(|it| &it.kind)
     }
 
+    pub(super) fn warns(&self, id: &str, kind: &WarningKind) -> bool {
+        self.warnings_of(id).any(|it| it == kind)
+    }
+
+    /// Whether a warning is about the task itself, and not about its upstream tasks.
     pub(super) fn is_warned(&self, id: &str) -> bool {
-        self.warnings_of(id).next().is_some()
+        use WarningKind::{UpstreamMissing, UpstreamRunMissed};
+        self.warnings_of(id).any(|it| !matches!(it, UpstreamMissing(_) | UpstreamRunMissed))
     }
 
     /// Whether a warning is about this run alone.
     pub(super) fn names_run(&self, id: &str, run: RunNumber) -> bool {
-        self.warnings_of(id).any(|what| what.starts_with(&format!("run {run} ")))
+        use WarningKind::{RunCancelled, RunDropped, RunMayHaveFinished, StepsMayRepeat};
+        [RunDropped, RunCancelled, RunMayHaveFinished, StepsMayRepeat]
+            .iter()
+            .any(|kind| self.warns(id, &kind(run)))
+    }
+
+    pub(super) fn warns_of_pause(&self, id: &str) -> bool {
+        use WarningKind::{JournalChanged, Paused};
+        self.warnings_of(id).any(|it| matches!(it, Paused | JournalChanged { is_paused: true, .. }))
     }
 
     /// Whether the task is paused, and the restore says that it has to be.
     pub(super) fn is_held(&self, id: &str) -> bool {
         let view = self.restored.find(id).and_then(|task| self.restored.task_brief(task));
-        view.is_some_and(|it| it.paused.is_some())
-            && self.warnings_of(id).any(|what| what.starts_with("paused by a restore"))
+        view.is_some_and(|it| it.paused.is_some()) && self.warns_of_pause(id)
     }
 
     /// A finished task whose row was deleted does not run again: it is paused, or being stopped.
@@ -261,7 +274,7 @@ impl Comparison<'_> {
             );
             // A pause does not hold a backfill.
             let [had, has] = [self.backup, self.restored].map(|it| it.task_brief(task)?.backfill);
-            let says = self.warnings_of(id).any(|it| it.starts_with("its backfill is stopped"));
+            let says = self.warns(id, &WarningKind::BackfillStopped);
             let is_right = is_new || !self.is_held(id) || has.is_none() && says == had.is_some();
             hold!("S45", is_right, "{id} has no row, and its backfill {had:?} becomes {has:?}");
         }

@@ -8,6 +8,7 @@ use dtask_core::id::RunNumber;
 use dtask_core::spec::durable::{EntryKind, EntryState, JournalEntry};
 use dtask_core::spec::role::{self, Role};
 use dtask_core::state::JournalAction::{Buffered, Diverged, Ending, Started, Suspended, Waiting};
+use dtask_core::state::WarningKind::{CompensationsLost, JournalChanged};
 use dtask_core::state::view::{TaskView, WaitCode};
 use dtask_core::state::{JournalChange, State};
 
@@ -52,7 +53,7 @@ pub(super) fn s45_compensations_run_once(history: &HistoryDb) -> Verdict {
 impl Comparison<'_> {
     /// Whether the restore says that it has held or cancelled a run because of its journal.
     pub(super) fn is_journal_outdated(&self, id: &str) -> bool {
-        self.warnings_of(id).any(|it| it.contains("because the journal of run"))
+        self.warnings_of(id).any(|it| matches!(it, JournalChanged { .. }))
     }
 
     /// The changes to a task's journals after the backup.
@@ -132,7 +133,9 @@ impl Comparison<'_> {
         let changed = later.filter(|row| row.action != Buffered || !is_workflow(&row.run));
         let changed: Vec<RunNumber> = changed.map(|row| row.run).collect();
         let is_warned = self.is_journal_outdated(id);
-        let has_lost_child = self.warnings_of(id).any(|it| it.contains("their outcome was lost"));
+        let has_lost_child = self.warnings_of(id).any(|it| {
+            matches!(it, CompensationsLost | JournalChanged { has_lost_child: true, .. })
+        });
         hold!(
             "S45",
             !is_warned || !changed.is_empty() || has_lost_child,

@@ -5,8 +5,8 @@ use dtask_core::id::{RecordRef, RunNumber};
 use dtask_core::state::AuditAction::{
     self, Backfill, CreateToken, DeleteCalendar, LimitQueue, SetCalendar, UpdateSettings,
 };
-use dtask_core::state::State;
 use dtask_core::state::view::{RunCause, RunView, TaskStatus, TaskView, WaitCode};
+use dtask_core::state::{State, WarningKind};
 use dtask_core::time::Timestamp;
 
 use super::Source;
@@ -22,10 +22,7 @@ impl Comparison<'_> {
                 || it.action == AuditAction::ResumeCluster && !it.detail.is_empty()
         });
         let lost = Vec::from_iter(lost.map(|it| it.action));
-        let warned = self
-            .warnings
-            .iter()
-            .filter(|it| it.starts_with("the action") || it.contains("--missed"));
+        let warned = self.warnings.iter().filter(|it| it.kind == WarningKind::ActionLost);
         hold!(
             "S45",
             warned.count() == lost.len(),
@@ -45,13 +42,13 @@ impl Comparison<'_> {
         let before = old.map(|old| self.backup.run_views(old)).unwrap_or_default();
         let runs = Vec::from_iter(self.unfinished_runs(known, Source::History));
         let warnings = Vec::from_iter(self.warnings_of(id));
-        let says = |start: &str| warnings.iter().any(|it| it.starts_with(start));
+        let says = |kind| warnings.contains(&&kind);
         let agree = self.rows_agree(known, &runs, &before);
 
         let is_clear = agree && known.next_run_at.is_some();
         hold!(
             "S45",
-            !is_clear || !says("paused by"),
+            !is_clear || !self.warns_of_pause(id),
             "the rows of {id} agree, but {warnings:?}; the backup has {before:?} through change {}, \
              and history has {:?}",
             self.backup.changes(),
@@ -61,7 +58,7 @@ impl Comparison<'_> {
             let is_manual = matches!(run.cause, RunCause::Trigger | RunCause::Retry);
             let lacks_payload = is_manual && !before.iter().any(|it| it.run == run.run);
             let may_drop = lacks_payload || !agree || known.revision > 1;
-            let is_dropped = says(&format!("run {} cannot be continued", run.run));
+            let is_dropped = says(WarningKind::RunDropped(run.run));
             hold!("S45", may_drop || !is_dropped, "{id} has {run:?}, but {warnings:?}");
         }
         let Some(recurrence) = recurrence else { return Ok(()) };
@@ -69,7 +66,7 @@ impl Comparison<'_> {
         let must = entries.any(|it| it.action == Backfill && it.target == *id)
             || old.and_then(|old| self.backup.task_brief(old)?.backfill).is_some();
         let may = must || !agree || runs.iter().any(|run| run.cause == RunCause::Backfill);
-        let is_right = if says("a backfill may") { may } else { !must };
+        let is_right = if says(WarningKind::BackfillInDoubt) { may } else { !must };
         hold!("S45", is_right, "{id} had a backfill: {must}, but {warnings:?}");
         let is_edited = known.revision != old.map_or(1, |old| self.backup.revision_of(old));
         let may_miscount = is_edited && recurrence.details.max_runs.is_some();
@@ -77,7 +74,7 @@ impl Comparison<'_> {
         let was_over = old.and_then(|old| self.backup.task_brief(old)?.finished_at).is_some();
         hold!(
             "S45",
-            was_over || says("it was updated") == may_miscount,
+            was_over || says(WarningKind::MaxRunsInDoubt) == may_miscount,
             "{id} has the warnings {warnings:?}"
         );
 
@@ -144,9 +141,8 @@ impl Comparison<'_> {
                         && it.runs_count == 1
                         && !it.status.is_terminal()
                 });
-            let lacks = format!("task {} depends on {id},", known.id);
             let is_released = matches!(restored.status, TaskStatus::Ready | TaskStatus::Running)
-                || self.warnings.iter().any(|it| it.starts_with(&lacks));
+                || self.warns(&known.id, &WarningKind::UpstreamMissing(id.clone()));
             hold!("S45", !is_awaited || !is_released, "{} no longer waits for {id}", known.id);
         }
         Ok(())

@@ -85,7 +85,7 @@ fn restore(backup: &[(i64, Change)], history: &[(i64, Change)]) -> (Option<u8>, 
     let position = db.position().expect("it has rows");
     let merge = ready(Reconciler::read(&db, position, state_after(backup), now));
     let (state, report) = merge.and_then(|it| it.finish("")).expect("valid rows");
-    let warnings = report.warnings.iter().filter(|line| line.contains("token ci"));
+    let warnings = report.lines().into_iter().filter(|line| line.contains("token ci"));
     (state.grants().get("ci").map(|grant| grant.hash[0]), warnings.count())
 }
 

@@ -20,6 +20,7 @@ use crate::spec::StopReason;
 use crate::spec::durable::{EntryKind, EntryState, JournalEntry};
 use crate::spec::role::{self, Role};
 use crate::state::restore::identity::{DurableRun, RunIdentity, durable_run};
+use crate::state::restore::{RestoreWarning, WarningKind};
 use crate::state::rows::durable::{Journal, Undo};
 use crate::state::rows::record::Phase;
 use crate::state::rows::run_conditions::ParentLink;
@@ -291,7 +292,7 @@ fn adopt_task(
 
 /// Cancels the children and compensations that no run has adopted, with one warning for each root
 /// task.
-pub(super) fn cancel_orphans(state: &mut State, warnings: &mut Vec<String>) {
+pub(super) fn cancel_orphans(state: &mut State, warnings: &mut Vec<RestoreWarning>) {
     let mut by_root = BTreeMap::<Box<str>, Names>::new();
     for slot in state.records.slab().slots() {
         if durable::is_orphan(state, slot) && !durable::is_aborting(state, slot) {
@@ -303,6 +304,7 @@ pub(super) fn cancel_orphans(state: &mut State, warnings: &mut Vec<String>) {
         }
     }
     warnings.extend(by_root.iter().map(|(root, ids)| {
-        format!("task {root}: a restore cancelled the tasks that no restored run waits for: {ids}")
+        let what = format!("a restore cancelled the tasks that no restored run waits for: {ids}");
+        WarningKind::OrphansCancelled.about_task(root, what)
     }));
 }

@@ -1,10 +1,9 @@
 //! Handles durable tasks from history that the backup's feature level cannot run.
 
-use alloc::format;
 use alloc::sync::Arc;
 
 use crate::member::LEVEL_3;
-use crate::state::restore::Reconciler;
+use crate::state::restore::{Reconciler, WarningKind};
 use crate::state::view::TaskView;
 
 impl Reconciler {
@@ -18,11 +17,9 @@ impl Reconciler {
         conditions.needs.durable = false;
         Arc::make_mut(&mut task.profile).conditions = conditions.boxed();
         self.unsupported.push(task.id.clone());
-        self.warn(format!(
-            "task {}: cancelled by a restore because it is durable, and the backup's feature level \
-             is below 3; its compensations do not run; delete it and submit it again at level 3, \
-             which repeats all its steps",
-            task.id
-        ));
+        let what = "cancelled by a restore because it is durable, and the backup's feature level \
+                    is below 3; its compensations do not run; delete it and submit it again at \
+                    level 3, which repeats all its steps";
+        self.warn(WarningKind::Unsupported.about_task(&task.id, what));
     }
 }

@@ -12,6 +12,7 @@ use crate::id::{RecordRef, RunNumber};
 use crate::member::LEVEL_3;
 use crate::state::restore::identity::{DurableRun, RunIdentity};
 use crate::state::restore::links::DependencyLinks;
+use crate::state::restore::{RestoreWarning, WarningKind};
 use crate::state::rows::durable::Journal;
 use crate::state::{JournalAction, State, durable, keys};
 
@@ -20,7 +21,7 @@ pub(in crate::state::restore) fn restore_durable_runs(
     state: &mut State,
     journals: &BTreeMap<DurableRun, LaterChanges>,
     links: &DependencyLinks,
-    warnings: &mut Vec<String>,
+    warnings: &mut Vec<RestoreWarning>,
 ) {
     let slots = state.records.slab().slots().filter(|_| !journals.is_empty());
     let live = LiveRuns::from_iter(slots.filter_map(|slot| {
@@ -34,18 +35,21 @@ pub(in crate::state::restore) fn restore_durable_runs(
         let run = live.get(&key.identity()).copied();
         // An earlier iteration can have finished this run, by cancelling it with its parent.
         let run = run.filter(|run| state.record(*run).is_some_and(|it| !it.is_done()));
-        let mut warn = |what: String| warnings.push(format!("task {}: {what}", key.task_id));
+        let mut warn = |kind: WarningKind, what| warnings.push(kind.about_task(&key.task_id, what));
         let compensates =
             run.is_some_and(|run| restore_run(state, run, key.run, later, &live, &mut warn));
         let backup = links.journal(key).map_or(&[][..], Journal::undos);
         if let Some(names) = (!compensates).then(|| later.family.unfinished(backup))
             && !names.is_empty()
         {
-            warn(format!(
-                "a restore dropped the compensations {names} of run {}; check whether that \
+            warn(
+                WarningKind::CompensationsDropped,
+                format!(
+                    "a restore dropped the compensations {names} of run {}; check whether that \
                  work must be undone",
-                key.run
-            ));
+                    key.run
+                ),
+            );
         }
         keys::promote_touched_keys(state);
     }
@@ -60,7 +64,7 @@ fn restore_run(
     number: RunNumber,
     later: &LaterChanges,
     live: &LiveRuns,
-    warn: &mut impl FnMut(String),
+    warn: &mut impl FnMut(WarningKind, String),
 ) -> bool {
     let (slot, family) = (run.slot, &later.family);
     let lost = restore_children(state, slot, family, live);
@@ -78,10 +82,13 @@ fn restore_run(
     } else if is_stopping {
         let lost = restore_ending(state, slot, family, live);
         if !lost.is_empty() {
-            warn(format!(
-                "the compensations {lost} of run {number} count as failed because their \
+            warn(
+                WarningKind::CompensationsLost,
+                format!(
+                    "the compensations {lost} of run {number} count as failed because their \
                  outcome was lost; check whether that work must be undone"
-            ));
+                ),
+            );
         }
     }
     if is_held {
@@ -93,9 +100,11 @@ fn restore_run(
             );
         }
         let cause = format!("the journal of run {number} changed after the backup");
+        let kind =
+            WarningKind::JournalChanged { is_paused: !is_manual, has_lost_child: !lost.is_empty() };
         let effects = later.effects(state.records.journal(slot), lost);
-        if let Some(warning) = hold_run(state, run, is_manual, &format!("{cause}; {effects}")) {
-            warn(warning);
+        if let Some(what) = hold_run(state, run, is_manual, &format!("{cause}; {effects}")) {
+            warn(kind, what);
         }
     }
     compensates

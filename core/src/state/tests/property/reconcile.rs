@@ -146,7 +146,7 @@ pub(super) fn check(log: &[Bytes], taken: usize) -> Result<(), TestCaseError> {
 }
 
 fn is_doubted(report: &ReconcileReport, id: &str) -> bool {
-    report.warnings.iter().any(|it| it.starts_with(&format!("task {id}:")))
+    report.lines().iter().any(|it| it.starts_with(&format!("task {id}:")))
 }
 
 fn compare(id: &str, state: &State, lost: &State) -> Result<(), TestCaseError> {

@@ -59,7 +59,7 @@ fn restored(backup: StateFixture, row: TaskRow) -> (State, String) {
     let mut reconciler = begin(backup);
     reconciler.add_task(row, &[], &[]).expect("valid row");
     let (state, report) = reconciler.finish("").expect("valid state");
-    (state, report.warnings.join("\n"))
+    (state, report.lines().join("\n"))
 }
 
 #[test]
@@ -126,7 +126,7 @@ fn restore_ends_all_sessions_without_a_warning() {
     reconciler.add_audit_entry(at, AuditAction::Login, "bob#1", "cli, submit");
     reconciler.add_audit_entry(at, AuditAction::RevokeToken, "bob#1", "");
     let (reconciled, report) = reconciler.finish("").expect("valid state");
-    assert_eq!(report.warnings, [""; 0]);
+    assert_eq!(report.lines(), [""; 0]);
     for state in [alone, reconciled] {
         assert_eq!(Vec::from_iter(state.grants().keys().map(|name| &**name)), ["ci"]);
     }

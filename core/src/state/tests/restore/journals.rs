@@ -106,7 +106,7 @@ pub(super) fn restore_from(
     );
     let (index, state) = (state.applied_index(), copy(&mut state));
     let rig = StateFixture { state, index, at: lost.at, changes: Default::default() };
-    (rig, report.warnings.join("\n"))
+    (rig, report.lines().join("\n"))
 }
 
 pub(super) fn view(rig: &StateFixture) -> (RecordRef, TaskView) {

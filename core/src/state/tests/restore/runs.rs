@@ -61,7 +61,7 @@ impl Restored {
         let task = rows(lost).tasks.into_iter().find(|row| &*row.view.id == "r");
         recall.add_task(task.expect("a row"), &older.runs, &older.attempts).expect("valid row");
         let (state, report) = recall.finish("").expect("valid state");
-        Self { state, warnings: report.warnings.join("\n") }
+        Self { state, warnings: report.lines().join("\n") }
     }
 
     fn task(&self) -> TaskView {
@@ -112,7 +112,7 @@ fn schedule_without_a_known_run_or_fire_time_finishes_with_a_warning() {
     let backup = StateFixture::new().state;
     let mut recall = Reconciler::begin(backup, found, lost.at).expect("valid position");
     recall.add_task(row, &[], &[]).expect("valid row");
-    let warnings = recall.finish("").expect("valid state").1.warnings.join("\n");
+    let warnings = recall.finish("").expect("valid state").1.lines().join("\n");
     assert!(warnings.contains("lacks run 1") && warnings.contains("has finished"), "{warnings}");
 }
 
@@ -205,7 +205,7 @@ fn manual_run_of_a_task_without_a_row_does_not_run_again() {
     assert!(recall.take_expected(9).contains_key("r"));
     recall.add_missing("r");
     let (state, report) = recall.finish("").expect("valid state");
-    assert!(report.warnings.iter().any(|line| line.starts_with("task r: run 2 is cancelled")));
+    assert!(report.lines().iter().any(|line| line.starts_with("task r: run 2 is cancelled")));
     assert_eq!(StateFixture { state, ..backup }.status("r"), "cancelled");
 }
 

@@ -65,7 +65,7 @@ fn schedule_that_was_paused_after_its_end_finishes_with_a_warning() {
     let mut recall =
         Reconciler::begin(backup.state, found, backup.at + DAY).expect("valid position");
     recall.add_task(row, &[], &[]).expect("valid row");
-    let warnings = recall.finish("").expect("valid state").1.warnings;
+    let warnings = recall.finish("").expect("valid state").1.lines();
     let is_warning = |line: &str| line.starts_with("task r: it was paused after its last fire");
     assert!(warnings.iter().any(|line| is_warning(line)), "{warnings:?}");
 }
@@ -121,7 +121,7 @@ fn rerun_whose_upstream_was_deleted_does_not_start_to_wait() {
         let found = HistoryPosition { epoch: 5, through: 0, token: 9 };
         let recall = Reconciler::begin(backup.state, found, backup.at).expect("valid position");
         let (state, report) = recall.finish("").expect("valid state");
-        assert_eq!(report.warnings, [""; 0]);
+        assert_eq!(report.lines(), [""; 0]);
         assert_eq!(StateFixture { state, ..backup }.status("later"), status);
     }
 }

@@ -19,7 +19,7 @@ fn restore(it: &mut Bench, db: &HistoryDb, token: u64, now: Timestamp) -> Option
     let restore = ready(Reconciler::read(db, position, backup, now)).ok()?;
     let (state, report) = restore.finish("").ok()?;
     it.state = state;
-    Some(report.warnings)
+    Some(report.lines())
 }
 
 /// Stores the changes of `state` that `db` lacks, after `edit`.
