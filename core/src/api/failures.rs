@@ -141,9 +141,9 @@ impl RecentFailures {
                 self.update(&run, TYPES_MAX, |results| results.fail(failure, run.retries, is_undo));
                 if notifies {
                     // A reason such as `deadline` takes precedence over the attempt's error.
-                    let attempt = view.token.filter(|_| ReasonCode::parse(&view.reason).is_none());
-                    let error = attempt.and_then(|token| state.failure_of(token));
-                    let error = error.as_deref().unwrap_or(&view.reason);
+                    let code = view.reason_code().map(ReasonCode::as_str);
+                    let error = view.token.and_then(|token| state.failure_of(token));
+                    let error = code.or(error.as_deref()).unwrap_or(&view.reason);
                     self.count_cause(state, finished.record, error, true);
                 }
             }

@@ -56,6 +56,14 @@ impl ReasonCode {
         Self::TEXTS.iter().find(|(_, text)| *text == reason).map(|(code, _)| *code)
     }
 
+    /// The code of a failed run's reason, in which the names of failed compensations come first.
+    pub fn of_failed(reason: &str) -> Option<Self> {
+        match reason.strip_prefix(crate::stored_text::COMPENSATION_FAILED) {
+            Some(names) => Self::parse(names.split_once("; ")?.1),
+            None => Self::parse(reason),
+        }
+    }
+
     /// The code of a skipped run's reason.
     pub fn of_skipped(reason: &str) -> Option<Self> {
         let is_closed = reason.starts_with("closed by calendar ");

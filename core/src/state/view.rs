@@ -344,14 +344,9 @@ pub struct RunView {
 impl RunView {
     /// The code in `reason`, unless that is a handler's error or a sentence.
     pub fn reason_code(&self) -> Option<ReasonCode> {
-        // The names of failed compensations come before the run's own reason.
-        let own = match self.reason.strip_prefix(crate::stored_text::COMPENSATION_FAILED) {
-            Some(names) => names.split_once("; ")?.1,
-            None => &self.reason,
-        };
         match self.status == TaskStatus::Skipped {
-            true => ReasonCode::of_skipped(own),
-            false => ReasonCode::parse(own),
+            true => ReasonCode::of_skipped(&self.reason),
+            false => ReasonCode::of_failed(&self.reason),
         }
     }
 }

@@ -103,8 +103,9 @@ impl UpstreamResult {
             return self;
         }
         // A reason such as a deadline replaces the attempt's error.
-        let is_cause =
-            |(error, _): &(_, _)| *error == reason || ReasonCode::parse(reason).is_none();
+        let code = ReasonCode::of_failed(reason);
+        let reason = code.map_or(reason, |code| code.as_str());
+        let is_cause = |(error, _): &(_, _)| *error == reason || code.is_none();
         let (error, class) = attempt.filter(is_cause).unwrap_or((reason, ""));
         let text = |text: &str| (!text.is_empty()).then(|| text.into());
         Self { output: text(error), error_class: text(class), ..self }

@@ -113,9 +113,12 @@ fn class_of_an_archived_failure_needs_level_4() {
     };
     let refused = StateFixture::new().at_level(3).run_with(&after, &failure("no"));
     assert_eq!(refused, [Applied::Refused(Refusal::Malformed)]);
-    for (reason, error) in
-        [("no", r#""no","error_class":"Declined""#), ("deadline", r#""deadline""#)]
-    {
+    for (reason, error) in [
+        ("no", r#""no","error_class":"Declined""#),
+        ("deadline", r#""deadline""#),
+        ("compensation failed: refund; no", r#""no","error_class":"Declined""#),
+        ("compensation failed: refund; deadline", r#""deadline""#),
+    ] {
         let mut rig = StateFixture::new().at_level(4);
         let task = created(rig.run_with(&after, &failure(reason))[0]);
         let token = rig.start(task, 1);

@@ -90,7 +90,7 @@ impl Api {
             }
             // A reason such as a deadline replaces the attempt's error.
             let is_cause = |it: &AttemptView| {
-                ReasonCode::parse(&run.reason).is_none() || *run.reason == *it.error
+                ReasonCode::of_failed(&run.reason).is_none_or(|code| *code.as_str() == *it.error)
             };
             Ok::<_, ApiError>(
                 self.latest_attempt(&task.id, Some(RunNumber(run.run))).await?.filter(is_cause),

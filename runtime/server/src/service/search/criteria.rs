@@ -123,8 +123,7 @@ impl Criteria {
             && (self.error_group.is_empty()
                 || failure.is_some_and(|it| is_in_group(&error_group::headline(it)))
                 || task.status() == TaskStatus::Failed
-                    && ReasonCode::parse(reason).is_some()
-                    && is_in_group(reason))
+                    && ReasonCode::of_failed(reason).is_some_and(|code| is_in_group(code.as_str())))
             && (has_text(reason)
                 || failure
                     .is_some_and(|it| has_text(&failure_text(it)) || has_text(&it.error_class)))
