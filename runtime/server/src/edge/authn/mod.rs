@@ -19,6 +19,7 @@ use dtask_client::ClientConfig;
 use dtask_core::grant::{Principal, TokenGrant, TokenGrants};
 use tokio::sync::watch;
 
+#[cfg(not(madsim))]
 pub(crate) use self::admit::RequestSource;
 pub use self::admit::{COOKIE, cookies, presented_hash};
 pub(crate) use self::catch_up::Freshness;
