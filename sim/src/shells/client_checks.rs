@@ -1,13 +1,15 @@
 //! Checks the replies that clients receive after they have passed through the whole runtime: S7,
-//! S8, S9, S13 and S19.
+//! S8, S9, S13, S19 and S111.
 
 use std::collections::BTreeMap;
+use std::fmt::Debug;
 
 use dtask_core::id::Token;
 use dtask_proto::v1;
 use dtask_proto::v1::TaskStatus;
 
 use super::coverage;
+use super::features::keys;
 use super::monitor::Monitor;
 use super::request::{ClientReply, ClientRequest};
 use crate::check::ledger::RecordKind;
@@ -106,7 +108,12 @@ impl ReplyChecker {
         hold!("S9", specs.len() == results.len(), "{} answers", results.len());
         for (spec, result) in specs.iter().zip(results) {
             let Ok((id, created)) = result else { continue };
-            let wanted = &spec.borrow().id;
+            let spec: &v1::TaskSpec = spec.borrow();
+            let wanted = &spec.id;
+            if id != wanted && !spec.unique.is_empty() {
+                keys::s111_client_is_told_the_holder(books, spec, (id, *created))?;
+                continue;
+            }
             hold!("S9", id == wanted, "submitted {wanted}, told of {id}");
             let known = books.chain.ledger().find(id).is_some();
             hold!("S7", known, "{id} is acknowledged and the log does not hold it");
@@ -169,9 +176,7 @@ impl ReplyChecker {
         question: &ClientRequest,
         reason: &str,
     ) -> Verdict {
-        let ours = ["INTERNAL", "JSON_INVALID", "FIELD_INVALID", "METHOD_NOT_ALLOWED"];
-        let fault = ours.iter().any(|word| reason.contains(word));
-        hold!("S9", !fault, "{question:?} is refused as {reason}");
+        s9_refusal_is_not_a_bug(question, reason)?;
         if reason == "ID_CONFLICT" {
             books.seen.hit(coverage::CONFLICT_REFUSED);
         }
@@ -188,4 +193,12 @@ impl ReplyChecker {
         }
         Ok(())
     }
+}
+
+/// S9: no request fails with an internal or a validation error, because all of them are valid.
+pub(super) fn s9_refusal_is_not_a_bug(request: &impl Debug, reason: &str) -> Verdict {
+    let ours = ["INTERNAL", "JSON_INVALID", "FIELD_INVALID", "METHOD_NOT_ALLOWED"];
+    let fault = ours.iter().any(|word| reason.contains(word));
+    hold!("S9", !fault, "{request:?} is refused as {reason}");
+    Ok(())
 }

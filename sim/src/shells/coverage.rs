@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 /// The events that the seeds must reach.
-pub const ALL: [&str; 35] = [
+pub const ALL: [&str; 58] = [
     KILLED,
     POWER_LOST,
     STOPPED,
@@ -39,6 +39,29 @@ pub const ALL: [&str; 35] = [
     PUSHED_BY_LEADER,
     PUSHED_BY_FOLLOWER,
     PUSHED_NO_RESULT,
+    STEP_REPLAYED_AFTER_WAIT,
+    STEP_REPLAYED_AFTER_FAILURE,
+    EVENT_DELIVERED,
+    FUNCTION_RETURNED,
+    COMPENSATED,
+    JOURNAL_LISTED,
+    HOOK_AFTER_SUCCESS,
+    HOOK_AFTER_FAILURE,
+    HOOK_AFTER_CANCEL,
+    HOLDER_NAMED,
+    HELD_BY_KEY,
+    CALENDAR_READ_BACK,
+    CALENDAR_KEPT,
+    CLOSED_DAY,
+    CLOSED_WINDOW,
+    OPEN_TIME_RAN,
+    BULK_PREVIEWED,
+    BULK_CANCELLED,
+    BULK_RETRIED,
+    BULK_DELETED,
+    BULK_PAUSED_OR_RESUMED,
+    BULK_PAGED,
+    BULK_RESENT,
 ];
 
 pub const KILLED: &str = "node killed";
@@ -79,6 +102,29 @@ pub const BY_HTTP: &str = "answered over HTTP";
 pub const PUSHED_BY_LEADER: &str = "result pushed by the leader";
 pub const PUSHED_BY_FOLLOWER: &str = "result pushed by a follower";
 pub const PUSHED_NO_RESULT: &str = "end pushed without a result";
+pub const STEP_REPLAYED_AFTER_WAIT: &str = "step replayed after a wait";
+pub const STEP_REPLAYED_AFTER_FAILURE: &str = "step replayed after a failed or lost attempt";
+pub const EVENT_DELIVERED: &str = "event delivered to a waiting function";
+pub const FUNCTION_RETURNED: &str = "result of a durable function read";
+pub const COMPENSATED: &str = "failed function compensated";
+pub const JOURNAL_LISTED: &str = "journal read from history";
+pub const HOOK_AFTER_SUCCESS: &str = "hook ran after a success";
+pub const HOOK_AFTER_FAILURE: &str = "hook ran after a failure";
+pub const HOOK_AFTER_CANCEL: &str = "hook ran after a cancel";
+pub const HOLDER_NAMED: &str = "submit answered with the holder of its unique key";
+pub const HELD_BY_KEY: &str = "task held by its concurrency key";
+pub const CALENDAR_READ_BACK: &str = "calendar read back";
+pub const CALENDAR_KEPT: &str = "deletion of a calendar in use refused";
+pub const CLOSED_DAY: &str = "fire time on a closed day skipped";
+pub const CLOSED_WINDOW: &str = "fire time in a closed window skipped";
+pub const OPEN_TIME_RAN: &str = "open fire time ran";
+pub const BULK_PREVIEWED: &str = "bulk action previewed";
+pub const BULK_CANCELLED: &str = "tasks cancelled in bulk";
+pub const BULK_RETRIED: &str = "tasks retried in bulk";
+pub const BULK_DELETED: &str = "tasks deleted in bulk";
+pub const BULK_PAUSED_OR_RESUMED: &str = "tasks paused or resumed in bulk";
+pub const BULK_PAGED: &str = "bulk action continued on another page";
+pub const BULK_RESENT: &str = "bulk action resent after an unknown outcome";
 
 /// How often each event has occurred.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -16,7 +16,7 @@ use super::specs::{self, When};
 use crate::world::config::{around, log_uniform};
 
 /// A request without a reply after this long counts as cut off.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(12);
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(12);
 /// The number of tries after which a client gives up on a submit.
 const TRIES_MAX: u32 = 8;
 /// The number of tasks that a client remembers for later requests.

@@ -13,6 +13,7 @@ pub mod coverage;
 pub mod database;
 pub mod disk;
 pub mod faults;
+pub mod features;
 pub mod http;
 pub mod load;
 pub mod monitor;

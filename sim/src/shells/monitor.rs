@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use dtask_core::api::{Reply, Request};
 use dtask_core::consensus::EnvelopeBody;
 use dtask_core::effect::{Effect, LogEvent};
-use dtask_core::frame::Assignment;
+use dtask_core::frame::{Assignment, LeaderFrame};
 use dtask_core::id::{InstanceId, NodeId, Ticket};
 use dtask_core::log::{LogMetadata, Recovered};
 use dtask_core::node::Node;
@@ -15,6 +15,7 @@ use dtask_core::node::Node;
 use super::clock::at;
 use super::coverage;
 use super::coverage::EventCounts;
+use super::features::FeatureRecords;
 use super::params::RunParams;
 use crate::check::chain::{CommittedLog, WrittenEntries};
 use crate::check::clients::ClientRecord;
@@ -81,6 +82,7 @@ pub struct Monitor {
     /// The running handlers and their side effects.
     pub outside: HandlerTracker,
     pub history: HistoryDb,
+    pub features: FeatureRecords,
     /// Fault injection has ended.
     pub healed: bool,
     /// Each node's state is to be audited at its next step.
@@ -118,6 +120,7 @@ impl MonitorHandle {
             promises: ClientRecord::default(),
             outside: HandlerTracker::default(),
             history: HistoryDb::default(),
+            features: FeatureRecords::default(),
             healed: false,
             audit: false,
             fresh_until: None,
@@ -217,6 +220,10 @@ impl Monitor {
                     if !more {
                         asked.remove(ticket);
                     }
+                }
+                Effect::ToWorker { frame: LeaderFrame::Written(answers), .. } => {
+                    let ledger = self.chain.ledger();
+                    answers.iter().try_for_each(|it| ledger.s118_write_is_committed(it))?;
                 }
                 Effect::Halt { reason } => {
                     return Err(Violation::new(
@@ -362,22 +369,26 @@ impl Monitor {
         self.nodes.iter().position(|node| node.up && node.leads_since.is_some())
     }
 
-    /// Checks the start of a handler: its attempt must be committed (P7.2), and S11 and S17 must
-    /// hold.
+    /// Checks the start of a handler: its attempt must be committed (P7.2), S11 and S17 must hold,
+    /// and its assignment must match the log (S33, S63, S118).
     pub fn handler_starts(&mut self, instance: InstanceId, assignment: &Assignment) {
         let verdict = self.start(instance, assignment);
         self.record_verdict(verdict);
     }
 
     fn start(&mut self, instance: InstanceId, assignment: &Assignment) -> Verdict {
+        let instances = self.instances.keys().copied();
+        let frozen = Vec::from_iter(instances.filter(|other| self.is_frozen(*other)));
         let ledger = self.chain.ledger();
-        let (now, workers, instances) = (at(), &self.workers, &self.instances);
-        self.outside.started(ledger, instance, assignment, |other| {
-            instances.get(&other).is_some_and(|&place| {
-                let worker = &workers[place];
-                worker.paused
-                    || worker.resumed_at.is_some_and(|thawed| now < thawed + RESUME_MICROS)
-            })
+        self.outside.started(ledger, instance, assignment, |other| frozen.contains(&other))?;
+        ledger.s33_assignment_matches(assignment)
+    }
+
+    /// Whether a worker is paused, or has resumed too recently to have stopped its handlers.
+    pub fn is_frozen(&self, instance: InstanceId) -> bool {
+        self.instances.get(&instance).is_some_and(|&place| {
+            let worker = &self.workers[place];
+            worker.paused || worker.resumed_at.is_some_and(|thawed| at() < thawed + RESUME_MICROS)
         })
     }
 }

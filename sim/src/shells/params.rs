@@ -3,6 +3,7 @@
 
 use dtask_core::rng::Rng;
 
+use super::features::Feature;
 use crate::check::calendar::{AUTUMN, SPRING};
 use crate::world::config::{log_uniform, maybe, weights};
 
@@ -26,6 +27,8 @@ pub struct RunParams {
     pub worker: WorkerParams,
     pub history: HistoryParams,
     pub load: LoadParams,
+    /// The features whose workloads run beside the common one.
+    pub features: Vec<Feature>,
     /// The maximum offset of a node's wall clock.
     pub skew: u64,
     /// The maximum drift of a node's clocks, in parts per million.
@@ -158,6 +161,7 @@ impl RunParams {
                 ack_lost_permille: maybe(rng, 1, 100),
             },
             load: load(rng),
+            features: Feature::draw(&mut Rng::new(seed).fork("features")),
             skew: maybe(rng, 1_000, 400_000),
             drift_ppm: maybe(rng, 10, 500),
             snapshot_log_bytes: log_uniform(rng, 2_000, 200_000),

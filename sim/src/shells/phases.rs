@@ -68,6 +68,9 @@ async fn clients(cluster: Arc<SimCluster>) {
         madsim::task::spawn_local(load::client(cluster.clone(), reported.clone(), who));
     }
     madsim::task::spawn_local(super::pushes::client(cluster.clone(), reported.clone()));
+    for feature in &cluster.draw.features {
+        madsim::task::spawn_local(feature.run_client(cluster.clone(), reported.clone()));
+    }
     let latest = loop {
         if let Some(latest) = witness.books().fresh_until {
             break latest;
@@ -120,6 +123,13 @@ async fn converge(cluster: &Arc<SimCluster>) -> Verdict {
         let detail = witness.books().chain.overdue(heal_time).unwrap_or_default();
         return Err(Violation::new("L3", detail));
     }
+    let features = &cluster.draw.features;
+    until(witness, healed + DUE_TIMEOUT, |books| books.features.finished.len() == features.len())
+        .await
+        .map_err(|()| {
+            let finished = &witness.books().features.finished;
+            Violation::new("L3", format!("of {features:?}, only {finished:?} have finished"))
+        })?;
     for _ in 0..BACKLOG_POLLS {
         let behind = {
             let books = witness.books();

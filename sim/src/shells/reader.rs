@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use dtask_core::api::StoredId;
 use dtask_core::id::{ClusterId, RunNumber, Token};
-use dtask_core::state::outbox::{AttemptRow, RunRow, TaskRow};
+use dtask_core::state::outbox::{AttemptRow, JournalRow, RunRow, TaskRow};
 use dtask_core::state::view::TaskView;
 use dtask_core::time::Timestamp;
 use dtask_history::read::{
-    BadRunQuery, ExecutionQuery, HistoryRead, HistoryUnavailable, QueryFuture, ResentId,
-    RunPosition, RunQuery, SearchPosition, StatsQuery, StatsRow, TaskQuery, TaskSummary,
+    BadRunQuery, ExecutionQuery, HistoryRead, HistoryUnavailable, JournalQuery, QueryFuture,
+    ResentId, RunPosition, RunQuery, SearchPosition, StatsQuery, StatsRow, TaskQuery, TaskSummary,
 };
 use futures_util::future::{BoxFuture, FutureExt as _};
 
@@ -72,6 +72,14 @@ impl HistoryRead for SimReader {
 
     fn is_before_gap<'a>(&'a self, id: &'a str) -> QueryFuture<'a, bool> {
         self.read(move |db| db.task(id).is_some_and(|row| db.gaps().any(|gap| gap.to > row.number)))
+    }
+
+    fn small_tasks(&self, ids: Vec<Box<str>>, through: u64) -> QueryFuture<'_, Vec<TaskView>> {
+        self.read(move |db| {
+            let rows = ids.iter().filter_map(|id| db.task(id));
+            let rows = rows.filter(|row| !row.deleted && db.through() >= through);
+            rows.map(|row| row.view.clone()).collect()
+        })
     }
 
     fn tasks(&self, query: TaskQuery) -> QueryFuture<'_, Vec<TaskView>> {
@@ -179,6 +187,27 @@ impl HistoryRead for SimReader {
         self.read(move |db| {
             let of = |id: Box<str>| db.task(&id).map(|row| TaskSummary::from(&row.view));
             task_ids.into_iter().filter_map(of).collect()
+        })
+    }
+
+    fn bulk_count(&self, id: u64, act: &str) -> QueryFuture<'_, Option<u64>> {
+        let act = act.to_owned();
+        self.read(move |db| {
+            let own = db.audit_entries().filter(|(_, entry)| {
+                entry.action.name() == act
+                    && entry.bulk.as_ref().is_some_and(|it| it.action.id == id)
+            });
+            Some(own.count() as u64).filter(|count| *count > 0)
+        })
+    }
+
+    fn journal(&self, query: JournalQuery) -> QueryFuture<'_, Vec<JournalRow>> {
+        self.read(move |db| {
+            let rows = db.journal().filter(|(number, it)| {
+                (it.incarnation, it.run) == (query.incarnation, query.run) && *number > query.after
+            });
+            let rows = rows.map(|(number, change)| JournalRow { number, change: change.clone() });
+            rows.take(query.limit as usize).collect()
         })
     }
 

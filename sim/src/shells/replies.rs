@@ -1,4 +1,5 @@
-//! Checks a node's replies as they leave its state machine: S4, S7, S8, S9, S17, S19 and S27.
+//! Checks a node's replies as they leave its state machine: S4, S7, S8, S9, S17, S19, S27 and
+//! S111.
 
 use dtask_core::api::{Mutation, Rejection, Reply, Request};
 use dtask_core::state::view::TaskStatus;
@@ -32,6 +33,10 @@ impl Monitor {
                         id,
                         serial,
                     )?;
+                    if accepted.holder.is_some() {
+                        self.chain.ledger().s111_reply_names_the_holder(task, accepted)?;
+                        continue;
+                    }
                     if !accepted.new {
                         self.seen.hit(coverage::REPEAT_ANSWERED);
                     }

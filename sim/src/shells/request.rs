@@ -1,6 +1,7 @@
 //! Sends a client's request through one of three interfaces: the CLI's client, which retries on
 //! other nodes, a gRPC stub of one node, or the HTTP API of one node.
 
+use bytes::Bytes;
 use dtask_client::api::ApiError;
 use dtask_client::{ClientConfig, ClusterClient, Error, SendError};
 use dtask_core::client::ResendPolicy;
@@ -71,10 +72,7 @@ pub async fn send(cluster: &SimCluster, rng: &mut Rng, question: &ClientRequest)
 
 /// Sends a request with the CLI's client, starting at the node `place`.
 pub async fn by_cli(cluster: &SimCluster, place: usize, question: &ClientRequest) -> ClientReply {
-    let mut servers: Vec<String> =
-        cluster.draw.node_places().map(|node| cluster::grpc(node).to_string()).collect();
-    servers.rotate_left(place);
-    let client = ClusterClient::new(&servers, ClientConfig::default());
+    let client = cluster_client(cluster, place);
     let repeat = match question {
         ClientRequest::Submit(_) | ClientRequest::Batch(_) => ResendPolicy::SameId,
         ClientRequest::Get(_)
@@ -89,20 +87,34 @@ pub async fn by_cli(cluster: &SimCluster, place: usize, question: &ClientRequest
         // The client derives its retries from the status.
         stub(services.tasks, question, services.is_resend).await.map(tonic::Response::new)
     });
-    match asked.await {
-        Ok(answer) => answer,
-        Err(error) => ClientReply::Refused(match error {
-            Error::Refused(SendError::Api(fault)) if fault.code() == tonic::Code::NotFound => {
-                "NOT_FOUND".to_owned()
-            }
-            Error::Refused(SendError::Api(fault)) if fault.0.reason == "OUTCOME_UNKNOWN" => {
-                fault.0.reason
-            }
-            Error::OutcomeUnknown(_) => "OUTCOME_UNKNOWN".to_owned(),
-            Error::Unreachable(_) => "NO_LEADER".to_owned(),
-            Error::Refused(_) | Error::Busy { .. } => error.to_string(),
-        }),
+    asked.await.unwrap_or_else(|error| ClientReply::Refused(cli_reason(error)))
+}
+
+/// The CLI's client, which starts at the node `place`.
+pub(super) fn cluster_client(cluster: &SimCluster, place: usize) -> ClusterClient {
+    let mut servers: Vec<String> =
+        cluster.draw.node_places().map(|node| cluster::grpc(node).to_string()).collect();
+    servers.rotate_left(place);
+    ClusterClient::new(&servers, ClientConfig::default())
+}
+
+/// The reason of an error of the CLI's client, as the other interfaces would report it.
+pub(super) fn cli_reason(error: Error) -> String {
+    match error {
+        Error::Refused(SendError::Api(fault)) if fault.code() == tonic::Code::NotFound => {
+            "NOT_FOUND".to_owned()
+        }
+        Error::Refused(SendError::Api(fault)) if fault.0.reason == "OUTCOME_UNKNOWN" => {
+            fault.0.reason
+        }
+        Error::OutcomeUnknown(_) => "OUTCOME_UNKNOWN".to_owned(),
+        Error::Unreachable(_) => "NO_LEADER".to_owned(),
+        Error::Refused(_) | Error::Busy { .. } => error.to_string(),
     }
+}
+
+pub(super) fn grpc_reason(status: &tonic::Status) -> String {
+    ApiError::from_status(status).map_or_else(|| CUT.to_owned(), |fault| fault.0.reason)
 }
 
 pub async fn by_grpc(place: usize, question: &ClientRequest) -> ClientReply {
@@ -112,10 +124,7 @@ pub async fn by_grpc(place: usize, question: &ClientRequest) -> ClientReply {
     };
     match stub(TaskServiceClient::new(channel), question, false).await {
         Ok(answer) => answer,
-        Err(status) => ClientReply::Refused(match ApiError::from_status(&status) {
-            Some(fault) => fault.0.reason,
-            None => CUT.to_owned(),
-        }),
+        Err(status) => ClientReply::Refused(grpc_reason(&status)),
     }
 }
 
@@ -188,14 +197,10 @@ async fn by_http(place: usize, question: &ClientRequest) -> ClientReply {
         ClientRequest::List => ("GET", "/v1/tasks".to_owned(), None),
         ClientRequest::Executions(id) => ("GET", format!("/v1/tasks/{id}/executions"), None),
     };
-    let Ok((status, body)) = http::send(cluster::http(place), method, &path, body).await else {
-        return ClientReply::Refused(CUT.to_owned());
+    let (status, body) = match exchange(place, method, &path, body).await {
+        Ok(response) => response,
+        Err(reason) => return ClientReply::Refused(reason),
     };
-    if status >= 400 {
-        let problem: Option<serde_json::Value> = serde_json::from_slice(&body).ok();
-        let reason = problem.as_ref().and_then(|it| it["reason"].as_str());
-        return ClientReply::Refused(reason.unwrap_or("INTERNAL").to_owned());
-    }
     let read = match question {
         ClientRequest::Submit(_) => read::<v1::Task>(&body)
             .map(|task| ClientReply::Accepted(vec![Ok((task.id, status == 201))])),
@@ -213,6 +218,23 @@ async fn by_http(place: usize, question: &ClientRequest) -> ClientReply {
             .map(|it| ClientReply::Executions(it.executions)),
     };
     read.unwrap_or_else(|error| ClientReply::Refused(format!("INTERNAL {error}")))
+}
+
+/// Sends an HTTP request to a node. Returns the status and the body, or the reason of an error.
+pub(super) async fn exchange(
+    place: usize,
+    method: &str,
+    path: &str,
+    body: Option<String>,
+) -> Result<(u16, Bytes), String> {
+    let sent = http::send(cluster::http(place), method, path, body).await;
+    let (status, body) = sent.map_err(|_| CUT)?;
+    if status >= 400 {
+        let problem: Option<serde_json::Value> = serde_json::from_slice(&body).ok();
+        let reason = problem.as_ref().and_then(|it| it["reason"].as_str());
+        return Err(reason.unwrap_or("INTERNAL").to_owned());
+    }
+    Ok((status, body))
 }
 
 /// Serializes a task as a user would, without its empty strings.

@@ -1,18 +1,19 @@
 //! A simulated worker process: the real worker host with scripted handlers. The handlers take time,
 //! fail, hang, ignore stop requests and write effects to an external store.
 
-use std::sync::Arc;
+use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
+use dtask_core::frame::Assignment;
 use dtask_core::id::{InstanceId, Token};
 use dtask_core::limits;
 use dtask_core::rng::Rng;
-use dtask_worker::{self, Handlers, TaskError, TaskHandle, WorkConfig};
+use dtask_worker::{self, HandlerError, Handlers, TaskError, TaskHandle, WorkConfig};
 
 use super::cluster::{self, SimCluster};
 use super::coverage;
-use super::monitor::MonitorHandle;
+use super::monitor::{Monitor, MonitorHandle};
 use super::specs::KINDS;
 use crate::check::Violation;
 use crate::check::effects::RunKey;
@@ -20,6 +21,8 @@ use crate::world::config::{around, log_uniform};
 
 /// How long a draining worker waits for its handlers.
 const DRAIN: Duration = Duration::from_secs(2);
+/// The longest time of [`Script::work_briefly`], in microseconds.
+const BRIEF_WORK_MAX: u64 = 500_000;
 
 /// Runs one incarnation of the worker at `place`, until it has drained or is refused.
 pub async fn life(cluster: Arc<SimCluster>, place: usize) {
@@ -46,19 +49,13 @@ pub async fn life(cluster: Arc<SimCluster>, place: usize) {
         books.instances.insert(instance, place);
         books.note(101 + place as u32, "starts", [u64::from(number), instance.0, 0]);
     }
-    let mut handlers = Handlers::new();
-    for kind in kinds {
-        let script = Script { cluster: cluster.clone(), instance, rng: rng.fork("scripts") };
-        let made = handlers.function(kind, move |handle| script.clone().run(handle));
-        handlers = match made {
-            Ok(handlers) => handlers,
-            Err(error) => {
-                return witness
-                    .books()
-                    .record_verdict(Err(Violation::new("L7", error.to_string())));
-            }
-        };
-    }
+    let script = Script { cluster: cluster.clone(), instance, rng: rng.fork("scripts") };
+    let handlers = match script.handlers(&kinds) {
+        Ok(handlers) => handlers,
+        Err(error) => {
+            return witness.books().record_verdict(Err(Violation::new("L7", error.to_string())));
+        }
+    };
     let mut stopping = cluster.stopping(draw.nodes + place);
     let config = WorkConfig {
         name: format!("w{}", place + 1),
@@ -91,14 +88,14 @@ pub async fn life(cluster: Arc<SimCluster>, place: usize) {
 
 /// The scripted handler of one worker instance.
 #[derive(Clone)]
-struct Script {
+pub(super) struct Script {
     cluster: Arc<SimCluster>,
-    instance: InstanceId,
+    pub(super) instance: InstanceId,
     rng: Rng,
 }
 
 /// A guard that records the end of a running handler when it is dropped.
-struct RunningHandler {
+pub(super) struct RunningHandler {
     witness: MonitorHandle,
     key: RunKey,
     token: Token,
@@ -113,19 +110,61 @@ impl Drop for RunningHandler {
 }
 
 impl Script {
-    async fn run(self, mut handle: TaskHandle) -> Result<Bytes, TaskError> {
-        let assignment = handle.assignment.clone();
-        let token = assignment.token;
+    /// The handlers for these types of the common workload, and for the run's features.
+    fn handlers(&self, kinds: &[&str]) -> Result<Handlers, HandlerError> {
+        let mut handlers = Handlers::new();
+        for kind in kinds {
+            handlers = self.register(handlers, kind, Self::run)?;
+        }
+        let mut features = self.cluster.draw.features.iter();
+        features.try_fold(handlers, |handlers, feature| feature.register(handlers, self))
+    }
+
+    /// Adds a handler that receives this script.
+    pub(super) fn register<R: Future<Output = Result<Bytes, TaskError>> + Send + 'static>(
+        &self,
+        handlers: Handlers,
+        kind: &str,
+        handler: fn(Self, TaskHandle) -> R,
+    ) -> Result<Handlers, HandlerError> {
+        let script = self.clone();
+        handlers.function(kind, move |handle| handler(script.clone(), handle))
+    }
+
+    pub(super) fn books(&self) -> MutexGuard<'_, Monitor> {
+        self.cluster.monitor.books()
+    }
+
+    /// Checks and records the start of a handler, which runs until the guard is dropped.
+    pub(super) fn begin(&self, assignment: &Assignment) -> RunningHandler {
+        let (token, mut books) = (assignment.token, self.books());
+        books.handler_starts(self.instance, assignment);
+        books.note(100, "handler starts", [token.0, u64::from(assignment.attempt), 0]);
         let key = (assignment.task_id.clone(), assignment.run.0);
+        RunningHandler { witness: self.cluster.monitor.clone(), key, token }
+    }
+
+    /// Does the `part` of an attempt that must succeed in the end. It never hangs, and any failure
+    /// can be retried.
+    pub(super) async fn work_briefly(
+        &self,
+        assignment: &Assignment,
+        part: &str,
+    ) -> Result<(), TaskError> {
+        let mut rng = self.rng.fork(&format!("token {} {part}", assignment.token));
+        let time = log_uniform(&mut rng, 1_000, BRIEF_WORK_MAX);
+        tokio::time::sleep(Duration::from_micros(time)).await;
+        let fails = !self.books().healed && rng.chance(1, 8);
+        if fails { Err(TaskError::retry("scripted")) } else { Ok(()) }
+    }
+
+    /// The handler of the common workload. It returns its fencing token.
+    pub(super) async fn run(self, mut handle: TaskHandle) -> Result<Bytes, TaskError> {
+        let running = self.begin(&handle.assignment);
+        let (token, key) = (running.token, &running.key);
         let witness = &self.cluster.monitor;
         let draw = &self.cluster.draw.worker;
-        let healed = {
-            let mut books = witness.books();
-            books.handler_starts(self.instance, &assignment);
-            books.note(100, "handler starts", [token.0, u64::from(assignment.attempt), 0]);
-            books.healed
-        };
-        let _live = RunningHandler { witness: witness.clone(), key: key.clone(), token };
+        let healed = witness.books().healed;
         let mut rng = self.rng.fork(&format!("token {token}"));
         let most = if healed { 20_000 } else { draw.handler_max };
         let half = Duration::from_micros(log_uniform(&mut rng, 1_000, most.max(1_000)) / 2);
@@ -137,7 +176,7 @@ impl Script {
         let work = async {
             log.log(format!("token {token}\n")).await;
             tokio::time::sleep(half).await;
-            witness.books().outside.effect(&key, token);
+            witness.books().outside.effect(key, token);
             if hangs {
                 std::future::pending::<()>().await;
             }
