@@ -152,11 +152,12 @@ impl Config {
     /// Leaves only the faults of nodes and links whose start and end L26 knows, and makes them rare
     /// enough for the cluster to settle between them.
     fn keep_only_known_faults(&mut self, rng: &mut Rng) {
-        let mut every = || log_uniform(rng, 20_000_000, 80_000_000);
-        self.net.partition_every = every();
-        self.process.crash_every = every();
-        self.process.pause_every = every();
-        self.process.down_max = 30_000_000;
+        self.net.partition_every = log_uniform(rng, 8_000_000, 24_000_000);
+        self.process.crash_every = log_uniform(rng, 20_000_000, 80_000_000);
+        self.process.pause_every = log_uniform(rng, 20_000_000, 80_000_000);
+        // A fault must often outlast an election timeout.
+        self.net.partition_max = 20_000_000;
+        (self.process.down_max, self.process.pause_max) = (30_000_000, 20_000_000);
         self.members.change_every *= 6;
         self.safety_micros = self.safety_micros.max(60_000_000);
         self.nodes = self.nodes.max(3);
