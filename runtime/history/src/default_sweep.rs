@@ -59,11 +59,16 @@ pub(super) fn expired<D: PagedSweep>(
     let ago = |ms| now.minus_ms(ms);
     let since = D::time_literal(retention.since);
     let (retain, creator, attempt) = (D::RETAIN, D::CREATOR, D::WORKFLOW_ATTEMPT);
+    // A default notification does not belong to a user's task with the id `cluster`.
+    let has_no_creator = format!(
+        "id NOT LIKE '%~%' OR id LIKE 'cluster~%' AND NOT ({})",
+        super::erase::descends_from_task_named_cluster("tasks")
+    );
     // A step keeps its workflow's old `retain`, so the workflow's current one counts too.
     let mut tasks = format!(
         "FROM tasks WHERE id > {} AND id <= {} AND {retain} IS NULL \
          AND (finished_at IS NULL OR finished_at >= {since}) \
-         AND (id NOT LIKE '%~%' OR \
+         AND ({has_no_creator} OR \
          (SELECT {retain} FROM tasks creator WHERE creator.id = {creator}) IS NULL)",
         D::literal(after),
         D::literal(last)
@@ -78,7 +83,7 @@ pub(super) fn expired<D: PagedSweep>(
              AND NOT EXISTS (SELECT 1 FROM runs f WHERE f.task_id = tasks.id \
              AND f.incarnation = tasks.incarnation AND f.status = 'failed' \
              AND f.finished_at >= {before})) \
-             AND (id NOT LIKE '%~%' OR NOT EXISTS (SELECT 1 FROM tasks creator \
+             AND ({has_no_creator} OR NOT EXISTS (SELECT 1 FROM tasks creator \
              WHERE creator.id = {creator} AND creator.last_run_status = 'failed' \
              AND (tasks.finished_at >= {before} \
              OR creator.runs_count = 1 AND creator.finished_at >= {before})) \

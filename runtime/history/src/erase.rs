@@ -65,16 +65,17 @@ pub(super) fn count() -> Sql {
     ))
 }
 
-/// True for a row `t` with the id `cluster~…` that a user's task with the id `cluster` created.
-/// Default notifications share that prefix. Those about a task have a name of their own, and those
-/// about the cluster have other events.
-fn descends_from_task_named_cluster() -> String {
+/// True for a row `t` of `tasks` with the id `cluster~…` if a user's task with the id `cluster`
+/// created it. Default notifications share that prefix. Those about a task have a name of their
+/// own, and those about the cluster have other events.
+pub(super) fn descends_from_task_named_cluster(t: &str) -> String {
     let any_of = |suffixes: &[&str]| {
-        Vec::from_iter(suffixes.iter().map(|it| format!("t.id LIKE 'cluster~{it}.%'"))).join(" OR ")
+        Vec::from_iter(suffixes.iter().map(|it| format!("{t}.id LIKE 'cluster~{it}.%'")))
+            .join(" OR ")
     };
     let roles = any_of(&["child", "undo", "on_finish", "on_failure"]);
     let events = any_of(&NotifyEvent::ALL.map(NotifyEvent::name));
-    format!("t.id LIKE 'cluster~%~%' OR {roles} OR t.name = t.id AND ({events})")
+    format!("{t}.id LIKE 'cluster~%~%' OR {roles} OR {t}.name = {t}.id AND ({events})")
 }
 
 /// Does one slice of the erasures, and returns whether more may be due.
@@ -94,7 +95,8 @@ pub(super) async fn slice<D: SweepBackend>(database: &mut D) -> Result<bool, Str
     let has_data = has_data("t");
     // Steps, hooks and notifications have copies. Their ids start with the task's id and `~`, except
     // for default notifications, whose names do.
-    let has_its_id = format!("(p.task_id <> 'cluster' OR {})", descends_from_task_named_cluster());
+    let has_its_id =
+        format!("(p.task_id <> 'cluster' OR {})", descends_from_task_named_cluster("t"));
     let created = [
         ("id", &*has_its_id),
         ("name", "t.name <> t.id AND NOT t.deleted AND t.id LIKE 'cluster~%'"),
