@@ -11,6 +11,7 @@ pub struct HandlerExecution {
     /// The fencing token that the handler was given.
     pub token: u64,
     pub run: u32,
+    pub attempt: usize,
     pub start: u64,
     /// The time of the handler's latest line. A running handler writes one every 100 ms.
     pub seen: u64,
@@ -31,13 +32,14 @@ pub fn read(path: &Path) -> Result<HandlerExecutions> {
     let mut effects = HandlerExecutions::new();
     for line in text.lines() {
         let words: Vec<&str> = line.split(' ').collect();
-        let [what, token, task, run, _attempt, at] = words[..] else {
+        let [what, token, task, run, attempt, at] = words[..] else {
             anyhow::bail!("not a line of dtask-effect: {line}");
         };
         let (token, run, at) = (token.parse()?, run.parse()?, at.parse()?);
         let of_task = effects.entry(task.to_owned()).or_default();
         if what == "start" {
-            of_task.push(HandlerExecution { token, run, start: at, seen: at, end: None });
+            let attempt = attempt.parse()?;
+            of_task.push(HandlerExecution { token, run, attempt, start: at, seen: at, end: None });
             continue;
         }
         let effect = of_task
@@ -85,8 +87,14 @@ mod tests {
     use super::*;
 
     fn one(triples: &[(u64, u64, u64)]) -> HandlerExecutions {
-        let effect =
-            |&(token, start, seen)| HandlerExecution { token, run: 1, start, seen, end: None };
+        let effect = |&(token, start, seen)| HandlerExecution {
+            token,
+            run: 1,
+            attempt: 1,
+            start,
+            seen,
+            end: None,
+        };
         HandlerExecutions::from([("t".to_owned(), triples.iter().map(effect).collect())])
     }
 

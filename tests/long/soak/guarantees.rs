@@ -35,7 +35,9 @@ impl Expected {
     /// The first piece of work or scheduled run that has not run to its end.
     pub(super) fn first_unfinished(&self, log: &HandlerExecutions) -> Option<String> {
         let is_done = |(id, needed): &(String, usize)| {
-            log.get(id).is_some_and(|all| all.len() >= *needed && all[all.len() - 1].end.is_some())
+            // An attempt whose worker died before the handler started is not in the log.
+            let last = log.get(id).and_then(|all| all.last());
+            last.is_some_and(|it| it.attempt >= *needed && it.end.is_some())
         };
         let ticks = log.get("tick").map_or(&[][..], Vec::as_slice);
         let has_run = |run: &u32| ticks.iter().any(|it| it.run == *run && it.end.is_some());

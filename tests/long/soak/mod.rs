@@ -87,6 +87,7 @@ impl Site {
             stop.store(true, Ordering::Relaxed);
             anyhow::Ok((samples?, clients.join().map_err(|_| anyhow!("a client panicked"))??))
         })?;
+        println!("{}", samples.table());
         let fires = (began.elapsed().as_secs() / load::PERIOD.as_secs()) as u32;
         let expected = Expected { rounds, fires, worker_kills: self.worker_kills.clone() };
 
@@ -104,7 +105,6 @@ impl Site {
             ensure!(!self.cluster.log_of(id).contains("panicked"), "node {id} has panicked");
         }
         println!("{rounds} rounds, {} executions", effects.values().flatten().count());
-        println!("{}", samples.table());
         if duration >= WHOLE_RUN { samples.check_leveled_off() } else { Ok(()) }
     }
 
