@@ -242,19 +242,19 @@ impl State {
         Some(size)
     }
 
-    /// A closed attempt with only the fields that metrics need. The task id is set only for a child
-    /// run, so that the caller can find the run's cause.
+    /// A closed attempt with only the fields that metrics need. The incarnation and the run number
+    /// let the caller find the run's cause.
     fn closed_attempt_row(&self, number: u64, token: u64) -> Option<AttemptRow> {
         let attempt = self.attempts.get(token).filter(|attempt| attempt.change == number)?;
         let ending = attempt.result.as_deref()?;
         let record =
             self.records.get(attempt.slot).filter(|stored| stored.serial == attempt.serial)?;
-        let (task_id, run) = match record.has(flag::RUN) {
+        let (incarnation, run) = match record.has(flag::RUN) {
             true => {
                 let head = record.body.run_head();
-                (self.record(head.parent)?.body.id().into(), head.number)
+                (self.record(head.parent)?.serial, head.number)
             }
-            false => (Box::default(), RunNumber(1)),
+            false => (record.serial, RunNumber(1)),
         };
         let view = AttemptView {
             token: Token(token),
@@ -276,7 +276,7 @@ impl State {
             retry_delay_ms: None,
             error_class: Default::default(),
         };
-        let (incarnation, queue) = (record.serial, Box::default());
+        let (task_id, queue) = (Box::default(), Box::default());
         Some(AttemptRow { number, task_id, incarnation, run, queue, view })
     }
 

@@ -60,7 +60,9 @@ pub fn s18_batch_size_changes_no_row(state: &State, max: usize) -> Verdict {
     let counts = state.history_counts(whole.after, (whole.through - whole.after) as usize);
     let [found, expected] = [&counts, &whole].map(|batch| {
         let runs = batch.runs.iter().filter(|it| it.view.status.is_terminal());
-        let attempts = batch.attempts.iter().filter_map(|it| Some((it.number, it.view.outcome?)));
+        let attempts = batch.attempts.iter();
+        let attempts =
+            attempts.filter_map(|it| Some((it.number, it.incarnation, it.run, it.view.outcome?)));
         (Vec::from_iter(runs), Vec::from_iter(attempts))
     });
     let is_same = found == expected && found.0.len() == counts.runs.len();
