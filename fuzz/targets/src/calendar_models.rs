@@ -43,9 +43,7 @@ pub(crate) fn list(u: &mut Unstructured<'_>) -> Result<()> {
     let mut text = u.choose(&["", "# Holidays\n", "Date,Name\n"])?.replace(',', separator);
     let mut expected = Closures::new();
     for _ in 0..u.int_in_range(1..=6)? {
-        // A range is refused if a weekday precedes its last date.
-        let length_max: i32 = if format.starts_with("%a") { 0 } else { 3 };
-        let (first, length) = (day(u)?, u.int_in_range(0..=length_max)?);
+        let (first, length) = (day(u)?, u.int_in_range(0..=3_i32)?);
         // A name with digits could have a further date, and one that is a weekday is dropped.
         let name = format!("x{}", name(u)?.replace(|c: char| c.is_ascii_digit(), ""));
         text += &first.strftime(format).to_string();

@@ -258,9 +258,9 @@ pub(super) fn row(cells: &[String], order: &Order) -> Result<Row, String> {
             }
             let is_time = word.contains(':') && starts_with_digit(word);
             if let Some((date, _)) = found {
-                is_joined |= !dates.is_empty() && text.pop_if(|it| is_range_word(it)).is_some();
                 weekdays.extend(text.iter().filter_map(|word| weekday(word)));
                 text.retain(|word| !is_weekday(word));
+                is_joined |= !dates.is_empty() && text.pop_if(|it| is_range_word(it)).is_some();
                 dates.push(date);
                 first_column.get_or_insert(index);
                 column = index;

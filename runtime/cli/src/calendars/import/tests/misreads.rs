@@ -306,6 +306,12 @@ fn address_is_a_title_and_a_file_without_a_numbered_column_is_kept() {
 }
 
 #[test]
+fn range_can_have_a_weekday_before_each_date() {
+    let output = list("", "Mon 03 May 2027 to Wed 05 May 2027,Fair");
+    assert_eq!(output.closed, list("", "2027-05-03 to 2027-05-05,Fair").closed);
+}
+
+#[test]
 fn weekday_that_does_not_fit_its_date_gets_a_warning() {
     for row in ["Friday 25 December 2027,Christmas", "2027-12-25,Fri,Christmas"] {
         assert_has(&list("", &format!("2027-05-03,May Day\n{row}")).stderr, &["another weekday"]);
