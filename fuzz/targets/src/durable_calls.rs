@@ -110,11 +110,9 @@ fn check_outcomes(body: &[u8], outcomes: &str, journal: &Journal) {
     let calls = body["calls"].as_array().map_or(&[][..], Vec::as_slice);
     let names = calls.iter().flat_map(|call| KINDS.map(|kind| call[kind].as_str()));
     let names = BTreeSet::from_iter(names.flatten());
-    // `a/b` and `a%2Fb` count as one name, and the release of `a` has the name `a#released`.
-    let is_release =
-        |name: &str| name.strip_suffix("#released").is_some_and(|it| names.contains(it));
+    // `a/b` and `a%2Fb` count as one name.
     let escaped = BTreeSet::from_iter(names.iter().map(|it| escape_name(it)));
-    if escaped.len() < names.len() || names.iter().any(|it| is_release(it)) {
+    if escaped.len() < names.len() {
         return;
     }
     for shown in outcomes.as_object().into_iter().flat_map(|it| it.keys()) {

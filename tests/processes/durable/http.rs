@@ -247,6 +247,10 @@ fn malformed_or_unchanging_202_fails_without_a_retry() -> Result<()> {
         (one(json!({"sleep": "a", "for": 5})), "calls[0].for: expected a string"),
         (one(json!({"sleep": "", "for": "1s"})), "the name \"\" is invalid"),
         (accepted(&[json!({"step": "a/b"}), json!({"step": "a%2Fb"})]), "an earlier call is named"),
+        (
+            accepted(&[json!({"step": "a#released"}), json!({"release": "a"})]),
+            "calls[1].release: an earlier call is named \"a#released\"",
+        ),
         (one(json!({"call": "a", "task": {"typ": "t"}})), "calls[0].task.typ: unknown field"),
         (one(json!({"call": "a", "task": {"type": "t", "id": "x"}})), "cannot have `id`"),
         (one(json!({"call": "a", "task": exec(&["echo", "AUTHORIZATION"])})), "value of a secret"),

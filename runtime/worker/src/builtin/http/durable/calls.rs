@@ -64,10 +64,16 @@ impl Fields<'_> {
         // The service finds an outcome by its name, so it would mistake a repeat for the first use.
         let suffix = if kind == "release" { "#released" } else { "" };
         let escaped = Box::<str>::from(escape_name(&name));
-        if kind != "join" && !names.insert(format!("{escaped}{suffix}").into()) {
-            return Err(format!(
-                ".{kind}: an earlier call is named {escaped:?}; add a number to it"
-            ));
+        let entry = format!("{escaped}{suffix}");
+        // The outcome of a release also takes the name that a call `NAME#released` would have.
+        let outcome = escape_name(&format!("{name}{suffix}")).into_owned();
+        if kind != "join" {
+            if names.contains(&*entry) || names.contains(&*outcome) {
+                return Err(format!(
+                    ".{kind}: an earlier call is named {entry:?}; add a number to it"
+                ));
+            }
+            names.extend([entry.into(), outcome.into()]);
         }
         let (listed_name, mut step_end, mut retries) = (name.clone(), None, None);
         let any_input = matches!(kind, "call" | "start" | "undo" | "first")
