@@ -203,6 +203,7 @@ async fn missing_fire<S: Source>(
         && nearby.fires()[1].is_none_or(|next| at < next.view.scheduled_for)
         && is_complete
     {
+        reader.outline.skipped_with = Some(at);
         let note = format!("the fire time {time} was skipped with earlier ones: ");
         return Ok(Found::Run(run.clone(), note));
     }
@@ -230,9 +231,10 @@ async fn missing_fire<S: Source>(
         Evidence::task_pauses(reader, window).await?,
     ];
     if let Some(pause) = pauses.iter().find_map(|pauses| pauses.at(reader, at, LIVE)) {
-        let why = format!("since {}, {}", question.zoned(pause.from), pause.message);
+        let why = format!("since {}, {}", question.zoned(pause.from), pause.message());
         return Ok(no_run(Finding::Paused, &why));
     }
+    reader.outline.missing_fire = fire;
     Ok(match fire {
         None if is_complete => no_run(
             Finding::NoFireTime,
@@ -285,6 +287,8 @@ async fn no_fire_time<S: Source>(
             return answer(Finding::Edited, format!("{who} changed {what} at {time}"));
         }
     }
+    reader.outline.rule = Some(recurrence.rule.clone());
+    reader.outline.previous_run = nearby.fires()[0].map(|run| run.view.run);
     let (rule, previous) = (words::rule(&recurrence.rule), previous_run(question, nearby));
     answer(Finding::NoFireTime, format!("the rule was {rule}{previous}"))
 }

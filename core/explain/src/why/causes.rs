@@ -6,7 +6,6 @@
 //! 4. Unknown.
 
 use alloc::collections::BTreeMap;
-use alloc::format;
 use alloc::vec::Vec;
 use core::ops::Range;
 use core::time::Duration;
@@ -23,7 +22,7 @@ use super::lines::{self, LineRecord};
 use super::source::{Reader, Source, Window};
 use super::spans::push;
 use super::specs::{Edits, Place, Spec};
-use super::{Code, Question, Span, words};
+use super::{Claim, Code, Doubt, Question, Span};
 
 /// The most upstream tasks that are looked up.
 const UPSTREAMS_MAX: usize = 20;
@@ -170,11 +169,9 @@ impl<'a> Causes<'a> {
                 let named = held.filter(|it| is_key_limit(it)).cloned();
                 span = Span { possible: span.possible, ..named.unwrap_or(lines::key_wait(&spec)) };
             }
-            let possible: Vec<&str> = span.possible.iter().map(|it| words::cause(*it)).collect();
-            if !possible.is_empty() {
-                let also = if span.code == Code::Unknown { "" } else { "also " };
-                span.message +=
-                    &format!("; it may {also}have waited for {}", possible.join(" or "));
+            if !span.possible.is_empty() {
+                let (codes, is_additional) = (span.possible.clone(), span.code != Code::Unknown);
+                span.claims.push(Claim::Possible { codes, is_additional });
             }
             push(spans, Span { from, to, ..span });
         }
@@ -185,16 +182,15 @@ impl<'a> Causes<'a> {
             || self.lines.values().any(|line| line.reasons.horizon <= at);
         let has_gap = !reader.has_changes_since(at, change);
         reader.partial |= is_cut || has_gap;
-        let message = if is_cut {
-            "there are more rows about this time than one answer can read"
+        Span::unknown(if is_cut {
+            Doubt::TooManyRows
         } else if has_gap {
-            "history may lack rows of this time"
+            Doubt::Gap
         } else if reader.is_recorded(at) {
-            "no reason was recorded"
+            Doubt::NoReason
         } else {
-            "history has no wait reasons for this time"
-        };
-        Span::new(Code::Unknown, message)
+            Doubt::NotRecorded
+        })
     }
 
     /// The cause at `at`, which precedes the change number `change`. If the rows show none, returns
@@ -378,10 +374,7 @@ impl<'a> Causes<'a> {
                 let tasks: Vec<_> = open.filter_map(|(id, _)| question.task_name(id)).collect();
                 let span = match tasks.is_empty() {
                     true => self.held(WaitCode::Dependency, wait),
-                    false => Span::wait(
-                        WaitCode::Dependency,
-                        format!("it waited for {}", tasks.join(", ")),
-                    ),
+                    false => Span::wait(WaitCode::Dependency, Claim::Upstreams(tasks.clone())),
                 };
                 return Ok(Span { tasks, ..span });
             }
@@ -407,8 +400,7 @@ impl<'a> Causes<'a> {
                     })
             };
             if let Some(other) = others.clone().rfind(blocks) {
-                let message = format!("run {} had not ended", other.run);
-                return Ok(Span::wait(WaitCode::PreviousRun, message));
+                return Ok(Span::wait(WaitCode::PreviousRun, Claim::PreviousRun(other.run)));
             }
             possible.extend(others.next().map(|_| WaitCode::PreviousRun));
         }
@@ -422,11 +414,11 @@ impl<'a> Causes<'a> {
         if let Some(suspension) = wait.suspension.filter(|it| it.code == code) {
             return suspension.span();
         }
-        let message = match wait.previous.filter(|_| code == WaitCode::Backoff) {
-            Some(attempt) => format!("it waited to retry after attempt {}", attempt.attempt),
-            None => format!("it waited for {}", words::cause(code)),
+        let claim = match wait.previous.filter(|_| code == WaitCode::Backoff) {
+            Some(attempt) => Claim::Retry { after_attempt: attempt.attempt },
+            None => Claim::Waited(code),
         };
-        Span::wait(code, message)
+        Span::wait(code, claim)
     }
 }
 

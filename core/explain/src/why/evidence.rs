@@ -1,6 +1,5 @@
 //! Turns audit rows and leader rows into periods in which a cause applied.
 
-use alloc::format;
 use alloc::vec::Vec;
 
 use dtask_core::state::outbox::{AuditRow, WaitRow};
@@ -9,7 +8,7 @@ use dtask_core::state::{AuditAction, WaitEvent};
 use dtask_core::time::Timestamp;
 
 use super::source::{LIVE, Reader, Rows, Source, Window};
-use super::{Question, Span, words};
+use super::{Claim, Paused, Question, Span};
 
 /// The most rows that are read about leaders, or about the pauses of one target.
 pub(super) const ROWS: u32 = 100;
@@ -56,12 +55,8 @@ impl Evidence {
             let WaitEvent::Leader { node, overdue_since, is_stall, .. } = row.entry.event else {
                 return None;
             };
-            let time = question.time(row.entry.at);
-            let message = match is_stall {
-                true => format!("the leader, node {node}, could not commit anything until {time}"),
-                false => format!("node {node} took over at {time}"),
-            };
-            let span = Span::wait(WaitCode::NoLeader, message);
+            let time = question.time(row.entry.at).into();
+            let span = Span::wait(WaitCode::NoLeader, Claim::Leader { node, time, is_stall });
             let span = Span { from: overdue_since?, to: row.entry.at, ..span };
             Some(Period { span, changes: (LIVE, LIVE) })
         });
@@ -75,7 +70,13 @@ impl Evidence {
     ) -> Result<Self, S::Error> {
         let actions = [AuditAction::PauseCluster, AuditAction::ResumeCluster];
         let rows = reader.audit("", &actions, window).await?;
-        Ok(Self::pauses(reader.question, &rows, actions[0], WaitCode::PausedCluster, "the cluster"))
+        Ok(Self::pauses(
+            reader.question,
+            &rows,
+            actions[0],
+            WaitCode::PausedCluster,
+            &Paused::Cluster,
+        ))
     }
 
     pub(super) async fn queue_pauses<S: Source>(
@@ -85,7 +86,7 @@ impl Evidence {
     ) -> Result<Self, S::Error> {
         let actions = [AuditAction::PauseQueue, AuditAction::ResumeQueue];
         let rows = reader.audit(queue, &actions, window).await?;
-        let what = format!("queue {}", reader.question.local(queue));
+        let what = Paused::Queue(reader.question.local(queue).into());
         Ok(Self::pauses(reader.question, &rows, actions[0], WaitCode::PausedQueue, &what))
     }
 
@@ -99,11 +100,11 @@ impl Evidence {
         let actions = &actions[..if question.task.recurrence.is_some() { 2 } else { 3 }];
         let rows = reader.task_audit(actions, window).await?;
         let mut pauses =
-            Self::pauses(question, &rows, actions[0], WaitCode::PausedTask, "the task");
+            Self::pauses(question, &rows, actions[0], WaitCode::PausedTask, &Paused::Task);
         // The task shows its current pause, also if that has no audit row.
         if let Some(pause) = &question.task.paused {
-            let message = format!("the task was paused{}", words::note(&pause.note));
-            let span = Span::wait(WaitCode::PausedTask, message);
+            let claim = Claim::Pause { of: Paused::Task, by: None, note: pause.note.clone() };
+            let span = Span::wait(WaitCode::PausedTask, claim);
             let span = Span { from: pause.since, to: Timestamp::MAX, ..span };
             pauses.periods.insert(0, Period { span, changes: (LIVE, LIVE) });
             pauses.times.push(pause.since);
@@ -117,17 +118,17 @@ impl Evidence {
         found: &Rows<AuditRow>,
         pause: AuditAction,
         code: WaitCode,
-        what: &str,
+        what: &Paused,
     ) -> Self {
         let hides_note = question.confined && code == WaitCode::PausedCluster;
         let pauses = found.rows.iter().enumerate().filter(|(_, row)| row.entry.action == pause);
         let periods = pauses.map(|(index, AuditRow { number, entry })| {
             let next = found.rows.get(index + 1);
             let (to, closed) = next.map_or((Timestamp::MAX, LIVE), |it| (it.entry.at, it.number));
-            let note = words::note(if hides_note { "" } else { &entry.detail });
-            let message = format!("{what} was paused{}{note}", question.by(&entry.by));
+            let note = if hides_note { "".into() } else { entry.detail.clone() };
             let actor = question.actor(&entry.by);
-            let span = Span { from: entry.at, to, actor, ..Span::wait(code, message) };
+            let claim = Claim::Pause { of: what.clone(), by: actor.clone(), note };
+            let span = Span { from: entry.at, to, actor, ..Span::wait(code, claim) };
             Period { span, changes: (*number, closed) }
         });
         let times = found.rows.iter().map(|row| row.entry.at).collect();

@@ -4,8 +4,6 @@
 //! date for up to [`WAIT_AGE_MAX`] when the log was last seen, so that time has no known reason.
 
 use alloc::boxed::Box;
-use alloc::format;
-use alloc::string::String;
 use alloc::vec::Vec;
 
 use dtask_core::limits::WAIT_AGE_MAX;
@@ -13,12 +11,12 @@ use dtask_core::seeded_bugs::Bug;
 use dtask_core::spec::Rate;
 use dtask_core::state::outbox::WaitRow;
 use dtask_core::state::view::WaitCode;
-use dtask_core::state::{LineDetail, LineReason, WaitEvent, key_line_name};
+use dtask_core::state::{LineDetail, LineReason, SlotHolder, WaitEvent, key_line_name};
 use dtask_core::time::Timestamp;
 
 use super::source::{LIVE, Reader, Rows, Source, Window};
 use super::specs::Spec;
-use super::{Code, Question, Span, words};
+use super::{Claim, Code, Doubt, LineClaim, Paused, Question, Span};
 
 /// The most rows that are read about one line, and about one concurrency key.
 const LINE_ROWS: u32 = 1_000;
@@ -102,7 +100,7 @@ impl LineRecord {
                 }
                 // Release 0.2.0 dated a new reason to its first sample, which a slow commit delays.
                 Some(WaitEvent::Line { reason: Some(next), .. }) if next.detail.is_none() => {
-                    let rest = Span::new(Code::Unknown, "the reason changed in this time");
+                    let rest = Span::unknown(Doubt::ReasonChanged);
                     Some((to, Span { possible: alloc::vec![reason.code], ..rest }))
                 }
                 Some(WaitEvent::Line { .. }) | None => None,
@@ -130,28 +128,24 @@ fn unobserved(question: &Question<'_>, spec: &Spec<'_>, code: WaitCode) -> Span 
         let possible = alloc::vec![WaitCode::NoLeader];
         return Span { possible, ..describe(question, spec, &LineReason::new(code)) };
     }
-    let span = Span::new(Code::Unknown, "the leader changed or fell behind");
+    let span = Span::unknown(Doubt::LeaderChanged);
     Span { possible: alloc::vec![code, WaitCode::NoLeader], ..span }
 }
 
 /// A wait for the spec's concurrency key, whose holders are unknown.
 pub(super) fn key_wait(spec: &Spec<'_>) -> Span {
-    let message = format!("it waited for the limits of concurrency key {}", spec.key);
-    Span::wait(WaitCode::KeyLimit, message)
+    Span::wait(WaitCode::KeyLimit, Claim::Line(LineClaim::Key(spec.key.into())))
 }
 
 /// A wait for a concurrency key that has room, but is at its rate limit or waits for `first`.
 fn paced_key_wait(spec: &Spec<'_>, rate: Option<Rate>, first: Option<Box<str>>) -> Span {
-    let key = spec.key;
-    let order = first.iter().map(|task| {
-        format!("runs of concurrency key {key} start in order, and task {task} was ahead of it")
-    });
-    let rate = rate.map(|rate| format!("concurrency key {key} was at its rate limit of {rate}"));
-    let clauses = Vec::from_iter(order.chain(rate));
-    if clauses.is_empty() {
+    if rate.is_none() && first.is_none() {
         return key_wait(spec);
     }
-    Span { tasks: Vec::from_iter(first), ..Span::wait(WaitCode::KeyLimit, clauses.join("; ")) }
+    let order = first.clone().map(|first| LineClaim::KeyOrder { key: spec.key.into(), first });
+    let rate = rate.map(|rate| LineClaim::KeyRate { key: spec.key.into(), rate });
+    let claims = order.into_iter().chain(rate).map(Claim::Line);
+    Span { tasks: Vec::from_iter(first), ..Span::new(Code::Wait(WaitCode::KeyLimit), claims) }
 }
 
 fn describe(question: &Question<'_>, spec: &Spec<'_>, reason: &LineReason) -> Span {
@@ -164,60 +158,53 @@ fn describe(question: &Question<'_>, spec: &Spec<'_>, reason: &LineReason) -> Sp
     // A one-off task cannot wait for itself. Its previous attempt only ended later than reported.
     let is_other = |task: &str| question.task.recurrence.is_some() || *task != *question.task.id;
     let holders = holders.iter().filter(|it| is_other(&it.task));
-    let holders = holders.filter_map(|it| Some((question.task_name(&it.task)?, it.slots)));
-    let (mut tasks, held): (Vec<_>, Vec<String>) =
-        holders.map(|(task, slots)| (task.clone(), format!("{task} {slots}"))).unzip();
-    let held = if held.is_empty() { String::new() } else { format!(": {}", held.join(", ")) };
-    let (queue, kind, slots) = (question.local(spec.queue), spec.kind, spec.needs.slots());
-    let of = |number: Option<String>| number.map(|it| format!(" of {it}")).unwrap_or_default();
-    let mut clauses = alloc::vec![match code {
-        WaitCode::NoFreeSlot if !is_exact => {
-            "every matching worker was busy, reserved or not responding".into()
+    let holders = Vec::from_iter(
+        holders.filter_map(|it| Some(SlotHolder { task: question.task_name(&it.task)?, ..*it })),
+    );
+    let mut tasks = Vec::from_iter(holders.iter().map(|it| it.task.clone()));
+    let (queue, kind) = (question.local(spec.queue).into(), spec.kind.into());
+    let (used, limit, slots) = (*used, *limit, spec.needs.slots());
+    let main = match code {
+        WaitCode::NoFreeSlot if !is_exact => Claim::Line(LineClaim::WorkersBusy),
+        WaitCode::NoFreeSlot if limit > 0 && (used == limit || slots > 1) => {
+            Claim::Line(LineClaim::SlotsTaken { used, limit, holders })
         }
-        WaitCode::NoFreeSlot if *limit > 0 && (used == limit || slots > 1) => {
-            format!("{used} of {limit} slots taken{held}")
-        }
-        WaitCode::NoFreeSlot => format!("no matching worker had room for it{held}"),
+        WaitCode::NoFreeSlot => Claim::Line(LineClaim::NoRoom { holders }),
         WaitCode::QueueLimit => {
-            let limit = of((*limit > 0).then(|| format!("{limit}")));
-            format!("queue {queue} was at its concurrency limit{limit}{held}")
+            let limit = (limit > 0).then_some(limit);
+            Claim::Line(LineClaim::QueueLimit { queue, limit, holders })
         }
-        WaitCode::RateLimit => {
-            format!("queue {queue} was at its rate limit{}", of(rate.map(|it| format!("{it}"))))
-        }
-        WaitCode::NoWorkerForType =>
-            format!("no worker was accepting type {kind} in queue {queue}"),
+        WaitCode::RateLimit => Claim::Line(LineClaim::QueueRate { queue, rate: *rate }),
+        WaitCode::NoWorkerForType => Claim::Line(LineClaim::NoWorker { queue, kind }),
         WaitCode::NoWorkerForLabels => {
-            let slots = (slots > 1).then(|| format!("{slots} slots").into());
-            let durable = spec.needs.durable.then(|| "support for durable tasks".into());
-            let all: Vec<Box<str>> =
-                spec.needs.require.iter().cloned().chain(slots).chain(durable).collect();
-            let all = if all.is_empty() { "a slot".into() } else { all.join(" and ") };
-            format!("no available worker for type {kind} in queue {queue} had {all}")
+            let (labels, durable) = (spec.needs.require.to_vec(), spec.needs.durable);
+            Claim::Line(LineClaim::NoWorkerWith { queue, kind, labels, slots, durable })
         }
         WaitCode::KeyLimit if tasks.is_empty() => {
             // The first run of the same task may be this one.
             let first = reserved_for.filter(|task| *task != question.task.id);
             return paced_key_wait(spec, *rate, first.and_then(|task| question.task_name(&task)));
         }
-        WaitCode::KeyLimit => format!("concurrency key {} was at its limit{held}", spec.key),
-        WaitCode::PausedQueue => format!("queue {queue} was paused"),
-        code => format!("it waited for {}", words::cause(*code)),
-    }];
+        WaitCode::KeyLimit => Claim::Line(LineClaim::KeyFull { key: spec.key.into(), holders }),
+        WaitCode::PausedQueue => {
+            Claim::Pause { of: Paused::Queue(queue), by: None, note: "".into() }
+        }
+        code => Claim::Waited(*code),
+    };
+    let mut more = Vec::new();
     if *code == WaitCode::NoFreeSlot && slots > 1 {
-        clauses.push(format!("it needed {slots} slots on one worker"));
+        more.push(LineClaim::NeedsSlots(slots));
     }
     if let Some(task) = reserved_for {
         let name = question.task_name(&task);
-        let whom = name.as_ref().map_or("a larger run".into(), |name| format!("task {name}"));
-        clauses.push(format!("free slots were reserved for {whom}"));
+        more.push(LineClaim::ReservedFor(name.clone()));
         let new = name.filter(|name| !tasks.contains(name));
         tasks.extend(new);
     }
-    let silent = silent.iter().filter(|_| !question.confined);
-    clauses.extend(silent.map(|name| format!("worker {name} was not responding")));
+    more.extend(silent.into_iter().filter(|_| !question.confined).map(LineClaim::SilentWorker));
     if priority > spec.priority {
-        clauses.push(format!("runs with priority {priority} were ahead of it"));
+        more.push(LineClaim::Priority(priority));
     }
-    Span { tasks, ..Span::wait(*code, clauses.join("; ")) }
+    let claims = [main].into_iter().chain(more.into_iter().map(Claim::Line));
+    Span { tasks, ..Span::new(Code::Wait(*code), claims) }
 }

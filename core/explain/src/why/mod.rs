@@ -12,16 +12,21 @@
 //! 4. `subtasks` adds the waits of the run's steps and children.
 //! 5. `summary` writes the first line.
 //!
+//! An answer also has its statements as fields: see `claims` for spans, and `outline` for the summary.
+//!
 //! `calendars`, `durable` and `workflows` hold what is specific to those features.
 
 mod absence;
 mod calendars;
 mod causes;
+mod claims;
 mod durable;
 mod evidence;
 mod facts;
+mod line_claims;
 mod lines;
 mod nearby;
+mod outline;
 mod search;
 mod source;
 mod spans;
@@ -36,7 +41,8 @@ mod words;
 mod workflows;
 
 use alloc::boxed::Box;
-use alloc::string::String;
+use alloc::format;
+use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use dtask_core::id::RunNumber;
@@ -44,6 +50,10 @@ use dtask_core::spec::{RecurrenceRule, zone};
 use dtask_core::state::view::{RunView, TaskView, WaitCode};
 use dtask_core::time::Timestamp;
 
+pub use self::claims::{AttemptEnd, Claim, Doubt, Paused, Subtask, SubtaskKind};
+pub use self::durable::{JournalClaim, RaceEnd};
+pub use self::line_claims::LineClaim;
+pub use self::outline::{Blocker, Outline, Parent, Pending, Start};
 pub use self::source::{ChildQuery, GAPS_MAX, Source, Window};
 use self::source::{Reader, Run};
 
@@ -94,6 +104,7 @@ pub enum WhyError<E> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
     pub summary: String,
+    pub outline: Outline,
     pub finding: Finding,
     pub run: Option<RunView>,
     /// The time from the run's due time to its end, or to now, without holes.
@@ -137,7 +148,10 @@ pub struct Span {
     pub from: Timestamp,
     pub to: Timestamp,
     pub code: Code,
-    pub message: String,
+    /// The step or child whose wait this is, after the children that it descends from. It is empty
+    /// for the run's own span.
+    pub via: Vec<Subtask>,
+    pub claims: Vec<Claim>,
     /// The access token that caused the wait.
     pub actor: Option<Box<str>>,
     /// The tasks that the run waited for. If a step or a child waited, it is the first.
@@ -167,13 +181,24 @@ impl Code {
 
 impl Span {
     /// A span whose times are not set yet.
-    fn new(code: Code, message: impl Into<String>) -> Self {
-        let (from, to, message) = (Timestamp::default(), Timestamp::default(), message.into());
-        Self { from, to, code, message, actor: None, tasks: Vec::new(), possible: Vec::new() }
+    fn new(code: Code, claims: impl IntoIterator<Item = Claim>) -> Self {
+        let (from, to) = Default::default();
+        let (via, tasks, possible) = Default::default();
+        Self { from, to, code, via, claims: Vec::from_iter(claims), actor: None, tasks, possible }
     }
 
-    fn wait(code: WaitCode, message: impl Into<String>) -> Self {
-        Self::new(Code::Wait(code), message)
+    fn wait(code: WaitCode, claim: Claim) -> Self {
+        Self::new(Code::Wait(code), [claim])
+    }
+
+    fn unknown(doubt: Doubt) -> Self {
+        Self::new(Code::Unknown, [Claim::Unknown(doubt)])
+    }
+
+    /// The span in words.
+    pub fn message(&self) -> String {
+        let via = String::from_iter(self.via.iter().map(|subtask| format!("{subtask}: ")));
+        via + &Vec::from_iter(self.claims.iter().map(ToString::to_string)).join("; ")
     }
 }
 
@@ -234,13 +259,16 @@ async fn answer<S: Source>(source: &S, question: &Question<'_>) -> Result<Answer
             let spans = steps.overlay(own);
             let spans =
                 subtasks::overlay_children(&mut reader, &facts, spans, &mut steps.totals).await?;
+            let outline = &mut reader.outline;
             let mut summary =
-                note + &summary::of_run(question, &facts, last.as_ref(), &steps.totals);
+                note + &summary::of_run(question, &facts, last.as_ref(), &steps.totals, outline);
             summary += &moved;
-            summary += &durable::origin(&reader).await?;
+            summary += &durable::origin(&mut reader).await?;
             let spans = spans::limited(&mut reader, spans);
             if matches!(question.select, Select::Latest) {
-                summary += &absence::since_latest_run(question);
+                let idle = absence::since_latest_run(question);
+                reader.outline.is_idle = !idle.is_empty();
+                summary += &idle;
             }
             (Finding::Run, summary, Some(facts.run.view), spans)
         }
@@ -250,5 +278,6 @@ async fn answer<S: Source>(source: &S, question: &Question<'_>) -> Result<Answer
         summary += &calendars::outlook(&reader).await?;
     }
     let partial = reader.partial || finding == Finding::Unknown;
-    Ok(Answer { summary, finding, run, spans, partial, timezone: question.timezone.into() })
+    let (outline, timezone) = (reader.outline, question.timezone.into());
+    Ok(Answer { summary, outline, finding, run, spans, partial, timezone })
 }

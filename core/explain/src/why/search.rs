@@ -8,7 +8,7 @@ use dtask_core::time::Timestamp;
 
 use super::nearby::{existed_at, read_near};
 use super::source::{Reader, Source};
-use super::{Finding, Found, Select, absence, calendars};
+use super::{Finding, Found, Outline, Select, absence, calendars};
 
 pub(super) async fn find<S: Source>(reader: &mut Reader<'_, S>) -> Result<Found, S::Error> {
     let question = reader.question;
@@ -38,6 +38,7 @@ async fn find_at<S: Source>(reader: &mut Reader<'_, S>, at: Timestamp) -> Result
         {
             return Ok(skipped);
         }
+        reader.outline = Outline::default();
         return Ok(Found::Run(run.clone(), String::new()));
     }
     if let Some((to, moved)) = calendars::recorded_move(reader, &nearby.minute()).await? {
@@ -67,7 +68,10 @@ async fn find_at<S: Source>(reader: &mut Reader<'_, S>, at: Timestamp) -> Result
         {
             Found::Run(run.clone(), why + "; ")
         }
-        (Found::Nothing(..), Some(run)) => Found::Run(run.clone(), String::new()),
+        (Found::Nothing(..), Some(run)) => {
+            reader.outline = Outline::default();
+            Found::Run(run.clone(), String::new())
+        }
         (found, _) => found,
     })
 }

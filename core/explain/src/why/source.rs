@@ -13,7 +13,7 @@ use dtask_core::state::view::{RunCause, RunView, TaskView};
 use dtask_core::state::{AuditAction, JournalAction};
 use dtask_core::time::Timestamp;
 
-use super::{Question, ROWS_MAX};
+use super::{Outline, Question, ROWS_MAX};
 
 /// The most gaps that [`Source::gaps`] returns.
 pub const GAPS_MAX: u32 = 100;
@@ -171,6 +171,8 @@ pub(super) struct Reader<'a, S> {
     pub(super) source: &'a S,
     pub(super) question: &'a Question<'a>,
     pub(super) partial: bool,
+    /// What the summary says so far.
+    pub(super) outline: Outline,
     rows_left: u32,
     gaps: Vec<RangeInclusive<u64>>,
     /// The times and change numbers of the rows read so far, which date the gaps.
@@ -188,14 +190,15 @@ impl<'a, S: Source> Reader<'a, S> {
         }
         gaps.extend(question.incomplete.then_some(LIVE - 1..=LIVE - 1));
         let (partial, marks, recorded_since) = (question.incomplete, Vec::new(), Timestamp::MAX);
-        Ok(Self { source, question, partial, rows_left, gaps, marks, recorded_since })
+        let outline = Outline::default();
+        Ok(Self { source, question, partial, outline, rows_left, gaps, marks, recorded_since })
     }
 
     /// A reader for a step, with the rest of the budget. Pass it to [`Self::rejoin`] afterwards.
     pub(super) fn fork<'s>(&self, source: &'s S, question: &'s Question<'s>) -> Reader<'s, S> {
         let Self { partial, rows_left, recorded_since, .. } = *self;
-        let (gaps, marks) = (self.gaps.clone(), self.marks.clone());
-        Reader { source, question, partial, rows_left, gaps, marks, recorded_since }
+        let (outline, gaps, marks) = (Outline::default(), self.gaps.clone(), self.marks.clone());
+        Reader { source, question, partial, outline, rows_left, gaps, marks, recorded_since }
     }
 
     pub(super) fn rejoin(&mut self, step: &Reader<'_, S>) {

@@ -1,14 +1,13 @@
 //! Builds lists of spans: merges equal neighbors, absorbs short gaps, overlays one list with
 //! another, and limits the length.
 
-use alloc::format;
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use dtask_core::state::view::WaitCode;
 
 use super::source::{Reader, Source};
-use super::{Code, SPANS_MAX, Span, words};
+use super::{Claim, Code, Doubt, SPANS_MAX, Span};
 
 /// The leader samples waits once a second, so a shorter one has no recorded reason.
 pub(super) const RESOLUTION: Duration = Duration::from_secs(1);
@@ -23,11 +22,11 @@ pub(super) fn limited<S: Source>(reader: &mut Reader<'_, S>, mut spans: Vec<Span
         for span in core::mem::take(&mut spans) {
             match (spans.last_mut(), span.code) {
                 (Some(last), Code::Wait(code)) if last.code == span.code => {
-                    let message = format!("it waited for {}", words::cause(code));
                     last.possible.extend(span.possible);
                     last.possible.sort_unstable();
                     last.possible.dedup();
-                    (last.to, last.message, last.actor) = (span.to, message, None);
+                    (last.to, last.actor) = (span.to, None);
+                    (last.via, last.claims) = (Vec::new(), alloc::vec![Claim::Waited(code)]);
                     last.tasks.clear();
                 }
                 _ => spans.push(span),
@@ -35,10 +34,9 @@ pub(super) fn limited<S: Source>(reader: &mut Reader<'_, S>, mut spans: Vec<Span
         }
     }
     if let Some(to) = spans.last().map(|span| span.to).filter(|_| spans.len() > SPANS_MAX) {
-        let message = format!("an answer has at most {SPANS_MAX} spans");
         let from = spans[SPANS_MAX - 1].from;
         spans.truncate(SPANS_MAX - 1);
-        spans.push(Span { from, to, ..Span::new(Code::Unknown, message) });
+        spans.push(Span { from, to, ..Span::unknown(Doubt::TooManySpans) });
         reader.partial = true;
     }
     spans

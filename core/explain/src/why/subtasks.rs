@@ -1,7 +1,6 @@
 //! Explains a run's waits by the waits of its subtasks: a workflow's steps, or a durable run's
 //! children and compensations. Each subtask gets a timeline of its own, within the same row limit.
 
-use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
@@ -14,7 +13,7 @@ use super::durable::Child;
 use super::facts::RunFacts;
 use super::source::{Reader, Source};
 use super::spans::{RESOLUTION, overlay};
-use super::{Code, Question, Span, timeline, words};
+use super::{Code, Question, Span, Subtask, timeline, words};
 
 /// The most children, at any depth, that are explained for one answer. Each takes several queries.
 const CHILDREN_MAX: usize = 20;
@@ -22,28 +21,26 @@ const CHILDREN_MAX: usize = 20;
 /// How long each step or child waited for each cause.
 #[derive(Default)]
 pub(super) struct WaitTotals {
-    /// By the subtask's label and the cause, which is `None` if it is unknown.
-    by_cause: BTreeMap<(Box<str>, Option<WaitCode>), Duration>,
+    /// By the subtask and the cause, which is `None` if it is unknown.
+    by_cause: BTreeMap<(Subtask, Option<WaitCode>), Duration>,
 }
 
 impl WaitTotals {
     /// Counts a wait of a step or a child toward the summary.
-    pub(super) fn count(&mut self, label: &str, span: &Span) {
+    pub(super) fn count(&mut self, subtask: &Subtask, span: &Span) {
         let cause = if let Code::Wait(code) = span.code { Some(code) } else { None };
-        *self.by_cause.entry((label.into(), cause)).or_default() += span.to.since(span.from);
+        *self.by_cause.entry((subtask.clone(), cause)).or_default() += span.to.since(span.from);
     }
 
-    /// The longest wait, as the end of a summary. It is empty if no subtask waited.
-    pub(super) fn summary(&self) -> String {
-        let longest = self
-            .by_cause
-            .iter()
-            .filter(|(_, waited)| !waited.is_zero())
-            .max_by_key(|(_, waited)| **waited);
-        longest.map_or_else(String::new, |((name, cause), waited)| {
-            let cause = cause.map_or("an unknown reason", words::cause);
-            format!("; {name} waited {} for {cause}", words::duration(*waited))
-        })
+    /// The subtask with the longest wait, and that wait as the end of a summary.
+    pub(super) fn slowest(&self) -> Option<(Subtask, String)> {
+        let waits = self.by_cause.iter().filter(|(_, waited)| !waited.is_zero());
+        let ((subtask, cause), waited) = waits.max_by_key(|(_, waited)| **waited)?;
+        let cause = cause.map_or("an unknown reason", words::cause);
+        Some((
+            subtask.clone(),
+            format!("; {subtask} waited {} for {cause}", words::duration(*waited)),
+        ))
     }
 }
 
@@ -107,8 +104,8 @@ pub(super) async fn overlay_children<S: Source>(
                 .filter(|it| it.code != Code::Unknown || it.to.since(it.from) >= RESOLUTION),
         );
         let is_nested = |it: &&Span| it.code == Code::Wait(WaitCode::Children);
-        own.iter().filter(|it| !is_nested(it)).for_each(|span| totals.count(&child.label, span));
-        spans = overlay(spans, &own, |it| it.message == wait.message);
+        own.iter().filter(|it| !is_nested(it)).for_each(|span| totals.count(&child.role, span));
+        spans = overlay(spans, &own, |it| it.via == wait.via && it.claims == wait.claims);
         left.extend(
             children
                 .into_iter()

@@ -5,24 +5,28 @@ use alloc::string::String;
 
 use dtask_core::spec::text::format_duration_ms;
 use dtask_core::spec::{ReasonCode, RecurrenceRule};
-use dtask_core::state::view::{RunCause, TaskStatus, WaitCode};
+use dtask_core::state::view::{RunCause, TaskStatus, WaitCode, WaitView};
 use dtask_core::stored_text;
-use dtask_core::time::Timestamp;
 
 use super::causes::may_block;
 use super::facts::RunFacts;
 use super::spans::RESOLUTION;
 use super::subtasks::WaitTotals;
-use super::{Code, Question, Span, words};
+use super::{Blocker, Code, Outline, Pending, Question, Span, Start, words};
 
-/// `last` is the run's last span.
+/// Fills in `outline`, and words it. `last` is the run's last span.
 pub(super) fn of_run(
     question: &Question<'_>,
     facts: &RunFacts,
     last: Option<&Span>,
     subtasks: &WaitTotals,
+    outline: &mut Outline,
 ) -> String {
-    let step = subtasks.summary();
+    let (slowest, step) = subtasks.slowest().unzip();
+    outline.slowest = slowest;
+    outline.start = start(facts);
+    outline.pending = pending(question, facts, last);
+    outline.blocker = blocker(question, facts);
     let run = &facts.run.view;
     let time = question.zoned(run.scheduled_for);
     let origin = match (run.cause, run.retry_of) {
@@ -31,23 +35,57 @@ pub(super) fn of_run(
         (RunCause::Retry, Some(original)) => format!("a retry of run {original}"),
         (RunCause::Backfill, _) => format!("a backfill of {time}"),
     };
-    let first = facts.attempts.first().map(|row| &row.view).filter(|it| it.attempt == 1);
-    let started = match first.map(|attempt| attempt.opened_at) {
-        Some(at) if matches!(run.cause, RunCause::Retry | RunCause::Backfill) => {
-            format!("started at {} and ", question.zoned(at))
-        }
-        Some(at) if at < run.scheduled_for => "started early and ".into(),
-        Some(at) if at.since(facts.start) < RESOLUTION && !step.is_empty() => String::new(),
-        Some(at) if at.since(facts.start) < RESOLUTION => "started on time and ".into(),
-        Some(at) => format!("started {} late and ", words::between(facts.start, at)),
-        None => String::new(),
+    let started = match outline.start {
+        Some(Start::At(at)) => format!("started at {} and ", question.zoned(at)),
+        Some(Start::Early) => "started early and ".into(),
+        Some(Start::OnTime) if step.is_none() => "started on time and ".into(),
+        Some(Start::Late(by)) => format!("started {} late and ", words::duration(by)),
+        Some(Start::OnTime) | None => String::new(),
     };
     let has_all_attempts = facts.attempts.len() == usize::from(run.attempts);
     let waits = if has_all_attempts { facts.suspensions.summary() } else { String::new() };
-    format!("run {}, {origin}, {started}{}{step}{waits}", run.run, outcome(question, facts, last))
+    let (outcome, step) = (outcome(question, facts, outline), step.unwrap_or_default());
+    format!("run {}, {origin}, {started}{outcome}{step}{waits}", run.run)
 }
 
-fn outcome(question: &Question<'_>, facts: &RunFacts, last: Option<&Span>) -> String {
+fn start(facts: &RunFacts) -> Option<Start> {
+    let run = &facts.run.view;
+    let at = facts.attempts.first().filter(|row| row.view.attempt == 1)?.view.opened_at;
+    Some(match at.since(facts.start) {
+        _ if matches!(run.cause, RunCause::Retry | RunCause::Backfill) => Start::At(at),
+        _ if at < run.scheduled_for => Start::Early,
+        delay if delay < RESOLUTION => Start::OnTime,
+        delay => Start::Late(delay),
+    })
+}
+
+fn pending(question: &Question<'_>, facts: &RunFacts, last: Option<&Span>) -> Option<Pending> {
+    let run = &facts.run.view;
+    match run.status {
+        _ if facts.is_stale => Some(Pending::MayHaveEnded),
+        TaskStatus::Waiting if run.attempts == 0 && run.scheduled_for > facts.end => {
+            Some(Pending::NotDue)
+        }
+        TaskStatus::Waiting | TaskStatus::Ready => {
+            // A task has the reason `no_free_slot` whenever a matching worker is connected.
+            let reason = own_wait(question, facts).map(|wait| wait.code);
+            let reason = reason.filter(|code| *code != WaitCode::NoFreeSlot);
+            Some(Pending::Waiting(match last.map(|span| span.code) {
+                Some(Code::Wait(code)) => reason.or(Some(code)),
+                Some(Code::Running | Code::Unknown) | None => reason,
+            }))
+        }
+        _ => None,
+    }
+}
+
+/// The task's wait reason, which is about this run only if it has no other unfinished one.
+fn own_wait<'q>(question: &Question<'q>, facts: &RunFacts) -> Option<&'q WaitView> {
+    let is_only = facts.others.iter().all(|other| other.view.finished_at.is_some());
+    question.task.wait.as_ref().filter(|_| is_only)
+}
+
+fn outcome(question: &Question<'_>, facts: &RunFacts, outline: &Outline) -> String {
     let run = &facts.run.view;
     let attempts = match run.attempts {
         0 => " before it started".into(),
@@ -63,39 +101,22 @@ fn outcome(question: &Question<'_>, facts: &RunFacts, last: Option<&Span>) -> St
         Some(ReasonCode::Upstream) => ": an upstream task did not succeed",
         _ => "",
     };
-    match run.status {
-        _ if facts.is_stale => "may have ended in a gap in history".into(),
-        TaskStatus::Succeeded => format!("succeeded{attempts}"),
-        TaskStatus::Failed => format!("failed{attempts}{reason}"),
-        TaskStatus::Cancelled => format!("was cancelled{attempts}"),
-        TaskStatus::Skipped => skipped(question, facts),
-        TaskStatus::Running => "is running".into(),
-        TaskStatus::Waiting if run.attempts == 0 && run.scheduled_for > facts.end => {
-            "is not due yet".into()
-        }
-        TaskStatus::Waiting | TaskStatus::Ready => {
-            // The task's wait reason is about this run only if it has no other unfinished one.
-            let is_only = facts.others.iter().all(|other| other.view.finished_at.is_some());
-            let wait = question.task.wait.as_ref().filter(|_| is_only);
-            // A task has the reason `no_free_slot` whenever a matching worker is connected.
-            let reason = wait.map(|wait| wait.code).filter(|code| *code != WaitCode::NoFreeSlot);
-            match (reason, last.map(|span| span.code)) {
-                (Some(code), _) | (None, Some(Code::Wait(code))) => {
-                    waiting(question, facts, code, wait.and_then(|wait| wait.until))
-                }
-                (None, Some(Code::Running | Code::Unknown) | None) => "is waiting".into(),
-            }
-        }
+    match (outline.pending, run.status) {
+        (Some(Pending::MayHaveEnded), _) => "may have ended in a gap in history".into(),
+        (Some(Pending::NotDue), _) => "is not due yet".into(),
+        (Some(Pending::Waiting(Some(code))), _) => waiting(question, facts, code),
+        (_, TaskStatus::Waiting | TaskStatus::Ready) => "is waiting".into(),
+        (_, TaskStatus::Succeeded) => format!("succeeded{attempts}"),
+        (_, TaskStatus::Failed) => format!("failed{attempts}{reason}"),
+        (_, TaskStatus::Cancelled) => format!("was cancelled{attempts}"),
+        (_, TaskStatus::Skipped) => skipped(facts, outline.blocker),
+        (_, TaskStatus::Running) => "is running".into(),
     }
 }
 
-/// What an unfinished run waits for. `until` is when that wait ends at the latest.
-fn waiting(
-    question: &Question<'_>,
-    facts: &RunFacts,
-    code: WaitCode,
-    until: Option<Timestamp>,
-) -> String {
+/// What an unfinished run waits for, and when that wait ends at the latest.
+fn waiting(question: &Question<'_>, facts: &RunFacts, code: WaitCode) -> String {
+    let until = own_wait(question, facts).and_then(|wait| wait.until);
     let until = until.map(|at| format!(" until {}", question.zoned(at))).unwrap_or_default();
     match (code, facts.suspensions.awaited(facts.run.view.token)) {
         (WaitCode::Sleep, Some(name)) => format!("is sleeping in {name}{until}"),
@@ -106,7 +127,7 @@ fn waiting(
     }
 }
 
-fn skipped(question: &Question<'_>, facts: &RunFacts) -> String {
+fn skipped(facts: &RunFacts, blocker: Option<Blocker>) -> String {
     let run = &facts.run.view;
     let (code, more) = ReasonCode::split(&run.reason);
     let why: String = match (run.reason_code(), run.cause) {
@@ -116,7 +137,7 @@ fn skipped(question: &Question<'_>, facts: &RunFacts) -> String {
         (Some(ReasonCode::Replaced), RunCause::Submit) => {
             "a later task with the same key replaced it".into()
         }
-        (Some(ReasonCode::Overlap), _) => overlap(question, facts),
+        (Some(ReasonCode::Overlap), _) => overlap(blocker),
         (Some(ReasonCode::Replaced), _) => "a later run replaced it before it started".into(),
         (Some(ReasonCode::Misfire), _) => {
             format!("the scheduler reached it {} late", words::between(facts.start, facts.end))
@@ -136,28 +157,33 @@ fn skipped(question: &Question<'_>, facts: &RunFacts) -> String {
     format!("was skipped ({code}): {why}{more}")
 }
 
-/// Names the run that was unfinished when the overlap policy skipped this one. That is decided
-/// when the run is created, which can be long after its fire time.
-fn overlap(question: &Question<'_>, facts: &RunFacts) -> String {
-    let earlier = facts.others.iter().map(|it| &it.view).filter(|it| it.run < facts.run.view.run);
+/// The run that was unfinished when the overlap policy skipped this one. That is decided when the
+/// run is created, which can be long after its fire time.
+fn blocker(question: &Question<'_>, facts: &RunFacts) -> Option<Blocker> {
+    let (task, run) = (question.task, &facts.run.view);
+    if run.reason_code() != Some(ReasonCode::Overlap) || run.status != TaskStatus::Skipped {
+        return None;
+    }
+    let earlier = facts.others.iter().map(|it| &it.view).filter(|it| it.run < run.run);
     let blockers = earlier.filter(|other| may_block(other, facts.end));
     // A manual run may have been exempt from the policy.
-    let Some(blocker) = blockers.max_by_key(|it| (it.cause == RunCause::Schedule, it.run)) else {
+    let found = blockers.max_by_key(|it| (it.cause == RunCause::Schedule, it.run))?;
+    let started = found.started_at.filter(|at| *at <= facts.end && found.attempts == 1);
+    let took = started.map(|start| found.finished_at.unwrap_or(question.now).since(start));
+    let is_current = task.spec_changed_at().is_some_and(|changed| changed <= facts.start);
+    let period_ms = match task.recurrence.as_ref().map(|it| &it.rule) {
+        Some(RecurrenceRule::Every { period_ms, .. }) if is_current => took.and(Some(*period_ms)),
+        Some(RecurrenceRule::Every { .. } | RecurrenceRule::Cron { .. }) | None => None,
+    };
+    Some(Blocker { run: found.run, took, has_finished: found.finished_at.is_some(), period_ms })
+}
+
+fn overlap(blocker: Option<Blocker>) -> String {
+    let Some(Blocker { run, took, has_finished, period_ms }) = blocker else {
         return "an earlier run had not ended".into();
     };
-    let started = |at: &Timestamp| *at <= facts.end && blocker.attempts == 1;
-    let took = match (blocker.started_at.filter(started), blocker.finished_at) {
-        (Some(start), Some(end)) => format!("; it took {}", words::between(start, end)),
-        (Some(start), None) => format!("; it has run for {}", words::between(start, question.now)),
-        (None, _) => String::new(),
-    };
-    let task = question.task;
-    let is_current = task.spec_changed_at().is_some_and(|changed| changed <= facts.start);
-    let period = match task.recurrence.as_ref().map(|it| &it.rule) {
-        Some(RecurrenceRule::Every { period_ms, .. }) if is_current && !took.is_empty() => {
-            format!(", and the period is {}", format_duration_ms(*period_ms))
-        }
-        Some(RecurrenceRule::Every { .. } | RecurrenceRule::Cron { .. }) | None => String::new(),
-    };
-    format!("run {} had not ended{took}{period}", blocker.run)
+    let verb = if has_finished { "took" } else { "has run for" };
+    let took = took.map(|it| format!("; it {verb} {}", words::duration(it)));
+    let period = period_ms.map(|it| format!(", and the period is {}", format_duration_ms(it)));
+    format!("run {run} had not ended{}{}", took.unwrap_or_default(), period.unwrap_or_default())
 }

@@ -1,6 +1,5 @@
 //! Divides the life of a run into its attempts and the waits between them.
 
-use alloc::format;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -11,7 +10,7 @@ use super::causes::{Causes, Wait};
 use super::facts::RunFacts;
 use super::source::{LIVE, Reader, Source};
 use super::spans::{absorb_short_gaps, push};
-use super::{Code, Span, words};
+use super::{AttemptEnd, Claim, Code, Doubt, Span};
 
 /// An attempt that is open this much longer than its handler runs is pointed out.
 const REPORT_DELAY: Duration = Duration::from_secs(3);
@@ -33,18 +32,15 @@ pub(super) async fn of_run<S: Source>(
         let number = next.map_or(facts.run.view.attempts, |row| row.view.attempt.saturating_sub(1));
         let follows = previous.map_or(0, |attempt| attempt.attempt) == number;
         if is_dated && previous.is_some_and(|it| !facts.waited_after(it)) {
-            let message = "the attempt's result was delayed, or the run waited to retry";
             let possible = alloc::vec![WaitCode::Backoff];
-            push(&mut spans, Span { from, to, possible, ..Span::new(Code::Unknown, message) });
+            push(&mut spans, Span { from, to, possible, ..Span::unknown(Doubt::DelayedResult) });
         } else if is_dated && follows && (next.is_some() || !facts.is_stale) {
             let suspension = previous.and_then(|it| facts.suspensions.after(it));
             causes.explain(reader, &Wait { from, to, previous, suspension, next }, &mut spans);
         } else {
-            let message = match facts.is_cut && next.is_none() {
-                true => "the run has more attempts than one answer can read",
-                false => "history lacks the attempts of this time",
-            };
-            push(&mut spans, Span { from, to, ..Span::new(Code::Unknown, message) });
+            let is_cut = facts.is_cut && next.is_none();
+            let doubt = if is_cut { Doubt::TooManyAttempts } else { Doubt::AttemptsMissing };
+            push(&mut spans, Span { from, to, ..Span::unknown(doubt) });
         }
         let Some(attempt) = next.map(|row| &row.view) else { break };
         let following = facts.attempts.get(index + 1).map(|row| &row.view);
@@ -66,31 +62,22 @@ pub(super) async fn of_run<S: Source>(
 
 /// Describes an attempt that was open for `open`.
 fn running(facts: &RunFacts, attempt: &AttemptView, open: Duration) -> Span {
-    let place = match &*attempt.worker {
-        "" => "".into(),
-        worker => format!(" on {worker}"),
+    let end = match (attempt.outcome, facts.suspensions.after(attempt)) {
+        (None, _) => AttemptEnd::Open,
+        (Some(AttemptOutcome::Interrupted), Some(it)) if it.code == WaitCode::Diverged => {
+            AttemptEnd::Diverged
+        }
+        (Some(AttemptOutcome::Interrupted), Some(_)) => AttemptEnd::Suspended,
+        // A wait that ends before its attempt does leaves no row of a suspension.
+        (Some(AttemptOutcome::Interrupted), None) if facts.suspensions.is_durable => {
+            AttemptEnd::Continued
+        }
+        (Some(outcome), _) => AttemptEnd::Outcome(outcome),
     };
-    let outcome = match attempt.outcome {
-        None | Some(AttemptOutcome::Succeeded) => "",
-        Some(AttemptOutcome::Failed) => " failed",
-        Some(AttemptOutcome::TimedOut) => " timed out",
-        Some(AttemptOutcome::Lost) => " was lost",
-        Some(AttemptOutcome::Cancelled) => " was cancelled",
-        Some(AttemptOutcome::Interrupted) => match facts.suspensions.after(attempt) {
-            Some(it) if it.code == WaitCode::Diverged => " diverged from the journal",
-            Some(_) => " was suspended",
-            // A wait that ends before its attempt does leaves no row of a suspension.
-            None if facts.suspensions.is_durable => " ended, and the run continued",
-            None => " was interrupted",
-        },
-    };
-    let mut message = format!("attempt {}{place}{outcome}", attempt.attempt);
-    if let Some((started, finished)) = attempt.started_at.zip(attempt.finished_at)
-        && attempt.outcome != Some(AttemptOutcome::Lost)
-        && finished.since(started) + REPORT_DELAY < open
-    {
-        let took = words::between(started, finished);
-        message += &format!("; the handler took only {took}, and its start or result was delayed");
-    }
-    Span::new(Code::Running, message)
+    let own = Claim::Attempt { number: attempt.attempt, worker: attempt.worker.clone(), end };
+    let took = attempt.started_at.zip(attempt.finished_at).map(|(from, to)| to.since(from));
+    let took = took.filter(|took| {
+        attempt.outcome != Some(AttemptOutcome::Lost) && *took + REPORT_DELAY < open
+    });
+    Span::new(Code::Running, [own].into_iter().chain(took.map(Claim::HandlerTook)))
 }

@@ -1,6 +1,5 @@
 //! Explains the waits of a workflow's steps, and shows them in the time in which the workflow ran.
 
-use alloc::format;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 use core::time::Duration;
@@ -11,7 +10,7 @@ use super::facts::RunFacts;
 use super::source::{Reader, Source};
 use super::spans::{RESOLUTION, overlay};
 use super::subtasks::{WaitTotals, waits_of_task};
-use super::{Code, Span};
+use super::{Code, Span, Subtask, SubtaskKind};
 
 /// The most steps that are explained for one answer. Each takes several queries.
 const STEPS_MAX: u32 = 100;
@@ -39,11 +38,12 @@ impl StepWaits {
         reader.partial |= ids.len() > allowed;
         for id in ids.iter().take(allowed) {
             let name = Role::of(id).step().map_or(&**id, |step| step.name);
+            let step = Subtask { kind: SubtaskKind::Step, name: name.into() };
             let (spans, _) = waits_of_task(reader, id).await?;
             let waited: Duration = spans.iter().map(|it| it.to.since(it.from)).sum();
             for mut span in spans.into_iter().filter(|_| waited >= RESOLUTION) {
-                waits.totals.count(&format!("step {name}"), &span);
-                span.message = format!("step {name}: {}", span.message);
+                waits.totals.count(&step, &span);
+                span.via.insert(0, step.clone());
                 span.tasks.splice(..0, reader.question.task_name(id));
                 ranked.push(((span.code == Code::Unknown, Reverse(waited)), span));
             }

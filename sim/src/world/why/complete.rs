@@ -9,7 +9,10 @@ use dtask_core::spec::role::{Role, Step};
 use dtask_core::spec::{ReasonCode, RecurrenceRule};
 use dtask_core::state::view::{RunCause, RunView, TaskStatus, WaitCode};
 use dtask_core::time::Timestamp;
-use dtask_explain::why::{Answer, Code, Finding, Select, Span};
+use dtask_explain::why::{
+    Answer, Claim, Code, Finding, LineClaim, Outline, Paused, Pending, Select, Span, Start,
+    Subtask, SubtaskKind,
+};
 
 use super::expected::{Life, SAMPLE_GAP, SECOND, span_at};
 use super::rows::TaskRows;
@@ -78,21 +81,22 @@ impl World {
             let waited: Duration = spans.clone().map(length).sum();
             for span in spans.filter(|_| waited >= SECOND && !is_prompt) {
                 *totals.entry((name.to_owned(), span.code.name())).or_default() += length(span);
-                let message = format!("step {name}: {}", span.message);
+                let via = vec![Subtask { kind: SubtaskKind::Step, name: name.into() }];
                 let tasks = [id.clone()].into_iter().chain(span.tasks.clone()).collect();
                 waits.push((
                     (span.code != Code::Unknown, waited),
-                    Span { message, tasks, ..span.clone() },
+                    Span { via, tasks, ..span.clone() },
                 ));
             }
         }
         let (id, longest) = (&rows.task.id, totals.values().max());
         let mut named = totals.iter().filter(|(_, waited)| Some(*waited) == longest);
-        let is_named =
-            named.any(|((name, _), _)| answer.summary.contains(&format!("; step {name} waited")));
-        let is_right = is_named || longest.is_none() && !answer.summary.contains("; step ");
+        let is_right = match &answer.outline.slowest {
+            Some(slowest) => named.any(|((name, _), _)| **name == *slowest.name),
+            None => longest.is_none(),
+        };
         hold!("S82", is_right, "{id}: the steps waited {totals:?}: {answer:?}");
-        for shown in answer.spans.iter().filter(|it| it.message.starts_with("step ")) {
+        for shown in answer.spans.iter().filter(|it| !it.via.is_empty()) {
             let is_part = waits.iter().any(|(_, it)| {
                 let is_long =
                     length(shown) >= SAMPLE_GAP && it.from <= shown.from && shown.to <= it.to;
@@ -111,7 +115,7 @@ impl World {
             let until = rivals.map(|it| it.1.from).fold(wait.to, Timestamp::min);
             let is_due = until == wait.to || until.since(wait.from) >= SAMPLE_GAP;
             let shown = span_at(answer, wait.from)
-                .filter(|it| it.message == wait.message && it.to >= until);
+                .filter(|it| (&it.via, &it.claims) == (&wait.via, &wait.claims) && it.to >= until);
             hold!("S82", !is_due || shown.is_some(), "{id}: {wait:?} is missing from {answer:?}");
         }
         Ok(())
@@ -170,7 +174,7 @@ impl World {
             })
         };
         let (found, finding) = (answer.run.as_ref(), answer.finding);
-        let is_skip = answer.summary.contains("was skipped with earlier ones");
+        let is_skip = answer.outline.skipped_with.is_some();
         let is_right = match (closest, unfinished) {
             (Some(due), _) if due <= at => {
                 found.is_some_and(|it| it.scheduled_for == due) && !is_skip
@@ -205,46 +209,52 @@ impl World {
     }
 }
 
-/// The summary has exactly the phrases that are true of the run.
+/// The summary says exactly what is true of the run.
 fn check_summary(rows: &TaskRows<'_>, life: &Life<'_>, answer: &Answer) -> Verdict {
-    let (run, text, end) = (life.run, &answer.summary, life.period.end);
-    let is_due = !matches!(run.cause, RunCause::Retry | RunCause::Backfill);
-    let opened = life.attempts.first().map(|it| it.opened_at);
-    let delay = opened.filter(|at| is_due && *at >= run.scheduled_for);
-    let is_late = delay.map(|at| at.since(life.period.start) >= SECOND);
+    let (run, end, id) = (life.run, life.period.end, &rows.task.id);
+    let Outline { start, pending, blocker, .. } = answer.outline;
+    let expected = life.attempts.first().map(|it| match it.opened_at.since(life.period.start) {
+        _ if matches!(run.cause, RunCause::Retry | RunCause::Backfill) => Start::At(it.opened_at),
+        _ if it.opened_at < run.scheduled_for => Start::Early,
+        delay if delay < SECOND => Start::OnTime,
+        delay => Start::Late(delay),
+    });
+    hold!("S82", start == expected, "{id}: the start is {expected:?}: {answer:?}");
+
     let is_waiting = matches!(run.status, TaskStatus::Waiting | TaskStatus::Ready);
     let is_ahead =
         run.status == TaskStatus::Waiting && run.attempts == 0 && run.scheduled_for > end;
-    let mut phrases = vec![
-        ("started at ".into(), opened.is_some() && !is_due),
-        ("started early".into(), opened.is_some() && is_due && delay.is_none()),
-        ("started on time".into(), is_late == Some(false) && !text.contains("; step ")),
-        (" late and ".into(), is_late == Some(true)),
-        ("succeeded".into(), run.status == TaskStatus::Succeeded),
-        ("is not due yet".into(), is_ahead),
-        ("is waiting".into(), is_waiting && !is_ahead),
-    ];
     let has_cause = answer.spans.last().is_some_and(|it| matches!(it.code, Code::Wait(_)));
     let is_only = life.others.iter().all(|it| it.finished_at.is_some());
     let is_held =
         is_only && rows.task.wait.as_ref().is_some_and(|it| it.code != WaitCode::NoFreeSlot);
-    phrases.push(("is waiting for".into(), is_waiting && !is_ahead && (has_cause || is_held)));
+    let is_right = match pending {
+        None => !is_waiting,
+        Some(Pending::MayHaveEnded) => false,
+        Some(Pending::NotDue) => is_ahead,
+        Some(Pending::Waiting(code)) => {
+            is_waiting && !is_ahead && code.is_some() == (has_cause || is_held)
+        }
+    };
+    hold!("S82", is_right, "{id} is not {pending:?}: {answer:?}");
+
     let mut open = life.unfinished_at(end).filter(|it| it.run < run.run);
     if run.reason_code() == Some(ReasonCode::Overlap)
         && (run.status, run.cause) == (TaskStatus::Skipped, RunCause::Schedule)
-        && let Some(blocker) = open.find(|it| it.cause == RunCause::Schedule)
+        && let Some(other) = open.find(|it| it.cause == RunCause::Schedule)
     {
-        let is_timed = blocker.attempts == 1 && blocker.started_at.is_some_and(|at| at <= end);
-        phrases.push((format!("run {} had not ended", blocker.run), true));
-        phrases.push(("had not ended; it ".into(), is_timed));
-        let rule = rows.task.recurrence.as_ref().map(|it| &it.rule);
+        let is_timed = other.attempts == 1 && other.started_at.is_some_and(|at| at <= end);
         let is_current = rows.task.spec_changed_at().is_some_and(|at| at <= life.period.start);
-        let has_period = is_current && matches!(rule, Some(RecurrenceRule::Every { .. }));
-        phrases.push(("the period is".into(), is_timed && has_period));
+        let period_ms = match rows.task.recurrence.as_ref().map(|it| &it.rule) {
+            Some(RecurrenceRule::Every { period_ms, .. }) if is_timed && is_current => {
+                Some(*period_ms)
+            }
+            _ => None,
+        };
+        let found = blocker.map(|it| (it.run, it.took.is_some(), it.period_ms));
+        let is_right = found == Some((other.run, is_timed, period_ms));
+        hold!("S82", is_right, "{id} was skipped for {other:?}: {answer:?}");
     }
-    let wrong =
-        phrases.iter().find(|(phrase, is_true): &&(String, _)| text.contains(phrase) != *is_true);
-    hold!("S82", wrong.is_none(), "{}: {wrong:?} in {answer:?}", rows.task.id);
     Ok(())
 }
 
@@ -276,17 +286,21 @@ fn check_other_questions(rows: &TaskRows<'_>, run: &RunView, answer: &Answer) ->
     let is_discreet = confined.iter().flat_map(|it| &it.spans).all(|it| {
         it.actor.is_none()
             && it.tasks.iter().all(|id| id.starts_with(&*task.id))
-            && !it.message.contains("was not responding")
-            && !(it.code == Code::Wait(WaitCode::PausedCluster) && it.message.contains('"'))
+            && it.claims.iter().all(|claim| match claim {
+                Claim::Line(LineClaim::SilentWorker(_)) => false,
+                Claim::Pause { of, by, note } => {
+                    by.is_none() && (*of != Paused::Cluster || note.is_empty())
+                }
+                _ => true,
+            })
     });
     hold!("S82", is_discreet, "a restricted caller sees {confined:?}");
     if run.run.0 == task.runs_count {
         let latest = ask(rows, Select::Latest)?;
         let is_idle =
             task.recurrence.is_some() && (task.finished_at.is_some() || task.paused.is_some());
-        let rest = latest.summary.strip_prefix(&answer.summary);
-        let is_same =
-            latest.spans == answer.spans && rest.is_some_and(|it| it.is_empty() != is_idle);
+        let is_same = latest.spans == answer.spans
+            && latest.outline == Outline { is_idle, ..answer.outline.clone() };
         hold!("S82", is_same, "{}: the latest run is {latest:?}, not {answer:?}", task.id);
     }
     Ok(())

@@ -9,16 +9,17 @@ use dtask_core::state::{
     AuditAction, AuditEntry, LineReason, ScheduleFields, WaitEntry, WaitEvent,
 };
 use dtask_core::time::Timestamp;
-use dtask_explain::why::Select;
+use dtask_explain::why::{Answer, Select};
 
 use super::rows::TaskRows;
 use crate::check::chain::CommittedLog;
 use crate::check::{Verdict, hold};
 use crate::world::history::HistoryDb;
 
+const START: Timestamp = Timestamp::from_seconds(20_000 * 86_400);
+
 /// The rows of a real cluster supply the fields that an example leaves out.
 pub(in crate::world) fn s82_examples_hold(log: &CommittedLog, real: &HistoryDb) -> Verdict {
-    const START: Timestamp = Timestamp::from_seconds(20_000 * 86_400);
     let rows = real.runs().next().cloned().zip(real.attempts().next().cloned());
     let (mut run, mut attempt) = rows.expect("a schedule has run");
     let rows = || TaskRows::of(log, real, run.incarnation).expect("history has the schedule");
@@ -29,7 +30,7 @@ pub(in crate::world) fn s82_examples_hold(log: &CommittedLog, real: &HistoryDb) 
     let all = lines.flat_map(|it| it.split("; ")).map(|it| it.split_once(" x").unwrap_or((it, "")));
     let all = all.flat_map(|(text, n)| (0..n.parse().unwrap_or(1)).map(move |nth| (text, nth)));
     for ((statement, nth), number) in all.zip(1..) {
-        let (command, phrases) = statement.split_once(" => ").unwrap_or((statement, ""));
+        let (command, wanted) = statement.split_once(" => ").unwrap_or((statement, ""));
         let (words, mut batch) = (Vec::from_iter(command.split(' ')), HistoryBatch::default());
         let micros = |it: f64| START.plus_micros((it * 1e6) as i64 + i64::from(nth) * 10_000_000);
         let times = [1, 2, 3].map(|place| words.get(place)?.parse().ok().map(micros));
@@ -91,11 +92,9 @@ pub(in crate::world) fn s82_examples_hold(log: &CommittedLog, real: &HistoryDb) 
                 let select = if has("at") { Select::At(at) } else { Select::Latest };
                 let now = times[usize::from(has("at"))].unwrap_or_else(|| micros(1e5));
                 let answer = super::ask(&rows().replaced(task.clone(), &db, now), select)?;
-                let spans = answer.spans.iter().map(|it| (it.from.since(START), it.code.name()));
-                let spans = spans.map(|(at, code)| format!("{} {code}", at.as_secs_f64()));
-                let text = format!("[{}] {answer:?}", Vec::from_iter(spans).join(" "));
+                let text = fields_of(&answer);
                 let is_true = |it: &str| text.contains(it.trim_matches('!')) != it.starts_with('!');
-                hold!("S82", phrases.split(" & ").all(is_true), "`{statement}` gives {text}");
+                hold!("S82", wanted.split(" & ").all(is_true), "`{statement}` gives {text}");
             }
             _ => assert!(action.is_some(), "`{statement}` is not a statement"),
         }
@@ -116,6 +115,16 @@ pub(in crate::world) fn s82_examples_hold(log: &CommittedLog, real: &HistoryDb) 
         db.open(batch.cluster, 0).and_then(|_| db.store(&batch)).expect("the cursor stays at 0");
     }
     Ok(())
+}
+
+/// The fields of an answer, without its wording.
+fn fields_of(answer: &Answer) -> String {
+    let Answer { outline, finding, run, spans, partial, .. } = answer;
+    let starts = spans.iter().map(|it| (it.from.since(START).as_secs_f64(), it.code.name()));
+    let starts = Vec::from_iter(starts.map(|(at, code)| format!("{at} {code}"))).join(" ");
+    let claims = Vec::from_iter(spans.iter().flat_map(|it| &it.claims));
+    let run = run.as_ref().map_or(0, |it| it.run.0);
+    format!("[{starts}] {finding:?} run={run} partial={partial} {claims:?} {outline:?}")
 }
 
 fn fields(task: &TaskView) -> Option<ScheduleFields> {

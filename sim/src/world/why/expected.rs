@@ -11,18 +11,19 @@ use dtask_core::state::view::{AttemptView, RunCause, RunView, TaskStatus, TaskVi
 use dtask_core::state::{AuditAction, AuditEntry, LineReason, ScheduleFields, WaitEntry};
 use dtask_core::state::{WaitEvent, key_line_name, line_name};
 use dtask_core::time::Timestamp;
-use dtask_explain::why::{Answer, Code, Span};
+use dtask_explain::why::{Answer, Claim, Code, Span};
 
 use super::rows::TaskRows;
+use super::wanted::Detail;
 use crate::check::{Verdict, hold};
 
 pub(super) const SECOND: Duration = Duration::from_secs(1);
 /// A span that is shorter than this may count toward the one next to it.
 pub(super) const SAMPLE_GAP: Duration = Duration::from_millis(1_250);
 
-/// The span that the rows call for, with the phrases that its message must have or lack.
+/// The span that the rows call for, with its other possible causes and its details.
 #[derive(Debug)]
-struct Expected(Code, Vec<WaitCode>, Vec<(String, bool)>);
+struct Expected(Code, Vec<WaitCode>, Vec<Detail>);
 
 fn waits(code: WaitCode) -> Option<Expected> {
     Some(Expected(Code::Wait(code), Vec::new(), Vec::new()))
@@ -134,7 +135,7 @@ impl<'a> Life<'a> {
             let is_shown = last.is_some_and(|it| {
                 (it.code, it.to) == (Code::Running, until)
                     && it.from <= to
-                    && it.message.contains("took only") == is_delayed
+                    && matches!(it.claims.last(), Some(Claim::HandlerTook(_))) == is_delayed
             });
             let is_workflow = attempt.worker.is_empty();
             hold!(
@@ -147,12 +148,12 @@ impl<'a> Life<'a> {
     }
 
     fn compare(&self, answer: &Answer, at: Range<Timestamp>, wanted: Option<Expected>) -> Verdict {
-        let Some(Expected(code, possible, phrases)) = &wanted else { return Ok(()) };
+        let Some(Expected(code, possible, details)) = &wanted else { return Ok(()) };
         let is_short = at.end.since(at.start) < SAMPLE_GAP;
         let is_right = |span: &Span| {
-            let is_bare = *code != Code::Unknown && span.message.starts_with("it waited for ");
-            let has_details = span.possible == *possible
-                && phrases.iter().all(|(text, is_said)| span.message.contains(text) == *is_said);
+            let is_bare = *code != Code::Unknown && matches!(span.claims[..], [Claim::Waited(_)]);
+            let has_details =
+                span.possible == *possible && details.iter().all(|it| it.is_in(&span.claims));
             span.code == *code && (is_short || has_details || is_bare && self.is_eventful())
         };
         let found = [at.start, at.end.plus_micros(-1)].map(|at| span_at(answer, at));
@@ -237,17 +238,12 @@ impl<'a> Life<'a> {
     }
 
     /// The span of a pause, if the latest of a target's rows with these actions began one.
-    fn paused(
-        &self,
-        target: &str,
-        actions: &[AuditAction],
-        at: Timestamp,
-    ) -> Option<Vec<(String, bool)>> {
+    fn paused(&self, target: &str, actions: &[AuditAction], at: Timestamp) -> Option<Vec<Detail>> {
         let is_about = |it: &&&AuditEntry| *it.target == *target && actions.contains(&it.action);
         let row = self.audit.iter().filter(is_about).rfind(|it| it.at <= at)?;
         let by = if row.by.is_empty() { "the cluster key" } else { &row.by };
-        let phrases = [(format!(" by {by}"), by != "-"), (": \"".into(), !row.detail.is_empty())];
-        (row.action == actions[0]).then(|| phrases.into())
+        let pause = Detail::Pause { by: (by != "-").then(|| by.into()), note: row.detail.clone() };
+        (row.action == actions[0]).then(|| vec![pause])
     }
 
     /// The span at `at`, in the wait that began at `from`.
@@ -270,9 +266,9 @@ impl<'a> Life<'a> {
         if let Some(nth) = later.into_iter().position(|it| it.is_some_and(|since| since <= at)) {
             return waits(WaitCode::NoLeader).filter(|_| nth == 0);
         }
-        let pause = |code, phrases| Some(Expected(Code::Wait(code), Vec::new(), phrases));
-        if let Some(phrases) = self.paused("", &[PauseCluster, ResumeCluster], at) {
-            return pause(WaitCode::PausedCluster, phrases);
+        let pause = |code, details| Some(Expected(Code::Wait(code), Vec::new(), details));
+        if let Some(details) = self.paused("", &[PauseCluster, ResumeCluster], at) {
+            return pause(WaitCode::PausedCluster, details);
         }
         let ready_at = match next {
             Some(attempt) => attempt.ready_at,
@@ -281,11 +277,11 @@ impl<'a> Life<'a> {
         let is_queued = ready_at.is_some_and(|ready| ready <= at);
         let actions = &[Pause, Resume, Trigger][..if task.recurrence.is_some() { 2 } else { 3 }];
         let current = task.paused.as_ref().filter(|it| it.since <= at).map(|_| Vec::new());
-        if let Some(phrases) = self.paused(&task.id, actions, at).or(current)
+        if let Some(details) = self.paused(&task.id, actions, at).or(current)
             && !is_queued
             && matches!(run.cause, RunCause::Submit | RunCause::Schedule)
         {
-            return pause(WaitCode::PausedTask, phrases);
+            return pause(WaitCode::PausedTask, details);
         }
         if run.cause == RunCause::Schedule && !was_queued(run) {
             return unknown([]);
@@ -299,7 +295,7 @@ impl<'a> Life<'a> {
                 it.serial < task.serial && it.recurrence.is_none() && it.runs_count == 1
             });
             let open = ends.clone().filter(|it| it.finished_at.is_none_or(|end| at < end));
-            let named: Vec<_> = open.map(|it| (it.id.to_string(), true)).collect();
+            let named: Vec<_> = open.map(|it| Detail::Upstream(it.id.clone())).collect();
             (run.cause == RunCause::Submit).then_some(())?;
             if !named.is_empty() {
                 return pause(WaitCode::Dependency, named);
@@ -384,15 +380,15 @@ impl<'a> Life<'a> {
     fn in_line(&self, spec: &Spec<'_>, at: Timestamp, has_joined: bool) -> Option<Expected> {
         let key = Vec::from_iter((!spec.key.is_empty()).then_some(WaitCode::KeyLimit));
         let actions = [AuditAction::PauseQueue, AuditAction::ResumeQueue];
-        if let Some(phrases) = self.paused(spec.queue, &actions, at) {
-            return Some(Expected(Code::Wait(WaitCode::PausedQueue), key, phrases));
+        if let Some(details) = self.paused(spec.queue, &actions, at) {
+            return Some(Expected(Code::Wait(WaitCode::PausedQueue), key, details));
         }
         let Some(reason) = self.sampled(&spec.line, at)? else { return unknown(key) };
-        let (code, mut phrases) = (reason.code, Vec::new());
+        let (code, mut details) = (reason.code, Vec::new());
         let holders = |reason: &LineReason| {
             let all = reason.holders.iter().filter(|_| reason.detail.is_some());
             let others = all.filter(|it| self.task.recurrence.is_some() || it.task != self.task.id);
-            others.map(|it| (format!("{} {}", it.task, it.slots), true)).collect::<Vec<_>>()
+            others.cloned().map(Detail::Holder).collect::<Vec<_>>()
         };
         match code {
             WaitCode::PausedCluster | WaitCode::PausedQueue => return None,
@@ -402,20 +398,20 @@ impl<'a> Life<'a> {
                 let named = held.filter(|it| it.code == code).map(holders).unwrap_or_default();
                 return Some(Expected(Code::Wait(code), Vec::new(), named));
             }
-            WaitCode::NoFreeSlot | WaitCode::QueueLimit => phrases = holders(reason),
+            WaitCode::NoFreeSlot | WaitCode::QueueLimit => details = holders(reason),
             _ => {}
         }
         if let Some(detail) = &reason.detail {
             let LineReason { used, limit, .. } = reason;
             let is_full = code == WaitCode::NoFreeSlot && *limit > 0 && used == limit;
-            phrases.extend(is_full.then(|| (format!("{used} of {limit} slots taken"), true)));
-            let is_limited = code == WaitCode::QueueLimit && *limit > 0;
-            phrases.push((format!("concurrency limit of {limit}"), is_limited));
-            phrases.push(("runs with priority".into(), detail.priority > spec.priority));
-            phrases.push(("were reserved".into(), detail.reserved_for.is_some()));
-            phrases.push(("was not responding".into(), !detail.silent.is_empty()));
+            details.extend(is_full.then_some(Detail::AllSlotsTaken(*limit)));
+            let most = (*limit > 0).then_some(*limit);
+            details.extend((code == WaitCode::QueueLimit).then_some(Detail::Limit(most)));
+            let (is_behind, is_reserved) =
+                (detail.priority > spec.priority, detail.reserved_for.is_some());
+            details.push(Detail::Others([is_behind, is_reserved, !detail.silent.is_empty()]));
         }
-        Some(Expected(Code::Wait(code), key, phrases))
+        Some(Expected(Code::Wait(code), key, details))
     }
 }
 

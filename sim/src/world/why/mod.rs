@@ -9,17 +9,17 @@ mod expected;
 mod facts;
 mod rows;
 mod truth;
+mod wanted;
 
 use dtask_core::id::{RunNumber, Token};
 use dtask_core::member::LEVEL_1;
-use dtask_core::spec::RecurrenceRule;
+use dtask_core::spec::RecurrenceRule::{Cron, Every};
 use dtask_core::spec::role::Role;
-use dtask_core::spec::text::format_duration_ms;
 use dtask_core::state::AuditAction;
 use dtask_core::state::view::{RunCause, RunView, WaitCode};
 use dtask_core::stored_text::AUDIT_REVIVED;
 use dtask_core::time::Timestamp;
-use dtask_explain::why::{Answer, Code, Finding, SPANS_MAX, Select, Span};
+use dtask_explain::why::{Answer, Code, Finding, SPANS_MAX, Select, Span, Subtask, SubtaskKind};
 
 use self::rows::TaskRows;
 pub(super) use self::truth::TrueReasons;
@@ -147,7 +147,7 @@ impl World {
         for span in spans.iter().filter(|span| span.code != Code::Unknown) {
             let (serial, span) = self.step_of(run.token, span).unwrap_or((serial, span.clone()));
             let (own, (serial, span)) = (serial, self.descendant_of(serial, span)?);
-            // A child's span is cut to its parent's wait, and its text can be about the rest.
+            // A child's span is cut to its parent's wait, and its claims can be about the rest.
             let since = span.from.plus_micros(if serial == own { 0 } else { -TOLERANCE_MICROS });
             let (span, wrong) = (&span, self.wrong_detail(serial, &span, since));
             hold!("S82", wrong.is_none(), "{id}: {wrong:?} in {answer:?}; {}", rows.evidence());
@@ -179,8 +179,9 @@ impl World {
     fn step_of(&self, workflow: Option<Token>, span: &Span) -> Option<(u64, Span)> {
         let (step, tasks) = span.tasks.split_first()?;
         let name = Role::of(step).step().filter(|it| it.run() == workflow)?.name;
-        let message = span.message.strip_prefix(&format!("step {name}: "))?.into();
-        let own = Span { message, tasks: tasks.to_vec(), ..span.clone() };
+        let via =
+            span.via.strip_prefix(&[Subtask { kind: SubtaskKind::Step, name: name.into() }])?;
+        let own = Span { via: via.to_vec(), tasks: tasks.to_vec(), ..span.clone() };
         Some((self.chain.ledger().find(step)?.0, own))
     }
 
@@ -257,17 +258,16 @@ impl World {
         let timetable = rule.timetable.as_ref().filter(|_| !rule.recurrence.details.from_finish);
         // The timetable of an interval also has the times before its start.
         let begins = match rule.recurrence.rule {
-            RecurrenceRule::Every { start: Some(begins), .. } => begins.plus_micros(-1),
-            RecurrenceRule::Every { .. } | RecurrenceRule::Cron { .. } => start,
+            Every { start: Some(begins), .. } => begins.plus_micros(-1),
+            Every { .. } | Cron { .. } => start,
         };
         let fire = timetable.and_then(|it| it.next_after(start.max(rule.since).max(begins)));
         let had_fire_time = fire.is_some_and(|fire| fire <= at);
-        let names_rule = match &rule.recurrence.rule {
+        let names_rule = match (&rule.recurrence.rule, &answer.outline.rule) {
             _ if rule.recurrence.details.from_finish => true,
-            RecurrenceRule::Cron { expr, .. } => answer.summary.contains(&**expr),
-            RecurrenceRule::Every { period_ms, .. } => {
-                answer.summary.contains(&format!("every {}", format_duration_ms(*period_ms)))
-            }
+            (Cron { expr, .. }, Some(Cron { expr: named, .. })) => expr == named,
+            (Every { period_ms, .. }, Some(Every { period_ms: named, .. })) => period_ms == named,
+            _ => false,
         };
         let was_paused = |code| {
             let timeline = self.reasons.records.get(&rule.task);

@@ -5,13 +5,12 @@ use alloc::format;
 use alloc::string::String;
 
 use dtask_core::id::RunNumber;
-use dtask_core::spec::durable::EntryKind;
 use dtask_core::spec::role::{self, Role};
 use dtask_core::state::JournalAction;
 use dtask_core::time::Timestamp;
 
 use crate::why::source::{ChildQuery, Reader, Source};
-use crate::why::{Question, Span};
+use crate::why::{Parent, Question, Span, Subtask};
 
 /// The share of the row budget that finding one child takes, which limits the number of queries.
 const LOOKUP_ROWS: u32 = 5;
@@ -19,8 +18,7 @@ const LOOKUP_ROWS: u32 = 5;
 /// The child or compensation that a run waited for the longest.
 #[derive(Clone, Debug)]
 pub(in crate::why) struct Child {
-    /// Such as `child ship/7`.
-    pub(in crate::why) label: String,
+    pub(in crate::why) role: Subtask,
     pub(in crate::why) id: Box<str>,
     pub(super) settled_at: Option<Timestamp>,
 }
@@ -54,7 +52,7 @@ impl Child {
         }
         let started = rows.pop().filter(|row| row.change.action == JournalAction::Waiting);
         Ok(started.map(|row| Self {
-            label: format!("{} {}", row.change.kind.map_or("", EntryKind::name), row.change.name),
+            role: Subtask::of_entry(row.change.kind, &row.change.name),
             id: String::from_utf8_lossy(&row.change.value).into(),
             settled_at: rows.pop().map(|row| row.change.at),
         }))
@@ -67,25 +65,27 @@ impl Child {
     }
 
     /// One of the child's own spans, as its parent shows it.
-    pub(in crate::why) fn wrap(&self, question: &Question<'_>, span: Span) -> Span {
-        self.name_in(
-            question,
-            Span { message: format!("{}: {}", self.label, span.message), ..span },
-        )
+    pub(in crate::why) fn wrap(&self, question: &Question<'_>, mut span: Span) -> Span {
+        span.via.insert(0, self.role.clone());
+        self.name_in(question, span)
     }
 }
 
 /// Which run created the task, as the end of a summary. It is empty unless that is a durable run.
-pub(in crate::why) async fn origin<S: Source>(reader: &Reader<'_, S>) -> Result<String, S::Error> {
+pub(in crate::why) async fn origin<S: Source>(
+    reader: &mut Reader<'_, S>,
+) -> Result<String, S::Error> {
     let (question, id) = (reader.question, &reader.question.task.id);
     if !Role::of(id).is_created_by_function() {
         return Ok(String::new());
     }
     Ok(match reader.source.creation().await?.map(|row| row.change) {
         Some(row) => {
-            let (kind, parent) =
-                (row.kind.map_or("", EntryKind::name), question.local(&row.task_id));
-            format!("; it is the {kind} {} of run {} of task {parent}", row.name, row.run)
+            let (role, task) =
+                (Subtask::of_entry(row.kind, &row.name), question.local(&row.task_id));
+            let text = format!("; it is the {role} of run {} of task {task}", row.run);
+            reader.outline.parent = Some(Parent { task: task.into(), run: row.run, role });
+            text
         }
         None => format!("; it descends from task {}", question.local(role::root_of(id))),
     })

@@ -15,8 +15,9 @@ use dtask_core::state::view::{AttemptView, WaitCode};
 use dtask_core::time::Timestamp;
 
 use super::children::{Candidates, Child};
+use super::claims::{JournalClaim, RaceEnd};
 use crate::why::source::{LIVE, Reader, Source};
-use crate::why::{Code, Span, words};
+use crate::why::{Claim, Doubt, Span, words};
 
 /// The most rows that are read. An answer has room for 100 waits. A sleep has 3 rows, and a race
 /// between 3 events has 9.
@@ -115,9 +116,8 @@ impl Suspensions {
             let span = if is_known {
                 part.span()
             } else {
-                let message = "it waited for its children or its compensations";
                 let possible = alloc::vec![WaitCode::Children, WaitCode::Compensating];
-                Span { possible, ..Span::new(Code::Unknown, message) }
+                Span { possible, ..Span::unknown(Doubt::Ending) }
             };
             spans.push(Span { from: part.at, to, ..span });
         }
@@ -164,8 +164,9 @@ impl Suspensions {
 }
 
 impl Suspension {
-    fn new(row: &JournalRow, code: WaitCode, message: String) -> Self {
-        let (at, change, span) = (row.change.at, row.number, Span::wait(code, message));
+    fn new(row: &JournalRow, code: WaitCode, claim: JournalClaim) -> Self {
+        let (at, change, span) =
+            (row.change.at, row.number, Span::wait(code, Claim::Journal(claim)));
         Self { code, at, change, span, child: None, name: String::new(), settled_at: None }
     }
 
@@ -183,28 +184,24 @@ impl Suspension {
         let mut later = later.iter().map(|row| &row.change);
         let settled =
             later.find(|it| it.name == *entry && matches!(it.action, Succeeded | TimedOut));
-        let (code, name, message) = match (row.change.action, row.change.kind) {
+        let (code, name, claim) = match (row.change.action, row.change.kind) {
             (Suspended, Some(EntryKind::Timer)) => {
-                (WaitCode::Sleep, &**entry, format!("it slept in {entry}"))
+                (WaitCode::Sleep, &**entry, JournalClaim::Sleep(entry.clone()))
             }
             (Suspended, Some(EntryKind::Event)) => {
-                let event = event_of(entry);
-                let place = if *event == **entry { String::new() } else { format!(" in {entry}") };
-                let is_late = settled.is_some_and(|it| it.action == TimedOut);
-                let end = if is_late { ", and timed out" } else { "" };
-                (WaitCode::Event, event, format!("it waited for the event {event}{place}{end}"))
+                let timed_out = settled.is_some_and(|it| it.action == TimedOut);
+                let claim = JournalClaim::Event { entry: entry.clone(), timed_out };
+                (WaitCode::Event, event_of(entry), claim)
             }
             (Diverged, _) => {
                 let error = attempt.error.lines().next().unwrap_or_default();
                 let error = &error[..error.floor_char_boundary(ERROR_BYTES_MAX)];
-                let cause = format!("it waited for {}", words::cause(WaitCode::Diverged));
-                let message = if error.is_empty() { cause } else { format!("{cause}: {error}") };
-                (WaitCode::Diverged, "", message)
+                (WaitCode::Diverged, "", JournalClaim::Diverged(error.into()))
             }
             _ => return None,
         };
         let settled_at = settled.map(|it| it.at);
-        Some(Self { name: name.into(), settled_at, ..Self::new(row, code, message) })
+        Some(Self { name: name.into(), settled_at, ..Self::new(row, code, claim) })
     }
 
     /// The wait for children or for a race that `rows[index]` records. `resumed` is when the next
@@ -224,14 +221,9 @@ impl Suspension {
         let among = Candidates { run, scope: name, before: end.map_or(LIVE, |it| it.number) };
         if !is_race {
             let Some(child) = Child::find(reader, among, resumed).await? else { return Ok(None) };
-            let message = match child.label.strip_prefix("child ") == Some(name) {
-                true => format!("it waited for the {}", child.label),
-                false => {
-                    format!("it waited for the children of {name}, such as the {}", child.label)
-                }
-            };
+            let claim = JournalClaim::Children { entry: name.into(), child: child.role.clone() };
             return Ok(Some(
-                Self::new(row, WaitCode::Children, message).with_child(reader, Some(child)),
+                Self::new(row, WaitCode::Children, claim).with_child(reader, Some(child)),
             ));
         }
         let decision = end.filter(decides).map(|it| &it.change);
@@ -249,13 +241,13 @@ impl Suspension {
             true => Child::find(reader, among, won_at).await?,
             false => None,
         };
-        let result = match (event, &child) {
-            _ if decision.is_some_and(|it| it.action == TimedOut) => ", which timed out".into(),
-            (Some(event), _) => format!(", which the event {} won", event_of(&event.name)),
-            (None, Some(child)) if won_at.is_some() => format!(", which the {} won", child.label),
-            (None, _) => String::new(),
+        let end = match (event, &child) {
+            _ if decision.is_some_and(|it| it.action == TimedOut) => Some(RaceEnd::TimedOut),
+            (Some(event), _) => Some(RaceEnd::Event(event_of(&event.name).into())),
+            (None, Some(child)) if won_at.is_some() => Some(RaceEnd::Child(child.role.clone())),
+            (None, _) => None,
         };
-        let race = Self::new(row, code, format!("it waited for the race {name}{result}"));
+        let race = Self::new(row, code, JournalClaim::Race { entry: name.into(), end });
         Ok(Some(Self { settled_at: decision.map(|it| it.at), ..race }.with_child(reader, child)))
     }
 
@@ -275,23 +267,17 @@ impl Suspension {
             child = Child::find(reader, among, first.map(|it| it.change.at)).await?;
         }
         let child = child.filter(|it| it.settled_at.is_none_or(|at| at >= start.change.at));
-        let example =
-            child.as_ref().map(|it| format!(", such as the {}", it.label)).unwrap_or_default();
-        let message = format!("it was ending, and waited for its children{example}");
+        let claim = JournalClaim::Ending(child.as_ref().map(|it| it.role.clone()));
         let mut parts =
-            alloc::vec![Self::new(start, WaitCode::Children, message).with_child(reader, child)];
+            alloc::vec![Self::new(start, WaitCode::Children, claim).with_child(reader, child)];
         for (index, row) in
             undos.iter().enumerate().filter(|it| it.1.change.action == JournalAction::Waiting)
         {
             let name = &*row.change.name;
             let end = undos.get(index + 1).filter(|it| *it.change.name == *name);
             let has_failed = end.is_some_and(|it| it.change.action != JournalAction::Succeeded);
-            let result = if has_failed { ", which did not succeed" } else { "" };
-            let part = Self::new(
-                row,
-                WaitCode::Compensating,
-                format!("it waited for the compensation {name}{result}"),
-            );
+            let claim = JournalClaim::Compensation { name: name.into(), has_failed };
+            let part = Self::new(row, WaitCode::Compensating, claim);
             let among = Candidates { run, scope: name, before: end.unwrap_or(row).number + 1 };
             let ended = end.map(|it| it.change.at);
             let child = Child::find(reader, among, ended).await?;

@@ -12,7 +12,9 @@
 //! The journal itself is defined in `spec::durable` and kept by `state::durable` of `dtask_core`.
 
 mod children;
+mod claims;
 mod journal;
 
 pub(super) use self::children::{Child, origin};
+pub use self::claims::{JournalClaim, RaceEnd};
 pub(super) use self::journal::{Suspension, Suspensions};

@@ -18,7 +18,7 @@ use crate::why::{Code, Question, Select};
 fn message(mut history: History, reason: LineReason) -> String {
     history.line(-60, reason);
     history.success(0, Some(0), 20, 30);
-    history.ask(Select::Latest).spans.remove(0).message
+    history.ask(Select::Latest).spans.remove(0).message()
 }
 
 #[test]

@@ -207,6 +207,6 @@ fn worker_without_support_for_durable_tasks_is_pointed_out() {
     let mut history = History::new(durable());
     history.line(-60, reason(WaitCode::NoWorkerForLabels));
     history.success(0, Some(0), 20, 30);
-    let message = history.ask(Select::Latest).spans.remove(0).message;
+    let message = history.ask(Select::Latest).spans.remove(0).message();
     assert!(message.ends_with("had support for durable tasks"), "{message}");
 }

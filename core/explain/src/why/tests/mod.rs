@@ -301,7 +301,7 @@ fn spans(answer: &Answer) -> Vec<String> {
     let spans = answer.spans.iter();
     spans
         .map(|it| {
-            format!("{}..{} {}: {}", second(it.from), second(it.to), it.code.name(), it.message)
+            format!("{}..{} {}: {}", second(it.from), second(it.to), it.code.name(), it.message())
         })
         .collect()
 }

@@ -136,6 +136,15 @@ fn edit_that_removed_a_fire_time_is_named_with_its_actor() {
 }
 
 #[test]
+fn edit_of_the_time_zone_is_named() {
+    let mut history = History::new(cron(NIGHTLY));
+    history.edit(-60, TaskDraft { timezone: Some("Asia/Tokyo"), ..cron(NIGHTLY) });
+    let summary = "no fire time then: ops changed the time zone Europe/Paris to Asia/Tokyo at \
+                   2026-12-22 10:29:00 Asia/Tokyo";
+    assert_eq!(absence(&history, at(0)), (Finding::Edited, summary.into()));
+}
+
+#[test]
 fn rule_in_force_then_counts_and_not_the_current_one() {
     let mut history = History::new(cron("0 4 * * *"));
     history.edit(DAY, cron(NIGHTLY));

@@ -148,7 +148,7 @@ fn response(task: &TaskView, answer: Answer) -> v1::ExplainTaskResponse {
         from: span.from.as_micros(),
         to: span.to.as_micros(),
         code: span.code.name().into(),
-        message: span.message,
+        message: span.message(),
         actor: span.actor.unwrap_or_default().into(),
         tasks: span.tasks.into_iter().map(Into::into).collect(),
         possible: span.possible.into_iter().map(|code| Code::Wait(code).name().into()).collect(),
