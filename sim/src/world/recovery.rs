@@ -199,7 +199,7 @@ impl World {
         let now = if is_current { state.at() } else { wall };
 
         let last_token = self.chain.state().attempts_opened();
-        let baseline =
+        let mut baseline =
             RestoreBaseline::new(&state, committed, history.unwrap_or_default(), last_token);
         let original = decode_snapshot(&encode_snapshot(&mut state)?)?;
         let (mut state, report, point) =
@@ -213,7 +213,7 @@ impl World {
         };
         baseline.s45_nothing_known_is_lost(&original, &state).map_err(with_warnings)?;
         baseline
-            .s45_every_field_is_restored(
+            .s45_nothing_changes_silently(
                 [&original, self.chain.state(), &state],
                 &report.warnings,
                 !self.evicts_ids_early(),

@@ -1,10 +1,8 @@
 //! S45: a restored cluster neither loses nor repeats work that its backup or the surviving history
 //! database knew about. The checks compare those inputs with what it holds, starts and stores.
 
-mod fields;
-mod journals;
-mod runs;
-mod warnings;
+mod cluster;
+mod tasks;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,13 +10,39 @@ use dtask_core::frame::Assignment;
 use dtask_core::id::RunNumber;
 use dtask_core::member::LEVEL_3;
 use dtask_core::spec::AttemptOutcome;
+use dtask_core::spec::durable::EntryKind;
 use dtask_core::state::view::{RunCause, TaskView, WaitCode};
-use dtask_core::state::{AuditAction, ReconcileReport, RestoreWarning, State};
+use dtask_core::state::{AuditAction, JournalAction, ReconcileReport, RestoreWarning, State};
 use dtask_core::time::Timestamp;
 
-use self::fields::Comparison;
 use super::{Verdict, hold};
 use crate::world::history::HistoryDb;
+
+/// Fails unless each named variable equals the field of `$restored` with the same name.
+macro_rules! same {
+    ($id:expr, $restored:expr, $($field:ident),+) => {$(
+        hold!(
+            "S45",
+            $restored.$field == *$field,
+            "{} is restored with {} {:?} instead of {:?}",
+            $id,
+            stringify!($field),
+            $restored.$field,
+            $field
+        );
+    )+};
+}
+use same;
+
+/// The inputs and the result of one restore.
+struct Restore<'a> {
+    backup: &'a State,
+    /// The newest committed state of the old cluster, which the restore does not see.
+    lost: &'a State,
+    history: &'a HistoryDb,
+    restored: &'a State,
+    warnings: &'a [RestoreWarning],
+}
 
 /// Where the newest version of a task comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,6 +68,8 @@ pub struct RestoreBaseline {
     unfinished: BTreeMap<Box<str>, (TaskView, Source)>,
     /// The attempts of those tasks in `history`, by task serial and run.
     attempts: BTreeMap<(u64, RunNumber), Vec<KnownAttempt>>,
+    /// The ids of the tasks that the restore has warned of.
+    warned: BTreeSet<Box<str>>,
 }
 
 /// The newest incarnation of every task in memory.
@@ -132,7 +158,7 @@ impl RestoreBaseline {
                 attempts.entry((row.incarnation, row.run)).or_default().push(known);
             }
         }
-        Self { history, last_token, committed, unfinished, attempts }
+        Self { history, last_token, committed, unfinished, attempts, warned: BTreeSet::new() }
     }
 
     pub const fn history(&self) -> &HistoryDb {
@@ -170,46 +196,34 @@ impl RestoreBaseline {
         Ok(())
     }
 
-    /// S45: every field of every task, run, open attempt, queue and token has its known value.
-    /// `lost` is the old cluster's newest state, and `warnings` are those of the restore. With
-    /// `remembers_all_ids`, no finished id is evicted.
-    pub fn s45_every_field_is_restored(
-        &self,
+    /// S45: whatever differs from the backup and the newer rows is among the `warnings`. `lost` is
+    /// the old cluster's newest state. With `remembers_all_ids`, no finished id is evicted.
+    pub fn s45_nothing_changes_silently(
+        &mut self,
         [backup, lost, restored]: [&State; 3],
         warnings: &[RestoreWarning],
         remembers_all_ids: bool,
     ) -> Verdict {
+        self.warned.extend(warnings.iter().filter_map(|it| it.task.clone()));
         // An uncommitted tail and the database use the same change numbers for different changes,
         // so neither is the newer version.
         if self.committed < backup.changes() {
             return Ok(());
         }
-        let history = &self.history;
-        let open_rows = history.attempts().filter(|row| row.view.outcome.is_none()).collect();
-        let attempts = &self.attempts;
-        let comparison =
-            Comparison { backup, lost, history, restored, warnings, attempts, open_rows };
-        for (task, source) in self.unfinished.values() {
-            comparison.journals(task)?;
-            if comparison.is_journal_outdated(&task.id)
-                || comparison.has_family_changed(task)
-                || is_unsupported(task, restored)
-            {
-                continue;
-            }
-            comparison.task(task, *source).map_err(|mut violation| {
+        let restore = Restore { backup, lost, history: &self.history, restored, warnings };
+        for (task, source) in self.unfinished.values().filter(|it| !is_unsupported(&it.0, restored))
+        {
+            restore.task(task, *source).map_err(|mut violation| {
                 let held = restored.find(&task.id).and_then(|it| restored.task_brief(it));
                 violation.detail += &format!("\n  {source:?}: {task:?}\n  restored: {held:?}");
                 violation
             })?;
         }
-        comparison.no_orphans()?;
-        comparison.swept_tasks()?;
-        comparison.no_unknown_tasks(|id| self.unfinished.contains_key(id))?;
-        comparison.finished_tasks(remembers_all_ids)?;
-        comparison.open_attempts()?;
-        comparison.lost_actions()?;
-        comparison.cluster()
+        restore.no_unknown_tasks(|id| self.unfinished.contains_key(id))?;
+        restore.finished_tasks(remembers_all_ids)?;
+        restore.open_attempts()?;
+        restore.lost_actions()?;
+        restore.cluster()
     }
 
     /// S45: the report counts the rows that are newer than the backup, and the recovery point `end`
@@ -273,7 +287,12 @@ impl RestoreBaseline {
             hold!("S45", !again, "{id} starts run {run} attempt {attempt}; history had {known:?}");
         }
         let mut interrupted = 0;
-        let is_known = self.unfinished.get(id).is_some_and(|(task, _)| task.serial == serial);
+        let known = self.unfinished.get(id).filter(|(task, _)| task.serial == serial);
+        let is_known = known.is_some();
+        // The task had finished, and a retention has deleted its rows.
+        let is_swept = self.history.swept().contains(id)
+            && known.is_some_and(|(task, _)| run.0 <= task.runs_count || is_fired());
+        hold!("S45", !is_swept || self.warned.contains(id), "{id} runs again without a warning");
         let attempts = self.attempts.get(&(serial, *run)).filter(|_| is_known);
         for (known, outcome) in attempts.into_iter().flatten() {
             hold!(
@@ -303,7 +322,7 @@ impl RestoreBaseline {
         if history.through() < restored.changes() {
             return Ok(());
         }
-        journals::s45_compensations_run_once(history)?;
+        s45_compensations_run_once(history)?;
         let facts =
             |it: &TaskView| (it.serial, it.revision, it.runs_count, it.status.is_terminal());
         // A row that was lost in a gap is written with its task's next change.
@@ -332,4 +351,17 @@ impl RestoreBaseline {
         }
         Ok(())
     }
+}
+
+/// S45: no compensation starts in both the old and the restored cluster.
+fn s45_compensations_run_once(history: &HistoryDb) -> Verdict {
+    let mut started = BTreeSet::new();
+    for (_, row) in history.journal() {
+        let starts =
+            (row.kind, row.action) == (Some(EntryKind::Compensation), JournalAction::Waiting);
+        let is_first =
+            !starts || started.insert((&row.task_id, row.incarnation, row.run, &row.name));
+        hold!("S45", is_first, "the restored cluster repeats {row:?}");
+    }
+    Ok(())
 }
