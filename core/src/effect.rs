@@ -81,8 +81,21 @@ pub enum Effect {
     Note(LogEvent),
     /// Exit the process because the node cannot continue. `reason` is one line with the remedy.
     Halt {
+        cause: HaltCause,
         reason: String,
     },
+}
+
+/// Why a node cannot continue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HaltCause {
+    /// A peer has refused to let the node join.
+    Rejected,
+    Removed,
+    /// This binary does not support the cluster's feature level.
+    Level,
+    /// The node's log or snapshot is incomplete or cannot be read.
+    Damage,
 }
 
 impl Effect {
@@ -160,8 +173,27 @@ pub enum LogEvent {
         text: String,
     },
     Warning {
+        topic: Topic,
         text: String,
     },
+}
+
+/// What a [`LogEvent::Warning`] is about.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Topic {
+    InvalidMessage,
+    /// A peer and this node disagree about who they are.
+    Identity,
+    /// The history database is not where the log expects it to be.
+    HistoryCursor,
+    /// A restored cluster has taken over the history database.
+    Superseded,
+    CannotFire,
+    /// The voters' states differ, and no majority agrees.
+    NoMajority,
+    /// The node's state does not match its own digest.
+    CorruptState,
+    UnreadableSnapshot,
 }
 
 /// The message and remedy for [`LogEvent::Diverged`].

@@ -24,4 +24,4 @@ pub use reply::{Accepted, Joined, Reply};
 pub use request::{MembershipRequest, Request, Requester, TaskFilter};
 pub use resend::{ResendVerdict, StoredId};
 pub use status::{ClusterView, NodeView, WorkerView};
-pub use trouble::{AffectedTask, Trouble, TroubleKind};
+pub use trouble::{AffectedTask, Trouble, TroubleCause, TroubleKind};

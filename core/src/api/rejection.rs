@@ -86,5 +86,9 @@ pub enum Limit {
     OwnQuota,
     /// The task that holds the unique key is being stopped.
     UniqueKey,
+    /// Too many requests wait for their commit.
+    Overload,
+    /// The node is busy with a snapshot.
+    Snapshot,
     Other,
 }

@@ -4,7 +4,9 @@ use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use crate::spec::Rate;
 use crate::state::State;
+use crate::state::view::WaitCode;
 use crate::time::Timestamp;
 
 /// The category of a [`Trouble`], ordered from most to least severe.
@@ -31,10 +33,31 @@ pub enum TroubleKind {
     Paused,
 }
 
+/// Tells apart the troubles of a [`TroubleKind`] that has several causes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum TroubleCause {
+    /// One-off tasks of one queue and type fail.
+    OneOffTasks,
+    /// The latest fire time was missed.
+    MissedFire,
+    /// Fire times have moved ahead of a closure that was then removed.
+    MovedAhead,
+    /// Why no worker starts the runs. It is `NoWorkerForType` or `NoWorkerForLabels`.
+    Shortage(WaitCode),
+    ConcurrencyLimit(u32),
+    RateLimit(Rate),
+    SilentWorker(Box<str>),
+    /// The free slots are kept for the task with this id.
+    Reserved(Box<str>),
+    BusyWorkers,
+}
+
 /// A problem that affects one or more tasks and needs an operator's attention.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Trouble {
     pub kind: TroubleKind,
+    /// `None` for the usual cause of the kind.
+    pub cause: Option<TroubleCause>,
     pub since: Timestamp,
     /// The number of affected tasks or waiting runs.
     pub count: u64,

@@ -17,6 +17,7 @@ use super::turn::{ProposeError, ReadId, RoleState, Turn};
 use super::validate::InvalidMessage;
 use crate::consensus::RaftRole;
 use crate::consensus::{LogMetadata, Persist, Recovered};
+use crate::effect::{HaltCause, Topic};
 use crate::id::{ClusterId, Incarnation, NodeId};
 use crate::limits;
 use crate::member::NodeInfo;
@@ -45,8 +46,8 @@ pub struct Consensus {
     chunks: Vec<SnapshotChunk>,
     announced: Vec<(NodeId, NodeInfo)>,
     history_wanted: Vec<u64>,
-    warnings: Vec<String>,
-    pub(super) halt: Option<String>,
+    warnings: Vec<(Topic, String)>,
+    pub(super) halt: Option<(HaltCause, String)>,
     newly_formed: Option<ClusterId>,
 }
 
@@ -394,17 +395,19 @@ impl Consensus {
         match group.step(from, message) {
             Ok(()) | Err(InvalidMessage::Stale) => {}
             Err(InvalidMessage::Malformed(why)) => {
-                self.warn(format!("rejected an invalid Raft message from node {from}: {why}"))
+                let line = format!("rejected an invalid Raft message from node {from}: {why}");
+                self.warn(Topic::InvalidMessage, line);
             }
             Err(InvalidMessage::LostTail(why)) => {
-                self.halt = Some(RaftGroup::lost_tail_message(&why))
+                self.halt = Some((HaltCause::Damage, RaftGroup::lost_tail_message(&why)))
             }
         }
     }
 
-    pub(super) fn warn(&mut self, line: String) {
-        if self.warnings.len() < WARNINGS_MAX && !self.warnings.contains(&line) {
-            self.warnings.push(line);
+    pub(super) fn warn(&mut self, topic: Topic, line: String) {
+        let warning = (topic, line);
+        if self.warnings.len() < WARNINGS_MAX && !self.warnings.contains(&warning) {
+            self.warnings.push(warning);
         }
     }
 

@@ -7,6 +7,7 @@ use super::bootstrap::{self, IntroductionResponse};
 use super::machine::{Consensus, ConsensusStage};
 use super::membership::MemberStatus;
 use super::message::EnvelopeBody;
+use crate::effect::{HaltCause, Topic};
 use crate::id::{ClusterId, Incarnation, NodeId};
 
 impl Consensus {
@@ -48,10 +49,11 @@ impl Consensus {
     pub(super) fn on_removed(&mut self, changes: u64) {
         let (id, members) = (self.config.id, self.members());
         if changes > members.changes || !members.contains(id) {
-            self.halt = Some(format!(
+            let reason = format!(
                 "node {id} was removed from the cluster; to rejoin as a new node, empty the data \
                  directory and start it again"
-            ));
+            );
+            self.halt = Some((HaltCause::Removed, reason));
         }
     }
 
@@ -84,7 +86,7 @@ impl Consensus {
                 let body = EnvelopeBody::Reject { reason: reason.into() };
                 self.replies.push(self.envelope(from.0, body));
             }
-            IntroductionResponse::Warn(line) => self.warn(line),
+            IntroductionResponse::Warn(line) => self.warn(Topic::Identity, line),
         }
     }
 
@@ -93,18 +95,23 @@ impl Consensus {
         let (id, named) = (self.config.id, self.config.describe(from));
         match self.stage {
             ConsensusStage::Bootstrapping { .. } if self.config.voters.contains(&from) => {
-                self.halt = Some(format!("{named} rejected this node: {reason}"));
+                let reason = format!("{named} rejected this node: {reason}");
+                self.halt = Some((HaltCause::Rejected, reason));
             }
             // This node's own cluster knows it. The rejection was meant for another node with the
             // same id, but replies are addressed by id.
             ConsensusStage::Running(_) if cluster.is_some() && cluster == self.cluster_id() => {
-                self.warn(format!(
+                let line = format!(
                     "{named} is in contact with another node {id} that has a different data \
                      directory; give each node a unique --id"
-                ));
+                );
+                self.warn(Topic::Identity, line);
             }
             ConsensusStage::Bootstrapping { .. } | ConsensusStage::Running(_) => {
-                self.warn(format!("{named} does not recognize this node: {reason}"));
+                self.warn(
+                    Topic::Identity,
+                    format!("{named} does not recognize this node: {reason}"),
+                );
             }
         }
     }

@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 use super::message::{Envelope, LogEntry, SnapshotChunk, SnapshotMeta};
 use crate::consensus::Persist;
 use crate::consensus::RaftRole;
+use crate::effect::{HaltCause, Topic};
 use crate::id::{ClusterId, NodeId};
 use crate::member::NodeInfo;
 
@@ -40,8 +41,8 @@ pub struct Turn {
     /// Set if the role, term or leader has changed.
     pub role: Option<RoleState>,
     /// The node must print this message and stop. Consensus ignores all further input.
-    pub halt: Option<String>,
-    pub warnings: Vec<String>,
+    pub halt: Option<(HaltCause, String)>,
+    pub warnings: Vec<(Topic, String)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

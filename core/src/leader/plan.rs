@@ -12,7 +12,7 @@ use super::requests::admission::{PendingMutation, PendingTask};
 use super::requests::{intake, replies};
 use super::{Leader, firing};
 use crate::api::Rejection;
-use crate::effect::{Effect, LogEvent};
+use crate::effect::{Effect, LogEvent, Topic};
 use crate::id::InstanceId;
 use crate::machine::Outbox;
 use crate::member::{LEVEL_2, LEVEL_3};
@@ -328,5 +328,5 @@ fn cannot_fire_warning(due: &DueSchedule, state: &State) -> LogEvent {
         due.fire_time,
         firing::unknown(&due.recurrence, state)
     );
-    LogEvent::Warning { text }
+    LogEvent::Warning { topic: Topic::CannotFire, text }
 }

@@ -185,7 +185,7 @@ fn schedule_with_unknown_time_zone_waits_and_is_reported() {
     let reported: Vec<_> = out
         .drain()
         .filter_map(|effect| match effect {
-            Effect::Note(LogEvent::Warning { text }) => Some(text),
+            Effect::Note(LogEvent::Warning { text, .. }) => Some(text),
             _ => None,
         })
         .collect();

@@ -30,7 +30,8 @@ impl Backup {
             recovered.formed.as_ref().ok_or("the node has never joined a cluster")?;
         let (state, meta) = match &recovered.meta {
             Some(meta) => {
-                (snapshots::decode(levels, meta.index, &recovered.snapshot)?, meta.clone())
+                let state = snapshots::decode(levels, meta.index, &recovered.snapshot);
+                (state.map_err(|(_, reason)| reason)?, meta.clone())
             }
             None => (
                 first(index_key(founders)).with_levels(levels),

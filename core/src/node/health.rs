@@ -4,7 +4,7 @@
 use super::Node;
 use super::digests::DigestVerdict;
 use super::fitness::sync_max;
-use crate::effect::{Effect, LogEvent};
+use crate::effect::{Effect, LogEvent, Topic};
 use crate::machine::Outbox;
 use crate::time::Now;
 
@@ -56,7 +56,7 @@ impl Node {
                      so no task is dispatched; stop the nodes, keep copies of their data \
                      directories, and restore the newest backup"
                 );
-                out.push(Effect::Note(LogEvent::Warning { text }));
+                out.push(Effect::Note(LogEvent::Warning { topic: Topic::NoMajority, text }));
             }
         }
     }

@@ -42,7 +42,7 @@ use waits::Waits;
 
 use crate::api::{RecentFailures, Rejection};
 use crate::consensus::{Consensus, RoleState, Turn};
-use crate::effect::{Effect, UnfitReason};
+use crate::effect::{Effect, HaltCause, UnfitReason};
 use crate::frame::{LeaderFrame, WorkerFrame};
 use crate::id::{NodeId, SessionId, Ticket};
 use crate::leader::dispatch::observer::DispatchObserver;
@@ -86,7 +86,7 @@ pub struct Node {
 #[derive(Debug, PartialEq, Eq)]
 enum Lifecycle {
     /// Recovery failed for this reason. The first step emits it as `Effect::Halt`.
-    Failed(String),
+    Failed(HaltCause, String),
     Running,
     /// After `Input::Shutdown`, the node takes no new work and gives up leadership.
     Stopping,
@@ -101,7 +101,7 @@ impl Machine for Node {
     fn step(&mut self, now: Now, input: Input, out: &mut Outbox<Effect>) {
         match &self.lifecycle {
             Lifecycle::Halted => return,
-            Lifecycle::Failed(reason) => return self.halt(reason.clone(), out),
+            Lifecycle::Failed(cause, reason) => return self.halt(*cause, reason.clone(), out),
             Lifecycle::Running | Lifecycle::Stopping => {}
         }
         self.now = now;
@@ -294,9 +294,9 @@ impl Node {
         self.fitness.digests().has_diverged()
     }
 
-    fn halt(&mut self, reason: String, out: &mut Outbox<Effect>) {
+    fn halt(&mut self, cause: HaltCause, reason: String, out: &mut Outbox<Effect>) {
         self.lifecycle = Lifecycle::Halted;
-        out.push(Effect::Halt { reason });
+        out.push(Effect::Halt { cause, reason });
     }
 
     fn not_leader(&self) -> Rejection {

@@ -9,9 +9,10 @@ use bytes::Bytes;
 
 use super::Node;
 use super::config::NodeConfig;
+use crate::api::Limit;
 use crate::api::Rejection;
 use crate::consensus::{LogEntry, SnapshotChunk, SnapshotMeta};
-use crate::effect::{Effect, LogEvent};
+use crate::effect::{Effect, HaltCause, LogEvent, Topic};
 use crate::id::Ticket;
 use crate::log::{BackupHeader, Recovered};
 use crate::machine::Outbox;
@@ -159,12 +160,16 @@ pub(super) fn decode(
     levels: FeatureLevels,
     index: u64,
     pieces: impl IntoIterator<Item = impl AsRef<[u8]>>,
-) -> Result<State, String> {
+) -> Result<State, (HaltCause, String)> {
+    let failure = |error| match error {
+        SnapshotError::Level { .. } => (HaltCause::Level, unreadable(&error)),
+        _ => (HaltCause::Damage, unreadable(&error)),
+    };
     let mut loader = SnapshotLoader::with_levels(levels);
     for piece in pieces {
-        loader.push(piece.as_ref()).map_err(|error| unreadable(&error))?;
+        loader.push(piece.as_ref()).map_err(failure)?;
     }
-    finish(loader, index).map_err(|error| unreadable(&error))
+    finish(loader, index).map_err(failure)
 }
 
 /// Checks that the state is at `index`. A mismatch means a damaged file or a faulty peer, and later
@@ -235,7 +240,8 @@ impl Node {
                 Err(error) => {
                     self.snapshots.own = None;
                     out.push(Effect::SnapshotAbort { index });
-                    out.push(Effect::Note(LogEvent::Warning { text: alloc::format!("{error}") }));
+                    let (topic, text) = (Topic::CorruptState, alloc::format!("{error}"));
+                    out.push(Effect::Note(LogEvent::Warning { topic, text }));
                     return self.diverge(index, out);
                 }
             }
@@ -305,13 +311,14 @@ impl Node {
         }
         // P5.1: the cluster is at a feature level that this binary does not support.
         if let Err(error @ SnapshotError::Level { .. }) = &decoded {
-            return self.halt(alloc::format!("{error}"), out);
+            return self.halt(HaltCause::Level, alloc::format!("{error}"), out);
         }
         if let Err(error) = decoded {
             self.snapshots.received = None;
             out.push(Effect::SnapshotAbort { index });
             self.consensus.snapshot_failed(index);
-            out.push(Effect::Note(LogEvent::Warning { text: unreadable(&error) }));
+            let (topic, text) = (Topic::UnreadableSnapshot, unreadable(&error));
+            out.push(Effect::Note(LogEvent::Warning { topic, text }));
         }
     }
 
@@ -329,6 +336,7 @@ impl Node {
         let Some(ReceivedSnapshot { bytes, shadow: ShadowState::Loaded(state), .. }) = received
         else {
             return self.halt(
+                HaltCause::Damage,
                 alloc::format!("internal error: snapshot {index} was accepted but not decoded"),
                 out,
             );
@@ -361,7 +369,7 @@ impl Node {
         } else {
             return None;
         };
-        Some(Rejection::full(what, 200))
+        Some(Rejection::Full { limit: Limit::Snapshot, what: what.into(), retry_after_ms: 200 })
     }
 
     fn abort_own(&mut self, out: &mut Outbox<Effect>) {

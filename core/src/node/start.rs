@@ -15,6 +15,7 @@ use super::vitals::PeerVitals;
 use super::waits::Waits;
 use super::{Lifecycle, Node};
 use crate::consensus::{Consensus, ConsensusConfig, RoleState, Turn};
+use crate::effect::HaltCause;
 use crate::id::{Incarnation, IndexKey, NodeId};
 use crate::log::Recovered;
 use crate::state::{Changes, State};
@@ -37,7 +38,9 @@ impl Node {
         let boot_count = recovered.boot_count;
         let (state, lifecycle) = match initial_state(&config, recovered) {
             Ok(state) => (state, Lifecycle::Running),
-            Err(reason) => (State::new(IndexKey::default()), Lifecycle::Failed(reason)),
+            Err((cause, reason)) => {
+                (State::new(IndexKey::default()), Lifecycle::Failed(cause, reason))
+            }
         };
         let digest_every = config.digest_every.max(1);
         let role = RoleState { role: crate::consensus::RaftRole::Follower, term: 0, leader: None };
@@ -65,14 +68,14 @@ impl Node {
     }
 }
 
-fn initial_state(config: &NodeConfig, recovered: Recovered) -> Result<State, String> {
+fn initial_state(config: &NodeConfig, recovered: Recovered) -> Result<State, (HaltCause, String)> {
     if let Some(meta) = &recovered.meta {
         // Each piece is freed once it is decoded, so that the state reuses the file's memory.
         return super::snapshots::decode(config.levels, meta.index, recovered.snapshot);
     }
     let voters = recovered.formed.as_ref().map(|(_, voters)| &**voters);
     let state = new_state(config, voters.unwrap_or_default());
-    state.check_level_supported().map_err(|error| alloc::format!("{error}"))?;
+    state.check_level_supported().map_err(|error| (HaltCause::Level, alloc::format!("{error}")))?;
     Ok(state)
 }
 

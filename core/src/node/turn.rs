@@ -10,10 +10,11 @@ use super::reads::PendingRead;
 use super::{Node, start};
 use crate::api::Rejection;
 use crate::consensus::{DigestCheckpoint, LogEntry, RaftRole, RoleState, Turn};
-use crate::effect::{Effect, LogEvent};
+use crate::effect::{Effect, HaltCause, LogEvent};
 use crate::leader::{EntryId, Leader, LeaderConfig};
 use crate::machine::Outbox;
 use crate::seeded_bugs::Bug;
+use crate::state::ApplyError;
 use crate::time::Now;
 
 impl Node {
@@ -118,8 +119,8 @@ impl Node {
     }
 
     fn handle_raft_output(&mut self, now: Now, turn: &mut Turn, out: &mut Outbox<Effect>) {
-        if let Some(reason) = turn.halt.take() {
-            return self.halt(reason, out);
+        if let Some((cause, reason)) = turn.halt.take() {
+            return self.halt(cause, reason, out);
         }
         for (node, member) in turn.announced.drain(..) {
             if let Some(leader) = &mut self.leader {
@@ -135,8 +136,8 @@ impl Node {
             self.fitness.syncs_mut().on_persist(now.mono, persist.n);
             out.push(Effect::Persist(persist));
         }
-        for text in turn.warnings.drain(..) {
-            out.push(Effect::Note(LogEvent::Warning { text }));
+        for (topic, text) in turn.warnings.drain(..) {
+            out.push(Effect::Note(LogEvent::Warning { topic, text }));
         }
         if let Some(cluster) = turn.formed.take() {
             if let Some(voters) = self.consensus.founders() {
@@ -191,7 +192,11 @@ impl Node {
         self.changes.clear();
         if let Err(error) = self.state.apply(entry.index, data, &mut self.changes) {
             // P5.1: an entry that cannot be applied is never skipped.
-            return self.halt(alloc::format!("{error}"), out);
+            let cause = match error {
+                ApplyError::Level { .. } => HaltCause::Level,
+                ApplyError::Frame { .. } => HaltCause::Damage,
+            };
+            return self.halt(cause, alloc::format!("{error}"), out);
         }
         // Grants are updated before any reply, so a revoked access token is refused (P12.1).
         if self.changes.grants_changed

@@ -33,7 +33,7 @@ pub(crate) fn note(
         }
         LogEvent::Diverged { index } => format!("node {node} has diverged by index {index}"),
         LogEvent::HistoryRefused { text } => format!("node {node} stores nothing: {text}"),
-        LogEvent::Warning { text } => format!("node {node} warns: {text}"),
+        LogEvent::Warning { text, .. } => format!("node {node} warns: {text}"),
         LogEvent::Following { .. }
         | LogEvent::Formed { .. }
         | LogEvent::Applied { .. }

@@ -386,7 +386,7 @@ impl TranscriptHost {
                 }
             }
             Effect::Note(note) => self.seen.push_back(Observation::Note(id, note)),
-            Effect::Halt { reason } => panic!("node {id} halts: {reason}"),
+            Effect::Halt { reason, .. } => panic!("node {id} halts: {reason}"),
             Effect::SnapshotWrite { index, data } => {
                 let Some(member) = self.members.get_mut(&id) else { return };
                 member.snapshot_bytes += data.len() as u64;

@@ -177,7 +177,7 @@ impl FuzzHost {
             | Effect::Links(_)
             | Effect::SetTokenGrants(_)
             | Effect::Note(_) => {}
-            Effect::Halt { reason } => {
+            Effect::Halt { reason, .. } => {
                 assert!(!reason.is_empty(), "a halt says why");
                 output.halted = Some(reason);
             }

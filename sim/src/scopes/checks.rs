@@ -99,7 +99,7 @@ impl Checks {
             Effect::ToWorker { frame: LeaderFrame::Acknowledged(ranges), .. } => {
                 self.finality.s42_report_is_committed(self.chain.ledger(), ranges)?;
             }
-            Effect::Halt { reason } => {
+            Effect::Halt { reason, .. } => {
                 let is_removed = self.chain.members().now().role(who) == Some(MemberRole::Removed);
                 hold!("L7", is_removed, "node {} halts: {reason}", who + 1);
             }

@@ -225,7 +225,7 @@ impl Monitor {
                     let ledger = self.chain.ledger();
                     answers.iter().try_for_each(|it| ledger.s118_write_is_committed(it))?;
                 }
-                Effect::Halt { reason } => {
+                Effect::Halt { reason, .. } => {
                     return Err(Violation::new(
                         "L7",
                         format!("node {} halts: {reason}", place + 1),

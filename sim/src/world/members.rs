@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use dtask_core::api::{Joined, MembershipRequest, Rejection, Reply, Request};
+use dtask_core::effect::HaltCause;
 use dtask_core::id::{Incarnation, NodeId};
 use dtask_core::log::{LogIdentity, LogWriter};
 use dtask_core::member::{FeatureLevels, NodeInfo};
@@ -272,10 +273,8 @@ impl World {
 
     /// Handles a node that halts because it was removed or wiped. Returns false for any other
     /// reason.
-    pub(super) fn halt_if_not_member(&mut self, who: usize, reason: &str) -> bool {
-        let refused =
-            reason.contains("a different data directory") || reason.contains("is not a member");
-        let removed = reason.contains("was removed from the cluster");
+    pub(super) fn halt_if_not_member(&mut self, who: usize, cause: HaltCause) -> bool {
+        let (refused, removed) = (cause == HaltCause::Rejected, cause == HaltCause::Removed);
         if refused && self.membership.lost.contains(&who) {
             self.probes.hit(Probe::EmptiedRefused);
         } else if removed && self.chain.members().is_removal_confirmed(who) {

@@ -40,7 +40,7 @@ impl World {
             Effect::Links(links) => self.nodes[who].links = links,
             Effect::SetTokenGrants(passes) => self.nodes[who].enforced_tokens = *passes,
             Effect::Note(note) => self.node_note(who, &note),
-            Effect::Halt { reason } => self.on_node_halt(who, &reason),
+            Effect::Halt { cause, reason } => self.on_node_halt(who, cause, &reason),
         }
     }
 

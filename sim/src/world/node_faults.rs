@@ -5,7 +5,7 @@
 use bytes::Bytes;
 use dtask_core::api::{MembershipRequest, Rejection, Reply, Request};
 use dtask_core::consensus::{Envelope, EnvelopeBody, LogEntry, RaftMessage, SnapshotMeta};
-use dtask_core::effect::{Effect, LogEvent};
+use dtask_core::effect::{Effect, LogEvent, Topic};
 use dtask_core::id::{Incarnation, NodeId};
 use dtask_core::member::NodeInfo;
 use dtask_core::node::Input;
@@ -199,11 +199,11 @@ impl World {
         for effect in effects {
             match effect {
                 Effect::Halt { .. } => return Ok(()),
-                Effect::Note(LogEvent::Warning { text }) if text.contains("invalid Raft") => {
+                Effect::Note(LogEvent::Warning { topic: Topic::InvalidMessage, text }) => {
                     has_warned = true;
                     hold!("L11", host.faults.must_warn, "node {}: {text}", who + 1);
                 }
-                Effect::Note(LogEvent::Warning { text }) if text.contains("read the snapshot") => {
+                Effect::Note(LogEvent::Warning { topic: Topic::UnreadableSnapshot, text }) => {
                     self.probes.hit(Probe::SnapshotCorrupt);
                     hold!("L11", host.faults.stalled_until > 0, "node {}: {text}", who + 1);
                 }

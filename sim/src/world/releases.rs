@@ -1,6 +1,7 @@
 //! Rolling upgrades and rollbacks (P15.1 to P15.3). Nodes switch between releases with different
 //! feature levels in any order, under load. The level above the current one exists only in tests.
 
+use dtask_core::effect::HaltCause;
 use dtask_core::member::{FeatureLevels, LEVEL_1, LEVEL_2, LEVEL_3, LEVEL_4};
 use dtask_core::rng::Rng;
 
@@ -79,15 +80,15 @@ impl World {
 
     /// L7: a node may halt only if its release does not support the cluster's feature level, or if
     /// it is not a member. The operator then installs a release that does.
-    pub(super) fn on_node_halt(&mut self, who: usize, reason: &str) {
-        if self.halt_if_not_member(who, reason) {
+    pub(super) fn on_node_halt(&mut self, who: usize, cause: HaltCause, reason: &str) {
+        if self.halt_if_not_member(who, cause) {
             return;
         }
         let host = &self.nodes[who];
         let FeatureLevels { min, max } = self.releases.now[who];
         let newer =
             self.chain.state().level() > max || raises_above(max, &host.written, host.applied);
-        if !reason.contains("feature level") || !(min > LEVEL_1 || newer) {
+        if cause != HaltCause::Level || !(min > LEVEL_1 || newer) {
             return self.fail("L7", format!("node {} halts: {reason}", who + 1));
         }
         self.probes.hit(if newer { Probe::ProgramTooOld } else { Probe::ProgramTooNew });

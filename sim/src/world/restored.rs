@@ -291,7 +291,7 @@ impl RestoredCluster {
                     self.running.insert(given.token, (self.turns + turns, report(given)));
                 }
             }
-            Effect::Halt { reason } => return Err(broken(reason)),
+            Effect::Halt { reason, .. } => return Err(broken(reason)),
             Effect::Note(LogEvent::HistoryRefused { text }) => return Err(broken(text)),
             _ => {}
         }

@@ -1,9 +1,11 @@
 //! Tests of cluster bootstrap and of the checks on a message's sender (P4.1).
 
 use super::cluster::RaftCluster;
+
 use crate::consensus::Recovered;
 use crate::consensus::{Envelope, EnvelopeBody, Turn};
 use crate::id::{GroupId, Incarnation, NodeId};
+use alloc::vec::Vec;
 
 #[test]
 fn only_introductions_are_sent_before_founders_are_durable() {
@@ -70,7 +72,7 @@ fn member_keeps_running_when_a_duplicate_of_it_is_rejected() {
     cluster.machine(member).step_peer(now, answer);
     let mut turn = Turn::default();
     cluster.machine(member).drain(now, &mut turn);
-    let text = turn.warnings.join("\n");
+    let text = Vec::from_iter(turn.warnings.iter().map(|(_, line)| &**line)).join("\n");
     assert!(text.contains(&alloc::format!("in contact with another node {member}")), "{text}");
     assert!(turn.halt.is_none());
 }

@@ -295,7 +295,7 @@ impl RaftCluster {
         let member = self.member(id);
         let boot_count = member.boot_count;
         if turn.halt.is_some() {
-            member.halted = turn.halt;
+            member.halted = turn.halt.map(|(_, reason)| reason);
             member.machine = None;
             return;
         }

@@ -28,7 +28,7 @@ use core::time::Duration;
 
 use super::delay::{DueChanges, HistoryPacing, WriteDelay};
 use super::fit::{self, CursorFit, HistoryCursor};
-use crate::effect::{Effect, LogEvent};
+use crate::effect::{Effect, LogEvent, Topic};
 use crate::id::ClusterId;
 use crate::leader::LeaderConfig;
 use crate::limits;
@@ -176,7 +176,7 @@ impl Projection {
         }
         let fit = CursorFit::of(cursor, state);
         if let Some(text) = fit.warning(cursor, state) {
-            out.push(Effect::Note(LogEvent::Warning { text }));
+            out.push(Effect::Note(LogEvent::Warning { topic: Topic::HistoryCursor, text }));
         }
         if fit.is_doubtful() {
             self.phase = ProjectionPhase::Doubtful(cursor);

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 
 use super::fit::HistoryCursor;
 use super::projection::{CursorAction, Projection};
-use crate::effect::{Effect, LogEvent};
+use crate::effect::{Effect, LogEvent, Topic};
 use crate::id::ClusterId;
 use crate::leader::LeaderConfig;
 use crate::leader::confirm::Unconfirmed;
@@ -251,7 +251,7 @@ impl HistorySync {
                  cluster, the database was rolled back; see docs/operations/backup-restore.md",
                 successor.0
             );
-            out.push(Effect::Note(LogEvent::Warning { text }));
+            out.push(Effect::Note(LogEvent::Warning { topic: Topic::Superseded, text }));
             drafts.push(
                 at,
                 &Command::SetQueuePause { queue: "", pause: Some(&note) },

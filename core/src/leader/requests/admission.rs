@@ -8,6 +8,7 @@ use alloc::vec::{self, Vec};
 
 use super::backlog::{Backlog, Budget, Usage};
 use super::cost::{command_cost, mutation_size, task_cost, task_size};
+use crate::api::Limit;
 use crate::api::{Accepted, Mutation, Rejection, Reply, Requester};
 use crate::grant::Principal;
 use crate::id::Ticket;
@@ -227,7 +228,11 @@ impl Admission {
                 max >> 10
             ),
         };
-        Some(Rejection::full(what, FULL_RETRY_MS))
+        Some(Rejection::Full {
+            limit: Limit::Overload,
+            what: what.into(),
+            retry_after_ms: FULL_RETRY_MS,
+        })
     }
 
     pub fn take_mutations(&mut self) -> Vec<PendingMutation> {

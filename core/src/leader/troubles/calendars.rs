@@ -6,7 +6,7 @@ use alloc::format;
 use alloc::vec::Vec;
 
 use super::group::{TroubleGroup, TroubleText};
-use crate::api::{Trouble, TroubleKind};
+use crate::api::{Trouble, TroubleCause, TroubleKind};
 use crate::leader::firing::missing_calendar_advice;
 use crate::spec::ExcludedDate;
 use crate::spec::calendars::{CalendarFires, OnClosed};
@@ -82,7 +82,8 @@ fn run_ahead(now: Timestamp, state: &State) -> Option<Trouble> {
             "to run them again, use `dtask task delete ID --cancel` and then `dtask task undelete ID`",
         )
     };
-    group.into_trouble(TroubleKind::Calendar, |_| text(), |_| text())
+    let trouble = group.into_trouble(TroubleKind::Calendar, |_| text(), |_| text())?;
+    Some(Trouble { cause: Some(TroubleCause::MovedAhead), ..trouble })
 }
 
 /// The end of a day in UTC.

@@ -73,7 +73,8 @@ impl TroubleText {
 
     pub(super) fn trouble(self, kind: TroubleKind, since: Timestamp, count: u64) -> Trouble {
         let Self { summary, advice } = self;
-        Trouble { kind, since, count, summary, advice, error: String::new(), tasks: Vec::new() }
+        let (error, tasks) = (String::new(), Vec::new());
+        Trouble { kind, cause: None, since, count, summary, advice, error, tasks }
     }
 }
 

@@ -8,7 +8,7 @@ use core::time::Duration;
 
 use super::group::{SCAN_MAX, TroubleGroup, TroubleText, because};
 use super::{calendars, durable};
-use crate::api::{FailingType, RecentFailures, Reply, Trouble, TroubleKind, pattern};
+use crate::api::{FailingType, RecentFailures, Reply, Trouble, TroubleCause, TroubleKind, pattern};
 use crate::leader::Leader;
 use crate::limits;
 use crate::spec::text::{shell_operand, shell_option};
@@ -99,7 +99,8 @@ fn failing_type(failing: &FailingType<'_>) -> Trouble {
         shell_option("--type", kind)
     );
     let trouble = TroubleText::new(summary, advice).trouble(TroubleKind::Failing, since, count);
-    Trouble { error: stored_text::display(error).into(), tasks: [task.clone()].into(), ..trouble }
+    let (cause, error) = (Some(TroubleCause::OneOffTasks), stored_text::display(error).into());
+    Trouble { cause, error, tasks: [task.clone()].into(), ..trouble }
 }
 
 /// Schedules whose latest open fire time was skipped by `misfire` or `catch_up`.
@@ -111,7 +112,7 @@ fn missed(now: Now, state: &State) -> Option<Trouble> {
         }
     }
     let since = group.since;
-    group.into_trouble(
+    let trouble = group.into_trouble(
         TroubleKind::Skipping,
         |id| {
             TroubleText::new(
@@ -126,7 +127,8 @@ fn missed(now: Now, state: &State) -> Option<Trouble> {
                  TIME`",
             )
         },
-    )
+    )?;
+    Some(Trouble { cause: Some(TroubleCause::MissedFire), ..trouble })
 }
 
 /// Schedules whose runs outlast their next fire time.

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::group::{LISTED_MAX, TroubleText};
-use crate::api::{AffectedTask, Trouble, TroubleKind};
+use crate::api::{AffectedTask, Trouble, TroubleCause, TroubleKind};
 use crate::leader::Leader;
 use crate::leader::waits::reason::Survey;
 use crate::leader::workers::sessions::WorkerSession;
@@ -76,9 +76,10 @@ impl Leader {
             count => format!("{count} runs are waiting"),
         };
         let (code, why) = self.wait_reason(class.queue, class.kind, class.needs);
-        let (trouble, summary, advice) = if code == WaitCode::NoFreeSlot {
-            let (why, advice) = why_late(survey, class);
-            (TroubleKind::Late, format!("{runs} in queue {} because {why}", class.queue), advice)
+        let (trouble, cause, summary, advice) = if code == WaitCode::NoFreeSlot {
+            let (cause, why, advice) = why_late(survey, class);
+            let summary = format!("{runs} in queue {} because {why}", class.queue);
+            (TroubleKind::Late, cause, summary, advice)
         } else {
             let start = match class.kind {
                 _ if code == WaitCode::NoWorkerForLabels => "matching --label and --slots".into(),
@@ -87,7 +88,12 @@ impl Leader {
                 other => shell_option("--handler", &format!("{other}=COMMAND")),
             };
             let advice = format!("start a worker with {start}");
-            (TroubleKind::NoWorker, format!("{runs} because {why}"), advice)
+            (
+                TroubleKind::NoWorker,
+                TroubleCause::Shortage(code),
+                format!("{runs} because {why}"),
+                advice,
+            )
         };
         let free = |run: &ReadyRun| !state.is_key_full(run.key);
         let named = state.ready(class.class).filter(free).take(LISTED_MAX);
@@ -96,7 +102,7 @@ impl Leader {
         let mut tasks: Vec<AffectedTask> = named.filter_map(task).collect();
         tasks.dedup_by(|later, first| later.id == first.id);
         let text = TroubleText::new(summary, advice);
-        Trouble { tasks, ..text.trouble(trouble, since, class.len as u64) }
+        Trouble { cause: Some(cause), tasks, ..text.trouble(trouble, since, class.len as u64) }
     }
 
     /// Why no worker has started a ready run with this queue, type and requirements.
@@ -141,21 +147,28 @@ impl Leader {
 }
 
 /// Why the runs of a class wait although a matching worker is connected, and what to do.
-fn why_late<'a>(survey: &Survey<'a>, class: &ReadyClass<'a>) -> (String, String) {
+fn why_late<'a>(survey: &Survey<'a>, class: &ReadyClass<'a>) -> (TroubleCause, String, String) {
     let workers = survey.workers(class.queue, class.kind, class.needs);
     // Between the end of one attempt and the start of the next, a limit leaves room too. It is the
     // cause if it leaves no more than the workers do.
     let limit = survey.restriction(class.queue, workers.room.saturating_add(1).min(class.len));
     if let Some(LineReason { limit, rate, .. }) = limit {
-        let (what, flag) = match rate {
-            Some(rate) => (format!("rate limit of {rate}"), "--rate RATE"),
-            None => (format!("concurrency limit of {limit}"), "--concurrency N"),
+        let (cause, what, flag) = match rate {
+            Some(rate) => {
+                (TroubleCause::RateLimit(rate), format!("rate limit of {rate}"), "--rate RATE")
+            }
+            None => (
+                TroubleCause::ConcurrencyLimit(limit),
+                format!("concurrency limit of {limit}"),
+                "--concurrency N",
+            ),
         };
         let command = match class.queue.starts_with('-') {
             true => format!("dtask queue limit {flag} {}", shell_operand(class.queue)),
             false => format!("dtask queue limit {} {flag}", shell_quote(class.queue)),
         };
         return (
+            cause,
             format!("the queue is at its {what}"),
             format!("if they should start sooner, raise the limit with `{command}`"),
         );
@@ -163,10 +176,19 @@ fn why_late<'a>(survey: &Survey<'a>, class: &ReadyClass<'a>) -> (String, String)
     let more = "start more workers or raise their --slots".into();
     match (workers.silent.first(), workers.reserved_for) {
         (Some(name), _) => (
+            TroubleCause::SilentWorker((**name).into()),
             format!("worker {name} is not responding, and no other has a free slot"),
             "restart that worker, or start another".into(),
         ),
-        (None, Some(task)) => (format!("the free slots are reserved for task {task}"), more),
-        (None, None) => (format!("every worker for type {} is busy", class.kind), more),
+        (None, Some(task)) => (
+            TroubleCause::Reserved(task.into()),
+            format!("the free slots are reserved for task {task}"),
+            more,
+        ),
+        (None, None) => (
+            TroubleCause::BusyWorkers,
+            format!("every worker for type {} is busy", class.kind),
+            more,
+        ),
     }
 }

@@ -12,7 +12,7 @@ use core::time::Duration;
 use super::{Input, Node, NodeConfig};
 use crate::api::{Mutation, Rejection, Reply, Request};
 use crate::consensus::{Envelope, EnvelopeBody, Membership, RaftMessage, SnapshotMeta};
-use crate::effect::{Effect, LogEvent};
+use crate::effect::{Effect, HaltCause, LogEvent};
 use crate::grant::{Role, TokenGrant};
 use crate::id::{ClusterId, GroupId, Incarnation, NodeId, Ticket};
 use crate::log::Recovered;
@@ -150,7 +150,7 @@ fn halted_node_emits_nothing() {
     let mut follower = TestNode::new();
     follower.receive_snapshot_message(5);
     let reason = "this node refuses to go on".into();
-    follower.node.halt(reason, &mut Outbox::new());
+    follower.node.halt(HaltCause::Damage, reason, &mut Outbox::new());
     assert_eq!(follower.step(Input::Flush), []);
     assert_eq!(follower.node.next_deadline(), None);
 }

@@ -349,7 +349,7 @@ impl<D: Disk, H: HistorySink> EffectRunner<D, H> {
             Effect::Links(links) => self.peers.set_links(&links),
             Effect::SetTokenGrants(passes) => self.status.authenticator().set_grants(*passes),
             Effect::Note(note) => self.status.record(&note),
-            Effect::Halt { reason } => self.halted = Some(reason),
+            Effect::Halt { reason, .. } => self.halted = Some(reason),
         }
     }
 

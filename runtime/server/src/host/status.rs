@@ -167,7 +167,7 @@ impl NodeStatus {
                 tracing::warn!(node, to = to.0, why, "transferring leadership to another node");
             }
             LogEvent::HistoryRefused { text } => tracing::error!(node, "{text}"),
-            LogEvent::Warning { text } => self.troubles.report_now(text),
+            LogEvent::Warning { text, .. } => self.troubles.report_now(text),
         }
     }
 }

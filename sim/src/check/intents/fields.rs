@@ -249,7 +249,7 @@ pub(super) fn intents_of_command<'a>(
         }
         // The leader itself pauses a cluster whose history database a restore has claimed (S30).
         Command::SetQueuePause { queue: "", pause: Some(note) }
-            if note.contains("was restored") =>
+            if dtask_core::stored_text::superseded_by(note).is_some() =>
         {
             Vec::new()
         }

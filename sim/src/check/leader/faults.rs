@@ -44,6 +44,8 @@ struct Contact {
 
 impl PeerContact {
     pub(super) fn on_input(&mut self, now: Instant, node: &Node, input: &Input) {
+        // The fault of a node that was removed ends without any contact.
+        self.peers.retain(|id, _| node.consensus().members().contains(*id));
         let Input::Peer(envelope) = input else { return };
         if !node.is_leading() {
             return;
@@ -86,12 +88,12 @@ impl PeerContact {
     pub(super) fn s68_faults_have_lasted(&self, now: Instant, commands: &[Command<'_>]) -> Verdict {
         for command in commands {
             let Command::Fault { fault, active, text } = command else { continue };
-            let names_node = mentions(text, &format!("node {}", fault.node.0));
-            let is_true = names_node != (fault.kind == FaultKind::History)
-                && text.contains("doctor") == *active;
+            let names_node = mentions(text, &fault.node.0.to_string());
+            let is_true = (names_node || fault.kind == FaultKind::History)
+                && text.contains("`dtask cluster doctor`") == *active;
             hold!("S48", is_true, "{command:?} has the wrong text");
             let contact = self.peers.get(&fault.node);
-            let is_about_contact = fault.kind == FaultKind::Unreachable && !text.contains("member");
+            let is_about_contact = fault.kind == FaultKind::Unreachable;
             let opposite =
                 contact.and_then(|it| if *active { it.seen_alive } else { it.seen_dead });
             let lasted = opposite.filter(|_| is_about_contact).map(|at| now.since(at));

@@ -60,17 +60,16 @@ impl<'a> Facts<'a> {
 
     /// Whether a text names what no worker of a line has.
     pub(super) fn names_shortage(&self, text: &str, line: &Line<'_>) -> bool {
-        let names_line = mentions(text, &format!("type {} in queue {}", line.kind, line.queue));
-        let slots = (line.needs.extra_slots > 0).then(|| format!("{} slots", line.needs.slots()));
+        let names_line = mentions(text, line.kind) && mentions(text, line.queue);
+        let slots = (line.needs.extra_slots > 0).then(|| line.needs.slots().to_string());
         match self.shortage(line) {
             WaitCode::NoWorkerForType => names_line,
             WaitCode::NoWorkerForLabels => {
                 names_line
                     && line.needs.require.iter().all(|label| mentions(text, label))
-                    && slots.map_or(!text.contains("slots"), |slots| mentions(text, &slots))
+                    && slots.is_none_or(|slots| mentions(text, &slots))
             }
-            _ if line.needs.broadcast => text.contains("broadcast"),
-            _ => text.contains("workflow") == (line.kind == steps::KIND),
+            _ => true,
         }
     }
 

@@ -241,10 +241,10 @@ fn ask(driver: &mut Driver<Node>, now: Now, request: Request) -> Option<Reply> {
     })
 }
 
-/// Whether `text` has `words`, and they are not part of a longer number or name.
-pub(super) fn mentions(text: &str, words: &str) -> bool {
-    text.match_indices(words).any(|(at, _)| {
-        let (before, after) = (&text[..at], &text[at + words.len()..]);
+/// Whether a message shows a name or a number, and not only as a part of a longer one.
+pub(super) fn mentions(text: &str, value: &str) -> bool {
+    text.match_indices(value).any(|(at, _)| {
+        let (before, after) = (&text[..at], &text[at + value.len()..]);
         !before.ends_with(char::is_alphanumeric) && !after.starts_with(char::is_alphanumeric)
     })
 }

@@ -32,27 +32,25 @@ impl Figures {
             };
             let Some(Rejection::Full { limit, what, retry_after_ms }) = last else { continue };
             let has_figures = match limit {
-                Limit::HistoryBacklog if what.contains("KiB") => {
+                // The backlog also has a limit on its number of records.
+                Limit::HistoryBacklog if mentions(what, "KiB") => {
                     let is_shown = |bytes: u64| {
                         bytes > turn.backlog_limit / 4 * 3
-                            && mentions(what, &format!("is {} KiB", bytes >> 10))
-                            && mentions(what, &format!("of {} KiB", turn.backlog_limit >> 10))
+                            && mentions(what, &format!("{} KiB", bytes >> 10))
+                            && mentions(what, &format!("{} KiB", turn.backlog_limit >> 10))
                     };
                     before.backlog_bytes.is_none_or(is_shown) || is_shown(state.outbox_bytes())
                 }
                 Limit::LiveTasks => {
                     turn.effects.iter().any(changes_settings)
-                        || mentions(what, &format!("limit of {live_tasks_max}"))
+                        || mentions(what, &live_tasks_max.to_string())
                 }
-                Limit::OwnQuota => what.contains("setting namespace_quotas."),
-                Limit::HistoryBacklog | Limit::UniqueKey | Limit::Other => {
-                    !what.contains("setting namespace_quotas.")
-                }
+                _ => what.contains("namespace_quotas.") == (*limit == Limit::OwnQuota),
             };
             // Commits end an overload. The other limits last until tasks finish or are stored.
             let delays = match limit {
-                Limit::Other if what.contains("overloaded") => 100..=100,
-                Limit::Other if what.contains("snapshot") => 200..=200,
+                Limit::Overload => 100..=100,
+                Limit::Snapshot => 200..=200,
                 Limit::UniqueKey => 500..=500,
                 Limit::Other => 1_000..=10_000,
                 Limit::HistoryBacklog | Limit::LiveTasks => 1_000..=1_000,

@@ -5,8 +5,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use dtask_core::api::{Trouble, TroubleKind, pattern};
+use dtask_core::api::{Trouble, TroubleCause, TroubleKind, pattern};
 use dtask_core::id::{RecordRef, Serial};
+use dtask_core::spec::ReasonCode;
 use dtask_core::state::view::{TaskStatus, WaitCode};
 use dtask_core::stored_text;
 use dtask_core::time::Timestamp;
@@ -35,12 +36,13 @@ enum Cause {
     PausedTask,
 }
 
-/// An affected task, with the words that describe its trouble if it is the only one.
+/// An affected task, with the values that the summary shows if it is the only one.
 #[derive(Debug)]
 struct Affected<'a> {
     id: &'a str,
     since: Timestamp,
-    words: Vec<String>,
+    values: Vec<String>,
+    error: String,
 }
 
 impl<'a> Facts<'a> {
@@ -75,11 +77,10 @@ impl<'a> Facts<'a> {
         }
         for (queue, pause) in self.state.paused_queues() {
             if wall.since(pause.since) > FORGOTTEN_AFTER {
-                let name = if queue.is_empty() { "cluster" } else { queue };
                 take(&(queue, pause), &|it| {
                     (it.kind, it.since, it.count) == (TroubleKind::Paused, pause.since, 1)
                         && it.tasks.is_empty()
-                        && mentions(&it.summary, name)
+                        && (queue.is_empty() || mentions(&it.summary, queue))
                         && it.summary.contains(&*stored_text::display(&pause.note))
                 })?;
             }
@@ -93,7 +94,7 @@ impl<'a> Facts<'a> {
             }
         }
         for trouble in found.into_iter().filter(|it| it.kind != TroubleKind::JournalDiverged) {
-            let has_count = trouble.summary.starts_with(&format!("{} of ", trouble.count));
+            let has_count = mentions(&trouble.summary, &trouble.count.to_string());
             let is_true = is_of_one_offs(&trouble) && has_count;
             hold!("S46", is_true, "at {wall} nothing accounts for {trouble:?}");
         }
@@ -103,8 +104,9 @@ impl<'a> Facts<'a> {
     /// The schedules and paused tasks that have a trouble.
     fn affected_tasks(&self) -> BTreeMap<Cause, Vec<Affected<'a>>> {
         let (state, wall, mut all) = (self.state, self.now.wall, BTreeMap::<_, Vec<_>>::new());
-        let mut add = |cause, id, since, words| {
-            all.entry(cause).or_default().push(Affected { id, since, words });
+        let mut add = |cause, id, since, values, error: &str| {
+            let error = stored_text::display(error).into();
+            all.entry(cause).or_default().push(Affected { id, since, values, error });
         };
         for (serial, record) in self.ledger.live_schedules() {
             // A deleted task may have lost its id, but then it has a run that is still stopping.
@@ -120,21 +122,20 @@ impl<'a> Facts<'a> {
                 let failed = last.filter(|run| run.status == TaskStatus::Failed);
                 let error = failed.and_then(|run| run.reason.lines().next()).unwrap_or_default();
                 let (since, times) = match record.failures {
-                    1 => (view.last_failure_at, "latest run".into()),
-                    times => (view.streak_start.or(view.last_success_at), format!("{times} times")),
+                    1 => (view.last_failure_at, vec![]),
+                    times => (view.streak_start.or(view.last_success_at), vec![times.to_string()]),
                 };
-                let mut words = vec![times];
-                words.extend((!error.is_empty()).then(|| stored_text::display(error).into()));
-                add(Cause::Failing(pattern(error)), id, since.unwrap_or(view.created_at), words);
+                let since = since.unwrap_or(view.created_at);
+                add(Cause::Failing(pattern(error)), id, since, times, error);
             }
             let count = self.ledger.run_count(serial);
             let skipped = last.filter(|run| run.status == TaskStatus::Skipped);
             // A closed fire time is skipped on purpose.
-            let skipped = skipped.filter(|run| !run.reason.starts_with("closed by "));
+            let skipped = skipped.filter(|run| run.reason_code() != Some(ReasonCode::Closed));
             if let Some(run) = self.ledger.missed_run(serial).filter(|_| record.paused.is_none())
                 && run.finished_at.is_some_and(|at| wall.since(at) <= MISSED_FOR)
             {
-                add(Cause::Missed, id, run.scheduled_for, vec![run.scheduled_for.to_string()]);
+                add(Cause::Missed, id, run.scheduled_for, vec![run.scheduled_for.to_string()], "");
             }
             let mut unfinished = unfinished.iter().filter_map(|run| self.ledger.record(*run));
             let has_later = unfinished.clone().any(|run| run.run_number() < count);
@@ -143,10 +144,10 @@ impl<'a> Facts<'a> {
             };
             match unfinished.find(|run| !run.beside).filter(is_overtaken) {
                 Some(run) if skipped.is_some() && count - run.run_number() >= SKIPPED_MIN => {
-                    add(Cause::Skipping, id, run.due_since(), vec!["skipped".into()]);
+                    add(Cause::Skipping, id, run.due_since(), vec![], "");
                 }
                 Some(run) if run.open.is_some() => {
-                    add(Cause::Overrunning, id, run.due_since(), vec!["still running".into()]);
+                    add(Cause::Overrunning, id, run.due_since(), vec![], "");
                 }
                 Some(_) | None => {}
             }
@@ -155,7 +156,7 @@ impl<'a> Facts<'a> {
             if let Some(pause) = task.pause().filter(|it| wall.since(it.since) > FORGOTTEN_AFTER) {
                 let note =
                     (!pause.note.is_empty()).then(|| stored_text::display(&pause.note).into());
-                add(Cause::PausedTask, &task.id, pause.since, Vec::from_iter(note));
+                add(Cause::PausedTask, &task.id, pause.since, Vec::from_iter(note), "");
             }
         }
         all
@@ -163,72 +164,76 @@ impl<'a> Facts<'a> {
 
     /// Whether a trouble has the late runs of a line, and a cause that is true.
     fn describes_line(&self, trouble: &Trouble, line: &Line<'_>) -> bool {
-        let Trouble { kind, count, summary, advice, tasks, .. } = trouble;
+        let Trouble { kind, cause, count, summary, advice, tasks, .. } = trouble;
         let first = line.runs.iter().take(LISTED_MAX);
         let mut first: Vec<_> =
             first.map(|run| (self.state.id_of(run.target), run.since)).collect();
         first.dedup_by_key(|(id, _)| *id);
         let has_runs = *count == line.runs.len() as u64
-            && summary.starts_with(&format!("{count} run"))
+            && mentions(summary, &count.to_string())
             && tasks.iter().map(|it| (Some(&*it.id), it.since)).eq(first);
         if self.shortage(line) != WaitCode::NoFreeSlot {
             let needs_labels = self.shortage(line) == WaitCode::NoWorkerForLabels;
             return has_runs
                 && advice.contains("--label") == needs_labels
                 && *kind == TroubleKind::NoWorker
+                && *cause == Some(TroubleCause::Shortage(self.shortage(line)))
                 && self.names_shortage(summary, line);
         }
         let limits = self.ledger.queue_limits().find(|(queue, ..)| *queue == line.queue);
         let (concurrency, rate) = limits.map_or((None, None), |(_, most, rate)| (most, rate));
-        let says = |words: String| mentions(summary, &words);
-        let names_limit = concurrency.is_some_and(|it| says(format!("concurrency limit of {it}")))
-            || rate.is_some_and(|it| says(format!("rate limit of {it}")));
-        let has_advice = advice.contains("dtask queue limit") == names_limit
-            && advice.contains("--rate") == summary.contains("rate limit");
         let is_full = self.ledger.restriction(line.queue, self.plans.at).is_some();
-        let reserved = self.reserved_for(line);
-        let has_cause = match (line.silent.first(), reserved) {
-            // A limit is also the cause if it leaves no more room than the workers do.
-            _ if names_limit => {
-                is_full || rate.is_some() || self.plans.has_reservations() || self.has_room(line)
+        // A limit is also the cause if it leaves no more room than the workers do.
+        let may_be_limited =
+            is_full || rate.is_some() || self.plans.has_reservations() || self.has_room(line);
+        let (silent, reserved) = (line.silent.first().copied(), self.reserved_for(line));
+        let (is_true, value, option) = match cause {
+            Some(TroubleCause::ConcurrencyLimit(it)) => {
+                (concurrency == Some(*it) && may_be_limited, it.to_string(), "--concurrency")
             }
-            _ if is_full && rate.is_none() => false,
-            (Some(name), _) => says(format!("worker {name} is not responding")),
-            (None, Some(task)) => says(format!("reserved for task {task}")),
-            (None, None) => says(format!("type {} is busy", line.kind)),
+            Some(TroubleCause::RateLimit(it)) => (rate == Some(*it), it.to_string(), "--rate"),
+            _ if is_full && rate.is_none() => return false,
+            Some(TroubleCause::SilentWorker(name)) => (silent == Some(name), name.to_string(), ""),
+            Some(TroubleCause::Reserved(task)) => {
+                ((silent, reserved) == (None, Some(task)), task.to_string(), "--slots")
+            }
+            Some(TroubleCause::BusyWorkers) => {
+                (silent.or(reserved).is_none(), line.kind.to_owned(), "--slots")
+            }
+            _ => return false,
         };
         has_runs
             && *kind == TroubleKind::Late
-            && says(format!("queue {}", line.queue))
-            && has_cause
-            && has_advice
+            && is_true
+            && mentions(summary, line.queue)
+            && mentions(summary, &value)
+            && advice.contains(option)
     }
 }
 
 fn is_of_one_offs(trouble: &Trouble) -> bool {
-    trouble.kind == TroubleKind::Failing && trouble.summary.contains("one-off runs")
+    trouble.kind == TroubleKind::Failing && trouble.cause == Some(TroubleCause::OneOffTasks)
 }
 
 fn describes(trouble: &Trouble, cause: &Cause, affected: &[Affected<'_>]) -> bool {
-    let Trouble { kind, since, count, summary, advice, error, tasks } = trouble;
+    let Trouble { kind, since, count, summary, advice, error, tasks, .. } = trouble;
     let expected = match cause {
         Cause::Failing(_) => TroubleKind::Failing,
         Cause::Missed | Cause::Skipping => TroubleKind::Skipping,
         Cause::Overrunning => TroubleKind::Overrunning,
         Cause::PausedTask => TroubleKind::Paused,
     };
-    let has_words = match affected {
+    let has_values = match affected {
         [only] => {
-            only.words.iter().all(|words| summary.contains(words))
+            only.values.iter().chain([&only.error]).all(|value| summary.contains(value))
                 && (*cause == Cause::Overrunning || mentions(advice, only.id))
         }
         _ => summary.starts_with(&format!("{count} ")),
     };
-    let errors = affected.iter().map(|it| it.words.get(1).map_or("", String::as_str));
     *kind == expected
-        && has_words
-        && errors.into_iter().any(|it| it == error)
-        && summary.contains("missed") == (*cause == Cause::Missed)
+        && has_values
+        && affected.iter().any(|it| it.error == *error)
+        && trouble.cause == (*cause == Cause::Missed).then_some(TroubleCause::MissedFire)
         && *count == affected.len() as u64
         && Some(*since) == affected.iter().map(|it| it.since).min()
         && tasks.len() == affected.len().min(LISTED_MAX)

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use dtask_core::api::{Trouble, TroubleKind};
+use dtask_core::api::{Trouble, TroubleCause, TroubleKind};
 use dtask_core::member::LEVEL_3;
 use dtask_core::spec::Recurrence;
 use dtask_core::spec::calendars::{Calendar, Calendars, StoredCalendar};
@@ -126,7 +126,7 @@ impl Ledger {
         }
         let found = troubles.iter().filter(|it| it.kind == TroubleKind::Calendar);
         let (ahead, found): (Vec<_>, Vec<_>) =
-            found.partition(|it| it.summary.contains("moved ahead"));
+            found.partition(|it| it.cause == Some(TroubleCause::MovedAhead));
         for task in ahead.iter().flat_map(|it| &it.tasks) {
             let is_ahead = self.has_passed_beyond(&task.id, now.as_micros() / DAY + 7);
             hold!("S46", is_ahead, "{} has not moved a week ahead of {now}", task.id);

@@ -158,8 +158,8 @@ impl Ledger {
 
     /// Whether `wait` describes what holds the run.
     pub(super) fn is_suspended_as(&self, run: &LedgerRecord, wait: &WaitView) -> bool {
-        let (journal, says) = (&run.flow.journal, |words: &str| mentions(&wait.message, words));
-        let says_task = |task: u64| says(&format!("task {}", self.id_of(task)));
+        let (journal, says) = (&run.flow.journal, |name: &str| mentions(&wait.message, name));
+        let says_task = |task: u64| says(&self.id_of(task));
         let name = journal.awaits.as_deref().unwrap_or_default();
         let mut awaited =
             journal.pending().filter(|it| *it.name == *name || is_inside(&it.name, name));

@@ -124,12 +124,12 @@ impl Ledger {
 
     /// Whether `wait` truly blames the rate or the order of the run's key.
     pub(super) fn shows_key_rate_or_order(&self, wait: &WaitView, run: &LedgerRecord) -> bool {
-        let says = |words: String| mentions(&wait.message, &words);
+        let says = |value: &str| mentions(&wait.message, value);
         let rate = self.limits.get(&run.profile.queue).and_then(|it| it.key_rate);
         let is_closed = wait.until.is_some() && wait.until == self.key_closed_until(run);
         let mut ahead = self.runs_ahead(run, |other| self.is_queued(other).0);
-        says(format!("key {}", run.profile.key))
-            && (is_closed && rate.is_some_and(|rate| says(format!("limit of {rate}")))
-                || says("in order".into()) && ahead.any(|it| says(format!("task {}", it.id))))
+        says(&run.profile.key)
+            && (is_closed && rate.is_some_and(|rate| says(&rate.to_string()))
+                || ahead.any(|it| says(&it.id)))
     }
 }

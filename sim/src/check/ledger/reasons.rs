@@ -1,6 +1,8 @@
 //! S27: checks the wait reason of a task against the ledger, with the names, numbers and times in
 //! it.
 
+use std::fmt::Display;
+
 use dtask_core::spec::Profile;
 use dtask_core::state::view::{PauseView, TaskStatus, TaskView, WaitCode, WaitView};
 use dtask_core::stored_text;
@@ -57,10 +59,10 @@ impl Ledger {
 
     /// `runs` has the unfinished runs of its task.
     fn is_true_of_run(&self, wait: &WaitView, run: &LedgerRecord, runs: &[u64]) -> bool {
-        let says = |words: String| mentions(&wait.message, &words);
+        let says = |value: &dyn Display| mentions(&wait.message, &value.to_string());
         let is_due_then = wait.until.is_some_and(|it| (run.not_before..=run.due_by).contains(&it));
         let queue = &run.profile.queue;
-        let (names_queue, limits) = (|| says(format!("queue {queue}")), self.limits.get(queue));
+        let (names_queue, limits) = (|| says(queue), self.limits.get(queue));
         match wait.code {
             WaitCode::NotDue => run.began.is_none() && is_due_then,
             WaitCode::Sleep | WaitCode::Event | WaitCode::Children | WaitCode::Compensating => {
@@ -73,13 +75,13 @@ impl Ledger {
                 run.began.is_some()
                     && run.divergence().is_none()
                     && is_due_then
-                    && says(format!("attempt {}", run.visible.attempts))
+                    && says(&run.visible.attempts)
             }
             WaitCode::Dependency => {
                 let open = run.flow.upstreams.iter().filter(|(_, end)| end.is_none());
                 let more = open.clone().count().saturating_sub(1);
-                open.into_iter().any(|(task, _)| says(format!("task {}", self.id_of(*task))))
-                    && if more > 0 { says(format!("{more} more")) } else { !says("more".into()) }
+                open.into_iter().any(|(task, _)| says(&self.id_of(*task)))
+                    && (more == 0 || says(&more))
             }
             WaitCode::PreviousRun => {
                 let is_ahead = |other: &LedgerRecord| {
@@ -89,7 +91,8 @@ impl Ledger {
                         && (other.open.is_some()
                             || other.flow.family.level_3_ending.is_some()
                             || !self.is_set_aside(other))
-                        && says(format!("run {own} is waiting for run {ahead}"))
+                        && says(&own)
+                        && says(&ahead)
                 };
                 self.may_be_behind(run)
                     && runs.iter().filter_map(|other| self.record(*other)).any(is_ahead)
@@ -100,13 +103,13 @@ impl Ledger {
             WaitCode::PausedQueue => names_queue() && shows_pause(wait, self.pause_of(queue)),
             WaitCode::QueueLimit => {
                 let most = limits.and_then(|it| it.concurrency).filter(|_| self.is_queue_full(run));
-                names_queue() && most.is_some_and(|most| says(format!("limit of {most}")))
+                names_queue() && most.is_some_and(|most| says(&most))
             }
             WaitCode::RateLimit => {
                 let rate = limits.and_then(|it| it.rate.filter(|_| !it.rate_allows(self.at)));
                 names_queue()
                     && self.is_rate_limited(run, wait.until)
-                    && rate.is_some_and(|rate| says(format!("limit of {rate}")))
+                    && rate.is_some_and(|rate| says(&rate))
             }
             WaitCode::PausedTask
             | WaitCode::PausedCluster
@@ -123,26 +126,25 @@ impl Ledger {
     fn is_behind_key(&self, message: &str, run: &LedgerRecord) -> bool {
         let Profile { queue, key, .. } = &run.profile;
         let has_limit = match self.limits.get(queue).map_or(1, |it| it.per_key) {
-            1 => mentions(message, "allows 1"),
-            _ if self.is_key_taken_by_debounce(run) => message.contains("debounced"),
-            u32::MAX => !message.contains("allows"),
-            most => mentions(message, &format!("allows {most}")),
-        };
-        let is_full = self.is_key_full(run);
-        let ahead = message.split_once(", and task ").and_then(|(_, rest)| rest.split_once(" is "));
-        let is_ahead = |id: &str| {
-            let holds = |other: &LedgerRecord| {
-                other.open.is_some() && other.profile.queue == *queue && other.profile.key == *key
-            };
-            match self.open_with_key(run) {
-                0 => self.key_peers(run).any(|(_, other)| *other.id == *id),
-                _ => self.unfinished().any(|(_, other)| *other.id == *id && holds(other)),
+            u32::MAX => true,
+            most => {
+                most > 1 && self.is_key_taken_by_debounce(run)
+                    || mentions(message, &most.to_string())
             }
         };
-        (is_full || self.key_peers(run).next().is_some())
-            && has_limit
-            && mentions(message, &format!("key {key}"))
-            && ahead.map_or(!is_full, |(id, _)| is_ahead(id))
+        let holds = |other: &LedgerRecord| {
+            other.open.is_some() && other.profile.queue == *queue && other.profile.key == *key
+        };
+        let is_named = |other: &LedgerRecord| mentions(message, &other.id);
+        let is_ahead_named = match self.open_with_key(run) {
+            0 => self.key_peers(run).any(|(_, other)| is_named(other)),
+            _ => self.unfinished().any(|(_, other)| holds(other) && is_named(other)),
+        };
+        let is_behind = match self.is_key_full(run) {
+            true => is_ahead_named,
+            false => self.key_peers(run).next().is_some(),
+        };
+        is_behind && has_limit && mentions(message, key)
     }
 
     fn pause_of(&self, queue: &str) -> Option<&PauseView> {

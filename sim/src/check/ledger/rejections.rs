@@ -71,7 +71,7 @@ impl Ledger {
             (
                 Request::Mutate(Mutation::Trigger { kind, past: None, .. }),
                 Reply::Rejected(Rejection::Invalid { detail, .. }),
-            ) if detail.starts_with("the latest run") => {
+            ) if detail.contains("`dtask task runs`") => {
                 let latest = self.numbered_run(task, self.run_count(serial));
                 let is_skipped = latest.is_some_and(|run| run.status == TaskStatus::Skipped);
                 *kind == RerunKind::RetryLatest && is_skipped && task.failures > 0

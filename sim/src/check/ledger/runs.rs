@@ -2,6 +2,7 @@
 
 use dtask_core::id::{InstanceId, RunNumber};
 use dtask_core::member::LEVEL_4;
+use dtask_core::spec::ReasonCode;
 use dtask_core::state::SkippedFires;
 use dtask_core::state::view::{RunCause, RunView, TaskStatus};
 use dtask_core::time::Timestamp;
@@ -27,7 +28,7 @@ impl Ledger {
     pub(super) fn add_skipped_run(&mut self, task: u64, skipped: SkippedFires, why: &str) {
         let SkippedFires { due, moved_from, also_missed } = skipped;
         let keeps_missed = self.level >= LEVEL_4
-            && why.starts_with("closed by ")
+            && ReasonCode::of_skipped(why) == Some(ReasonCode::Closed)
             && self.missed_run(task).is_some();
         let Some(record) = self.records.get_mut(&task) else { return };
         record.runs.push(None);
@@ -60,10 +61,11 @@ impl Ledger {
     pub fn missed_run(&self, task: u64) -> Option<&RunView> {
         let (visible, count) = (&self.records.get(&task)?.visible, self.run_count(task));
         let is_passed_over = |run: &RunView| {
-            visible.keeps_missed == Some(count) && run.reason.starts_with("closed by ")
+            visible.keeps_missed == Some(count) && run.reason_code() == Some(ReasonCode::Closed)
         };
         let mut runs = (1..=count).rev().map_while(|number| visible.closed_runs.get(&number));
-        runs.find(|run| !is_passed_over(run)).filter(|run| run.reason.starts_with("misfire"))
+        runs.find(|run| !is_passed_over(run))
+            .filter(|run| run.reason_code() == Some(ReasonCode::Misfire))
     }
 
     /// The number of runs that a task has had.

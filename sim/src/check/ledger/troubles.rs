@@ -4,9 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use dtask_core::api::{RecentFailures, Reply, Trouble, TroubleKind};
+use dtask_core::api::{RecentFailures, Reply, Trouble, TroubleCause, TroubleKind};
 use dtask_core::id::{ClusterId, NodeId, RecordRef, Serial};
 use dtask_core::leader::{HistoryPacing, Leader, LeaderConfig};
+use dtask_core::spec::ReasonCode;
 use dtask_core::spec::workflows::steps;
 use dtask_core::state::State;
 use dtask_core::state::view::{RunCause, TaskStatus};
@@ -60,8 +61,7 @@ impl Ledger {
         let mut pauses: Vec<_> = pauses.filter(|since| now.since(*since) > DAY).collect();
         types.sort_by_key(|(since, _)| *since);
         pauses.sort_unstable();
-        let is_type =
-            |it: &&Trouble| it.kind == TroubleKind::Failing && it.advice.contains("dtask errors");
+        let is_type = |it: &&Trouble| it.cause == Some(TroubleCause::OneOffTasks);
         let is_queue = |it: &&Trouble| it.kind == TroubleKind::Paused && it.tasks.is_empty();
         let is_right =
             troubles.iter().filter(is_type).map(|it| (it.since, it.count)).eq(types.clone())
@@ -155,7 +155,7 @@ impl Ledger {
                 unsure.extend([(TroubleKind::Skipping, id), (TroubleKind::Overrunning, id)]);
             }
             let last = runs().find(|it| it.finished_at.is_some());
-            let last = last.filter(|it| !it.reason.starts_with("closed by "));
+            let last = last.filter(|it| it.reason_code() != Some(ReasonCode::Closed));
             if later >= 3 && last.is_some_and(|it| it.status == TaskStatus::Skipped) {
                 expect(TroubleKind::Skipping, id, Some(oldest.visible.scheduled_for));
             } else if later > 0 && oldest.open.is_some() {

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 use dtask_core::api::ClusterView;
 use dtask_core::consensus::EnvelopeBody;
-use dtask_core::effect::Effect;
+use dtask_core::effect::{Effect, Topic};
 use dtask_core::member::LEVEL_2;
 use dtask_core::node::{Input, Node};
 use dtask_core::state::FaultKind;
@@ -80,8 +80,8 @@ impl HistoryWriter {
             self.crowded_at = now;
         }
         let (misfits, warns) =
-            (std::mem::take(&mut self.has_misfit), turn.warns("history database"));
-        let is_superseded = turn.warns("pausing the cluster");
+            (std::mem::take(&mut self.has_misfit), turn.warns(Topic::HistoryCursor));
+        let is_superseded = turn.warns(Topic::Superseded);
         hold!(
             "L11",
             misfits == warns || is_superseded,

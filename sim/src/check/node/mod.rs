@@ -19,7 +19,7 @@ use std::time::Duration;
 use dtask_core::consensus::{
     Envelope, EnvelopeBody, LogEntry, Membership, RaftMessage, RaftRole, Recovered, RoleState,
 };
-use dtask_core::effect::{Effect, LogEvent};
+use dtask_core::effect::{Effect, LogEvent, Topic};
 use dtask_core::id::NodeId;
 use dtask_core::node::{Input, Node, NodeConfig};
 use dtask_core::time::{Instant, Now};
@@ -88,8 +88,8 @@ impl NodeTurn<'_> {
         })
     }
 
-    fn warns(&self, words: &str) -> bool {
-        self.notes().any(|note| matches!(note, LogEvent::Warning { text } if text.contains(words)))
+    fn warns(&self, about: Topic) -> bool {
+        self.notes().any(|note| matches!(note, LogEvent::Warning { topic, .. } if *topic == about))
     }
 
     /// Whether the node was leading during the whole turn.

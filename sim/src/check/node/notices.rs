@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use dtask_core::api::{Reply, Request};
 use dtask_core::consensus::{EnvelopeBody, RaftRole};
-use dtask_core::effect::{Effect, LogEvent};
+use dtask_core::effect::{Effect, LogEvent, Topic};
 use dtask_core::id::{NodeId, Ticket};
 use dtask_core::member::LEVEL_2;
 use dtask_core::node::{Input, Node};
@@ -158,7 +158,7 @@ impl Notices {
         hold!("L11", is_logged, "a node logs {:?} as {role:?}", self.following);
         let is_told = self.strict_dedup == state.quotas().strict_dedup;
         hold!("L16", is_told, "the host still enforces {:?}", self.strict_dedup);
-        if turn.warns("no majority agrees") {
+        if turn.warns(Topic::NoMajority) {
             let is_new = self.split_at.replace(now).is_none_or(|at| now.since(at) >= millis(3_000));
             hold!("L11", is_new && !turn.world.is_sound, "a split is reported that has not begun");
         }

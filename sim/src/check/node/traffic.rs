@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dtask_core::consensus::{Envelope, EnvelopeBody};
-use dtask_core::effect::Effect;
+use dtask_core::effect::{Effect, Topic};
 use dtask_core::id::NodeId;
 use dtask_core::node::{Input, Node};
 use dtask_core::time::Instant;
@@ -109,7 +109,7 @@ impl Traffic {
                 Effect::SnapshotFinish { index } if *index > commit => {
                     self.complete = Some((*index, false));
                 }
-                Effect::SnapshotAbort { index } if turn.warns("read the snapshot") => {
+                Effect::SnapshotAbort { index } if turn.warns(Topic::UnreadableSnapshot) => {
                     self.complete = Some((*index, true));
                 }
                 _ => {}

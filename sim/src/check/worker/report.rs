@@ -31,18 +31,18 @@ pub(super) struct OwedReport {
     pub(super) fields: AttemptReport,
     /// The handler's own error.
     error: Box<str>,
-    /// Words of the worker's explanation, if it must put one before the handler's error.
+    /// Present if the worker must put an explanation before the handler's error, with the field or
+    /// the code that it must name.
     explanation: Option<&'static str>,
 }
 
 impl StopCause {
-    const fn outcome(self) -> (AttemptOutcome, &'static str) {
+    const fn outcome(self) -> AttemptOutcome {
         match self {
-            Self::Shutdown => (AttemptOutcome::Interrupted, "shut down"),
-            Self::Lease => (AttemptOutcome::Lost, "lease"),
-            Self::Deadline => (AttemptOutcome::TimedOut, "deadline"),
-            Self::Timeout => (AttemptOutcome::TimedOut, "timed out after"),
-            Self::Cancel => (AttemptOutcome::Cancelled, "on request"),
+            Self::Shutdown => AttemptOutcome::Interrupted,
+            Self::Lease => AttemptOutcome::Lost,
+            Self::Deadline | Self::Timeout => AttemptOutcome::TimedOut,
+            Self::Cancel => AttemptOutcome::Cancelled,
         }
     }
 }
@@ -52,7 +52,7 @@ impl OwedReport {
     pub(super) fn declined(token: Token, now: Timestamp, cause: StopCause) -> Self {
         let fields = AttemptReport {
             token,
-            outcome: cause.outcome().0,
+            outcome: cause.outcome(),
             started_at: None,
             finished_at: Some(now),
             exit_code: None,
@@ -66,10 +66,10 @@ impl OwedReport {
             retry_exactly: false,
             error_class: Default::default(),
             progress: None,
-            not_started: cause.outcome().0 != AttemptOutcome::Lost,
+            not_started: cause.outcome() != AttemptOutcome::Lost,
             suspension: None,
         };
-        Self { fields, error: Box::default(), explanation: Some("worker") }
+        Self { fields, error: Box::default(), explanation: Some("") }
     }
 
     /// The report for a handler that ran during `times`. A stop overrides its outcome, unless the
@@ -83,9 +83,11 @@ impl OwedReport {
         progress: Option<Progress>,
     ) -> Self {
         let (mut outcome, mut explanation, mut retryable) = match stop {
-            Some(cause) if !exit.conclusive => {
-                (cause.outcome().0, Some(cause.outcome().1), cause != StopCause::Cancel)
-            }
+            Some(cause) if !exit.conclusive => (
+                cause.outcome(),
+                Some(if cause == StopCause::Deadline { "deadline" } else { "" }),
+                cause != StopCause::Cancel,
+            ),
             _ if exit.succeeded => (AttemptOutcome::Succeeded, None, exit.retryable),
             _ if exit.again_after.is_some() || exit.suspension.is_some() => {
                 (AttemptOutcome::Interrupted, None, exit.retryable)
@@ -154,10 +156,13 @@ impl OwedReport {
         hold!("S93", fields == self.fields, "a worker reports {sent:?} instead of {self:?}");
         let has_error = match self.explanation {
             None => *sent.error == self.error[..self.error.floor_char_boundary(ERROR_BYTES_MAX)],
-            Some(words) => {
+            Some(name) => {
                 let is_cut = sent.error.len() <= ERROR_BYTES_MAX
                     && sent.error.len() + size_of::<char>() > ERROR_BYTES_MAX;
-                sent.error.contains(words) && (is_cut || sent.error.ends_with(&*self.error))
+                sent.error.contains(name)
+                    && (is_cut
+                        || sent.error.len() > self.error.len()
+                            && sent.error.ends_with(&*self.error))
             }
         };
         hold!("S93", has_error, "a worker reports the error {:?} for {self:?}", sent.error);

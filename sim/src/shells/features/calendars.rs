@@ -6,6 +6,7 @@
 
 use bytes::Bytes;
 use dtask_core::frame::Assignment;
+use dtask_core::spec::ReasonCode;
 use dtask_proto::v1;
 use dtask_worker::{HandlerError, Handlers, TaskError, TaskHandle};
 
@@ -145,7 +146,8 @@ async fn s126_closed_times_are_skipped(client: &mut FeatureClient, name: &str) -
     let request = v1::ListRunsRequest { task_id: name.to_owned(), ..Default::default() };
     for run in client.call_until_ok(&request).await.runs {
         let is_listed_as_closed = run.status() == v1::TaskStatus::Skipped
-            && run.reason.starts_with(&format!("closed by calendar {name}"));
+            && ReasonCode::of_skipped(&run.reason) == Some(ReasonCode::Closed)
+            && run.reason.contains(name);
         let is_closed = is_closed(&client.cluster.draw, name, run.scheduled_for);
         hold!("S126", is_listed_as_closed == is_closed, "closed is {is_closed} for {run:?}");
         if is_closed {

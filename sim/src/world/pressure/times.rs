@@ -130,7 +130,7 @@ fn s27_unknown_time_zone_blocks_only_its_schedule() -> Verdict {
     solo.submit([task("other", TaskDraft::default())])?;
     let Solo { leader, state, now, effects, .. } = &solo;
     let wait = state.find("s").and_then(|task| leader.task_view(task, state)?.wait);
-    let warns = |it: &&Effect| matches!(it, Effect::Note(LogEvent::Warning { text }) if text.contains("Olympus"));
+    let warns = |it: &&Effect| matches!(it, Effect::Note(LogEvent::Warning { text, .. }) if text.contains("Olympus"));
     let troubles = leader.troubles(*now, state, &RecentFailures::default());
     let is_reported = wait.as_ref().is_some_and(|it| it.code == WaitCode::UnknownCalendar)
         && effects.iter().filter(warns).count() == 1

@@ -48,7 +48,8 @@ impl Machine for RecordingNode {
                 out.push(Effect::Persist(persist(self.persists)));
             }
             Input::Request { request: Request::Mutate(Mutation::Cancel { .. }), .. } => {
-                out.push(Effect::Halt { reason: "it was told to".to_owned() });
+                let cause = dtask_core::effect::HaltCause::Damage;
+                out.push(Effect::Halt { cause, reason: "it was told to".to_owned() });
             }
             Input::Request { request: Request::Mutate(Mutation::Delete { .. }), .. } => {
                 out.push(Effect::Persist(persist(FATAL)));
