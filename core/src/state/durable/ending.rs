@@ -28,6 +28,7 @@ use super::children::{NewChild, cancel_children, spawn_child};
 use super::history::{append_change, at_own_level, journal_change};
 use crate::id::{RecordRef, Slot};
 use crate::limits;
+use crate::member::LEVEL_4;
 use crate::seeded_bugs::Bug;
 use crate::spec::durable::{EntryKind, EntryState, JournalEntry, child};
 use crate::state::changes::Changes;
@@ -186,6 +187,11 @@ pub(in crate::state) fn end_compensation(state: &mut State, slot: Slot, entry: J
     if outcome != EntryState::Succeeded {
         // The names are for the run's reason, so they are kept outside the journal, which is
         // dropped when the run finishes.
+        // In that reason, the first `; ` ends the names.
+        let name: Box<str> = match state.level() >= LEVEL_4 {
+            true => name.replace("; ", "%3B ").into(),
+            false => name.clone(),
+        };
         state.edit(slot).conditions_head(|head| {
             head.failed_undos = Some(match head.failed_undos.take() {
                 None => name.clone(),

@@ -197,7 +197,7 @@ impl Ledger {
             (TaskStatus::Failed, _) => (EntryState::Failed, failure()),
             _ => (EntryState::Cancelled, failure()),
         };
-        let class = self.error_class_of(task).unwrap_or_default();
+        let (class, level) = (self.error_class_of(task).unwrap_or_default(), self.level);
         let family = self.family(run);
         if family.compensation.take().is_none() {
             self.expire_due_waits(run);
@@ -209,10 +209,11 @@ impl Ledger {
             );
         }
         let is_failure = state != EntryState::Succeeded;
+        let shown = if level >= LEVEL_4 { name.replace("; ", "%3B ") } else { name.to_string() };
         match family.failed.len() {
             _ if !is_failure => {}
-            0 => family.failed += &name,
-            1..200 => family.failed += &format!(", {name}"),
+            0 => family.failed += &shown,
+            1..200 => family.failed += &format!(", {shown}"),
             _ if family.failed.ends_with(" and more") => {}
             _ => family.failed += " and more",
         }

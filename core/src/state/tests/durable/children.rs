@@ -132,6 +132,16 @@ fn failure_cancels_children_and_then_compensates_newest_first() {
 }
 
 #[test]
+fn name_of_a_failed_compensation_does_not_end_the_names_in_the_reason() {
+    let mut run = Run::new();
+    run.rig = run.rig.at_level(crate::member::LEVEL_4);
+    run.spawn(vec![task_entry("refund; card", Undo)]);
+    run.fail();
+    run.complete(run.spawned("refund; card"), AttemptOutcome::Failed, "gone");
+    assert_eq!(run.rig.status("a"), "failed compensation failed: refund%3B card; broken");
+}
+
+#[test]
 fn cancel_and_deadline_compensate_even_if_the_function_has_returned() {
     for (has_returned, is_cancel) in [(false, false), (false, true), (true, false), (true, true)] {
         let mut run = Run::with(&durable(|it| it.deadline_ms = Some(60_000)));
