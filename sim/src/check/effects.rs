@@ -67,8 +67,9 @@ impl HandlerTracker {
         hold!(
             "S60",
             fire_time.is_none_or(|time| time == assignment.scheduled_for),
-            "token {token} retries a run of {fire_time:?} with the fire time {}",
-            assignment.scheduled_for
+            "token {token} retries a run of {fire_time:?} with the fire time {}: {:?}",
+            assignment.scheduled_for,
+            ledger.record(ledger.task_and_number(attempt.serial).0)
         );
         self.s17_nothing_starts_after_an_acknowledged_cancel(attempt.serial, assignment)?;
         let key = (assignment.task_id.clone(), assignment.run.0);

@@ -112,6 +112,8 @@ impl Ledger {
                 self.records[&run].fire_time,
                 self.stored_payload(&self.records[&run]).filter(|_| keeps_payload),
             ),
+            // At level 1, a retry gets the current time unless the user has named one.
+            None if self.level < LEVEL_2 && task.visible.at.is_none() => (None, None),
             // The first run of a one-off task is the task itself. An edit may have moved it.
             None => (task.fire_time.filter(|_| run == 1 && task.revision == 1), None),
         }
