@@ -14,7 +14,7 @@ use super::{Restore, same, tasks};
 use crate::check::{Verdict, hold};
 
 impl Restore<'_> {
-    /// Each audited action that a restore cannot repeat gets a warning.
+    /// Each audited action that a restore cannot repeat gets a warning, and so does a gap.
     pub(super) fn lost_actions(&self) -> Verdict {
         let lost = self.history.audit_entries_after(self.backup.changes()).filter(|it| {
             [CreateToken, LimitQueue, UpdateSettings, SetCalendar, DeleteCalendar]
@@ -29,6 +29,9 @@ impl Restore<'_> {
             "{lost:?} cause the warnings {:?}",
             self.warnings
         );
+        let has_gap = self.history.gaps().any(|gap| gap.to > self.backup.changes());
+        let is_warned = self.warnings.iter().any(|it| it.kind == WarningKind::ChangesLost);
+        hold!("S45", is_warned || !has_gap, "no warning names the gap after the backup");
         let retention = |state: &State| state.settings()?.retention();
         let expected = retention(self.backup).filter(|_| !lost.contains(&UpdateSettings));
         hold!("S45", retention(self.restored) == expected, "the retention is not {expected:?}");

@@ -34,9 +34,12 @@ impl Restore<'_> {
             return Ok(());
         }
         let ended = self.runs_ended_by_restore(known);
-        for run in self.unfinished_in_old_cluster(known) {
+        let mut runs = unfinished_runs(self.lost, known);
+        // A recovered node can have entries that are not committed yet.
+        runs.retain(|run| source == Source::History || is_unfinished(self.backup, known, *run));
+        for run in runs.into_iter().filter(|run| run.0 <= known.runs_count) {
             // Time passes, so a deadline, a dependency or an ending can finish a run.
-            let is_kept = self.restored.live_run(task, run).is_some()
+            let is_kept = is_unfinished(self.restored, known, run)
                 || ended.contains(&run) && may_have_conditions(known);
             hold!("S45", is_kept, "{id} has lost its run {run} without a warning");
         }
@@ -112,14 +115,6 @@ impl Restore<'_> {
             && history.swept().is_empty()
     }
 
-    /// The runs of this version of a task that the old cluster has not finished.
-    fn unfinished_in_old_cluster(&self, known: &TaskView) -> Vec<RunNumber> {
-        let task = self.lost.find(&known.id).filter(|task| task.serial.0 == known.serial);
-        let runs = task.into_iter().flat_map(|task| self.lost.run_views(task));
-        let unfinished = runs.filter(|run| !run.status.is_terminal()).map(|run| run.run);
-        unfinished.filter(|run| run.0 <= known.runs_count).collect()
-    }
-
     /// The runs of a task that the restore has given their final row.
     fn runs_ended_by_restore(&self, task: &TaskView) -> Vec<RunNumber> {
         let (restored, serial) = (self.restored, task.serial);
@@ -163,9 +158,7 @@ impl Restore<'_> {
             .later_journal_rows(known)
             .filter(|row| row.kind == Some(EntryKind::Step) && row.action != Buffered);
         let repeated = steps.find(|row| {
-            self.restored.live_run(task, row.run).is_some()
-                && !ends(row.run)
-                && !is_stopping(row.run)
+            is_unfinished(self.restored, known, row.run) && !ends(row.run) && !is_stopping(row.run)
         });
         hold!("S45", repeated.is_none(), "{} repeats {repeated:?} without a warning", known.id);
         Ok(())
@@ -176,16 +169,16 @@ impl Restore<'_> {
         let Some(before) = self.backup.find(&known.id).filter(|it| it.serial == task.serial) else {
             return Ok(());
         };
-        for run in self.backup.run_views(before) {
+        for run in unfinished_runs(self.restored, known) {
             let [old, new] = [(self.backup, before), (self.restored, task)]
-                .map(|(state, task)| state.journal_of(state.live_run(task, run.run)?));
+                .map(|(state, task)| state.journal_of(state.live_run(task, run)?));
             let Some((old, new)) = old.zip(new) else { continue };
             // An entry with this prefix only marks the step that is in progress.
             let mut results = old
                 .iter()
                 .filter(|it| it.state != EntryState::Pending && !it.name.starts_with("#started"));
             let lost = results.find(|it| !new.contains(it));
-            hold!("S45", lost.is_none(), "run {} of {} has lost {lost:?}", run.run, known.id);
+            hold!("S45", lost.is_none(), "run {run} of {} has lost {lost:?}", known.id);
         }
         Ok(())
     }
@@ -217,6 +210,16 @@ impl Restore<'_> {
         let own = self.warnings.iter().filter(move |it| it.task.as_deref() == Some(id));
         own.map(|it| &it.kind)
     }
+}
+
+fn unfinished_runs(state: &State, task: &TaskView) -> Vec<RunNumber> {
+    let task = state.find(&task.id).filter(|it| it.serial.0 == task.serial);
+    let runs = task.into_iter().flat_map(|task| state.run_views(task));
+    runs.filter(|run| !run.status.is_terminal()).map(|run| run.run).collect()
+}
+
+fn is_unfinished(state: &State, task: &TaskView, run: RunNumber) -> bool {
+    unfinished_runs(state, task).contains(&run)
 }
 
 /// Whether a deadline or a dependency can apply to a run of the task: its own, that of an earlier
