@@ -170,12 +170,24 @@ pub enum LogEvent {
     /// The history database does not belong to this log, so nothing is stored until an operator
     /// configures another one (P9.2, P9.3). `text` includes the remedy.
     HistoryRefused {
+        misfit: HistoryMisfit,
         text: String,
     },
     Warning {
         topic: Topic,
         text: String,
     },
+}
+
+/// Why a history database is refused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HistoryMisfit {
+    /// It has changes that the log lacks.
+    NewerThanLog,
+    /// The cluster has replaced it.
+    Replaced,
+    /// The log did not accept its position, which is read again.
+    Position,
 }
 
 /// What a [`LogEvent::Warning`] is about.

@@ -80,6 +80,8 @@ impl Rejection {
 pub enum Limit {
     /// Too much is in memory that the history database has not stored.
     HistoryBacklog,
+    /// The same, by the number of tasks and runs instead of their size.
+    UnstoredRecords,
     /// The setting `live_tasks_max`.
     LiveTasks,
     /// The namespace's own entry in the setting `namespace_quotas`.

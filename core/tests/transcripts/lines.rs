@@ -32,7 +32,7 @@ pub(crate) fn note(
             format!("node {node} hands on to node {to}: {}", why.reason())
         }
         LogEvent::Diverged { index } => format!("node {node} has diverged by index {index}"),
-        LogEvent::HistoryRefused { text } => format!("node {node} stores nothing: {text}"),
+        LogEvent::HistoryRefused { text, .. } => format!("node {node} stores nothing: {text}"),
         LogEvent::Warning { text, .. } => format!("node {node} warns: {text}"),
         LogEvent::Following { .. }
         | LogEvent::Formed { .. }

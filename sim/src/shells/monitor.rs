@@ -258,7 +258,7 @@ impl Monitor {
             }
             LogEvent::Following { .. } => self.nodes[place].leads_since = None,
             LogEvent::LeaseExpired { .. } => self.seen.hit(coverage::LEASE_EXPIRED),
-            LogEvent::HistoryRefused { text } => {
+            LogEvent::HistoryRefused { text, .. } => {
                 return Err(Violation::new("S18", format!("node {}: {text}", place + 1)));
             }
             // This simulator never corrupts a state, so a node must not report that.

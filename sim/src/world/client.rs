@@ -220,7 +220,9 @@ impl World {
                 Rejection::Forgotten => Probe::ForgottenRefused,
                 Rejection::Full { limit: Limit::LiveTasks, .. } => Probe::TaskLimitRefused,
                 Rejection::Full { limit: Limit::OwnQuota, .. } => Probe::OwnQuotaRefused,
-                Rejection::Full { limit: Limit::HistoryBacklog, .. } => Probe::RefusedForHistory,
+                Rejection::Full {
+                    limit: Limit::HistoryBacklog | Limit::UnstoredRecords, ..
+                } => Probe::RefusedForHistory,
                 Rejection::InGap => Probe::RefusedInGap,
                 _ => continue,
             });

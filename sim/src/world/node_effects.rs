@@ -117,7 +117,7 @@ impl World {
             }
             // S18: the simulator's database always belongs to its log, so the node must not refuse
             // it.
-            LogEvent::HistoryRefused { text } => {
+            LogEvent::HistoryRefused { text, .. } => {
                 self.fail("S18", format!("node {}: {text}", who + 1));
                 return;
             }

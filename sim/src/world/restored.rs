@@ -292,7 +292,7 @@ impl RestoredCluster {
                 }
             }
             Effect::Halt { reason, .. } => return Err(broken(reason)),
-            Effect::Note(LogEvent::HistoryRefused { text }) => return Err(broken(text)),
+            Effect::Note(LogEvent::HistoryRefused { text, .. }) => return Err(broken(text)),
             _ => {}
         }
         Ok(())

@@ -1,4 +1,4 @@
-//! The facts from which the summary of an answer is worded.
+//! The facts that the summary of an answer states.
 
 use alloc::boxed::Box;
 use core::time::Duration;

@@ -28,7 +28,7 @@ use core::time::Duration;
 
 use super::delay::{DueChanges, HistoryPacing, WriteDelay};
 use super::fit::{self, CursorFit, HistoryCursor};
-use crate::effect::{Effect, LogEvent, Topic};
+use crate::effect::{Effect, HistoryMisfit, LogEvent, Topic};
 use crate::id::ClusterId;
 use crate::leader::LeaderConfig;
 use crate::limits;
@@ -171,7 +171,12 @@ impl Projection {
         if let Some(foreign) = self.foreign
             && foreign.epoch == cursor.epoch
         {
-            self.refuse(now, fit::foreign_log_error(foreign.through), out);
+            self.refuse(
+                now,
+                HistoryMisfit::NewerThanLog,
+                fit::foreign_log_error(foreign.through),
+                out,
+            );
             return CursorAction::Nothing;
         }
         let fit = CursorFit::of(cursor, state);
@@ -203,9 +208,19 @@ impl Projection {
         let known = state.history_epoch();
         if known == 0 || known == cursor.epoch {
             self.foreign = Some(cursor);
-            self.refuse(now, fit::foreign_log_error(cursor.through), out);
+            self.refuse(
+                now,
+                HistoryMisfit::NewerThanLog,
+                fit::foreign_log_error(cursor.through),
+                out,
+            );
         } else {
-            self.refuse(now, fit::previous_database_error(cursor, known), out);
+            self.refuse(
+                now,
+                HistoryMisfit::Replaced,
+                fit::previous_database_error(cursor, known),
+                out,
+            );
         }
     }
 
@@ -268,11 +283,17 @@ impl Projection {
     }
 
     /// Refuses a database that does not match the log. Logs `text` once and checks again later.
-    pub fn refuse(&mut self, now: Instant, text: String, out: &mut Outbox<Effect>) {
+    pub fn refuse(
+        &mut self,
+        now: Instant,
+        misfit: HistoryMisfit,
+        text: String,
+        out: &mut Outbox<Effect>,
+    ) {
         self.phase = ProjectionPhase::Closed { reopen_at: now + RECHECK_AFTER };
         if self.trouble.as_deref() != Some(&*text) {
             self.trouble = Some(text.as_str().into());
-            out.push(Effect::Note(LogEvent::HistoryRefused { text }));
+            out.push(Effect::Note(LogEvent::HistoryRefused { misfit, text }));
         }
     }
 

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 
 use super::fit::HistoryCursor;
 use super::projection::{CursorAction, Projection};
-use crate::effect::{Effect, LogEvent, Topic};
+use crate::effect::{Effect, HistoryMisfit, LogEvent, Topic};
 use crate::id::ClusterId;
 use crate::leader::LeaderConfig;
 use crate::leader::confirm::Unconfirmed;
@@ -116,7 +116,7 @@ impl HistorySync {
         self.stored_through = state.stored();
         let text =
             "the position of the history database does not match the Raft log; checking it again";
-        projection.refuse(now, text.into(), out);
+        projection.refuse(now, HistoryMisfit::Position, text.into(), out);
     }
 
     /// Why history is not being written, if a reason is known.

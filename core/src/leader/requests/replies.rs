@@ -366,7 +366,7 @@ fn cluster_full(state: &State) -> Rejection {
             state.quotas().live_tasks_max
         )
     };
-    let limit = if is_backlog { Limit::HistoryBacklog } else { Limit::LiveTasks };
+    let limit = if is_backlog { Limit::UnstoredRecords } else { Limit::LiveTasks };
     Rejection::Full { limit, what: what.into(), retry_after_ms: 1_000 }
 }
 

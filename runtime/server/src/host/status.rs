@@ -166,7 +166,7 @@ impl NodeStatus {
                 let why = why.reason();
                 tracing::warn!(node, to = to.0, why, "transferring leadership to another node");
             }
-            LogEvent::HistoryRefused { text } => tracing::error!(node, "{text}"),
+            LogEvent::HistoryRefused { text, .. } => tracing::error!(node, "{text}"),
             LogEvent::Warning { text, .. } => self.troubles.report_now(text),
         }
     }

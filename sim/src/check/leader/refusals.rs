@@ -32,8 +32,7 @@ impl Figures {
             };
             let Some(Rejection::Full { limit, what, retry_after_ms }) = last else { continue };
             let has_figures = match limit {
-                // The backlog also has a limit on its number of records.
-                Limit::HistoryBacklog if mentions(what, "KiB") => {
+                Limit::HistoryBacklog => {
                     let is_shown = |bytes: u64| {
                         bytes > turn.backlog_limit / 4 * 3
                             && mentions(what, &format!("{} KiB", bytes >> 10))
@@ -53,7 +52,7 @@ impl Figures {
                 Limit::Snapshot => 200..=200,
                 Limit::UniqueKey => 500..=500,
                 Limit::Other => 1_000..=10_000,
-                Limit::HistoryBacklog | Limit::LiveTasks => 1_000..=1_000,
+                Limit::HistoryBacklog | Limit::UnstoredRecords | Limit::LiveTasks => 1_000..=1_000,
                 Limit::OwnQuota => 10_000..=10_000,
             };
             hold!(

@@ -228,7 +228,7 @@ fn describes(trouble: &Trouble, cause: &Cause, affected: &[Affected<'_>]) -> boo
             only.values.iter().chain([&only.error]).all(|value| summary.contains(value))
                 && (*cause == Cause::Overrunning || mentions(advice, only.id))
         }
-        _ => summary.starts_with(&format!("{count} ")),
+        _ => mentions(summary, &count.to_string()),
     };
     *kind == expected
         && has_values

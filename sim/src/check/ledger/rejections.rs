@@ -69,12 +69,14 @@ impl Ledger {
                 matches!(&new.schedule, Schedule::Recurring(it) if it.details != Default::default())
             }
             (
-                Request::Mutate(Mutation::Trigger { kind, past: None, .. }),
-                Reply::Rejected(Rejection::Invalid { detail, .. }),
-            ) if detail.contains("`dtask task runs`") => {
+                Request::Mutate(Mutation::Trigger {
+                    kind: RerunKind::RetryLatest, past: None, ..
+                }),
+                Reply::Rejected(Rejection::Invalid { field, .. }),
+            ) if &**field == "run" && self.run_count(serial) > 0 => {
                 let latest = self.numbered_run(task, self.run_count(serial));
                 let is_skipped = latest.is_some_and(|run| run.status == TaskStatus::Skipped);
-                *kind == RerunKind::RetryLatest && is_skipped && task.failures > 0
+                is_skipped && task.failures > 0
             }
             (
                 Request::Mutate(Mutation::Resume { past, .. }),

@@ -1,6 +1,6 @@
 //! A leader without a history database, and with databases that do not match its log (P9.2, P9.5).
 
-use dtask_core::effect::{Effect, LogEvent};
+use dtask_core::effect::{Effect, HistoryMisfit, LogEvent};
 use dtask_core::node::Input;
 use dtask_core::spec::{AttemptOutcome, TaskDraft};
 
@@ -54,9 +54,13 @@ fn l17_memory_is_limited_without_a_database() -> Verdict {
 /// leader logs the cause once, and opens the database again after 5 s.
 fn s18_only_the_logs_database_is_written() -> Verdict {
     let mut rig = Rig::start(|_| {})?;
-    // Each epoch and cursor, with how often the refusal is logged. A repeated cause is not.
-    let cases =
-        [(7, 1_000, Err(1)), (7, 1, Err(0)), (8, 0, Ok(())), (9, 1, Err(1)), (8, 2_000, Err(1))];
+    let cases = [
+        (7, 1_000, Err(Some(HistoryMisfit::NewerThanLog))),
+        (7, 1, Err(None)),
+        (8, 0, Ok(())),
+        (9, 1, Err(Some(HistoryMisfit::Replaced))),
+        (8, 2_000, Err(Some(HistoryMisfit::NewerThanLog))),
+    ];
     for (number, (epoch, through, expected)) in cases.into_iter().enumerate() {
         rig.submit([task(&format!("t{number}"), TaskDraft::default())]);
         rig.feed(Input::HistoryReady { epoch, through });
@@ -68,11 +72,11 @@ fn s18_only_the_logs_database_is_written() -> Verdict {
                     rig.feed(Input::HistoryStored { epoch, through: batch.through });
                 }
                 Effect::OpenHistory { .. } => opens += 1,
-                Effect::Note(LogEvent::HistoryRefused { text }) => logged.push(text),
+                Effect::Note(LogEvent::HistoryRefused { misfit, .. }) => logged.push(misfit),
                 _ => {}
             }
         }
-        let has_cause = logged.len() == expected.err().unwrap_or(0);
+        let has_cause = logged == expected.err().flatten().as_slice();
         hold!(
             "S18",
             has_cause && is_written == expected.is_ok() && opens == usize::from(!is_written),

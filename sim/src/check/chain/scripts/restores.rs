@@ -6,20 +6,20 @@ use dtask_core::spec::Conditions;
 use dtask_core::spec::workflows::steps::{self, StepTask, WorkflowStep};
 use dtask_core::state::Refusal::Forgotten;
 use dtask_core::state::outbox::{HistoryBatch, TaskRow};
-use dtask_core::state::{HistoryPosition, Reconciler};
+use dtask_core::state::{HistoryPosition, Reconciler, WarningKind};
 
 use super::super::variants::{close, text};
 use super::*;
 use crate::world::history::{HistoryDb, ready};
 
 /// Restores a backup with the rows of `db`, and returns its warnings. Returns `None` if it fails.
-fn restore(it: &mut Bench, db: &HistoryDb, token: u64, now: Timestamp) -> Option<Vec<String>> {
+fn restore(it: &mut Bench, db: &HistoryDb, token: u64, now: Timestamp) -> Option<Vec<WarningKind>> {
     let position = HistoryPosition { epoch: 1, through: db.through(), token };
     let backup = std::mem::replace(&mut it.state, State::new(IndexKey::default()));
     let restore = ready(Reconciler::read(db, position, backup, now)).ok()?;
     let (state, report) = restore.finish("").ok()?;
     it.state = state;
-    Some(report.lines())
+    Some(report.warnings.into_iter().map(|it| it.kind).collect())
 }
 
 /// Stores the changes of `state` that `db` lacks, after `edit`.
@@ -98,10 +98,8 @@ fn story_is_restored(base: &Profile, words: &[&str], at: usize, expected: Option
     store(&mut db, &new.state, |_| ())?;
     let runs = db.runs().map(|run| format!("{}/{}", run.view.status.name(), run.view.attempts));
     let (runs, parts) = (Vec::from_iter(runs).join(" "), expected.unwrap_or("").split(" & "));
-    let is_warned = warnings.as_ref().is_some_and(|lines| {
-        lines.len() + 1 == parts.clone().count()
-            && lines.iter().zip(parts.clone().skip(1)).all(|(line, part)| line.contains(part))
-    });
+    let name = |kind| format!("{kind:?}").replace("RunNumber(", "").replace("))", ")");
+    let is_warned = warnings.as_ref().is_some_and(|kinds| kinds.iter().map(name).eq(parts.skip(1)));
     let fits = is_warned && expected.is_none_or(|it| it.split(" & ").next() == Some(&runs));
     hold!("S45", fits, "the runs are {runs:?}, with the warnings {warnings:?}");
     hold!("S29", old.state.restore(old.state.at(), "").is_ok(), "a backup cannot be restored");
@@ -174,4 +172,21 @@ fn step(it: &mut Bench, base: &Profile, spec: &str, word: &str) -> Result<String
     // Tokens from after a restore depend on the time of the backup, and results lack `output`.
     let parts = text.split_inclusive(|it: char| !it.is_ascii_digit()).filter(|it| it.len() != 11);
     Ok(String::from_iter(parts).replace(r#",\"output\":\"\""#, ""))
+}
+
+#[cfg(test)]
+mod tests {
+    use dtask_core::spec::{Backoff, TaskDraft};
+
+    /// A seed runs only some of the stories.
+    #[test]
+    fn every_story_is_restored() {
+        let draft = TaskDraft { id: "s", kind: "k", queue: "team/q", ..TaskDraft::default() };
+        let mut profile = draft.check().expect("the task is valid").profile;
+        profile.retry.backoff = Backoff::Fixed;
+        for seed in 0..40 {
+            let verdict = super::stories(seed, &profile);
+            assert!(verdict.is_ok(), "{verdict:?}");
+        }
+    }
 }
