@@ -4,13 +4,13 @@
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use bytes::Bytes;
 
 use super::Node;
 use super::config::NodeConfig;
-use crate::api::Limit;
-use crate::api::Rejection;
+use crate::api::{Limit, Rejection};
 use crate::consensus::{LogEntry, SnapshotChunk, SnapshotMeta};
 use crate::effect::{Effect, HaltCause, LogEvent, Topic};
 use crate::id::Ticket;
@@ -20,6 +20,7 @@ use crate::member::FeatureLevels;
 use crate::seeded_bugs::Bug;
 use crate::state::State;
 use crate::state::snapshot::{SnapshotError, SnapshotLoader};
+use crate::time::Instant;
 
 /// The bytes that one step encodes on a quiet node: about 600 small tasks, in less than 1 ms.
 const STEP_BYTES_MIN: usize = 128 << 10;
@@ -34,6 +35,8 @@ const BACKLOG_BYTES_MAX: usize = 64 << 20;
 /// New work is refused if the log exceeds this size during a snapshot transfer. Compacting the log
 /// instead would invalidate the transfer (P10.3).
 const TRANSFER_LOG_BYTES_MAX: u64 = 512 << 20;
+/// How long a compaction waits for a follower. One whose disk hangs must not fill the leader's memory.
+const CATCH_UP_MAX: Duration = Duration::from_secs(10);
 /// How many pages of a replaced state one turn frees (P10.2).
 const PAGES_FREED: usize = 64;
 
@@ -47,9 +50,11 @@ pub(super) struct Snapshots {
     size: u64,
     window: WriteWindow,
     own: Option<OwnSnapshot>,
-    /// A finished snapshot for which the log is not compacted yet, because a transfer to a follower
-    /// still needs the older entries (P10.3).
+    /// A finished snapshot for which the log is not compacted yet, because a follower still needs
+    /// the older entries (P10.3).
     saved: Option<SnapshotMeta>,
+    /// Since when only a follower that is catching up has delayed that compaction.
+    held_since: Option<Instant>,
     received: Option<ReceivedSnapshot>,
     /// A replaced state, which is freed over several turns.
     replaced: Option<Box<State>>,
@@ -118,6 +123,7 @@ impl Snapshots {
             window: WriteWindow { bytes_max, sent: 0, written: 0 },
             own: None,
             saved: None,
+            held_since: None,
             received: None,
             replaced: None,
             backup_requests: Vec::new(),
@@ -198,9 +204,12 @@ impl Node {
         if self.has_diverged() {
             return self.abort_own(out);
         }
-        if !self.consensus.transferring()
+        if self.snapshots.saved.is_none() || self.consensus.transferring() {
+            self.snapshots.held_since = None;
+        } else if !self.awaits_follower()
             && let Some(meta) = self.snapshots.saved.take()
         {
+            self.snapshots.held_since = None;
             self.consensus.compact(meta);
         }
         if self.snapshots.own.is_none() && self.snapshots.saved.is_none() {
@@ -210,6 +219,18 @@ impl Node {
         if !self.snapshots.backup_requests.is_empty() {
             self.send_backups(out);
         }
+    }
+
+    /// Whether to keep the log before the saved snapshot for a follower that is catching up.
+    /// Upholds L26 (P10.3).
+    fn awaits_follower(&mut self) -> bool {
+        let (raft, snapshots, now) = (&self.consensus, &mut self.snapshots, self.now.mono);
+        let kept = raft.snapshot_index()..snapshots.saved.as_ref().map_or(0, |meta| meta.index);
+        // Beyond this, another snapshot costs less than the entries.
+        let bytes_max = snapshots.log_bytes_min.saturating_add(snapshots.size).saturating_mul(2);
+        now.since(*snapshots.held_since.get_or_insert(now)) < CATCH_UP_MAX
+            && raft.log_bytes() <= bytes_max.min(TRANSFER_LOG_BYTES_MAX)
+            && raft.progress().iter().any(|it| it.alive && kept.contains(&it.match_index))
     }
 
     /// P14.2: sends the newest snapshot to each waiting client for which it is new enough.

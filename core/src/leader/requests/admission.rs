@@ -8,8 +8,7 @@ use alloc::vec::{self, Vec};
 
 use super::backlog::{Backlog, Budget, Usage};
 use super::cost::{command_cost, mutation_size, task_cost, task_size};
-use crate::api::Limit;
-use crate::api::{Accepted, Mutation, Rejection, Reply, Requester};
+use crate::api::{Accepted, Limit, Mutation, Rejection, Reply, Requester};
 use crate::grant::Principal;
 use crate::id::Ticket;
 use crate::spec::NewTask;
