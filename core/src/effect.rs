@@ -8,6 +8,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use crate::api::{Rejection, Reply};
+pub use crate::cause::{HaltCause, Topic};
 use crate::consensus::Envelope;
 use crate::frame::LeaderFrame;
 use crate::grant::TokenGrants;
@@ -84,18 +85,6 @@ pub enum Effect {
         cause: HaltCause,
         reason: String,
     },
-}
-
-/// Why a node cannot continue.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum HaltCause {
-    /// A peer has refused to let the node join.
-    Rejected,
-    Removed,
-    /// This binary does not support the cluster's feature level.
-    Level,
-    /// The node's log or snapshot is incomplete or cannot be read.
-    Damage,
 }
 
 impl Effect {
@@ -188,24 +177,6 @@ pub enum HistoryMisfit {
     Replaced,
     /// The log did not accept its position, which is read again.
     Position,
-}
-
-/// What a [`LogEvent::Warning`] is about.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Topic {
-    InvalidMessage,
-    /// A peer and this node disagree about who they are.
-    Identity,
-    /// The history database is not where the log expects it to be.
-    HistoryCursor,
-    /// A restored cluster has taken over the history database.
-    Superseded,
-    CannotFire,
-    /// The voters' states differ, and no majority agrees.
-    NoMajority,
-    /// The node's state does not match its own digest.
-    CorruptState,
-    UnreadableSnapshot,
 }
 
 /// The message and remedy for [`LogEvent::Diverged`].

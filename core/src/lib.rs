@@ -12,6 +12,8 @@ extern crate alloc;
 #[cfg(feature = "node")]
 pub mod api;
 #[cfg(feature = "node")]
+mod cause;
+#[cfg(feature = "node")]
 mod change_list;
 pub mod client;
 #[cfg(feature = "node")]

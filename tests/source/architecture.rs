@@ -19,6 +19,7 @@ const CORE: Layers = Layers {
     folder: "core/src",
     prefix: "crate::",
     base: &[
+        "cause",
         "change_list",
         "fair_queue",
         "id",

@@ -7,7 +7,7 @@ use super::bootstrap::{self, IntroductionResponse};
 use super::machine::{Consensus, ConsensusStage};
 use super::membership::MemberStatus;
 use super::message::EnvelopeBody;
-use crate::effect::{HaltCause, Topic};
+use crate::cause::{HaltCause, Topic};
 use crate::id::{ClusterId, Incarnation, NodeId};
 
 impl Consensus {

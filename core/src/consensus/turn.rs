@@ -4,9 +4,9 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::message::{Envelope, LogEntry, SnapshotChunk, SnapshotMeta};
+use crate::cause::{HaltCause, Topic};
 use crate::consensus::Persist;
 use crate::consensus::RaftRole;
-use crate::effect::{HaltCause, Topic};
 use crate::id::{ClusterId, NodeId};
 use crate::member::NodeInfo;
 
