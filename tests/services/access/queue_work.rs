@@ -57,17 +57,18 @@ fn queue_work_is_named_grouped_and_counted() -> Result<()> {
     secured.cluster.until("the newest level", PATIENCE, |_| {
         Ok((secured.admin("cluster status")?["level"] == dtask_tests::LEVEL).then_some(()))
     })?;
-    secured.cluster.signal_worker(2, Signal::STOP)?;
     for (name, story) in [
         ("attempts and errors", attempts_and_errors as fn(&SecuredCluster) -> Result<()>),
         ("schedule", schedule),
         ("moved task", moved_task),
         ("workflow log", workflow_log),
         ("rare type", rare_type),
-        ("workers", workers),
     ] {
         story(&secured).context(name)?;
     }
+    // A stopped worker is listed only for a limited time, so nothing else may come in between.
+    secured.cluster.signal_worker(2, Signal::STOP)?;
+    workers(&secured).context("workers")?;
     secured.cluster.kill_worker(2)?;
     dead_node(secured)
 }
