@@ -39,22 +39,22 @@ impl Api {
     ) -> Vec<Batched> {
         let plain = tasks.iter().filter(|task| mutation(request, task, None).is_some());
         let ids = Vec::from_iter(plain.map(|task| task.id.as_str().into()));
+        let was_live = self.tasks_in_memory(ids.clone()).await;
         let mut rows = self.archived_rows(ids.clone()).await.unwrap_or_default();
         // A search can take seconds, in which a task can have run again.
-        let (limit, ids, filter) = (ids.len() as u32, Some(ids), Box::default());
-        let live = self.ask_local(Request::Tasks { ids, filter, cursor: 0, limit, stale: true });
-        let Ok(TaskPage { tasks: live, .. }) = live.await else {
+        let Some((was_live, live)) = was_live.zip(self.tasks_in_memory(ids).await) else {
             return vec![Batched::Skipped; tasks.len()];
         };
-        let live =
-            BTreeMap::from_iter(live.into_iter().map(|it| (it.id, (it.serial, it.runs_count))));
         let send = async |task: &v1::Task, past: Option<Box<ArchivedTask>>| {
             let selected = Some((task.incarnation, task.runs_count));
             let stored = past.as_ref().map(|it| (it.view.serial, it.view.runs_count));
             if stored.max(live.get(&*task.id).copied()) > selected {
                 return Batched::Changed;
             }
-            let past = past.filter(|it| stored == selected && it.view.status.is_terminal());
+            // A row that was read while its task was in memory is useless. The leader ignores it, or,
+            // if the task has left since, writes a command that `apply` must refuse.
+            let is_usable = stored == selected && !was_live.contains_key(&*task.id);
+            let past = past.filter(|it| is_usable && it.view.status.is_terminal());
             let Some(mutation) = mutation(request, task, past) else { return Batched::Skipped };
             match self.ask(Request::Mutate(mutation)).await {
                 Ok(Mutated::Task(_) | Mutated::Repeated { .. }) => Batched::Done,
@@ -78,6 +78,14 @@ impl Api {
             Err(error) if error.is(Reason::NotFound) => Ok(false),
             Err(error) => Err(error),
         }
+    }
+
+    /// The serial and the number of runs of those tasks that this node has in memory, by id.
+    async fn tasks_in_memory(&self, ids: Vec<Box<str>>) -> Option<BTreeMap<Box<str>, (u64, u32)>> {
+        let (limit, ids, filter) = (ids.len() as u32, Some(ids), Box::default());
+        let live = self.ask_local(Request::Tasks { ids, filter, cursor: 0, limit, stale: true });
+        let TaskPage { tasks, .. } = live.await.ok()?;
+        Some(tasks.into_iter().map(|it| (it.id, (it.serial, it.runs_count))).collect())
     }
 
     /// The stored rows of those tasks that have small payloads, by id.
