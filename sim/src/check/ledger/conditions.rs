@@ -150,6 +150,7 @@ impl Ledger {
             }
         }
         self.s17_stops_are_sent(changes)?;
+        self.next_dedup_number = state.next_dedup_number();
         let mut meanings = std::mem::take(&mut self.journals.observed);
         for &made in &spawned {
             let serial = made.serial.0;

@@ -160,6 +160,7 @@ impl Ledger {
             done: None,
             done_at: Timestamp::default(),
             rerun_index: 0,
+            dedup_number_at_creation: self.next_dedup_number,
             has_outlived_id: false,
             deleted: false,
             spec_hash: 0,

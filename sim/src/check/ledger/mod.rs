@@ -100,6 +100,8 @@ pub struct Ledger {
     resent: BTreeSet<Box<str>>,
     /// The capacity of the deduplication table.
     ids_max: u64,
+    /// The next number of the deduplication table after the latest complete entry.
+    next_dedup_number: u64,
     newest_token: Token,
     at: Timestamp,
     /// The index of the current entry.

@@ -108,6 +108,8 @@ pub struct LedgerRecord {
     pub done_at: Timestamp,
     /// The index of the entry that last made the finished task run again, or 0.
     pub rerun_index: u64,
+    /// The next number of the deduplication table before the entry that created it.
+    pub dedup_number_at_creation: u64,
     /// Whether it ran again after its id had expired, when its original spec was no longer known.
     pub(super) has_outlived_id: bool,
     pub deleted: bool,

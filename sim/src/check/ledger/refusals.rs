@@ -317,6 +317,8 @@ impl Ledger {
                     || task.rerun_index > 0
                     || task.done.is_none()
                     || task.done_at != past.finished_at
+                    // The request overtook the submit, and the task ran before history was read.
+                    || past.as_of <= task.dedup_number_at_creation
             })
     }
 
