@@ -209,7 +209,7 @@ impl Ledger {
             );
         }
         let is_failure = state != EntryState::Succeeded;
-        let shown = if level >= LEVEL_4 { name.replace("; ", "%3B ") } else { name.to_string() };
+        let shown = if level >= LEVEL_4 { name.replace(';', "%3B") } else { name.to_string() };
         match family.failed.len() {
             _ if !is_failure => {}
             0 => family.failed += &shown,
