@@ -53,8 +53,10 @@ pub(super) struct Snapshots {
     /// A finished snapshot for which the log is not compacted yet, because a follower still needs
     /// the older entries (P10.3).
     saved: Option<SnapshotMeta>,
-    /// Since when only a follower that is catching up has delayed that compaction.
-    held_since: Option<Instant>,
+    /// How long followers that are catching up have delayed that compaction. A transfer pauses it.
+    held_for: Duration,
+    /// The time of the previous turn, if a follower delayed the compaction in it.
+    held_at: Option<Instant>,
     received: Option<ReceivedSnapshot>,
     /// A replaced state, which is freed over several turns.
     replaced: Option<Box<State>>,
@@ -123,7 +125,8 @@ impl Snapshots {
             window: WriteWindow { bytes_max, sent: 0, written: 0 },
             own: None,
             saved: None,
-            held_since: None,
+            held_for: Duration::ZERO,
+            held_at: None,
             received: None,
             replaced: None,
             backup_requests: Vec::new(),
@@ -204,14 +207,7 @@ impl Node {
         if self.has_diverged() {
             return self.abort_own(out);
         }
-        if self.snapshots.saved.is_none() || self.consensus.transferring() {
-            self.snapshots.held_since = None;
-        } else if !self.awaits_follower()
-            && let Some(meta) = self.snapshots.saved.take()
-        {
-            self.snapshots.held_since = None;
-            self.consensus.compact(meta);
-        }
+        self.compact_unless_needed();
         if self.snapshots.own.is_none() && self.snapshots.saved.is_none() {
             self.begin_snapshot();
         }
@@ -221,16 +217,31 @@ impl Node {
         }
     }
 
-    /// Whether to keep the log before the saved snapshot for a follower that is catching up.
-    /// Upholds L26 (P10.3).
-    fn awaits_follower(&mut self) -> bool {
-        let (raft, snapshots, now) = (&self.consensus, &mut self.snapshots, self.now.mono);
-        let kept = raft.snapshot_index()..snapshots.saved.as_ref().map_or(0, |meta| meta.index);
+    /// Compacts the log for the saved snapshot, unless a transfer or a follower that is catching up
+    /// needs the older entries. Upholds L26 (P10.3).
+    fn compact_unless_needed(&mut self) {
+        let (raft, snapshots, now) = (&mut self.consensus, &mut self.snapshots, self.now.mono);
+        let delay = snapshots.held_at.take().map_or(Duration::ZERO, |at| now.since(at));
+        let Some(saved) = &snapshots.saved else {
+            snapshots.held_for = Duration::ZERO;
+            return;
+        };
+        snapshots.held_for += delay;
+        if raft.transferring() {
+            return;
+        }
+        let kept = raft.snapshot_index()..saved.index;
         // Beyond this, another snapshot costs less than the entries.
         let bytes_max = snapshots.log_bytes_min.saturating_add(snapshots.size).saturating_mul(2);
-        now.since(*snapshots.held_since.get_or_insert(now)) < CATCH_UP_MAX
-            && raft.log_bytes() <= bytes_max.min(TRANSFER_LOG_BYTES_MAX)
-            && raft.progress().iter().any(|it| it.alive && kept.contains(&it.match_index))
+        let is_needed = snapshots.held_for < CATCH_UP_MAX
+            && raft.log_bytes() <= bytes_max
+            && raft.progress().iter().any(|it| it.alive && kept.contains(&it.match_index));
+        if is_needed {
+            snapshots.held_at = Some(now);
+        } else if let Some(meta) = snapshots.saved.take() {
+            snapshots.held_for = Duration::ZERO;
+            raft.compact(meta);
+        }
     }
 
     /// P14.2: sends the newest snapshot to each waiting client for which it is new enough.

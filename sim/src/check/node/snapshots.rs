@@ -41,8 +41,10 @@ pub(super) struct Snapshots {
     /// The size of each entry after `base`, and whether it is a membership change.
     entries: VecDeque<(u64, bool)>,
     log_bytes: u64,
-    /// Since when no transfer has delayed the compaction for the newest snapshot.
-    held_since: Option<Instant>,
+    /// How long followers have delayed the compaction for the newest snapshot, and the time of the
+    /// previous turn if one did so in it.
+    held_for: Duration,
+    held_at: Option<Instant>,
     /// The index and size of the newest snapshot.
     newest: (u64, u64),
     file: Option<File>,
@@ -196,18 +198,19 @@ impl Snapshots {
     fn check_compaction(&mut self, turn: &NodeTurn<'_>) -> Verdict {
         let raft = turn.node.consensus();
         let is_sending = raft.transferring() && turn.role.role == RaftRole::Leader;
-        let (now, is_held) = (turn.now.mono, self.base < self.newest.0 && !is_sending);
-        self.held_since = is_held.then(|| self.held_since.unwrap_or(now));
-        let is_catching_up = self.held_since.is_some_and(|since| now.since(since).as_secs() < 10)
+        let now = turn.now.mono;
+        self.held_for += self.held_at.map_or(Duration::ZERO, |at| now.since(at));
+        let is_catching_up = self.held_for.as_secs() < 10
             && self.log_bytes <= 2 * (turn.config.snapshot_log_bytes_min + self.newest.1)
             && raft.progress().iter().any(|peer| {
                 peer.alive && self.base <= peer.match_index && peer.match_index < self.newest.0
             });
+        self.held_at = (is_catching_up && !is_sending).then_some(now);
         if !is_sending && !is_catching_up && !turn.has_diverged {
             let covered =
                 (self.newest.0.saturating_sub(self.base) as usize).min(self.entries.len());
             self.log_bytes -= self.entries.drain(..covered).map(|(bytes, _)| bytes).sum::<u64>();
-            (self.base, self.held_since) = (self.newest.0, None);
+            (self.base, self.held_for) = (self.newest.0, Duration::ZERO);
         }
         let (found, expected) =
             ((raft.snapshot_index(), raft.log_bytes()), (self.base, self.log_bytes));
