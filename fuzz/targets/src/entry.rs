@@ -1,5 +1,5 @@
 //! Fuzzes the codec of log entries. The encoding is canonical, so whatever decodes must encode to
-//! the same bytes, apart from [one command](is_canonical).
+//! the same bytes, apart from [one command](is_canonical) and [an empty key](has_empty_key).
 
 use dtask_core::spec::codec::{put_profile, read_profile};
 use dtask_core::state::command::Command;
@@ -24,7 +24,8 @@ pub(crate) fn run(data: &[u8]) {
         if let Ok(profile) = read_profile(data) {
             let mut again = Vec::new();
             put_profile(&mut again, &profile);
-            assert_eq!(again, data, "{profile:?}");
+            assert!(again == data || has_empty_key(data), "{profile:?}");
+            assert_eq!(read_profile(&again), Ok(profile));
         }
     });
 }
@@ -35,10 +36,17 @@ fn is_canonical(command: &Command<'_>) -> bool {
     !matches!(command, Command::Limit { .. })
 }
 
+/// A profile also decodes with the marker of a key and then an empty key, which is encoded as no
+/// key. No release writes that either.
+fn has_empty_key(profile: &[u8]) -> bool {
+    const MARKER_AND_EMPTY_KEY: &[u8] = b"\x01\x00=\x00\x00";
+    profile.windows(MARKER_AND_EMPTY_KEY.len()).any(|it| it == MARKER_AND_EMPTY_KEY)
+}
+
 fn entry(data: &[u8]) {
     let Ok(entry) = EntryRef::parse(data) else { return };
     let mut again = EntryBuilder::new(entry.level(), entry.at());
-    let mut whole = true;
+    let mut whole = !entry.profile_bytes().iter().any(|profile| has_empty_key(profile));
     for number in 0..entry.profile_bytes().len() {
         match entry.profile(number as u16) {
             // A duplicate profile would be encoded only once.
