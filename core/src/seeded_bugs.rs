@@ -88,6 +88,7 @@ pub enum Bug {
     WaitRowSurvivesElection,
     WantedHistoryHeldBack,
     WhyUsesRuleAfterEdit,
+    WorkerBacksOffTooLong,
     WrongClockStampsEntries,
 }
 

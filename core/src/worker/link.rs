@@ -14,6 +14,7 @@ use super::io::{ConnectionId, Effect, WorkerEvent};
 use crate::id::SessionId;
 use crate::machine::Outbox;
 use crate::rng::Rng;
+use crate::seeded_bugs::Bug;
 use crate::time::Instant;
 
 /// Leader redirects that are followed without a backoff. Two, because the first may be stale.
@@ -285,6 +286,7 @@ impl LeaderLink {
     fn retry(&mut self, now: Instant) {
         let wait = match self.failures {
             0 => Duration::ZERO,
+            n if n > QUICK_TRIES && Bug::WorkerBacksOffTooLong.is_on() => 15 * BACKOFF_MAX,
             n => {
                 let bound = if n <= QUICK_TRIES { BACKOFF_QUICK_MAX } else { BACKOFF_MAX };
                 let full = (BACKOFF_MIN * (1 << (n - 1).min(8))).min(bound);

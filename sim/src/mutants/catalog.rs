@@ -39,6 +39,7 @@ catalog! {
     FollowerHidesLeader: "After a second election, a follower answers that there is no leader.",
     FollowerReadsTimeOut: "After a second election, a follower starts no ReadIndex round.",
     ReturningNodeDeposesLeader: "Without pre-vote, a node that was cut off forces an election.",
+    WorkerBacksOffTooLong: "After its quick tries, a worker waits 30 s before it reconnects.",
 
     // Leases and workers
     LateResultFinishesRun: "A result that commits after its lease's expiry finishes the run.",
