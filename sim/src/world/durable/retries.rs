@@ -74,7 +74,9 @@ impl World {
                 return None;
             }
             Err(CopyError::Compensated(_)) if !record.compensations().is_empty() => return None,
-            Err(CopyError::Invalid) if record.origin().is_some() && from.is_some() => return None,
+            Err(CopyError::InheritedIteration) if record.origin().is_some() && from.is_some() => {
+                return None;
+            }
             // A row can also name a buffered event.
             Err(CopyError::UnknownCall(name)) if record.recorded(&name).is_none() => return None,
             Err(error) => {

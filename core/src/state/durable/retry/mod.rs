@@ -55,6 +55,8 @@ pub enum CopyError {
     Released(Box<str>),
     #[error("`{0}` is an item of a map, and items have no order; name the map itself")]
     MapItem(Box<str>),
+    #[error("an earlier run has finished that iteration; retry that run, or name the whole loop")]
+    InheritedIteration,
     #[error("the run continued after a restore, so history has two versions of its journal")]
     Restored,
     #[error("the journal in history is incomplete or too large; retry with --all-steps")]
@@ -127,6 +129,13 @@ pub struct CopyTarget<'a> {
     pub payload: Option<&'a [u8]>,
 }
 
+/// The full name of the loop whose next iteration starts with `entry`, such as `month` for
+/// `month/3`. The name of a loop's result has an odd number of parts.
+fn loop_of_state(entry: &JournalEntry) -> Option<&str> {
+    let is_state = entry.kind == EntryKind::Loop && entry.name.matches('/').count() % 2 == 1;
+    entry.name.rsplit_once('/').map(|(scope, _)| scope).filter(|_| is_state)
+}
+
 impl JournalCopy {
     pub fn new(repeat: Repeat<'_>) -> Self {
         let from = if let Repeat::From(name) = repeat { Some(name.into()) } else { None };
@@ -157,6 +166,8 @@ impl JournalCopy {
             (Some(EntryKind::Compensation), _) => drop(self.compensated.insert(row.name.clone())),
             (Some(kind), Some(state)) => {
                 let entry = row.entry(kind, state);
+                self.is_from_inherited |=
+                    row.token.is_none() && self.ends_iteration_of_from(&entry);
                 self.add_entry(entry.clone());
                 self.note_coverage(&entry, row.token.is_none());
                 if has_used_key && state == EntryState::Succeeded {
@@ -168,11 +179,16 @@ impl JournalCopy {
             _ if row.action == JournalAction::Forgotten && !self.has_reached_from => {
                 self.forget(&row.name)
             }
-            _ if row.action == JournalAction::Forgotten && row.token.is_none() => {
-                self.is_from_inherited |= self.from.iter().any(|from| is_below(from, &row.name));
-            }
             _ => {}
         }
+    }
+
+    /// Whether `entry` is the state or the result of a loop around `from`, after `from` was reached.
+    fn ends_iteration_of_from(&self, entry: &JournalEntry) -> bool {
+        let scope = loop_of_state(entry).unwrap_or(&entry.name);
+        self.has_reached_from
+            && entry.kind == EntryKind::Loop
+            && self.from.iter().any(|from| is_below(from, scope))
     }
 
     fn note_inputs(&mut self, row: &JournalChange) {
@@ -252,8 +268,7 @@ impl JournalCopy {
             (race.entry.state, race.entry.value) = (EntryState::Pending, Bytes::new());
         }
         // A retry from `month/3` needs the state with which that iteration starts.
-        let is_state = entry.kind == EntryKind::Loop && name.matches('/').count() % 2 == 1;
-        if !self.has_reached_from || is_state && from == Some(&name) {
+        if !self.has_reached_from || loop_of_state(&entry).is_some() && from == Some(&name) {
             let added = self.entries.get(&name).map_or(position, |reset| reset.added);
             self.entries.insert(name.clone(), Recorded { entry, added, changed: position });
         }
@@ -322,7 +337,7 @@ impl JournalCopy {
         } else if let Some(from) = self.from.as_ref().filter(|from| self.is_map_item(from)) {
             return Err(CopyError::MapItem(from.clone()));
         } else if self.is_from_inherited {
-            return Err(CopyError::Invalid);
+            return Err(CopyError::InheritedIteration);
         }
         let mut rows = core::mem::take(&mut self.forgotten);
         for recorded in self.entries.values() {

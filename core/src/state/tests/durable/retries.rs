@@ -239,5 +239,25 @@ fn retry_cannot_start_in_an_iteration_that_an_earlier_run_has_finished() {
     run.rig.end(run.token, AttemptOutcome::Succeeded);
     assert_eq!(run.retry(None).as_deref(), Ok("l:Succeeded"));
     run.rig.end(run.token, AttemptOutcome::Succeeded);
-    assert_eq!(run.retry(Some("l/1/refund")), Err(CopyError::Invalid));
+    assert_eq!(run.retry(Some("l/1/refund")), Err(CopyError::InheritedIteration));
+}
+
+#[test]
+fn retry_starts_at_an_inherited_inner_loop_only_if_the_outer_iteration_is_open() {
+    let refused = Err(CopyError::InheritedIteration);
+    for (outer, expected) in
+        [(None, Ok("l/2:Succeeded".into())), (Some("l/3"), refused.clone()), (Some("l"), refused)]
+    {
+        let mut run = Run::new();
+        assert_eq!(run.change(Some("l"), vec![result("l/2", Loop, "")]), Applied::Done);
+        run.spawn(vec![task_entry("l/2/m/1/refund", Undo)]);
+        assert_eq!(run.change(Some("l/2/m"), vec![result("l/2/m", Loop, "")]), Applied::Done);
+        if let Some(outer) = outer {
+            assert_eq!(run.change(Some("l"), vec![result(outer, Loop, "")]), Applied::Done);
+        }
+        run.rig.end(run.token, AttemptOutcome::Succeeded);
+        run.retry(None).expect("a plain retry is accepted");
+        run.rig.end(run.token, AttemptOutcome::Succeeded);
+        assert_eq!(run.retry(Some("l/2/m")), expected, "{outer:?}");
+    }
 }

@@ -91,6 +91,9 @@ impl Api {
                 ApiError::invalid("all_steps", error.to_string(), hint)
             }
             CopyError::Invalid => incomplete(run, "is too large or damaged"),
+            CopyError::InheritedIteration => {
+                incomplete(run, "lacks that iteration, because an earlier run has finished it")
+            }
             CopyError::Restored => incomplete(run, "has two versions, because of a restore"),
             CopyError::NotUndone(_) | CopyError::Released(_) => {
                 ApiError::invalid("all_steps", error.to_string(), ALL_STEPS)
