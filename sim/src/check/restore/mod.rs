@@ -2,6 +2,7 @@
 //! database knew about. The checks compare those inputs with what it holds, starts and stores.
 
 mod cluster;
+mod compensations;
 mod tasks;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,9 +11,8 @@ use dtask_core::frame::Assignment;
 use dtask_core::id::RunNumber;
 use dtask_core::member::LEVEL_3;
 use dtask_core::spec::AttemptOutcome;
-use dtask_core::spec::durable::EntryKind;
 use dtask_core::state::view::{RunCause, TaskView, WaitCode};
-use dtask_core::state::{AuditAction, JournalAction, ReconcileReport, RestoreWarning, State};
+use dtask_core::state::{AuditAction, ReconcileReport, RestoreWarning, State};
 use dtask_core::time::Timestamp;
 
 use super::{Verdict, hold};
@@ -322,7 +322,8 @@ impl RestoreBaseline {
         if history.through() < restored.changes() {
             return Ok(());
         }
-        s45_compensations_run_once(history)?;
+        compensations::s45_compensations_run_once(history)?;
+        self.s45_compensations_are_kept(history)?;
         let facts =
             |it: &TaskView| (it.serial, it.revision, it.runs_count, it.status.is_terminal());
         // A row that was lost in a gap is written with its task's next change.
@@ -351,17 +352,4 @@ impl RestoreBaseline {
         }
         Ok(())
     }
-}
-
-/// S45: no compensation starts in both the old and the restored cluster.
-fn s45_compensations_run_once(history: &HistoryDb) -> Verdict {
-    let mut started = BTreeSet::new();
-    for (_, row) in history.journal() {
-        let starts =
-            (row.kind, row.action) == (Some(EntryKind::Compensation), JournalAction::Waiting);
-        let is_first =
-            !starts || started.insert((&row.task_id, row.incarnation, row.run, &row.name));
-        hold!("S45", is_first, "the restored cluster repeats {row:?}");
-    }
-    Ok(())
 }

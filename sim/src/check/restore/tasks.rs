@@ -30,6 +30,7 @@ impl Restore<'_> {
         let is_in_doubt = self.warnings_of(id).any(|it| *it == WarningKind::Paused);
         let is_clear = self.has_all_rows() && (recurrence.is_none() || known.next_run_at.is_some());
         hold!("S45", !is_in_doubt || !is_clear, "{id} is paused, although no row is missing");
+        self.compensations_are_dropped_with_their_run(id)?;
         if self.warnings_of(id).next().is_some() {
             return Ok(());
         }
@@ -46,6 +47,25 @@ impl Restore<'_> {
         self.no_step_repeats(known, task)?;
         let is_advanced = !ended.is_empty() || self.later_journal_rows(known).next().is_some();
         if is_advanced { Ok(()) } else { self.is_unchanged(known, source, task, &view) }
+    }
+
+    /// With complete history, only a run that the restore drops or cancels loses its compensations.
+    /// The warning about a cancelled child is on its root task.
+    fn compensations_are_dropped_with_their_run(&self, id: &str) -> Verdict {
+        let ends_run = |kind: &WarningKind| {
+            matches!(
+                kind,
+                WarningKind::RunDropped(_)
+                    | WarningKind::RunCancelled(_)
+                    | WarningKind::JournalChanged { is_paused: false, .. }
+            )
+        };
+        let is_right = !self.warnings_of(id).any(|it| *it == WarningKind::CompensationsDropped)
+            || !self.has_all_rows()
+            || id.contains('~')
+            || self.warnings_of(id).any(ends_run);
+        hold!("S45", is_right, "{id} loses compensations, although its runs continue");
+        Ok(())
     }
 
     fn is_unchanged(
