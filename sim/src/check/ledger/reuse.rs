@@ -2,8 +2,8 @@
 
 use dtask_core::id::RunNumber;
 use dtask_core::member::LEVEL_4;
-use dtask_core::spec::durable::{EntryKind, EntryState, JournalEntry};
-use dtask_core::state::{JournalAction, JournalChange};
+use dtask_core::spec::durable::{EntryKind, EntryState, JournalEntry, event_of};
+use dtask_core::state::{JournalAction, JournalChange, Repeat, RepeatedWork};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::journals::is_inside;
@@ -36,6 +36,47 @@ impl LedgerRecord {
     pub fn s125_results_keep_their_payload(&self, payload: &[u8], is_accepted: bool) -> Verdict {
         let is_right = self.began.is_none_or(|(_, own)| is_accepted == (own == xxh3_64(payload)));
         hold!("S125", is_right, "a retry with {payload:?} (accepted: {is_accepted}) of {self:?}");
+        Ok(())
+    }
+
+    /// S125: a plain retry keeps this run's idempotency keys. After a compensation, it keeps at
+    /// least that of a started step that no undo can have covered.
+    pub fn s125_open_keys_are_kept(&self, repeat: Repeat<'_>, keeps_keys: bool) -> Verdict {
+        let journal = &self.flow.journal;
+        let is_uncovered = journal.started.as_ref().is_some_and(|started| {
+            let step = String::from_utf8_lossy(&started.value);
+            let others = journal.order.iter().rev().map(|name| &journal.entries[name]);
+            let mut others = others.filter(|it| *it.name != *step && !is_inside(&it.name, &step));
+            let mut since_undo = others.clone().take_while(|it| it.kind != EntryKind::Undo);
+            !step.contains('/')
+                && since_undo.any(|it| it.kind == EntryKind::Step)
+                && others.all(|it| it.name.split('/').all(|it| event_of(it) != event_of(&step)))
+        });
+        let is_right = match repeat {
+            Repeat::Failed => keeps_keys || !(self.compensations().is_empty() || is_uncovered),
+            Repeat::From(_) | Repeat::All => !keeps_keys,
+        };
+        hold!("S125", is_right, "{repeat:?} (keeps keys: {keeps_keys}) of {self:?}");
+        Ok(())
+    }
+
+    /// S125: the work that a retry warns of is this run's, and it warns of no success without one.
+    pub fn s125_repeated_work_is_named(&self, works: &[RepeatedWork]) -> Verdict {
+        let journal = &self.flow.journal;
+        for work in works {
+            let is_right = match work {
+                RepeatedWork::Done(name) => {
+                    self.recorded(name).is_some_and(|it| it.state == EntryState::Succeeded)
+                }
+                RepeatedWork::Harmful(name)
+                | RepeatedWork::KeyInDoubt(name)
+                | RepeatedWork::InDoubt(name) => {
+                    self.recorded(name).or(self.recorded(&format!("{name}#key"))).is_some()
+                        || journal.started.as_ref().is_some_and(|it| it.value == name.as_bytes())
+                }
+            };
+            hold!("S125", is_right, "a retry warns of {work:?} in {self:?}");
+        }
         Ok(())
     }
 
@@ -153,17 +194,26 @@ impl Ledger {
         Ok(())
     }
 
-    /// S125: a retry of the run `old` reuses the successes before the call `from`, and nothing from
-    /// there on. `new` is absent if it starts empty.
+    /// S125: a retry of the run `old` reuses the successes before the first call that it repeats,
+    /// and nothing from there on. `new` is absent if it starts empty.
     pub fn s125_successes_are_reused(
         &self,
         old: u64,
         new: Option<u64>,
-        from: Option<&str>,
+        repeat: Repeat<'_>,
     ) -> Verdict {
         let (old, new) = (&self.records[&old], new.map(|run| &self.records[&run]));
         let is_reused = |name: &str| new.is_some_and(|new| new.recorded(name).is_some());
         let keeps_keys = new.is_some_and(|new| new.flow.journal.key_run.is_some());
+        let from = match repeat {
+            Repeat::Failed => None,
+            Repeat::From(name) => Some(name),
+            Repeat::All => {
+                let is_empty = !keeps_keys && new.is_none_or(|new| !new.has_entries());
+                hold!("S125", is_empty, "a retry of all steps of {old:?} has {new:?}");
+                return Ok(());
+            }
+        };
         let continues = from.is_none() && old.compensations().is_empty();
         hold!("S125", continues || !keeps_keys, "repeated steps of {old:?} keep their keys");
         if from.is_none() && !continues {

@@ -24,7 +24,7 @@ use super::handlers::{END, STEP, result_of};
 use super::names::pick;
 use super::operations::Operation;
 use super::trace::Probe;
-use crate::check::ledger::FinalStatus;
+use crate::check::ledger::{FinalStatus, LedgerRecord};
 use crate::check::{Verdict, hold};
 
 /// The durable functions that are running on any worker.
@@ -37,8 +37,8 @@ pub(super) struct Functions {
     old_runs: BTreeSet<u64>,
     /// The payload that stands for each run's program. An edit would otherwise make a retry diverge.
     payloads: BTreeMap<u64, Bytes>,
-    /// The call from which each retry starts, by the repeated run and the hash of the reused entries.
-    retries: BTreeMap<(u64, u64), Option<Box<str>>>,
+    /// What each retry repeats, by the repeated run and the hash of the reused entries.
+    retries: BTreeMap<(u64, u64), retries::Repeated>,
     running: BTreeMap<Token, Function>,
 }
 
@@ -78,6 +78,27 @@ impl Function {
         });
         next.ok_or(end)
     }
+}
+
+/// S118: a function learns the true id of a child that it starts. S125: a step has the key of an
+/// earlier run exactly if its journal says so.
+fn s118_identities_are_true(replay: &Replay, run: &LedgerRecord, answer: &Answer) -> Verdict {
+    match answer {
+        Answer::Started(name) => {
+            let number = run.recorded(name).map_or(0, |it| it.identity.child_number);
+            let id = replay.child_id(&run.id, name);
+            let is_right =
+                id.as_ref().map_or(number == 0, |it| it.ends_with(&format!(".{number}")));
+            hold!("S118", is_right, "the child {name} has the id {id:?} in {run:?}");
+        }
+        Answer::RunStep(name) => {
+            let kept = run.recorded(&format!("{name}#key")).map(|it| it.value.clone());
+            let found = replay.kept_key_run().map(|it| Bytes::from(it.to_string()));
+            hold!("S125", found == kept, "the step {name} has the key of {found:?} in {run:?}");
+        }
+        _ => {}
+    }
+    Ok(())
 }
 
 impl World {
@@ -166,6 +187,10 @@ impl World {
                 !(function.should_yield && starts),
                 "{token} does not yield before {answer:?}"
             );
+            let record = self.chain.ledger().record(function.run);
+            record
+                .iter()
+                .try_for_each(|it| s118_identities_are_true(&function.replay, it, &answer))?;
             match answer {
                 Answer::Write(mut changes) => {
                     // The Python and TypeScript workers record the class of a step's error.

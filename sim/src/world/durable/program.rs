@@ -127,7 +127,9 @@ impl Program {
             home: namespace::of(id),
             names,
         };
-        Self { ops: generator.ops(generation.min(2) as u64), code, generation }
+        let is_saga = generation == 0 && xxh3_64(payload).is_multiple_of(8);
+        let ops = if is_saga { generator.saga() } else { generator.ops(generation.min(2) as u64) };
+        Self { ops, code, generation }
     }
 
     pub(super) const fn is_child(&self) -> bool {
@@ -153,6 +155,19 @@ impl Generator<'_> {
     fn ops(&mut self, depth: u64) -> Vec<Op> {
         let count = 1 + self.rng.below(if depth == 0 { 5 } else { 2 });
         (0..count).map(|_| self.op(depth)).collect()
+    }
+
+    /// Steps of which the last fails. The first has an undo before it, as a plain retry needs.
+    fn saga(&mut self) -> Vec<Op> {
+        let (count, mut ops) = (2 + self.rng.below(2), Vec::new());
+        for number in 1..=count {
+            let name: Box<str> = format!("{}{}", self.prefix, pick(&mut self.rng, &NAMES)).into();
+            if number == 1 || self.rng.chance(1, 3) {
+                ops.push(Op::Undo(format!("{name}.undo").into(), self.spec()));
+            }
+            ops.push(Op::Step { name, fails: number == count });
+        }
+        ops
     }
 
     fn op(&mut self, depth: u64) -> Op {

@@ -4,7 +4,7 @@ use dtask_core::api::{Mutation, Request};
 use dtask_core::id::RunNumber;
 use dtask_core::state::{
     CopyError, CopyTarget, JournalAction, JournalChange, JournalCopy, OwnPayload, Repeat,
-    RerunKind, RunInput, copy_for_level_3, copy_has_entries,
+    RerunKind, RunInput, copy_for_level_3, copy_has_entries, copy_without_keys,
 };
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -12,6 +12,24 @@ use crate::check::{Verdict, Violation};
 use crate::world::World;
 use crate::world::names::pick;
 use crate::world::trace::Probe;
+
+/// An owned [`Repeat`].
+#[derive(Clone)]
+pub(super) enum Repeated {
+    Failed,
+    From(Box<str>),
+    All,
+}
+
+impl Repeated {
+    fn borrowed(&self) -> Repeat<'_> {
+        match self {
+            Self::Failed => Repeat::Failed,
+            Self::From(name) => Repeat::From(name),
+            Self::All => Repeat::All,
+        }
+    }
+}
 
 impl World {
     /// Turns a trigger into a retry of one of the task's latest finished runs, sometimes from one of
@@ -43,8 +61,14 @@ impl World {
         let calls =
             Vec::from_iter(rows.iter().filter(|row| row.kind.is_some()).map(|row| &*row.name));
         let from = (!calls.is_empty() && rng.chance(1, 2)).then(|| pick(rng, &calls));
+        let repeated = match from {
+            Some(name) => Repeated::From(name.into()),
+            None if rng.chance(1, 8) => Repeated::All,
+            None => Repeated::Failed,
+        };
+        let repeat = repeated.borrowed();
         let copy = || {
-            let mut copy = JournalCopy::new(from.map_or(Repeat::Failed, Repeat::From));
+            let mut copy = JournalCopy::new(repeat);
             rows.iter().for_each(|row| copy.add(row));
             copy
         };
@@ -85,15 +109,19 @@ impl World {
             }
         };
         let verdict = match copy_has_entries(&journal) {
-            false => ledger.s125_successes_are_reused(old, None, from),
+            false => ledger.s125_successes_are_reused(old, None, repeat),
             true if rows.iter().any(|row| row.payload_hash.is_some()) => {
                 let strict = copy().finish(CopyTarget { payload: Some(&task.payload), ..target });
                 record.s125_results_keep_their_payload(&task.payload, strict.is_ok())
             }
             true => Ok(()),
         };
+        let keeps_keys = copy_without_keys(&journal) != journal;
+        let verdict = verdict
+            .and_then(|()| record.s125_open_keys_are_kept(repeat, keeps_keys))
+            .and_then(|()| record.s125_repeated_work_is_named(&copy().repeated_work(false)));
         for copy in copy_for_level_3(&journal).iter().chain([&journal]) {
-            self.functions.retries.insert((old, xxh3_64(copy)), from.map(Into::into));
+            self.functions.retries.insert((old, xxh3_64(copy)), repeated.clone());
         }
         let is_latest = number.0 == task.runs_count && rng.chance(1, 2);
         *kind = if is_latest { RerunKind::RetryLatest } else { RerunKind::Retry(number) };
@@ -115,13 +143,14 @@ impl World {
         old: u64,
         copy: u64,
     ) -> Verdict {
-        let Some(from) = self.functions.retries.get(&(old, copy)) else {
+        let Some(repeat) = self.functions.retries.get(&(old, copy)).map(Repeated::borrowed) else {
             return Err(Violation::new(
                 "S125",
                 format!("no request gave serial {run} its journal"),
             ));
         };
-        self.probes.hit(if from.is_some() { Probe::JournalForked } else { Probe::JournalReused });
-        self.chain.ledger().s125_successes_are_reused(old, Some(run), from.as_deref())
+        let is_fork = matches!(repeat, Repeat::From(_));
+        self.probes.hit(if is_fork { Probe::JournalForked } else { Probe::JournalReused });
+        self.chain.ledger().s125_successes_are_reused(old, Some(run), repeat)
     }
 }
