@@ -16,6 +16,7 @@ use super::config::around;
 use super::event::SimEvent;
 use super::handlers::result_of;
 use super::trace::Probe;
+use crate::check::Verdict;
 
 /// How often history is read for one request. Other commands can overtake each read.
 pub(super) const READS_MAX: u32 = 3;
@@ -134,6 +135,18 @@ impl World {
     fn upstreams(&self, task: &Profile) -> ArchivedUpstreams {
         let ids = task.conditions().after.iter();
         ids.filter_map(|id| Some((id.clone(), self.outcome_of(id)?))).collect()
+    }
+
+    /// S130: a later dependent of any failed task would read its true error from history.
+    pub(super) fn s130_history_gives_true_errors(&self) -> Verdict {
+        let ledger = self.chain.ledger();
+        for id in ledger.ids_from("") {
+            let Some(((_, task), told)) = ledger.find(id).zip(self.outcome_of(id)) else {
+                continue;
+            };
+            task.s130_error_is_true(&told)?;
+        }
+        Ok(())
     }
 
     /// How a task finished. A database that is behind or has gaps may hold an outdated row.

@@ -334,6 +334,7 @@ impl World {
                 .check_final_state()
                 .and_then(|()| self.s82_answers_are_true())
                 .and_then(|()| self.s46_errors_are_grouped_by_cause())
+                .and_then(|()| self.s130_history_gives_true_errors())
                 .and_then(|()| self.s80_replay_matches_the_log())
                 .and_then(|()| self.s30_superseded_cluster_pauses())
                 .and_then(|()| self.b1_namespace_stays_within_quota())

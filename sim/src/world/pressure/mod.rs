@@ -9,7 +9,9 @@ mod database;
 mod keys;
 mod leaks;
 mod lines;
+mod many_keys;
 pub mod months;
+mod pushes;
 mod rare;
 mod readers;
 pub(super) mod rig;
@@ -53,6 +55,8 @@ pub fn run(seed: u64) -> Verdict {
         .and_then(|()| database::run())
         .and_then(|()| times::run())
         .and_then(|()| worker::run(seed))
+        .and_then(|()| pushes::run(rng))
+        .and_then(|()| if seed % 23 == 1 { many_keys::run() } else { Ok(()) })
         .and_then(|()| if seed.is_multiple_of(4) { months::run(seed) } else { Ok(()) });
     verdict.map_err(|it| Violation::new(it.id, format!("in world/pressure: {}", it.detail)))
 }

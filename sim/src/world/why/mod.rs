@@ -10,6 +10,7 @@ mod facts;
 mod rows;
 mod truth;
 mod wanted;
+mod wording;
 
 use dtask_core::id::{RunNumber, Token};
 use dtask_core::member::LEVEL_1;
@@ -144,6 +145,10 @@ impl World {
                 && spans.windows(2).all(|pair| pair[0].to == pair[1].from),
             "{id}: the spans do not cover {due} to {end}: {answer:?}"
         );
+        for claim in spans.iter().flat_map(|span| &span.claims) {
+            let value = wording::unshown_value(claim);
+            hold!("S82", value.is_none(), "{id}: \"{claim}\" lacks {value:?} of {claim:?}");
+        }
         for span in spans.iter().filter(|span| span.code != Code::Unknown) {
             let (serial, span) = self.step_of(run.token, span).unwrap_or((serial, span.clone()));
             let (own, (serial, span)) = (serial, self.descendant_of(serial, span)?);

@@ -1,16 +1,18 @@
 //! Scripts that reach the fixed limits: each admits exactly its maximum (B1).
 
+use dtask_core::grant::{Role, Session, SessionKind, TokenGrant};
 use dtask_core::limits::*;
-use dtask_core::spec::Conditions;
+use dtask_core::spec::{Conditions, NotifyTargets};
 use dtask_core::state::Applied::*;
 use dtask_core::state::Command::{Limit, RegisterInstance, SetQueuePause};
 use dtask_core::state::Refusal::*;
-use dtask_core::state::{LimitsPatch, Patch};
+use dtask_core::state::{LimitsPatch, Patch, QueueTrouble, TroubleKey, TroubleNotice, TroubleRow};
 
 use super::super::variants::text;
 use super::*;
 
-pub(super) const SCRIPTS: [Script; 5] = [pauses, limits, participants, runs, work];
+pub(super) const SCRIPTS: [Script; 7] =
+    [pauses, limits, participants, runs, work, logins, troubles];
 
 fn names(prefix: &str, count: usize) -> Vec<String> {
     (0..count).map(|number| format!("{prefix}{number}")).collect()
@@ -45,6 +47,54 @@ fn participants(it: &mut Bench) -> Verdict {
     script! { it,
         0: (1..=NODES_MAX as u64).chain([1, 99]).map(announce) => Refused(Full),
         0: (1..=INSTANCES_MAX as u64 + 1).map(register) => Refused(Full),
+    }
+    Ok(())
+}
+
+/// A login at its subject's limit ends that subject's oldest session, and no other (S129).
+fn logins(it: &mut Bench) -> Verdict {
+    fn login(name: &str, second: i64) -> Command<'_> {
+        let subject = name.split('#').next().unwrap_or(name).into();
+        let grant = TokenGrant {
+            hash: [1; 32],
+            role: Role::Metrics,
+            kinds: Vec::new(),
+            queues: Vec::new(),
+            namespaced: false,
+            created_at: time(second),
+            expires_at: Some(time(60)),
+            former: Vec::new(),
+            children: false,
+            session: Some(Box::new(Session { kind: SessionKind::Cli, subject, parent: None })),
+        };
+        Command::SetGrant { name, grant: Some(Box::new(grant)) }
+    }
+    let has = |it: &Bench, name: &str| it.state.grants().contains_key(name);
+    let names = names("a#", SESSIONS_PER_SUBJECT_MAX - 1);
+    script! { it,
+        0: [login("b#0", 0)] => Done,
+        1: [login("a#old", 1)] => Done,
+        2: names.iter().map(|name| login(name, 2)) => Done if has(it, "a#old"),
+        3: [login("b#1", 3)] => Done if has(it, "a#old") && has(it, "b#0"),
+        4: [login("a#new", 4)] => Done if !has(it, "a#old") && has(it, "a#0") && has(it, "b#0"),
+    }
+    Ok(())
+}
+
+fn troubles(it: &mut Bench) -> Verdict {
+    let notice = |group: usize, active| {
+        let (trouble, queue, kind) = (QueueTrouble::Failing, "q".into(), "k".into());
+        let key = TroubleKey { trouble, queue, kind, group: group as u64 };
+        let facts = TroubleRow { since: time(0), count: 3, error: "".into() };
+        let (text, path) = ("q fails".into(), "".into());
+        Command::Trouble(Box::new(TroubleNotice { key, facts, active, text, path }))
+    };
+    let notify = NotifyTargets { trouble: Some("https://example.com".into()), ..<_>::default() };
+    let update = SettingsUpdate { notify: Some(notify), ..Default::default() };
+    script! { it,
+        0: [Command::Settings(Box::new(update.clone()))] => Done,
+        0: (0..=OPEN_TROUBLES_MAX).map(|group| notice(group, true)) => Refused(Full),
+        0: [notice(0, false), notice(OPEN_TROUBLES_MAX, true)] => Done,
     }
     Ok(())
 }
