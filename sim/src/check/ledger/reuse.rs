@@ -60,7 +60,7 @@ impl LedgerRecord {
         Ok(())
     }
 
-    /// S125: the work that a retry warns of is this run's, and it warns of no success without one.
+    /// S125: a retry warns only of this run's calls, and says `Done` only of a success.
     pub fn s125_repeated_work_is_named(&self, works: &[RepeatedWork]) -> Verdict {
         let journal = &self.flow.journal;
         for work in works {

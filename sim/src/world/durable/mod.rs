@@ -81,8 +81,9 @@ impl Function {
 }
 
 /// S118: a function learns the true id of a child that it starts. S125: a step has the key of an
-/// earlier run exactly if its journal says so.
-fn s118_identities_are_true(replay: &Replay, run: &LedgerRecord, answer: &Answer) -> Verdict {
+/// earlier run exactly if its journal has one for its input.
+fn s118_identities_are_true(function: &Function, run: &LedgerRecord, answer: &Answer) -> Verdict {
+    let replay = &function.replay;
     match answer {
         Answer::Started(name) => {
             let number = run.recorded(name).map_or(0, |it| it.identity.child_number);
@@ -92,7 +93,11 @@ fn s118_identities_are_true(replay: &Replay, run: &LedgerRecord, answer: &Answer
             hold!("S118", is_right, "the child {name} has the id {id:?} in {run:?}");
         }
         Answer::RunStep(name) => {
-            let kept = run.recorded(&format!("{name}#key")).map(|it| it.value.clone());
+            let kept = run.recorded(&format!("{name}#key")).filter(|kept| {
+                let call = function.next_call();
+                matches!(call, Ok(Call::Step { input, .. }) if input == kept.identity.fingerprint)
+            });
+            let kept = kept.map(|it| it.value.clone());
             let found = replay.kept_key_run().map(|it| Bytes::from(it.to_string()));
             hold!("S125", found == kept, "the step {name} has the key of {found:?} in {run:?}");
         }
@@ -187,10 +192,9 @@ impl World {
                 !(function.should_yield && starts),
                 "{token} does not yield before {answer:?}"
             );
-            let record = self.chain.ledger().record(function.run);
-            record
-                .iter()
-                .try_for_each(|it| s118_identities_are_true(&function.replay, it, &answer))?;
+            if let Some(run) = self.chain.ledger().record(function.run) {
+                s118_identities_are_true(function, run, &answer)?;
+            }
             match answer {
                 Answer::Write(mut changes) => {
                     // The Python and TypeScript workers record the class of a step's error.
