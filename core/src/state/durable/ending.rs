@@ -187,7 +187,7 @@ pub(in crate::state) fn end_compensation(state: &mut State, slot: Slot, entry: J
     if outcome != EntryState::Succeeded {
         // The names are for the run's reason, so they are kept outside the journal, which is
         // dropped when the run finishes.
-        // In that reason, the first `; ` ends the names, and a space can follow a name.
+        // In that reason, the first `; ` ends the names, and ` and more` can follow a name.
         let name: Box<str> = match state.level() >= LEVEL_4 {
             true => name.replace(';', "%3B").into(),
             false => name.clone(),

@@ -42,7 +42,10 @@ impl Coverage {
             (self.has_undo, self.is_undo_unused) = (true, true);
         } else if is_work(entry) && !self.has_undo {
             self.before_undos = Some(entry.name.clone());
-        } else if entry.kind != EntryKind::Loop {
+        } else if entry.kind == EntryKind::Loop {
+            // An inherited loop has kept its undos, but not the steps that used them.
+            self.is_undo_unused = false;
+        } else {
             // A map uses its undo even if it has no items.
             let uses_undo = is_new && (is_work(entry) || entry.kind == EntryKind::Map);
             if uses_undo && core::mem::take(&mut self.is_undo_unused) {

@@ -55,7 +55,7 @@ pub enum CopyError {
     Released(Box<str>),
     #[error("`{0}` is an item of a map, and items have no order; name the map itself")]
     MapItem(Box<str>),
-    #[error("an earlier run has finished that iteration; retry that run, or name the whole loop")]
+    #[error("an earlier run has finished that iteration, so this run has no record of its calls")]
     InheritedIteration,
     #[error("the run continued after a restore, so history has two versions of its journal")]
     Restored,
@@ -183,12 +183,16 @@ impl JournalCopy {
         }
     }
 
-    /// Whether `entry` is the state or the result of a loop around `from`, after `from` was reached.
+    /// Whether `entry` is the state or the result of a loop around `from`, after `from` was
+    /// reached. A retry from the first iteration needs nothing of that loop.
     fn ends_iteration_of_from(&self, entry: &JournalEntry) -> bool {
         let scope = loop_of_state(entry).unwrap_or(&entry.name);
         self.has_reached_from
             && entry.kind == EntryKind::Loop
-            && self.from.iter().any(|from| is_below(from, scope))
+            && self
+                .from
+                .as_deref()
+                .is_some_and(|from| is_below(from, scope) && from.strip_suffix("/1") != Some(scope))
     }
 
     fn note_inputs(&mut self, row: &JournalChange) {

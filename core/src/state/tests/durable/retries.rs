@@ -240,6 +240,7 @@ fn retry_cannot_start_in_an_iteration_that_an_earlier_run_has_finished() {
     assert_eq!(run.retry(None).as_deref(), Ok("l:Succeeded"));
     run.rig.end(run.token, AttemptOutcome::Succeeded);
     assert_eq!(run.retry(Some("l/1/refund")), Err(CopyError::InheritedIteration));
+    assert_eq!(run.retry(Some("l/1")).as_deref(), Ok(""));
 }
 
 #[test]

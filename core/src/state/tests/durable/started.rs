@@ -141,6 +141,21 @@ fn success_that_has_used_its_key_is_repeated_only_after_its_undo() {
 }
 
 #[test]
+fn undo_in_an_inherited_loop_does_not_cover_the_next_step() {
+    let mut run = at_level_4();
+    run.spawn(vec![children::task_entry("l/1/u", EntryKind::Undo)]);
+    run.add(result("l/1/reserve", Step, ""));
+    assert_eq!(run.change(Some("l"), vec![result("l", Loop, "")]), Applied::Done);
+    run.add(result("pay", Step, ""));
+    run.rig.end(run.token, AttemptOutcome::Succeeded);
+    assert_eq!(run.retry(Some("pay")).as_deref(), Ok("l:Succeeded"));
+    [started("pay"), result("pay", Step, "")].into_iter().for_each(|it| run.add(it));
+    run.fail();
+    run.complete(run.spawned("l/1/u"), AttemptOutcome::Succeeded, "");
+    assert_eq!(run.retry(None), Err(CopyError::WithoutUndo("pay".into())));
+}
+
+#[test]
 fn input_of_a_started_step_outlasts_other_writes_while_the_keys_do() {
     for next in [started("list"), result("other", Step, "")] {
         let mut run = at_level_4();

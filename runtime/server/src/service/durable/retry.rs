@@ -92,7 +92,8 @@ impl Api {
             }
             CopyError::Invalid => incomplete(run, "is too large or damaged"),
             CopyError::InheritedIteration => {
-                incomplete(run, "lacks that iteration, because an earlier run has finished it")
+                let hint = format!("name the outermost loop with `--from`, or {ALL_STEPS}");
+                ApiError::invalid("all_steps", error.to_string(), hint)
             }
             CopyError::Restored => incomplete(run, "has two versions, because of a restore"),
             CopyError::NotUndone(_) | CopyError::Released(_) => {
