@@ -86,13 +86,18 @@ impl Model {
 
 impl Rule {
     fn fires(&self, model: &Model) -> CalendarFires {
+        self.fires_until(model, None)
+    }
+
+    fn fires_until(&self, model: &Model, ends_at: Option<Timestamp>) -> CalendarFires {
         let hours: Vec<_> = self.hours.iter().map(i8::to_string).collect();
         let day = self.day.filter(|_| self.business_day.is_none());
         let cron =
             format!("15 {} {} * *", hours.join(","), day.map_or("*".into(), |it| it.to_string()));
         let (on_closed, business_day) = (Some(self.on_closed), self.business_day);
         let calendar = CalendarRuleDraft { names: &["c".into()], on_closed, business_day };
-        let draft = TaskDraft { cron: Some(&cron), timezone: Some(self.zone), calendar, ..task() };
+        let (cron, timezone) = (Some(&*cron), Some(self.zone));
+        let draft = TaskDraft { cron, timezone, calendar, ends_at, ..task() };
         let recurrence = recurrence(draft).expect("the task is valid");
         let stored =
             StoredCalendar { calendar: model.calendar(), revision: 1, updated_at: hour(0) };
@@ -210,6 +215,24 @@ proptest! {
         jumped.skip_through(hour(from));
         let open = expected.iter().find(|it| it.0 > hour(from) && it.1).map(|it| it.0);
         prop_assert_eq!(jumped.next_open(hour(400 * 24).plus_micros(-1)).map(|it| it.at), open);
+    }
+
+    #[test]
+    fn jump_past_the_end_consumes_what_single_steps_do(
+        model in models(),
+        rule in rules(),
+        (end, beyond) in (2..6_000i64, 0..3_000i64),
+    ) {
+        let mut stepped = rule.fires_until(&model, Some(hour(end))).after(hour(1));
+        let mut jumped = stepped.clone();
+        jumped.skip_through(hour(end + beyond));
+        while stepped.peek().is_some_and(|next| next <= hour(end + beyond)) {
+            stepped.next();
+        }
+        let ended = |fires: &CalendarFires| {
+            Vec::from_iter(fires.position().0.iter().filter(|it| it.at.is_none()).map(|it| it.done))
+        };
+        prop_assert_eq!(ended(&jumped), ended(&stepped));
     }
 
     /// The schedule is monthly, so that its consumed occurrences can be counted.

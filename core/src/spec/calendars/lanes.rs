@@ -50,13 +50,19 @@ pub(super) fn consume_through(
     lane: Lane,
     through: Timestamp,
 ) -> Lane {
-    if lane.at.is_none_or(|at| at > through) {
-        return lane;
-    }
+    let Some(at) = lane.at.filter(|at| *at <= through) else { return lane };
     // The planned occurrence is consumed even if the calendars now put it later. Otherwise it would
     // fire at both times.
-    let planned = occurrences.first_after(lane.consumed());
-    let new = after(occurrences, planned.or(lane.consumed()), through);
+    let planned = occurrences.first_after(lane.consumed()).or(lane.consumed());
+    let mut new = after(occurrences, planned, through);
+    // A lane stops at its last fire time. The days after it have had no occurrence, and an edit
+    // that lifts the end would omit those that count as consumed.
+    if new.at.is_none()
+        && through > at
+        && let Some(last) = occurrences.last_target()
+    {
+        new = Lane { at: None, ..after(occurrences, planned, last.clamp(at, through)) };
+    }
     // The previous owner is dropped: an occurrence cannot return once a later one has fired.
     new.with_run_owner(find_run_owner(occurrences, new, lane.consumed(), lane.at, through))
 }

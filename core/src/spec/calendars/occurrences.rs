@@ -10,6 +10,7 @@
 
 use super::day::{Day, NominalDay, TimeOfDay};
 use super::open_days::OpenDays;
+use crate::limits::MOVE_DAYS_MAX;
 use crate::spec::ScheduleDetails;
 use crate::spec::cron::CronUnion;
 use crate::time::Timestamp;
@@ -102,6 +103,15 @@ impl<'a> Occurrences<'a> {
     pub(super) fn target_after(self, base: Day, now: Timestamp) -> Timestamp {
         let target = self.target(base);
         if target > now { target } else { self.open_after(now) }
+    }
+
+    /// The target of the last occurrence that `ends_at` allows. If that is long before the end, a
+    /// later time stands for it, which keeps the search short.
+    pub(super) fn last_target(self) -> Option<Timestamp> {
+        let end = self.last_passed_day(self.details.ends_at?);
+        let from = end - MOVE_DAYS_MAX;
+        let bases = self.all_after(Some(self.search_start(from, None))).map(|day| self.base(day));
+        Some(self.target(bases.take_while(|base| *base <= end).last().unwrap_or(from)))
     }
 
     /// The first open instant after `at` with this time of day, or a closed one if none is near.
