@@ -101,8 +101,12 @@ impl World {
             Err(CopyError::InheritedIteration) if record.origin().is_some() && from.is_some() => {
                 return None;
             }
-            // A row can also name a buffered event.
-            Err(CopyError::UnknownCall(name)) if record.recorded(&name).is_none() => return None,
+            // A row can also name a buffered event or a kept key.
+            Err(CopyError::UnknownCall(name))
+                if record.recorded(&name).is_none() || name.ends_with("#key") =>
+            {
+                return None;
+            }
             Err(error) => {
                 self.violate(Violation::new("S125", format!("{error}: {record:?}")));
                 return None;

@@ -16,7 +16,9 @@ use self::coverage::Coverage;
 pub use self::risks::RepeatedWork;
 use crate::id::RunNumber;
 use crate::seeded_bugs::Bug;
-use crate::spec::durable::{self, EntryKind, EntryState, JournalEntry, StartedStep, is_below};
+use crate::spec::durable::{
+    self, EntryKind, EntryState, JournalEntry, KeptKey, StartedStep, is_below,
+};
 use crate::state::command::durable::copy::{CopiedRow, encode, read};
 use crate::state::{JournalAction, JournalChange};
 
@@ -261,7 +263,8 @@ impl JournalCopy {
         } else if self.has_reached_from {
             return;
         }
-        let from = self.from.as_deref();
+        // A kept key is no call, and comes before all calls that precede its step.
+        let from = self.from.as_deref().filter(|_| KeptKey::of_entry(&entry).is_none());
         self.has_reached_from = from.is_some_and(|from| *name == *from || is_below(&name, from));
         // The rows that a run has copied show a race as decided before its candidates.
         if self.has_reached_from

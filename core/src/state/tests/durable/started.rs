@@ -199,3 +199,13 @@ fn compensation_of_an_ancestor_does_not_stand_in_for_a_failed_one() {
     run.complete(run.spawned("refund"), AttemptOutcome::Failed, "down");
     assert_eq!(run.rows().repeated_work(true), [RepeatedWork::Harmful("refund".into())]);
 }
+
+#[test]
+fn retry_cannot_start_from_a_kept_key() {
+    let mut run = at_level_4();
+    compensate(&mut run, &[result("reserve", Step, ""), started("pay")]);
+    run.retry(None).expect("no success is repeated");
+    run.add(result("reserve", Step, ""));
+    run.fail();
+    assert_eq!(run.retry(Some("pay#key")), Err(CopyError::UnknownCall("pay#key".into())));
+}
