@@ -129,7 +129,9 @@ impl World {
 
     /// Whether the node's disk is gone, or no machine ever had this id.
     fn is_lost(&self, place: usize) -> bool {
-        let born = self.nodes.get(place).is_some_and(|node| node.image.is_formed());
+        // A founder exists before it has heard of the others.
+        let born = place < self.config.nodes
+            || self.nodes.get(place).is_some_and(|node| node.image.is_formed());
         !born || self.nodes[place].is_corrupt || self.membership.lost.contains(&place)
     }
 
