@@ -293,7 +293,7 @@ fn edit_of_a_schedule_that_was_paused_past_its_end_omits_no_run() {
     let resume = Mutation::Resume { id: "r".into(), missed: MissedFires::Run, past: None };
     rig.change(resume, jan(6, 12));
     rig.run_until(jan(7, 0));
-    assert_eq!(rig.runs(), ["1/9 edited", "6/17"]);
+    assert_eq!(rig.runs(), ["1/9 edited; 1 further fire time was missed", "6/17"]);
 }
 
 #[test]
