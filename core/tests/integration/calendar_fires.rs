@@ -218,21 +218,21 @@ proptest! {
     }
 
     #[test]
-    fn jump_past_the_end_consumes_what_single_steps_do(
+    fn jump_consumes_what_single_steps_do(
         model in models(),
         rule in rules(),
-        (end, beyond) in (2..6_000i64, 0..3_000i64),
+        (end, to) in (prop::option::of(2..6_000i64), 2..9_000i64),
     ) {
-        let mut stepped = rule.fires_until(&model, Some(hour(end))).after(hour(1));
+        let mut stepped = rule.fires_until(&model, end.map(hour)).after(hour(1));
         let mut jumped = stepped.clone();
-        jumped.skip_through(hour(end + beyond));
-        while stepped.peek().is_some_and(|next| next <= hour(end + beyond)) {
+        jumped.skip_through(hour(to));
+        while stepped.peek().is_some_and(|next| next <= hour(to)) {
             stepped.next();
         }
-        let ended = |fires: &CalendarFires| {
-            Vec::from_iter(fires.position().0.iter().filter(|it| it.at.is_none()).map(|it| it.done))
+        let lanes = |fires: &CalendarFires| {
+            Vec::from_iter(fires.position().0.iter().map(|lane| (lane.done, lane.at)))
         };
-        prop_assert_eq!(ended(&jumped), ended(&stepped));
+        prop_assert_eq!(lanes(&jumped), lanes(&stepped));
     }
 
     /// The schedule is monthly, so that its consumed occurrences can be counted.

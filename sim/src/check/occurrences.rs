@@ -185,6 +185,21 @@ impl Occurrences {
         Ok(Edit { late })
     }
 
+    /// P20.5: what an edit at `now` inherits. The start excludes no future occurrence for good.
+    pub fn inherited(mut self, rule: &MovingRule<'_>, now: Timestamp) -> Self {
+        for (&second, series) in &mut self.0 {
+            let is_ahead =
+                |day: &i64| rule.original(*day, second).min(rule.landing(*day, second)) > now;
+            let from = series.consumed.max(rule.open.day_of(now) - 32);
+            if rule.is_before_start(series.passed, second)
+                && let Some(day) = rule.days_after(from, second).find(is_ahead)
+            {
+                series.passed = series.passed.min(day - 1);
+            }
+        }
+        self
+    }
+
     /// The latest day that any time of day has consumed or left out.
     pub fn last_passed(&self) -> Option<i64> {
         self.0.values().map(|it| it.passed).max()

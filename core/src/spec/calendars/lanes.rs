@@ -56,15 +56,27 @@ pub(super) fn consume_through(
     let planned = occurrences.first_after(lane.consumed()).or(lane.consumed());
     let mut new = after(occurrences, planned, through);
     // A lane stops at its last fire time. The days after it have had no occurrence, and an edit
-    // that lifts the end would omit those that count as consumed.
-    if new.at.is_none()
-        && through > at
-        && let Some(last) = occurrences.last_target()
-    {
-        new = Lane { at: None, ..after(occurrences, planned, last.clamp(at, through)) };
+    // that gives them one would omit it if they counted as consumed.
+    if through > at {
+        let last = occurrences.last_fire_time(lane.consumed(), through).clamp(at, through);
+        new = Some(after(occurrences, planned, last)).filter(|it| it.at == new.at).unwrap_or(new);
     }
     // The previous owner is dropped: an occurrence cannot return once a later one has fired.
     new.with_run_owner(find_run_owner(occurrences, new, lane.consumed(), lane.at, through))
+}
+
+/// The lane as an edit at `now` inherits it, without the future days that only `starts_at` has
+/// consumed. The new rule may put their occurrences after the start (P20.5).
+pub(super) fn inherited(occurrences: Occurrences<'_>, lane: Lane, now: Timestamp) -> Lane {
+    let reached = occurrences.last_passed_day(now).max(occurrences.last_fired_base(now));
+    let before = occurrences.or_before_start(reached);
+    let has_begun =
+        || occurrences.first_from_base(before + 1, None).is_some_and(|it| lane.has_consumed(it));
+    if before == reached || has_begun() {
+        return lane;
+    }
+    let kept = occurrences.last_through_base(reached).filter(|kept| lane.has_consumed(*kept));
+    kept.map_or(lane, |kept| Lane { done: kept.to_stored(), ..lane })
 }
 
 /// The lane after a change of the calendars (P20.4).

@@ -72,6 +72,14 @@ impl<'a> Occurrences<'a> {
         self.all_after(Some(start)).find(|day| self.base(*day) >= first)
     }
 
+    /// The consumed day of a lane that has consumed exactly the base days through `base`.
+    pub(super) fn last_through_base(self, base: Day) -> Option<NominalDay> {
+        match self.days.is_monthly() {
+            true => self.first_from_base(base + 1, None).map(NominalDay::previous),
+            false => Some(NominalDay(base)),
+        }
+    }
+
     /// The nominal day after which to search for the occurrences that come after `after` and have
     /// a base day after `base`. It keeps a search short, however long ago `after` is.
     pub(super) fn search_start(self, base: Day, after: Option<NominalDay>) -> NominalDay {
@@ -105,13 +113,14 @@ impl<'a> Occurrences<'a> {
         if target > now { target } else { self.open_after(now) }
     }
 
-    /// The target of the last occurrence that `ends_at` allows. If that is long before the end, a
-    /// later time stands for it, which keeps the search short.
-    pub(super) fn last_target(self) -> Option<Timestamp> {
-        let end = self.last_passed_day(self.details.ends_at?);
-        let from = end - MOVE_DAYS_MAX;
-        let bases = self.all_after(Some(self.search_start(from, None))).map(|day| self.base(day));
-        Some(self.target(bases.take_while(|base| *base <= end).last().unwrap_or(from)))
+    /// The last target up to `through` of the occurrences after `after` that `ends_at` allows. The
+    /// search covers `MOVE_DAYS_MAX` days, and returns the first day's target if it finds none.
+    pub(super) fn last_fire_time(self, after: Option<NominalDay>, through: Timestamp) -> Timestamp {
+        let fired = self.last_fired_base(through);
+        let last = self.details.ends_at.map_or(fired, |end| fired.min(self.last_passed_day(end)));
+        let from = last - MOVE_DAYS_MAX;
+        let bases = self.all_after(Some(self.search_start(from, after))).map(|day| self.base(day));
+        self.target(bases.take_while(|base| *base <= last).last().unwrap_or(from))
     }
 
     /// The first open instant after `at` with this time of day, or a closed one if none is near.

@@ -70,6 +70,7 @@ impl Ledger {
                     before.s127_skip_is_counted(&rule, now, skipped.also_missed)?;
                 }
                 edit = before.s127_edit_respects_moves(&rule, (now, next), !is_moving(new))?;
+                before = before.inherited(&rule, now);
             }
             if !is_moving(new) {
                 hold!("S127", claim.is_empty(), "{claim:?} is for fire times that never move");

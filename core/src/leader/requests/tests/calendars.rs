@@ -1,6 +1,8 @@
 //! Tests of schedules with calendars, through the leader. Their times are in January 1970, which
 //! began on a Thursday: the 3rd and 4th are a weekend. Runs never end.
 
+mod omissions;
+
 use alloc::format;
 use alloc::string::{String, ToString as _};
 
@@ -280,20 +282,6 @@ fn removing_business_day_does_not_repeat_a_run_that_moved_ahead() {
             assert_eq!(rig.runs(), ["30/9"], "{cron}, {on_closed:?}");
         }
     }
-}
-
-#[test]
-fn edit_of_a_schedule_that_was_paused_past_its_end_omits_no_run() {
-    let mut task = schedule("0 9 * * *", OnClosed::Next, None);
-    let Schedule::Recurring(recurrence) = &mut task.schedule else { panic!("{task:?}") };
-    recurrence.details.ends_at = Some(jan(2, 12).wall);
-    let mut rig = MutationFixture::with_calendar(closing(&[]), task);
-    rig.change(Mutation::Pause { id: "r".into(), note: "".into() }, jan(1, 2));
-    rig.change(update(schedule("0 17 * * *", OnClosed::Next, None)), jan(6, 12));
-    let resume = Mutation::Resume { id: "r".into(), missed: MissedFires::Run, past: None };
-    rig.change(resume, jan(6, 12));
-    rig.run_until(jan(7, 0));
-    assert_eq!(rig.runs(), ["1/9 edited; 1 further fire time was missed", "6/17"]);
 }
 
 #[test]
