@@ -129,7 +129,7 @@ impl World {
 
     /// Whether the node's disk is gone, or no machine ever had this id.
     fn is_lost(&self, place: usize) -> bool {
-        // A founder exists before it has heard of the others.
+        // A founder exists before it has received the other founders' incarnations.
         let born = place < self.config.nodes
             || self.nodes.get(place).is_some_and(|node| node.image.is_formed());
         !born || self.nodes[place].is_corrupt || self.membership.lost.contains(&place)
@@ -155,7 +155,7 @@ impl World {
             && table.is_confirmed()
             && !self.membership.rival
             && self.membership.request.is_none()
-            && members().all(|place| !self.is_lost(place))
+            && members().all(|place| !self.is_lost(place) && self.nodes[place].image.is_formed())
             && members().any(|member| member == place)
             && table.all(MemberRole::Voter).count() > 2
     }
