@@ -119,6 +119,11 @@ fn cluster_is_recovered_from_its_last_node() -> Result<()> {
     refused(&cluster, &recover, "cannot identify the process")?;
     drop(silent);
     refused(&cluster, &recover[..6], "--lost 2,3")?;
+    refused(&cluster, &[&recover[..7], &["2"]].concat(), "node 3 is a member and is not listed")?;
+    let other = tempfile::tempdir()?;
+    let wrong = ["cluster", "recover", "--data", &other.path().to_string_lossy()];
+    refused(&cluster, &wrong, "is not the data directory")?;
+    ensure!(other.path().read_dir()?.count() == 0, "a file is left in an unrelated directory");
     let text = ok(&cluster, &recover)?;
     ensure!(text.contains("the recovery point is"), "{text}");
     refused(&cluster, &recover, "left by an earlier recovery")?;

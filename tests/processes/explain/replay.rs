@@ -114,6 +114,18 @@ fn logs_of_earlier_releases_produce_the_digests_of_their_snapshots() -> Result<(
 }
 
 #[test]
+fn latest_state_says_how_many_entries_it_leaves_out() -> Result<()> {
+    let folder = unpack(E756E8D6, Layout::Dev)?;
+    for line in ["replay data --at end", "replay data --at end --out end.dtask"] {
+        let (_, note) = run(folder.path(), line, 0)?;
+        ensure!(note.contains("left out: 1 entry at the end"), "{line}: {note}");
+    }
+    let (_, note) = run(folder.path(), "replay data --at 50", 0)?;
+    ensure!(!note.contains("left out"), "{note}");
+    Ok(())
+}
+
+#[test]
 fn difference_exits_with_1_and_damage_with_2() -> Result<()> {
     let (own, other) = (unpack(E756E8D6, Layout::Dev)?, unpack(E756E8D6, Layout::SinglePostgres)?);
     // An intact snapshot of entry 50 that this log does not produce. It follows the backup's header.

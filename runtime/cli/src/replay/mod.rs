@@ -217,6 +217,8 @@ fn write_backup(mut replay: Replay<'_>, file: &Path, out: &Printer) -> Result<()
 fn note_problems(report: &Report) {
     if !report.findings.is_empty() || report.unreachable > 0 {
         out::note(&show::summary(report));
+    } else if let Some(line) = show::left_out(report) {
+        out::note(&line);
     }
 }
 

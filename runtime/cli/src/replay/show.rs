@@ -73,16 +73,12 @@ pub(super) fn ranges(report: &Report) -> String {
 
 /// States what was replayed, what was compared and what was not, and lists the differences.
 pub(super) fn summary(report: &Report) -> String {
-    let entries = |count| if count == 1 { "1 entry".into() } else { format!("{count} entries") };
     let mut lines = vec![ranges(report)];
     if report.unreachable > 0 {
         let count = entries(report.unreachable);
         lines.push(format!("gap: no snapshot was kept from which to replay the last {count}"));
     }
-    if report.uncommitted > 0 {
-        let count = entries(report.uncommitted);
-        lines.push(format!("left out: {count} at the end, not yet recorded as committed"));
-    }
+    lines.extend(left_out(report));
     let (compared, unverified) =
         (report.digests_compared, report.entries - report.entries_compared);
     let matches = format!("{} of {compared} match", compared - report.digests_different);
@@ -103,6 +99,16 @@ pub(super) fn summary(report: &Report) -> String {
         lines.push(format!("only the first {FIRES_LISTED_MAX} differing fire times are listed"));
     }
     lines.join("\n")
+}
+
+/// The line about the entries at the end of the log that were not applied, if there are any.
+pub(super) fn left_out(report: &Report) -> Option<String> {
+    let count = entries(Some(report.uncommitted).filter(|count| *count > 0)?);
+    Some(format!("left out: {count} at the end, not yet recorded as committed"))
+}
+
+fn entries(count: u64) -> String {
+    if count == 1 { "1 entry".into() } else { format!("{count} entries") }
 }
 
 /// The state of the queues and the running attempts.

@@ -92,14 +92,15 @@ pub async fn recover(
              instead"
         ));
     }
-    if others.iter().any(|id| !lost.contains(&id.0)) {
+    if let Some(missing) = others.iter().find(|id| !lost.contains(&id.0)) {
         let others: Vec<String> = others.iter().map(ToString::to_string).collect();
         let SnapshotMeta { index, term, .. } = backup.head.meta;
         return Err(format!(
-            "--lost: the log of node {own} ends with entry {index} of term {term}. If several \
-             nodes survive, recover from the one with the highest term, then the highest entry. \
-             Recovery loses any data that only the other nodes have, and tasks run twice if those \
-             nodes come back. Shut them down permanently, then pass --lost {}",
+            "--lost: node {missing} is a member and is not listed; the log of node {own} ends with \
+             entry {index} of term {term}. If several nodes survive, recover from the one with the \
+             highest term, then the highest entry. Recovery loses any data that only the other \
+             nodes have, and tasks run twice if those nodes come back. Shut them down permanently, \
+             then pass --lost {}",
             others.join(",")
         ));
     }
@@ -125,9 +126,8 @@ async fn create_cluster(
     let survivor = match history {
         HistoryChoice::Unspecified if state.history_epoch() != 0 => {
             return Err(
-                "--history: pass the old cluster's history database to recover changes made after \
-                 the backup, or pass --history none if the database is lost or this is a test \
-                 restore"
+                "--history: pass the old cluster's history database to recover newer changes from \
+                 it, or pass --history none if the database is lost or this is a test restore"
                     .to_owned(),
             );
         }

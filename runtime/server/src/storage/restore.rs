@@ -78,7 +78,13 @@ pub fn restore(
 
 /// Reads a stopped node's snapshot and whole log. Returns `None` unless it was a cluster member.
 pub fn read_offline(path: &Path) -> Result<Option<Recovered>, OpenError> {
-    if !path.is_dir() {
+    // Locking creates a file, which an unrelated directory must not get.
+    let is_own =
+        |name: &str| [RESTORING, "lock"].contains(&name) || DataFile::parse(name).is_some();
+    let is_unrelated = fs::read_dir(path).is_ok_and(|files| {
+        !files.flatten().any(|file| file.file_name().to_str().is_some_and(is_own))
+    });
+    if !path.is_dir() || is_unrelated {
         return Ok(None);
     }
     let directory = Directory::lock(path)?.ok_or_else(|| OpenError::InUse(path.to_owned()))?;
