@@ -24,7 +24,8 @@ struct Series {
     passed: i64,
     /// The next one and its planned time, unless it is after the schedule's end.
     next: Option<(i64, Timestamp)>,
-    /// The consumed ones after this one have moved ahead into its run, and return if they can.
+    /// The consumed ones after this one have moved ahead into its run, or were before the start.
+    /// They return if they can.
     shared_after: Option<i64>,
 }
 
@@ -33,6 +34,11 @@ struct Series {
 pub struct Edit {
     /// The first original day of an occurrence that has moved past the edit.
     late: Option<i64>,
+}
+
+/// Whether the occurrence of `day` does not share the run of the earlier day `own`.
+fn is_apart(rule: &MovingRule<'_>, (own, day): (i64, i64), second: u32) -> bool {
+    rule.is_before_start(own, second) || rule.landing(day, second) > rule.landing(own, second)
 }
 
 impl Series {
@@ -67,7 +73,8 @@ impl Series {
     fn reopened(self, rule: &MovingRule<'_>, second: u32, now: Timestamp) -> Option<Self> {
         let (own, (next, _)) = self.shared_after.zip(self.next)?;
         let day = rule.days_after(own, second).take_while(|day| *day < next).find(|day| {
-            rule.landing(*day, second) > now.max(rule.landing(own, second))
+            rule.landing(*day, second) > now
+                && is_apart(rule, (own, *day), second)
                 && rule.original(*day, second) > now
                 && !rule.is_before_start(*day, second)
                 && !rule.is_after_end(*day, second)
@@ -121,9 +128,10 @@ impl Occurrences {
             let shared_after = lane.shared_after.map(i64::from);
             let may_repeat = shared_after.is_some_and(|own| own < old.last_with_run());
             hold!("S127", !may_repeat, "{lane:?} can repeat an occurrence of {old:?}");
-            let returns = old.shared_after.filter(|_| lane.at.is_some()).is_some_and(|own| {
-                first > own && rule.landing(first, second) > rule.landing(own, second)
-            });
+            let returns = old
+                .shared_after
+                .filter(|_| lane.at.is_some())
+                .is_some_and(|own| first > own && is_apart(rule, (own, first), second));
             let old = if returns { old.returned_from(first) } else { old };
             let is_late = |day| {
                 edit.and_then(|it| it.late).is_some_and(|late| rule.original_day(day) >= late)
@@ -158,6 +166,28 @@ impl Occurrences {
         Ok(new)
     }
 
+    /// S127: from level 4, a plan marks each future occurrence that only the start excludes, so that
+    /// it can return. `self` has the occurrences before the plan.
+    pub fn s127_start_is_marked(
+        &self,
+        rule: &MovingRule<'_>,
+        claim: &Position,
+        now: Timestamp,
+    ) -> Verdict {
+        let known = self.0.values().map(|it| it.last_with_run().max(it.passed)).max();
+        for lane in claim.0.iter().filter(|lane| lane.at.is_some()) {
+            let second = lane.second;
+            let days = rule.days_after(known.unwrap_or(0).max(rule.open.day_of(now) - 32), second);
+            let mut days = days.take_while(|day| *day <= lane.done.into());
+            let day = days.find(|day| rule.original(*day, second) > now);
+            let is_right = day
+                .filter(|day| rule.is_before_start(*day, second))
+                .is_none_or(|day| lane.shared_after.is_some_and(|own| i64::from(own) < day));
+            hold!("S127", is_right, "{lane:?} loses day {day:?} to the start, after {self:?}");
+        }
+        Ok(())
+    }
+
     /// S127: an edit that gives the schedule the fire time `next` keeps a run that has moved past
     /// `now`. If it `stops_moving` fire times, it repeats no run that has moved ahead (P20.5).
     pub fn s127_edit_respects_moves(
@@ -183,21 +213,6 @@ impl Occurrences {
         let drops = latest.is_some_and(|at| next >= at.plus_micros(DAY));
         hold!("S127", !drops, "{next} drops the run that has moved to {latest:?}");
         Ok(Edit { late })
-    }
-
-    /// P20.5: what an edit at `now` inherits. The start excludes no future occurrence for good.
-    pub fn inherited(mut self, rule: &MovingRule<'_>, now: Timestamp) -> Self {
-        for (&second, series) in &mut self.0 {
-            let is_ahead =
-                |day: &i64| rule.original(*day, second).min(rule.landing(*day, second)) > now;
-            let from = series.consumed.max(rule.open.day_of(now) - 32);
-            if rule.is_before_start(series.passed, second)
-                && let Some(day) = rule.days_after(from, second).find(is_ahead)
-            {
-                series.passed = series.passed.min(day - 1);
-            }
-        }
-        self
     }
 
     /// The latest day that any time of day has consumed or left out.

@@ -49,10 +49,10 @@ impl ScheduleEdit {
         let start = current.details.starts_at.filter(|start| *start > at);
         let carries = is_monthly(new) == is_monthly(current)
             && start.is_none_or(|start| new.details.starts_at == Some(start));
-        let position = fires.as_ref().map(|fires| fires.inherited(at)).or_else(|| stored.cloned());
+        let position = fires.as_ref().map(CalendarFires::position).or(stored);
         Self {
             at,
-            position: position.filter(|_| carries).unwrap_or_default(),
+            position: position.filter(|_| carries).cloned().unwrap_or_default(),
             late_day: late().map(|run| run.base).min().filter(|_| carries),
             late_until: late().map(|run| run.planned).max(),
             ahead: fires.as_ref().and_then(|fires| fires.ahead(at)),

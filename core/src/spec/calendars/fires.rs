@@ -150,11 +150,6 @@ impl CalendarFires {
         self.days.closure(at)
     }
 
-    /// The position that an edit at `now` inherits. Only its consumed days have a meaning.
-    pub(super) fn inherited(&self, now: Timestamp) -> Position {
-        Position(self.lanes().map(|(it, lane)| lanes::inherited(it, lane, now)).collect())
-    }
-
     /// Each lane's next occurrence, if its original time is not after `now`. An edit could drop it.
     pub(super) fn late(&self, now: Timestamp) -> impl Iterator<Item = LateRun> {
         self.lanes().filter_map(move |(it, lane)| lanes::late_run(it, lane, now))

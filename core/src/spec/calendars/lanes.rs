@@ -11,6 +11,9 @@
 //! has had no run of its own, so it returns. A weekly run that moved from Saturday to Friday is its
 //! own owner, and never returns. With `next`, an occurrence is never consumed before its original
 //! time, so nothing can return.
+//!
+//! The days that a future `starts_at` excludes have had no run either. The lane marks them in the
+//! same way, so an occurrence returns if an edit or a calendar puts it after the start.
 
 use super::day::{Day, NominalDay};
 use super::occurrences::Occurrences;
@@ -39,6 +42,7 @@ pub(super) fn place(
     let lane = advance(occurrences, consumed, left_out, now);
     // Nothing runs here, so all that is consumed after an earlier owner has still had no run.
     let owner = old.and_then(Lane::run_owner);
+    let owner = owner.or_else(|| consumed_without_start(occurrences, lane, consumed, now));
     let owner = owner.or_else(|| find_run_owner(occurrences, lane, consumed, None, now));
     let lane = lane.with_run_owner(owner);
     reopen(occurrences, lane, now).unwrap_or(lane)
@@ -63,20 +67,6 @@ pub(super) fn consume_through(
     }
     // The previous owner is dropped: an occurrence cannot return once a later one has fired.
     new.with_run_owner(find_run_owner(occurrences, new, lane.consumed(), lane.at, through))
-}
-
-/// The lane as an edit at `now` inherits it, without the future days that only `starts_at` has
-/// consumed. The new rule may put their occurrences after the start (P20.5).
-pub(super) fn inherited(occurrences: Occurrences<'_>, lane: Lane, now: Timestamp) -> Lane {
-    let reached = occurrences.last_passed_day(now).max(occurrences.last_fired_base(now));
-    let before = occurrences.or_before_start(reached);
-    let has_begun =
-        || occurrences.first_from_base(before + 1, None).is_some_and(|it| lane.has_consumed(it));
-    if before == reached || has_begun() {
-        return lane;
-    }
-    let kept = occurrences.last_through_base(reached).filter(|kept| lane.has_consumed(*kept));
-    kept.map_or(lane, |kept| Lane { done: kept.to_stored(), ..lane })
 }
 
 /// The lane after a change of the calendars (P20.4).
@@ -117,6 +107,19 @@ fn advance(
     Lane::new(occurrences.time(), consumed, at)
 }
 
+/// The day after which `lane` has consumed days only because its start is still to come. It had
+/// consumed those through `before`.
+fn consumed_without_start(
+    occurrences: Occurrences<'_>,
+    lane: Lane,
+    before: Option<NominalDay>,
+    now: Timestamp,
+) -> Option<NominalDay> {
+    let passed = occurrences.last_passed_day(now);
+    let day = before.unwrap_or_else(|| occurrences.search_start(passed, None));
+    (occurrences.or_before_start(passed) > passed && lane.consumed() > Some(day)).then_some(day)
+}
+
 /// The occurrence that owns the last run of `lane`, if later ones have shared that run and could
 /// still return (P20.3). Before this step, the lane had consumed the days through `before`, and its
 /// next occurrence was planned for `planned`.
@@ -150,8 +153,10 @@ fn reopen(occurrences: Occurrences<'_>, lane: Lane, now: Timestamp) -> Option<La
     // A lane that has ended stays ended.
     let owner = lane.run_owner().filter(|_| lane.at.is_some())?;
     // The owner's target may have moved too. An occurrence that still lands there shares its run.
+    // A day before the start has no run to share.
     let owner_base = occurrences.base(owner.clamp(NominalDay::FIRST, NominalDay::END));
-    let covered = occurrences.last_fired_base(now.max(occurrences.target(owner_base)));
+    let run = occurrences.is_in_bounds(owner_base).then(|| occurrences.target(owner_base));
+    let covered = occurrences.last_fired_base(run.map_or(now, |run| run.max(now)));
     let passed = occurrences.or_before_start(occurrences.last_passed_day(now));
     let returning = occurrences.first_from_base(covered.max(passed) + 1, Some(owner))?;
     let base = occurrences.base(returning);

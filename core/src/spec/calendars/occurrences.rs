@@ -72,14 +72,6 @@ impl<'a> Occurrences<'a> {
         self.all_after(Some(start)).find(|day| self.base(*day) >= first)
     }
 
-    /// The consumed day of a lane that has consumed exactly the base days through `base`.
-    pub(super) fn last_through_base(self, base: Day) -> Option<NominalDay> {
-        match self.days.is_monthly() {
-            true => self.first_from_base(base + 1, None).map(NominalDay::previous),
-            false => Some(NominalDay(base)),
-        }
-    }
-
     /// The nominal day after which to search for the occurrences that come after `after` and have
     /// a base day after `base`. It keeps a search short, however long ago `after` is.
     pub(super) fn search_start(self, base: Day, after: Option<NominalDay>) -> NominalDay {

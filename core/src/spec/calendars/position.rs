@@ -7,6 +7,7 @@
 //!
 //! With `previous`, the last run before a closure consumes all occurrences in it, but only the
 //! first owns it. `shared_after` is that day. The others return if their days are reopened.
+//! It also marks the days that only a future start has consumed.
 //!
 //! Commands, snapshots and history hold positions, so the encoding is frozen. The public fields of
 //! a `Lane` are those stored numbers. The rest of this folder uses the typed methods.
@@ -39,7 +40,7 @@ pub struct Lane {
     /// When the first other occurrence is planned. `None` if there is none. The leader corrects
     /// this time when a calendar changes.
     pub at: Option<Timestamp>,
-    /// The consumed occurrences after this nominal day have only shared its run. Level 4.
+    /// The consumed occurrences after this nominal day have had no run of their own. Level 4.
     pub shared_after: Option<i32>,
 }
 

@@ -70,7 +70,6 @@ impl Ledger {
                     before.s127_skip_is_counted(&rule, now, skipped.also_missed)?;
                 }
                 edit = before.s127_edit_respects_moves(&rule, (now, next), !is_moving(new))?;
-                before = before.inherited(&rule, now);
             }
             if !is_moving(new) {
                 hold!("S127", claim.is_empty(), "{claim:?} is for fire times that never move");
@@ -82,6 +81,9 @@ impl Ledger {
             let (rule, edit) = (moving_rule(new, calendars)?, Some(edit));
             let edit = edit.filter(|_| matches!(placement, Placement::Edit(_)));
             let placed = before.s127_plan_omits_and_repeats_nothing(&rule, claim, now, edit)?;
+            if !self.had_calendars_at_level_3 {
+                before.s127_start_is_marked(&rule, claim, now)?;
+            }
             placed.s127_position_matches(&rule, claim, next).map(|()| Some(placed))
         };
         let placed = first_success(self.calendars.recent().map(place)).map_err(about(id, new))?;

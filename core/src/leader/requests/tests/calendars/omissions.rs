@@ -25,16 +25,42 @@ fn edit_of_a_paused_schedule_runs_on_its_own_day() {
 
 #[test]
 fn edit_before_the_start_keeps_the_first_run() {
-    for (old, new, first) in [
-        (("0 9 * * *", None), ("0 17 * * *", None), "6/17"),
-        (("0 9 * * *", Some(2)), ("0 9 * * *", Some(5)), "7/9"),
+    use OnClosed::{Next, Previous};
+    let (nine, five) = ("0 9 * * *", "0 17 * * *");
+    for (on_closed, old, new, (edit, start), first) in [
+        (Next, (nine, None), (five, None), (jan(1, 2), 6), "6/17"),
+        (Next, (nine, None), (five, None), (jan(6, 10), 6), "6/17"),
+        (Next, (nine, Some(2)), (nine, Some(5)), (jan(5, 2), 6), "7/9"),
+        (Previous, (nine, None), (five, None), (jan(2, 10), 4), "2/17"),
     ] {
         let [old, new] = [old, new].map(|(cron, business_day)| {
-            bounded(schedule(cron, OnClosed::Next, business_day), Some(jan(6, 12)), None)
+            bounded(schedule(cron, on_closed, business_day), Some(jan(start, 12)), None)
         });
-        let mut rig = MutationFixture::with_calendar(closing(&[]), old);
-        rig.change(update(new), jan(1, 2));
+        let mut rig = MutationFixture::with_calendar_at(LEVEL_4, closing(&[]), old);
+        rig.change(update(new), edit);
         rig.run_until(jan(7, 12));
-        assert_eq!(rig.runs(), [first]);
+        assert_eq!(rig.runs()[0], first);
     }
+}
+
+#[test]
+fn holiday_that_moves_a_business_day_past_the_start_gives_it_a_run() {
+    let task = bounded(schedule("0 9 * * *", OnClosed::Next, Some(4)), Some(jan(6, 12)), None);
+    let mut rig = MutationFixture::with_calendar_at(LEVEL_4, closing(&[]), task);
+    rig.change(closing(&["1970-01-05"]), jan(2, 0));
+    rig.turn(jan(2, 0));
+    rig.run_until(jan(31, 0));
+    assert_eq!(rig.runs(), ["7/9"]);
+}
+
+#[test]
+fn month_that_has_run_does_not_return_with_a_later_start() {
+    let monthly =
+        |day, start| bounded(schedule("0 9 * * *", OnClosed::Next, Some(day)), start, None);
+    let mut rig = MutationFixture::with_calendar_at(LEVEL_4, closing(&[]), monthly(2, None));
+    rig.run_until(jan(5, 0));
+    rig.change(update(monthly(10, Some(jan(20, 0)))), jan(5, 0));
+    rig.change(update(monthly(15, Some(jan(20, 0)))), jan(6, 0));
+    rig.run_until(jan(31, 0));
+    assert_eq!(rig.runs(), ["2/9"]);
 }
