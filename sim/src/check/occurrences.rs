@@ -166,8 +166,8 @@ impl Occurrences {
         Ok(new)
     }
 
-    /// S127: from level 4, a plan marks each future occurrence that only the start excludes, so that
-    /// it can return. `self` has the occurrences before the plan.
+    /// S127: from level 4, a plan marks each future occurrence that only the start excludes, so
+    /// that it can return. `self` has the occurrences before the plan.
     pub fn s127_start_is_marked(
         &self,
         rule: &MovingRule<'_>,

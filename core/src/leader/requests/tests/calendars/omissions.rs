@@ -30,7 +30,7 @@ fn edit_before_the_start_keeps_the_first_run() {
     for (on_closed, old, new, (edit, start), first) in [
         (Next, (nine, None), (five, None), (jan(1, 2), 6), "6/17"),
         (Next, (nine, None), (five, None), (jan(6, 10), 6), "6/17"),
-        (Next, (nine, Some(2)), (nine, Some(5)), (jan(5, 2), 6), "7/9"),
+        (Next, (nine, Some(2)), (nine, Some(5)), (jan(35, 2), 36), "37/9"),
         (Previous, (nine, None), (five, None), (jan(2, 10), 4), "2/17"),
     ] {
         let [old, new] = [old, new].map(|(cron, business_day)| {
@@ -38,19 +38,19 @@ fn edit_before_the_start_keeps_the_first_run() {
         });
         let mut rig = MutationFixture::with_calendar_at(LEVEL_4, closing(&[]), old);
         rig.change(update(new), edit);
-        rig.run_until(jan(7, 12));
+        rig.run_until(jan(start + 1, 12));
         assert_eq!(rig.runs()[0], first);
     }
 }
 
 #[test]
 fn holiday_that_moves_a_business_day_past_the_start_gives_it_a_run() {
-    let task = bounded(schedule("0 9 * * *", OnClosed::Next, Some(4)), Some(jan(6, 12)), None);
+    let task = bounded(schedule("0 9 * * *", OnClosed::Next, Some(4)), Some(jan(36, 12)), None);
     let mut rig = MutationFixture::with_calendar_at(LEVEL_4, closing(&[]), task);
-    rig.change(closing(&["1970-01-05"]), jan(2, 0));
+    rig.change(closing(&["1970-02-04"]), jan(2, 0));
     rig.turn(jan(2, 0));
-    rig.run_until(jan(31, 0));
-    assert_eq!(rig.runs(), ["7/9"]);
+    rig.run_until(jan(50, 0));
+    assert_eq!(rig.runs(), ["37/9"]);
 }
 
 #[test]
