@@ -27,6 +27,9 @@ impl World {
             backlog_limit: self.config.history.backlog_limit(),
         };
         host.leader.check_turn(driver, &turn)?;
+        if driver.machine().waits_for_budget() {
+            self.service.on_overload(self.at, who);
+        }
         self.l21_budget_limits_without_stalling(who)
     }
 

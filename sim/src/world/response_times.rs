@@ -109,10 +109,13 @@ impl PendingReplies {
         self.on_request.remove(&(node, ticket)).map(|it| it.since)
     }
 
-    /// The node, the ticket and the arrival of each request that does not wait for a task.
-    pub fn reads_and_writes(&self) -> impl Iterator<Item = (usize, Ticket, u64)> {
+    /// The node, the ticket and the arrival of each request that does not wait for a task, and
+    /// whether it is a write.
+    pub fn reads_and_writes(&self) -> impl Iterator<Item = (usize, Ticket, u64, bool)> {
         let pending = self.on_request.iter().filter(|(_, it)| it.what.id().is_none());
-        pending.map(|(&(node, ticket), it)| (node, ticket, it.since))
+        pending.map(|(&(node, ticket), it)| {
+            (node, ticket, it.since, matches!(it.what, ReplyKind::Change))
+        })
     }
 
     /// Removes the requests of a node that died.

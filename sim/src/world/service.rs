@@ -44,6 +44,8 @@ struct Machine {
     led_at: Option<u64>,
     /// Since when the node has had to serve.
     serves_since: Option<u64>,
+    /// When the node last held writes back because its budget was used up (P8.4).
+    overloaded_at: u64,
     /// Since when the worker has lacked a session that it must have.
     absent_since: Option<u64>,
 }
@@ -76,6 +78,10 @@ impl Service {
         self.machines[node].led_at = Some(at);
     }
 
+    pub(super) fn on_overload(&mut self, at: u64, node: usize) {
+        self.machines[node].overloaded_at = at;
+    }
+
     /// Whether `node` has had to serve ever since `time`.
     fn has_had_to_serve(&self, node: usize, time: u64) -> bool {
         self.machines[node].serves_since.is_some_and(|since| since <= time)
@@ -90,8 +96,10 @@ impl World {
         }
         self.agenda.push(self.at + CHECK_MICROS, SimEvent::Service);
         let serving = self.observe_service();
-        for (node, ticket, since) in self.response_times.reads_and_writes() {
-            let waited = self.at - since;
+        for (node, ticket, since, is_write) in self.response_times.reads_and_writes() {
+            // Under overload, a write waits for its principal's share. L21 and L15 limit that.
+            let held_until = if is_write { self.service.machines[node].overloaded_at } else { 0 };
+            let waited = self.at - since.max(held_until);
             hold!(
                 "L26",
                 waited <= REPLY_MICROS || !self.service.has_had_to_serve(node, since),
