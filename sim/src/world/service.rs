@@ -240,7 +240,9 @@ impl World {
             (DegradationKind::Split, Some(_)) => true,
             (_, Some((degraded, _))) => degraded == who,
         });
+        // A founder needs all others, not only a quorum, until it has formed (P4.1).
         !node.is_up()
+            || !node.image.is_formed()
             || is_degraded
             || node.log.slow_micros > 0
             || node.faults.is_shutting_down()
