@@ -36,6 +36,8 @@ pub enum Origin {
         was: Option<Box<TaskView>>,
         open: Option<InstanceId>,
         unreserved: bool,
+        /// It consumes occurrences of a schedule, which a later edit must see (P20.5).
+        is_planning: bool,
     },
     /// An update of a task's spec. It counts as planning, because a concurrent plan could start a
     /// run on a worker that no longer suits the task.
@@ -148,8 +150,8 @@ impl Origin {
             | Self::Begin
             | Self::Calendar { .. }
             | Self::Update { .. } => true,
+            Self::TaskMutation { is_planning, .. } => *is_planning,
             Self::Submit { .. }
-            | Self::TaskMutation { .. }
             | Self::Delete { .. }
             | Self::Claim { .. }
             | Self::QueueSettings { .. }

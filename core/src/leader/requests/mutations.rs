@@ -11,6 +11,7 @@ use super::cost::{authorization_cost, recurrence_of};
 use super::edit::UpdateRequest;
 use super::replies::{check_grant_level, require_level};
 use super::retry::{inputs_to_keep, original};
+use super::revive::skips_occurrences;
 use crate::api::{ArchivedTask, Mutation, Rejection, Reply};
 use crate::cursor::Put;
 use crate::effect::Effect;
@@ -102,6 +103,9 @@ impl Leader {
                 Mutation::Update { .. } | Mutation::SetCalendar(_) if !may_edit => {
                     self.admission.requeue(pending)
                 }
+                _ if !may_edit && skips_occurrences(&pending.mutation, state) => {
+                    self.admission.requeue(pending)
+                }
                 Mutation::SetCalendar(change) => self.plan_calendar(at, ticket, change, state, out),
                 Mutation::Cancel { .. }
                 | Mutation::Trigger { .. }
@@ -181,6 +185,7 @@ impl Leader {
             let request = UpdateRequest { ticket, task, expected };
             return self.plan_update(at, request, target, state, out);
         }
+        let is_planning = skips_occurrences(&mutation, state);
         let (Mutation::Cancel { id, .. }
         | Mutation::Trigger { id, .. }
         | Mutation::Delete { id, .. }
@@ -199,6 +204,7 @@ impl Leader {
             was: None,
             open,
             unreserved,
+            is_planning,
         };
         let key = idempotency_key(&id, &mutation);
         match &mutation {
@@ -213,31 +219,10 @@ impl Leader {
                 self.drafts.push(at, &Command::Pause { target, note }, origin);
             }
             Mutation::Resume { missed, .. } => {
-                let stopped = state.has_stopped_firing(target).then(|| state.task_view(target));
-                if let Some(view) = stopped.flatten() {
-                    match self.revival(&view, at, state) {
-                        Ok(Some((next, position))) => {
-                            let mut archived =
-                                Box::new(ArchivedTaskRef::of(&view, state.next_dedup_number()));
-                            archived.progress.position = position;
-                            let origin = origin_for(id, None, false);
-                            return self.drafts.archived(
-                                at,
-                                &view.profile,
-                                Command::Revive { archived, next },
-                                origin,
-                            );
-                        }
-                        Err(why) if view.paused.is_none() => {
-                            return out.push(Effect::reject(ticket, why));
-                        }
-                        // A schedule that cannot be reactivated still loses its pause.
-                        Ok(None) | Err(_) => {}
-                    }
+                let origin = |unreserved| origin_for(id, None, unreserved);
+                if let Err(why) = self.plan_resume(at, target, *missed, state, origin) {
+                    out.push(Effect::reject(ticket, why));
                 }
-                let resume_point = self.resume_point(*missed, target, at, state);
-                let origin = origin_for(id, None, true);
-                self.drafts.push(at, &Command::Resume { target, resume_point }, origin);
             }
             Mutation::Cancel { .. } => {
                 let origin = origin_for(id, None, false);
@@ -420,6 +405,7 @@ impl Leader {
                 was: Some(was),
                 open,
                 unreserved: open.is_none(),
+                is_planning: false,
             }
         };
         self.drafts.archived(at, &view.profile, command, origin);

@@ -1,16 +1,59 @@
-//! Decides whether a resume revives a cancelled schedule, and when that schedule fires next.
+//! Plans a resume: whether it revives a cancelled schedule, and when that schedule fires next.
 
 use super::replies::require_level;
-use crate::api::Rejection;
+use alloc::boxed::Box;
+
+use crate::api::{Mutation, Rejection};
 use crate::id::RecordRef;
 use crate::leader::Leader;
+use crate::leader::origin::Origin;
 use crate::member::{LEVEL_2, LEVEL_3};
 use crate::spec::calendars::{CalendarFires, Position};
-use crate::state::State;
 use crate::state::view::{RunCause, TaskStatus, TaskView};
+use crate::state::{ArchivedTaskRef, Command, MissedFires, State};
 use crate::time::Timestamp;
 
+/// Whether `mutation` is a resume that can change a schedule's position. Like an edit, it waits for
+/// the planning entry in flight, and joins the next one. Otherwise the two could see different
+/// calendars, and the edit could bring back an occurrence that the resume has recorded as skipped.
+pub(super) fn skips_occurrences(mutation: &Mutation, state: &State) -> bool {
+    matches!(mutation, Mutation::Resume { missed: MissedFires::Skip, .. })
+        && (state.find(mutation.subject()).and_then(|task| state.position(task)))
+            .is_some_and(|position| !position.is_empty())
+}
+
 impl Leader {
+    /// Ends a task's pause, or reactivates it if it is a schedule that has stopped firing. `origin`
+    /// is told whether the command is [unreserved](Origin::is_unreserved).
+    pub(super) fn plan_resume(
+        &mut self,
+        at: Timestamp,
+        target: RecordRef,
+        missed: MissedFires,
+        state: &State,
+        origin: impl FnOnce(bool) -> Origin,
+    ) -> Result<(), Rejection> {
+        let stopped = state.has_stopped_firing(target).then(|| state.task_view(target));
+        if let Some(view) = stopped.flatten() {
+            match self.revival(&view, at, state) {
+                Ok(Some((next, position))) => {
+                    let mut archived =
+                        Box::new(ArchivedTaskRef::of(&view, state.next_dedup_number()));
+                    archived.progress.position = position;
+                    let command = Command::Revive { archived, next };
+                    self.drafts.archived(at, &view.profile, command, origin(false));
+                    return Ok(());
+                }
+                Err(why) if view.paused.is_none() => return Err(why),
+                // A schedule that cannot be reactivated still loses its pause.
+                Ok(None) | Err(_) => {}
+            }
+        }
+        let resume_point = self.resume_point(missed, target, at, state);
+        self.drafts.push(at, &Command::Resume { target, resume_point }, origin(true));
+        Ok(())
+    }
+
     /// Whether a schedule was cancelled, although a manual run may make it look active. It has
     /// stopped firing, but its rule has fire times left. Only a resume may reactivate it.
     pub(super) fn is_cancelled(&mut self, target: RecordRef, at: Timestamp, state: &State) -> bool {

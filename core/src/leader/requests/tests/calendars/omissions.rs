@@ -24,6 +24,20 @@ fn edit_of_a_paused_schedule_runs_on_its_own_day() {
 }
 
 #[test]
+fn edit_waits_for_a_resume_that_skips_occurrences() {
+    let task = schedule("0 9 * * *", OnClosed::Next, None);
+    let mut rig = MutationFixture::with_calendar(always_open(), task);
+    rig.change(Mutation::Pause { id: "r".into(), note: "".into() }, jan(1, 2));
+    rig.mutate(Mutation::Resume { id: "r".into(), missed: MissedFires::Skip, past: None });
+    let resume = rig.plan(jan(5, 1));
+    rig.mutate(update(schedule("0 2 * * *", OnClosed::Next, None)));
+    assert!(rig.plan(jan(5, 1)).is_empty());
+    rig.apply(jan(5, 1), resume);
+    rig.turn(jan(5, 1));
+    assert_eq!(rig.view("r").next_run_at, Some(jan(5, 2).wall));
+}
+
+#[test]
 fn edit_before_the_start_keeps_the_first_run() {
     use OnClosed::{Next, Previous};
     let (nine, five) = ("0 9 * * *", "0 17 * * *");
