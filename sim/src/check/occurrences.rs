@@ -38,7 +38,8 @@ pub struct Edit {
 
 /// Whether the occurrence of `day` does not share the run of the earlier day `own`.
 fn is_apart(rule: &MovingRule<'_>, (own, day): (i64, i64), second: u32) -> bool {
-    rule.is_before_start(own, second) || rule.landing(day, second) > rule.landing(own, second)
+    rule.landing(day, second) > rule.landing(own, second)
+        || !rule.moves_ahead() && rule.is_before_start(own, second)
 }
 
 impl Series {

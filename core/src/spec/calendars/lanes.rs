@@ -116,7 +116,8 @@ fn consumed_without_start(
     now: Timestamp,
 ) -> Option<NominalDay> {
     let passed = occurrences.last_passed_day(now);
-    let day = before.unwrap_or_else(|| occurrences.search_start(passed, None));
+    // A new lane takes a day that has passed at every time of day, so that it covers nothing.
+    let day = before.unwrap_or_else(|| occurrences.search_start(passed - 2, None));
     (occurrences.or_before_start(passed) > passed && lane.consumed() > Some(day)).then_some(day)
 }
 
@@ -153,9 +154,10 @@ fn reopen(occurrences: Occurrences<'_>, lane: Lane, now: Timestamp) -> Option<La
     // A lane that has ended stays ended.
     let owner = lane.run_owner().filter(|_| lane.at.is_some())?;
     // The owner's target may have moved too. An occurrence that still lands there shares its run.
-    // A day before the start has no run to share.
+    // A day before the start cannot move past it, because it will have no run.
     let owner_base = occurrences.base(owner.clamp(NominalDay::FIRST, NominalDay::END));
-    let run = occurrences.is_in_bounds(owner_base).then(|| occurrences.target(owner_base));
+    let has_run = occurrences.moves_earlier() || occurrences.is_in_bounds(owner_base);
+    let run = has_run.then(|| occurrences.target(owner_base));
     let covered = occurrences.last_fired_base(run.map_or(now, |run| run.max(now)));
     let passed = occurrences.or_before_start(occurrences.last_passed_day(now));
     let returning = occurrences.first_from_base(covered.max(passed) + 1, Some(owner))?;

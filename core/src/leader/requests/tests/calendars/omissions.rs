@@ -68,6 +68,17 @@ fn holiday_that_moves_a_business_day_past_the_start_gives_it_a_run() {
 }
 
 #[test]
+fn shared_run_does_not_repeat_with_a_later_start() {
+    let task = schedule("0 9 * * *", OnClosed::Previous, None);
+    let mut rig = MutationFixture::with_calendar_at(LEVEL_4, closing(&[]), task);
+    rig.run_until(jan(2, 10));
+    let later = bounded(schedule("0 17 * * *", OnClosed::Previous, None), Some(jan(3, 0)), None);
+    rig.change(update(later), jan(2, 10));
+    rig.run_until(jan(6, 0));
+    assert_eq!(rig.runs(), ["1/9", "2/9", "5/17"]);
+}
+
+#[test]
 fn month_that_has_run_does_not_return_with_a_later_start() {
     let monthly =
         |day, start| bounded(schedule("0 9 * * *", OnClosed::Next, Some(day)), start, None);
