@@ -185,7 +185,6 @@ impl Leader {
             let request = UpdateRequest { ticket, task, expected };
             return self.plan_update(at, request, target, state, out);
         }
-        let is_planning = skips_occurrences(&mutation, state);
         let (Mutation::Cancel { id, .. }
         | Mutation::Trigger { id, .. }
         | Mutation::Delete { id, .. }
@@ -204,7 +203,7 @@ impl Leader {
             was: None,
             open,
             unreserved,
-            is_planning,
+            is_planning: false,
         };
         let key = idempotency_key(&id, &mutation);
         match &mutation {
@@ -219,7 +218,15 @@ impl Leader {
                 self.drafts.push(at, &Command::Pause { target, note }, origin);
             }
             Mutation::Resume { missed, .. } => {
-                let origin = |unreserved| origin_for(id, None, unreserved);
+                let origin = |unreserved, is_planning| Origin::TaskMutation {
+                    ticket,
+                    id,
+                    serial,
+                    was: None,
+                    open: None,
+                    unreserved,
+                    is_planning,
+                };
                 if let Err(why) = self.plan_resume(at, target, *missed, state, origin) {
                     out.push(Effect::reject(ticket, why));
                 }

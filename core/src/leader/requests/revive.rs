@@ -1,8 +1,8 @@
 //! Plans a resume: whether it revives a cancelled schedule, and when that schedule fires next.
 
-use super::replies::require_level;
 use alloc::boxed::Box;
 
+use super::replies::require_level;
 use crate::api::{Mutation, Rejection};
 use crate::id::RecordRef;
 use crate::leader::Leader;
@@ -24,14 +24,15 @@ pub(super) fn skips_occurrences(mutation: &Mutation, state: &State) -> bool {
 
 impl Leader {
     /// Ends a task's pause, or reactivates it if it is a schedule that has stopped firing. `origin`
-    /// is told whether the command is [unreserved](Origin::is_unreserved).
+    /// is told whether the command is [unreserved](Origin::is_unreserved), and whether it is
+    /// [planning](Origin::is_planning).
     pub(super) fn plan_resume(
         &mut self,
         at: Timestamp,
         target: RecordRef,
         missed: MissedFires,
         state: &State,
-        origin: impl FnOnce(bool) -> Origin,
+        origin: impl FnOnce(bool, bool) -> Origin,
     ) -> Result<(), Rejection> {
         let stopped = state.has_stopped_firing(target).then(|| state.task_view(target));
         if let Some(view) = stopped.flatten() {
@@ -41,7 +42,7 @@ impl Leader {
                         Box::new(ArchivedTaskRef::of(&view, state.next_dedup_number()));
                     archived.progress.position = position;
                     let command = Command::Revive { archived, next };
-                    self.drafts.archived(at, &view.profile, command, origin(false));
+                    self.drafts.archived(at, &view.profile, command, origin(false, false));
                     return Ok(());
                 }
                 Err(why) if view.paused.is_none() => return Err(why),
@@ -50,7 +51,8 @@ impl Leader {
             }
         }
         let resume_point = self.resume_point(missed, target, at, state);
-        self.drafts.push(at, &Command::Resume { target, resume_point }, origin(true));
+        let is_planning = resume_point.as_ref().is_some_and(|it| !it.position.is_empty());
+        self.drafts.push(at, &Command::Resume { target, resume_point }, origin(true, is_planning));
         Ok(())
     }
 

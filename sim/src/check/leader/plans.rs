@@ -238,7 +238,10 @@ impl Plans {
 
 /// Whether a client's command waits with the plans, because each must see the other applied.
 const fn is_edit(command: &Command<'_>) -> bool {
-    matches!(command, Command::Update(_) | Command::SetCalendar(_))
+    match command {
+        Command::Resume { resume_point: Some(point), .. } => !point.position.is_empty(),
+        _ => matches!(command, Command::Update(_) | Command::SetCalendar(_)),
+    }
 }
 
 fn new_run(command: &Command<'_>, entry: &EntryRef<'_>, state: &State) -> NewRun {
