@@ -28,8 +28,9 @@ impl LedgerRecord {
             && !self.deleted;
         let error = self.flow.outcome.error.as_deref().filter(|_| is_failure);
         // Of a workflow's error, the ledger knows only the start, which names the step.
-        let is_right =
-            error.zip(told.output.as_deref()).is_none_or(|(own, it)| it.starts_with(own));
+        let is_right = error.zip(told.output.as_deref()).is_none_or(|(own, it)| {
+            if self.profile.has_steps() { it.starts_with(own) } else { it == own }
+        });
         hold!("S130", is_right, "history gives {told:?} for {self:?}");
         Ok(())
     }
