@@ -89,6 +89,7 @@ pub enum Bug {
     WantedHistoryHeldBack,
     WhyUsesRuleAfterEdit,
     WorkerBacksOffTooLong,
+    WorkerStaysOnLastServer,
     WrongClockStampsEntries,
 }
 
