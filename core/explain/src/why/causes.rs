@@ -299,15 +299,16 @@ impl<'a> Causes<'a> {
         Ok(span)
     }
 
-    /// Whether the previous attempt may have been suspended, although no row that was read says so.
+    /// Whether the previous attempt may have been suspended for something that no row shows.
     fn may_lack_suspension<S: Source>(
         &self,
         reader: &Reader<'_, S>,
         wait: &Wait<'_>,
         change: u64,
     ) -> bool {
-        let was_read = self.facts.suspensions.is_durable;
+        let suspensions = &self.facts.suspensions;
         wait.previous.filter(|_| wait.suspension.is_none()).is_some_and(|attempt| {
+            let was_read = suspensions.is_durable && !suspensions.is_unexplained(attempt);
             attempt.outcome == Some(AttemptOutcome::Interrupted)
                 && !(was_read && reader.has_changes_since(attempt.opened_at, change))
         })

@@ -1,7 +1,7 @@
 //! Finds in the changes to a durable run's journal why each attempt ended, what ended the wait, and
 //! what the run did while it was ending.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -44,6 +44,8 @@ pub(in crate::why) struct Suspension {
 #[derive(Default)]
 pub(in crate::why) struct Suspensions {
     by_attempt: BTreeMap<Token, Suspension>,
+    /// The attempts that were suspended for a child that was not found, as after a gap in history.
+    unexplained: BTreeSet<Token>,
     /// The wait for the remaining children, and then each compensation.
     ending: Vec<Suspension>,
     /// The run is durable, and its journal was read.
@@ -84,6 +86,7 @@ impl Suspensions {
             let mut suspension = Suspension::of(attempt, row, &rows[index..]);
             if row.change.action == JournalAction::Suspended && suspension.is_none() {
                 suspension = Suspension::for_children(reader, &rows, index, resumed).await?;
+                found.unexplained.extend(suspension.is_none().then_some(attempt.token));
             }
             found.by_attempt.extend(suspension.map(|it| (attempt.token, it)));
         }
@@ -138,6 +141,11 @@ impl Suspensions {
 
     pub(in crate::why) fn after(&self, attempt: &AttemptView) -> Option<&Suspension> {
         self.by_attempt.get(&attempt.token)
+    }
+
+    /// Whether a row shows that the attempt was suspended, although [`Self::after`] knows no wait.
+    pub(in crate::why) fn is_unexplained(&self, attempt: &AttemptView) -> bool {
+        self.unexplained.contains(&attempt.token)
     }
 
     /// The name of the timer or event that the attempt with this token was suspended for.

@@ -167,3 +167,18 @@ fn answer_is_partial_if_it_cannot_explain_every_child() {
         assert_eq!(history.ask(Select::Latest).partial, is_partial);
     }
 }
+
+#[test]
+fn wait_for_a_child_whose_start_is_lost_is_no_backoff() {
+    let mut history = History::new(durable());
+    history.gap();
+    history.leader(-5, None, -5);
+    history.attempt(Some(0), 0, 2, AttemptOutcome::Interrupted);
+    history.record(2, "job", Some(Child), Suspended);
+    history.record(30, "job", Some(Child), Succeeded);
+    history.success(0, Some(30), 30, 31);
+    let answer = history.ask(Select::Latest);
+    let wait = &answer.spans[1];
+    assert_eq!((wait.from, wait.to, wait.code), (at(2), at(30), Code::Unknown), "{answer:?}");
+    assert!(wait.possible.contains(&WaitCode::Children), "{answer:?}");
+}
