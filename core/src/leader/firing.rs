@@ -339,7 +339,7 @@ impl ScheduleEvaluator {
     }
 }
 
-fn is_moved_by_calendars(recurrence: &Recurrence) -> bool {
+pub(super) fn is_moved_by_calendars(recurrence: &Recurrence) -> bool {
     recurrence.details.calendar.as_ref().is_some_and(|rule| rule.moves())
 }
 

@@ -6,6 +6,7 @@ use super::replies::require_level;
 use crate::api::{Mutation, Rejection};
 use crate::id::RecordRef;
 use crate::leader::Leader;
+use crate::leader::firing::is_moved_by_calendars;
 use crate::leader::origin::Origin;
 use crate::member::{LEVEL_2, LEVEL_3};
 use crate::spec::calendars::{CalendarFires, Position};
@@ -18,8 +19,8 @@ use crate::time::Timestamp;
 /// calendars, and the edit could bring back an occurrence that the resume has recorded as skipped.
 pub(super) fn skips_occurrences(mutation: &Mutation, state: &State) -> bool {
     matches!(mutation, Mutation::Resume { missed: MissedFires::Skip, .. })
-        && (state.find(mutation.subject()).and_then(|task| state.position(task)))
-            .is_some_and(|position| !position.is_empty())
+        && (state.find(mutation.subject()).and_then(|task| state.recurrence(task)))
+            .is_some_and(is_moved_by_calendars)
 }
 
 impl Leader {
