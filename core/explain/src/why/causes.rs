@@ -245,14 +245,19 @@ impl<'a> Causes<'a> {
             // An earlier gap can hide the start of a pause that still lasts.
             let known = self.task.times.iter().copied().filter(|time| *time <= at).max();
             let since = known.map_or(wait.from, |time| time.max(wait.from));
-            let knows_pauses = reader.is_recorded(at) && reader.has_changes_since(since, change);
+            let has_rows = reader.has_changes_since(since, change);
+            let knows_pauses = reader.is_recorded(at) && has_rows;
             possible = match self.hold_at(wait, &spec, at, knows_pauses) {
                 Ok(span) => return Ok(span),
                 Err(_) if is_timed => return Ok(self.held(WaitCode::Backoff, wait)),
                 Err(possible) => possible,
             };
             let timed = if wait.previous.is_some() { WaitCode::Backoff } else { WaitCode::NotDue };
-            possible.extend((at < timer.end).then(|| wait.suspension.map_or(timed, |it| it.code)));
+            match wait.suspension {
+                _ if at >= timer.end => {}
+                Some(it) if !it.doubts.is_empty() => possible.extend(it.doubts),
+                it => possible.push(it.map_or(timed, |it| it.code)),
+            }
             if spec.needs.durable && self.may_lack_suspension(reader, wait, change) {
                 possible.extend([
                     WaitCode::Sleep,
@@ -269,7 +274,8 @@ impl<'a> Causes<'a> {
                     return Err(alloc::vec![WaitCode::Backoff, WaitCode::KeyLimit]);
                 }
                 [only] if is_outside => return Ok(self.held(only, wait)),
-                [] | [WaitCode::KeyLimit] if !is_outside => {}
+                // A gap can hide what held the run, and its line's reason would then be wrong.
+                [] | [WaitCode::KeyLimit] if !is_outside && has_rows => {}
                 _ => return Err(possible),
             }
         }
@@ -299,16 +305,15 @@ impl<'a> Causes<'a> {
         Ok(span)
     }
 
-    /// Whether the previous attempt may have been suspended for something that no row shows.
+    /// Whether the previous attempt may have been suspended, although no row that was read says so.
     fn may_lack_suspension<S: Source>(
         &self,
         reader: &Reader<'_, S>,
         wait: &Wait<'_>,
         change: u64,
     ) -> bool {
-        let suspensions = &self.facts.suspensions;
+        let was_read = self.facts.suspensions.is_durable;
         wait.previous.filter(|_| wait.suspension.is_none()).is_some_and(|attempt| {
-            let was_read = suspensions.is_durable && !suspensions.is_unexplained(attempt);
             attempt.outcome == Some(AttemptOutcome::Interrupted)
                 && !(was_read && reader.has_changes_since(attempt.opened_at, change))
         })
@@ -403,7 +408,8 @@ impl<'a> Causes<'a> {
             if let Some(other) = others.clone().rfind(blocks) {
                 return Ok(Span::wait(WaitCode::PreviousRun, Claim::PreviousRun(other.run)));
             }
-            possible.extend(others.next().map(|_| WaitCode::PreviousRun));
+            let may_be_blocked = others.next().is_some() || self.facts.has_stale_predecessor;
+            possible.extend(may_be_blocked.then_some(WaitCode::PreviousRun));
         }
         match self.current_hold(wait).filter(|(_, since)| *since <= at) {
             Some((code, _)) => Ok(self.held(code, wait)),

@@ -27,12 +27,16 @@ pub(super) struct RunFacts {
     pub(super) is_cut: bool,
     /// The schedule's other runs with nearby numbers, newest first.
     pub(super) others: Vec<Run>,
+    /// An earlier run is left out of `others`, because its end is unknown.
+    pub(super) has_stale_predecessor: bool,
     /// When the run was due, or else the earliest time at which it is known to have existed.
     pub(super) start: Timestamp,
     /// When the run finished, or else now.
     pub(super) end: Timestamp,
     /// The run's row is unfinished, but a gap in history may hide its end.
     pub(super) is_stale: bool,
+    /// The run is durable, and a gap after its last attempt may hide a suspension or its ending.
+    pub(super) may_lack_ending: bool,
 }
 
 impl RunFacts {
@@ -51,12 +55,14 @@ impl RunFacts {
         }
         let suspensions = Suspensions::read(reader, view.run, &mut attempts).await?;
         is_cut |= suspensions.is_cut;
-        let mut others = Vec::new();
+        let (mut others, mut has_stale_predecessor) = (Vec::new(), false);
         if task.recurrence.is_some() {
             let overlaps = view.reason_code() == Some(ReasonCode::Overlap);
             let before = if overlaps { OVERLAP_RUNS } else { RUNS_BEFORE };
             let through = view.run.0.saturating_add(RUNS_AFTER).min(task.runs_count);
             others = reader.runs(through, before + RUNS_AFTER).await?;
+            has_stale_predecessor =
+                others.iter().any(|other| other.view.run < view.run && reader.is_stale(other));
             others.retain(|other| other.view.run != view.run && !reader.is_stale(other));
         }
         let opened = attempts.iter().map(|row| row.view.opened_at).max();
@@ -78,7 +84,21 @@ impl RunFacts {
         let start = [due, first, queued].into_iter().flatten().fold(end, Timestamp::min);
         let is_stale = !is_over && reader.is_stale(&run);
         reader.partial |= is_stale || attempts.len() < usize::from(view.attempts);
-        Ok(Self { run, attempts, suspensions, is_cut, others, start, end, is_stale })
+        let may_lack_ending = suspensions.is_durable
+            && suspensions.ending_at().is_none()
+            && attempts.last().is_some_and(|row| !reader.has_changes(row.number, run.change));
+        Ok(Self {
+            run,
+            attempts,
+            suspensions,
+            is_cut,
+            others,
+            has_stale_predecessor,
+            start,
+            end,
+            is_stale,
+            may_lack_ending,
+        })
     }
 
     /// Whether the run certainly went on to wait for a retry after this attempt. Otherwise the time
@@ -120,6 +140,7 @@ impl RunFacts {
                     Some(ReasonCode::QueueTimeout | ReasonCode::Deadline)
                 );
         let has_outcome = run.finished_at.or(self.suspensions.ending_at()).is_some();
-        if is_last && ends_run && has_outcome { Some(limit) } else { reported }
+        let is_limit_known = has_outcome && (is_prompt || !self.may_lack_ending);
+        if is_last && ends_run && is_limit_known { Some(limit) } else { reported }
     }
 }

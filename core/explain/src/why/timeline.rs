@@ -32,8 +32,14 @@ pub(super) async fn of_run<S: Source>(
         let number = next.map_or(facts.run.view.attempts, |row| row.view.attempt.saturating_sub(1));
         let follows = previous.map_or(0, |attempt| attempt.attempt) == number;
         if is_dated && previous.is_some_and(|it| !facts.waited_after(it)) {
-            let possible = alloc::vec![WaitCode::Backoff];
-            push(&mut spans, Span { from, to, possible, ..Span::unknown(Doubt::DelayedResult) });
+            let span = if facts.may_lack_ending {
+                reader.partial |= from < to;
+                Span::unknown(Doubt::Gap)
+            } else {
+                let possible = alloc::vec![WaitCode::Backoff];
+                Span { possible, ..Span::unknown(Doubt::DelayedResult) }
+            };
+            push(&mut spans, Span { from, to, ..span });
         } else if is_dated && follows && (next.is_some() || !facts.is_stale) {
             let suspension = previous.and_then(|it| facts.suspensions.after(it));
             causes.explain(reader, &Wait { from, to, previous, suspension, next }, &mut spans);

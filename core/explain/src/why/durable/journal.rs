@@ -1,7 +1,7 @@
 //! Finds in the changes to a durable run's journal why each attempt ended, what ended the wait, and
 //! what the run did while it was ending.
 
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -38,14 +38,15 @@ pub(in crate::why) struct Suspension {
     name: String,
     /// When the awaited entry was settled, if a row shows that.
     pub(in crate::why) settled_at: Option<Timestamp>,
+    /// The codes that the wait may have had, if the rows about its children or events are missing.
+    /// Its end is then unknown too.
+    pub(in crate::why) doubts: &'static [WaitCode],
 }
 
 /// The suspensions of one run, by the fencing token of the attempt.
 #[derive(Default)]
 pub(in crate::why) struct Suspensions {
     by_attempt: BTreeMap<Token, Suspension>,
-    /// The attempts that were suspended for a child that was not found, as after a gap in history.
-    unexplained: BTreeSet<Token>,
     /// The wait for the remaining children, and then each compensation.
     ending: Vec<Suspension>,
     /// The run is durable, and its journal was read.
@@ -82,11 +83,10 @@ impl Suspensions {
             let mut later =
                 attempts.iter().skip_while(|it| Some(it.view.token) != row.change.token);
             let Some(attempt) = later.next().map(|row| &row.view) else { continue };
-            let resumed = later.next().map(|it| it.view.opened_at);
             let mut suspension = Suspension::of(attempt, row, &rows[index..]);
             if row.change.action == JournalAction::Suspended && suspension.is_none() {
-                suspension = Suspension::for_children(reader, &rows, index, resumed).await?;
-                found.unexplained.extend(suspension.is_none().then_some(attempt.token));
+                suspension =
+                    Some(Suspension::for_children(reader, &rows, index, later.next()).await?);
             }
             found.by_attempt.extend(suspension.map(|it| (attempt.token, it)));
         }
@@ -143,11 +143,6 @@ impl Suspensions {
         self.by_attempt.get(&attempt.token)
     }
 
-    /// Whether a row shows that the attempt was suspended, although [`Self::after`] knows no wait.
-    pub(in crate::why) fn is_unexplained(&self, attempt: &AttemptView) -> bool {
-        self.unexplained.contains(&attempt.token)
-    }
-
     /// The name of the timer or event that the attempt with this token was suspended for.
     pub(in crate::why) fn awaited(&self, token: Option<Token>) -> Option<&str> {
         self.by_attempt.get(&token?).map(|it| &*it.name).filter(|name| !name.is_empty())
@@ -158,7 +153,8 @@ impl Suspensions {
         let total = |code| {
             let waits = self.by_attempt.values().chain(&self.ending).filter(|it| it.code == code);
             let total: Duration = waits.filter_map(|it| Some(it.settled_at?.since(it.at))).sum();
-            (!total.is_zero()).then(|| words::duration(total))
+            let is_whole = !self.by_attempt.values().any(|it| it.doubts.contains(&code));
+            (is_whole && !total.is_zero()).then(|| words::duration(total))
         };
         let parts = [
             total(WaitCode::Sleep).map(|time| format!("slept for {time}")),
@@ -175,7 +171,33 @@ impl Suspension {
     fn new(row: &JournalRow, code: WaitCode, claim: JournalClaim) -> Self {
         let (at, change, span) =
             (row.change.at, row.number, Span::wait(code, Claim::Journal(claim)));
-        Self { code, at, change, span, child: None, name: String::new(), settled_at: None }
+        Self {
+            code,
+            at,
+            change,
+            span,
+            child: None,
+            name: String::new(),
+            settled_at: None,
+            doubts: &[],
+        }
+    }
+
+    /// A wait for children or for a race, of which nothing is certain but its start.
+    fn doubtful<S: Source>(reader: &mut Reader<'_, S>, row: &JournalRow, before: u64) -> Self {
+        use WaitCode::{Children, Event};
+        reader.partial |= !reader.has_changes(0, before);
+        let is_race = row.change.kind == Some(EntryKind::First);
+        Self {
+            code: Children,
+            at: row.change.at,
+            change: row.number,
+            span: Span::wait(Children, Claim::Waited(Children)),
+            child: None,
+            name: String::new(),
+            settled_at: None,
+            doubts: if is_race { &[Event, Children] } else { &[Children] },
+        }
     }
 
     fn with_child<S: Source>(self, reader: &Reader<'_, S>, child: Option<Child>) -> Self {
@@ -212,14 +234,14 @@ impl Suspension {
         Some(Self { name: name.into(), settled_at, ..Self::new(row, code, claim) })
     }
 
-    /// The wait for children or for a race that `rows[index]` records. `resumed` is when the next
-    /// attempt started.
+    /// The wait for children or for a race that `rows[index]` records. `next` is the attempt that
+    /// followed it.
     async fn for_children<S: Source>(
         reader: &mut Reader<'_, S>,
         rows: &[JournalRow],
         index: usize,
-        resumed: Option<Timestamp>,
-    ) -> Result<Option<Self>, S::Error> {
+        next: Option<&AttemptRow>,
+    ) -> Result<Self, S::Error> {
         use JournalAction::{Ending, Succeeded, Suspended, TimedOut};
         let (row, mut later) = (&rows[index], rows[index + 1..].iter());
         let (run, name) = (row.change.run, &*row.change.name);
@@ -227,12 +249,25 @@ impl Suspension {
         let decides = |it: &&JournalRow| is_race && *it.change.name == *name;
         let end = later.find(|it| matches!(it.change.action, Suspended | Ending) || decides(it));
         let among = Candidates { run, scope: name, before: end.map_or(LIVE, |it| it.number) };
+        let before = next.map_or(LIVE, |it| it.number).min(among.before);
+        // A gap in the wait can hide the row that ended it, and an earlier one would be taken for it.
+        if !reader.has_changes(row.number, before) {
+            return Ok(Self::doubtful(reader, row, before));
+        }
+        // An earlier gap can hide the start of a child or of a wait for an event.
+        let has_starts = reader.has_changes(0, row.number);
         if !is_race {
-            let Some(child) = Child::find(reader, among, resumed).await? else { return Ok(None) };
+            let task = reader.question.task;
+            let is_open = before == LIVE
+                && task.runs_count == run.0
+                && task.wait.as_ref().is_some_and(|it| it.code == WaitCode::Children);
+            let child = Child::find(reader, among, next.map(|it| it.view.opened_at)).await?;
+            let Some(child) = child.filter(|it| has_starts || !is_open || it.settled_at.is_none())
+            else {
+                return Ok(Self::doubtful(reader, row, before));
+            };
             let claim = JournalClaim::Children { entry: name.into(), child: child.role.clone() };
-            return Ok(Some(
-                Self::new(row, WaitCode::Children, claim).with_child(reader, Some(child)),
-            ));
+            return Ok(Self::new(row, WaitCode::Children, claim).with_child(reader, Some(child)));
         }
         let decision = end.filter(decides).map(|it| &it.change);
         let mut events = rows
@@ -249,6 +284,9 @@ impl Suspension {
             true => Child::find(reader, among, won_at).await?,
             false => None,
         };
+        if !has_starts && code == WaitCode::Children && child.is_none() {
+            return Ok(Self::doubtful(reader, row, before));
+        }
         let end = match (event, &child) {
             _ if decision.is_some_and(|it| it.action == TimedOut) => Some(RaceEnd::TimedOut),
             (Some(event), _) => Some(RaceEnd::Event(event_of(&event.name).into())),
@@ -256,7 +294,7 @@ impl Suspension {
             (None, _) => None,
         };
         let race = Self::new(row, code, JournalClaim::Race { entry: name.into(), end });
-        Ok(Some(Self { settled_at: decision.map(|it| it.at), ..race }.with_child(reader, child)))
+        Ok(Self { settled_at: decision.map(|it| it.at), ..race }.with_child(reader, child))
     }
 
     /// The parts of the ending that the first of `rows` starts.
@@ -307,6 +345,7 @@ impl Suspension {
         before: u64,
     ) -> bool {
         self.code != WaitCode::Diverged
+            && self.doubts.is_empty()
             && self
                 .settled_at
                 .map_or_else(|| reader.has_changes(self.change, before), |end| at < end)

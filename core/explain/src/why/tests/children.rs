@@ -30,7 +30,7 @@ impl History {
         self.steps.push(child);
     }
 
-    fn start(&mut self, second: i64, name: &str, kind: EntryKind, number: u32) {
+    pub(super) fn start(&mut self, second: i64, name: &str, kind: EntryKind, number: u32) {
         self.record(second, name, Some(kind), Waiting);
         let row = self.journal.last_mut().expect("it was just added");
         row.change.value = format!("report~child.{number}").into();
@@ -166,19 +166,4 @@ fn answer_is_partial_if_it_cannot_explain_every_child() {
         history.success(0, Some(end), end, end + 1);
         assert_eq!(history.ask(Select::Latest).partial, is_partial);
     }
-}
-
-#[test]
-fn wait_for_a_child_whose_start_is_lost_is_no_backoff() {
-    let mut history = History::new(durable());
-    history.gap();
-    history.leader(-5, None, -5);
-    history.attempt(Some(0), 0, 2, AttemptOutcome::Interrupted);
-    history.record(2, "job", Some(Child), Suspended);
-    history.record(30, "job", Some(Child), Succeeded);
-    history.success(0, Some(30), 30, 31);
-    let answer = history.ask(Select::Latest);
-    let wait = &answer.spans[1];
-    assert_eq!((wait.from, wait.to, wait.code), (at(2), at(30), Code::Unknown), "{answer:?}");
-    assert!(wait.possible.contains(&WaitCode::Children), "{answer:?}");
 }

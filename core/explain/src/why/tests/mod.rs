@@ -4,6 +4,7 @@ mod calendars;
 mod children;
 mod details;
 mod durable;
+mod gaps;
 mod times;
 mod waits;
 

@@ -1,0 +1,125 @@
+//! Tests that a gap in history leads to no false cause.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use dtask_core::spec::durable::EntryKind::{Child, Compensation, First, Map};
+use dtask_core::spec::{AttemptOutcome, Overlap, TaskDraft};
+use dtask_core::state::AuditAction;
+use dtask_core::state::JournalAction::{Ending, Succeeded, Suspended};
+use dtask_core::state::view::{TaskStatus, WaitCode, WaitView};
+
+use super::durable::durable;
+use super::{History, at, every, one_off, reason, spans};
+use crate::why::{Question, Select};
+
+/// Each span of the latest run at second 100, as `FROM..TO CODE`. The answer must be partial.
+fn codes(history: &History) -> Vec<String> {
+    let question = Question { now: at(100), ..history.question(Select::Latest) };
+    let answer = history.try_ask(&question).expect("a valid question");
+    assert!(answer.partial, "{answer:?}");
+    spans(&answer).iter().filter_map(|span| Some(span.split_once(':')?.0.into())).collect()
+}
+
+/// A durable run whose first attempt ends at second 2. A gap hides the rows before that.
+fn after_a_gap() -> History {
+    let mut history = History::new(durable());
+    history.gap();
+    history.leader(-5, None, -5);
+    history.attempt(Some(0), 0, 2, AttemptOutcome::Interrupted);
+    history
+}
+
+/// Other tasks of the line wait from second 12 to 40, and a gap follows.
+fn add_busy_line_and_gap(history: &mut History) {
+    history.line(12, reason(WaitCode::NoFreeSlot));
+    history.line(40, None);
+    history.gap();
+}
+
+#[test]
+fn wait_for_a_child_whose_start_is_lost_is_no_backoff() {
+    let mut history = after_a_gap();
+    history.record(2, "job", Some(Child), Suspended);
+    history.record(30, "job", Some(Child), Succeeded);
+    history.success(0, Some(30), 30, 31);
+    assert_eq!(codes(&history), ["0..2 running", "2..30 children", "30..31 running"]);
+}
+
+#[test]
+fn wait_for_a_lost_child_is_no_delayed_result_if_no_attempt_follows() {
+    let mut history = after_a_gap();
+    history.record(2, "job", Some(Child), Suspended);
+    history.record(30, "", None, Ending);
+    history.run(0, Some(30), TaskStatus::Failed, "deadline");
+    assert_eq!(history.ask(Select::Latest).spans[1].possible, [WaitCode::Children]);
+}
+
+#[test]
+fn finished_sibling_does_not_end_the_wait_for_a_child_whose_start_is_lost() {
+    let mut history = after_a_gap();
+    history.start(2, "ship/1", Child, 2);
+    history.record(2, "ship", Some(Map), Suspended);
+    history.record(10, "ship/1", Some(Child), Succeeded);
+    history.run(0, None, TaskStatus::Waiting, "");
+    let (code, message) = (WaitCode::Children, "".into());
+    history.task.wait = Some(WaitView { code, message, since: at(2), until: None, position: None });
+    assert_eq!(codes(&history), ["0..2 running", "2..100 children"]);
+    let summary = history.ask(Select::Latest).summary;
+    assert!(!summary.contains("8s"), "{summary}");
+}
+
+#[test]
+fn race_whose_entries_are_lost_may_be_one_of_events() {
+    let mut history = after_a_gap();
+    history.record(2, "reply", Some(First), Suspended);
+    history.run(0, None, TaskStatus::Waiting, "");
+    assert_eq!(codes(&history), ["0..2 running", "2..100 unknown"]);
+}
+
+#[test]
+fn sibling_does_not_end_the_wait_for_a_child_whose_end_is_lost() {
+    let mut history = History::new(durable());
+    history.attempt(Some(0), 0, 2, AttemptOutcome::Interrupted);
+    history.start(2, "ship/0", Child, 1);
+    history.start(2, "ship/1", Child, 2);
+    history.record(2, "ship", Some(Map), Suspended);
+    history.record(10, "ship/1", Some(Child), Succeeded);
+    add_busy_line_and_gap(&mut history);
+    history.success(0, Some(50), 50, 51);
+    assert_eq!(codes(&history), ["0..2 running", "2..50 unknown", "50..51 running"]);
+    let answer = history.ask(Select::Latest);
+    assert_eq!(answer.spans[1].possible, [WaitCode::Children]);
+    assert!(!answer.summary.contains("8s"), "{answer:?}");
+}
+
+#[test]
+fn ending_whose_start_is_lost_is_not_part_of_the_attempt() {
+    let mut history = History::new(durable());
+    history.attempt(Some(0), 0, 2, AttemptOutcome::Failed);
+    history.gap();
+    history.start(8, "refund", Compensation, 2);
+    history.record(30, "refund", Some(Compensation), Succeeded);
+    history.run(0, Some(30), TaskStatus::Failed, "declined");
+    assert_eq!(codes(&history), ["0..2 running", "2..30 unknown"]);
+}
+
+#[test]
+fn paused_run_does_not_get_the_reason_of_its_line() {
+    let mut history = History::new(one_off());
+    history.act(0, AuditAction::Pause, "report", "");
+    add_busy_line_and_gap(&mut history);
+    history.act(50, AuditAction::Resume, "report", "");
+    history.success(0, Some(50), 50, 51);
+    assert_eq!(codes(&history), ["0..50 unknown", "50..51 running"]);
+}
+
+#[test]
+fn run_behind_one_whose_end_is_lost_does_not_get_the_reason_of_its_line() {
+    let mut history = History::new(TaskDraft { overlap: Some(Overlap::BufferOne), ..every(60) });
+    history.run(-60, None, TaskStatus::Running, "");
+    add_busy_line_and_gap(&mut history);
+    history.success(0, Some(50), 50, 51);
+    assert_eq!(codes(&history), ["0..50 unknown", "50..51 running"]);
+    assert_eq!(history.ask(Select::Latest).spans[0].possible, [WaitCode::PreviousRun]);
+}
