@@ -89,7 +89,6 @@ pub enum Bug {
     WantedHistoryHeldBack,
     WhyUsesRuleAfterEdit,
     WorkerBacksOffTooLong,
-    WorkerStaysOnLastServer,
     WrongClockStampsEntries,
 }
 

@@ -313,9 +313,6 @@ impl LeaderLink {
 
     fn next_in_rotation(&mut self) -> Box<str> {
         let server = self.servers.get(self.next).cloned().unwrap_or_default();
-        if Bug::WorkerStaysOnLastServer.is_on() && self.next + 1 == self.servers.len() {
-            return server;
-        }
         self.next = (self.next + 1) % self.servers.len().max(1);
         server
     }

@@ -40,7 +40,6 @@ catalog! {
     FollowerReadsTimeOut: "After a second election, a follower starts no ReadIndex round.",
     ReturningNodeDeposesLeader: "Without pre-vote, a node that was cut off forces an election.",
     WorkerBacksOffTooLong: "After its quick tries, a worker waits 30 s before it reconnects.",
-    WorkerStaysOnLastServer: "A worker that has tried all its servers keeps trying the last one.",
 
     // Leases and workers
     LateResultFinishesRun: "A result that commits after its lease's expiry finishes the run.",
