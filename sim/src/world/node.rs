@@ -331,6 +331,8 @@ impl World {
             self.node_sleep(who);
             return;
         }
+        let deadline = driver.machine().next_deadline();
+        host.faults.wakes_early &= !deadline.is_some_and(|it| host.faults.is_overtaken(it, now));
         driver.wake(now);
         self.trace.push(super::trace::TraceLine {
             at,
@@ -348,7 +350,7 @@ impl World {
         host.turn_at = None;
         let Some(driver) = &mut host.driver else { return };
         driver.machine_mut().observe_dispatch(|| host.leader.observer());
-        driver.flush(host.clock.now(at));
+        driver.flush(*host.faults.last_turn.insert(host.clock.now(at)));
         let effects: Vec<Effect> = driver.effects().collect();
         if let Err(violation) = self.check_turn(who, &effects) {
             self.violate(violation);

@@ -7,9 +7,11 @@ use dtask_core::api::{MembershipRequest, Rejection, Reply, Request};
 use dtask_core::consensus::{Envelope, EnvelopeBody, LogEntry, RaftMessage, SnapshotMeta};
 use dtask_core::effect::{Effect, LogEvent, Topic};
 use dtask_core::id::{Incarnation, NodeId};
+use dtask_core::machine::{Deadline, WakeTime};
 use dtask_core::member::NodeInfo;
 use dtask_core::node::Input;
 use dtask_core::rng::Rng;
+use dtask_core::time::Now;
 
 use super::World;
 use super::call::ClientCall;
@@ -53,11 +55,20 @@ pub(super) struct Disturbances {
     pub(super) stalled_until: u64,
     /// Its next turn is before its deadline, and no input has arrived.
     pub(super) wakes_early: bool,
+    /// Its clocks at the end of its latest turn.
+    pub(super) last_turn: Option<Now>,
 }
 
 impl Disturbances {
     pub(super) const fn is_shutting_down(&self) -> bool {
         self.exits_at.is_some()
+    }
+
+    /// Whether a deadline on the monotonic clock may have passed, although it was after `deadline`
+    /// at the latest turn. That takes a wall clock that has since lost the rest of the sleep.
+    pub(super) fn is_overtaken(&self, deadline: Deadline, now: Now) -> bool {
+        let (WakeTime::Wall(at), Some(then)) = (deadline.at, self.last_turn) else { return false };
+        now.mono.since(then.mono) >= at.since(then.wall)
     }
 
     pub(super) fn on_crash(&mut self) {
