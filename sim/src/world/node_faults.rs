@@ -65,7 +65,7 @@ impl Disturbances {
     }
 
     /// Whether a deadline on the monotonic clock may have passed, although it was after `deadline`
-    /// at the latest turn. That takes a wall clock that has since lost the rest of the sleep.
+    /// at the latest turn. This happens if `deadline` is on a wall clock that runs more slowly.
     pub(super) fn is_overtaken(&self, deadline: Deadline, now: Now) -> bool {
         let (WakeTime::Wall(at), Some(then)) = (deadline.at, self.last_turn) else { return false };
         now.mono.since(then.mono) >= at.since(then.wall)
