@@ -11,7 +11,7 @@ use dtask_core::time::Timestamp;
 use super::SPANS_MAX;
 use super::durable::Suspensions;
 use super::nearby::{RUNS_AFTER, RUNS_BEFORE, due_time};
-use super::source::{Reader, Run, Source};
+use super::source::{LIVE, Reader, Run, Source};
 use super::spans::RESOLUTION;
 
 /// The most runs that are searched for the one that caused an overlap skip.
@@ -99,6 +99,24 @@ impl RunFacts {
             is_stale,
             may_lack_ending,
         })
+    }
+
+    /// The change number that bounds a search for gaps in the run's life. The run's own row does so
+    /// only if it shows the end.
+    pub(super) fn last_change(&self) -> u64 {
+        if self.is_stale { LIVE } else { self.run.change }
+    }
+
+    /// Whether every wait of a durable run was read, with its end. A total needs all of them.
+    pub(super) fn has_all_waits<S: Source>(&self, reader: &Reader<'_, S>) -> bool {
+        let first = self.attempts.first().and_then(|row| self.suspensions.after(&row.view));
+        let has_rows = match first {
+            Some(first) => reader.has_changes(first.change, self.last_change()),
+            None => reader.has_changes_since(self.start, self.last_change()),
+        };
+        has_rows
+            && !self.suspensions.is_cut
+            && self.attempts.len() == usize::from(self.run.view.attempts)
     }
 
     /// Whether the run certainly went on to wait for a retry after this attempt. Otherwise the time

@@ -262,6 +262,9 @@ async fn answer<S: Source>(source: &S, question: &Question<'_>) -> Result<Answer
             let outline = &mut reader.outline;
             let mut summary =
                 note + &summary::of_run(question, &facts, last.as_ref(), &steps.totals, outline);
+            if facts.has_all_waits(&reader) {
+                summary += &facts.suspensions.summary(&facts.attempts, facts.run.view.finished_at);
+            }
             summary += &moved;
             summary += &durable::origin(&mut reader).await?;
             let spans = spans::limited(&mut reader, spans);

@@ -42,10 +42,8 @@ pub(super) fn of_run(
         Some(Start::Late(by)) => format!("started {} late and ", words::duration(by)),
         Some(Start::OnTime) | None => String::new(),
     };
-    let has_all_attempts = facts.attempts.len() == usize::from(run.attempts);
-    let waits = if has_all_attempts { facts.suspensions.summary() } else { String::new() };
     let (outcome, step) = (outcome(question, facts, outline), step.unwrap_or_default());
-    format!("run {}, {origin}, {started}{outcome}{step}{waits}", run.run)
+    format!("run {}, {origin}, {started}{outcome}{step}", run.run)
 }
 
 fn start(facts: &RunFacts) -> Option<Start> {

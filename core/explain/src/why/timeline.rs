@@ -8,7 +8,7 @@ use dtask_core::state::view::{AttemptView, WaitCode};
 
 use super::causes::{Causes, Wait};
 use super::facts::RunFacts;
-use super::source::{LIVE, Reader, Source};
+use super::source::{Reader, Source};
 use super::spans::{absorb_short_gaps, push};
 use super::{AttemptEnd, Claim, Code, Doubt, Span};
 
@@ -56,9 +56,7 @@ pub(super) async fn of_run<S: Source>(
         push(&mut spans, Span { from: to, to: from, ..running(facts, attempt, from.since(to)) });
     }
     absorb_short_gaps(&mut spans);
-    // The run's row bounds the search for gaps only if it shows the end.
-    let before = if facts.is_stale { LIVE } else { facts.run.change };
-    for span in facts.suspensions.ending(reader, facts.end, before) {
+    for span in facts.suspensions.ending(reader, facts.end, facts.last_change()) {
         // A short wait before the ending may have been dropped.
         let from = spans.last().map_or(facts.start, |last| last.to);
         push(&mut spans, Span { from, ..span });

@@ -29,7 +29,7 @@ const ERROR_BYTES_MAX: usize = 300;
 pub(in crate::why) struct Suspension {
     pub(in crate::why) code: WaitCode,
     pub(in crate::why) at: Timestamp,
-    change: u64,
+    pub(in crate::why) change: u64,
     /// The wait, without its times.
     span: Span,
     /// The child or compensation whose own waits explain this one.
@@ -148,11 +148,26 @@ impl Suspensions {
         self.by_attempt.get(&token?).map(|it| &*it.name).filter(|name| !name.is_empty())
     }
 
-    /// How long the run spent in the waits that have ended, as the end of a summary.
-    pub(in crate::why) fn summary(&self) -> String {
+    /// How long the run spent in the waits that have ended, as the end of a summary. A wait ends
+    /// when its entry is settled, or earlier if the run continues or ends without it.
+    pub(in crate::why) fn summary(
+        &self,
+        attempts: &[AttemptRow],
+        finished_at: Option<Timestamp>,
+    ) -> String {
+        let suspended = attempts.iter().enumerate().filter_map(|(index, row)| {
+            let next = attempts.get(index + 1).map(|it| &it.view);
+            let next = next.map(|it| it.ready_at.unwrap_or(it.opened_at));
+            Some((self.after(&row.view)?, next.or(self.ending_at())))
+        });
+        let ending = self.ending.iter().enumerate();
+        let ending = ending.map(|(index, it)| (it, self.ending.get(index + 1).map(|it| it.at)));
+        let ended = Vec::from_iter(suspended.chain(ending).filter_map(|(it, next)| {
+            let end = [it.settled_at, next, finished_at].into_iter().flatten().min()?;
+            Some((it.code, end.since(it.at)))
+        }));
         let total = |code| {
-            let waits = self.by_attempt.values().chain(&self.ending).filter(|it| it.code == code);
-            let total: Duration = waits.filter_map(|it| Some(it.settled_at?.since(it.at))).sum();
+            let total: Duration = ended.iter().filter(|it| it.0 == code).map(|it| it.1).sum();
             let is_whole = !self.by_attempt.values().any(|it| it.doubts.contains(&code));
             (is_whole && !total.is_zero()).then(|| words::duration(total))
         };

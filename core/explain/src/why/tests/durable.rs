@@ -51,7 +51,7 @@ impl History {
     }
 
     /// Adds an attempt that starts as soon as it is ready, and is suspended after 2 seconds.
-    fn suspended(&mut self, opened: i64, name: &str, kind: EntryKind) {
+    pub(super) fn suspended(&mut self, opened: i64, name: &str, kind: EntryKind) {
         self.attempt(Some(opened), opened, opened + 2, Interrupted);
         self.record(opened + 2, name, Some(kind), Waiting);
         self.record(opened + 2, name, Some(kind), Suspended);
@@ -81,6 +81,29 @@ fn suspension_lasts_until_its_entry_is_settled_and_the_run_then_queues() {
     );
     let end = "started on time and succeeded; it slept for 58s and waited 38s for events";
     assert!(answer.summary.ends_with(end) && !answer.partial, "{answer:?}");
+}
+
+#[test]
+fn total_includes_a_sleep_that_a_cancel_cut_short() {
+    let mut history = History::new(durable());
+    history.suspended(0, "first", Timer);
+    history.record(10, "first", Some(Timer), Succeeded);
+    history.suspended(10, "second", Timer);
+    history.run(0, Some(42), TaskStatus::Cancelled, "");
+    let summary = history.ask(Select::Latest).summary;
+    assert!(summary.ends_with("was cancelled; it slept for 38s"), "{summary}");
+}
+
+#[test]
+fn total_counts_once_a_sleep_that_two_attempts_were_suspended_for() {
+    let mut history = History::new(durable());
+    history.suspended(0, "pause", Timer);
+    history.attempt(Some(10), 10, 12, Interrupted);
+    history.record(12, "pause", Some(Timer), Suspended);
+    history.record(42, "pause", Some(Timer), Succeeded);
+    history.success(0, Some(42), 42, 43);
+    let summary = history.ask(Select::Latest).summary;
+    assert!(summary.ends_with("succeeded; it slept for 38s"), "{summary}");
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use dtask_core::spec::durable::EntryKind::{Child, Compensation, First, Map};
+use dtask_core::spec::durable::EntryKind::{Child, Compensation, Event, First, Map, Timer};
 use dtask_core::spec::{AttemptOutcome, Overlap, TaskDraft};
 use dtask_core::state::AuditAction;
 use dtask_core::state::JournalAction::{Ending, Succeeded, Suspended};
@@ -122,4 +122,67 @@ fn run_behind_one_whose_end_is_lost_does_not_get_the_reason_of_its_line() {
     history.success(0, Some(50), 50, 51);
     assert_eq!(codes(&history), ["0..50 unknown", "50..51 running"]);
     assert_eq!(history.ask(Select::Latest).spans[0].possible, [WaitCode::PreviousRun]);
+}
+
+/// A run with two waits of each kind, and then two compensations.
+fn run_with_every_wait() -> History {
+    let mut history = History::new(durable());
+    let waits = [("a", Timer), ("b", Event), ("c", Timer), ("d", Event)];
+    for (opened, (name, kind)) in (0..).step_by(10).zip(waits) {
+        history.suspended(opened, name, kind);
+        history.record(opened + 10, name, Some(kind), Succeeded);
+    }
+    for (opened, name, id) in [(40, "e", 1), (50, "f", 2)] {
+        history.attempt(Some(opened), opened, opened + 2, AttemptOutcome::Interrupted);
+        history.start(opened + 2, name, Child, id);
+        history.record(opened + 2, name, Some(Child), Suspended);
+        history.record(opened + 10, name, Some(Child), Succeeded);
+    }
+    history.attempt(Some(60), 60, 62, AttemptOutcome::Failed);
+    history.record(62, "", None, Ending);
+    for (start, name, id) in [(62, "g", 3), (70, "h", 4)] {
+        history.start(start, name, Compensation, id);
+        history.record(start + 8, name, Some(Compensation), Succeeded);
+    }
+    history.run(0, Some(78), TaskStatus::Failed, "declined");
+    history
+}
+
+/// The parts of the summary that state a total of waits.
+fn totals(history: &History) -> Vec<String> {
+    let summary = history.ask(Select::Latest).summary;
+    let totals = summary.split_once("; it ").map(|(_, totals)| totals.split(" and "));
+    totals.into_iter().flatten().map(String::from).collect()
+}
+
+#[test]
+fn total_of_waits_is_right_or_absent_after_any_gap() {
+    let whole = run_with_every_wait();
+    let right = totals(&whole);
+    assert_eq!(
+        right,
+        [
+            "slept for 16s",
+            "waited 16s for events",
+            "waited 16s for children",
+            "compensated for 16s"
+        ]
+    );
+    for gap in (2..whole.changes).flat_map(|from| (from..whole.changes).map(move |to| from..=to)) {
+        let mut history = run_with_every_wait();
+        history.journal.retain(|row| !gap.contains(&row.number));
+        history.gaps.push(gap.clone());
+        let shown = totals(&history);
+        assert!(shown.iter().all(|total| right.contains(total)), "{gap:?}: {shown:?}");
+    }
+}
+
+#[test]
+fn gap_before_a_run_leaves_its_total() {
+    let mut history = History::new(durable());
+    history.gap();
+    history.suspended(0, "pause", Timer);
+    history.record(60, "pause", Some(Timer), Succeeded);
+    history.success(0, Some(60), 60, 61);
+    assert_eq!(totals(&history), ["slept for 58s"]);
 }
