@@ -1,6 +1,9 @@
 //! An edit omits no run on a day on which the old rule has had no occurrence.
 
 use super::*;
+use crate::spec::calendars::Position;
+use crate::state::command::entry::EntryBuilder;
+use crate::state::{Command, Reschedule};
 
 fn bounded(mut task: NewTask, start: Option<Now>, end: Option<Now>) -> NewTask {
     let Schedule::Recurring(recurrence) = &mut task.schedule else { panic!("{task:?}") };
@@ -35,6 +38,32 @@ fn edit_waits_for_a_resume_that_skips_occurrences() {
     rig.apply(jan(5, 1), resume);
     rig.turn(jan(5, 1));
     assert_eq!(rig.view("r").next_run_at, Some(jan(5, 2).wall));
+}
+
+#[test]
+fn resume_waits_for_the_plan_even_if_a_restore_left_no_position() {
+    let task = schedule("0 9 * * *", OnClosed::Next, None);
+    let mut rig = MutationFixture::with_calendar(always_open(), task);
+    let (target, next) = (rig.state.find("r").expect("it exists"), jan(1, 9).wall);
+    let position = Position::default();
+    let forget = Reschedule { target, revision: 1, from: next, to: next, position };
+    let mut entry = EntryBuilder::new(LEVEL_3, jan(1, 2).wall);
+    entry.push(&Command::Reschedule(forget));
+    rig.index += 1;
+    rig.state.apply(rig.index, &entry.finish(), &mut Changes::default()).expect("a known level");
+    rig.change(Mutation::Pause { id: "r".into(), note: "".into() }, jan(1, 2));
+    assert!(rig.state.position(target).is_some_and(Position::is_empty));
+
+    // The first leader after the restore plans the position, and the edit waits for that.
+    rig.leader = leading(&rig.state);
+    rig.mutate(update(schedule("0 2 * * *", OnClosed::Next, None)));
+    let replanned = rig.plan(jan(5, 1));
+    assert_eq!(replanned.len(), 1);
+    rig.mutate(Mutation::Resume { id: "r".into(), missed: MissedFires::Skip, past: None });
+    assert!(rig.plan(jan(5, 1)).is_empty());
+    rig.apply(jan(5, 1), replanned);
+    rig.turn(jan(5, 1));
+    assert_eq!((rig.view("r").paused, rig.view("r").next_run_at), (None, Some(jan(5, 2).wall)));
 }
 
 #[test]
