@@ -247,7 +247,10 @@ impl<'a> Causes<'a> {
             let since = known.map_or(wait.from, |time| time.max(wait.from));
             let has_rows = reader.has_changes_since(since, change);
             let knows_pauses = reader.is_recorded(at) && has_rows;
-            possible = match self.hold_at(wait, &spec, at, knows_pauses) {
+            // A run whose end is lost had ended by `at`, if this one started and no gap followed.
+            let may_follow_stale = self.facts.has_stale_predecessor
+                && (wait.next.is_none() || !reader.has_changes_since(at, change));
+            possible = match self.hold_at(wait, &spec, at, knows_pauses, may_follow_stale) {
                 Ok(span) => return Ok(span),
                 Err(_) if is_timed => return Ok(self.held(WaitCode::Backoff, wait)),
                 Err(possible) => possible,
@@ -370,6 +373,7 @@ impl<'a> Causes<'a> {
         spec: &Spec<'_>,
         at: Timestamp,
         knows_pauses: bool,
+        may_follow_stale: bool,
     ) -> Result<Span, Vec<WaitCode>> {
         let (question, run) = (self.question, &self.facts.run.view);
         let mut possible = Vec::new();
@@ -408,7 +412,7 @@ impl<'a> Causes<'a> {
             if let Some(other) = others.clone().rfind(blocks) {
                 return Ok(Span::wait(WaitCode::PreviousRun, Claim::PreviousRun(other.run)));
             }
-            let may_be_blocked = others.next().is_some() || self.facts.has_stale_predecessor;
+            let may_be_blocked = others.next().is_some() || may_follow_stale;
             possible.extend(may_be_blocked.then_some(WaitCode::PreviousRun));
         }
         match self.current_hold(wait).filter(|(_, since)| *since <= at) {

@@ -110,9 +110,17 @@ impl RunFacts {
     /// Whether every wait of a durable run was read, with its end. A total needs all of them.
     pub(super) fn has_all_waits<S: Source>(&self, reader: &Reader<'_, S>) -> bool {
         let first = self.attempts.first().and_then(|row| self.suspensions.after(&row.view));
+        // The row of a one-off task has no number, but an attempt that ended with the run has.
+        let ends_run = |row: &&AttemptRow| {
+            let ends = row.view.finished_at.zip(self.run.view.finished_at);
+            row.view.outcome == Some(AttemptOutcome::Succeeded)
+                && ends.is_some_and(|(own, run)| own <= run && run.since(own) < RESOLUTION)
+        };
+        let last = self.attempts.last().filter(ends_run);
+        let before = last.map_or(self.last_change(), |row| row.number);
         let has_rows = match first {
-            Some(first) => reader.has_changes(first.change, self.last_change()),
-            None => reader.has_changes_since(self.start, self.last_change()),
+            Some(first) => reader.has_changes(first.change, before),
+            None => reader.has_changes_since(self.start, before),
         };
         has_rows
             && !self.suspensions.is_cut

@@ -31,7 +31,11 @@ pub(super) async fn of_run<S: Source>(
         let to = next.map_or(end, |row| row.view.opened_at).max(from);
         let number = next.map_or(facts.run.view.attempts, |row| row.view.attempt.saturating_sub(1));
         let follows = previous.map_or(0, |attempt| attempt.attempt) == number;
-        if is_dated && previous.is_some_and(|it| !facts.waited_after(it)) {
+        let suspension = previous.and_then(|it| facts.suspensions.after(it));
+        let may_be_ending = facts.may_lack_ending && next.is_none() && suspension.is_none();
+        if is_dated
+            && previous.is_some_and(|it| may_be_ending && follows || !facts.waited_after(it))
+        {
             let span = if facts.may_lack_ending {
                 reader.partial |= from < to;
                 Span::unknown(Doubt::Gap)
@@ -41,7 +45,6 @@ pub(super) async fn of_run<S: Source>(
             };
             push(&mut spans, Span { from, to, ..span });
         } else if is_dated && follows && (next.is_some() || !facts.is_stale) {
-            let suspension = previous.and_then(|it| facts.suspensions.after(it));
             causes.explain(reader, &Wait { from, to, previous, suspension, next }, &mut spans);
         } else {
             let is_cut = facts.is_cut && next.is_none();

@@ -168,7 +168,8 @@ impl Suspensions {
         }));
         let total = |code| {
             let total: Duration = ended.iter().filter(|it| it.0 == code).map(|it| it.1).sum();
-            let is_whole = !self.by_attempt.values().any(|it| it.doubts.contains(&code));
+            let mut waits = self.by_attempt.values().chain(&self.ending);
+            let is_whole = !waits.any(|it| it.doubts.contains(&code));
             (is_whole && !total.is_zero()).then(|| words::duration(total))
         };
         let parts = [
@@ -272,10 +273,8 @@ impl Suspension {
         // An earlier gap can hide the start of a child or of a wait for an event.
         let has_starts = reader.has_changes(0, row.number);
         if !is_race {
-            let task = reader.question.task;
-            let is_open = before == LIVE
-                && task.runs_count == run.0
-                && task.wait.as_ref().is_some_and(|it| it.code == WaitCode::Children);
+            // Only a further attempt shows that no such child was still pending.
+            let is_open = next.is_none();
             let child = Child::find(reader, among, next.map(|it| it.view.opened_at)).await?;
             let Some(child) = child.filter(|it| has_starts || !is_open || it.settled_at.is_none())
             else {
@@ -299,7 +298,7 @@ impl Suspension {
             true => Child::find(reader, among, won_at).await?,
             false => None,
         };
-        if !has_starts && code == WaitCode::Children && child.is_none() {
+        if !has_starts && code == WaitCode::Children && (child.is_none() || decision.is_none()) {
             return Ok(Self::doubtful(reader, row, before));
         }
         let end = match (event, &child) {
@@ -322,15 +321,18 @@ impl Suspension {
             rows.iter().filter(|it| it.change.kind == Some(EntryKind::Compensation)),
         );
         let (run, first) = (start.change.run, undos.first());
-        let mut child = None;
-        if first.is_none_or(|it| it.change.at > start.change.at) {
+        let (mut child, has_waited) = (None, first.is_none_or(|it| it.change.at > start.change.at));
+        if has_waited {
             let among = Candidates { run, scope: "", before: first.map_or(LIVE, |it| it.number) };
             child = Child::find(reader, among, first.map(|it| it.change.at)).await?;
         }
         let child = child.filter(|it| it.settled_at.is_none_or(|at| at >= start.change.at));
         let claim = JournalClaim::Ending(child.as_ref().map(|it| it.role.clone()));
-        let mut parts =
-            alloc::vec![Self::new(start, WaitCode::Children, claim).with_child(reader, child)];
+        // A gap can hide the start of the last child, and a busy node can delay a compensation.
+        let is_certain = !has_waited || child.is_some() && reader.has_changes(0, start.number);
+        let doubts: &[_] = if is_certain { &[] } else { &[WaitCode::Children] };
+        let part = Self::new(start, WaitCode::Children, claim).with_child(reader, child);
+        let mut parts = alloc::vec![Self { doubts, ..part }];
         for (index, row) in
             undos.iter().enumerate().filter(|it| it.1.change.action == JournalAction::Waiting)
         {

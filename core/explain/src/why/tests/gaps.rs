@@ -1,5 +1,6 @@
 //! Tests that a gap in history leads to no false cause.
 
+use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -124,6 +125,60 @@ fn run_behind_one_whose_end_is_lost_does_not_get_the_reason_of_its_line() {
     assert_eq!(history.ask(Select::Latest).spans[0].possible, [WaitCode::PreviousRun]);
 }
 
+#[test]
+fn run_whose_end_is_lost_does_not_hold_one_long_after_the_gap() {
+    let mut history = History::new(every(60));
+    history.run(-120, None, TaskStatus::Running, "");
+    history.gap();
+    history.success(-60, Some(-60), -60, -59);
+    history.success(0, Some(5), 5, 6);
+    let answer = history.ask(Select::Latest);
+    assert!(!format!("{:?}", answer.spans).contains("PreviousRun"), "{answer:?}");
+}
+
+#[test]
+fn lost_ending_after_a_lost_attempt_is_no_backoff() {
+    let mut history = History::new(TaskDraft { conditions: durable().conditions, ..every(600) });
+    history.attempt(Some(0), 0, 2, AttemptOutcome::Lost);
+    history.attempts[0].view.retry_delay_ms = Some(10_000);
+    history.gap();
+    history.run(0, Some(30), TaskStatus::Failed, "lost");
+    assert_eq!(codes(&history), ["0..2 running", "2..30 unknown"]);
+}
+
+#[test]
+fn finished_sibling_does_not_end_the_wait_of_a_run_that_was_then_cancelled() {
+    let mut history = after_a_gap();
+    history.start(2, "ship/1", Child, 2);
+    history.record(2, "ship", Some(Map), Suspended);
+    history.record(10, "ship/1", Some(Child), Succeeded);
+    history.record(40, "", None, Ending);
+    history.start(40, "refund", Compensation, 3);
+    history.record(45, "refund", Some(Compensation), Succeeded);
+    history.run(0, Some(45), TaskStatus::Cancelled, "");
+    assert_eq!(totals(&history), ["compensated for 5s"]);
+}
+
+#[test]
+fn undecided_race_with_a_child_may_also_have_an_event_whose_start_is_lost() {
+    let mut history = after_a_gap();
+    history.start(2, "reply/job", Child, 1);
+    history.record(2, "reply", Some(First), Suspended);
+    history.run(0, None, TaskStatus::Waiting, "");
+    assert_eq!(codes(&history), ["0..2 running", "2..100 unknown"]);
+}
+
+#[test]
+fn delayed_compensation_is_no_wait_for_children() {
+    let mut history = History::new(durable());
+    history.attempt(Some(0), 0, 2, AttemptOutcome::Failed);
+    history.record(2, "", None, Ending);
+    history.start(4, "refund", Compensation, 1);
+    history.record(9, "refund", Some(Compensation), Succeeded);
+    history.run(0, Some(9), TaskStatus::Failed, "declined");
+    assert_eq!(totals(&history), ["compensated for 5s"]);
+}
+
 /// A run with two waits of each kind, and then two compensations.
 fn run_with_every_wait() -> History {
     let mut history = History::new(durable());
@@ -178,11 +233,13 @@ fn total_of_waits_is_right_or_absent_after_any_gap() {
 }
 
 #[test]
-fn gap_before_a_run_leaves_its_total() {
+fn gaps_before_and_after_a_run_leave_its_total() {
     let mut history = History::new(durable());
     history.gap();
     history.suspended(0, "pause", Timer);
     history.record(60, "pause", Some(Timer), Succeeded);
     history.success(0, Some(60), 60, 61);
+    history.task.last_run = history.runs.pop().map(|row| row.view);
+    history.gap();
     assert_eq!(totals(&history), ["slept for 58s"]);
 }
