@@ -15,30 +15,37 @@ use super::{Ledger, LedgerRecord};
 use crate::check::calendar::{DAY, months};
 use crate::check::{Verdict, hold};
 
-/// The most changes of calendars that can be in flight while the leader plans a client's command.
+/// The most entries with changes of calendars in flight while a client's command is planned.
 const IN_FLIGHT_MAX: usize = 12;
 /// How long before its dates run out a calendar is reported.
 const NOTICE_DAYS: i64 = 60;
 
-/// The calendars after each of the latest changes, newest first.
+/// The calendars after each of the latest entries that changed them, by index, newest first.
 #[derive(Clone, Debug)]
-pub(super) struct CalendarVersions(VecDeque<Arc<Calendars>>);
+pub(super) struct CalendarVersions(VecDeque<(u64, Arc<Calendars>)>);
 
 impl Default for CalendarVersions {
     fn default() -> Self {
-        Self([Arc::default()].into())
+        Self([Default::default()].into())
     }
 }
 
 impl CalendarVersions {
     pub(super) fn current(&self) -> &Arc<Calendars> {
-        &self.0[0]
+        &self.0[0].1
+    }
+
+    /// Adds a version. It replaces one of the same entry, which no plan can have seen.
+    fn push(&mut self, index: u64, calendars: Calendars) {
+        self.0.retain(|(own, _)| *own != index);
+        self.0.truncate(IN_FLIGHT_MAX);
+        self.0.push_front((index, calendars.into()));
     }
 
     /// The versions on which a client's command can have been planned. The leader's own commands
     /// always see the current one (P20.1).
     pub(super) fn recent(&self) -> impl Iterator<Item = &Calendars> {
-        self.0.iter().map(AsRef::as_ref)
+        self.0.iter().map(|(_, calendars)| &**calendars)
     }
 }
 
@@ -75,8 +82,7 @@ impl Ledger {
             all.extend(calendar.clone().map(|calendar| {
                 (name.clone(), Arc::new(StoredCalendar { calendar, revision, updated_at: self.at }))
             }));
-            self.calendars.0.truncate(IN_FLIGHT_MAX);
-            self.calendars.0.push_front(all.into());
+            self.calendars.push(self.index, all);
         }
         Ok(())
     }
