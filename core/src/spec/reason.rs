@@ -58,10 +58,13 @@ impl ReasonCode {
 
     /// The code of a failed run's reason, in which the names of failed compensations come first.
     pub fn of_failed(reason: &str) -> Option<Self> {
-        match reason.strip_prefix(crate::stored_text::COMPENSATION_FAILED) {
-            Some(names) => Self::parse(names.split_once("; ")?.1),
-            None => Self::parse(reason),
-        }
+        Self::parse(Self::without_compensations(reason))
+    }
+
+    /// A run's reason without the names of failed compensations, unless it has nothing else.
+    pub fn without_compensations(reason: &str) -> &str {
+        let names = reason.strip_prefix(crate::stored_text::COMPENSATION_FAILED);
+        names.and_then(|names| names.split_once("; ")).map_or(reason, |(_, own)| own)
     }
 
     /// The code of a skipped run's reason.

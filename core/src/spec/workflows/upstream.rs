@@ -103,10 +103,11 @@ impl UpstreamResult {
             return self;
         }
         // A reason such as a deadline replaces the attempt's error.
-        let code = ReasonCode::of_failed(reason);
-        let reason = code.map_or(reason, |code| code.as_str());
+        let reason = ReasonCode::without_compensations(reason);
+        let code = ReasonCode::parse(reason);
         let is_cause = |(error, _): &(_, _)| *error == reason || code.is_none();
         let (error, class) = attempt.filter(is_cause).unwrap_or((reason, ""));
+        let error = if error.is_empty() { reason } else { error };
         let text = |text: &str| (!text.is_empty()).then(|| text.into());
         Self { output: text(error), error_class: text(class), ..self }
     }

@@ -128,6 +128,15 @@ fn class_of_an_archived_failure_needs_level_4() {
 }
 
 #[test]
+fn archived_failure_without_an_error_passes_on_its_own_reason() {
+    for attempt in [None, Some(("", ""))] {
+        let failed = UpstreamResult::bare(UpstreamOutcome::Failed)
+            .with_archived_error("compensation failed: refund; failed", attempt);
+        assert_eq!(failed.output.as_deref(), Some("failed"));
+    }
+}
+
+#[test]
 fn long_chain_is_skipped_over_several_entries() {
     let mut rig = StateFixture::new();
     let first = rig.submit("0");

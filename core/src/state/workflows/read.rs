@@ -141,10 +141,10 @@ fn upstream_json(part: &Dependency, cause: &Dependency) -> Option<String> {
     let (name, status) = (JsonString(name), TaskStatus::from(end.outcome).name());
     let execution = end.execution.map(|it| format!(r#","execution":{it}"#)).unwrap_or_default();
     let (field, text) = match cause.outcome.as_ref().filter(|_| !end.outcome.is_success()) {
-        Some(failure) => (
-            "error",
-            failure.output.as_deref().or(Some(&*cause.reason).filter(|it| !it.is_empty())),
-        ),
+        Some(failure) => {
+            let reason = ReasonCode::without_compensations(&cause.reason);
+            ("error", failure.output.as_deref().or(Some(reason).filter(|it| !it.is_empty())))
+        }
         None => ("output", end.output.as_deref()),
     };
     let output = text.map(|it| format!(r#","{field}":{}"#, JsonString(it))).unwrap_or_default();
