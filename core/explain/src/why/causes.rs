@@ -12,7 +12,7 @@ use core::time::Duration;
 
 use dtask_core::spec::{AttemptOutcome, Backoff, Overlap, ReasonCode};
 use dtask_core::state::outbox::AttemptRow;
-use dtask_core::state::view::{AttemptView, RunCause, RunView, TaskStatus, WaitCode};
+use dtask_core::state::view::{AttemptView, RunCause, RunView, TaskStatus, WaitCode, WaitView};
 use dtask_core::time::Timestamp;
 
 use super::durable::Suspension;
@@ -338,7 +338,9 @@ impl<'a> Causes<'a> {
             && run.status == TaskStatus::Waiting
             && task.status != TaskStatus::Ready
             && run.run.0 == task.runs_count;
-        task.wait.as_ref().filter(|_| is_shown).map(|wait| (wait.code, wait.since))
+        // The time of a compensation's reason includes the wait for children that preceded it.
+        let is_dated = |wait: &&WaitView| wait.code != WaitCode::Compensating;
+        task.wait.as_ref().filter(|_| is_shown).filter(is_dated).map(|wait| (wait.code, wait.since))
     }
 
     /// The range in which the wait's backoff or jitter ends, if no trigger cuts it short.

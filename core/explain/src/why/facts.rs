@@ -5,6 +5,7 @@ use core::time::Duration;
 
 use dtask_core::spec::{AttemptOutcome, ReasonCode};
 use dtask_core::state::outbox::AttemptRow;
+use dtask_core::state::view::WaitCode::{Backoff, Children, Diverged, Event, Sleep};
 use dtask_core::state::view::{AttemptView, RunCause, TaskStatus};
 use dtask_core::time::Timestamp;
 
@@ -84,9 +85,26 @@ impl RunFacts {
         let start = [due, first, queued].into_iter().flatten().fold(end, Timestamp::min);
         let is_stale = !is_over && reader.is_stale(&run);
         reader.partial |= is_stale || attempts.len() < usize::from(view.attempts);
+        let is_only = others.iter().all(|other| other.view.finished_at.is_some());
+        let own_wait = task.wait.as_ref().filter(|_| is_only && view.run.0 == task.runs_count);
+        let is_going_on = |attempt: &AttemptView| match (view.status, own_wait.map(|it| it.code)) {
+            (TaskStatus::Ready | TaskStatus::Running, _) => true,
+            (TaskStatus::Waiting, Some(Backoff | Sleep | Event | Diverged)) => true,
+            // That reason is true whether or not the run is ending, and no backoff can precede it.
+            (TaskStatus::Waiting, Some(Children)) => {
+                attempt.outcome == Some(AttemptOutcome::Interrupted)
+            }
+            _ => false,
+        };
+        let has_rows_after = |row: &AttemptRow| match row.number {
+            // An attempt from memory has no number, so only its time can place it among the gaps.
+            LIVE if !is_stale && is_going_on(&row.view) => true,
+            LIVE => reader.has_changes_since(row.view.opened_at, run.change),
+            number => reader.has_changes(number, run.change),
+        };
         let may_lack_ending = suspensions.is_durable
             && suspensions.ending_at().is_none()
-            && attempts.last().is_some_and(|row| !reader.has_changes(row.number, run.change));
+            && attempts.last().is_some_and(|row| !has_rows_after(row));
         Ok(Self {
             run,
             attempts,

@@ -179,6 +179,44 @@ fn delayed_compensation_is_no_wait_for_children() {
     assert_eq!(totals(&history), ["compensated for 5s"]);
 }
 
+#[test]
+fn current_compensation_does_not_stand_for_a_lost_wait_for_children() {
+    for is_suspended in [false, true] {
+        let mut history = History::new(durable());
+        history.suspended(0, "pause", Timer);
+        history.journal.retain(|_| is_suspended);
+        history.gap();
+        history.run(0, None, TaskStatus::Waiting, "");
+        history.attempts[0].number = u64::MAX;
+        let (code, message, since) = (WaitCode::Compensating, "".into(), at(10));
+        history.task.wait = Some(WaitView { code, message, since, until: None, position: None });
+        assert_eq!(codes(&history), ["0..2 running", "2..100 unknown"]);
+    }
+}
+
+#[test]
+fn current_sleep_needs_no_rows() {
+    let mut history = after_a_gap();
+    history.attempts[0].number = u64::MAX;
+    history.gap();
+    history.run(0, None, TaskStatus::Waiting, "");
+    let (code, message) = (WaitCode::Sleep, "".into());
+    history.task.wait = Some(WaitView { code, message, since: at(2), until: None, position: None });
+    let question = Question { now: at(100), ..history.question(Select::Latest) };
+    let answer = history.try_ask(&question).expect("a valid question");
+    assert!(spans(&answer)[1].starts_with("2..100 sleep"), "{answer:?}");
+}
+
+#[test]
+fn lost_ending_is_not_part_of_an_attempt_that_is_still_in_memory() {
+    let mut history = History::new(durable());
+    history.attempt(Some(0), 0, 2, AttemptOutcome::Failed);
+    history.attempts[0].number = u64::MAX;
+    history.gap();
+    history.run(0, Some(30), TaskStatus::Failed, "declined");
+    assert_eq!(codes(&history), ["0..2 running", "2..30 unknown"]);
+}
+
 /// A run with two waits of each kind, and then two compensations.
 fn run_with_every_wait() -> History {
     let mut history = History::new(durable());
