@@ -49,7 +49,7 @@ pub struct OneOffRun<'a> {
     pub retries: u16,
     pub is_live: bool,
     pub is_running: bool,
-    /// The run is durable, and waits for an entry of its journal or is ending.
+    /// The run is durable, and is ending or has last stopped at a wait, which may be over by now.
     pub is_suspended: bool,
 }
 
@@ -67,11 +67,10 @@ impl State {
             retries: record.failures,
             is_live: !record.is_done(),
             is_running: record.phase == Phase::Running,
-            is_suspended: record.phase == Phase::Held
-                && self
-                    .records
-                    .journal(run.slot)
-                    .is_some_and(|it| !it.head.awaits.is_empty() || it.head.ending.is_some()),
+            is_suspended: self
+                .records
+                .journal(run.slot)
+                .is_some_and(|it| !it.head.awaits.is_empty() || it.head.ending.is_some()),
         })
     }
 
