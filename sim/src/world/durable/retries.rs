@@ -112,9 +112,11 @@ impl World {
                 return None;
             }
         };
+        // A kept key is no result. Only `--from /failed` keeps one, and it accepts any payload.
+        let has_results = copy_has_entries(&copy_without_keys(&journal));
         let verdict = match copy_has_entries(&journal) {
             false => ledger.s125_successes_are_reused(old, None, repeat),
-            true if rows.iter().any(|row| row.payload_hash.is_some()) => {
+            true if has_results && rows.iter().any(|row| row.payload_hash.is_some()) => {
                 let strict = copy().finish(CopyTarget { payload: Some(&task.payload), ..target });
                 record.s125_results_keep_their_payload(&task.payload, strict.is_ok())
             }
