@@ -96,15 +96,16 @@ impl RunFacts {
             }
             _ => false,
         };
+        // A cancel that replaces a success has a row of its own, which may not be the first ending.
+        let before = suspensions.ending_change().unwrap_or(run.change);
         let has_rows_after = |row: &AttemptRow| match row.number {
             // An attempt from memory has no number, so only its time can place it among the gaps.
             LIVE if !is_stale && is_going_on(&row.view) => true,
-            LIVE => reader.has_changes_since(row.view.opened_at, run.change),
-            number => reader.has_changes(number, run.change),
+            LIVE => reader.has_changes_since(row.view.opened_at, before),
+            number => reader.has_changes(number, before),
         };
-        let may_lack_ending = suspensions.is_durable
-            && suspensions.ending_at().is_none()
-            && attempts.last().is_some_and(|row| !has_rows_after(row));
+        let may_lack_ending =
+            suspensions.is_durable && attempts.last().is_some_and(|row| !has_rows_after(row));
         Ok(Self {
             run,
             attempts,

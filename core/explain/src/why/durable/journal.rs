@@ -102,6 +102,11 @@ impl Suspensions {
         self.ending.first().map(|it| it.at)
     }
 
+    /// The change number of the row that gave [`Self::ending_at`].
+    pub(in crate::why) fn ending_change(&self) -> Option<u64> {
+        self.ending.first().map(|it| it.change)
+    }
+
     /// The spans from [`Self::ending_at`] to the run's `end`, which precedes the change `before`.
     pub(in crate::why) fn ending<S: Source>(
         &self,

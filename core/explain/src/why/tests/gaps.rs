@@ -195,6 +195,18 @@ fn current_compensation_does_not_stand_for_a_lost_wait_for_children() {
 }
 
 #[test]
+fn lost_wait_for_children_before_a_cancel_is_not_part_of_the_attempt() {
+    let mut history = History::new(durable());
+    history.attempt(Some(0), 0, 2, AttemptOutcome::Succeeded);
+    history.gap();
+    history.record(20, "", None, Ending);
+    history.start(20, "refund", Compensation, 2);
+    history.record(30, "refund", Some(Compensation), Succeeded);
+    history.run(0, Some(30), TaskStatus::Cancelled, "");
+    assert_eq!(codes(&history), ["0..2 running", "2..20 unknown", "20..30 compensating"]);
+}
+
+#[test]
 fn current_sleep_needs_no_rows() {
     let mut history = after_a_gap();
     history.attempts[0].number = u64::MAX;
