@@ -254,3 +254,17 @@ fn run_that_got_an_event_and_became_plain_is_paused_at_every_level() {
         assert_eq!(rows.journal.len(), usize::from(level == LEVEL_3));
     }
 }
+
+#[test]
+fn divergence_in_the_backup_ends_with_a_later_failure() {
+    let (mut lost, task, token) = started();
+    let suspension = Some(Suspension::Diverged);
+    lost.one(Command::Close(Close { suspension, ..close(token, AttemptOutcome::Interrupted) }));
+    let backup = copy(&mut lost.state);
+    lost.advance(5);
+    let token = lost.start(task, 2);
+    lost.one(Command::Close(close(token, AttemptOutcome::Failed)));
+    let (restored, _) = restore(backup, &lost);
+    assert_eq!(view(&restored).1.wait.map(|it| it.code), Some(WaitCode::Backoff));
+    assert_eq!(restored.state.troubled_journals().count(), 0);
+}
