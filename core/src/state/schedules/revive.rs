@@ -45,6 +45,7 @@ pub(in crate::state) fn revive(
     if let Some(schedule) = state.edit(slot).series() {
         (schedule.notified, schedule.missed_before_closure) = Default::default();
     }
+    state.edit(slot).reindex();
     calendars::set_position(state, slot, &archived.progress.position);
     reset_next_fire(state, slot, Some(next));
     Ok(Applied::Done)
