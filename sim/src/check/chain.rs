@@ -339,6 +339,7 @@ impl CommittedLog {
             let due = runs
                 && record.done.is_none()
                 && record.not_before <= healed
+                && !self.ledger.descends_from_run_due_after(record, healed)
                 // The steps of a workflow are checked individually.
                 && !(record.open.is_some() && record.profile.has_steps())
                 && (record.open.is_some() || self.ledger.may_start(record));

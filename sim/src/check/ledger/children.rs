@@ -308,6 +308,14 @@ impl Ledger {
         Ok(())
     }
 
+    /// Whether `task` descends from a durable run that was not yet due at `at`. A schedule can
+    /// create such runs for ever.
+    pub fn descends_from_run_due_after(&self, task: &LedgerRecord, at: Timestamp) -> bool {
+        let parent = |task: &LedgerRecord| self.record(task.parent()?.0);
+        let root = std::iter::successors(parent(task), |it| parent(it)).last();
+        root.is_some_and(|root| root.visible.scheduled_for > at)
+    }
+
     /// A run that has been ending since `healed`, although none of its descendants is blocked (L23).
     pub fn overdue_ending(&self, healed: Timestamp) -> Option<&LedgerRecord> {
         let is_old = |run: &&LedgerRecord| run.flow.family.ending.is_some_and(|it| it.1 <= healed);
