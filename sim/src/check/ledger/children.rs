@@ -311,8 +311,7 @@ impl Ledger {
     /// Whether `task` descends from a durable run that was not yet due at `at`. A schedule can
     /// create such runs for ever.
     pub fn descends_from_run_due_after(&self, task: &LedgerRecord, at: Timestamp) -> bool {
-        let parent = |task: &LedgerRecord| self.record(task.parent()?.0);
-        let root = std::iter::successors(parent(task), |it| parent(it)).last();
+        let root = task.parent().map(|(run, _)| &self.records[&self.ancestor(run)]);
         root.is_some_and(|root| root.visible.scheduled_for > at)
     }
 
