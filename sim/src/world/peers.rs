@@ -42,6 +42,9 @@ impl World {
         let [first, again] = self.net.datagram(self.at, who, place);
         if let Some(at) = again {
             self.probes.hit(Probe::DuplicateAppend);
+            if self.nodes[who].leads_since.is_some() {
+                self.service.on_duplicate_from_leader(at, who);
+            }
             self.agenda.push(at, SimEvent::Peer(place, envelope.clone()));
         }
         match first {

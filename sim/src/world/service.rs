@@ -42,6 +42,8 @@ struct Machine {
     faulty_at: u64,
     /// When the node last led with a majority in reach.
     led_at: Option<u64>,
+    /// When the last duplicate arrives of the messages that the node sent as the leader.
+    duplicates_until: u64,
     /// Since when the node has had to serve.
     serves_since: Option<u64>,
     /// When the node last held writes back because its budget was used up (P8.4).
@@ -76,6 +78,11 @@ impl Service {
 
     pub(super) fn on_elected(&mut self, at: u64, node: usize) {
         self.machines[node].led_at = Some(at);
+    }
+
+    pub(super) fn on_duplicate_from_leader(&mut self, arrives_at: u64, node: usize) {
+        let until = &mut self.machines[node].duplicates_until;
+        *until = arrives_at.max(*until);
     }
 
     pub(super) fn on_overload(&mut self, at: u64, node: usize) {
@@ -223,6 +230,11 @@ impl World {
             {
                 self.service.machines[place].led_at = Some(at);
             }
+        }
+        // Late duplicates of a lost leader's messages keep its followers from electing another.
+        let latest = self.service.machines.iter_mut().max_by_key(|it| it.led_at);
+        if let Some(leader) = latest.filter(|it| it.duplicates_until > last) {
+            leader.led_at = Some(at);
         }
         let serving = self.healthy_quorum().unwrap_or_default();
         for (place, machine) in self.service.machines.iter_mut().enumerate() {
