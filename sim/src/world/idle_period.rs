@@ -5,7 +5,7 @@
 use bytes::Bytes;
 use dtask_core::api::{Reply, Request};
 use dtask_core::rng::Rng;
-use dtask_core::spec::{NewTask, Profile, Schedule};
+use dtask_core::spec::{NewTask, Profile, Schedule, StopReason};
 use dtask_core::time::Timestamp;
 
 use super::World;
@@ -169,7 +169,13 @@ impl World {
             newest.is_some_and(|it| ledger.at().since(it.opened_at).as_secs() == 0)
                 && ledger.records().all(|(_, run)| !is_fill(&run.id) || run.began.is_none())
         };
-        if self.at - since > FILLED_MICROS && (awaits_slots || has_backlog()) {
+        // An attempt that was terminated before it reached the worker ends only with its lease.
+        let awaits_lease = self.chain.state().open_attempts().any(|it| {
+            it.instance == short.config.instance
+                && it.stop == Some(StopReason::Terminated)
+                && !short.handlers.contains_key(&it.token)
+        });
+        if self.at - since > FILLED_MICROS && (awaits_slots || awaits_lease || has_backlog()) {
             return Ok(IdlePeriod::Over);
         }
         hold!(
