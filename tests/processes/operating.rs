@@ -1,7 +1,7 @@
 //! Tests of everyday operations at awkward moments: on a node that is new or behind, after a lost
 //! reply, and on tasks that depend on each other.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use dtask_tests::cluster::Cluster;
@@ -95,10 +95,18 @@ fn node_without_history_says_so_at_its_start_and_in_doctor() -> Result<()> {
         .arg(folder.path().join("data"));
     serve.args(["--id", "1", "--peer", &format!("1={grpc}")]);
     let mut node = spawn(serve, &log)?;
-    let ready = run_cli(&grpc, &["submit", "x"]);
+    // A command fails at once until the node listens. A submit then waits for a leader.
+    let deadline = Instant::now() + PATIENCE;
+    while Instant::now() < deadline
+        && !std::fs::read_to_string(&log).is_ok_and(|it| it.contains("node started"))
+    {
+        std::thread::sleep(Duration::from_millis(10));
+    }
+    let submitted = run_cli(&grpc, &["submit", "x"]);
     let doctor = run_cli(&grpc, &["cluster", "doctor"]);
     node.kill().and_then(|()| node.wait())?;
-    let (status, notes) = ready.and(doctor)?;
+    let ((submit_status, text), (status, notes)) = (submitted?, doctor?);
+    ensure!(submit_status == 0, "{text}");
     ensure!(status == 0 && notes.contains("has no history database"), "{notes}");
     ensure!(std::fs::read_to_string(log)?.contains("has no history database"));
     Ok(())
