@@ -14,7 +14,7 @@ use crate::spec::{UpstreamOutcome, UpstreamResult};
 use crate::state::rows::durable::Journal;
 use crate::state::rows::record::flag;
 use crate::state::rows::run_conditions::{Dependency, RunConditions};
-use crate::state::view::{TaskStatus, TaskView, WaitCode};
+use crate::state::view::{TaskStatus, TaskView};
 use crate::state::{State, workflows};
 use crate::stored_text;
 
@@ -35,8 +35,6 @@ pub(super) struct DependencyLinks {
     newer: BTreeMap<Box<str>, KnownTask>,
     /// The tasks with a newer row that no longer wait for their upstream tasks.
     released: BTreeSet<Serial>,
-    /// The runs whose newer row shows a backoff after a failure.
-    backing_off: BTreeSet<RunIdentity>,
 }
 
 impl DependencyLinks {
@@ -76,11 +74,6 @@ impl DependencyLinks {
         self.released.contains(&task)
     }
 
-    /// Whether a newer row shows that a run has got past a divergence that it has in the backup.
-    pub(super) fn is_backing_off(&self, run: RunIdentity) -> bool {
-        self.backing_off.contains(&run)
-    }
-
     /// Records what a row shows of a task, for the runs that depend on it.
     pub(super) fn note(&mut self, task: &TaskView) {
         let (serial, run) = (Serial(task.serial), task.last_run.as_ref());
@@ -90,10 +83,6 @@ impl DependencyLinks {
             && run.is_some_and(|run| run.attempts > 0 || run.status == TaskStatus::Ready)
         {
             self.released.insert(serial);
-        }
-        let backs_off = task.wait.as_ref().is_some_and(|it| it.code == WaitCode::Backoff);
-        if let Some(run) = run.filter(|_| backs_off && task.recurrence.is_none()) {
-            self.backing_off.insert(RunIdentity { task: serial, number: run.run });
         }
         self.newer.insert(task.id.clone(), KnownTask { serial, end });
     }

@@ -67,6 +67,8 @@ pub(super) struct UnfinishedRun {
     pub(super) skip: Option<&'static str>,
     /// The payload that a manual run has on record for a later retry.
     pub(super) recorded: Option<Box<[u8]>>,
+    /// One of its attempts has ended after the backup.
+    pub(super) has_later_result: bool,
 }
 
 /// Whether the task's runs are child records.
@@ -265,6 +267,10 @@ fn may_be_cancelled(view: &TaskView, schedule: &RunSeries, runs: &[UnfinishedRun
             || schedule.awaits_run_end && is_stopping)
 }
 
+fn ended_attempts(run: &RunView) -> u16 {
+    run.attempts.saturating_sub((run.status == TaskStatus::Running).into())
+}
+
 /// How many of a run's closed attempts count against each of its retry limits.
 #[derive(Default)]
 struct UsedRetries {
@@ -286,7 +292,7 @@ impl UsedRetries {
             u16::try_from(own.filter(|it| it.view.outcome == Some(outcome)).count())
                 .unwrap_or(u16::MAX)
         };
-        let closed = run.attempts.saturating_sub((run.status == TaskStatus::Running).into());
+        let closed = ended_attempts(run);
         let lost = conditions.lost_retries.map_or(0, |_| count(AttemptOutcome::Lost));
         // Attempts can lack their rows, so each counts as a failure unless a row shows otherwise.
         let failures =
@@ -312,6 +318,9 @@ impl UnfinishedRun {
         let slot = same_task(state, task);
         let held = slot.and_then(|slot| state.records.series(slot)?.live.get(&view.run.0));
         let journal = held.and_then(|&run| state.records.journal(run));
+        let before = held.copied().or(slot).and_then(|run| state.run_view(run));
+        let ended_before =
+            before.filter(|it| it.run == view.run).as_ref().map_or(0, ended_attempts);
         let has_results = state.level() >= LEVEL_4 && journal.is_some_and(|it| it.len() > 0);
         let held = held.and_then(|&run| state.records.require(run));
         let kept = slot.and_then(|slot| state.records.extras(slot)?.retained_for(view.run.0));
@@ -345,6 +354,7 @@ impl UnfinishedRun {
                 .filter(|own| own.is_empty() || !moved)
                 .map(Box::from),
             has_steps,
+            has_later_result: ended_attempts(view) > ended_before,
             skip: is_unrunnable.then_some(stored_text::RESTORED_WITHOUT_PAYLOAD),
         }
     }

@@ -48,9 +48,6 @@ pub(super) fn relink(
         }
         if let Some(journal) = before.journal() {
             restore_journal(state, slot, journal);
-            if links.is_backing_off(run) {
-                state.edit(slot).journal(|journal| journal.head.diverged = Default::default());
-            }
         }
         // The run may have been admitted without its dependencies, and they may have outcomes that
         // it has not acted on yet.

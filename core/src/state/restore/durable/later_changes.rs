@@ -8,6 +8,7 @@ use alloc::vec::Vec;
 
 use super::families::{Family, families};
 use super::names::Names;
+use crate::id::Token;
 use crate::spec::durable::{EntryKind, event_of};
 use crate::state::outbox::JournalRow;
 use crate::state::restore::Reconciler;
@@ -16,6 +17,7 @@ use crate::state::restore::plan::{TaskPlan, UnfinishedRun};
 use crate::state::rows::durable::Journal;
 use crate::state::view::TaskStatus;
 use crate::state::{JournalAction, State};
+use crate::{limits, stored_text};
 
 /// What history shows of one journal after the backup.
 #[derive(Debug, Default)]
@@ -25,6 +27,11 @@ pub(in crate::state::restore) struct LaterChanges {
     pub(super) has_progressed: bool,
     /// The restore drops the run, or cannot tell whether it has finished.
     pub(super) is_doubtful: bool,
+    /// What replaces the backup's divergence, if an attempt has ended since. It is empty unless the
+    /// latest attempt has diverged too.
+    pub(super) divergence: Option<Box<str>>,
+    /// The token and the error of the last attempt that diverged.
+    last_diverged: Option<(Token, Box<str>)>,
     steps: Names,
     children: Names,
     /// The events that changed the journal after the backup, by name.
@@ -78,7 +85,11 @@ impl Reconciler {
         let unfinished = BTreeSet::from_iter(self.durable_runs());
         journals.retain(|run, _| unfinished.contains(run));
         for (run, plan) in self.planned_durable_runs() {
-            journals.entry(run).or_default().is_doubtful = plan.skip.is_some();
+            let later = journals.entry(run).or_default();
+            later.is_doubtful = plan.skip.is_some();
+            let latest = later.last_diverged.take().filter(|it| Some(it.0) == plan.view.token);
+            later.divergence =
+                plan.has_later_result.then(|| latest.map(|it| it.1).unwrap_or_default());
         }
         let records = &self.state.records;
         let missing = self.missing.iter().flat_map(|task| records.unfinished_slots(task.slot));
@@ -90,18 +101,20 @@ impl Reconciler {
 
     /// Adds a row of `dtask_journal` with its value, oldest first for each run.
     pub(crate) fn add_journal_row(&mut self, JournalRow { number, change }: &JournalRow) {
-        let changes_entry = !matches!(
-            change.action,
-            JournalAction::Suspended | JournalAction::Diverged | JournalAction::Started
-        );
-        if *number <= self.after || !changes_entry {
+        if *number <= self.after
+            || matches!(change.action, JournalAction::Suspended | JournalAction::Started)
+        {
             return;
         }
-        self.recovery_point = self.recovery_point.max(change.at);
         let (task_id, incarnation) = (change.task_id.clone(), change.incarnation);
         let run = DurableRun { task_id, incarnation, run: change.run };
         let backup = self.links.journal(&run);
         let later = self.journals.entry(run).or_default();
+        if change.action == JournalAction::Diverged {
+            later.last_diverged = change.token.map(|token| (token, divergence_of(&change.value)));
+            return;
+        }
+        self.recovery_point = self.recovery_point.max(change.at);
         if later.family.add(change, backup) {
             return;
         }
@@ -120,6 +133,14 @@ impl Reconciler {
             }
             _ => {}
         }
+    }
+}
+
+/// The error in the row of a divergence, within its size limit.
+fn divergence_of(value: &[u8]) -> Box<str> {
+    match &*String::from_utf8_lossy(value) {
+        "" => stored_text::DIVERGED.into(),
+        error => error[..error.floor_char_boundary(limits::ERROR_BYTES_MAX)].into(),
     }
 }
 

@@ -67,6 +67,10 @@ fn restore_run(
     warn: &mut impl FnMut(WarningKind, String),
 ) -> bool {
     let (slot, family) = (run.slot, &later.family);
+    let had_diverged = state.records.journal(slot).is_some_and(|it| !it.head.diverged.is_empty());
+    if let Some(error) = later.divergence.clone().filter(|_| had_diverged) {
+        state.edit(slot).journal(|journal| journal.head.diverged = error);
+    }
     let lost = restore_children(state, slot, family, live);
     let is_stopping = family.ending.is_some() || durable::is_aborting(state, slot);
     // An orphan is cancelled after all runs are restored, unless it is stopping already.

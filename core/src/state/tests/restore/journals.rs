@@ -255,16 +255,41 @@ fn run_that_got_an_event_and_became_plain_is_paused_at_every_level() {
     }
 }
 
-#[test]
-fn divergence_in_the_backup_ends_with_a_later_failure() {
-    let (mut lost, task, token) = started();
-    let suspension = Some(Suspension::Diverged);
-    lost.one(Command::Close(Close { suspension, ..close(token, AttemptOutcome::Interrupted) }));
+/// The divergences after a restore of a run that has diverged before the backup, and whose later
+/// attempts end with `errors`. The error "failed" is a failure, and any other one a divergence.
+fn restored_divergences(is_scheduled: bool, errors: &[&str]) -> Vec<String> {
+    let mut lost = StateFixture::new().at_level(LEVEL_3);
+    let later = lost.at.plus_micros(3_600_000_000);
+    let start = if is_scheduled { recurring(Overlap::Allow, Some(later)) } else { Start::Ready };
+    let task = submit(&mut lost, start);
+    if is_scheduled {
+        lost.one(trigger(task, None));
+    }
+    let run = lost.state.live_run(task, RunNumber(1)).unwrap_or(task);
+    let end = |lost: &mut StateFixture, attempt, error| {
+        let token = lost.start(run, attempt);
+        let (outcome, suspension) = match error {
+            "failed" => (AttemptOutcome::Failed, None),
+            _ => (AttemptOutcome::Interrupted, Some(Suspension::Diverged)),
+        };
+        lost.one(Command::Close(Close { suspension, error, ..close(token, outcome) }));
+    };
+    end(&mut lost, 1, "old");
     let backup = copy(&mut lost.state);
-    lost.advance(5);
-    let token = lost.start(task, 2);
-    lost.one(Command::Close(close(token, AttemptOutcome::Failed)));
+    for (attempt, error) in (2..).zip(errors) {
+        lost.advance(300);
+        end(&mut lost, attempt, error);
+    }
     let (restored, _) = restore(backup, &lost);
-    assert_eq!(view(&restored).1.wait.map(|it| it.code), Some(WaitCode::Backoff));
-    assert_eq!(restored.state.troubled_journals().count(), 0);
+    restored.state.troubled_journals().map(|it| it.diverged.into()).collect()
+}
+
+#[test]
+fn restored_divergence_is_that_of_the_latest_attempt() {
+    for is_scheduled in [false, true] {
+        assert_eq!(restored_divergences(is_scheduled, &[]), ["old"]);
+        assert_eq!(restored_divergences(is_scheduled, &["failed"]), [""; 0]);
+        assert_eq!(restored_divergences(is_scheduled, &["new", "failed"]), [""; 0]);
+        assert_eq!(restored_divergences(is_scheduled, &["failed", "new"]), ["new"]);
+    }
 }
