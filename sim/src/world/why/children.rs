@@ -58,7 +58,7 @@ fn names(claim: &Claim, role: &Subtask) -> bool {
     let Claim::Journal(claim) = claim else { return false };
     match claim {
         JournalClaim::Children { child, .. }
-        | JournalClaim::Ending(Some(child))
+        | JournalClaim::Ending(child)
         | JournalClaim::Race { end: Some(RaceEnd::Child(child)), .. } => child == role,
         JournalClaim::Race { .. } => true,
         JournalClaim::Compensation { name, .. } => {

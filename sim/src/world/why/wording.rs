@@ -58,7 +58,7 @@ fn journal_values(claim: &JournalClaim) -> Vec<String> {
         | JournalClaim::Race { entry, end: Some(RaceEnd::Child(child)) } => {
             texts(&[entry, &child.name])
         }
-        JournalClaim::Ending(child) => each(child.iter().map(|it| &it.name)),
+        JournalClaim::Ending(child) => each([&child.name]),
     }
 }
 

@@ -28,7 +28,7 @@ pub enum JournalClaim {
         end: Option<RaceEnd>,
     },
     /// The run was ending, and waited for its children, such as this one.
-    Ending(Option<Subtask>),
+    Ending(Subtask),
     Compensation {
         name: Box<str>,
         has_failed: bool,
@@ -76,8 +76,7 @@ impl Display for JournalClaim {
                 })
             }
             Self::Ending(child) => {
-                f.write_str("it was ending, and waited for its children")?;
-                child.iter().try_for_each(|child| write!(f, ", such as the {child}"))
+                write!(f, "it was ending, and waited for its children, such as the {child}")
             }
             Self::Compensation { name, has_failed } => {
                 let result = if *has_failed { ", which did not succeed" } else { "" };

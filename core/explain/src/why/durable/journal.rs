@@ -121,12 +121,7 @@ impl Suspensions {
             let is_known =
                 reader.has_changes(part.change, before) && (next.is_some() || !self.is_cut);
             reader.partial |= !is_known;
-            let span = if is_known {
-                part.span()
-            } else {
-                let possible = alloc::vec![WaitCode::Children, WaitCode::Compensating];
-                Span { possible, ..Span::unknown(Doubt::Ending) }
-            };
+            let span = if is_known { part.span() } else { unexplained_ending() };
             spans.push(Span { from: part.at, to, ..span });
         }
         spans
@@ -188,14 +183,22 @@ impl Suspensions {
     }
 }
 
+/// A part of an ending for which no row shows a child or a compensation.
+fn unexplained_ending() -> Span {
+    let possible = alloc::vec![WaitCode::Children, WaitCode::Compensating];
+    Span { possible, ..Span::unknown(Doubt::Ending) }
+}
+
 impl Suspension {
     fn new(row: &JournalRow, code: WaitCode, claim: JournalClaim) -> Self {
-        let (at, change, span) =
-            (row.change.at, row.number, Span::wait(code, Claim::Journal(claim)));
+        Self::with_span(row, code, Span::wait(code, Claim::Journal(claim)))
+    }
+
+    const fn with_span(row: &JournalRow, code: WaitCode, span: Span) -> Self {
         Self {
             code,
-            at,
-            change,
+            at: row.change.at,
+            change: row.number,
             span,
             child: None,
             name: String::new(),
@@ -210,14 +213,8 @@ impl Suspension {
         reader.partial |= !reader.has_changes(0, before);
         let is_race = row.change.kind == Some(EntryKind::First);
         Self {
-            code: Children,
-            at: row.change.at,
-            change: row.number,
-            span: Span::wait(Children, Claim::Waited(Children)),
-            child: None,
-            name: String::new(),
-            settled_at: None,
             doubts: if is_race { &[Event, Children] } else { &[Children] },
+            ..Self::with_span(row, Children, Span::wait(Children, Claim::Waited(Children)))
         }
     }
 
@@ -332,11 +329,13 @@ impl Suspension {
             child = Child::find(reader, among, first.map(|it| it.change.at)).await?;
         }
         let child = child.filter(|it| it.settled_at.is_none_or(|at| at >= start.change.at));
-        let claim = JournalClaim::Ending(child.as_ref().map(|it| it.role.clone()));
+        let span = child.as_ref().map_or_else(unexplained_ending, |child| {
+            Span::wait(WaitCode::Children, Claim::Journal(JournalClaim::Ending(child.role.clone())))
+        });
         // A gap can hide the start of the last child, and a busy node can delay a compensation.
         let is_certain = !has_waited || child.is_some() && reader.has_changes(0, start.number);
         let doubts: &[_] = if is_certain { &[] } else { &[WaitCode::Children] };
-        let part = Self::new(start, WaitCode::Children, claim).with_child(reader, child);
+        let part = Self::with_span(start, WaitCode::Children, span).with_child(reader, child);
         let mut parts = alloc::vec![Self { doubts, ..part }];
         for (index, row) in
             undos.iter().enumerate().filter(|it| it.1.change.action == JournalAction::Waiting)

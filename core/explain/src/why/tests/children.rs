@@ -139,6 +139,18 @@ fn ending_is_not_part_of_the_last_attempt() {
 }
 
 #[test]
+fn compensation_that_starts_late_is_no_wait_for_children() {
+    let mut history = History::new(durable());
+    history.attempt(Some(0), 0, 2, AttemptOutcome::Failed);
+    history.record(2, "", None, Ending);
+    history.start(8, "refund", Compensation, 1);
+    history.record(30, "refund", Some(Compensation), Failed);
+    history.run(0, Some(30), TaskStatus::Failed, "compensation failed: refund; declined");
+    let span = &history.ask(Select::Latest).spans[1];
+    assert_eq!((span.from, span.to, span.code), (at(2), at(8), Code::Unknown));
+}
+
+#[test]
 fn ending_is_unknown_if_a_gap_after_the_runs_row_may_hide_its_end() {
     let mut history = History::new(durable());
     history.attempt(Some(0), 0, 2, AttemptOutcome::Failed);
