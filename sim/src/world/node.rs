@@ -260,7 +260,11 @@ impl World {
         }
         let who = life.who;
         match event {
-            SimEvent::NodeTurn(_) => self.node_turn(who),
+            SimEvent::NodeTurn(_) => {
+                // Only `node_wake` checks that a turn is early. A pause can delay this one.
+                host.faults.wakes_early = false;
+                self.node_turn(who);
+            }
             SimEvent::NodeWake(_) => self.node_wake(who),
             SimEvent::NodeResume(_) => {
                 host.offers.on_resume(at);
