@@ -266,10 +266,10 @@ impl State {
         let same_run = rerun.original.map(|original| original.run) == retry_of;
         // An edit can move the first run of a one-off task.
         let may_have_moved = self.meta.level >= LEVEL_3 && retry_of == Some(RunNumber(1));
-        // A reused journal was compared with the payload of that revision.
-        let has_journal = self.meta.level >= LEVEL_4 && !rerun.journal().is_empty();
+        // The revision also decides which entries are reused, and whether a payload is left out.
+        let checks_always = self.meta.level >= LEVEL_4;
         let edited = rerun.original.is_some_and(|it| {
-            it.revision != revision && (it.payload.is_some() || may_have_moved || has_journal)
+            it.revision != revision && (checks_always || it.payload.is_some() || may_have_moved)
         });
         if self.meta.level < LEVEL_2 || same_run && !edited { Ok(()) } else { Err(Refusal::Stale) }
     }

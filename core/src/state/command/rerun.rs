@@ -48,8 +48,8 @@ pub struct OriginalRun<'a> {
     pub moved_from: Option<Timestamp>,
     /// The run's own payload, if it had one and the caller gives no other.
     pub payload: Option<&'a [u8]>,
-    /// The revision of the task for which `payload` was checked. With a payload, the retry is refused if
-    /// the task was edited since.
+    /// The revision of the task for which these inputs were chosen. The retry is refused if the task
+    /// was edited since: with a payload, and from level 4 on always.
     pub revision: u32,
     /// The encoded entries that the new run reuses, or empty. Level 3.
     pub journal: &'a [u8],

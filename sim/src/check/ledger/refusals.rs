@@ -297,10 +297,10 @@ impl Ledger {
         reasons.must(Refusal::NoSuchRun, has_ended.is_none());
         reasons.must(Refusal::Running, has_ended == Some(false));
         let is_first = self.level >= LEVEL_3 && repeated.0 == 1;
-        let reuses = self.level >= dtask_core::member::LEVEL_4 && !rerun.journal().is_empty();
+        let allows_edits = self.level < dtask_core::member::LEVEL_4;
         let is_current = rerun.original.is_some_and(|original| {
             original.run == repeated
-                && (original.payload.is_none() && !is_first && !reuses
+                && (original.payload.is_none() && !is_first && allows_edits
                     || original.revision == task.revision)
         });
         reasons.must(Refusal::Stale, self.level >= LEVEL_2 && !is_current);

@@ -152,14 +152,17 @@ fn retry_that_was_planned_for_another_revision_is_refused() {
     run.retry(None).expect("it can be retried");
     run.fail();
     let (target, scheduled_for) = (run.rig.state.find("a").expect("it is in memory"), run.rig.at);
-    let original = Some(OriginalRun {
-        run: RunNumber(2),
-        scheduled_for,
-        moved_from: None,
-        payload: None,
-        revision: 0,
-        journal,
-    });
-    let rerun = Rerun { kind: RerunKind::RetryLatest, original, ..Rerun::default() };
-    assert_eq!(run.rig.one(Command::Trigger { target, rerun }), Applied::Refused(Refusal::Stale));
+    for journal in [journal, &[][..]] {
+        let original = Some(OriginalRun {
+            run: RunNumber(2),
+            scheduled_for,
+            moved_from: None,
+            payload: None,
+            revision: 0,
+            journal,
+        });
+        let rerun = Rerun { kind: RerunKind::RetryLatest, original, ..Rerun::default() };
+        let answer = run.rig.one(Command::Trigger { target, rerun });
+        assert_eq!(answer, Applied::Refused(Refusal::Stale));
+    }
 }
