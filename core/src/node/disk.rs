@@ -75,9 +75,10 @@ impl SyncLatency {
     }
 
     /// The fastest of the last 3 syncs, which ignores a single slow one, or the age of a hung sync.
+    /// A pending sync counts as soon as it is slower than the one that it will replace.
     pub(super) fn typical(&self, now: Instant) -> Duration {
-        let hangs = Some(self.oldest_pending(now)).filter(|waits| *waits >= WINDOW);
-        hangs.or(self.last.into_iter().min()).unwrap_or_default()
+        let (pending, [oldest, second, latest]) = (self.oldest_pending(now), self.last);
+        if pending >= WINDOW { pending } else { oldest.max(pending).min(second).min(latest) }
     }
 
     /// The slowest recent sync, including one that is still pending.
@@ -125,6 +126,18 @@ mod tests {
         assert_eq!(syncs.slowest(at(4_900)), Duration::from_millis(800));
         assert_eq!(syncs.slowest(at(9_000)), Duration::from_millis(800));
         assert_eq!(syncs.slowest(at(14_100)), Duration::ZERO);
+    }
+
+    #[test]
+    fn third_slow_sync_is_typical_before_it_ends() {
+        let mut syncs = SyncLatency::default();
+        for (n, (start, end)) in (1..).zip([(0, 1), (10, 5_600), (5_610, 11_200)]) {
+            syncs.on_persist(at(start), n);
+            assert!(syncs.typical(at(start + 1)) < MAX);
+            syncs.on_persisted(at(end), n, MAX);
+        }
+        syncs.on_persist(at(11_210), 4);
+        assert_eq!(syncs.typical(at(14_210)), Duration::from_secs(3));
     }
 
     /// Runs syncs, each a pause and a duration in milliseconds, and returns the index of the first

@@ -41,8 +41,10 @@ impl Status {
         let view = turn.node.cluster_view();
         history.check_status(turn, &view)?;
 
-        let hangs = Some(peers.syncs.waited(now)).filter(|waited| *waited >= FRESH);
-        let sync = hangs.or(peers.syncs.last.into_iter().min()).filter(|it| *it > SYNC_MAX);
+        let (waited, last) = (peers.syncs.waited(now), peers.syncs.last);
+        let hangs = Some(waited).filter(|waited| *waited >= FRESH);
+        let next = last.into_iter().skip(1).chain([waited]).min();
+        let sync = hangs.or(last.into_iter().min().max(next)).filter(|it| *it > SYNC_MAX);
         let reported = view.slow_sync_ms;
         hold!(
             "L11",
