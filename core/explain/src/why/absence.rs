@@ -207,6 +207,10 @@ async fn missing_fire<S: Source>(
         let note = format!("the fire time {time} was skipped with earlier ones: ");
         return Ok(Found::Run(run.clone(), note));
     }
+    // The fire time can be later in the minute than the time that was asked about.
+    if let Some(end) = question.task.finished_at.filter(|end| *end < at) {
+        return Ok(no_run(Finding::Ended, &ended(question, end)));
+    }
     if at > question.now {
         return Ok(no_run(Finding::NotStarted, &format!("the next fire time is {time}")));
     }

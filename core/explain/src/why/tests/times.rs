@@ -182,6 +182,15 @@ fn fire_time_without_a_run_is_unknown_unless_a_pause_explains_it() {
 }
 
 #[test]
+fn pause_does_not_explain_a_fire_time_after_the_end_of_the_task() {
+    let mut history = History::new(cron("20 30 2 * * *"));
+    history.act(10, AuditAction::PauseCluster, "", "");
+    assert_eq!(absence(&history, at(0)).0, Finding::Paused);
+    history.task.finished_at = Some(at(5));
+    assert_eq!(absence(&history, at(0)).0, Finding::Ended);
+}
+
+#[test]
 fn interval_is_anchored_by_a_run() {
     let mut history = History::new(every(3_600));
     assert_eq!(absence(&history, at(0)).0, Finding::Unknown);
