@@ -10,6 +10,7 @@ use alloc::vec::Vec;
 use super::earlier_runs::{KnownRuns, SettledRuns};
 use super::identity::same_task;
 use super::{Reconciler, RestoreWarning, WarningKind};
+use crate::id::Token;
 use crate::limits;
 use crate::member::LEVEL_4;
 use crate::spec::schedule::{FireTimes, ParsedRule};
@@ -69,6 +70,8 @@ pub(super) struct UnfinishedRun {
     pub(super) recorded: Option<Box<[u8]>>,
     /// One of its attempts has ended after the backup.
     pub(super) has_later_result: bool,
+    /// The token of the last attempt that has ended, if that has a row.
+    pub(super) last_ended: Option<Token>,
 }
 
 /// Whether the task's runs are child records.
@@ -355,6 +358,7 @@ impl UnfinishedRun {
                 .map(Box::from),
             has_steps,
             has_later_result: ended_attempts(view) > ended_before,
+            last_ended: own().find(|it| it.attempt == ended_attempts(view)).map(|it| it.token),
             skip: is_unrunnable.then_some(stored_text::RESTORED_WITHOUT_PAYLOAD),
         }
     }

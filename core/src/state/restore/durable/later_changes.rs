@@ -28,7 +28,7 @@ pub(in crate::state::restore) struct LaterChanges {
     /// The restore drops the run, or cannot tell whether it has finished.
     pub(super) is_doubtful: bool,
     /// What replaces the backup's divergence, if an attempt has ended since. It is empty unless the
-    /// latest attempt has diverged too.
+    /// last of them has diverged.
     pub(super) divergence: Option<Box<str>>,
     /// The token and the error of the last attempt that diverged.
     last_diverged: Option<(Token, Box<str>)>,
@@ -87,7 +87,7 @@ impl Reconciler {
         for (run, plan) in self.planned_durable_runs() {
             let later = journals.entry(run).or_default();
             later.is_doubtful = plan.skip.is_some();
-            let latest = later.last_diverged.take().filter(|it| Some(it.0) == plan.view.token);
+            let latest = later.last_diverged.take().filter(|it| Some(it.0) == plan.last_ended);
             later.divergence =
                 plan.has_later_result.then(|| latest.map(|it| it.1).unwrap_or_default());
         }

@@ -67,8 +67,8 @@ fn restore_run(
     warn: &mut impl FnMut(WarningKind, String),
 ) -> bool {
     let (slot, family) = (run.slot, &later.family);
-    let had_diverged = state.records.journal(slot).is_some_and(|it| !it.head.diverged.is_empty());
-    if let Some(error) = later.divergence.clone().filter(|_| had_diverged) {
+    // Without a journal, there is nothing to diverge from.
+    if let (Some(error), Some(_)) = (later.divergence.clone(), state.records.journal(slot)) {
         state.edit(slot).journal(|journal| journal.head.diverged = error);
     }
     let lost = restore_children(state, slot, family, live);

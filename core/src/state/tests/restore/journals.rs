@@ -81,6 +81,8 @@ pub(super) fn restore_from(
     damage: impl FnOnce(&mut HistoryBatch),
 ) -> (StateFixture, String) {
     let mut rows = lost.state.history_batch(0, 1_000).expect("there are changes");
+    // The database has no token in a task's row.
+    rows.tasks.iter_mut().flat_map(|row| &mut row.view.last_run).for_each(|run| run.token = None);
     damage(&mut rows);
     let found = HistoryPosition { epoch: 5, through: rows.through, token: 99 };
     let mut recall = Reconciler::begin(backup, found, lost.at).expect("valid position");
@@ -255,8 +257,8 @@ fn run_that_got_an_event_and_became_plain_is_paused_at_every_level() {
     }
 }
 
-/// The divergences after a restore of a run that has diverged before the backup, and whose later
-/// attempts end with `errors`. The error "failed" is a failure, and any other one a divergence.
+/// The divergences after a restore of a run whose attempts end with `errors`, the first of them
+/// before the backup. "failed" is a failure, "open" has not ended, and any other is a divergence.
 fn restored_divergences(is_scheduled: bool, errors: &[&str]) -> Vec<String> {
     let mut lost = StateFixture::new().at_level(LEVEL_3);
     let later = lost.at.plus_micros(3_600_000_000);
@@ -268,15 +270,19 @@ fn restored_divergences(is_scheduled: bool, errors: &[&str]) -> Vec<String> {
     let run = lost.state.live_run(task, RunNumber(1)).unwrap_or(task);
     let end = |lost: &mut StateFixture, attempt, error| {
         let token = lost.start(run, attempt);
+        if attempt == 1 {
+            write(lost, (token, 1), vec![step("reserve")]);
+        }
         let (outcome, suspension) = match error {
+            "open" => return,
             "failed" => (AttemptOutcome::Failed, None),
             _ => (AttemptOutcome::Interrupted, Some(Suspension::Diverged)),
         };
         lost.one(Command::Close(Close { suspension, error, ..close(token, outcome) }));
     };
-    end(&mut lost, 1, "old");
+    end(&mut lost, 1, errors[0]);
     let backup = copy(&mut lost.state);
-    for (attempt, error) in (2..).zip(errors) {
+    for (attempt, error) in (2..).zip(errors[1..].iter().copied()) {
         lost.advance(300);
         end(&mut lost, attempt, error);
     }
@@ -287,9 +293,12 @@ fn restored_divergences(is_scheduled: bool, errors: &[&str]) -> Vec<String> {
 #[test]
 fn restored_divergence_is_that_of_the_latest_attempt() {
     for is_scheduled in [false, true] {
-        assert_eq!(restored_divergences(is_scheduled, &[]), ["old"]);
-        assert_eq!(restored_divergences(is_scheduled, &["failed"]), [""; 0]);
-        assert_eq!(restored_divergences(is_scheduled, &["new", "failed"]), [""; 0]);
-        assert_eq!(restored_divergences(is_scheduled, &["failed", "new"]), ["new"]);
+        let restored = |errors| restored_divergences(is_scheduled, errors);
+        assert_eq!(restored(&["old"]), ["old"]);
+        assert_eq!(restored(&["old", "failed"]), [""; 0]);
+        assert_eq!(restored(&["old", "new", "failed"]), [""; 0]);
+        assert_eq!(restored(&["old", "failed", "new"]), ["new"]);
+        assert_eq!(restored(&["old", "new", "open"]), ["new"]);
+        assert_eq!(restored(&["failed", "new"]), ["new"]);
     }
 }
