@@ -34,6 +34,11 @@ pub(super) fn inputs_to_keep(
     if state.repeated_request(key).is_some() || Role::of(&task.id).is_part_of_run() {
         return Ok(None);
     }
+    // The host has built this table from an earlier version of the task.
+    if payload.as_deref().is_some_and(steps::is_table) && *task.profile.kind != *steps::KIND {
+        let reason = "the task was edited while its steps were read; try again".into();
+        return Err(Rejection::Unavailable { reason });
+    }
     // At level 1 a retry gets the current time. That is wrong only where the user has named the time.
     if task.recurrence.is_some() || task.at.is_some() {
         require_level("a retry that keeps the run's fire time", LEVEL_2, state)?;

@@ -113,3 +113,26 @@ fn cancelled_schedule_is_revived_with_its_remaining_runs() {
         );
     }
 }
+
+#[test]
+fn retry_with_steps_is_refused_if_the_task_is_no_longer_a_workflow() {
+    let mut rig = MutationFixture::at_level(LEVEL_3);
+    rig.submit(every(60));
+    rig.turn(at(0));
+    rig.turn(at(60));
+    let past = rig.archive(61);
+    rig.mutate(Mutation::Trigger {
+        id: "r".into(),
+        kind: RerunKind::RetryLatest,
+        ignore_overlap: false,
+        payload: Some(Bytes::from_static(b"\0steps\x01")),
+        upstreams: Vec::new(),
+        request: None,
+        retry: false,
+        past,
+        stored_run: None,
+    });
+    rig.turn(at(70));
+    let reply = rig.replies().pop();
+    assert!(matches!(reply, Some(Reply::Rejected(Rejection::Unavailable { .. }))), "{reply:?}");
+}
