@@ -56,21 +56,28 @@ async fn find_at<S: Source>(reader: &mut Reader<'_, S>, at: Timestamp) -> Result
         });
     }
     let absent = absence::explain(reader, &nearby).await?;
-    let unfinished = nearby.runs.iter().rfind(|run| {
+    let unfinished = nearby.runs.iter().rev().filter(|run| {
         at >= reader.question.task.created_at
             && existed_at(&run.view, at)
             && run.view.finished_at.map_or(!reader.is_stale(run), |end| end > at)
     });
-    Ok(match (absent, unfinished) {
+    let (oldest, kept) = (
+        unfinished.clone().next(),
+        unfinished.clone().find(|run| run.view.status != TaskStatus::Skipped),
+    );
+    Ok(match (absent, oldest) {
         // The run that a pause has skipped does not show that the fire time had moved.
         (Found::Nothing(Finding::Calendar, why), Some(run))
             if run.view.status == TaskStatus::Skipped =>
         {
             Found::Run(run.clone(), why + "; ")
         }
+        // A run that was skipped later says nothing about a time after the schedule's end.
+        (ended @ Found::Nothing(Finding::Ended, _), _) if kept.is_none() => ended,
         (Found::Nothing(..), Some(run)) => {
+            let run = kept.unwrap_or(run).clone();
             reader.outline = Outline::default();
-            Found::Run(run.clone(), String::new())
+            Found::Run(run, String::new())
         }
         (found, _) => found,
     })

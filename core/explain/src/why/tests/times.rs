@@ -51,6 +51,14 @@ fn time_selects_the_closest_run_of_its_minute_or_else_an_unfinished_one() {
 }
 
 #[test]
+fn time_selects_a_delayed_run_rather_than_an_older_one_that_was_skipped_later() {
+    let mut history = History::new(every(3_600));
+    history.run(0, Some(7_000), TaskStatus::Skipped, "misfire");
+    history.success(3_600, None, 7_000, 7_001);
+    assert_eq!([1_800, 5_000].map(|second| run_at(&history, second)), [Some(1), Some(2)]);
+}
+
+#[test]
 fn future_time_and_unknown_run_number_are_refused() {
     let history = History::new(cron(NIGHTLY));
     let ask = |select| history.try_ask(&history.question(select));
