@@ -72,8 +72,6 @@ async fn find_at<S: Source>(reader: &mut Reader<'_, S>, at: Timestamp) -> Result
         {
             Found::Run(run.clone(), why + "; ")
         }
-        // A run that was skipped later says nothing about a time after the schedule's end.
-        (ended @ Found::Nothing(Finding::Ended, _), _) if kept.is_none() => ended,
         (Found::Nothing(..), Some(run)) => {
             let run = kept.unwrap_or(run).clone();
             reader.outline = Outline::default();

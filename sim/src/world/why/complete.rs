@@ -148,11 +148,12 @@ impl World {
                 && it.reason.contains(';')
                 && it.finished_at >= Some(start)
         });
-        let unfinished = runs.iter().rfind(|it| {
+        let unfinished = runs.iter().rev().filter(|it| {
             [due(it), it.started_at].iter().flatten().any(|time| *time <= at)
                 && it.finished_at.is_none_or(|end| end > at)
                 && at >= task.created_at
         });
+        let unfinished = unfinished.min_by_key(|it| it.status == TaskStatus::Skipped);
         let is_over = task.finished_at.is_some_and(|end| end <= at);
         let timetable = match self.chain.ledger().record(task.serial).map(|it| &it.kind) {
             Some(RecordKind::Recurring { timetable: Some(it), recurrence, .. })
