@@ -27,6 +27,7 @@ from dtask.values import forms
 from dtask.words import Submitted
 
 if TYPE_CHECKING:
+    from contextlib import AbstractAsyncContextManager
     from datetime import datetime
 
     from typing_extensions import Unpack
@@ -83,6 +84,8 @@ class App:
         self._execution_middleware: list[middleware.Middleware[Context]] = []
         self._loader = Loader(self._count_registered)
         self._declared: dict[str, Callable[[], t.TaskSpec]] = {}
+        self._services: list[Callable[[], AbstractAsyncContextManager[object]]] = []
+        """Work that goes on beside the handlers, such as a relay. A worker's main process enters each of them."""
 
     @cached_property
     def access(self) -> Access:

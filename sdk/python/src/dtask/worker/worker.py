@@ -12,6 +12,7 @@ import socket
 import sys
 import threading
 from collections.abc import Iterable, Mapping
+from contextlib import AsyncExitStack
 from typing import Literal
 
 from dtask.access import Access
@@ -145,7 +146,10 @@ class Worker:
             host.drain(0)
         try:
             with captured(), forks.separated():
-                await host.run()
+                async with AsyncExitStack() as services:
+                    for service in self._app._services:
+                        await services.enter_async_context(service())
+                    await host.run()
         except Refused as error:
             raise Denied("FORBIDDEN", f"the cluster rejected this worker: {error}") from None
         finally:
