@@ -1,5 +1,6 @@
 """Functions as distributed tasks: submit, schedule and run them with DTask."""
 
+from dtask import blobs as blobs
 from dtask.app import App, TaskFunction
 from dtask.client import AsyncClient, Client
 from dtask.context import Context, Upstream
@@ -22,6 +23,7 @@ from dtask.errors import (
     OutcomeUnknown,
     ResultRefused,
     Retry,
+    StoreError,
     Suspended,
     TaskCancelled,
     TaskFailed,
@@ -52,4 +54,5 @@ __all__ = [
     "ResultRefused", "UsageWarning", "ValueRefused", "ValueWarning",
     "AsyncQueue", "BulkResult", "Event", "Outcome", "Progress", "Queue", "QueueCounts", "Retry", "WorkerInfo",
     "Child", "Done", "Flow", "JournalChange", "Suspended", "TimedOut", "idempotency_key",
+    "StoreError",
 ]  # fmt: skip

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, Protocol
 
 from dtask import by_name, declared, hooks, middleware
 from dtask.access import Access
+from dtask.blobs.references import Store, check_store, find_store
 from dtask.client import AsyncClient, Client, SubmitMiddleware
 from dtask.context import Context
 from dtask.durable.flow import Flow
@@ -60,6 +61,9 @@ class App:
 
     `on_finish` and `on_failure` are the hooks of each task that sets no other one and is not itself a hook. Pass the
     type of one of the app's tasks, or assign its function to the attribute later.
+
+    With a `store`, arguments and results above 60 KiB are kept there instead of in the cluster. The default is the
+    folder that DTASK_STORE names, if it is set.
     """
 
     def __init__(
@@ -71,8 +75,10 @@ class App:
         exact_values: bool = False,
         on_finish: TaskFunction[..., Any, Any] | Call[Any] | str | None = None,
         on_failure: TaskFunction[..., Any, Any] | Call[Any] | str | None = None,
+        store: Store | None = None,
     ) -> None:
         self.name = name
+        self._given_store = check_store(store)
         self.on_finish, self.on_failure = on_finish, on_failure
         self._exact_values = exact_values
         self.tasks: dict[str, TaskFunction[..., Any, Any]] = {}
@@ -91,18 +97,23 @@ class App:
     def access(self) -> Access:
         return Access.find(*self._given)
 
+    @cached_property
+    def _store(self) -> Store | None:
+        return find_store(self._given_store)
+
     @property
     def client(self) -> Client:
         """A client for this process: one that was made before a fork is left to the parent."""
         with self._lock:
             if self._client is None or self._client[0] != os.getpid():
-                self._client = os.getpid(), Client(access=self.access, middleware=self._submit_middleware)
-                self._client[1].words._app = self
+                client = Client(access=self.access, middleware=self._submit_middleware, store=self._store)
+                client.words._app = self
+                self._client = os.getpid(), client
             return self._client[1]
 
     def async_client(self) -> AsyncClient:
         """A new client for the running event loop."""
-        client = AsyncClient(access=self.access, middleware=self._submit_middleware)
+        client = AsyncClient(access=self.access, middleware=self._submit_middleware, store=self._store)
         client._app = self
         return client
 

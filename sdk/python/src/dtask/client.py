@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar
 
 from dtask import option_values
 from dtask.access import Access
+from dtask.blobs.references import Store, find_store
 from dtask.events import Event, current_cursor
 from dtask.middleware import Middleware, check
 from dtask.nodes import Nodes
@@ -69,10 +70,11 @@ class AsyncClient(Words):
         access: str | os.PathLike[str] | Access | None = None,
         patience: Duration = PATIENCE,
         middleware: Sequence[SubmitMiddleware] = (),
+        store: Store | None = None,
     ) -> None:
         found = Access.find(server, access)
         self._nodes = Nodes(found, AsyncTransport(found), option_values.named("patience", seconds, patience))
-        self._middleware = _checked(middleware)
+        self._middleware, self._store = _checked(middleware), find_store(store)
 
     def queue(self, name: str) -> AsyncQueue:
         """The queue of that name, to count, pause, resume, limit or purge."""
@@ -109,10 +111,12 @@ class Client:
         access: str | os.PathLike[str] | Access | None = None,
         patience: Duration = PATIENCE,
         middleware: Sequence[SubmitMiddleware] = (),
+        store: Store | None = None,
     ) -> None:
         found = Access.find(server, access)
         nodes = Nodes(found, BlockingTransport(found), option_values.named("patience", seconds, patience))
         self.words = _BlockingWords(nodes, _checked(middleware))
+        self.words._store = find_store(store)
 
     submit = _blocking(Words.submit)
     submit_many = _blocking(Words.submit_many)

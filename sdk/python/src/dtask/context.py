@@ -12,6 +12,8 @@ from datetime import datetime
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from dtask import graph, values
+from dtask.blobs.references import PREFIX, Store, is_reference
+from dtask.blobs.transfers import Lazy, Transfers
 from dtask.errors import Cancelled, Fail, ValueRefused
 from dtask.notices import warn_once
 from dtask.retry_rules import RetryRules
@@ -86,7 +88,7 @@ class Context:
         "timezone", "queue", "tags", "traceparent", "tracestate",
         "_scheduled_for_us", "_started_us", "_timeout_ms", "_write", "_waiter", "_upstreams", "_saved",
         "_saved_guard", "_error", "_progress", "_rules", "_stores_error_class", "_flow", "_is_only_step_stopped",
-        "_moved_from_us",
+        "_moved_from_us", "_store", "_stored_upstreams",
     )  # fmt: skip
 
     def __init__(
@@ -124,7 +126,7 @@ class Context:
         self.token = token
         """The fencing token: rises with every attempt. Let your stores refuse a smaller one than they have seen."""
         self.body = body
-        """The payload's bytes, as they came."""
+        """The payload's bytes, as they were submitted."""
         self.cancelled = False
         """True once the handler is to end. A coroutine gets an asyncio.CancelledError as well."""
         self.step = step
@@ -154,6 +156,8 @@ class Context:
         """`last_progress` and the JSON of its data."""
         self._rules, self._stores_error_class = _DEFAULT_RULES, stores_error_class
         self._flow: Flow | None = None
+        self._store: Store | None = None
+        self._stored_upstreams: Mapping[str, Lazy] = {}
 
     @classmethod
     def of(cls, assignment: AttemptAssignment, started_us: int, write: Callable[[str], None]) -> Context:
@@ -189,6 +193,22 @@ class Context:
             raise LookupError("no attempt is running here; submit the task, or run it with dtask.testing.run")
         return context
 
+    async def _load(self, store: Store | None, *, blocking: bool) -> None:
+        """Replaces the references in the attempt's input by their values, before middleware and the handler run."""
+        self._store = store
+        if is_reference(self.body):
+            self.body = await self._blobs(blocking=blocking).load(self.body)
+        if PREFIX in self._upstreams:
+            outputs = {name: (it.get("output") or "").encode() for name, it in values.from_json(self._upstreams).items()}
+            self._stored_upstreams = {name: Lazy(it, store, self) for name, it in outputs.items() if is_reference(it)}
+            for output in () if blocking else self._stored_upstreams.values():
+                await output.prefetch()
+        if self._flow is not None:
+            await self._flow._replay.load()
+
+    def _blobs(self, *, blocking: bool) -> Transfers:
+        return Transfers(self._store, blocking, self)
+
     @property
     def payload(self) -> Any:
         """The payload as plain JSON values."""
@@ -213,6 +233,8 @@ class Context:
     def upstreams(self) -> dict[str, Upstream]:
         """What it waited for, by step name or task id."""
         ended = values.from_json(self._upstreams) or {}
+        for name, output in self._stored_upstreams.items():
+            ended[name]["output"] = output.get().decode(errors="replace")
         return {
             name: Upstream(
                 it["status"], it.get("execution"), it.get("output"), name, it.get("error", ""), it.get("error_class", "")

@@ -15,6 +15,7 @@ _EXCEPTION = re.compile(r"(?:step \S+: )?(?:[\w<>]+\.)*(_*[A-Z]\w*[a-z]\w*)(?:: 
 _CLASS_SUFFIX = re.compile(r" \(error class: (\S+)\)$")
 _PLAIN_CLASSES = ("dtask.Fail", "Error", "Fail", "dtask::Failure", "panic")
 _CLASS_BYTES_MAX = 255
+STORE_ADVICE = "for large values, give clients and workers a store with store= or DTASK_STORE"
 
 
 class Fail(Exception):
@@ -155,6 +156,15 @@ class Denied(DTaskError):
     """The cluster does not let this caller in, or not so far."""
 
     remedy = "Set DTASK_ACCESS, or pass access=, to an access file whose token permits this request."
+
+
+class StoreError(DTaskError):
+    """A large value could not be written to the store or read from it. An attempt that it ends is retried.
+
+    `reason` is STORE_NOT_CONFIGURED, STORE_UNAVAILABLE, BLOB_MISSING or BLOB_DAMAGED.
+    """
+
+    remedy = "Check that all clients and workers have the same store, that it works, and that it still has the value."
 
 
 class _ResendDenied(OutcomeUnknown, Denied):

@@ -183,7 +183,7 @@ async def result(
     for name in final_steps(workflow.steps):
         state, results[name] = states[name], None
         if state.status == "succeeded":
-            results[name] = read(await _output(words, state))
+            results[name] = read(await words._blobs.load(await _output(words, state)))
             # The workflow has succeeded, so a value that contradicts its annotation is returned as it is.
             with suppress(values.WrongValue):
                 results[name] = calls[name].reader(results[name]) if name in calls else results[name]
@@ -197,7 +197,7 @@ async def upstream_result(words: Words, upstream: Upstream) -> Any:
     output = await words.output(upstream.execution or 0) if upstream.text is None else upstream.value
     if not is_step_table(output, upstream.execution):
         return output
-    stored = (await words.get(upstream.name)).message
+    stored = await words._get(upstream.name)
     if stored.broadcast:
         raise Fail(
             f"upstream task {upstream.name} is a broadcast and has one result per worker; "

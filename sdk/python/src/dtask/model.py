@@ -8,6 +8,8 @@ from datetime import datetime
 from typing import Any, Literal
 
 from dtask import times, values
+from dtask.blobs.references import Store, is_reference
+from dtask.blobs.transfers import Lazy
 from dtask.v1 import task_pb2
 from dtask.v1 import types_pb2 as t
 from dtask.v1.worker_pb2 import AttemptProgress
@@ -112,9 +114,10 @@ class JournalChange:
         return self.message.error_class
 
     @classmethod
-    def of(cls, it: task_pb2.JournalChange) -> JournalChange:
+    def of(cls, it: task_pb2.JournalChange, loaded: bytes | None = None) -> JournalChange:
+        value = values.from_result(it.value if loaded is None else loaded)
         due_at = times.moment(it.due_at) if it.HasField("due_at") else None
-        return cls(times.moment(it.at), it.name, it.kind, it.action, values.from_result(it.value), it.error, due_at, it)
+        return cls(times.moment(it.at), it.name, it.kind, it.action, value, it.error, due_at, it)
 
 
 @dataclass(frozen=True)
@@ -131,9 +134,10 @@ class Task:
     waits: str
     """Why it is not running, in a sentence; empty when there is nothing to wait for."""
     message: t.Task = field(repr=False, compare=False)
+    _stored_payload: Lazy | None = field(default=None, repr=False, compare=False)
 
     @classmethod
-    def of(cls, task: t.Task) -> Task:
+    def of(cls, task: t.Task, store: Store | None = None) -> Task:
         return cls(
             id=task.id,
             type=task.type,
@@ -144,6 +148,7 @@ class Task:
             paused=task.HasField("paused"),
             waits=task.wait.message,
             message=task,
+            _stored_payload=Lazy(task.payload, store) if is_reference(task.payload) else None,
         )
 
     @property
@@ -153,5 +158,8 @@ class Task:
 
     @property
     def payload(self) -> Any:
-        """The payload as plain JSON values. Lists leave payloads out."""
-        return values.from_json(self.message.payload)
+        """The payload as plain JSON values. Lists leave payloads out.
+
+        A large one is read from the store on first use, unless `AsyncClient.get` has already done so.
+        """
+        return values.from_json(self._stored_payload.get() if self._stored_payload else self.message.payload)

@@ -12,6 +12,8 @@ from typing import TYPE_CHECKING, Any, Literal, TypeVar
 from google.protobuf.message import Message
 
 from dtask import hooks, interception, pushed, relay
+from dtask.blobs.references import Store
+from dtask.blobs.transfers import Transfers
 from dtask.errors import LEVEL_3_MARK, DTaskError, outdated, refusal
 from dtask.events import Event, watch
 from dtask.model import Progress, Status, Task, status_numbers
@@ -90,8 +92,18 @@ class Operations:
 
     _nodes: Nodes
     _blocking = False
+    _store: Store | None = None
     _local: LocalCluster | None = None
     """Set in the client of a task that was submitted under `testing.inline` or `testing.capture`."""
+
+    @property
+    def _blobs(self) -> Transfers:
+        return Transfers(self._store, self._blocking)
+
+    async def _offload(self, spec: t.TaskSpec) -> None:
+        """Replaces the large payloads of a new spec by references. Call it only once for each spec."""
+        if self._store is not None:
+            await self._blobs.offload(spec)
 
     async def update(
         self,
@@ -129,13 +141,14 @@ class Operations:
         is_set = {it.name for it, _ in spec.ListFields()} - ({"notify"} if [*spec.notify] == [LEVEL_3_MARK] else set())
         if both := {field_name(name) for name in reset} & is_set:
             raise ValueError(f"update() cannot both set and reset {min(both)}")
+        await self._offload(spec)
         request = w.UpdateTaskRequest(task=spec, reset=sorted(names - is_set), revision=revision)
         task = await self._call("UpdateTask", request, t.Task)
         # Nodes before 0.3.0 would refuse this field in the first request. A call by name may well be durable.
         if call and task.durable and not call.durable and function is not None:
             request = w.UpdateTaskRequest(task=t.TaskSpec(id=id), reset=["durable"], revision=task.revision)
             task = await self._call("UpdateTask", request, t.Task)
-        return Task.of(task)
+        return Task.of(task, self._store)
 
     async def bulk(
         self,

@@ -96,13 +96,20 @@ async def one(words: Words, call: Call[R], given: Mapping[str, Any]) -> Submitte
 async def many(words: Words, calls: list[Call[R]]) -> list[Submitted[R]]:
     """Submits one batch."""
     if not words._middleware:
-        return await words._send_batch(calls, [build_spec(call, call.merged({})) for call in calls])
+        return await words._send_batch(calls, await _offloaded(words, [build_spec(it, it.merged({})) for it in calls]))
     submissions = [Submission(call, {}) for call in calls]
 
     async def send() -> list[Submitted[R]]:
-        return await _send_in_parts(words, calls, [build_spec(each._call, each._given()) for each in submissions])
+        specs = [build_spec(each._call, each._given()) for each in submissions]
+        return await _send_in_parts(words, calls, await _offloaded(words, specs))
 
     return await _through_middleware(words, submissions, send)
+
+
+async def _offloaded(words: Words, specs: list[t.TaskSpec]) -> list[t.TaskSpec]:
+    for spec in specs if words._store is not None else ():
+        await words._offload(spec)
+    return specs
 
 
 async def _through_middleware(
@@ -158,6 +165,7 @@ def build_spec(call: Call[Any], given: dict[str, Any]) -> t.TaskSpec:
 async def _send(words: Words, call: Call[R], given: dict[str, Any]) -> Submitted[R]:
     delay = given.get("delay")
     request = w.SubmitTaskRequest(task=build_spec(call, given))
+    await words._offload(request.task)
     is_id_generated = not request.task.id
     if is_id_generated:
         # An id makes a resend harmless. A `request_id` would too, but it costs the cluster a second commit.

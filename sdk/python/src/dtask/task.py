@@ -13,12 +13,14 @@ from types import GenericAlias, UnionType
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from dtask import middleware, values
+from dtask.blobs.references import Store
 from dtask.context import Context
 from dtask.durable.flow import Flow
 from dtask.errors import Fail, ResultRefused, ValueRefused, class_name
 from dtask.option_values import arguments_by_name
 from dtask.outcome import Outcome
 from dtask.retry_rules import Action, Exceptions, RetryRules, causes, error_text, matches, members
+from dtask.transport import finish
 from dtask.values import forms
 from dtask.values.codecs import undefined
 from dtask.values.guard import Guard
@@ -324,13 +326,20 @@ class Signature:
             await middleware.wrap(self.middleware, context, refused, blocking=not self.is_async)
         raise refusal
 
+    @property
+    def _store(self) -> Store | None:
+        return self._app._store if self._app else None
+
     def call(self, context: Context) -> Ending:
         """Runs a plain function."""
         context._saved_guard, context._rules = self._saved_guard, self._rules
         try:
+            finish(context._load(store := self._store, blocking=True))
             if self.middleware:
-                return Ending(True, middleware.run_blocking(self._wrapped(context)))
-            return Ending(True, self._output(self._invoke(context)))
+                output = middleware.run_blocking(self._wrapped(context))
+            else:
+                output = self._output(self._invoke(context))
+            return Ending(True, output if store is None else finish(context._blobs(blocking=True).save(output)))
         except Exception as error:
             return _failed(error, context)
 
@@ -338,9 +347,9 @@ class Signature:
         """Runs a coroutine function."""
         context._saved_guard, context._rules = self._saved_guard, self._rules
         try:
-            if self.middleware:
-                return Ending(True, await self._wrapped(context))
-            return Ending(True, self._output(await self._invoke(context)))
+            await context._load(store := self._store, blocking=False)
+            output = await self._wrapped(context) if self.middleware else self._output(await self._invoke(context))
+            return Ending(True, output if store is None else await context._blobs(blocking=False).save(output))
         except Exception as error:
             return _failed(error, context)
 

@@ -208,7 +208,8 @@ class Words(Operations):
         if extra := {name for name, value in (task.when or {}).items() if (name, value) != ("id", id)}:
             warn_once("schedule", task.type, f"schedule {id!r} ignores its call's options {sorted(extra)}; remove them")
         spec = by_name.resolve(task, self._app, options).spec(id, cron=cron, every=every, **options)
-        declared = Task.of(await schedules.declare(self._call, spec))
+        await self._offload(spec)
+        declared = Task.of(await schedules.declare(self._call, spec), self._store)
         warn_about_namespace(spec, declared.id)
         return declared
 
@@ -222,20 +223,20 @@ class Words(Operations):
                 with waits.waiting():
                     output = await push.take(self._nodes._transport.signal(), until)
                 if output is not None:
-                    return task.read(output)
+                    return task.read(await self._blobs.load(output))
                 timeout = None if timeout is None else max(until - clock.monotonic(), 0.0)
         if isinstance(task, str):
-            stored = (await self.get(task)).message
+            stored = await self._get(task)
             task = Submitted(self, task, False, Call(stored.type, steps=stored.steps))
         elif task._call.steps and not task.created:
             # The holder of a unique key may have other steps.
-            stored = (await self.get(task.id)).message
+            stored = await self._get(task.id)
             task = Submitted(self, task.id, False, replace(task._call, steps=stored.steps))
         return await self._result(task, timeout, values.from_result if task._call.steps else task.read)
 
     async def result_text(self, id: str, timeout: Duration | None = None) -> str:
         """Like `result`, but returns text, such as a command's output: a JSON string's content, or else as stored."""
-        stored = (await self.get(id)).message
+        stored = await self._get(id)
         if stored.steps and len(graph.final_steps(stored.steps)) != 1:
             raise TypeError(f"workflow {id} has no single final step; pass the task_id of a step from client.steps(id)")
         task: Submitted[str] = Submitted(self, id, False, Call(stored.type, steps=stored.steps))
@@ -258,17 +259,17 @@ class Words(Operations):
                     "use client.wait(id), then client.steps(id) and client.output(step.execution)"
                 )
             if answer.HasField("execution"):
-                return read(answer.execution.output)
+                return read(await self._blobs.load(answer.execution.output))
             request = w.ListExecutionsRequest(
                 task_id=task.id, run=run.number, order_by="id desc", page_size=1, view=t.VIEW_FULL
             )
             found = await self._call("ListExecutions", request, w.ListExecutionsResponse)
-            return read(found.executions[0].output)
+            return read(await self._blobs.load(found.executions[0].output))
         raise task_failure(task.id, status, run.reason if run is not None else "", answer.error_class)
 
     async def wait(self, id: str, timeout: Duration | None = None, *, run: int | None = None) -> Task:
         """Waits until the latest run of a task, or a certain one, has ended. TimeoutError when the time is up."""
-        return Task.of((await self._wait(w.WaitTaskRequest(id=id, run=run), timeout)).task)
+        return Task.of((await self._wait(w.WaitTaskRequest(id=id, run=run), timeout)).task, self._store)
 
     async def _wait(self, request: w.WaitTaskRequest, timeout: Duration | None) -> w.WaitTaskResponse:
         until = clock.monotonic() + (float("inf") if timeout is None else seconds(timeout))
@@ -285,7 +286,13 @@ class Words(Operations):
 
     async def get(self, id: str) -> Task:
         """One task. NotFound when there is none of that id."""
-        return await self._task("GetTask", w.GetTaskRequest(id=id))
+        task = Task.of(await self._get(id), self._store)
+        if task._stored_payload and not self._blocking:
+            await task._stored_payload.prefetch()
+        return task
+
+    async def _get(self, id: str) -> t.Task:
+        return await self._call("GetTask", w.GetTaskRequest(id=id), t.Task)
 
     async def list(
         self,
@@ -340,7 +347,8 @@ class Words(Operations):
         request = w.ListJournalRequest(task_id=id, run=run, page_size=1_000)
         async for page in self._pages("ListJournal", request, w.ListJournalResponse):
             for change in page.changes:
-                yield JournalChange.of(change)
+                # The value of a race is a key that the function has chosen.
+                yield JournalChange.of(change, None if change.kind == "first" else await self._blobs.load(change.value))
 
     async def _pages(
         self,
@@ -369,7 +377,7 @@ class Words(Operations):
     async def output(self, execution: int) -> Any:
         """What one attempt returned, as plain JSON values."""
         found = await self._call("GetExecution", w.GetExecutionRequest(id=execution), t.Execution)
-        return values.from_result(found.output)
+        return values.from_result(await self._blobs.load(found.output))
 
     async def logs(self, id: str, *, run: int | None = None, follow: bool = False) -> AsyncIterator[str]:
         """What the latest attempt has printed, in pieces; with `follow` also what it is going to."""
@@ -391,7 +399,7 @@ class Words(Operations):
 
     async def trigger(self, id: str, payload: Any = None) -> Task:
         """Runs a task now, beside its schedule; with another payload if one is given."""
-        body = b"" if payload is None else values.to_json(payload)
+        body = b"" if payload is None else await self._blobs.save(values.to_json(payload))
         return await self._task("TriggerTask", w.TriggerTaskRequest(id=id, payload=body, request_id=str(uuid.uuid4())))
 
     async def send(
@@ -410,7 +418,7 @@ class Words(Operations):
         `if_waiting`, Conflict is raised instead of keeping it. Returns "repeated" if the event had been sent already:
         with the same `key` in the last hour, or by this call before a response was lost.
         """
-        body = b"" if value is None else values.to_json(value, "event value")
+        body = b"" if value is None else await self._blobs.save(values.to_json(value, "event value"))
         request = w.SendEventRequest(id=id, name=name, value=body, run=run)
         request.if_waiting = named("if_waiting", flag, if_waiting)
         request.request_id = str(uuid.uuid4()) if key is None else named("key", nonempty, key)
@@ -430,12 +438,12 @@ class Words(Operations):
         A `payload` replaces the payload of that run. A durable run reuses its journal: all of it by default, nothing
         with `all_steps`, and with `from_step` the entries before the call with that full name.
         """
-        body = b"" if payload is None else values.to_json(payload)
+        body = b"" if payload is None else await self._blobs.save(values.to_json(payload))
         request = w.RetryTaskRequest(id=id, run=run, all_steps=all_steps, payload=body, request_id=str(uuid.uuid4()))
         if from_step is not None:
             request.from_step = named("from_step", nonempty, from_step)
             # A node before 0.3.0 has no durable tasks, and would ignore the field.
-            if not (await self.get(id)).message.durable:
+            if not (await self._get(id)).durable:
                 raise ValueError(f"from_step applies only to durable tasks, and task {id} is not one; leave it out")
         task = await self._task("RetryTask", request)
         for warning in task.message.retry_warnings:
@@ -456,7 +464,7 @@ class Words(Operations):
         return await self._task("DeleteTask", w.DeleteTaskRequest(id=id, cancel=cancel))
 
     async def _task(self, method: str, request: Message) -> Task:
-        return Task.of(await self._call(method, request, t.Task))
+        return Task.of(await self._call(method, request, t.Task), self._store)
 
 
 def _batches(tasks: Iterable[Call[R]], app: App | None) -> Iterator[list[Call[R]]]:

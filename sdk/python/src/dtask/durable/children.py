@@ -28,7 +28,7 @@ from dtask.durable.replay import (
     succeeded,
     wait_ms,
 )
-from dtask.errors import TaskFailed, TimedOut, task_failure
+from dtask.errors import STORE_ADVICE, TaskFailed, TimedOut, task_failure
 from dtask.roles import role_of
 from dtask.spec import Call, fields
 from dtask.times import Duration
@@ -212,10 +212,10 @@ class Children:
 
     def _task(self, name: str, call: Call[Any]) -> bytes:
         """The encoded TaskSpec of a call, without its payload."""
-        if (size := len(call.payload)) > PAYLOAD_BYTES_MAX:
+        if (size := len(call.payload)) > PAYLOAD_BYTES_MAX and self._replay.context._store is None:
             raise ReplayError(
                 f"PAYLOAD_TOO_LARGE: the arguments of `{name}` have {size} bytes, but the limit is "
-                f"{PAYLOAD_BYTES_MAX}; store them elsewhere and pass a reference"
+                f"{PAYLOAD_BYTES_MAX}; {STORE_ADVICE}"
             )
         try:
             encoded = _spec(by_name.resolve(call, self._app, {})).SerializeToString(deterministic=True)

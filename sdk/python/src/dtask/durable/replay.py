@@ -11,10 +11,11 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple, NoReturn
 
+from dtask.blobs.references import is_reference
 from dtask.context import Context
 from dtask.durable.call_site import CallSite
 from dtask.durable.entry_identity import INPUT_BITS, INPUT_MASK, escape_name
-from dtask.errors import Suspended
+from dtask.errors import STORE_ADVICE, Suspended
 from dtask.times import Duration, milliseconds
 from dtask.v1 import worker_pb2 as w
 
@@ -30,6 +31,8 @@ _INPUT_ADVICE = "take the input from a step, or use flow.options(any_input=True)
 _ATTEMPT_WARNINGS_MAX, _WORKER_WARNINGS_MAX = 100, 1_000
 _logged: set[tuple[str, str, str]] = set()
 _WITH_BODY = (w.ENTRY_KIND_STEP, w.ENTRY_KIND_LOOP)
+# Unless such an entry has failed, its value is a result or a payload, and so may be in the store.
+_WITH_VALUE = (*_WITH_BODY, w.ENTRY_KIND_CHILD, w.ENTRY_KIND_EVENT, w.ENTRY_KIND_UNDO)
 _KINDS = {it: name.removeprefix("ENTRY_KIND_").lower() for name, it in vars(w).items() if "ENTRY_KIND_" in name}
 
 Commit = Callable[[w.JournalWrite], Awaitable[w.JournalWritten]]
@@ -114,6 +117,13 @@ class Replay:
         for name in self._unread if self._candidates else ():
             self._candidates.get(name.rpartition("/")[0], []).append(name)
         self._started = self._changes.get(STARTED)
+
+    async def load(self, entries: Iterable[w.JournalEntry] | None = None) -> None:
+        """Replaces references by their values, by default in the whole journal. No call reads a compensation's."""
+        for it in self._unread.values() if entries is None else entries:
+            if is_reference(it.value) and it.state == w.ENTRY_STATE_SUCCEEDED:
+                if it.kind in _WITH_VALUE and it.kind != w.ENTRY_KIND_UNDO:
+                    it.value = await self.context._blobs(blocking=False).load(it.value)
 
     @property
     def is_replaying(self) -> bool:
@@ -281,19 +291,23 @@ class Replay:
         first = entries[0]
         if is_new and self._unread:
             self.check_all_read(f"reached the new {_word(first.kind)} `{first.name}`")
-        if (size := sum(len(it.value) for it in entries)) > VALUE_BYTES_MAX:
+        write = w.JournalWrite(token=self.context.token, forget=forget, entries=entries, tasks=tasks)
+        # The write has copies, so the caller keeps the values. Fingerprints are of the values too, not of references.
+        for it in write.entries if self.context._store is not None else ():
+            if it.kind in _WITH_VALUE and it.state != w.ENTRY_STATE_FAILED:
+                it.value = await self.context._blobs(blocking=False).save(it.value)
+        if (size := sum(len(it.value) for it in write.entries)) > VALUE_BYTES_MAX:
             code, value = ("PAYLOAD", "input") if first.kind == w.ENTRY_KIND_FIRST else ("RESULT", "result")
             raise ReplayError(
                 f"{code}_TOO_LARGE: the {value} of `{first.name}` has {size} bytes, but the limit is "
-                f"{VALUE_BYTES_MAX}; store it elsewhere and use a reference to it"
+                f"{VALUE_BYTES_MAX}; {STORE_ADVICE}"
             )
-        self._sequence += 1
-        token = self.context.token
-        write = w.JournalWrite(token=token, sequence=self._sequence, forget=forget, entries=entries, tasks=tasks)
+        write.sequence = self._sequence = self._sequence + 1
         answer = await self._commit(write)
         if answer.error:
             raise ReplayError(answer.error, retryable=not answer.not_retryable)
         self._should_yield = answer.should_yield
+        await self.load(answer.waits)
         return answer
 
     async def wait(self, name: str, kind: w.EntryKind, duration: Duration | None) -> w.JournalEntry:
