@@ -13,6 +13,7 @@ from contextlib import suppress
 from typing import Any, NoReturn
 
 from dtask.app import App
+from dtask.blobs.references import ReadOnly
 from dtask.client import AsyncClient
 from dtask.context import Context, current
 from dtask.durable.flow import Flow
@@ -82,7 +83,7 @@ async def _check_task(app: App, client: AsyncClient, id: str) -> AsyncIterator[t
     # Importing the test kit is too slow for every start of a worker.
     from dtask.testing import capture
 
-    task = (await client.get(id)).message
+    task = await client._get(id)
     runs = [task.last_run]
     if task.last_run.run > 1:
         request = api.ListRunsRequest(task_id=id, page_size=_PAGE_SIZE)
@@ -186,8 +187,9 @@ async def replay_attempt(signature: DurableSignature, assignment: w.AttemptAssig
     replay = Replay(context, entries, commit)
     context._flow = _ReadOnlyFlow(context, replay, signature._values, Executor())
     current.set(context)
+    await context._load(None if signature._store is None else ReadOnly(signature._store), blocking=False)
     try:
-        signature.decode(assignment.payload)
+        signature.decode(context.body)
         await signature._invoke(context)
     except (PayloadMismatch, EventMismatch, ReplayError) as error:
         return str(error), replay

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import builtins
 import threading
-from collections.abc import Callable, Coroutine, Iterator, Mapping
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass, field
@@ -88,7 +88,7 @@ class Context:
         "timezone", "queue", "tags", "traceparent", "tracestate",
         "_scheduled_for_us", "_started_us", "_timeout_ms", "_write", "_waiter", "_upstreams", "_saved",
         "_saved_guard", "_error", "_progress", "_rules", "_stores_error_class", "_flow", "_is_only_step_stopped",
-        "_moved_from_us", "_store", "_stored_upstreams",
+        "_moved_from_us", "_store", "_stored",
     )  # fmt: skip
 
     def __init__(
@@ -157,7 +157,7 @@ class Context:
         self._rules, self._stores_error_class = _DEFAULT_RULES, stores_error_class
         self._flow: Flow | None = None
         self._store: Store | None = None
-        self._stored_upstreams: Mapping[str, Lazy] = {}
+        self._stored: dict[bytes, Lazy] = {}
 
     @classmethod
     def of(cls, assignment: AttemptAssignment, started_us: int, write: Callable[[str], None]) -> Context:
@@ -198,13 +198,19 @@ class Context:
         self._store = store
         if is_reference(self.body):
             self.body = await self._blobs(blocking=blocking).load(self.body)
-        if PREFIX in self._upstreams:
-            outputs = {name: (it.get("output") or "").encode() for name, it in values.from_json(self._upstreams).items()}
-            self._stored_upstreams = {name: Lazy(it, store, self) for name, it in outputs.items() if is_reference(it)}
-            for output in () if blocking else self._stored_upstreams.values():
-                await output.prefetch()
+        if not blocking and PREFIX in self._upstreams:
+            await self._prefetch(it.get("output") or "" for it in values.from_json(self._upstreams).values())
         if self._flow is not None:
             await self._flow._replay.load()
+
+    async def _prefetch(self, texts: Iterable[str]) -> None:
+        """Loads the references among `texts`, because a coroutine cannot await the properties that read them."""
+        for text in texts:
+            if is_reference(reference := text.encode()):
+                await self._lazy(reference).prefetch()
+
+    def _lazy(self, reference: bytes) -> Lazy:
+        return self._stored.setdefault(reference, Lazy(reference, self._store, self))
 
     def _blobs(self, *, blocking: bool) -> Transfers:
         return Transfers(self._store, blocking, self)
@@ -233,8 +239,9 @@ class Context:
     def upstreams(self) -> dict[str, Upstream]:
         """What it waited for, by step name or task id."""
         ended = values.from_json(self._upstreams) or {}
-        for name, output in self._stored_upstreams.items():
-            ended[name]["output"] = output.get().decode(errors="replace")
+        for it in ended.values() if PREFIX in self._upstreams else ():
+            if is_reference(output := (it.get("output") or "").encode()):
+                it["output"] = self._lazy(output).get().decode(errors="replace")
         return {
             name: Upstream(
                 it["status"], it.get("execution"), it.get("output"), name, it.get("error", ""), it.get("error_class", "")

@@ -11,6 +11,8 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Literal
 
 from dtask import clock, schedules
+from dtask.blobs.references import ReadOnly
+from dtask.blobs.transfers import Transfers
 from dtask.errors import LEVEL_3_MARK, Conflict, DTaskError, Invalid, NotFound
 from dtask.option_values import converter
 from dtask.spec import option_name
@@ -120,6 +122,8 @@ async def _apply(words: Words, app: str, spec: t.TaskSpec, dry_run: bool, adopt:
             raise
     if before is not None:
         _check_owner(before, app, adopt)
+    if words._store is not None:
+        await Transfers(ReadOnly(words._store) if dry_run else words._store, words._blocking).offload(spec)
     after: t.Task | t.TaskSpec = spec
     if not dry_run:
         after = await schedules.declare(words._call, spec)

@@ -33,7 +33,7 @@ def run(app: App, arguments: argparse.Namespace) -> int:
             prune=not arguments.no_prune,
             adopt=arguments.adopt,
             allow_empty=arguments.allow_empty,
-            client=Client(arguments.server, access=arguments.access) if overridden else None,
+            client=Client(arguments.server, access=arguments.access, store=app._store) if overridden else None,
         )
     except SyncFailed as error:
         print(*error.changes, sep="\n")

@@ -226,7 +226,8 @@ class TaskCancelled(TaskFailed):
 
 def task_failure(id: str, status: str, error: str, error_class: str = "") -> TaskFailed:
     """The error for the result of a task that has ended with this status."""
-    failure = (TaskFailed if status == "failed" else TaskCancelled)(status.upper(), f"{id}: {error or status}")
+    advice = f"; {STORE_ADVICE}" if "RESULT_TOO_LARGE: the result exceeds" in error else ""
+    failure = (TaskFailed if status == "failed" else TaskCancelled)(status.upper(), f"{id}: {error or status}{advice}")
     failure.error, failure.error_class = error, error_class
     return failure
 
@@ -268,6 +269,9 @@ def refusal(
     """The error for a reason that a node has given."""
     if reason == "FIELD_INVALID" and LEVEL_3_MARK in " ".join([detail, *(it.detail for it in fields)]):
         return outdated("a durable task or a task with a hook, a unique key, lost_retries or calendars")
+    is_value_too_large = any(it.field in ("payload", "value", "steps") and " bytes, but" in it.detail for it in fields)
+    if is_value_too_large or reason in ("PAYLOAD_TOO_LARGE", "BATCH_TOO_LARGE"):
+        detail += f"; {STORE_ADVICE}"
     return _BY_REASON.get(reason, DTaskError)(reason, detail, fields, retry_after)
 
 

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Literal
 
 from dtask import graph, values
-from dtask.context import Upstream
+from dtask.blobs.references import is_reference, load
+from dtask.context import Upstream, current
 from dtask.errors import Fail, exception_name
 from dtask.notices import log
 from dtask.v1 import task_pb2 as w
@@ -54,21 +55,26 @@ class Outcome:
     """When the task had the arguments that were not passed, in Unix microseconds; None if it had others."""
     error_class: str = field(default="", compare=False)
     """The class of `error`, as in `TaskFailed.error_class`."""
+    _references: Mapping[str, str] = field(default_factory=dict, compare=False, repr=False)
+    """The references that the hook was passed instead of the "payload" or the "result"."""
 
     @classmethod
     def of(cls, payload: Any, app: App | None) -> Outcome:
         """Reads the payload of a hook, or raises ValueError."""
         try:
             same = {name: payload[name] for name in _SAME_NAMES}
-            execution, arguments, result = payload["execution_id"], payload["payload"], payload["result"]
+            execution, texts = payload["execution_id"], {name: payload[name] for name in ("payload", "result")}
         except (KeyError, TypeError):
             raise ValueError("expected the outcome of a run; the task is a hook, so do not submit it") from None
         same["_as_of_us"] = payload.get("payload_as_of")
         same |= {name: payload.get(name, "") for name in _OPTIONAL_NAMES}
-        return cls(**same, execution=execution, payload_text=arguments, result_text=result, app=app)
+        references = {name: it for name, it in texts.items() if isinstance(it, str) and is_reference(it.encode())}
+        same |= {f"{name}_text": None if name in references else it for name, it in texts.items()}
+        return cls(**same, execution=execution, app=app, _references=references)
 
     def _encode(self) -> bytes:
         renamed = {"execution_id": self.execution, "payload": self.payload_text, "result": self.result_text}
+        renamed |= self._references
         return values.to_json({name: getattr(self, name) for name in _SAME_NAMES + _OPTIONAL_NAMES} | renamed)
 
     @property
@@ -88,7 +94,7 @@ class Outcome:
         An argument is plain JSON if it does not fit, or if the app lacks the task. A payload that does not fit is
         logged, and gets no defaults, because it may be meant for another version of the function.
         """
-        body = self._fetch_payload() if self.payload_text is None else self.payload_text.encode()
+        body = self._fetch("payload", self._fetch_payload) if self.payload_text is None else self.payload_text.encode()
         if signature := self._signature():
             try:
                 return signature.with_defaults(signature.decode(body))
@@ -105,7 +111,7 @@ class Outcome:
         if self.type == "steps":
             words, upstream = self._words(), Upstream(self.status, self.execution, self.result_text, self.full_id)
             return words.block(graph.upstream_result(words, upstream))
-        output = self._fetch_result() if self.result_text is None else self.result_text.encode()
+        output = self._fetch("result", self._fetch_result) if self.result_text is None else self.result_text.encode()
         value = values.from_result(output, self.type)
         if graph.is_step_table(value, self.execution):
             raise Fail(
@@ -125,6 +131,12 @@ class Outcome:
 
     def _words(self) -> Words:
         return (self.app or graph._default_app()).client.words
+
+    def _fetch(self, name: str, from_cluster: Callable[[], bytes]) -> bytes:
+        data = self._references[name].encode() if name in self._references else from_cluster()
+        store, context = (self.app or graph._default_app())._store, current.get()
+        # The hook's attempt waits for a store that fails briefly, and may already have the value.
+        return context._lazy(data).get() if context and context._store is store else load(store, data)
 
     def _fetch_payload(self) -> bytes:
         if self._as_of_us is None:

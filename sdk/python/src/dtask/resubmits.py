@@ -1,14 +1,15 @@
-"""Sends a refused submit again in 2 cases: its unique key is about to be free, or it repeats an older SDK's submit."""
+"""Sends a refused submit again in 2 cases: its unique key is about to be free, or the first submit had an older form."""
 
 from __future__ import annotations
 
+import copy
 import dataclasses
 from collections import deque
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from dtask import clock
-from dtask.errors import DTaskError
+from dtask.errors import Conflict, DTaskError, Invalid
 from dtask.graph import Workflow
 from dtask.spec import Call, field_name
 from dtask.v1 import task_pb2 as w
@@ -19,12 +20,17 @@ if TYPE_CHECKING:
     from dtask.words import Words
 
 _POLL_SECONDS = 0.2
+_PAYLOAD_BYTES_MAX = 1 << 20
 
 
 async def resubmit(
     words: Words, call: Call[Any], request: w.SubmitTaskRequest, error: DTaskError, until: float
 ) -> w.SubmitTaskResponse:
     """Returns the cluster's acceptance, or raises its last refusal. It waits for a unique key until `until`."""
+    if error.reason == "ID_CONFLICT" and (inline := _without_references(call, request)):
+        # The first submit may have come before the store was configured.
+        with suppress(Conflict, Invalid):
+            return await words._call("SubmitTask", inline, w.SubmitTaskResponse)
     if error.reason == "ID_CONFLICT" and await _rewrite_as_before(words, call, request.task):
         return await words._call("SubmitTask", request, w.SubmitTaskResponse)
     while error.reason == "QUEUE_FULL" and any(it.field == "unique" for it in error.fields):
@@ -38,6 +44,17 @@ async def resubmit(
     raise error
 
 
+def _without_references(call: Call[Any], request: w.SubmitTaskRequest) -> w.SubmitTaskRequest | None:
+    """The request as a client without a store sends it. None if that is the same, or is too large."""
+    inline = copy.deepcopy(request)
+    pairs: list[Any] = [(inline.task, call), *zip(inline.task.steps, call.steps, strict=False)]
+    for sent, given in pairs:
+        if len(given.payload) > _PAYLOAD_BYTES_MAX:
+            return None
+        sent.payload = given.payload
+    return None if inline == request else inline
+
+
 async def _rewrite_as_before(words: Words, call: Call[Any], spec: t.TaskSpec) -> bool:
     """Version 0.2.0 did not sort sets, and 0.3.0 gave a call by name no options. Returns whether `spec` has changed."""
     for option in call._origin.declared:
@@ -47,7 +64,7 @@ async def _rewrite_as_before(words: Words, call: Call[Any], spec: t.TaskSpec) ->
     if any(it._origin.with_sets for it in (call, *calls.values())):
         # The access token may not allow reading, and the stored payload may have any form.
         with suppress(DTaskError, ValueError):
-            stored = (await words.get(spec.id)).message
+            stored = await words._get(spec.id)
             pairs: list[Any] = [*zip(spec.steps, stored.steps, strict=False)] or [(spec, stored)]
             for new, old in pairs:
                 arguments, written = calls.get(new.name, call)._origin.with_sets, from_json(new.payload)

@@ -10,7 +10,7 @@ import traceback
 from collections.abc import Iterator, Sequence
 from typing import Any, NamedTuple
 
-from dtask.errors import Again, Cancelled, Fail, Retry, TaskFailed, class_name
+from dtask.errors import Again, Cancelled, Fail, Retry, StoreError, TaskFailed, class_name
 from dtask.notices import warn_once
 
 Exceptions = type[BaseException] | Sequence[type[BaseException]]
@@ -46,6 +46,9 @@ class RetryRules:
             return Decision(Action.AGAIN, error, error.after_ms)
         if matches(error, Retry):
             return Decision(Action.RETRY, error, error.delay_ms)
+        # The task's rules are about the handler's own errors, and a store may recover.
+        if matches(error, StoreError):
+            return Decision(Action.BACK_OFF, error)
         is_recorded = isinstance(error, TaskFailed) and error._is_recorded
         if is_recorded or _is_named(error, Fail, *self._no_retry_on):
             return Decision(Action.FAIL, error)

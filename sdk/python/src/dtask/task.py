@@ -13,7 +13,7 @@ from types import GenericAlias, UnionType
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from dtask import middleware, values
-from dtask.blobs.references import Store
+from dtask.blobs.references import PREFIX, Store
 from dtask.context import Context
 from dtask.durable.flow import Flow
 from dtask.errors import Fail, ResultRefused, ValueRefused, class_name
@@ -348,6 +348,8 @@ class Signature:
         context._saved_guard, context._rules = self._saved_guard, self._rules
         try:
             await context._load(store := self._store, blocking=False)
+            if store is not None and self._outcome and PREFIX in context.body:
+                await context._prefetch(self.decode(context.body)[self._outcome]._references.values())
             output = await self._wrapped(context) if self.middleware else self._output(await self._invoke(context))
             return Ending(True, output if store is None else await context._blobs(blocking=False).save(output))
         except Exception as error:

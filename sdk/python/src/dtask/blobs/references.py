@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 import os
 import re
 from hashlib import sha256
@@ -42,6 +43,9 @@ class ReadOnly:
 def check_store(store: Store | None) -> Store | None:
     if store is not None and not all(callable(getattr(store, name, None)) for name in ("put", "get")):
         raise TypeError(f"option store: {store!r} lacks put() or get(); for a folder, pass dtask.blobs.Folder(path)")
+    # Nothing would await such a `put`, so its value would be lost.
+    if store is not None and any(map(inspect.iscoroutinefunction, (store.put, store.get))):
+        raise TypeError(f"option store: {store!r} has async methods; define put() and get() as regular functions")
     return store
 
 
@@ -100,4 +104,6 @@ def load(store: Store | None, data: bytes) -> bytes:
 
 
 def _unavailable(action: str, key: str, error: Exception) -> StoreError:
-    return StoreError("STORE_UNAVAILABLE", f"the store failed to {action} the value {key}: {type(error).__name__}: {error}")
+    return StoreError(
+        "STORE_UNAVAILABLE", f"the store failed to {action} the value {key}: {type(error).__name__}: {error}"
+    )

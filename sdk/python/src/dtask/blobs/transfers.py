@@ -75,7 +75,8 @@ class Lazy:
     async def prefetch(self) -> None:
         """After this, `get` does not block."""
         try:
-            self._value = await Transfers(self._store, False, self._attempt).load(self._data)
+            if self._value is None and self._error is None:
+                self._value = await Transfers(self._store, False, self._attempt).load(self._data)
         except StoreError as error:
             self._error = error
 

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, Generic, TypeVar
 
-from dtask import interception, values
+from dtask import blobs, interception, values
 from dtask.app import TaskFunction
 from dtask.context import Upstream
 from dtask.errors import ResultRefused, ValueRefused
@@ -146,7 +146,8 @@ async def run_async(
             kept = report.saved or kept
             if outcome in ("succeeded", "cancelled", "again") or report.not_retryable:
                 break
-    value = call.reader(values.from_json(report.output)) if outcome == "succeeded" else None
+    output = blobs.load(task.app._store, report.output)
+    value = call.reader(values.from_json(output)) if outcome == "succeeded" else None
     retryable = outcome in ("failed", "timed_out") and not report.not_retryable
     again = report.again_after_ms / 1000 if outcome == "again" else None
     delay = report.retry_after_ms / 1000 if report.retry_exactly else None

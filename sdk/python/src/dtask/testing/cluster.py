@@ -101,7 +101,7 @@ class LocalCluster:
 
     def _add(self, spec: t.TaskSpec) -> Recorded:
         function = next((app.tasks[spec.type] for app in self._apps if spec.type in app.tasks), None)
-        task = self._tasks[spec.id] = Recorded(spec, function)
+        task = self._tasks[spec.id] = Recorded(spec, function, self._apps[0]._store)
         self.recorded.append(task)
         role = role_of(spec.id).role
         # A step gets its number when it starts.

@@ -135,7 +135,7 @@ def explore(
     with (
         Scheduler(clock=datetime.now(timezone.utc)) as scheduler,
         scheduler.working(app),
-        Client(scheduler.address, middleware=app._submit_middleware) as client,
+        Client(scheduler.address, middleware=app._submit_middleware, store=app._store) as client,
     ):
         # The first run adds the other faults.
         for number, fault in enumerate(faults, 1):

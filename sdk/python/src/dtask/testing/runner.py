@@ -11,10 +11,10 @@ from concurrent.futures import ThreadPoolExecutor
 from graphlib import CycleError, TopologicalSorter
 from typing import Any
 
-from dtask import values
+from dtask import blobs, values
 from dtask.app import TaskFunction
 from dtask.context import Context, current
-from dtask.errors import refusal
+from dtask.errors import STORE_ADVICE, refusal
 from dtask.model import ENDED, STATUS_NUMBERS, Status
 from dtask.outcome import Outcome
 from dtask.task import Ending
@@ -39,11 +39,14 @@ class InlineError(RuntimeError):
 class Recorded:
     """A task, step or hook that was submitted under `inline` or `capture`."""
 
-    def __init__(self, spec: t.TaskSpec, function: TaskFunction[..., Any, Any] | None) -> None:
+    def __init__(
+        self, spec: t.TaskSpec, function: TaskFunction[..., Any, Any] | None, store: blobs.Store | None = None
+    ) -> None:
         self.id, self.type, self.queue = spec.id, spec.type, spec.queue or "default"
         self.message = spec
         """The protocol's message, with every option."""
         self.function = function
+        self._store = function.app._store if function else store
         self._serial = 0
         self.created = time.time()
         self.status: Status = "waiting"
@@ -57,7 +60,7 @@ class Recorded:
     @property
     def arguments(self) -> Any:
         """The arguments by parameter name, as the handler receives them. Plain JSON if no app has the task."""
-        body = self.message.payload
+        body = blobs.load(self._store, self.message.payload)
         return self.function.signature.decode(body) if self.function else values.from_json(body) or {}
 
     @property
@@ -66,6 +69,11 @@ class Recorded:
 
     @property
     def output(self) -> str:
+        return blobs.load(self._store, self._passed_output.encode()).decode()
+
+    @property
+    def _passed_output(self) -> str:
+        """The result or its reference, as the cluster passes it to hooks and later tasks."""
         return self.executions[-1].output.decode() if self.status == "succeeded" else ""
 
     def task(self) -> t.Task:
@@ -114,7 +122,7 @@ class Runner:
         for option, type in (("on_finish", spec.on_finish), ("on_failure", spec.on_failure)):
             if type and (option == "on_finish" or status == "failed"):
                 run = task.reason, task.error if task.executions else "", task.queue, 1, len(task.executions)
-                content = task.execution, dict(spec.tags), spec.payload.decode(), task.output
+                content = task.execution, dict(spec.tags), spec.payload.decode(), task._passed_output
                 payload = Outcome(task.id, task.type, status, *run, *content, error_class=task.error_class)._encode()
                 hook = t.TaskSpec(id=f"{task.id}~{option}.{task._serial}", type=type, payload=payload, tags=spec.tags)
                 hook.queue = spec.hook_queue or task.queue
@@ -173,7 +181,7 @@ class Runner:
             if isinstance(context._error, InlineError):
                 raise context._error
             if len(ending.output) > RESULT_BYTES_MAX:
-                ending = Ending(False, error="the result is larger than 1 MiB", retryable=False)
+                ending = Ending(False, error=f"the result is larger than 1 MiB; {STORE_ADVICE}", retryable=False)
             task.executions.append(_execution(context, ending))
             assignment.saved = context.last_save or assignment.saved
             if ending.again_after_ms is not None:
@@ -239,7 +247,7 @@ def _is_success(task: Recorded) -> bool:
 
 def _upstream(task: Recorded) -> dict[str, Any]:
     failure = {"error": task.error, "error_class": task.error_class}
-    content = {"output": task.output} if task.status == "succeeded" else failure
+    content = {"output": task._passed_output} if task.status == "succeeded" else failure
     return {"status": task.status, "execution": task.execution, **content}
 
 

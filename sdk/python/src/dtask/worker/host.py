@@ -9,6 +9,7 @@ import sys
 from collections.abc import Iterator, Mapping, Sequence
 
 from dtask import clock
+from dtask.errors import STORE_ADVICE
 from dtask.task import Ending, Signature
 from dtask.v1 import worker_pb2 as w
 from dtask.worker import lease
@@ -411,4 +412,5 @@ def _log_failure(attempt: Attempt, report: w.AttemptReport, ending: Ending) -> N
     elif report.diverged:
         log.error("%s cannot continue: %s", describe(attempt), report.error)
     elif len(report.output) > RESULT_BYTES_MAX:
-        log.error("%s failed: its result is larger than %d bytes", describe(attempt), RESULT_BYTES_MAX)
+        problem = f"its result is larger than {RESULT_BYTES_MAX} bytes"
+        log.error("%s failed: %s; %s", describe(attempt), problem, STORE_ADVICE)
