@@ -1,4 +1,7 @@
-"""Django support: setup and task discovery in workers, database connections around attempts, and submit on commit."""
+"""Django support: setup and task discovery in workers, database connections around attempts, and submit on commit.
+
+The package is also a Django app, and has a backend for `django.tasks` and a store on Django's storages.
+"""
 
 from __future__ import annotations
 
@@ -9,13 +12,14 @@ from typing import TYPE_CHECKING, Any
 
 import django
 from asgiref.sync import ThreadSensitiveContext, sync_to_async
-from django.apps import apps
+from django.apps import apps as registry
 from django.db import close_old_connections, connections, reset_queries, transaction
 from django.utils.module_loading import autodiscover_modules
 
-from dtask import graph, interception
+from dtask import graph, interception, outbox
 from dtask.app import App
 from dtask.context import Context
+from dtask.django.storage import StorageStore
 from dtask.spec import Call, Options
 from dtask.submitting import build_spec, pop_id
 from dtask.times import Duration
@@ -24,6 +28,19 @@ if TYPE_CHECKING:
     from datetime import datetime
 
     from typing_extensions import Unpack
+
+    from dtask.django.backend import Backend as Backend
+
+# `Backend` is left out, so that `import *` works without django.tasks.
+__all__ = ["StorageStore", "install", "install_relay", "submit_on_commit"]
+
+
+def __getattr__(name: str) -> Any:
+    if name != "Backend":
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    from dtask.django.backend import Backend
+
+    return Backend
 
 
 def install(app: App) -> None:
@@ -53,8 +70,13 @@ def install(app: App) -> None:
             close_old_connections()
 
 
+def install_relay(app: App, using: str = "default") -> None:
+    """Makes the app's workers relay the outbox of the database `using`. Each relay has a connection of its own."""
+    outbox.install(app, lambda: connections.create_connection(using))
+
+
 def _set_up() -> None:
-    if not apps.ready:
+    if not registry.ready:
         django.setup()
     autodiscover_modules("tasks")
 

@@ -1,0 +1,82 @@
+"""The handle of a task that may still be a row of the outbox."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Generator
+from typing import Any
+
+from dtask import clock, waits
+from dtask.errors import NotFound, refusal
+from dtask.outbox.relay import Relay
+from dtask.outbox.table import opened
+from dtask.spec import Call, R
+from dtask.times import Duration, seconds
+from dtask.words import Submitted, Words
+
+# How long `result` waits for a row that it cannot see, because another thread may be about to commit it.
+COMMIT_SECONDS = 5.0
+_POLL_SECONDS_MIN, _POLL_SECONDS_MAX = 0.05, 1.0
+
+
+class Job(Submitted[R]):
+    """A task in the outbox. `created` is always True, because the cluster has not seen the task yet."""
+
+    def __init__(self, words: Words, id: str, call: Call[R], task_id: str, seq: int) -> None:
+        super().__init__(words, id, True, call)
+        self._row = task_id, seq
+
+    def result(self, timeout: Duration | None = None) -> R:
+        """Waits until the row is relayed and the task has finished. Call it after the commit.
+
+        If this process has called `outbox.install` for the app, it also raises the error of a refused row, and NotFound
+        if the task will never exist. Otherwise it waits for those until the timeout.
+        """
+        return self._words.block(self._result(timeout))
+
+    def __await__(self) -> Generator[Any, None, R]:
+        return self._result(None).__await__()
+
+    async def _result(self, timeout: Duration | None) -> R:
+        words, seen_at, pause = self._words, clock.monotonic(), _POLL_SECONDS_MIN
+        until = seen_at + (math.inf if timeout is None else seconds(timeout))
+        relays = [it for it in words._app._services if isinstance(it, Relay)] if words._app else []
+        while True:
+            # The row comes first, because until it is relayed the id may belong to an earlier task.
+            if self._is_pending(relays) if words._blocking else await asyncio.to_thread(self._is_pending, relays):
+                seen_at = clock.monotonic()
+            elif await self._exists():
+                return await words.result(self, None if timeout is None else max(until - clock.monotonic(), 0.0))
+            elif relays and clock.monotonic() - seen_at > COMMIT_SECONDS:
+                raise NotFound(
+                    "NOT_FOUND",
+                    f"task {self.id} is neither in the outbox nor in the cluster; its transaction has not committed, "
+                    "or another task held its unique key",
+                )
+            if clock.monotonic() >= until:
+                raise TimeoutError(
+                    f"timed out waiting for task {self.id} to be relayed; check that its transaction has committed, "
+                    "that a worker runs the relay, and that its row in dtask_outbox has no error"
+                )
+            with waits.waiting():
+                await words._nodes._transport.sleep(max(min(pause, until - clock.monotonic()), 0.0))
+            pause = min(pause * 1.5, _POLL_SECONDS_MAX)
+
+    def _is_pending(self, relays: list[Relay]) -> bool:
+        """Uses connections of its own, because the caller's may be closed, busy or in another transaction."""
+        for relay in relays:
+            with opened(relay.connect) as table:
+                if found := table.find(*self._row):
+                    if (error := found[1]) is None:
+                        return True
+                    reason, _, detail = error.partition(": ")
+                    raise refusal(reason, f"task {self.id} was refused, and stays in dtask_outbox: {detail}")
+        return False
+
+    async def _exists(self) -> bool:
+        try:
+            await self._words._get(self.id)
+        except NotFound:
+            return False
+        return True
