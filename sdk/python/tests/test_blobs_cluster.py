@@ -54,7 +54,7 @@ class Shop:
 
     def __init__(self, scheduler: Scheduler, store: blobs.Store | None, prefix: str = "") -> None:
         self.app = app = dtask.App("shop", server=scheduler.address, store=store)
-        self.client, self.ran, self.hooked = app.client, [], []
+        self.client, self.ran, self.hooked, self.events = app.client, [], [], set()
         # The types differ between tests, so no worker takes what an earlier test has left behind.
         self.prefix = prefix = prefix or uuid.uuid4().hex[:8]
         once: Any = {"retries": 0}
@@ -92,7 +92,9 @@ class Shop:
             found += [await flow.call("child", self.repeat.call(text, it)) for it in (1, 2)]
             found += await flow.map("map", [self.repeat.call(text, it) for it in (1, 2)])
             found += [(await flow.first("race", tasks={"only": self.repeat.call(text)}))[1]]
-            found += [await flow.loop("loop", text, grow), await flow.event("early"), await flow.event("late")]
+            found += [await flow.loop("loop", text, grow), await flow.event("early")]
+            self.events.add(found[-1])
+            found += [await flow.event("late")]
             return [*found, await flow.call("last", self.repeat.call(found[-1]))]
 
         self.repeat, self.repeat_async, self.raw, self.join, self.sizes, self.ignore, self.hook = (
@@ -140,7 +142,6 @@ def test_arguments_and_results_arrive_by_every_call(shop: Shop) -> None:
     assert job.result(WAIT) == client.result(job.id) == client.result_text(job.id) == BIG * 2
     task = client.get(job.id)
     assert task.payload == client.wait(job.id).payload == {"text": BIG} and len(task.message.payload) < 100
-    assert client.output(task.last_run.message.execution_id) == BIG * 2
     assert client.retry(job.id, payload={"text": BIG, "times": 3}).payload == {"text": BIG}
     assert client.result(job.id, WAIT) == BIG * 3
     later = shop.repeat.options(delay="1h").submit("small")
@@ -208,6 +209,7 @@ def test_steps_get_upstreams_whose_sum_exceeds_an_attempts_limit(shop: Shop) -> 
     workflow = dtask.steps(*steps, join).submit()
     after = shop.join.options(after_task=[workflow.id]).submit()
     assert workflow.result(WAIT) == texts and after.result(WAIT) == {workflow.id: texts}
+    assert shop.client.output(shop.client.steps(workflow.id)["large0"].execution) == texts["large0"]
     sizes = dtask.step("sizes", shop.sizes.call(), after=["large0", "large1"])
     assert dtask.steps(*steps[:2], sizes).submit().result(WAIT) == 2 * len(BIG) + 2
 
@@ -215,6 +217,23 @@ def test_steps_get_upstreams_whose_sum_exceeds_an_attempts_limit(shop: Shop) -> 
 def test_broadcast_payload_above_its_own_limit_is_accepted(shop: Shop) -> None:
     job = shop.repeat.options(broadcast=True, delay="1h").submit("b" * 20_000)
     assert shop.client.get(job.id).payload == {"text": "b" * 20_000}
+
+
+def test_payload_of_a_command_stays_in_the_cluster(dtask_scheduler: Scheduler, store: Memory) -> None:
+    app, payload = dtask.App(server=dtask_scheduler.address, store=store), {"argv": ["cat"], "stdin": MEDIUM}
+    command = dtask.call("exec", **payload)
+
+    @app.durable
+    async def parent(flow: dtask.Flow) -> None:
+        await flow.call("command", command)
+
+    app.client.trigger(app.client.schedule("command", command, every="1d").id, payload)
+    app.client.submit(dtask.steps(dtask.step("command", command)))
+    with dtask_scheduler.working(app):
+        job = parent.submit()
+        wait_until(lambda: any(it.child_id for it in app.client.journal(job.id)))
+    assert app.client.get(next(app.client.journal(job.id)).child_id).payload == payload and not store.values
+    app.client.cancel(job.id)
 
 
 def test_hook_gets_values_and_no_reference(shop: Shop) -> None:
@@ -236,6 +255,7 @@ def test_durable_function_records_and_replays_large_values(
     store.failures.update(get=2)
     job.send("late", BIG + "late")
     assert job.result(WAIT) == order_result(BIG, BIG + "early", BIG + "late") and len(shop.ran) == 8
+    assert shop.events == {BIG + "early"}
     journal = list(shop.client.journal(job.id))
     assert [it.value for it in journal if it.kind == "step"] == [BIG, BIG * 4]
     assert max(len(it.message.value) for it in journal) < 100
@@ -294,7 +314,9 @@ def test_cancel_ends_the_wait_for_a_store(shop: Shop, store: Memory) -> None:
     job = shop.repeat.submit("a", 100_000)
     wait_until(lambda: store.failures["put"] < 10**6)
     shop.client.cancel(job.id)
-    assert shop.client.wait(job.id, 30).status == "cancelled"
+    assert shop.client.wait(job.id, WAIT).status == "cancelled"
+    # A thread that the worker has to kill does not report this error.
+    wait_until(lambda: "STORE_UNAVAILABLE" in "".join(shop.client.logs(job.id)))
 
 
 def test_lost_blob_fails_only_the_tasks_that_read_it(shop: Shop, store: Memory) -> None:

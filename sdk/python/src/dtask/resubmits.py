@@ -1,4 +1,4 @@
-"""Sends a refused submit again in 2 cases: its unique key is about to be free, or the first submit had an older form."""
+"""Sends a refused submit again if its unique key is about to be free, or if the first submit had an older form."""
 
 from __future__ import annotations
 

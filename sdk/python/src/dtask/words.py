@@ -15,6 +15,8 @@ from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar
 from google.protobuf.message import Message
 
 from dtask import by_name, clock, graph, interception, schedules, submitting, values, waits
+from dtask.blobs.references import needs_store
+from dtask.blobs.transfers import BUILT_IN_TYPES
 from dtask.context import current
 from dtask.errors import DTaskError, FieldError, outdated, refusal, task_failure
 from dtask.middleware import Middleware
@@ -399,8 +401,15 @@ class Words(Operations):
 
     async def trigger(self, id: str, payload: Any = None) -> Task:
         """Runs a task now, beside its schedule; with another payload if one is given."""
-        body = b"" if payload is None else await self._blobs.save(values.to_json(payload))
+        body = await self._run_payload(id, payload)
         return await self._task("TriggerTask", w.TriggerTaskRequest(id=id, payload=body, request_id=str(uuid.uuid4())))
+
+    async def _run_payload(self, id: str, payload: Any) -> bytes:
+        """The payload for one run of an existing task."""
+        body = b"" if payload is None else values.to_json(payload)
+        if self._store is None or not needs_store(body) or (await self._get(id)).type in BUILT_IN_TYPES:
+            return body
+        return await self._blobs.save(body)
 
     async def send(
         self,
@@ -438,7 +447,7 @@ class Words(Operations):
         A `payload` replaces the payload of that run. A durable run reuses its journal: all of it by default, nothing
         with `all_steps`, and with `from_step` the entries before the call with that full name.
         """
-        body = b"" if payload is None else await self._blobs.save(values.to_json(payload))
+        body = await self._run_payload(id, payload)
         request = w.RetryTaskRequest(id=id, run=run, all_steps=all_steps, payload=body, request_id=str(uuid.uuid4()))
         if from_step is not None:
             request.from_step = named("from_step", nonempty, from_step)

@@ -24,6 +24,8 @@ _PAUSE_MIN, _PAUSE_MAX = 0.05, 1.0
 _BROADCAST_BYTES_MAX, _WORKFLOW_BYTES_MAX = 16 << 10, 1 << 20
 # At this size, the payloads of 1,000 steps take a quarter of a workflow's limit.
 _SMALL_STEP_BYTES = 256
+# `dtask work` runs these types, and cannot read a store.
+BUILT_IN_TYPES = ("exec", "http")
 
 
 class Transfers:
@@ -44,12 +46,14 @@ class Transfers:
 
     async def offload(self, spec: TaskSpec) -> None:
         """Replaces the large payloads of a task and its steps. A second call would store the references too."""
-        spec.payload = await self.save(spec.payload, _BROADCAST_BYTES_MAX if spec.broadcast else INLINE_BYTES_MAX)
+        if spec.type not in BUILT_IN_TYPES:
+            spec.payload = await self.save(spec.payload, _BROADCAST_BYTES_MAX if spec.broadcast else INLINE_BYTES_MAX)
         kept = sum(step.ByteSize() for step in spec.steps if len(step.payload) <= INLINE_BYTES_MAX)
         # Many medium payloads can exceed the workflow's limit together.
         inline_max = INLINE_BYTES_MAX if kept <= _WORKFLOW_BYTES_MAX * 3 // 4 else _SMALL_STEP_BYTES
         for step in spec.steps:
-            step.payload = await self.save(step.payload, inline_max)
+            if step.type not in BUILT_IN_TYPES:
+                step.payload = await self.save(step.payload, inline_max)
 
     async def _run(self, transfer: Callable[[], bytes]) -> bytes:
         until, pause = clock.monotonic() + PATIENCE, _PAUSE_MIN

@@ -11,12 +11,14 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple, NoReturn
 
-from dtask.blobs.references import is_reference
+from dtask.blobs.references import is_reference, needs_store
+from dtask.blobs.transfers import BUILT_IN_TYPES
 from dtask.context import Context
 from dtask.durable.call_site import CallSite
 from dtask.durable.entry_identity import INPUT_BITS, INPUT_MASK, escape_name
 from dtask.errors import STORE_ADVICE, Suspended
 from dtask.times import Duration, milliseconds
+from dtask.v1 import types_pb2 as t
 from dtask.v1 import worker_pb2 as w
 
 log = logging.getLogger("dtask.worker")
@@ -294,8 +296,9 @@ class Replay:
         write = w.JournalWrite(token=self.context.token, forget=forget, entries=entries, tasks=tasks)
         # The write has copies, so the caller keeps the values. Fingerprints are of the values too, not of references.
         for it in write.entries if self.context._store is not None else ():
-            if it.kind in _WITH_VALUE and it.state != w.ENTRY_STATE_FAILED:
-                it.value = await self.context._blobs(blocking=False).save(it.value)
+            if it.kind in _WITH_VALUE and it.state != w.ENTRY_STATE_FAILED and needs_store(it.value):
+                if it.kind in _WITH_BODY or t.TaskSpec.FromString(write.tasks[it.task]).type not in BUILT_IN_TYPES:
+                    it.value = await self.context._blobs(blocking=False).save(it.value)
         if (size := sum(len(it.value) for it in write.entries)) > VALUE_BYTES_MAX:
             code, value = ("PAYLOAD", "input") if first.kind == w.ENTRY_KIND_FIRST else ("RESULT", "result")
             raise ReplayError(
