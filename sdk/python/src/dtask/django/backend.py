@@ -9,14 +9,16 @@ from contextlib import suppress
 from typing import Any
 
 from django.core.exceptions import ImproperlyConfigured
+from django.core.files.storage import storages
 from django.db import DEFAULT_DB_ALIAS, connections
 from django.utils.module_loading import import_string
 
 from dtask import blobs, interception, outbox
 from dtask.app import App
+from dtask.client import PATIENCE
 from dtask.django import api, handler, install, install_relay, messages
 from dtask.django.storage import StorageStore
-from dtask.errors import Invalid, NotFound
+from dtask.errors import Invalid, NotFound, TaskFailed
 from dtask.model import ENDED, Task
 from dtask.outbox.database import Database
 from dtask.outbox.insert import qualified
@@ -67,8 +69,10 @@ class Backend(api.BaseTaskBackend):  # type: ignore[misc]
 
     def _new_app(self) -> App:
         store = self.options.get("store") or None
-        if store is True or isinstance(store, str):
-            store = StorageStore() if store is True else StorageStore(store)
+        if isinstance(alias := "default" if store is True else store, str):
+            if alias not in storages.backends:
+                raise ValueError(f"store is {store!r}; expected True, an alias of STORAGES or a dtask.blobs.Store")
+            store = StorageStore(alias)
         app = App(server=self.options.get("server"), access=self.options.get("access"), store=store)
         install(app)
         app.on_load(lambda: handler.register(app))
@@ -128,19 +132,21 @@ class Backend(api.BaseTaskBackend):  # type: ignore[misc]
         result = messages.decode(id, blobs.load(self.app._store, task.message.payload))
         attempts = list(self._attempts(task))
         errors = [_error_of(it) for it in attempts if it.status in _FAILED_ATTEMPTS]
-        starts = [messages.for_django(moment(it.started_at or it.opened_at)) for it in attempts]
-        if starts:
+        if starts := [messages.for_django(moment(it.started_at or it.opened_at)) for it in attempts]:
             messages.update(result, started_at=starts[0], last_attempted_at=starts[-1])
-        if task.status in ENDED:
-            messages.update(result, finished_at=messages.for_django(moment(task.message.finished_at)))
-        if task.status == "succeeded":
-            messages.update(result, status=_Status.SUCCESSFUL, _return_value=self.app.client.result(id, 0))
-        elif task.status in ENDED:
-            if task.status != "failed" or not errors:
-                errors.append(_failure((task.last_run and task.last_run.reason) or task.status))
-            messages.update(result, status=_Status.FAILED)
-        elif task.status == "running":
+        if task.status == "running":
             messages.update(result, status=_Status.RUNNING)
+        elif task.status in ENDED:
+            messages.update(result, finished_at=messages.for_django(moment(task.message.finished_at)))
+            try:
+                messages.update(result, _return_value=self.app.client.result(id, PATIENCE), status=_Status.SUCCESSFUL)
+            except TaskFailed as failure:
+                messages.update(result, status=_Status.FAILED)
+                # A task can also end without a failed attempt, for example by a cancellation.
+                if task.status != "failed" or not errors:
+                    errors.append(_failure(failure.error or task.status, failure.error_class))
+                elif attempts[-1].progress.note != handler.FAILURE_NOTE:
+                    errors[-1] = _failure(failure.error, failure.error_class)
         workers = [it.worker_id for it in attempts]
         messages.update(result, errors=[api.base.TaskError(**it) for it in errors], worker_ids=workers)
         return result

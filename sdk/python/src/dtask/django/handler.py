@@ -12,7 +12,7 @@ from django.utils import timezone
 from dtask.app import App
 from dtask.context import Context
 from dtask.django import api, messages
-from dtask.errors import Again
+from dtask.errors import Again, Cancelled
 
 FAILURE_NOTE = "django.tasks error"
 """A failed attempt has no result, so its TaskError is stored as the data of a progress report with this note."""
@@ -37,8 +37,8 @@ def _run(context: Context) -> Any:
         api.signals.task_started.send(sender, task_result=result)
         first = [api.base.TaskContext(task_result=result)] if task.takes_context else []
         value = json.loads(messages.to_json(task.call(*first, *result.args, **result.kwargs)))
-    except Again:
-        raise
+    except (Again, Cancelled):
+        raise  # The task may run again, so it has not finished.
     except BaseException as error:
         fields = messages.describe(error)
         context.progress(0, FAILURE_NOTE, fields)

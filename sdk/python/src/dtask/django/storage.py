@@ -11,7 +11,7 @@ from dtask.blobs import Folder
 
 
 class StorageStore:
-    """Keeps each value as `<prefix><first 2 digits of the key>/<key>` in a storage, or in that of an alias of STORAGES."""
+    """Keeps each value as `<prefix><first 2 digits of the key>/<key>`. It takes a storage or an alias of STORAGES."""
 
     def __init__(self, storage_or_alias: Any = "default", prefix: str = "dtask/") -> None:
         self._given, self._prefix = storage_or_alias, prefix

@@ -16,7 +16,7 @@ from google.protobuf.message import DecodeError
 
 from dtask import clock
 from dtask.client import Client
-from dtask.errors import Busy, Denied, DTaskError, Invalid, NotFound, Unreachable
+from dtask.errors import Denied, DTaskError, Invalid, NotFound, Unreachable
 from dtask.outbox.table import Row, Table
 from dtask.statuses import refusal_of
 from dtask.transport import finish
@@ -30,6 +30,8 @@ LEASE_SECONDS = 30.0
 RETRY_MS_MIN, RETRY_MS_MAX = 500, 30_000
 # The cluster's deduplication window, less 10 minutes for a difference between the clocks.
 _RESERVED_US = 50 * 60 * 1_000_000
+# OUTCOME_UNKNOWN without `retry_after` is permanent: an hour later, the cluster would accept the task again.
+_TEMPORARY = ("QUEUE_FULL", "NO_LEADER", "UNAVAILABLE", "HISTORY_UNAVAILABLE", "FEATURE_LEVEL_TOO_LOW", "INTERNAL")
 _UUID = re.compile(r"(.*/)?[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 
 
@@ -96,7 +98,7 @@ class Batch:
                     raise
                 self._refuse(row, error)
                 continue
-            if task and _UUID.fullmatch(spec.id) and _content(task) == _content(spec):
+            if task and _UUID.fullmatch(spec.id) and (task.revision > 1 or _content(task) == _content(spec)):
                 self._accept(row)
             elif task and task.HasField("finished_at") and clock.time_us() - task.finished_at > _RESERVED_US:
                 # The application may have reused an id of its own, which is free by now. Either guess could be wrong.
@@ -111,7 +113,10 @@ class Batch:
     def _look_up(self, id: str) -> t.Task | None:
         for method in ("GetTask", "GetDeletedTask"):
             try:
-                return finish(self._words._call(method, w.GetTaskRequest(id=id), t.Task))
+                task = finish(self._words._call(method, w.GetTaskRequest(id=id), t.Task))
+                if method == "GetDeletedTask":
+                    task.finished_at = task.finished_at or task.updated_at
+                return task
             except (NotFound, Invalid, Denied):
                 pass  # If the id is invalid or forbidden, the resend is refused too.
             except Unreachable as error:
@@ -144,7 +149,7 @@ class Batch:
                 continue
             refusal = refusal_of(result.error)
             may_await_row = refusal.reason == "UPSTREAM_UNKNOWN" and (first_pending or row.seq) < row.seq
-            if not (may_await_row or refusal.retry_after is not None or isinstance(refusal, Busy | Unreachable)):
+            if not (may_await_row or refusal.retry_after is not None or refusal.reason in _TEMPORARY):
                 self._refuse(row, refusal)
             elif not (may_await_row or is_reported):
                 is_reported = True
