@@ -1,8 +1,12 @@
-"""The command line: `python -m dtask COMMAND MODULE:NAME`, with the commands `work`, `schedules` and `check`."""
+"""The command line: `python -m dtask COMMAND MODULE:NAME`, with the commands `work`, `schedules` and `check`.
+
+`python -m dtask celery` takes the arguments of Celery's command line instead.
+"""
 
 from __future__ import annotations
 
 import argparse
+import importlib.util
 import logging
 import os
 import sys
@@ -82,6 +86,7 @@ def arguments() -> argparse.Namespace:
     check = commands.add_parser("check", help=check_command.HELP, description=check_command.HELP)
     check_command.add_arguments(check)
     check.set_defaults(run=lambda options: check_command.run(find(options.app), options))
+    commands.add_parser("celery", help="Run a Celery command, such as `-A proj worker`, on DTask")
     return parser.parse_args()
 
 
@@ -141,7 +146,15 @@ def start_worker(options: argparse.Namespace) -> int:
     return worker.run(configured)
 
 
+def run_celery(words: list[str]) -> None:
+    if importlib.util.find_spec("celery") is None:
+        sys.exit('error: Celery is not installed; run `pip install "dtask[celery]"`')
+    importlib.import_module("dtask.celery.command").main(words)
+
+
 def main() -> None:
+    if sys.argv[1:2] == ["celery"]:
+        return run_celery(sys.argv[2:])
     told = arguments()
     sys.exit(told.run(told))
 
