@@ -3,6 +3,7 @@
 // Every node answers every call. Each change carries an id under which the cluster does it once, so a
 // request whose answer was lost is sent again, marked as such.
 import type { Cluster } from './access.js';
+import type { Blobs } from './blobs/blobs.js';
 import { Unreachable, type Connection, type Limits } from './connection.js';
 import { DTaskError, errorOf, refusalOf } from './errors.js';
 import { CODES, CallError, MESSAGE_BYTES_MAX } from './grpc.js';
@@ -57,7 +58,7 @@ export interface CallOptions {
 export const CALL: Known<CallOptions> = { signal: true };
 
 /** Answers the requests of all clients in place of a cluster. */
-export type Substitute = (method: Method<any, any>, request: Buffer) => Promise<Buffer>;
+export type Substitute = (method: Method<any, any>, request: Buffer, hasStore: boolean) => Promise<Buffer>;
 
 /** Set by `inline` and `capture` of the testing module. */
 export const testing: { substitute?: Substitute | undefined } = {};
@@ -72,7 +73,10 @@ export class Calls {
   /** Whether a node has ever responded, which shows that a rejection is not due to a wrong address. */
   #hasReached = false;
 
-  constructor(readonly cluster: Cluster) {
+  constructor(
+    readonly cluster: Cluster,
+    readonly blobs: Blobs,
+  ) {
     this.#nodes = new Nodes(cluster);
     dropped.register(this, this.#nodes);
   }
@@ -117,13 +121,19 @@ export class Calls {
     { signal, wait = 0 }: CallOptions & { wait?: number } = {},
     first?: FirstTry<Answer> | false,
   ): Promise<Answer> {
+    if (this.blobs.store && !testing.substitute) {
+      // An update or a retry has a payload, but does not name the type of its task.
+      const typeOf = ({ id, payload }: Draft<TaskSpec>) =>
+        payload && id ? this.ask(TaskService.getTask, { id }, { signal }).then((it) => it.type) : undefined;
+      ask = (await this.blobs.offload(ask as object, signal, typeOf)) as Draft<Ask>;
+    }
     const began = performance.now();
     const until = began + PATIENCE + wait;
     const isWait = method.path === TaskService.waitTask.path;
     let message = method.ask.encode(ask);
     if (testing.substitute) {
       signal?.throwIfAborted();
-      return method.answer.decode(await testing.substitute(method, message));
+      return method.answer.decode(await testing.substitute(method, message, Boolean(this.blobs.store)));
     }
     if (message.length > MESSAGE_BYTES_MAX)
       throw tooLarge(method, message, `the limit is ${MESSAGE_BYTES_MAX}`);

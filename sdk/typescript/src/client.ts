@@ -1,6 +1,8 @@
 // What can be asked of a cluster: submit and schedule tasks, look at them, stop them, have their results.
 import { randomUUID } from 'node:crypto';
 import { CONNECT, OF_SCHEDULER, clusterOf, type Connect } from './access.js';
+import { Blobs } from './blobs/blobs.js';
+import type { Store } from './blobs/store.js';
 import { SELECTION, act, count, filterOf, isSearch } from './bulk.js';
 import type { BulkAction, BulkOptions, BulkResult, Selection } from './bulk.js';
 import { CALL, Calls, type Accepted, type CallOptions } from './calls.js';
@@ -55,6 +57,8 @@ const WAIT_MAX = 30_000;
 export interface ClientOptions extends Connect, Hooks {
   /** Wraps each submit, inside the middleware of `use`. The first entry is the outermost. */
   middleware?: Middleware[];
+  /** Keeps values of more than 60 KiB. Default: a `FolderStore` at `DTASK_STORE`, if that is set. */
+  store?: Store | null | undefined;
 }
 
 export interface SubmitOptions extends Policies, TraceContext, CallOptions {
@@ -84,6 +88,7 @@ export interface Filter extends Selection, CallOptions {
 const CLIENT: Known<ClientOptions> = {
   ...CONNECT,
   middleware: '[tracing()]',
+  store: true,
   onFinish: true,
   onFailure: true,
 };
@@ -107,6 +112,15 @@ const LIST_FIELDS = ['orderBy', 'pageSize', 'stale'];
 /** The connections of a client, for the SDK's own requests. */
 export let callsOf: (client: Client) => Calls;
 
+/** Checks the options of one submit, adds the defaults, and calls `send` through the client's middleware. */
+export let submissionOf: <Result extends Submitted>(
+  client: Client,
+  type: AnyType,
+  input: unknown,
+  given: SubmitOptions,
+  send: (options: SubmitOptions, generatedId: string) => Promise<Result>,
+) => Promise<Result>;
+
 export class Client {
   readonly #calls: Calls;
   readonly #middleware: readonly Middleware[];
@@ -114,11 +128,19 @@ export class Client {
 
   static {
     callsOf = (client) => client.#calls;
+    submissionOf = (client, type, input, given, send) => {
+      checkOptions('submit', given, SUBMIT, client.#leftToMiddleware(given));
+      // An id makes a resend harmless. A `requestId` would too, but it costs the cluster a second commit.
+      const generatedId = randomUUID();
+      const options = withDefaults(type, client.#hooks, given);
+      const request = { type: nameOf(type), inputs: [input], options, generatedId };
+      return submit(withRegistered(client.#middleware), request, (final) => send(final, generatedId));
+    };
   }
 
   constructor(options: ClientOptions = {}) {
     checkOptions('Client', options, CLIENT, OF_SCHEDULER);
-    this.#calls = new Calls(clusterOf(options));
+    this.#calls = new Calls(clusterOf(options), new Blobs(options.store, 'client'));
     this.#middleware = checkMiddleware(options.middleware);
     this.#hooks = defined({ onFinish: options.onFinish, onFailure: options.onFailure }) as Hooks;
     hookFields('Client', this.#hooks);
@@ -130,19 +152,10 @@ export class Client {
     input: Input,
     given: SubmitOptions = {},
   ): Promise<Submitted<Json<Output>>> {
-    checkOptions('submit', given, SUBMIT, this.#leftToMiddleware(given));
-    // An id makes a resend harmless. A `requestId` would too, but it costs the cluster a second commit.
-    const generatedId = randomUUID();
-    const request = {
-      type: nameOf(type),
-      inputs: [input],
-      options: withDefaults(type, this.#hooks, given),
-      generatedId,
-    };
-    return submit(withRegistered(this.#middleware), request, async (options) => {
+    return submissionOf(this, type, input, given, async (options, generatedId) => {
       const { id = generatedId, at, signal } = options;
       const delay = (at ?? undefined) === undefined ? options.in : undefined;
-      const place = { type: request.type, name: 'input' };
+      const place = { type: nameOf(type), name: 'input' };
       const task = Object.assign(oneOff('submit', type, input, place, options), { id });
       const error = hasSchema(type) && (await refusal(type, input, place, task));
       if (error) throw error;
@@ -219,7 +232,7 @@ export class Client {
       if (!pushed) return this.result<Output>(id, options);
       const [began, limit] = [performance.now(), timeout === undefined ? Infinity : millis(timeout)];
       const output = await waitingForTask(pushed.take(limit, signal));
-      if (output) return resultOf(output, nameOf(type)) as Output;
+      if (output) return resultOf(await this.#calls.blobs.load(output, signal), nameOf(type)) as Output;
       const left = Math.max(0, Math.ceil(began + limit - performance.now()));
       return this.result<Output>(id, timeout === undefined ? options : { signal, timeout: left });
     });
@@ -272,10 +285,12 @@ export class Client {
     const { run, task, output } = succeeded(id, await this.#ended(id, options, true));
     if (task.broadcast) throw new TypeError(noSingleResult(id));
     // Older nodes do not return the output with the wait.
-    if (output) return { output, type: task.type };
     const ask = { taskId: id, run, orderBy: 'id desc', pageSize: 1, view: 'full' as const };
     const read = async () => (await this.#calls.ask(service.listExecutions, ask, { signal })).executions[0];
-    return { output: await outputOf(id, read), type: task.type };
+    return {
+      output: await this.#calls.blobs.load(output ?? (await outputOf(id, read)), signal),
+      type: task.type,
+    };
   }
 
   /**
@@ -325,7 +340,7 @@ export class Client {
 
   async get(id: string, options?: CallOptions): Promise<TaskInfo> {
     checkOptions('get', options, CALL);
-    return taskInfo(this.#calls, await this.#calls.ask(service.getTask, { id }, options));
+    return taskInfo(this.#calls, await this.#calls.ask(service.getTask, { id }, options), options?.signal);
   }
 
   /** The progress of the task's latest attempt, or `undefined` if that has reported none. */
@@ -350,7 +365,7 @@ export class Client {
     return taskInfo(this.#calls, await this.#calls.ask(service.cancelTask, ask, { signal }));
   }
 
-  /** Sends an event with up to 256 KiB of JSON to a durable run, which receives it from `Flow.event`. */
+  /** Sends an event to a durable run, which receives it from `Flow.event`. Without a store, the limit is 256 KiB. */
   send(id: string, name: string, value?: unknown, options: SendOptions = {}): Promise<SendOutcome> {
     return sendEvent(this.#calls, { id, name, value }, options);
   }
@@ -427,7 +442,7 @@ export class Client {
       const items: TaskInfo[] = [];
       for (const task of tasks) {
         signal?.throwIfAborted();
-        items.push(await taskInfo(this.#calls, task));
+        items.push(await taskInfo(this.#calls, task, signal));
       }
       return { ...page, items };
     });
@@ -450,11 +465,12 @@ export class Client {
   /** The attempts of a task, the latest first. */
   async *executions(id: string, options?: CallOptions): AsyncGenerator<Execution, void> {
     checkOptions('executions', options, CALL);
-    yield* pages(async (pageToken) => {
+    const all = pages(async (pageToken) => {
       const ask = { taskId: id, orderBy: 'id desc', pageToken, view: 'full' as const };
       const page = await this.#calls.ask(service.listExecutions, ask, options);
-      return { ...page, items: page.executions.map(executionInfo) };
+      return { ...page, items: page.executions };
     });
+    for await (const execution of all) yield executionInfo(this.#calls, execution, options?.signal);
   }
 
   /** The steps of the latest run, or of a certain one, by their names. */
@@ -469,7 +485,8 @@ export class Client {
   /** What one attempt returned. */
   async output(execution: number, options?: CallOptions): Promise<unknown> {
     checkOptions('output', options, CALL);
-    return resultOf((await this.#calls.ask(service.getExecution, { id: execution }, options)).output);
+    const { output } = await this.#calls.ask(service.getExecution, { id: execution }, options);
+    return resultOf(await this.#calls.blobs.load(output, options?.signal));
   }
 
   /** What an attempt has written, piece by piece; with `follow` until it ends. */

@@ -5,7 +5,7 @@ import type { SubmitOptions } from './client.js';
 import { warnIfDeclared } from './declared.js';
 import { DTaskError, errorOf } from './errors.js';
 import { hooksFor, type Hooks } from './hooks.js';
-import { checkInput } from './input.js';
+import { inputCheck } from './input.js';
 import { defined } from './options.js';
 import { checkWhen, markLevel, specOf, type When } from './spec.js';
 import type { Steps } from './steps.js';
@@ -14,6 +14,7 @@ import type { Policies } from './task-fields.js';
 import type { Task } from './task.js';
 import { performance, sleep } from './timers.js';
 import { encode, serialize, type Place } from './values.js';
+import { drive } from './waiting.js';
 import { warnOnce } from './warn.js';
 import type { Draft } from './wire/message.js';
 import type { TaskSpec } from './wire/schema.js';
@@ -94,15 +95,16 @@ export function hasSchema(type: AnyType): boolean {
 }
 
 /** The error for an input that does not fit the schema of its task, or of a step. */
-export async function refusal(
+export function refusal(
   type: AnyType,
   input: unknown,
   place: Place,
   { payload }: Draft<TaskSpec>,
-): Promise<DTaskError | undefined> {
+): DTaskError | undefined | Promise<DTaskError | undefined> {
   if (typeof type === 'string') return undefined;
-  if ('steps' in type) return (await Promise.all(type.checks?.map((check) => check()) ?? [])).find(Boolean);
-  return checkInput(place, type.schema, input, payload!);
+  if ('steps' in type)
+    return Promise.all(type.checks?.map((check) => check()) ?? []).then((all) => all.find(Boolean));
+  return drive(inputCheck(place, type.schema, input, payload!));
 }
 
 /** Sends the items that fit their schemas in one request, and returns one result for each item. */

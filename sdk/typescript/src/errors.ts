@@ -38,9 +38,13 @@ export type Reason =
   | 'INTERNAL'
   | 'UNREACHABLE';
 
+/** The advice for a value that exceeds a limit of the cluster. */
+export const USE_STORE =
+  'give clients and workers a store for large values, with the option `store` or DTASK_STORE';
+
 /** What to do; wrong fields have a hint of their own. */
 const ADVICE: Partial<Record<Reason, string>> = {
-  PAYLOAD_TOO_LARGE: 'store the data elsewhere and send a reference to it',
+  PAYLOAD_TOO_LARGE: USE_STORE,
   BATCH_TOO_LARGE: 'split the batch into smaller ones',
   ID_CONFLICT: 'a different task has this id; update or delete that task, or use another id',
   DELETED: 'submit the task again with a new request id',
@@ -185,7 +189,10 @@ export function errorOf(error: {
   if (error.errors.some(({ field, detail }) => field === 'notify' && detail.includes(LEVEL_3_MARK))) {
     return needsUpgrade('run durable functions, or apply unique keys, hooks, lostRetries or calendars');
   }
-  return new DTaskError(error.reason as Reason, error.detail, error.errors, error.retryAfter);
+  // The node's own hints do not know about stores. The `value` of an event can be invalid only by its size.
+  const isSize = error.reason === 'PAYLOAD_TOO_LARGE' || error.errors.some(({ field }) => field === 'value');
+  const advice = isSize ? USE_STORE : undefined;
+  return new DTaskError(error.reason as Reason, error.detail, error.errors, error.retryAfter, advice);
 }
 
 /** What a node says about its refusal. `undefined` when it was not a node that spoke, but the transport. */

@@ -23,7 +23,8 @@ export async function workflowResult(
   const results = await Promise.all(
     finalSteps(rows, workflow.steps).map(async (row) => {
       if (row.status !== 'succeeded') return [row.name, undefined] as const;
-      const output = await outputOf(workflow.id, () => succeeded(calls, row, options));
+      const stored = await outputOf(workflow.id, () => succeeded(calls, row, options));
+      const output = await calls.blobs.load(stored, options.signal);
       return [row.name, resultOf(output, workflow.steps.find((it) => it.name === row.name)?.type)] as const;
     }),
   );

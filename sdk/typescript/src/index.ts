@@ -1,5 +1,7 @@
 // Tasks as plain functions, run by DTask.
 export type { Access, Connect } from './access.js';
+export { FolderStore, StoreError } from './blobs/store.js';
+export type { Store } from './blobs/store.js';
 export type { BulkAction, BulkOptions, BulkResult, Selection } from './bulk.js';
 export type {
   Candidate,
@@ -39,6 +41,9 @@ export type { Json } from './json.js';
 export type { LogOptions } from './logs.js';
 export { use } from './middleware.js';
 export type { Middleware, Submission, SubmitResult } from './middleware.js';
+export { Outbox } from './outbox/outbox.js';
+export type { OutboxOptions, Prepared } from './outbox/outbox.js';
+export type { PostgresClient, PostgresPool, SqliteDatabase } from './outbox/table.js';
 export type { Outcome } from './outcome.js';
 export type {
   LimitChanges,

@@ -4,6 +4,7 @@ import { changesOf, differencesOf } from './changes.js';
 import { DTaskError } from './errors.js';
 import { partAt, pathText, withPart, type Path } from './paths.js';
 import { mayChange, parse, report, reportRounded, type Parsed, type Place } from './values.js';
+import { drive, settled, type Steps } from './waiting.js';
 
 /** The form in which JSON.stringify writes a Date. */
 const DATE = /^(\d{4}|[+-]\d{6})-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z$/;
@@ -20,7 +21,7 @@ export function checkSchema(type: string, schema: Schema | undefined): void {
 
 /** Returns the handler's argument for an input that was read from JSON, or throws `FIELD_INVALID`. */
 export async function parseInput(place: Place, schema: Schema, json: Parsed): Promise<unknown> {
-  const result = await validateJson(schema, json);
+  const result = await drive(validateJson(schema, json));
   if (result.issues) throw mismatch(place, result.issues, '');
   reportRounded(
     json.integers.filter(({ path }) => typeof partAt(json.value, path) === 'number'),
@@ -33,23 +34,28 @@ export async function parseInput(place: Place, schema: Schema, json: Parsed): Pr
  * Returns the error with which a worker would refuse `payload`, the JSON form of `input`, if there is one.
  * Otherwise it reports the parts of the input that JSON changes and the schema does not restore.
  */
-export async function checkInput(
+export async function checkInput(...given: Parameters<typeof inputCheck>): Promise<DTaskError | undefined> {
+  return drive(inputCheck(...given));
+}
+
+/** `checkInput` for a caller that cannot wait unless the schema is async. */
+export function* inputCheck(
   place: Place,
   schema: Schema | undefined,
   input: unknown,
   payload: Uint8Array,
-): Promise<DTaskError | undefined> {
+): Steps<DTaskError | undefined> {
   const mayDiffer = mayChange(input, place);
   if (!schema) return void (mayDiffer && report(changesOf(input), input, place));
-  const arrived = await validateJson(schema, parse(payload));
+  const arrived = yield* validateJson(schema, parse(payload));
   if (arrived.issues) {
-    const original = await schema['~standard'].validate(input);
+    const original = yield* settled(schema['~standard'].validate(input));
     return original.issues ? mismatch(place, original.issues, '') : mismatch(place, arrived.issues, NOT_JSON);
   }
   if (!mayDiffer) return undefined;
   let original: Schema.Result<unknown> | undefined;
   try {
-    original = await schema['~standard'].validate(input);
+    original = yield* settled(schema['~standard'].validate(input));
   } catch {
     // The schema can convert only the JSON form, so the handler does not get the input as it was sent.
   }
@@ -59,11 +65,11 @@ export async function checkInput(
 }
 
 /** JSON has no Date and no bigint, so they are restored in `json` wherever the schema asks for them. */
-async function validateJson(schema: Schema, json: Parsed): Promise<Schema.Result<unknown>> {
+function* validateJson(schema: Schema, json: Parsed): Steps<Schema.Result<unknown>> {
   const digits = new Map(json.integers.map((it) => [pathText('', it.path), it.digits]));
   for (;;) {
-    const result = await schema['~standard'].validate(json.value);
-    if (!result.issues) return withExactIntegers(schema, json, result);
+    const result = yield* settled(schema['~standard'].validate(json.value));
+    if (!result.issues) return yield* withExactIntegers(schema, json, result);
     let isRestored = false;
     for (const issue of result.issues) {
       const path = keysOf(issue);
@@ -78,18 +84,18 @@ async function validateJson(schema: Schema, json: Parsed): Promise<Schema.Result
 }
 
 /** A schema that makes a bigint of a large number has converted the rounded value, so it is offered the digits. */
-async function withExactIntegers(
+function* withExactIntegers(
   schema: Schema,
   json: Parsed,
   rounded: Schema.SuccessResult<unknown>,
-): Promise<Schema.Result<unknown>> {
+): Steps<Schema.Result<unknown>> {
   const typeAt = (value: unknown, path: Path) => typeof partAt(value, path);
   let offered = json.integers.filter(
     ({ path }) => typeAt(json.value, path) === 'number' && typeAt(rounded.value, path) === 'bigint',
   );
   while (offered.length > 0) {
     for (const { path, digits } of offered) json.value = withPart(json.value, path, BigInt(digits));
-    const result = await schema['~standard'].validate(json.value);
+    const result = yield* settled(schema['~standard'].validate(json.value));
     if (!result.issues) return result;
     for (const { path, digits } of offered) json.value = withPart(json.value, path, Number(digits));
     // A field such as `z.number().transform(BigInt)` takes only the number.

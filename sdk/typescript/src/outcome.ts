@@ -1,4 +1,6 @@
 // The argument of a hook, which a worker reads from the payload that the cluster has written.
+import type { Blobs } from './blobs/blobs.js';
+import { StoreError } from './blobs/store.js';
 import type { CallOptions, Calls } from './calls.js';
 import { splitError } from './error-class.js';
 import { roleOf } from './roles.js';
@@ -57,6 +59,7 @@ export function isHook({ taskId }: AttemptAssignment): boolean {
 export async function outcomeOf(
   given: HookPayload,
   calls: () => Calls,
+  blobs: Blobs,
   options: CallOptions,
 ): Promise<Outcome> {
   const { task_id: taskId, execution_id: id, type, queue, run, status, reason, attempts, tags } = given;
@@ -71,13 +74,14 @@ export async function outcomeOf(
   const outcome = { taskId, ...(namespace && { namespace }), type, queue, run, ...ending, tags };
   const define = async (name: string, text: string | null, fetch: () => Promise<Uint8Array>) => {
     try {
-      const bytes = text === null ? await fetch() : Buffer.from(text);
+      const bytes = await blobs.load(text === null ? await fetch() : Buffer.from(text), options.signal);
       const value = name === 'result' ? resultOf(bytes, type) : valueOf(bytes, { type, name });
       Object.assign(outcome, { [name]: value });
     } catch (cause) {
       // A hook that does not need the value must still run.
       const message = `the ${name} of task ${taskId} is not in the hook's payload, and cannot be fetched`;
       const get = () => {
+        if (cause instanceof StoreError) throw cause;
         throw new Error(`${message}: ${(cause as Error).message}`, { cause });
       };
       Object.defineProperty(outcome, name, { get });

@@ -13,15 +13,24 @@ import { TaskService as service } from './wire/schema.js';
 /** An upstream as an assignment has it. `output` is missing if it is too large. */
 type Passed = Pick<Upstream, 'status' | 'execution' | 'error'> & { output?: string; error_class?: string };
 
-/** Reads the upstreams of an assignment for a task of this type. */
-export function upstreamsOf(bytes: Uint8Array, type: string): Record<string, Upstream> {
-  const passed: Record<string, Passed> = bytes.length > 0 ? JSON.parse(Buffer.from(bytes).toString()) : {};
-  return Object.fromEntries(Object.entries(passed).map(([name, it]) => [name, upstream(name, it, type)]));
+export function passedIn(bytes: Uint8Array): [name: string, passed: Passed][] {
+  return bytes.length > 0 ? Object.entries(JSON.parse(Buffer.from(bytes).toString())) : [];
 }
 
-function upstream(name: string, passed: Passed, type: string): Upstream {
+/** Reads the upstreams of an assignment for a task of this type. `loaded` has their results from the store. */
+export function upstreamsOf(
+  bytes: Uint8Array,
+  type: string,
+  loaded?: Map<string, Uint8Array>,
+): Record<string, Upstream> {
+  return Object.fromEntries(
+    passedIn(bytes).map(([name, it]) => [name, upstream(name, it, type, loaded?.get(name))]),
+  );
+}
+
+function upstream(name: string, passed: Passed, type: string, loaded: Uint8Array | undefined): Upstream {
   const { status, execution, output, error } = passed;
-  const read = (text: string) => resultOf(Buffer.from(text), type, pathText('upstreams', [name]));
+  const read = (text: string) => resultOf(loaded ?? Buffer.from(text), type, pathText('upstreams', [name]));
   const result = async (client: Client, options: CallOptions = {}): Promise<unknown> => {
     if (!(client instanceof Client)) throw new TypeError('result: pass a Client, as in result(new Client())');
     checkOptions('result', options, CALL);

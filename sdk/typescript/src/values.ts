@@ -1,6 +1,8 @@
 // Writes and reads inputs, results and saved data. A value arrives as it was sent, or it is reported: with a
 // warning by default, and with an error if `exactValues` is on. The bytes are always those of `JSON.stringify`.
+import { constants } from 'node:buffer';
 import { types } from 'node:util';
+import { checkLoaded } from './blobs/references.js';
 import { changesOf, isPlain, obstacleOf, type Change } from './changes.js';
 import { brand } from './classes.js';
 import { largeIntegers, type LargeInteger } from './integers.js';
@@ -89,7 +91,10 @@ export function checkEncodable(value: unknown, place: Place): void {
 export function serialize(value: unknown, place: Place): Buffer {
   try {
     const text: string | undefined = JSON.stringify(value);
-    return text === undefined ? Buffer.alloc(0) : Buffer.from(text);
+    const bytes = text === undefined ? Buffer.alloc(0) : Buffer.from(text);
+    // A store would take more, but Node.js could not read it again.
+    if (bytes.length <= constants.MAX_STRING_LENGTH) return bytes;
+    throw new RangeError(`it has more than ${constants.MAX_STRING_LENGTH} bytes`);
   } catch (cause) {
     throw invalid([obstacleOf(value, cause)], value, place, { cause });
   }
@@ -124,6 +129,7 @@ export interface Parsed {
 /** Reads JSON, or no bytes as `undefined`. It leaves rounded integers for the caller to report. */
 export function parse(bytes: Uint8Array): Parsed {
   if (bytes.length === 0) return { value: undefined, integers: [] };
+  checkLoaded(bytes);
   const text = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString();
   let value: unknown = JSON.parse(text);
   const integers = largeIntegers(text, value);

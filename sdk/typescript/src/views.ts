@@ -1,5 +1,6 @@
 // Tasks, runs and executions as the cluster tells them, in JavaScript's types.
 import { isUtf8 } from 'node:buffer';
+import { checkLoaded, withValue } from './blobs/references.js';
 import type { Calls } from './calls.js';
 import { splitError } from './error-class.js';
 import { reasonOf } from './reasons.js';
@@ -105,8 +106,9 @@ export interface Progress<Data = unknown> {
   data?: Data;
 }
 
-export async function taskInfo(calls: Calls, task: wire.Task): Promise<TaskInfo> {
-  return {
+export async function taskInfo(calls: Calls, task: wire.Task, signal?: AbortSignal): Promise<TaskInfo> {
+  const payload = await calls.blobs.load(task.payload, signal);
+  const info = {
     id: task.id,
     name: task.name,
     type: task.type,
@@ -118,7 +120,6 @@ export async function taskInfo(calls: Calls, task: wire.Task): Promise<TaskInfo>
     priority: task.priority,
     retries: task.maxRetries,
     timeout: task.timeout,
-    input: valueOf(task.payload, { type: task.type, name: 'input' }),
     ...(task.cronExpr && { cron: task.cronExpr }),
     timezone: task.timezone,
     ...(task.onClosed !== 'unspecified' && { calendars: task.calendars, onClosed: task.onClosed }),
@@ -134,6 +135,7 @@ export async function taskInfo(calls: Calls, task: wire.Task): Promise<TaskInfo>
     revision: task.revision,
     createdAt: date(task.createdAt),
   };
+  return withValue(info, 'input', () => valueOf(payload, { type: task.type, name: 'input' }));
 }
 
 export async function runInfo(calls: Calls, run: wire.Run): Promise<RunInfo> {
@@ -148,19 +150,24 @@ export async function runInfo(calls: Calls, run: wire.Run): Promise<RunInfo> {
   };
 }
 
-export function executionInfo(execution: wire.Execution): Execution {
-  return {
+export async function executionInfo(
+  calls: Calls,
+  execution: wire.Execution,
+  signal?: AbortSignal,
+): Promise<Execution> {
+  const output = await calls.blobs.load(execution.output, signal);
+  const info = {
     id: execution.id,
     taskId: execution.taskId,
     run: execution.run,
     attempt: execution.attempt,
     worker: execution.workerId,
     status: execution.status as ExecutionStatus,
-    output: resultOf(execution.output),
     ...splitError(execution.error, execution.errorClass),
     ...(execution.progress && { progress: progressInfo(execution.progress) }),
     ...dates({ startedAt: execution.startedAt, finishedAt: execution.finishedAt }),
   };
+  return withValue(info, 'output', () => resultOf(output));
 }
 
 export function progressInfo({ percent, note, data }: Progress<Uint8Array>): Progress {
@@ -187,12 +194,14 @@ export function valueOf(bytes: Uint8Array, place: Place): unknown {
   try {
     return decode(bytes, place);
   } catch {
+    checkLoaded(bytes);
     return Buffer.from(bytes).toString();
   }
 }
 
 /** The content of a JSON string, which is how a worker stores output that is not JSON; anything else as it is. */
 export function textOf(bytes: Uint8Array): string {
+  checkLoaded(bytes);
   const text = Buffer.from(bytes).toString();
   try {
     return text.trimStart().startsWith('"') ? (JSON.parse(text) as string) : text;

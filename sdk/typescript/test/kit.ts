@@ -6,6 +6,7 @@ import { mkdtempSync } from 'node:fs';
 import { createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
 
 const program = process.env['DTASK_BIN'] || 'dtask';
 
@@ -43,4 +44,11 @@ export async function kill(child: ChildProcess): Promise<void> {
   const ended = once(child, 'exit');
   child.kill('SIGKILL');
   await ended;
+}
+
+/** Waits for a condition, which it checks every `pause` milliseconds. Fails after a minute. */
+export async function until(isMet: () => unknown, pause = 20): Promise<void> {
+  for (const end = Date.now() + 60_000; !(await isMet()); await sleep(pause)) {
+    if (Date.now() > end) throw new Error(`timed out waiting for ${isMet}`);
+  }
 }

@@ -1,7 +1,9 @@
 // Children and compensations of a durable function: their types, and their form in a journal write.
 import { inspect } from 'node:util';
+import type { Blobs } from '../blobs/blobs.js';
 import { warnIfDeclared } from '../declared.js';
 import type { OutputOf } from '../drafts.js';
+import { USE_STORE } from '../errors.js';
 import { checkInput } from '../input.js';
 import type { Json } from '../json.js';
 import { checkOptions, defined, type Known } from '../options.js';
@@ -107,12 +109,12 @@ export class ChildTask {
     return TaskSpec.encode({ ...specOf(this.type, Buffer.alloc(0), policies), payload: undefined, durable });
   }
 
-  payload(entry: string, input: unknown): Buffer {
+  payload(entry: string, input: unknown, blobs: Blobs): Buffer {
     const payload = serialize(input, this.#place(entry));
-    if (payload.length <= PAYLOAD_BYTES_MAX) return payload;
+    if (payload.length <= PAYLOAD_BYTES_MAX || blobs.takes(payload, this.type)) return payload;
     throw new RangeError(
       `PAYLOAD_TOO_LARGE: the input of \`${entry}\` has ${payload.length} bytes, but the limit is ` +
-        `${PAYLOAD_BYTES_MAX}; store it elsewhere and pass a reference to it`,
+        `${PAYLOAD_BYTES_MAX}; ${USE_STORE}`,
     );
   }
 

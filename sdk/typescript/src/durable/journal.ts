@@ -1,5 +1,6 @@
 // The client's requests for durable runs: it sends them events, and reads their journals.
 import { randomUUID } from 'node:crypto';
+import { withValue } from '../blobs/references.js';
 import { CALL, type CallOptions, type Calls } from '../calls.js';
 import { splitError, splitStepError } from '../error-class.js';
 import { checkOptions, type Known } from '../options.js';
@@ -83,21 +84,23 @@ export async function* readJournal(
   });
   for await (const change of changes) {
     const { at, name, kind, action, value, error, errorClass, dueAt, executionId, childId, type } = change;
-    yield {
+    const bytes = await calls.blobs.load(value, signal);
+    const rest = {
       at: date(at),
       name,
       kind,
       action,
-      // A key such as `7` is text, although it looks like JSON.
-      value:
-        kind === 'first' && value.length > 0
-          ? Buffer.from(value).toString()
-          : valueOf(value, { type: '', name: 'journal' }),
       ...(kind === 'step' ? splitStepError : splitError)(error, errorClass),
       ...(dueAt !== undefined && { dueAt: date(dueAt) }),
       ...(childId && { childId }),
       ...(type && { type }),
       execution: executionId,
     };
+    // A key such as `7` is text, although it looks like JSON.
+    yield withValue(rest, 'value', () =>
+      kind === 'first' && value.length > 0
+        ? Buffer.from(value).toString()
+        : valueOf(bytes, { type: '', name: 'journal' }),
+    );
   }
 }

@@ -1,5 +1,7 @@
 // Runs the function of a task as a worker would, without any scheduler: input and result go through JSON,
 // and the context is the real one.
+import { Blobs } from '../blobs/blobs.js';
+import type { Store } from '../blobs/store.js';
 import { callsOf, sharedClient } from '../client.js';
 import { needsScheduler } from '../durable/index.js';
 import { splitError } from '../error-class.js';
@@ -42,6 +44,8 @@ export interface RunOptions extends CaptureOptions {
   tracestate?: string;
   /** Wraps each attempt, inside the middleware of `use`. */
   middleware?: Middleware[];
+  /** As for a `Worker`. Default: the store of the task's client, else `DTASK_STORE`. */
+  store?: Store | null | undefined;
   /** Default: the task's. */
   timeout?: Duration;
   /** Aborted, it cancels the task. */
@@ -69,6 +73,7 @@ const SHARED: Known<Omit<RunOptions, 'retries'>> = {
   traceparent: true,
   tracestate: true,
   middleware: '[tracing()]',
+  store: true,
   timeout: true,
   signal: true,
   saved: true,
@@ -169,13 +174,14 @@ export async function attempt<Input, Output, Parsed = Input>(
 export async function runAssignment(
   task: Runnable,
   assignment: AttemptAssignment,
-  options: Pick<RunOptions, 'signal' | 'middleware' | keyof CaptureOptions>,
+  options: Pick<RunOptions, 'signal' | 'middleware' | 'store' | keyof CaptureOptions>,
   /** Receives the journal writes of a durable function. */
   writes?: Writes,
   /** Receives its warnings, instead of the logs. */
   warn?: Warn,
 ): Promise<{ report: Draft<AttemptReport>; saved: Uint8Array }> {
-  const { signal } = options;
+  const { signal, store = task.client && callsOf(task.client).blobs.store } = options;
+  const blobs = new Blobs(store, 'client');
   const tried = new Attempt(assignment, 0, 0, 0);
   // `check` replays the runs of a real cluster, so it must not be stricter than their worker.
   tried.notes.isStrict = !writes;
@@ -200,11 +206,13 @@ export async function runAssignment(
     capture.open();
     const context = new AttemptContext(tried);
     const scope = new Scope(capture, tried, () => {}, console.error);
-    const replay = writes && new Replay(task, scope, writes, warn);
+    const replay = writes && new Replay(task, scope, writes, blobs, warn);
     const calls = () => callsOf(sharedClient());
-    const invoked = invoke(task, context, scope, checkMiddleware(options.middleware), calls, replay);
+    const invoked = invoke(task, context, scope, checkMiddleware(options.middleware), calls, blobs, replay);
     const ending = await Promise.race([invoked, late]);
     const report = tried.report(replay?.ending ?? ending);
+    // The kit keeps values in memory, where no limit applies.
+    report.output &&= await blobs.load(report.output);
     return { report, saved: tried.notes.saved ?? assignment.saved };
   } finally {
     capture.close();

@@ -1,4 +1,5 @@
 // Replaces the cluster for every client of this process, so that a test of an application needs no scheduler.
+import type { Store } from '../blobs/store.js';
 import { testing } from '../calls.js';
 import { splitError } from '../error-class.js';
 import { LEVEL_3_MARK } from '../errors.js';
@@ -16,6 +17,8 @@ export interface InlineOptions {
   tasks: Runnable[];
   /** Wraps each attempt, inside the middleware of `use`. */
   middleware?: Middleware[];
+  /** As for a `Worker`. */
+  store?: Store | null | undefined;
 }
 
 /** A task or schedule that was created. */
@@ -47,11 +50,13 @@ export interface Recording {
  * hooks. Delays are ignored, and schedules never fire. A failure is thrown by `result`, not by the submit.
  */
 export function inline(options: InlineOptions): Recording {
-  checkOptions('inline', options, { tasks: '[resize]', middleware: '[tracing()]' });
+  checkOptions('inline', options, { tasks: '[resize]', middleware: '[tracing()]', store: true });
   if (!options?.tasks)
     throw new TypeError('inline: pass the tasks that can run, as in inline({ tasks: [resize] })');
   const tasks = new Map(options.tasks.map((task) => [task.type, task]));
-  return install(new MemoryCluster('inline', new Runner(tasks, [...checkMiddleware(options.middleware)])));
+  return install(
+    new MemoryCluster('inline', new Runner(tasks, [...checkMiddleware(options.middleware)], options.store)),
+  );
 }
 
 /** Records each submit and runs nothing. */

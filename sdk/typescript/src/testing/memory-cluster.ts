@@ -32,24 +32,25 @@ export class MemoryCluster {
     readonly runner?: Runner,
   ) {}
 
-  async answer(method: Method<any, any>, bytes: Buffer): Promise<Buffer> {
+  /** A client with a store sends its large values as they are, so that a test can read them. */
+  async answer(method: Method<any, any>, bytes: Buffer, hasStore: boolean): Promise<Buffer> {
     const name = method.path.slice(method.path.lastIndexOf('/') + 1);
-    return method.answer.encode(await this.#respond(name, method.ask.decode(bytes)));
+    return method.answer.encode(await this.#respond(name, method.ask.decode(bytes), hasStore));
   }
 
   close(): void {
     this.#depth.disable();
   }
 
-  async #respond(name: string, request: any): Promise<object> {
+  async #respond(name: string, request: any, hasStore: boolean): Promise<object> {
     switch (name) {
       case 'SubmitTask': {
-        const accepted = this.#accept(request.task);
+        const accepted = this.#accept(request.task, hasStore);
         if (accepted.created) await this.#run(this.#job(accepted.id));
         return accepted;
       }
       case 'SubmitTasks':
-        return { results: await this.#submitAll(request.tasks, request.requestId) };
+        return { results: await this.#submitAll(request.tasks, request.requestId, hasStore) };
       case 'UpdateTask': {
         // Only `schedule` replaces a spec.
         if (!request.replace) break;
@@ -75,11 +76,11 @@ export class MemoryCluster {
     throw this.#unsupported(`the request ${name}`);
   }
 
-  async #submitAll(specs: TaskSpec[], requestId: string): Promise<object[]> {
+  async #submitAll(specs: TaskSpec[], requestId: string, hasStore: boolean): Promise<object[]> {
     // A cluster accepts the whole batch before any of it runs, so equal unique keys give one task.
     const results = specs.map((spec, at) => {
       try {
-        return { accepted: this.#accept({ ...spec, id: spec.id || `${requestId}:${at}` }) };
+        return { accepted: this.#accept({ ...spec, id: spec.id || `${requestId}:${at}` }, hasStore) };
       } catch (error) {
         if (error instanceof DTaskError) return { error: { reason: error.reason, detail: error.detail } };
         throw error;
@@ -89,10 +90,10 @@ export class MemoryCluster {
     return results;
   }
 
-  #accept(spec: TaskSpec): { id: string; created: boolean } {
+  #accept(spec: TaskSpec, hasStore: boolean): { id: string; created: boolean } {
     const job = new Job(spec);
     const { id, type, unique, payload, afterTask } = spec;
-    if (payload.length > PAYLOAD_MAX) {
+    if (payload.length > PAYLOAD_MAX && !hasStore) {
       throw new DTaskError('PAYLOAD_TOO_LARGE', `the input of task ${type} exceeds ${PAYLOAD_MAX} bytes`);
     }
     if (unique ? Buffer.byteLength(unique) > UNIQUE_MAX : spec.uniqueFor !== undefined) {

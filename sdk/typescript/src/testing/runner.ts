@@ -1,4 +1,5 @@
 // Runs one task for `inline` as a cluster and a worker would: its attempts, or the steps of a workflow.
+import type { Store } from '../blobs/store.js';
 import type { Middleware } from '../middleware.js';
 import type { Runnable } from '../task.js';
 import type { Draft } from '../wire/message.js';
@@ -74,6 +75,7 @@ export class Runner {
   constructor(
     readonly tasks: Map<string, Runnable>,
     readonly middleware: Middleware[],
+    readonly store: Store | null | undefined,
   ) {}
 
   /** Runs a job whose upstreams have finished, unless its `onUpstreamFailure` forbids that. */

@@ -5,6 +5,7 @@ import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
+import type { Store } from '../blobs/store.js';
 import type { Middleware } from '../middleware.js';
 import { checkOptions, warnIgnored, type Known } from '../options.js';
 import type { Runnable } from '../task.js';
@@ -26,6 +27,8 @@ export interface SchedulerOptions {
   tasks?: Runnable[];
   /** The middleware of that worker. */
   middleware?: Middleware[];
+  /** The store of that worker, and of a client that gets the scheduler as its options. */
+  store?: Store | null | undefined;
 }
 
 const SCHEDULER: Known<SchedulerOptions> = {
@@ -34,6 +37,7 @@ const SCHEDULER: Known<SchedulerOptions> = {
   clock: true,
   tasks: '[resize]',
   middleware: '[tracing()]',
+  store: true,
 };
 
 export interface Scheduler {
@@ -52,7 +56,7 @@ export interface Scheduler {
 /** Starts a scheduler. It ends with `stop`, or with this process. */
 export async function startScheduler(given: SchedulerOptions = {}): Promise<Scheduler> {
   checkOptions('startScheduler', given, SCHEDULER);
-  const { binary, nodes = 1, clock, tasks, middleware = [] } = given;
+  const { binary, nodes = 1, clock, tasks, middleware = [], store } = given;
   if (middleware.length > 0 && !tasks)
     warnIgnored('startScheduler: middleware has no effect without tasks; pass it to your Worker');
   const program = binary ?? (process.env['DTASK_BIN'] || 'dtask');
@@ -95,7 +99,7 @@ export async function startScheduler(given: SchedulerOptions = {}): Promise<Sche
     failed.catch(() => {});
     const [servers, page] = [found.map(({ grpc }) => grpc), found[0]!.http];
     if (tasks) {
-      worker = new Worker({ servers, tasks, middleware, drainTimeout: '1s' });
+      worker = new Worker({ servers, tasks, middleware, store, drainTimeout: '1s' });
       await Promise.race([connected(page), worker.run(), failed]);
     }
     clearTimeout(timer);
@@ -115,7 +119,7 @@ export async function startScheduler(given: SchedulerOptions = {}): Promise<Sche
       const { detail } = (await response.json()) as { detail?: string };
       if (!response.ok) throw new RangeError(`calendar ${name}: ${detail}`);
     };
-    return { servers, page, setCalendar, skip, stop };
+    return { servers, page, setCalendar, skip, stop, ...(store !== undefined && { store }) };
   } catch (error) {
     await stop();
     throw error;

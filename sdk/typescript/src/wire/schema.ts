@@ -127,6 +127,20 @@ export const Status: Message<{ details: { typeUrl: string; value: Uint8Array }[]
   }).lookupType('Status'),
 );
 
+/** `SubmitTasks` for specs that are encoded already, and may have fields that this release does not know. */
+export const SubmitEncoded: Method<{ tasks: Uint8Array[]; retry: boolean }, { results: SubmitResult[] }> = {
+  ...TaskService.submitTasks,
+  ask: new Message(
+    protobuf.Root.fromJSON({
+      nested: {
+        Request: {
+          fields: { tasks: { id: 1, type: 'bytes', rule: 'repeated' }, retry: { id: 15, type: 'bool' } },
+        },
+      },
+    }).lookupType('Request'),
+  ),
+};
+
 /** The codec of the message type with this name. */
 export function message<T>(name: string): Message<T> {
   return new Message(root.lookupType(`dtask.v1.${name}`));

@@ -1,6 +1,7 @@
 // One attempt that runs: when it is asked to end, when it must be dead, and what its function sees of it.
 import { inspect } from 'node:util';
 import { joinError } from '../error-class.js';
+import { USE_STORE } from '../errors.js';
 import { Stopped, type Context, type Upstream } from '../task.js';
 import { wallClock } from '../timers.js';
 import { upstreamsOf } from '../upstreams.js';
@@ -40,6 +41,8 @@ export class Attempt {
   readonly #timeoutAt: number;
   #stop: { halt: Halt; killAt: number } | undefined;
   #abort: AbortController | undefined;
+  /** The results of its upstreams that were loaded from the store, by name. */
+  upstreams: Map<string, Uint8Array> | undefined;
 
   constructor(
     readonly assignment: AttemptAssignment,
@@ -137,7 +140,7 @@ export class Attempt {
     let text = this.halt ? [SAID[this.halt], error].filter(Boolean).join('; ') : (error ?? '');
     if (output.length > RESULT_MAX && outcome === 'succeeded') {
       outcome = 'failed';
-      text = `RESULT_TOO_LARGE: the result exceeds ${RESULT_MAX} bytes; store it elsewhere and return a reference to it`;
+      text = `RESULT_TOO_LARGE: the result exceeds ${RESULT_MAX} bytes; ${USE_STORE}`;
       [output, isFinal] = [Buffer.alloc(0), true];
     }
     const errorClass = outcome === 'failed' ? ending.errorClass || (isFinal ? 'Fail' : 'Error') : undefined;
@@ -237,7 +240,7 @@ export class AttemptContext implements Context {
     return this.#attempt.assignment.step;
   }
   get upstreams(): Record<string, Upstream> {
-    return upstreamsOf(this.#attempt.assignment.upstreams, this.type);
+    return upstreamsOf(this.#attempt.assignment.upstreams, this.type, this.#attempt.upstreams);
   }
   get saved(): unknown {
     return decode(this.#attempt.notes.saved ?? this.#attempt.assignment.saved, {

@@ -1,4 +1,6 @@
 // Runs the function of a task: its payload as a value, and whatever it returns or throws as an ending.
+import type { Blobs } from '../blobs/blobs.js';
+import { checkLoaded, referenceIn } from '../blobs/references.js';
 import type { Calls } from '../calls.js';
 import { callsOf } from '../client.js';
 import { Fail } from '../errors.js';
@@ -6,6 +8,7 @@ import { parseInput } from '../input.js';
 import { execute, withRegistered, type Middleware } from '../middleware.js';
 import { isHook, outcomeOf, type HookPayload } from '../outcome.js';
 import type { Context, Runnable } from '../task.js';
+import { passedIn } from '../upstreams.js';
 import {
   checkEncodable,
   encode,
@@ -15,6 +18,8 @@ import {
   type Parsed,
   type Place,
 } from '../values.js';
+import { forEachLimited } from '../waiting.js';
+import type { Attempt } from './attempt.js';
 import type { Replay } from './durable/replay.js';
 import type { Scope } from './scope.js';
 import { describeThrown } from './thrown.js';
@@ -48,6 +53,7 @@ export async function invoke(
   middleware: readonly Middleware[],
   /** The connections with which a hook that has no client of its own fetches large values. */
   calls: () => Calls,
+  blobs: Blobs,
   /** Present if the assignment has a journal. */
   replay?: Replay,
 ): Promise<Ending> {
@@ -58,11 +64,13 @@ export async function invoke(
     if (!task.durable !== !replay) throw mismatch(task);
     const place = { type: task.type, name: 'input' };
     isInputUnfit = true;
+    // A durable function must not be able to catch the failure of a store, which a replay would not repeat.
+    for (const { value } of assignment.journal?.entries ?? []) checkLoaded(value);
     const json = read(assignment.payload);
     let input = json.value;
     if (isHook(assignment)) {
       const reader = () => (task.client ? callsOf(task.client) : calls());
-      input = await outcomeOf(input as HookPayload, reader, context);
+      input = await outcomeOf(input as HookPayload, reader, blobs, context);
     } else if (task.schema) {
       input = await parseInput(place, task.schema, json);
     } else {
@@ -82,6 +90,7 @@ export async function invoke(
     return written;
   };
   try {
+    if (blobs.store) await loadValues(scope.attempt, blobs);
     const check = (result: unknown) => write(checkEncodable, result);
     const chain = withRegistered(middleware);
     scope.roots = [task.durable ?? task.run, ...chain];
@@ -90,8 +99,9 @@ export async function invoke(
       execute(chain, context, guarded, hasExactValues() ? check : () => {}),
     );
     if (scope.failure) throw scope.failure;
+    let output: Buffer;
     try {
-      return { output: write(encode, result), isFinal: false };
+      output = write(encode, result);
     } catch (error) {
       if (hasExactValues()) throw error;
       // The middleware has seen a success, so it runs once more, without the handler, to see the failure.
@@ -99,6 +109,7 @@ export async function invoke(
       isUnwritable = true;
       throw error;
     }
+    return { output: blobs.takes(output) ? await blobs.put(output, context.signal) : output, isFinal: false };
   } catch (error) {
     const { message, details, isFinal, againAfter, ...others } = describeThrown(
       error,
@@ -114,6 +125,19 @@ export async function invoke(
   }
 }
 
+/** Replaces the references in an assignment. A value that cannot be loaded throws when it is read. */
+async function loadValues(attempt: Attempt, blobs: Blobs): Promise<void> {
+  const { assignment } = attempt;
+  const loaded = (attempt.upstreams = new Map<string, Uint8Array>());
+  const wanted: [bytes: Uint8Array, set: (value: Uint8Array) => unknown][] = [];
+  const want = (...entry: (typeof wanted)[number]) => referenceIn(entry[0]) && wanted.push(entry);
+  want(assignment.payload, (value) => (assignment.payload = value));
+  for (const entry of assignment.journal?.entries ?? []) want(entry.value, (value) => (entry.value = value));
+  for (const [name, { output }] of passedIn(assignment.upstreams))
+    want(Buffer.from(output ?? ''), (value) => loaded.set(name, value));
+  await forEachLimited(wanted, async ([bytes, set]) => set(await blobs.load(bytes, attempt.signal)));
+}
+
 function mismatch({ type, durable }: Runnable): Fail {
   return new Fail(
     durable
@@ -124,6 +148,7 @@ function mismatch({ type, durable }: Runnable): Fail {
 }
 
 function read(payload: Uint8Array): Parsed {
+  checkLoaded(payload);
   try {
     return parse(payload);
   } catch (error) {

@@ -1,8 +1,10 @@
 // What a worker is told at its start. What the program leaves out comes from the variables of `dtask work`.
 import { hostname } from 'node:os';
 import { CONNECT, OF_SCHEDULER, type Connect } from '../access.js';
+import type { Store } from '../blobs/store.js';
 import type { Middleware } from '../middleware.js';
 import { checkOptions, type Known } from '../options.js';
+import { Outbox } from '../outbox/outbox.js';
 import type { Runnable } from '../task.js';
 import { millis, type Duration } from '../times.js';
 import type { CaptureOptions } from './capture.js';
@@ -26,6 +28,10 @@ export interface WorkerOptions extends Connect, CaptureOptions {
   notify?: (line: string) => void;
   /** Wraps each attempt, inside the middleware of `use`. The first entry is the outermost. */
   middleware?: Middleware[];
+  /** Keeps values of more than 60 KiB. Default: a `FolderStore` at `DTASK_STORE`, if that is set. */
+  store?: Store | null | undefined;
+  /** Relays the committed rows of this outbox to the cluster while the worker runs. */
+  outbox?: Outbox | undefined;
 }
 
 const WORKER: Known<WorkerOptions> = {
@@ -38,6 +44,8 @@ const WORKER: Known<WorkerOptions> = {
   drainTimeout: true,
   notify: true,
   middleware: '[tracing()]',
+  store: true,
+  outbox: true,
   captureConsole: true,
   catchUnhandled: true,
   ...CONNECT,
@@ -55,6 +63,8 @@ export interface Settings {
 
 export function settingsOf(options: WorkerOptions): Settings {
   checkOptions('Worker', options, WORKER, OF_SCHEDULER);
+  if (options.outbox && !(options.outbox instanceof Outbox))
+    throw new TypeError('Worker: outbox must be an Outbox; pass new Outbox({ database })');
   const { name, slots, queues, labels, lease, drainTimeout, notify } = options;
   const list = (variable: string) => process.env[variable]?.split(',').filter(Boolean) ?? [];
   const settings = {

@@ -1,4 +1,5 @@
 // Applies the retry rules to a thrown value, which may be a group of errors or wrap another error.
+import { StoreError } from '../blobs/store.js';
 import { classesOf, isInstance, type Class } from '../classes.js';
 import { Again, ChildFailed, Fail, Retry } from '../errors.js';
 import type { RetryRules } from '../task.js';
@@ -23,6 +24,9 @@ export function verdictOf(error: unknown, rules: RetryRules, groups = new Set<un
   if (error instanceof Retry) return { action: 'retry after', after: error.after, error };
   const { retryOn, noRetryOn } = rules;
   if (isOneOf(error, [Fail, ChildFailed])) return { action: 'fail', error };
+  // The rules describe the handler's own errors, so only a rule that names this class applies to it.
+  if (error instanceof StoreError)
+    return { action: noRetryOn?.includes(StoreError) ? 'fail' : 'retry', error };
   const isAllowed = !retryOn || isOneOf(error, retryOn);
   const own: Verdict = { action: isAllowed && !isOneOf(error, noRetryOn) ? 'retry' : 'fail', error };
   groups.add(error);

@@ -4,9 +4,12 @@
 import { randomBytes } from 'node:crypto';
 import { syncBuiltinESMExports } from 'node:module';
 import { clusterOf } from '../access.js';
+import { Blobs } from '../blobs/blobs.js';
 import { Calls } from '../calls.js';
 import { splitError } from '../error-class.js';
 import { checkMiddleware, type Middleware } from '../middleware.js';
+import { relaySettingsOf, type Outbox } from '../outbox/outbox.js';
+import { Relay } from '../outbox/relay.js';
 import type { Runnable } from '../task.js';
 import { clearTimeout, setImmediate, setTimeout, sleep } from '../timers.js';
 import type { AttemptAssignment, AttemptOutcome, LeaderToWorker, WorkerHello } from '../wire/schema.js';
@@ -88,6 +91,7 @@ export class Worker {
   readonly #reportStrays: () => void;
   /** Fetches large values for hooks. It connects at its first request. */
   readonly #calls: Calls;
+  readonly #outbox: Outbox | undefined;
   /** This life of the process. */
   readonly #instance = 1 + randomBytes(6).readUIntBE(0, 6);
   /** The newest heartbeat's number. */
@@ -110,7 +114,8 @@ export class Worker {
     opaque.add(this);
     const cluster = clusterOf(options);
     this.#settings = settingsOf(options);
-    this.#calls = new Calls(cluster);
+    this.#calls = new Calls(cluster, new Blobs(options.store, 'worker'));
+    this.#outbox = options.outbox;
     this.#middleware = checkMiddleware(options.middleware);
     this.#capture = new Capture(options, this.#settings.notify);
     this.#tasks = new Map(options.tasks.map((task) => [task.type, task]));
@@ -160,6 +165,7 @@ export class Worker {
     this.#capture.open();
     // Otherwise `import { exit } from 'node:process'` would keep the function that the capture has wrapped.
     if (this.#capture.errors === 'all') syncBuiltinESMExports();
+    const relay = this.#outbox && new Relay(relaySettingsOf(this.#outbox), this.#settings.notify);
     try {
       await this.#watchdog.start();
       const refused = await this.#link.run();
@@ -179,6 +185,7 @@ export class Worker {
       if (isExiting) this.#settings.notify(String(error));
       throw error;
     } finally {
+      if (relay) await relay.stop();
       this.#capture.close();
       this.#calls.close();
       clearTimeout(this.#timer);
@@ -269,8 +276,9 @@ export class Worker {
     );
     const scope = new Scope(this.#capture, attempt, written, this.#settings.notify, drainAndExit);
     const task = this.#tasks.get(attempt.assignment.kind)!;
-    const replay = attempt.assignment.journal ? new Replay(task, scope, this.#writes) : undefined;
-    const invoked = await invoke(task, context, scope, this.#middleware, () => this.#calls, replay);
+    const { blobs } = this.#calls;
+    const replay = attempt.assignment.journal ? new Replay(task, scope, this.#writes, blobs) : undefined;
+    const invoked = await invoke(task, context, scope, this.#middleware, () => this.#calls, blobs, replay);
     const ending = replay?.ending ?? invoked;
     const returnedAt = now();
     attempt.returned(returnedAt);

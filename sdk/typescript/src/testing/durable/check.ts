@@ -12,7 +12,7 @@ import type { AttemptAssignment, JournalEntry, Run, Task, TaskStatus } from '../
 import { CallSites } from '../../worker/durable/call-sites.js';
 import { UNKNOWN_SITE, type Warn } from '../../worker/durable/warnings.js';
 import { Writes, type Write } from '../../worker/durable/writes.js';
-import { nextToken, runAssignment } from '../attempt.js';
+import { nextToken, runAssignment, type RunOptions } from '../attempt.js';
 
 const ASSIGNMENT = message<AttemptAssignment>('AttemptAssignment');
 const UNFINISHED: TaskStatus[] = ['waiting', 'ready', 'running'];
@@ -54,6 +54,9 @@ export async function check(options: CheckOptions): Promise<Checked> {
   if (!options?.tasks) throw new TypeError(noFunction);
   const { tasks, client = sharedClient(), middleware = [], print = console.log } = options;
   const calls = callsOf(client);
+  const own = calls.blobs.store;
+  // A check changes nothing, not even the store.
+  const store = own ? { get: (key: string) => own.get(key), put() {} } : null;
   const checked: Checked = { runs: 0, problems: [] };
   // A type that is plain in the new code may have durable runs.
   for (const code of tasks) {
@@ -65,7 +68,7 @@ export async function check(options: CheckOptions): Promise<Checked> {
       const error = await replay(
         code,
         assignmentOf(task, run, entries),
-        middleware,
+        { middleware, store },
         warnings.set.bind(warnings),
       );
       // This one says nothing about the new code, and would be repeated for every run.
@@ -171,7 +174,7 @@ function assignmentOf(task: Task, run: Run, entries: JournalEntry[]): AttemptAss
 async function replay(
   code: Runnable,
   assignment: AttemptAssignment,
-  middleware: Middleware[],
+  options: Pick<RunOptions, 'middleware' | 'store'>,
   warn: Warn,
 ): Promise<string | undefined> {
   const halt = () => Promise.reject(new Again(0));
@@ -196,7 +199,7 @@ async function replay(
   const { report } = await runAssignment(
     { ...code, durable: code.durable && durable },
     assignment,
-    { middleware },
+    options,
     writes,
     warn,
   );

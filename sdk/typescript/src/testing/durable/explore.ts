@@ -1,5 +1,6 @@
 // Runs a durable function on a real scheduler: once without a fault, and then once for each fault that it can meet.
 import { inspect } from 'node:util';
+import type { Store } from '../../blobs/store.js';
 import { Client } from '../../client.js';
 import { Again, Fail } from '../../errors.js';
 import type { Json } from '../../json.js';
@@ -42,6 +43,8 @@ export interface ExploreOptions<Output = unknown> {
   timeout?: Duration;
   /** Wraps each attempt, inside the middleware of `use`. */
   middleware?: Middleware[];
+  /** As for a `Worker`. */
+  store?: Store | null | undefined;
   /** See `SchedulerOptions`. */
   binary?: string;
 }
@@ -53,6 +56,7 @@ const EXPLORE: Known<ExploreOptions> = {
   maxScenarios: true,
   timeout: true,
   middleware: '[tracing()]',
+  store: true,
   binary: true,
 };
 
@@ -101,13 +105,13 @@ export async function explore<Input, Output, Parsed = Input>(
   checkOptions('explore', options, EXPLORE);
   if (!task?.durable)
     throw new TypeError('explore: pass the result of durable(); test other tasks with run()');
-  const { events = [], afterEach, maxScenarios = 200, middleware = [], binary } = options;
+  const { events = [], afterEach, maxScenarios = 200, middleware = [], binary, store } = options;
   const tasks = [task, ...(options.tasks ?? []).filter((it) => it !== task)];
   const timeout = millis(options.timeout ?? '60s');
   const policies = Object.fromEntries(Object.entries(task.policies).filter(([it]) => !DROPPED.includes(it)));
   const isolated: typeof task = Object.create(task, { policies: { value: policies } });
   const given = Array.isArray(events) ? events : Object.entries(events);
-  const scheduler = await startScheduler({ clock: new Date(), ...(binary && { binary }) });
+  const scheduler = await startScheduler({ clock: new Date(), store, ...(binary && { binary }) });
   const client = new Client(scheduler);
   const trials: Trial[] = [];
   let worker: Worker | undefined;
@@ -117,6 +121,7 @@ export async function explore<Input, Output, Parsed = Input>(
     worker = new Worker({
       servers,
       tasks,
+      store,
       queues: [],
       middleware: [...middleware, observer],
       notify: () => {},

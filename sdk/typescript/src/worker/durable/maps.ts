@@ -36,7 +36,7 @@ export async function map(
   const task = halts.orFail(() => new ChildTask(name, type, options));
   const hash = new MapHash(task.type);
   const items = await paced(halts, [...list], (input, at) => {
-    const payload = halts.orFail(() => task.payload(`${name}/${at}`, input));
+    const payload = halts.orFail(() => task.payload(`${name}/${at}`, input, writer.blobs));
     hash.add(payload);
     return { name: `${name}/${at}`, input, payload, entry: reader.take(`${name}/${at}`, 'child') };
   });

@@ -1,6 +1,7 @@
 // Replays a durable function against its journal, by the rules in docs/internals/durable-functions.md.
 // This file runs the function and gives it its `flow`. The other files in this folder implement the calls.
 import { randomUUID } from 'node:crypto';
+import type { Blobs } from '../../blobs/blobs.js';
 import { Done, type DurableFlow, type DurableRun } from '../../durable/index.js';
 import type { Context, Runnable } from '../../task.js';
 import { millis } from '../../times.js';
@@ -28,14 +29,14 @@ export class Replay {
   #outcome: Promise<unknown> | undefined;
   #reject: ((error: unknown) => void) | undefined;
 
-  constructor(task: Runnable, scope: Scope, writes: Writes, warn = logWarnings(scope)) {
+  constructor(task: Runnable, scope: Scope, writes: Writes, blobs: Blobs, warn = logWarnings(scope)) {
     const { assignment, signal, token } = scope.attempt;
     const halts = new Halts(scope, (error) => {
       this.#reject?.(error);
       this.close();
     });
     const reader = new Reader(assignment.journal?.entries ?? [], halts, warn, task.durable);
-    const writer = new Writer(token, writes, reader, halts);
+    const writer = new Writer(scope.attempt, writes, reader, halts, blobs);
     this.#engine = { task, scope, calls: new Calls(reader, halts, warn), halts, reader, writer, warn };
     this.#writes = writes;
     // The answer may never come. If the function's own code is running instead, its next call halts.

@@ -8,7 +8,7 @@ import {
   type InputOptions,
   type StartedChild,
 } from '../../durable/child.js';
-import { ChildFailed, Fail } from '../../errors.js';
+import { ChildFailed, Fail, USE_STORE } from '../../errors.js';
 import { roleOf } from '../../roles.js';
 import { resultOf } from '../../views.js';
 import type { Engine } from './engine.js';
@@ -109,14 +109,14 @@ export class Tasks {
 
   compare(call: Named, { name, task, input, anyInput }: Child, entry: Entry): void {
     if (anyInput || !entry.fingerprint) return;
-    const fingerprint = ofTask(task.type, () => task.payload(name, input));
+    const fingerprint = ofTask(task.type, () => task.payload(name, input, this.#engine.writer.blobs));
     this.#engine.reader.compare(call, fingerprint, entry);
   }
 
   /** The entry that creates a child outside a map. */
   async newEntry({ name, task, input, anyInput }: Child): Promise<Entry> {
-    const { halts } = this.#engine;
-    const value = halts.orFail(() => task.payload(name, input));
+    const { halts, writer } = this.#engine;
+    const value = halts.orFail(() => task.payload(name, input, writer.blobs));
     await task.check(name, input, value).catch((error: unknown) => Promise.reject(halts.refuse(error)));
     const fingerprint = ofTask(task.type, () => (anyInput ? undefined : value));
     return { name, kind: 'child', state: 'pending', value, fingerprint };
@@ -132,7 +132,7 @@ export class Tasks {
     if (state !== 'oversized') throw this.#engine.calls.suspend(name);
     throw this.#engine.halts.fail(
       `JOURNAL_FULL: the child \`${name}\` succeeded, but the journal has no room for its result; ` +
-        'store large results elsewhere and return references to them, or use a loop',
+        `use a loop, or ${USE_STORE}`,
     );
   }
 }

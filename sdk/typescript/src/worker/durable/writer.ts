@@ -1,5 +1,9 @@
 // Commits the entries of one attempt, and obeys the leader's answers.
-import type { JournalWritten } from '../../wire/schema.js';
+import type { Blobs } from '../../blobs/blobs.js';
+import { checkLoaded, referenceIn } from '../../blobs/references.js';
+import { USE_STORE } from '../../errors.js';
+import { TaskSpec, type JournalWritten } from '../../wire/schema.js';
+import type { Attempt } from '../attempt.js';
 import type { Writes } from './writes.js';
 import type { Entry } from './entries.js';
 import type { Halts } from './halts.js';
@@ -12,15 +16,21 @@ const VALUE_BYTES_MAX = 4 << 20;
 type Changes = { forget?: string | undefined; entries: Entry[]; tasks?: Buffer[] };
 
 export class Writer {
-  readonly #token: number;
+  readonly #attempt: Attempt;
   readonly #writes: Writes;
   readonly #reader: Reader;
   readonly #halts: Halts;
   #sequence = 0;
   #shouldYield = false;
 
-  constructor(token: number, writes: Writes, reader: Reader, halts: Halts) {
-    [this.#token, this.#writes, this.#reader, this.#halts] = [token, writes, reader, halts];
+  constructor(
+    attempt: Attempt,
+    writes: Writes,
+    reader: Reader,
+    halts: Halts,
+    readonly blobs: Blobs,
+  ) {
+    [this.#attempt, this.#writes, this.#reader, this.#halts] = [attempt, writes, reader, halts];
   }
 
   /** Call this before new work. It ends the attempt if the leader has asked for that, as in a drain or a pause. */
@@ -36,15 +46,27 @@ export class Writer {
     return (await this.commit({ forget, entries: [entry] })).waits[0] ?? entry;
   }
 
+  /** Callers keep the values themselves, so a fingerprint never depends on whether a value was stored. */
   async commit(changes: Changes): Promise<JournalWritten> {
     this.#halts.checkOpen();
+    const { token, signal } = this.#attempt;
+    // The test kit also ends an attempt by rejecting its write.
+    const halt = (error: unknown) => Promise.reject(this.#halts.halt(error));
+    if (this.blobs.store) {
+      const { tasks } = changes;
+      const typeOf = ({ task = 0 }: Entry) => tasks?.[task] && TaskSpec.decode(tasks[task]).type;
+      changes = await Promise.resolve(this.blobs.offload(changes, signal, typeOf)).catch(halt);
+      this.#halts.checkOpen();
+    }
     this.#checkSize(changes);
-    const written = await this.#writes
-      .send({ token: this.#token, sequence: ++this.#sequence, ...changes })
-      // The test kit ends an attempt by rejecting its write.
-      .catch((error: unknown) => Promise.reject(this.#halts.halt(error)));
+    const written = await this.#writes.send({ token, sequence: ++this.#sequence, ...changes }).catch(halt);
     if (written.error) throw this.#halts.fail(written.error, written.notRetryable);
     this.#shouldYield = written.shouldYield;
+    // An event that was buffered arrives with the answer.
+    for (const wait of written.waits.filter(({ value }) => referenceIn(value))) {
+      const load = async () => checkLoaded((wait.value = await this.blobs.load(wait.value, signal)));
+      await load().catch(halt);
+    }
     return written;
   }
 
@@ -59,13 +81,9 @@ export class Writer {
       );
     };
     const values = entries.map(({ value }) => value);
-    if (kind === 'first')
-      check(
-        values,
-        `the inputs of the tasks of \`${name}\` have`,
-        'store them elsewhere and pass references',
-      );
-    else check(values, `the result of \`${name}\` has`, 'store it elsewhere and return a reference to it');
+    const what =
+      kind === 'first' ? `the inputs of the tasks of \`${name}\` have` : `the result of \`${name}\` has`;
+    check(values, what, USE_STORE);
     check(tasks, `the options of the tasks of \`${name}\` have`, 'use smaller ones');
   }
 }
