@@ -7,7 +7,7 @@ import { join } from 'node:path';
 import { after, before, test, type TestContext } from 'node:test';
 import fc from 'fast-check';
 import { Client, DTaskError, FolderStore, StoreError, Worker, durable, steps, task } from 'dtask';
-import type { Outcome, Runnable, Store, Submitted, Task } from 'dtask';
+import type { Outcome, Runnable, Steps, Store, Submitted, Task } from 'dtask';
 import { capture, check, explore, inline, run, startScheduler, type Scheduler } from 'dtask/testing';
 import { temporary, until } from './kit.js';
 
@@ -128,6 +128,18 @@ test('steps, upstreams and hooks get large values, and a workflow can be submitt
   same(outcomes, [[big('m'), big('m')]]);
 });
 
+test('smaller values are stored where a broadcast or a whole workflow has a lower limit', async () => {
+  const input = big('L', 50_000);
+  const broadcast = await client.submit(echo, input, { broadcast: true, in: '1h' });
+  same((await client.get(broadcast.id)).input, input);
+  let workflow: Steps<string> = steps();
+  for (let at = 0; at < 25; at++) workflow = workflow.add(`s${at}`, echo, input);
+  same(
+    Object.values(await (await client.submit(workflow, undefined)).lastResult<object>()),
+    Array(25).fill(input),
+  );
+});
+
 const everything = durable('everything', async (input: string, flow) => {
   const stepped = await flow.step('step', () => big('n', 5 * MIB));
   const called = await flow.call('call', echo, big('o'));
@@ -218,7 +230,7 @@ test('a value that Node.js cannot hold as a string is not downloaded', async () 
 
 test('a worker without the value never calls the handler, and retries whatever the rules say', async (t) => {
   const options = { retries: 1, backoff: { base: 1 }, noRetryOn: [Error] };
-  const picky = task('picky', (_: string) => assert.fail('the handler ran'), options);
+  const picky = task<string>('picky', () => assert.fail('the handler ran'), options);
   const follower = task('follower', (_: void, { upstreams }) => upstreams['first']!.value, options);
   work(t, [picky, follower]);
   const job = await client.submit(picky, big('A'));

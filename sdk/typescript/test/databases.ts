@@ -59,6 +59,7 @@ export class Database {
   /** Runs a statement whose parameters are `$1`, `$2` and so on, in that order. */
   async query(sql: string, values: unknown[] = [], connection: any = this.handle): Promise<any[]> {
     if (connection.query) return (await connection.query(sql, values)).rows;
+    if (sql.startsWith('CREATE')) return (connection.exec(sql), []);
     return connection.prepare(sql.replace(/\$\d/g, '?')).all(...values);
   }
 

@@ -22,6 +22,9 @@ const FAULTS = [
   'freeze producer',
 ];
 
+// Each start of a node adds a listener.
+process.setMaxListeners(0);
+
 async function survive(url: string, folder: string): Promise<string> {
   const [grpc, http] = [await freeAddress(), await freeAddress()];
   const startNode = () =>

@@ -125,6 +125,7 @@ for (const [name, url] of Object.entries(urls)) {
       const { database, outbox, add, rows } = await open(t, url);
       await assert.rejects(add(note, large), { reason: 'PAYLOAD_TOO_LARGE', message: /DTASK_STORE/ });
       await assert.rejects(add(typed, { due: 'soon' }), { reason: 'FIELD_INVALID' });
+      await assert.rejects(add(note, 1, { id: 'order 17' }), { reason: 'FIELD_INVALID' });
       await assert.rejects(add(note, 1n), { name: 'ValueRefused' });
       await assert.rejects(add(note, 1, { retry: 1 } as never), /unknown option retry/);
       const idle = await database.transaction((it) => it);
@@ -161,8 +162,8 @@ for (const [name, url] of Object.entries(urls)) {
       await insert('huge', specOf('huge', 'note', large.repeat(16)));
       await insert('garbage', 'not a spec');
       await insert('empty', Buffer.alloc(0));
-      const invalid = await add(note, 1, { id: "it's; --" });
-      await add(note, 1, { afterTask: ['nobody'] });
+      await insert("it's; --", specOf("it's; --", 'note', '1'));
+      const orphan = await add(note, 1, { afterTask: ['nobody'] });
       for (const input of ['first', 'first', 'other']) await add(note, `${name} ${input}`, { id });
       const good = await add(typed, { due: new Date('2031-05-01') });
       relay();
@@ -172,7 +173,7 @@ for (const [name, url] of Object.entries(urls)) {
       const unreadable = Array(3).fill('FIELD_INVALID');
       assert.deepEqual(reasons, ['TOO_LARGE', 'TOO_LARGE', ...unreadable, 'UPSTREAM_UNKNOWN', 'ID_CONFLICT']);
       await until(() => log.filter((it) => it.includes('was refused')).length === 7);
-      await assert.rejects(invalid.result(), /was refused: FIELD_INVALID/);
+      await assert.rejects(orphan.result(), /was refused: UPSTREAM_UNKNOWN/);
     });
 
     test('a task waits for an upstream row that another relay holds, and unique keys apply', async (t) => {
@@ -240,6 +241,28 @@ describe('PostgreSQL only', () => {
     await until(() => log.some((it) => it.includes('cannot use the database')));
     const job = await add(steps().add('only', note, large), undefined);
     assert.ok((await job.lastResult()) === large);
+  });
+
+  test('a relay that was frozen past its lease does not send its claim', async (t) => {
+    const { database, client, insert, relay, drained } = await open(t, urls.PostgreSQL);
+    const pool = database.handle as pg.Pool;
+    const server = ['--server', scheduler.servers[0]!];
+    const query = async (sql: string, values?: unknown[]) => {
+      const result = await pool.query(sql, values);
+      if (result.command !== 'UPDATE' || result.rows[0]?.tries !== 1) return result;
+      // While this process is blocked, another relay submits the task, and an operator deletes it.
+      dtask('submit', 'unserved', '--id', 'frozen', '--payload', '1', ...server);
+      dtask('task', 'delete', 'frozen', ...server);
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 2_000);
+      return result;
+    };
+    await client.queues();
+    await insert('frozen', specOf('frozen', 'unserved', '1'));
+    relay({
+      outbox: new Outbox({ database: { query, totalCount: 0, on() {}, off() {} }, client, lease: '2s' }),
+    });
+    await drained();
+    await assert.rejects(client.get('frozen'), { reason: 'NOT_FOUND' });
   });
 
   test('a full namespace delays only its own rows, which keep their namespace', async (t) => {

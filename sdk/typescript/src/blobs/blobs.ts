@@ -8,7 +8,11 @@ import { outcomes, referenceIn, referenceTo } from './references.js';
 import { FolderStore, StoreError, type Store } from './store.js';
 
 /** A larger value is stored, because a workflow passes only 64 KiB from one step to the next. */
-export const INLINE_MAX = 60 << 10;
+const INLINE_MAX = 60 << 10;
+/** The cluster's limit for the payload of a broadcast. */
+export const BROADCAST_MAX = 16 << 10;
+/** A workflow has at most 1 MiB. If its steps would keep more than the first size, each keeps at most the second. */
+const [STEPS_MAX, SMALL_STEP_MAX] = [768 << 10, 256];
 /** The task types whose payloads the cluster and its own workers must be able to read. */
 const BUILT_IN = ['exec', 'http'];
 /** For how many milliseconds a failing store is tried. A worker may hold a result that it cannot repeat. */
@@ -30,8 +34,8 @@ export class Blobs {
   }
 
   /** Whether these bytes belong in the store. `type` is the task type of a payload. */
-  takes(bytes: Uint8Array, type = ''): boolean {
-    return this.store !== undefined && bytes.length > INLINE_MAX && !BUILT_IN.includes(type);
+  takes(bytes: Uint8Array, type = '', inlineMax = INLINE_MAX): boolean {
+    return this.store !== undefined && bytes.length > inlineMax && !BUILT_IN.includes(type);
   }
 
   /** Stores a value that it `takes`, and returns the reference. */
@@ -53,21 +57,23 @@ export class Blobs {
   ): Message | Promise<Message> {
     if (!this.store) return message;
     const large: [part: any, field: string][] = [];
-    const copy = (original: any): unknown => {
-      if (Array.isArray(original)) return original.map(copy);
+    const copy = (original: any, inlineMax = INLINE_MAX): unknown => {
+      if (Array.isArray(original)) return original.map((it) => copy(it, inlineMax));
       if (typeof original !== 'object' || original === null || types.isUint8Array(original)) return original;
       const part = { ...original };
-      for (const field of ['task', 'tasks', 'steps', 'entries']) part[field] &&= copy(part[field]);
+      for (const field of ['task', 'tasks', 'entries']) part[field] &&= copy(part[field]);
+      part.steps &&= copy(part.steps, inlineMaxOfSteps(part.steps));
       for (const field of ['payload', 'value']) {
-        if (part[field] && this.takes(part[field], part.type)) large.push([part, field]);
+        if (part[field] && this.takes(part[field], part.type, part.broadcast ? BROADCAST_MAX : inlineMax))
+          large.push([part, field]);
       }
       return part;
     };
     const result = copy(message) as Message;
     if (large.length === 0) return message;
     return forEachLimited(large, async ([part, field]) => {
-      const type = part.type || (await typeOf?.(part));
-      if (this.takes(part[field], type)) part[field] = await this.put(part[field], signal);
+      if (!BUILT_IN.includes(part.type || (await typeOf?.(part))))
+        part[field] = await this.put(part[field], signal);
     }).then(() => result);
   }
 
@@ -124,6 +130,11 @@ export class Blobs {
       await sleep(pause, undefined, { signal }).catch(() => signal?.throwIfAborted());
     }
   }
+}
+
+function inlineMaxOfSteps(steps: { payload?: Uint8Array }[]): number {
+  const kept = steps.map(({ payload }) => payload?.length ?? 0).filter((size) => size <= INLINE_MAX);
+  return kept.reduce((sum, size) => sum + size, 0) > STEPS_MAX ? SMALL_STEP_MAX : INLINE_MAX;
 }
 
 function keyOf(bytes: Uint8Array): string {

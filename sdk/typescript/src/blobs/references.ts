@@ -1,7 +1,7 @@
 // The text that the cluster holds in place of a large value, and the check that keeps it from being read as one.
 import { StoreError } from './store.js';
 
-export const PREFIX = 'dtask-blob:';
+const PREFIX = 'dtask-blob:';
 const REFERENCE = /^dtask-blob:sha256:([0-9a-f]{64}):(\d{1,20})$/;
 /** The lengths that the pattern allows. Most values are told apart by their length alone. */
 const [LENGTH_MIN, LENGTH_MAX] = [84, 103];

@@ -7,6 +7,8 @@ import { millis } from '../times.js';
 
 /** The first and the longest pause, in milliseconds, between two looks at the row. */
 const [PAUSE_MIN, PAUSE_MAX] = [20, 500];
+/** A look that takes longer is repeated. */
+const LOOK_MAX = 30_000;
 
 /** Finds a task's row. One whose transaction is still open counts as a row without an error. */
 export type Locate = (signal?: AbortSignal) => Promise<{ error: string | null } | undefined>;
@@ -36,7 +38,7 @@ export class OutboxJob<Output> extends Submitted<Output> {
     const left = () => Math.max(0, Math.ceil(until - performance.now()));
     for (let pause = PAUSE_MIN; ; pause = Math.min(2 * pause, PAUSE_MAX)) {
       // The database may be locked or silent. One look is allowed even without any time left.
-      const limit = AbortSignal.timeout(Math.min(Math.max(left(), PAUSE_MAX), 2 ** 31 - 1));
+      const limit = AbortSignal.timeout(Math.min(Math.max(left(), PAUSE_MAX), LOOK_MAX));
       const row = await this.#locate(signal ? AbortSignal.any([signal, limit]) : limit).catch(
         (error: unknown) => (error === limit.reason ? { error: null } : Promise.reject(error)),
       );

@@ -1,4 +1,5 @@
 // Submits a task inside the application's database transaction, by inserting its spec into the outbox table.
+import { BROADCAST_MAX } from '../blobs/blobs.js';
 import { callsOf, sharedClient, submissionOf, type Client, type SubmitOptions } from '../client.js';
 import { hasSchema, nameOf, oneOff, refusal, type AnyType, type TypeOf } from '../drafts.js';
 import { DTaskError } from '../errors.js';
@@ -13,10 +14,12 @@ import type { RelaySettings } from './relay.js';
 import { Table, isInTransaction, isSqlite } from './table.js';
 import type { PostgresClient, PostgresPool, SqliteDatabase } from './table.js';
 
-/** The cluster's limits for a payload or the payloads of a workflow, and for the payload of a broadcast. */
-const [PAYLOAD_MAX, BROADCAST_MAX] = [1 << 20, 16 << 10];
+/** The cluster's limit for a payload, or for the payloads of a workflow. */
+const PAYLOAD_MAX = 1 << 20;
 /** A row must fit in one batch with the rest of its claim. */
 const SPEC_MAX = 3 << 19;
+/** The ids that the cluster accepts: its own syntax, and the idempotency key of a durable step. */
+const [ID, STEP_KEY] = [/^(?=.{1,128}$)([a-z0-9][a-z0-9-]{0,31}\/)?[A-Za-z0-9][\w.:-]*$/, /.:\d+:.+@./];
 const INSERT = 'INSERT INTO dtask_outbox (task_id, spec)';
 
 export interface OutboxOptions {
@@ -188,7 +191,12 @@ export class Outbox {
     const id = options.id || generatedId;
     // The relay may run in no namespace, so the row must name its own.
     const namespace = process.env['DTASK_NAMESPACE'];
-    const taskId = namespace && !id.startsWith(`${namespace}/`) ? `${namespace}/${id}` : id;
+    const isStepKey = STEP_KEY.test(id);
+    const taskId = namespace && !id.includes('/') && !isStepKey ? `${namespace}/${id}` : id;
+    if (!isStepKey && !ID.test(taskId)) {
+      const advice = 'use up to 128 letters, digits and . _ : -, starting with a letter or digit';
+      throw new DTaskError('FIELD_INVALID', `the id ${JSON.stringify(id)} is invalid`, [], undefined, advice);
+    }
     const place = { type: nameOf(type), name: 'input' };
     const draft = Object.assign(oneOff('submit', type, input, place, options), { id: taskId });
     const error = hasSchema(type) && (yield* settled(refusal(type, input, place, draft)));

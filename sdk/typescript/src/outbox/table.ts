@@ -20,6 +20,7 @@ export interface SqliteDatabase {
   exec(sql: string): unknown;
   readonly inTransaction?: boolean;
   readonly isTransaction?: boolean;
+  readonly isOpen?: boolean;
 }
 
 /** A row as a relay has claimed it. `tries` includes this claim, and fences the relay's later changes. */
@@ -53,7 +54,8 @@ export function isSqlite(database: unknown): database is SqliteDatabase {
 }
 
 export function isInTransaction(database: SqliteDatabase): boolean {
-  return Boolean(database.inTransaction ?? database.isTransaction);
+  // `isTransaction` throws after `close`.
+  return database.isOpen !== false && Boolean(database.inTransaction ?? database.isTransaction);
 }
 
 /** Each method runs one statement at a time, outside any transaction of the application. */
