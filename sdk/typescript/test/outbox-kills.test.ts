@@ -45,6 +45,7 @@ async function survive(url: string, folder: string): Promise<string> {
   const worker = new Worker({ servers: grpc, tasks: [confirm], slots: 200, notify() {} });
   void worker.run();
   const children: [role: string, child: ChildProcess][] = [];
+  const thaws: Promise<unknown>[] = [];
   const spawn = async (role: string) => {
     const child = fork(join(import.meta.dirname, 'outbox-process.js'), [role, url, grpc], {
       silent: true,
@@ -89,10 +90,12 @@ async function survive(url: string, folder: string): Promise<string> {
         children.push([role, child]);
         child.kill('SIGSTOP');
         // A relay stays frozen for longer than its lease, while the other faults continue.
-        setTimeout(() => child.kill('SIGCONT'), role === 'relay' ? 2_500 : 300);
+        thaws.push(sleep(role === 'relay' ? 2_500 : 300).then(() => child.kill('SIGCONT')));
       }
     }
     await end(take('producer'));
+    // A frozen process may hold a lock of SQLite, for which this one would block.
+    await Promise.all(thaws);
     await until(async () => (await count('dtask_outbox WHERE error IS NULL')) === 0);
     await Promise.all([take('relay'), take('relay')].map(end));
     assert.deepEqual(await database.query('SELECT task_id, error FROM dtask_outbox'), []);
