@@ -21,7 +21,15 @@ import griffe
 
 HERE = Path(__file__).resolve().parent
 RELEASES = HERE / "releases"
-MODULES = ("dtask", "dtask.django", "dtask.opentelemetry", "dtask.testing", "dtask.testing.fixtures")
+MODULES = (
+    "dtask",
+    "dtask.blobs",
+    "dtask.django",
+    "dtask.opentelemetry",
+    "dtask.outbox",
+    "dtask.testing",
+    "dtask.testing.fixtures",
+)
 # Programs use their keys as keyword arguments.
 OPTIONS = ("StepOptions", "Options", "ScheduleOptions")
 

@@ -1,5 +1,6 @@
 """A Celery application that knows nothing of DTask, except for its two broker settings."""
 
+import builtins
 import functools
 import json
 import os
@@ -12,6 +13,7 @@ from pathlib import Path
 from celery import Celery, signals
 from celery.exceptions import Reject, SoftTimeLimitExceeded
 from celery.utils.log import get_task_logger
+from celery.worker.request import Request
 
 FOLDER = Path(os.environ["CELERY_TEST_FOLDER"])
 
@@ -38,6 +40,12 @@ def notes(name):
 @signals.worker_ready.connect
 def on_ready(sender, **_):
     note("signals", f"ready {sender.hostname}")
+
+
+@signals.celeryd_after_setup.connect
+def on_setup(**_):
+    if os.environ.get("CELERY_TEST_GREETS"):
+        note.delay("greeting")
 
 
 @signals.worker_process_init.connect
@@ -78,13 +86,19 @@ def describe(value):
 
 
 @task
-def fail():
-    raise KeyError("no such order")
+def fail(kind="KeyError"):
+    raise getattr(builtins, kind)("no such order")
 
 
 @task
 def errback(request, error, traceback):
     note(f"errback-{request.id}", type(error).__name__)
+
+
+class FaultyRequest(Request):
+    def on_failure(self, *arguments, **named):
+        super().on_failure(*arguments, **named)
+        raise RuntimeError("a bug in the application's failure handling")
 
 
 @task(bind=True)
@@ -106,7 +120,7 @@ def reject_once(self, name):
     return self.request.delivery_info["redelivered"]
 
 
-@task
+@task(Request=FaultyRequest)
 def die(name, exit=False):
     note(name)
     sys.exit(3) if exit else os.kill(os.getpid(), signal.SIGKILL)

@@ -31,11 +31,13 @@ def shop(scheduler, tmp_path_factory):
     options = {"store": str(folder / "store"), "visibility_timeout": 1}
     variables = environment(folder, scheduler.address, beat_schedule=beat, broker_transport_options=options)
     module = load(variables)
+    variables["CELERY_TEST_GREETS"] = "1"
     with worker(variables, "-c", "2", "-Q", "celery,mail", "-n", "w@test") as process:
         yield module
         process.terminate()
         assert process.wait(60) == 0
     assert module.notes("signals")[-1] == "shutdown"
+    assert module.notes("greeting") == ["ran"]
 
 
 @pytest.fixture
@@ -68,14 +70,15 @@ def test_large_argument_goes_through_the_store(shop, client):
     assert len(client.get(result.parent.id).message.payload) < 100
 
 
-def test_failure_is_not_retried_and_calls_its_errback(shop, client):
-    result = shop.fail.apply_async(link_error=shop.errback.s())
-    with pytest.raises(KeyError):
+@pytest.mark.parametrize("kind", [KeyError, MemoryError])
+def test_failure_is_not_retried_and_calls_its_errback(shop, client, kind):
+    result = shop.fail.apply_async([kind.__name__], link_error=shop.errback.s())
+    with pytest.raises(kind):
         get(result)
     with pytest.raises(dtask.TaskFailed) as failure:
         client.result(result.id, 60)
-    assert (failure.value.error_class, client.get(result.id).last_run.attempts) == ("KeyError", 1)
-    assert shop.notes(f"errback-{result.id}") == ["KeyError"]
+    assert (failure.value.error_class, client.get(result.id).last_run.attempts) == (kind.__name__, 1)
+    assert shop.notes(f"errback-{result.id}") == [kind.__name__]
 
 
 def test_message_that_the_worker_does_not_accept_fails(shop, client):
@@ -91,8 +94,18 @@ def test_message_that_the_worker_does_not_accept_fails(shop, client):
 def test_canvas(shop, name):
     squares = group([shop.add.s(it, it) for it in range(20)])
     assert get(chain(chord(squares, shop.total.s()), shop.add.s(1)).delay()) == 381
-    assert get(group(shop.add.s(it, 1) for it in range(3)).delay()) == [1, 2, 3]
     assert get(shop.replaced.apply_async([3], task_id=name)) == name
+
+
+def test_group_is_one_batch_unless_it_is_a_generator(shop, name, monkeypatch):
+    def wait_for_the_first():
+        yield from (shop.note.s(name), shop.add.s(1, 1))
+        until(lambda: shop.notes(name))
+        yield shop.add.s(1, 2)
+
+    assert get(group(wait_for_the_first()).delay()) == [1, 2, 3]
+    monkeypatch.delattr(dtask.Client, "submit")
+    assert get(group([shop.add.s(it, 1) for it in range(3)]).delay()) == [1, 2, 3]
 
 
 def test_each_call_with_one_id_runs(shop, name):
@@ -278,7 +291,7 @@ def test_control_commands(shop, client):
 def test_beat_schedule_is_a_schedule(shop, client):
     until(lambda: len(shop.notes("beat")) >= 2)
     (schedule,) = client.list(recurring=True)
-    assert schedule.id.startswith("shop.celery.every-second-")
+    assert schedule.id.startswith("shop.celery.every-second-") and schedule.type == f"celery.beat.{schedule.id}"
     client.pause(schedule.id)
 
     def has_sent_each_run_once():

@@ -1,6 +1,8 @@
 """What a Celery worker refuses, its schedules, a secured cluster under kills, and the outbox."""
 
 import datetime
+import heapq
+import itertools
 import os
 import signal
 import socket
@@ -9,6 +11,7 @@ import sys
 import textwrap
 from contextlib import ExitStack
 from pathlib import Path
+from types import SimpleNamespace
 
 import celery
 import kombu
@@ -19,7 +22,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 import dtask
-from dtask.celery import beat
+from dtask.celery import beat, limits
 from dtask.celery.broker import Broker
 from dtask.celery.message import Message, valid_name
 from dtask.celery.worker import Worker
@@ -101,8 +104,27 @@ def test_other_url_is_refused(url):
 
 
 def test_priorities_of_rabbitmq_rise():
-    assert broker_of(new_app(task_queue_max_priority=5)).priorities() == list(range(10))
-    assert broker_of(new_app(task_queue_max_priority=255)).priorities()[::85] == [0, 3, 6, 9]
+    amqp = {"broker_transport_options": {"priorities": "amqp"}}
+    assert broker_of(new_app(task_queue_max_priority=5, **amqp)).priorities() == list(range(10))
+    assert broker_of(new_app(task_queue_max_priority=255, **amqp)).priorities()[::85] == [0, 3, 6, 9]
+    with pytest.raises(ImproperlyConfigured, match="order of priorities"):
+        broker_of(new_app(task_queue_max_priority=5)).priorities()
+
+
+@pytest.mark.parametrize("is_purged", [False, True])
+def test_rate_limit_is_neither_exceeded_nor_wasted(tmp_path, monkeypatch, is_purged):
+    """200 tasks arrive at once, and another one after 10 s. The clock is simulated."""
+    now, starts = [1000.0], []
+    clock = SimpleNamespace(monotonic=lambda: now[0], sleep=lambda seconds: starts.append(now[0] + seconds))
+    monkeypatch.setattr(limits, "time", clock)
+    waiting = [*[(1000.0, 0, "old")] * 200, (1010.0, 0, "new")]
+    while waiting:
+        now[0], waits, name = heapq.heappop(waiting)
+        if not (is_purged and name == "old" and now[0] > 1009) and (delay := limits.admit(tmp_path / "b", 1, waits)):
+            assert waits < 5
+            heapq.heappush(waiting, (now[0] + delay, waits + 1, name))
+    assert all(later - earlier >= 0.999 for earlier, later in itertools.pairwise(starts))
+    assert starts[-1] < 1015 if is_purged else len(starts) == 201 and starts[-1] < 1205
 
 
 @settings(derandomize=True, deadline=None, max_examples=150)
@@ -203,6 +225,7 @@ def test_secured_cluster_survives_the_death_of_a_worker_and_of_the_leader(tmp_pa
         early = celery.chain(shop.block.s("early"), shop.note_value.s("never")).delay()
         late = celery.chord([shop.block_late.s("late")], shop.describe.s()).delay()
         until(lambda: shop.notes("early") and shop.notes("late"))
+        assert len(*shop.app.control.inspect(limit=1).active().values()) == 2
         first.kill()
         stack.enter_context(worker(variables, *arguments))
         until(lambda: len(shop.notes("late")) == 2)
@@ -229,9 +252,9 @@ def test_django_transaction_decides_whether_a_task_is_sent(tmp_path):
         from celery_tasks import note
         django.setup()
         call_command("migrate")
-        for text in ("rolled back", "committed"):
+        for text in ("rolled back", "committed", "committed"):
             with transaction.atomic():
-                note.delay("orders", text)
+                note.apply_async(["orders", text], task_id="order-17")
                 transaction.set_rollback(text == "rolled back")
     """
     with Scheduler() as scheduler:
@@ -247,5 +270,5 @@ def test_django_transaction_decides_whether_a_task_is_sent(tmp_path):
             worker(variables, "--pool", "threads", "--ignore-setting", "task_time_limit"),
             dtask.Client(scheduler.address) as client,
         ):
-            assert until(lambda: shop.notes("orders")) == ["committed"]
-            assert client.count(type="celery_tasks.note") == 1
+            until(lambda: len(shop.notes("orders")) == 2)
+            assert (shop.notes("orders"), client.count(type="celery_tasks.note")) == (["committed"] * 2, 2)

@@ -12,7 +12,7 @@ import os
 import sys
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager, nullcontext
+from contextlib import contextmanager, nullcontext, suppress
 from typing import TYPE_CHECKING, Any, NoReturn
 
 import celery
@@ -20,7 +20,7 @@ from billiard.einfo import ExceptionInfo
 from celery import exceptions, signals, states
 from celery.app import trace
 from celery.backends.base import DisabledBackend
-from celery.utils.time import rate
+from celery.utils.time import maybe_make_aware, rate
 from celery.worker.request import Request
 
 from dtask.celery import limits, revokes, sending
@@ -75,7 +75,7 @@ class Attempt:
                 raise _failure(exceptions.TaskRevokedError("revoked"))
             if crash := self._crash():
                 if not self._is_redelivered(crash):
-                    if self._has_succeeded():
+                    if self._has_succeeded(crash):
                         return "the result was stored before the worker was lost"
                     self._recover(request, crash)
                 request = self._request(redelivered=True)
@@ -127,30 +127,31 @@ class Attempt:
         is_unacknowledged = self._task.acks_late and crash.status != t.EXECUTION_STATUS_FAILED
         return (is_unacknowledged or self._task.name in _ALWAYS_REQUEUED) and self._context.attempt < _ATTEMPTS_MAX
 
-    def _has_succeeded(self) -> bool:
-        # A reused id may have the result of an earlier task.
-        if ":" in self._context.task_id or isinstance(self._task.backend, DisabledBackend):
+    def _has_succeeded(self, crash: t.Execution) -> bool:
+        if isinstance(self._task.backend, DisabledBackend):
             return False
-        return bool(self._task.backend.get_state(self._message.id) == states.SUCCESS)
+        result = self._task.AsyncResult(self._message.id)
+        if result.state != states.SUCCESS or ":" not in self._context.task_id:
+            return bool(result.state == states.SUCCESS)
+        # A reused id may have the result of an earlier task.
+        return bool(result.date_done and maybe_make_aware(result.date_done).timestamp() * 1e6 >= crash.started_at > 0)
 
     def _recover(self, request: Any, crash: t.Execution) -> None:
         """Has Celery handle the crash. Returns only if it requeues the task."""
         task, hard = self._task, self._time_limits(request)[0]
-        is_child_lost = crash.status == t.EXECUTION_STATUS_FAILED
         if not task.acks_late:
             request.acknowledge()
         error: Exception = exceptions.WorkerLostError(f"Worker exited prematurely: {crash.error}.")
-        if is_child_lost and hard and crash.finished_at - crash.started_at >= hard * 1e6:
+        if crash.status == t.EXECUTION_STATUS_FAILED and hard and crash.finished_at - crash.started_at >= hard * 1e6:
             error = exceptions.TimeLimitExceeded(hard)
-        # Celery's pool calls both methods after a timeout, and each runs the errbacks. From 5.7, the first does it all.
-        is_timeout, is_complete = isinstance(error, exceptions.TimeLimitExceeded), celery.VERSION >= (5, 7)
-        if is_timeout and (is_complete or type(request).on_timeout is not Request.on_timeout):
-            request.on_timeout(False, hard)
-        if not (is_timeout and is_complete):
-            try:
-                raise error
-            except Exception:
-                request.on_failure(ExceptionInfo())
+        try:
+            _report(request, error)
+        except Exception:
+            # If the state is not stored, the next attempt tries again. Otherwise it would repeat the errbacks.
+            is_stored = request.store_errors and not isinstance(task.backend, DisabledBackend)
+            if is_stored and task.backend.get_state(request.id) not in states.READY_STATES:
+                raise
+            _received_log.exception("the failure handling of task %s[%s] has raised", task.name, request.id)
         if not self._is_requeued:
             self._end(error)
 
@@ -161,9 +162,9 @@ class Attempt:
         if "changes" in self._saved and (delay := self._delay(self._message)) > _ETA_TOLERANCE:
             self._again(delay, is_repeat=self._is_repeat)
         if not self._worker.disable_rate_limits and (per_second := rate(self._task.rate_limit)):
-            bucket = self._worker.folder / digest(self._task.name)
-            if delay := limits.admit(bucket, per_second, self._saved.get("has_waited", False)):
-                self._again(delay, is_repeat=self._is_repeat, has_waited=True)
+            bucket, waits = self._worker.folder / digest(self._task.name), self._saved.get("waits", 0)
+            if delay := limits.admit(bucket, per_second, waits):
+                self._again(delay, is_repeat=self._is_repeat, waits=waits + 1)
 
     def _execute(self, request: Any) -> str | None:
         worker, task = self._worker, self._task
@@ -185,7 +186,9 @@ class Attempt:
                 )
         except exceptions.Reject as reject:
             value, failure, seconds, text = ExceptionInfo(), trace.TraceInfo(states.REJECTED, reject), 0.0, None
-        request.on_success((bool(failure), value if failure else text, seconds))
+        # Celery raises a task's MemoryError once more here, after it has handled it.
+        with suppress(MemoryError):
+            request.on_success((bool(failure), value if failure else text, seconds))
         if self._is_requeued:
             self._again(0, is_repeat=True)
         if self._retry or (failure and failure.state in (states.FAILURE, states.REJECTED)):
@@ -212,7 +215,7 @@ class Attempt:
         eta = message.eta(self._app)
         return max(eta.timestamp() - time.time(), 0.0) if eta else 0.0
 
-    def _again(self, delay: float, **flags: bool) -> NoReturn:
+    def _again(self, delay: float, **flags: object) -> NoReturn:
         changes = {name: value for name, value in self._saved.items() if name == "changes"}
         if self._retry:
             changes = {"changes": self._retry.changes_from(self._first)}
@@ -231,6 +234,19 @@ class Attempt:
             if isinstance(cause, Exception):
                 raise Retry(delay) from cause
             raise
+
+
+def _report(request: Any, error: Exception) -> None:
+    # Celery's pool calls both methods after a timeout, and each runs the errbacks. From 5.7, the first does it all.
+    if isinstance(error, exceptions.TimeLimitExceeded):
+        if celery.VERSION >= (5, 7) or type(request).on_timeout is not Request.on_timeout:
+            request.on_timeout(False, error.args[0])
+        if celery.VERSION >= (5, 7):
+            return
+    try:
+        raise error
+    except Exception:
+        request.on_failure(ExceptionInfo())
 
 
 def _failure(error: BaseException | None) -> Fail:

@@ -36,7 +36,6 @@ def declare(broker: Broker, app: App) -> None:
     if not isinstance(broker.app.backend, DisabledBackend):
         scheduler.install_default_entries(scheduler.schedule)
 
-    @app.task(f"celery.beat.{app.name}", queue=INTERNAL_QUEUE, priority=PRIORITY_MAX, retries=10)
     def fire(entry: str) -> str:
         return _send(scheduler, entry, Context.current())
 
@@ -46,8 +45,11 @@ def declare(broker: Broker, app: App) -> None:
         except ValueError as error:
             advice = 'change it, or keep `celery beat` and set "beat": False in broker_transport_options'
             raise ImproperlyConfigured(f"beat_schedule[{name!r}]: {error}; {advice}") from None
+        # With a type of its own, an entry reaches only the workers that have it.
+        id = f"{app.name}.{valid_name(name, 70)}"
+        task = app.task(f"celery.beat.{id}", queue=INTERNAL_QUEUE, priority=PRIORITY_MAX, retries=10)(fire)
         # Beat does not wait for a free worker, so fire times accumulate while there is none.
-        app.declare_schedule(f"{app.name}.{valid_name(name, 80)}", fire.call(name), overlap="buffer_all", **when)
+        app.declare_schedule(id, task.call(name), overlap="buffer_all", **when)
 
 
 def sync(broker: Broker, app: App) -> None:
@@ -93,9 +95,6 @@ def _field(values: Iterable[int], size: int) -> str:
 
 
 def _send(scheduler: Any, name: str, context: Context) -> str:
-    if name not in scheduler.schedule:
-        # The retry may reach a worker of a newer release.
-        raise LookupError(f"this worker's beat_schedule has no entry {name!r}")
     entry, due = copy.copy(scheduler.schedule[name]), context.scheduled_for
     when = entry.schedule
     if isinstance(when, schedules.crontab) and len(when.day_of_month) < 31:

@@ -93,7 +93,12 @@ class Broker:
         queues = self.app.amqp.queues.values()
         limits = [(it.queue_arguments or {}).get("x-max-priority") or it.max_priority or 0 for it in queues]
         limit = max([self.app.conf.task_queue_max_priority or 0, *limits])
-        if (self.options.get("priorities") or ("amqp" if limit else "redis")) == "redis":
+        if limit and not self.options.get("priorities"):
+            raise ImproperlyConfigured(
+                "a queue has a maximum priority, which only RabbitMQ uses, so the order of priorities is unclear; set "
+                '"priorities" in broker_transport_options to "amqp" if 0 is the least urgent, or else to "redis"'
+            )
+        if self.options.get("priorities") != "amqp":
             return list(range(PRIORITY_MAX, -1, -1))
         limit = max(limit, PRIORITY_MAX)
         return [round(priority * PRIORITY_MAX / limit) for priority in range(limit + 1)]

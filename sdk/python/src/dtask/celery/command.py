@@ -18,6 +18,7 @@ from celery.platforms import maybe_drop_privileges
 from celery.utils.nodenames import node_format
 
 import dtask
+from dtask.celery import sending
 from dtask.celery.worker import Worker
 from dtask.worker import forks, init
 from dtask.worker.worker import run
@@ -26,6 +27,7 @@ from dtask.worker.worker import run
 _VARIABLE = "DTASK_CELERY_WORKER"
 _OPTIONS = [
     click.Option(["--access"], help="Access file with a worker token. The broker settings have the submit token."),
+    click.Option(["--lease"], help="How long the worker may be cut off from the cluster [default: 90s]"),
     click.Option(["--ignore-setting"], multiple=True, help="Start although this setting has no effect; repeatable."),
 ]
 
@@ -66,6 +68,8 @@ def __getattr__(name: str) -> dtask.App:
     def start(app: Any, flags: dict[str, Any]) -> None:
         globals()["app"] = Worker(app, Path(folder), is_child=True, **flags).build()
 
+    # The main process has run the same imports and signal handlers, and has sent their tasks.
+    sending.origin.set(sending.Origin(None, is_repeat=False, takes=lambda _: True))
     _parse(arguments, start, standalone_mode=False)
     return globals()["app"]  # type: ignore[no-any-return]
 

@@ -10,7 +10,6 @@ from dtask.celery.broker import INTERNAL_QUEUE, Broker
 from dtask.celery.message import Message, valid_name
 from dtask.model import Task
 from dtask.operations import WorkerInfo
-from dtask.v1 import task_pb2 as w
 from dtask.v1 import types_pb2 as t
 
 Answer = Callable[[WorkerInfo], object]
@@ -69,14 +68,9 @@ class _Commands:
         return lambda _: []
 
     def active(self, safe: bool = False, **_: Any) -> Answer:
-        request = w.ListExecutionsRequest(status=[t.EXECUTION_STATUS_RUNNING], page_size=1_000, view=t.VIEW_BRIEF)
-        words, found = self._client.words, []
-        while True:
-            page = words.block(words._call("ListExecutions", request, w.ListExecutionsResponse))
-            found += [*page.executions]
-            if not page.next_page_token:
-                break
-            request.page_token = page.next_page_token
+        # Listing the attempts of all tasks would need a history database.
+        latest = [revokes.attempts(self._client, task.id, None)[:1] for task in self._client.list(status="running")]
+        found = [it for attempts in latest for it in attempts if it.status == t.EXECUTION_STATUS_RUNNING]
 
         def answer(worker: WorkerInfo) -> object:
             own = {it.task_id: it for it in found if it.worker_id == worker.name}
@@ -102,7 +96,7 @@ class _Commands:
     def _described(self, ids: Iterable[str], worker: WorkerInfo, safe: bool) -> list[tuple[Task, dict[str, Any]]]:
         described = []
         for task in map(self._client.get, ids):
-            if task.queue != INTERNAL_QUEUE and task.type != revokes.NOTICE:
+            if not task.queue.endswith(INTERNAL_QUEUE) and task.type != revokes.NOTICE:
                 message = revokes.message_of(self._client, task)
                 described.append((task, self._info(message, worker, safe)))
         return described

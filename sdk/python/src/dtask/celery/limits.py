@@ -20,6 +20,8 @@ from dtask.errors import Cancelled
 
 # A task waits in its process for at most this long. For a longer wait, it returns to the cluster.
 _SLEEP_MAX = 0.25
+# Seconds by which the first task of a line may return late.
+_IDLE_MAX = 1.0
 _BUCKET = struct.Struct("dd")
 
 
@@ -75,20 +77,27 @@ def time_limits(
             timer.join()
 
 
-def admit(bucket: Path, per_second: float, has_waited: bool) -> float:
+def admit(bucket: Path, per_second: float, waits: int) -> float:
     """Returns 0 once the task may start, or else the seconds after which it should come back.
 
-    The processes of a worker share the file `bucket`. It has the earliest time of the next start, which enforces the
-    rate, and the end of the line of waiting tasks, which spreads their returns.
+    `waits` counts its earlier returns. The processes of a worker share the file `bucket`. It has the earliest time of
+    the next start, which enforces the rate, and the end of the line of waiting tasks, which spreads their returns.
+    Those tasks may have been cancelled. So the line is dropped when none returns, and a task checks once more before it
+    joins a long one.
     """
     interval = 1 / per_second
+    idle_max = interval + _IDLE_MAX
     with bucket.open("a+b") as file:
         fcntl.flock(file, fcntl.LOCK_EX)
         file.seek(0)
         now = time.monotonic()
-        start, line_end = (max(it, now) for it in _BUCKET.unpack(file.read() or bytes(_BUCKET.size)))
-        may_start = start - now <= _SLEEP_MAX and (has_waited or line_end <= start)
+        start, line_end = _BUCKET.unpack(file.read() or bytes(_BUCKET.size))
+        line_end = 0.0 if now - start > idle_max else line_end
+        start = max(start, now)
         turn = max(start, line_end)
+        may_start = start - now <= _SLEEP_MAX and (waits > 0 or turn == start)
+        if not (may_start or waits) and turn - start > 2 * idle_max:
+            return start - now + 2 * idle_max
         file.truncate(0)
         file.write(_BUCKET.pack(start + interval, line_end) if may_start else _BUCKET.pack(start, turn + interval))
     if not may_start:

@@ -37,7 +37,7 @@ class Origin:
     is_repeat: bool
     own_id: str = ""
     takes: Callable[[Outgoing], bool] = lambda _: False
-    """Whether the attempt keeps the message as its own retry."""
+    """Whether the message is not to be submitted, for example because it is the attempt's own retry."""
     _counts: Counter[tuple[str, str]] = field(default_factory=Counter)
 
     def sender(self, id: str, queue: str) -> str:
@@ -69,10 +69,10 @@ class Outgoing:
         attempt, batch = origin.get(), _batch.get()
         if attempt and attempt.takes(self):
             return
+        if self.broker.outbox and self._insert():
+            return
         # The running task has this id, even if the cluster no longer reserves it.
         is_reused = attempt is not None and attempt.own_id == self.message.id
-        if self.broker.outbox and self._insert(is_reused):
-            return
         if batch is None or self.is_repeat or is_reused:
             self.submit(is_reused)
         else:
@@ -110,15 +110,15 @@ class Outgoing:
             return isinstance(payload, dict) and payload.get("sender") == self.message.sender
         return False
 
-    def _insert(self, is_reused: bool) -> bool:
-        """Writes the task to the outbox if Django is in a transaction."""
+    def _insert(self) -> bool:
+        """Writes the task to the outbox if Django is in a transaction. A relay cannot choose a free id."""
         from django.db import connections
 
         from dtask import outbox
 
         connection = connections[self.broker.outbox]
         if is_in_transaction := bool(connection.in_atomic_block):
-            outbox.submit(connection, self.call(is_reused), client=self.broker.client)
+            outbox.submit(connection, self.call(has_suffix=True), client=self.broker.client)
         return is_in_transaction
 
 
@@ -138,9 +138,8 @@ def _batched(apply_tasks: Callable[..., Iterator[Any]]) -> Callable[..., Iterato
 
     @wraps(apply_tasks)
     def apply(self: Any, *arguments: Any, **named: Any) -> Iterator[Any]:
-        # A generator may wait for the tasks that it has already yielded.
-        is_complete = isinstance(self.tasks, list | tuple) or getattr(self.tasks, "fully_consumed", bool)()
-        if not is_complete or _batch.get() is not None:
+        # A generator may wait for the tasks that it has already yielded. Celery wraps it in a subclass of list.
+        if type(self.tasks) not in (list, tuple) or _batch.get() is not None:
             return apply_tasks(self, *arguments, **named)
         batch: list[Outgoing] = []
         token = _batch.set(batch)

@@ -27,7 +27,7 @@ from celery.platforms import create_pidlock
 from celery.utils.log import LoggingProxy, get_logger
 
 import dtask
-from dtask.celery import beat, broker, revokes, settings
+from dtask.celery import beat, broker, revokes, sending, settings
 from dtask.celery.attempt import NOT_STARTED_CLASSES, Attempt
 from dtask.celery.message import valid_name
 from dtask.times import Duration
@@ -62,6 +62,7 @@ class Worker(celery_worker.Worker):  # type: ignore[misc]
 
     def check(self, accepted: list[str]) -> None:
         """Raises ImproperlyConfigured for settings that would be ignored, unless their names are `accepted`."""
+        self.broker.priorities()
         found = dict.fromkeys(it for it in settings.ignored(self) if it[0].lstrip("-") not in accepted)
         if found:
             lines = "".join(f"\n  {name}: {reason}" for name, reason in found)
@@ -97,6 +98,7 @@ class Worker(celery_worker.Worker):  # type: ignore[misc]
         if self.redirect_stdouts and not self._custom_logging and is_child:
             self.stdout = LoggingProxy(get_logger("celery.redirected"), self.redirect_stdouts_level)
         if is_child:
+            sending.origin.set(None)
             _state._set_task_join_will_block(True)
             signals.worker_process_init.send(sender=self.hostname)
             atexit.register(signals.worker_process_shutdown.send, sender=self.hostname, pid=os.getpid(), exitcode=0)
@@ -116,13 +118,13 @@ class Worker(celery_worker.Worker):  # type: ignore[misc]
             from dtask.django import install_relay
 
             install_relay(app, self.broker.outbox)
-        logging.getLogger("dtask.worker").addFilter(_is_new)
         return _Runner(
             self,
             location or app,
             server=self.broker.access.servers if access else None,
             access=access,
             name=self.hostname,
+            lease=self.options.get("lease"),
             queues=[*queues, broker.INTERNAL_QUEUE],
             slots=processes or self.concurrency,
             processes=processes,
@@ -148,14 +150,21 @@ class _Runner(dtask.Worker):
     def __init__(self, worker: Worker, app: dtask.App | str, **options: Any) -> None:
         super().__init__(app, **options)
         self._celery = worker
+        self._types = {valid_name(name) for name in worker.app.tasks}
         self._app._services.append(self._serving)
+        logging.getLogger("dtask.worker").addFilter(self._is_new)
+
+    def _is_new(self, record: logging.LogRecord) -> bool:
+        """Celery has already logged the failure of a task that has started, and a retry is not an error to it."""
+        kind, error_class = getattr(record, "dtask_failure", ("", ""))
+        return kind not in self._types or error_class in ("", "dtask.Fail", *NOT_STARTED_CLASSES)
 
     @asynccontextmanager
     async def _serving(self) -> AsyncIterator[None]:
         worker, stop = self._celery, threading.Event()
         queues = [it for it in self._config.queues if it != broker.INTERNAL_QUEUE]
-        types = {valid_name(name) for name in worker.app.tasks}
-        threading.Thread(target=revokes.watch, args=(worker.broker.client, queues, types, stop), daemon=True).start()
+        search = worker.broker.client, queues, self._types, stop
+        threading.Thread(target=revokes.watch, args=search, daemon=True).start()
         threading.Thread(target=self._signal, args=(stop,), daemon=True).start()
         try:
             yield
@@ -177,11 +186,6 @@ class _Runner(dtask.Worker):
         super().drain(within)
         details = {"sender": self._celery.hostname, "sig": "SIGTERM", "how": "Warm", "exitcode": 0}
         threading.Thread(target=signals.worker_shutting_down.send, kwargs=details).start()
-
-
-def _is_new(record: logging.LogRecord) -> bool:
-    """Celery has already logged the failure of a task that has started, and a retry is not an error to it."""
-    return getattr(record, "dtask_error_class", "") in ("", "dtask.Fail", *NOT_STARTED_CLASSES)
 
 
 def _name_process(folder: Path) -> None:

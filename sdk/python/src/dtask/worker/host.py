@@ -408,7 +408,7 @@ class Host:
 def _log_failure(attempt: Attempt, report: w.AttemptReport, ending: Ending) -> None:
     if report.outcome in _FAILURES:
         trace = f"\n{ending.traceback.rstrip()}" if ending.traceback else ""
-        extra = {"dtask_error_class": report.error_class}
+        extra = {"dtask_failure": (attempt.assignment.kind, report.error_class)}
         log.error("%s %s: %s%s", describe(attempt), _FAILURES[report.outcome], report.error, trace, extra=extra)
     elif report.diverged:
         log.error("%s cannot continue: %s", describe(attempt), report.error)
