@@ -1,4 +1,4 @@
-"""Runs the scenarios of docs/guides/from-celery.md on Celery and on DTask, and prints what each one did.
+"""Runs the scenarios of docs/guides/celery-to-sdk.md on Celery and on DTask, and prints what each one did.
 
 It takes about 6 minutes. Start it with `sdk/bench/run celery_behavior.py [SCENARIO...]`.
 """
