@@ -47,7 +47,7 @@ def relay(url: str) -> None:
         """Makes it likely that a kill falls between the submit and the deletion."""
         time.sleep(0.3)
         for row in rows:
-            print("first" if row.tries == 1 else "repeated", flush=True)
+            print("first" if row.tries == 0 else "repeated", flush=True)
         delete(table, rows)
 
     Table.delete = delete_slowly  # type: ignore[method-assign,assignment]

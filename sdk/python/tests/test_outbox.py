@@ -8,6 +8,7 @@ import signal
 import sqlite3
 import subprocess
 import threading
+import time
 import uuid
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing
@@ -64,6 +65,13 @@ class Shop:
     def add_bytes(self, spec: bytes) -> None:
         finish(Table(Database(self.connection)).insert("foreign", spec))
         self.connection.commit()
+
+    def add_old(self, text: str, tries: int, minutes: int, **options: Any) -> dtask.Submitted[str]:
+        """A row that has been due for this long."""
+        submitted, due_ms = self.add(text, **options), round(time.time() - 60 * minutes) * 1000
+        last = "(SELECT max(seq) FROM dtask_outbox)"
+        sql(self.url, f"UPDATE dtask_outbox SET tries = {tries}, due_ms = {due_ms} WHERE seq = {last}")
+        return submitted
 
     def relay(self, client: dtask.Client | None = None) -> None:
         with opened(partial(connect, self.url)) as table:
@@ -251,14 +259,15 @@ def test_large_value_is_stored_before_the_insert(url: str, dtask_scheduler: Sche
 def test_refused_rows_block_no_other_and_can_be_requeued(shop: Shop, caplog: pytest.LogCaptureFixture) -> None:
     outbox.install(shop.app, partial(connect, shop.url))
     shop.add_bytes(b"\x0a\xff\xff")
+    shop.add_bytes(t.TaskSpec(id="latin1", type="note").SerializeToString() + b"\x12\x01\xe9")
     shop.add_bytes(t.TaskSpec(type="without-an-id").SerializeToString())
     shop.add_bytes(t.TaskSpec(id="huge", type="huge", payload=b"x" * 5_000_000).SerializeToString())
     id = f"order-{uuid.uuid4()}"
     first, same, other = shop.add("a", id=id), shop.add("a", id=id), shop.add("b", id=id)
     large = [shop.add("x" * 900_000) for _ in range(6)]
     shop.relay()
-    assert shop.rows() == ["FIELD_INVALID", "FIELD_INVALID", "BATCH_TOO_LARGE", "ID_CONFLICT"]
-    assert sum("was refused" in it.message and it.levelno == logging.ERROR for it in caplog.records) == 4
+    assert shop.rows() == [*["FIELD_INVALID"] * 3, "BATCH_TOO_LARGE", "ID_CONFLICT"]
+    assert sum("was refused" in it.message and it.levelno == logging.ERROR for it in caplog.records) == 5
     assert all(exists(shop.client, it.id) for it in (first, same, *large))
     with pytest.raises(dtask.Conflict, match="stays in dtask_outbox"):
         other.result(30)
@@ -270,8 +279,9 @@ def test_refused_rows_block_no_other_and_can_be_requeued(shop: Shop, caplog: pyt
 
 def test_result_waits_for_the_relay(shop: Shop, dtask_scheduler: Scheduler, monkeypatch: pytest.MonkeyPatch) -> None:
     submitted = shop.add("late")
-    with pytest.raises(TimeoutError, match="to be relayed"):
-        submitted.result(0.1)
+    for read in (submitted.result, partial(shop.client.result, submitted)):
+        with pytest.raises(TimeoutError, match="to be relayed"):
+            read(0.1)
     outbox.install(shop.app, partial(connect, shop.url))
     monkeypatch.setattr(job, "COMMIT_SECONDS", 0.0)
     with pytest.raises(TimeoutError, match="to be relayed"):
@@ -330,15 +340,13 @@ def test_idle_relay_takes_no_write_lock_in_sqlite(dtask_scheduler: Scheduler, tm
 def test_row_waits_for_an_upstream_row_that_another_relay_holds(shop: Shop) -> None:
     upstream = shop.add()
     with opened(partial(connect, shop.url)) as table:
-        held = Batch(table, shop.client, 0)
-        downstream = shop.add(after_task=[upstream.id])
-        shop.add(after_task=["unknown"])
-        shop.relay()
-        assert shop.rows() == [None] * 3
-        held.relay()
-    for _ in range(2):
-        shop.expire()
-        shop.relay()
+        assert table.claim(table.due(0), 600_000)
+    downstream = shop.add(after_task=[upstream.id])
+    shop.add(after_task=["unknown"])
+    shop.relay()
+    assert shop.rows() == [None, None, "UPSTREAM_UNKNOWN"]
+    shop.expire()
+    shop.relay()
     assert exists(shop.client, downstream.id) and shop.rows() == ["UPSTREAM_UNKNOWN"]
 
 
@@ -346,14 +354,23 @@ def test_relay_that_has_lost_its_lease_changes_nothing(shop: Shop, monkeypatch: 
     submitted = shop.add()
     shop.add_bytes(b"\xff")
     with opened(partial(connect, shop.url)) as table:
-        frozen = Batch(table, shop.client, 0)
-        assert Batch(table, shop.client, 0).rows == []
+        frozen, late = Batch(table, shop.client, 0), Batch(table, shop.client, 0)
+        claimed = table.claim(frozen.rows, 600_000)
+        assert len(claimed) == 2 and table.due(0) == []
         shop.expire()
-        assert len(Batch(table, shop.client, 0).rows) == 2
         before = sql(shop.url, "SELECT tries, due_ms, error FROM dtask_outbox ORDER BY seq")
-        monkeypatch.setattr(batch, "LEASE_SECONDS", 1e-9)
-        frozen.relay()
-    assert sql(shop.url, "SELECT tries, due_ms, error FROM dtask_outbox ORDER BY seq") == before
+        table.postpone(claimed, 1_000)
+        late.relay()
+        assert sql(shop.url, "SELECT tries, due_ms, error FROM dtask_outbox ORDER BY seq") == before
+        claim = Table.claim
+
+        def claim_and_freeze(*arguments: Any) -> Any:
+            monkeypatch.setattr(batch, "LEASE_SECONDS", 1e-9)
+            return claim(*arguments)
+
+        monkeypatch.setattr(Table, "claim", claim_and_freeze)
+        Batch(table, shop.client, 0).relay()
+    assert sql(shop.url, "SELECT tries FROM dtask_outbox ORDER BY seq") == [(2,), (1,)]
     assert not exists(shop.client, submitted.id)
 
 
@@ -390,26 +407,67 @@ def test_repeat_is_recognized_after_the_cluster_has_forgotten_its_id(pg: str) ->
             assert shop.rows() == ["OUTCOME_UNKNOWN"]
 
 
+def test_row_is_refused_if_history_may_have_dropped_its_task(url: str, dtask_scheduler: Scheduler) -> None:
+    """The TypeScript SDK has the same cases, here and in the next test."""
+    with closing(Shop(url, dtask_scheduler.address)) as shop:
+        sent = [shop.add_old("", 1, 180), shop.add_old("", 1, 180, retain="7d")]
+        sent += [shop.add_old("", 0, 180, retain="1h"), shop.add_old("", 1, 40, retain="1h")]
+        refused = [shop.add_old("", 1, 55, retain="1h")]
+        shop.relay()
+        cli(dtask_scheduler.address, "cluster", "settings", "--retain", "2h")
+        sent += [shop.add_old("", 1, 100), shop.add_old("", 1, 180, retain="forever")]
+        refused += [shop.add_old("", 1, 180)]
+        shop.relay()
+        cli(dtask_scheduler.address, "cluster", "settings", "--reset", "retain")
+        assert shop.rows() == ["OUTCOME_UNKNOWN"] * 2
+        assert all(exists(shop.client, it.id) for it in sent) and not any(exists(shop.client, it.id) for it in refused)
+
+
+def test_restored_row_is_told_from_one_that_reuses_an_id(pg: str) -> None:
+    with Scheduler(clock=datetime.now(timezone.utc) - timedelta(hours=3)) as scheduler:
+        with closing(Shop(pg, scheduler.address)) as shop, scheduler.working(shop.app):
+            ids = {"restored": uuid.uuid4(), "restored own": "a", "reused": uuid.uuid4(), "reused own": "b"}
+            for text, id in ids.items():
+                shop.client.submit(shop.echo.call(text), id=str(id)).result(30)
+            scheduler.skip("3h")
+            shop.add("restored", id=str(ids["restored"]))
+            shop.add("restored own", id="a")
+            sql(pg, "UPDATE dtask_outbox SET due_ms = due_ms - 3 * 3600000")
+            # The earlier task does not show that this row was sent.
+            shop.add_old("reused", 1, 1, id=str(ids["reused"]))
+            shop.add_old("reused own", 0, 60, id="b")
+            shop.relay()
+            refused = sql(pg, "SELECT task_id, left(error, 15) FROM dtask_outbox ORDER BY seq")
+            assert refused == [("a", "OUTCOME_UNKNOWN"), (str(ids["reused"]), "OUTCOME_UNKNOWN")]
+            for id in ids.values():
+                shop.client.wait(str(id), 30)
+            assert sorted(shop.ran) == sorted([*ids, "reused own"])
+
+
 def test_repeat_waits_while_history_is_unavailable(pg: str, tmp_path: Path) -> None:
     absent = f"postgres://shop@/absent?host={pg.partition('host=')[2]}"
     with closing(Cluster(tmp_path, 1, "--history", absent)) as cluster, closing(Shop(pg, cluster.address)) as shop:
         shop.add()
-        sql(pg, "UPDATE dtask_outbox SET tries = 1")
+        sql(pg, "UPDATE dtask_outbox SET tries = 1, due_ms = 7")
         fresh = shop.add()
         shop.relay()
-        assert shop.rows() == [None] and exists(shop.client, fresh.id)
+        assert sql(pg, "SELECT tries, due_ms, error FROM dtask_outbox") == [(1, 7, None)]
+        assert exists(shop.client, fresh.id)
 
 
 def test_rows_survive_an_unreachable_cluster(pg_shop: Shop, dtask_scheduler: Scheduler) -> None:
     submitted = pg_shop.add()
     dtask_scheduler.signal(signal.SIGSTOP)
     try:
-        with dtask.Client(dtask_scheduler.address, patience=0.2) as impatient, pytest.raises(dtask.DTaskError):
-            pg_shop.relay(impatient)
+        for _ in range(2):
+            with dtask.Client(dtask_scheduler.address, patience=0.2) as impatient, pytest.raises(dtask.DTaskError):
+                pg_shop.relay(impatient)
+            pg_shop.expire()
+            pg_shop.add()
     finally:
         dtask_scheduler.signal(signal.SIGCONT)
-    assert pg_shop.rows() == [None]
-    pg_shop.expire()
+    # The outage leaves only the first batch in doubt.
+    assert sql(pg_shop.url, "SELECT tries FROM dtask_outbox ORDER BY seq") == [(1,), (0,), (0,)]
     pg_shop.relay()
     assert pg_shop.rows() == [] and exists(pg_shop.client, submitted.id)
 
@@ -431,6 +489,9 @@ def test_secured_cluster_without_history(pg: str, tmp_path: Path) -> None:
             shop.expire()
             shop.relay()
             assert shop.rows() == ["FORBIDDEN"] and exists(shop.client, allowed.id)
+            shop.add_old("", 1, 55)
+            shop.relay()
+            assert shop.rows() == ["FORBIDDEN", "OUTCOME_UNKNOWN"]
 
 
 def test_full_namespace_blocks_no_other(pg: str, monkeypatch: pytest.MonkeyPatch) -> None:

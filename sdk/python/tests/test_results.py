@@ -121,3 +121,10 @@ def test_result_by_id(client: dtask.Client) -> None:
     call = describe.call("a")  # type: ignore[call-arg, arg-type]
     for work in (call, dtask.steps(dtask.step("only", call))):
         assert client.result(client.submit(work).id, 30) == "a, attempt 1"
+
+
+def test_finished_task_does_not_time_out(client: dtask.Client) -> None:
+    """With no time left, a node often reports such a task as not done."""
+    job = client.submit(describe.call("ready"))
+    expected = job.result(30)
+    assert [client.result(job.id, 0) for _ in range(20)] == [expected] * 20

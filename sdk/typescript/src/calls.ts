@@ -89,7 +89,27 @@ export class Calls {
       return result?.accepted ?? undefined;
     };
     const isStreamed = delay === undefined && isQuick(task);
-    return this.ask(TaskService.submitTask, { task, delay }, { signal }, isStreamed && first);
+    const sent = this.ask(TaskService.submitTask, { task, delay }, { signal }, isStreamed && first);
+    if (!this.blobs.store) return sent;
+    return sent.catch(
+      async (error) => (await this.#repeatInline(error, task, delay, signal)) ?? Promise.reject(error),
+    );
+  }
+
+  /** A conflicting id may have been submitted before the store was configured. The task is then a repeat. */
+  async #repeatInline(
+    error: { reason?: string } | null | undefined,
+    task: Draft<TaskSpec>,
+    delay: number | undefined,
+    signal: AbortSignal | undefined,
+  ) {
+    if (error?.reason !== 'ID_CONFLICT') return undefined;
+    return this.ask(TaskService.submitTask, { task, delay }, { signal, isInline: true }).catch(
+      (refused: DTaskError) =>
+        ['ID_CONFLICT', 'PAYLOAD_TOO_LARGE', 'FIELD_INVALID'].includes(refused?.reason)
+          ? undefined
+          : Promise.reject(refused),
+    );
   }
 
   async submitBatch(tasks: Draft<TaskSpec>[], requestId: string, { signal }: CallOptions): Promise<Results> {
@@ -98,8 +118,17 @@ export class Calls {
       return results && { results };
     };
     const isStreamed = tasks.length > 0 && tasks.every(isQuick);
-    return (await this.ask(TaskService.submitTasks, { tasks, requestId }, { signal }, isStreamed && first))
-      .results;
+    const { results } = await this.ask(
+      TaskService.submitTasks,
+      { tasks, requestId },
+      { signal },
+      isStreamed && first,
+    );
+    for (const [at, { error }] of this.blobs.store ? results.entries() : []) {
+      const accepted = tasks[at]!.id && (await this.#repeatInline(error, tasks[at]!, undefined, signal));
+      if (accepted) results[at] = { accepted, error: null };
+    }
+    return results;
   }
 
   #stream(
@@ -118,10 +147,10 @@ export class Calls {
   async ask<Ask, Answer>(
     method: Method<Ask, Answer>,
     ask: Draft<Ask>,
-    { signal, wait = 0 }: CallOptions & { wait?: number } = {},
+    { signal, wait = 0, isInline }: CallOptions & { wait?: number; isInline?: boolean } = {},
     first?: FirstTry<Answer> | false,
   ): Promise<Answer> {
-    if (this.blobs.store && !testing.substitute) {
+    if (this.blobs.store && !testing.substitute && !isInline) {
       // An update or a retry has a payload, but does not name the type of its task.
       const typeOf = ({ id, payload }: Draft<TaskSpec>) =>
         payload && id ? this.ask(TaskService.getTask, { id }, { signal }).then((it) => it.type) : undefined;

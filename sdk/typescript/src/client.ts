@@ -52,6 +52,8 @@ import { waitingForTask } from './worker/capture.js';
 
 /** One answer waits this long at most; then it is asked again. */
 const WAIT_MAX = 30_000;
+/** The milliseconds that a wait gets beyond its timeout to read a task that has finished. */
+const READ_MAX = 5_000;
 
 /** The hooks apply to every task and schedule of this client, unless it sets that hook itself or to `null`. */
 export interface ClientOptions extends Connect, Hooks {
@@ -320,8 +322,8 @@ export class Client {
     { run, timeout, signal }: ResultOptions,
     includeExecution = false,
   ): Promise<Ended> {
-    const until = timeout === undefined ? Infinity : performance.now() + millis(timeout);
-    for (;;) {
+    let until = timeout === undefined ? Infinity : performance.now() + millis(timeout);
+    for (let isExtended = false; ;) {
       const wait = Math.max(0, Math.min(WAIT_MAX, until - performance.now()));
       const ask = { id, run, timeout: Math.ceil(wait), includeExecution };
       const answer = this.#calls.ask(service.waitTask, ask, { signal, wait });
@@ -334,7 +336,11 @@ export class Client {
           if (it.run === run) return { run: it, task, errorClass };
       }
       if (done) throw new TaskFailed(id, run ?? 0, 'cancelled', 'the task never ran');
-      if (performance.now() >= until) throw new WaitTimeout(`timed out waiting for task ${id} to finish`);
+      if (performance.now() < until) continue;
+      if (isExtended || task?.finishedAt === undefined)
+        throw new WaitTimeout(`timed out waiting for task ${id} to finish`);
+      // The time ran out while the node was reading a task that has finished.
+      [until, isExtended] = [performance.now() + READ_MAX, true];
     }
   }
 

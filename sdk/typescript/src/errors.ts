@@ -40,7 +40,7 @@ export type Reason =
 
 /** The advice for a value that exceeds a limit of the cluster. */
 export const USE_STORE =
-  'give clients and workers a store for large values, with the option `store` or DTASK_STORE';
+  'for large values, except in exec and http tasks, give clients and workers the option `store` or DTASK_STORE';
 
 /** What to do; wrong fields have a hint of their own. */
 const ADVICE: Partial<Record<Reason, string>> = {

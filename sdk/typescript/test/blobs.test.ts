@@ -10,6 +10,7 @@ import { Client, DTaskError, FolderStore, StoreError, Worker, durable, steps, ta
 import type { Outcome, Runnable, Steps, Store, Submitted, Task } from 'dtask';
 import { capture, check, explore, inline, run, startScheduler, type Scheduler } from 'dtask/testing';
 import { temporary, until } from './kit.js';
+import { warningsOf } from './warnings.js';
 
 const MIB = 1 << 20;
 const folder = temporary();
@@ -207,13 +208,13 @@ test('a reader without a store, or with a missing or damaged value, gets a Store
     assert.throws(() => info.input, isStoreError(reason));
     assert.throws(() => execution!.output, isStoreError(reason));
   };
-  await expect(plain, 'NO_STORE');
+  await expect(plain, 'STORE_NOT_CONFIGURED');
   for (const damaged of [JSON.stringify(big('z')), '']) {
     writeFileSync(fileOf(value), damaged);
-    await expect(client, 'DAMAGED');
+    await expect(client, 'BLOB_DAMAGED');
   }
   rmSync(fileOf(value));
-  await expect(client, 'MISSING');
+  await expect(client, 'BLOB_MISSING');
 });
 
 test('a value that Node.js cannot hold as a string is not downloaded', async () => {
@@ -225,7 +226,7 @@ test('a value that Node.js cannot hold as a string is not downloaded', async () 
     body,
   });
   const info = await client.get('huge');
-  assert.throws(() => info.input, isStoreError('TOO_LARGE'));
+  assert.throws(() => info.input, isStoreError('BLOB_TOO_LARGE'));
 });
 
 test('a worker without the value never calls the handler, and retries whatever the rules say', async (t) => {
@@ -284,7 +285,7 @@ test('a store that hangs does not outlast a timeout, and one that is down submit
     store: { put: () => Promise.reject(new Error('503')), get: () => undefined },
   });
   await assert.rejects(down.submit(echo, big('F'), { id: 'down' }), {
-    reason: 'UNAVAILABLE',
+    reason: 'STORE_UNAVAILABLE',
     message: /503/,
   });
   await assert.rejects(client.get('down'), { reason: 'NOT_FOUND' });
@@ -334,7 +335,36 @@ test('DTASK_STORE is the default store, and null turns it off', async (t) => {
   const { servers } = scheduler;
   same(await (await new Client({ servers }).submit(echo, big('K'))).result(), big('K'));
   await assert.rejects(new Client({ servers, store: null }).submit(echo, big('K')), DTaskError);
-  assert.throws(() => new Client({ store: folder as never }), /new FolderStore/);
+});
+
+test('an unrelated store or outbox in the options of an older program causes only a warning', async () => {
+  const config = { servers: scheduler.servers, store: 'redis', outbox: '/var/mail' } as {};
+  const warnings = await warningsOf(async () => {
+    new Worker({ ...config, tasks: [echo] });
+    assert.equal(await (await new Client(config).submit(echo, 1)).result(), 1);
+  });
+  assert.match(warnings.join(), /option store is ignored.*new FolderStore/);
+  assert.match(warnings.join(), /option outbox is ignored/);
+});
+
+test('a task that was submitted before the store was configured stays a repeat', async () => {
+  const [input, id] = [big('L', 100_000), 'before-the-store'];
+  await plain.submit(echo, input, { id });
+  const [batched] = await client.submitBatch([{ type: echo, input, id }]);
+  assert.deepEqual(
+    [(await client.submit(echo, input, { id })).created, (batched as Submitted).created],
+    [false, false],
+  );
+  for (const other of [big('M', 100_000), big('M'), big('M', 17 * MIB)])
+    await assert.rejects(client.submit(echo, other, { id }), { reason: 'ID_CONFLICT' });
+});
+
+test('the result of a finished task can be read without any time to wait', async () => {
+  const job = await client.submit(echo, 'ready');
+  await job.result();
+  // A busy node is likely to report the task as not done.
+  const reads = Array.from({ length: 200 }, () => client.result(job.id, { timeout: 0 }));
+  assert.deepEqual(await Promise.all(reads), Array(200).fill('ready'));
 });
 
 test('a folder renews and repairs a value, leaves no temporary file, and takes only hashes as keys', async () => {

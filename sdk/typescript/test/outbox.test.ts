@@ -1,5 +1,6 @@
 // A task in the outbox reaches the cluster once if its transaction commits, and never otherwise.
 import assert from 'node:assert/strict';
+import { randomUUID } from 'node:crypto';
 import { rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before, describe, test, type TestContext } from 'node:test';
@@ -60,6 +61,12 @@ async function open(t: TestContext, url: string, options: ClientOptions = {}) {
         spec,
         tries,
       ]),
+    /** Makes the latest row look as if it had been due for this long. */
+    age: (tries: number, minutes: number) =>
+      database.query(
+        `UPDATE dtask_outbox SET tries = ${tries}, due_ms = due_ms - ${minutes * 60_000}
+         WHERE seq = (SELECT max(seq) FROM dtask_outbox) RETURNING seq`,
+      ),
     relay(own: Partial<WorkerOptions> = {}) {
       const notify = (line: string) => log.push(line);
       const worker = new Worker({
@@ -125,7 +132,8 @@ for (const [name, url] of Object.entries(urls)) {
       const { database, outbox, add, rows } = await open(t, url);
       await assert.rejects(add(note, large), { reason: 'PAYLOAD_TOO_LARGE', message: /DTASK_STORE/ });
       await assert.rejects(add(typed, { due: 'soon' }), { reason: 'FIELD_INVALID' });
-      await assert.rejects(add(note, 1, { id: 'order 17' }), { reason: 'FIELD_INVALID' });
+      for (const wrong of [{ id: 'order 17' }, { queue: ' a' }, { name: 'a\nb' }, { owner: 'a'.repeat(129) }])
+        await assert.rejects(add(note, 1, wrong), { reason: 'FIELD_INVALID' });
       await assert.rejects(add(note, 1n), { name: 'ValueRefused' });
       await assert.rejects(add(note, 1, { retry: 1 } as never), /unknown option retry/);
       const idle = await database.transaction((it) => it);
@@ -155,6 +163,42 @@ for (const [name, url] of Object.entries(urls)) {
       assert.deepEqual(inputs.map(runsOf), [1, 1, 1, 1]);
     });
 
+    // The Python SDK has the same cases.
+    test('a row is refused if history may have dropped its task', async (t) => {
+      const { client, add, age, relay, rows, drained } = await open(t, url);
+      const settings = (...words: string[]) =>
+        dtask('cluster', 'settings', ...words, '--server', scheduler.servers[0]!);
+      const decide = async (...cases: [tries: number, minutes: number, retain: any, isSent: boolean][]) => {
+        const jobs = [];
+        for (const [tries, minutes, retain] of cases) {
+          jobs.push(await add(note, 1, { retain }));
+          await age(tries, minutes);
+        }
+        const worker = relay();
+        await drained();
+        await worker.stop();
+        const sent = await Promise.all(jobs.map(({ id }) => client.get(id).then(Boolean, () => false)));
+        assert.deepEqual(
+          sent,
+          cases.map((it) => it[3]),
+        );
+      };
+      await decide(
+        [1, 180, undefined, true],
+        [1, 180, '7d', true],
+        [0, 180, '1h', true],
+        [1, 40, '1h', true],
+        [1, 55, '1h', false],
+      );
+      settings('--retain', '2h');
+      t.after(() => settings('--reset', 'retain'));
+      await decide([1, 100, undefined, true], [1, 180, 'forever', true], [1, 180, undefined, false]);
+      assert.deepEqual(
+        (await rows()).map((it) => it.error.split(':')[0]),
+        Array(2).fill('OUTCOME_UNKNOWN'),
+      );
+    });
+
     test('refused rows keep their errors, are logged, and block no other row', async (t) => {
       const { add, insert, relay, rows, drained, log } = await open(t, url);
       const id = `${name}-twice`;
@@ -162,6 +206,7 @@ for (const [name, url] of Object.entries(urls)) {
       await insert('huge', specOf('huge', 'note', large.repeat(16)));
       await insert('garbage', 'not a spec');
       await insert('empty', Buffer.alloc(0));
+      await insert('latin1', Buffer.concat([specOf('latin1', 'note', '1'), Buffer.from('1201e9', 'hex')]));
       await insert("it's; --", specOf("it's; --", 'note', '1'));
       const orphan = await add(note, 1, { afterTask: ['nobody'] });
       for (const input of ['first', 'first', 'other']) await add(note, `${name} ${input}`, { id });
@@ -170,9 +215,9 @@ for (const [name, url] of Object.entries(urls)) {
       assert.equal(await good.result(), 2031);
       await drained();
       const reasons = (await rows()).map(({ error }) => error.split(':')[0].replace(/^\w+_TOO/, 'TOO'));
-      const unreadable = Array(3).fill('FIELD_INVALID');
+      const unreadable = Array(4).fill('FIELD_INVALID');
       assert.deepEqual(reasons, ['TOO_LARGE', 'TOO_LARGE', ...unreadable, 'UPSTREAM_UNKNOWN', 'ID_CONFLICT']);
-      await until(() => log.filter((it) => it.includes('was refused')).length === 7);
+      await until(() => log.filter((it) => it.includes('was refused')).length === 8);
       await assert.rejects(orphan.result(), /was refused: UPSTREAM_UNKNOWN/);
     });
 
@@ -196,8 +241,8 @@ for (const [name, url] of Object.entries(urls)) {
       const [{ task_id, spec, tries, due_ms, error }] = await rows();
       const expected = '0a06766563746f721a046e6f7465220c7b226f72646572223a31377d2a046d61696c880102';
       assert.deepEqual(
-        [task_id, Buffer.from(spec).toString('hex'), tries, Number(due_ms), error],
-        ['vector', expected, 0, 0, null],
+        [task_id, Buffer.from(spec).toString('hex'), tries, Number(due_ms) > 0, error],
+        ['vector', expected, 0, true, null],
       );
       await insert(
         'from-python',
@@ -345,7 +390,9 @@ describe('SQLite only', () => {
 
 test('history decides about a row that comes back after the cluster has freed its id', async (t) => {
   const past = await startScheduler({ clock: new Date(Date.now() - 3 * 3_600_000), tasks: [note] });
-  const { client, add, insert, relay, rows, drained } = await open(t, urls.SQLite, { servers: past.servers });
+  const { client, add, age, insert, relay, rows, drained } = await open(t, urls.SQLite, {
+    servers: past.servers,
+  });
   t.after(() => past.stop());
   const jobs = [
     await add(note, 'old'),
@@ -353,16 +400,32 @@ test('history decides about a row that comes back after the cluster has freed it
     await add(note, 'old own', { id: 'own' }),
   ];
   const copies = await rows();
-  relay();
+  const ids = { restored: randomUUID(), 'restored own': 'a', reused: randomUUID(), 'reused own': 'b' };
+  for (const [input, id] of Object.entries(ids)) jobs.push(await client.submit(note, input, { id }));
+  const worker = relay();
   for (const job of jobs) await job.result();
+  await worker.stop();
   await client.delete(jobs[1]!.id);
   await past.skip('2h');
   for (const { task_id, spec } of copies) await insert(task_id, Buffer.from(spec), 1);
+  // Two rows come from a backup, and two new ones reuse the id of an earlier task.
+  for (const [input, tries, minutes] of [
+    ['restored', 0, 180],
+    ['restored own', 0, 180],
+    ['reused', 1, 1],
+    ['reused own', 0, 60],
+  ] as const) {
+    await add(note, input, { id: ids[input] });
+    await age(tries, minutes);
+  }
+  relay();
   await drained();
   assert.deepEqual(
     (await rows()).map((it) => [it.task_id, it.error.split(':')[0]]),
-    [['own', 'OUTCOME_UNKNOWN']],
+    ['own', 'a', ids.reused].map((id) => [id, 'OUTCOME_UNKNOWN']),
   );
+  for (const id of Object.values(ids)) await client.wait(id);
+  assert.deepEqual(Object.keys(ids).map(runsOf), [1, 1, 1, 2]);
   assert.deepEqual(['old', 'old deleted', 'old own'].map(runsOf), [1, 1, 1]);
   assert.ok((await client.get(jobs[0]!.id)).createdAt.getTime() < Date.now() - 2 * 3_600_000);
   await assert.rejects(client.get(jobs[1]!.id), { reason: 'NOT_FOUND' });
@@ -395,14 +458,19 @@ async function serve(t: TestContext, history: string): Promise<(...scope: string
 
 test('a submit token relays without history, and a type that it forbids blocks no other', async (t) => {
   const access = (await serve(t, 'none'))('--role', 'submit', '--type', 'note');
-  const { client, insert, relay, rows, drained } = await open(t, urls.SQLite, { servers: undefined, access });
+  const { client, add, age, insert, relay, rows, drained } = await open(t, urls.SQLite, {
+    servers: undefined,
+    access,
+  });
   for (const tries of [0, 1]) {
     for (const type of ['charge', 'note']) await insert(type + tries, specOf(type + tries, type, '1'), tries);
   }
+  await add(note, 1, { id: 'old' });
+  await age(1, 55);
   relay();
   await drained();
   const refused = (await rows()).map((it) => `${it.task_id} ${it.error.split(':')[0]}`);
-  assert.deepEqual(refused, ['charge0 FORBIDDEN', 'charge1 FORBIDDEN']);
+  assert.deepEqual(refused, ['charge0 FORBIDDEN', 'charge1 FORBIDDEN', 'old OUTCOME_UNKNOWN']);
   for (const id of ['note0', 'note1']) assert.equal((await client.get(id)).input, 1);
 });
 
@@ -413,7 +481,7 @@ test('while history is unavailable, new rows are relayed and rows that were clai
   relay();
   await until(() => log.some((it) => it.includes('HISTORY_UNAVAILABLE')));
   assert.deepEqual(
-    (await rows()).map((it) => [it.task_id, it.error]),
-    [['try1', null]],
+    (await rows()).map((it) => [it.task_id, it.tries, it.due_ms, it.error]),
+    [['try1', 1, 0, null]],
   );
 });

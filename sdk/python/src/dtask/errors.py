@@ -15,7 +15,7 @@ _EXCEPTION = re.compile(r"(?:step \S+: )?(?:[\w<>]+\.)*(_*[A-Z]\w*[a-z]\w*)(?:: 
 _CLASS_SUFFIX = re.compile(r" \(error class: (\S+)\)$")
 _PLAIN_CLASSES = ("dtask.Fail", "Error", "Fail", "dtask::Failure", "panic")
 _CLASS_BYTES_MAX = 255
-STORE_ADVICE = "for large values, give clients and workers a store with store= or DTASK_STORE"
+STORE_ADVICE = "for large values, except in exec and http tasks, give clients and workers store= or DTASK_STORE"
 
 
 class Fail(Exception):

@@ -27,7 +27,7 @@ async def resubmit(
     words: Words, call: Call[Any], request: w.SubmitTaskRequest, error: DTaskError, until: float
 ) -> w.SubmitTaskResponse:
     """Returns the cluster's acceptance, or raises its last refusal. It waits for a unique key until `until`."""
-    if error.reason == "ID_CONFLICT" and (inline := _without_references(call, request)):
+    if error.reason == "ID_CONFLICT" and words._store is not None and (inline := _without_references(call, request)):
         # The first submit may have come before the store was configured.
         with suppress(Conflict, Invalid):
             return await words._call("SubmitTask", inline, w.SubmitTaskResponse)

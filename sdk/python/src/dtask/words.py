@@ -20,7 +20,7 @@ from dtask.blobs.transfers import BUILT_IN_TYPES
 from dtask.context import current
 from dtask.errors import DTaskError, FieldError, outdated, refusal, task_failure
 from dtask.middleware import Middleware
-from dtask.model import JournalChange, Progress, Run, Status, Step, Task, status_numbers
+from dtask.model import ENDED, JournalChange, Progress, Run, Status, Step, Task, status_numbers
 from dtask.notices import log, warn_once
 from dtask.operations import Operations
 from dtask.option_values import choice, flag, named, nonempty
@@ -49,6 +49,8 @@ _SENT: dict[int, Sent] = {
 }
 # One question to a node may take so long; then it is asked again.
 WAIT = 25.0
+# The time that a wait gets beyond its timeout to read a task that has finished.
+_READ_SECONDS = 5.0
 BATCH_TASKS_MAX, BATCH_BYTES_MAX = 5_000, 3 << 20
 
 
@@ -89,6 +91,10 @@ class Submitted(Generic[R]):
 
     def __await__(self) -> Generator[Any, None, R]:
         return self._words.result(self).__await__()
+
+    async def _await_acceptance(self, words: Words, timeout: Duration | None) -> Duration | None:
+        """Returns the rest of the timeout. Only a task in the outbox has to wait."""
+        return timeout
 
     def read(self, output: bytes) -> R:
         call = self._call
@@ -217,6 +223,8 @@ class Words(Operations):
 
     async def result(self, task: Submitted[R] | str, timeout: Duration | None = None) -> R:
         """Waits until a task has finished and returns its result. Given an id, it returns plain JSON values."""
+        if isinstance(task, Submitted):
+            timeout = await task._await_acceptance(self, timeout)
         if isinstance(task, Submitted) and task._words is self:
             self._nodes.demand.on_read()
             push, task._push = task._push, None
@@ -275,6 +283,7 @@ class Words(Operations):
 
     async def _wait(self, request: w.WaitTaskRequest, timeout: Duration | None) -> w.WaitTaskResponse:
         until = clock.monotonic() + (float("inf") if timeout is None else seconds(timeout))
+        is_extended = False
         while True:
             left = min(max(until - clock.monotonic(), 0.0), WAIT)
             request.timeout = round(left * 1000)
@@ -284,7 +293,10 @@ class Words(Operations):
                 return answer
             if clock.monotonic() >= until:
                 status = Task.of(answer.task).status
-                raise TimeoutError(f"timed out waiting for task {request.id}; its status is {status}")
+                if is_extended or status not in ENDED:
+                    raise TimeoutError(f"timed out waiting for task {request.id}; its status is {status}")
+                # The time ran out while the node was reading a task that has finished.
+                until, is_extended = clock.monotonic() + _READ_SECONDS, True
 
     async def get(self, id: str) -> Task:
         """One task. NotFound when there is none of that id."""

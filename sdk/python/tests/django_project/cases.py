@@ -27,6 +27,7 @@ from outbox_support import BINARY, Cluster, cli, until
 import dtask
 import dtask.testing
 from dtask.django import StorageStore
+from dtask.v1.worker_pb2 import AttemptAssignment
 
 django.setup()
 api, tasks, reports = map(import_module, ("dtask.django.api", "store.tasks", "store.reports"))
@@ -188,6 +189,14 @@ def test_inline_runs_a_task_and_sends_its_signals() -> None:
         assert sorted(seen) == [(Backend, "READY"), (Backend, "RUNNING"), (Backend, "SUCCESSFUL")]
         failed = finished(tasks.fail.using(backend="sqlite", queue_name="sqlite").enqueue("a"))
         assert failed.errors[0].exception_class is KeyError
+
+
+def test_task_in_a_namespace_has_the_id_that_enqueue_returned() -> None:
+    with dtask.testing.capture(api.tasks.default_task_backend.app) as captured:
+        id = tasks.fail_with_attempt.enqueue().id
+    assignment = AttemptAssignment(task_id=f"team/{id}", attempt=1, payload=captured[0].message.payload)
+    with pytest.raises(KeyError, match=f"^'{id} 1'$"):
+        import_module("dtask.django.handler")._run(dtask.Context.of(assignment, 0, print))
 
 
 @pytest.mark.parametrize(("alias", "database"), [("sqlite", "default"), ("postgres", "postgres")])

@@ -2,6 +2,7 @@
 import { constants } from 'node:buffer';
 import { createHash } from 'node:crypto';
 import { types } from 'node:util';
+import { warnIgnored } from '../options.js';
 import { performance, sleep } from '../timers.js';
 import { abortable, forEachLimited } from '../waiting.js';
 import { outcomes, referenceIn, referenceTo } from './references.js';
@@ -25,12 +26,20 @@ export class Blobs {
 
   /** `null` means no store, even if DTASK_STORE is set. */
   constructor(store: Store | null | undefined, user: keyof typeof PATIENCE) {
+    // Older programs pass their own configuration as options, which may have an unrelated `store`.
+    if (
+      store !== undefined &&
+      store !== null &&
+      ![store.put, store.get].every((it) => typeof it === 'function')
+    ) {
+      warnIgnored(
+        'the option store is ignored, because it lacks put or get; for a folder, pass new FolderStore(path)',
+      );
+      store = undefined;
+    }
     const folder = store === undefined && process.env['DTASK_STORE'];
     this.store = folder ? new FolderStore(folder) : (store ?? undefined);
     this.#patience = PATIENCE[user];
-    if (this.store === undefined || [this.store.put, this.store.get].every((it) => typeof it === 'function'))
-      return;
-    throw new TypeError('store must have the methods put and get; for a folder, pass new FolderStore(path)');
   }
 
   /** Whether these bytes belong in the store. `type` is the task type of a payload. */
@@ -98,17 +107,17 @@ export class Blobs {
   async #get({ key, size }: { key: string; size: number }, signal?: AbortSignal): Promise<Uint8Array> {
     if (size > constants.MAX_STRING_LENGTH) {
       const limit = `Node.js reads at most ${constants.MAX_STRING_LENGTH} as one string`;
-      throw new StoreError('TOO_LARGE', key, `has ${size} bytes, but ${limit}; split the value`);
+      throw new StoreError('BLOB_TOO_LARGE', key, `has ${size} bytes, but ${limit}; split the value`);
     }
     const value = await this.#try(key, 'read', () => this.store!.get(key), signal);
     if (value === undefined || value === null) {
       const advice =
         'check that all clients and workers share one store, and that it keeps values long enough';
-      throw new StoreError('MISSING', key, `is not in the store; ${advice}`);
+      throw new StoreError('BLOB_MISSING', key, `is not in the store; ${advice}`);
     }
     if (types.isUint8Array(value) && value.length === size && keyOf(value) === key) return value;
     const advice = "check that the store's get returns a Uint8Array, or restore the value from a backup";
-    throw new StoreError('DAMAGED', key, `does not have its size and hash in the store; ${advice}`);
+    throw new StoreError('BLOB_DAMAGED', key, `does not have its size and hash in the store; ${advice}`);
   }
 
   async #try<Result>(
@@ -125,7 +134,7 @@ export class Blobs {
         signal?.throwIfAborted();
         until ??= performance.now() + this.#patience;
         if (performance.now() + pause > until)
-          throw new StoreError('UNAVAILABLE', key, `cannot be ${verb}: ${String(cause)}`, { cause });
+          throw new StoreError('STORE_UNAVAILABLE', key, `cannot be ${verb}: ${String(cause)}`, { cause });
       }
       await sleep(pause, undefined, { signal }).catch(() => signal?.throwIfAborted());
     }

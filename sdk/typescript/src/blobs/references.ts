@@ -25,7 +25,10 @@ export function checkLoaded(bytes: Uint8Array): void {
   const key = referenceIn(bytes)?.key;
   if (!key) return;
   const advice = "pass the writer's store as the option `store`, or set DTASK_STORE";
-  throw outcomes.get(bytes) ?? new StoreError('NO_STORE', key, `cannot be read without a store; ${advice}`);
+  throw (
+    outcomes.get(bytes) ??
+    new StoreError('STORE_NOT_CONFIGURED', key, `cannot be read without a store; ${advice}`)
+  );
 }
 
 /**

@@ -17,7 +17,8 @@ export class StoreError extends Error {
   override readonly name = 'StoreError';
 
   constructor(
-    readonly reason: 'NO_STORE' | 'MISSING' | 'DAMAGED' | 'TOO_LARGE' | 'UNAVAILABLE',
+    readonly reason:
+      'STORE_NOT_CONFIGURED' | 'STORE_UNAVAILABLE' | 'BLOB_MISSING' | 'BLOB_DAMAGED' | 'BLOB_TOO_LARGE',
     /** The value's key in the store. */
     readonly key: string,
     problem: string,

@@ -1,17 +1,15 @@
-// Submits the rows of one claim, so that the cluster accepts each task once.
+// Submits one batch of rows, so that the cluster accepts each task once.
 //
-// The first claim of a row sends it as an ordinary submit. After a later claim, the task may exist already. The
-// cluster remembers an id for only an hour, so the relay looks in history first, and then sends the row marked as
-// a resend. That mark also covers a first try that a frozen relay sends after it.
-import { isDeepStrictEqual } from 'node:util';
+// A row that was claimed before may have been accepted by a relay that then died. The cluster recognizes such a
+// repeat if it is marked as a resend, but for only an hour, so `review` asks history first. The mark also covers a
+// first try that a frozen relay sends after it.
 import type { Calls } from '../calls.js';
 import { DTaskError, errorOf, type Reason } from '../errors.js';
-import { ignore } from '../schedules.js';
-import { wallClock } from '../timers.js';
-import { SubmitEncoded, TaskService as service, TaskSpec } from '../wire/schema.js';
+import { SubmitEncoded, TaskSpec } from '../wire/schema.js';
+import { needsReview, review } from './review.js';
 import type { Row, Table } from './table.js';
 
-/** Why a row was not accepted. A row whose problem is not permanent is claimed again. */
+/** Why a row was not accepted. A row whose problem is not permanent is tried again. */
 export interface Problem {
   text: string;
   isPermanent: boolean;
@@ -27,13 +25,19 @@ const TEMPORARY: Reason[] = [
   'INTERNAL',
 ];
 /** The errors of a request for one row that are due to that row. Others, as for an expired token, may pass. */
-const OF_CONTENT: Reason[] = ['PAYLOAD_TOO_LARGE', 'BATCH_TOO_LARGE', 'FIELD_INVALID', 'HISTORY_GAP'];
-const GENERATED_ID = /(^|\/)[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/;
-/** The cluster's deduplication window in milliseconds, less 10 minutes for a difference between the clocks. */
-const RESERVED = 50 * 60_000;
-const AMBIGUOUS =
-  'OUTCOME_UNKNOWN: a task with this id finished too long ago to tell whether it came from this row; ' +
-  'delete the row if it did, and otherwise requeue it with tries = 0';
+const OF_CONTENT: Reason[] = ['PAYLOAD_TOO_LARGE', 'BATCH_TOO_LARGE', 'FIELD_INVALID'];
+/** The errors of a review that would also fail any submit. */
+const OUTAGES: Reason[] = [
+  'UNREACHABLE',
+  'UNAVAILABLE',
+  'NO_LEADER',
+  'OUTCOME_UNKNOWN',
+  'UNAUTHENTICATED',
+  'WRONG_PORT',
+];
+const UNKNOWN =
+  'OUTCOME_UNKNOWN: this row may have been submitted too long ago for the cluster to tell; ' +
+  'delete the row if its task ran, and otherwise requeue it with tries = 0 and due_ms = 0';
 
 interface Parsed extends Row {
   task: TaskSpec;
@@ -42,12 +46,17 @@ interface Parsed extends Row {
 }
 
 export class Delivery {
-  /** The outcome of each row. An accepted row has no problem. */
-  readonly outcomes = new Map<bigint, Problem | undefined>();
+  readonly outcomes = new Map<bigint, Problem | 'accepted'>();
+  readonly claimed = new Set<bigint>();
+  /** Whether a request has failed as a whole, and not because of its row. */
+  hasFailed = false;
+  /** If false, the rows that need a review are skipped. */
+  hasHistory = true;
 
   constructor(
     readonly calls: Calls,
     readonly table: Table,
+    readonly lease: number,
     /** Aborted well before the claim expires. */
     readonly signal: AbortSignal,
     /** Throws if the claim may have expired. After a freeze, it does so before any timer has fired. */
@@ -55,45 +64,66 @@ export class Delivery {
   ) {}
 
   async run(rows: Row[]): Promise<void> {
-    const firsts: Parsed[] = [];
-    // Each resend has requests of its own, so that a row which fails a whole request holds up no other.
+    const reviewed = await Promise.all(rows.map((row) => this.#review(row)));
+    // While the cluster is unavailable, a claim would only make the outcome of more rows unknown.
+    if (this.hasFailed) return;
+    // A claim renews a row's age, so it must closely follow the review.
+    this.checkLease();
+    const claimed = await this.table.claim(
+      reviewed.filter((it) => it !== undefined),
+      this.lease,
+      this.signal,
+    );
+    // Each resend has a request of its own, so that a row which fails a whole request holds up no other.
     const resends: Promise<void>[] = [];
     const byId = new Map<string, Promise<void>>();
-    for (const claimed of rows) {
-      const row = await this.#parse(claimed);
-      if (row?.tries === 1) firsts.push(row);
-      if (!row || row.tries === 1) continue;
+    for (const row of claimed) {
+      this.claimed.add(row.seq);
+      if (row.tries === 0) continue;
       const earlier = Promise.all([row.taskId, ...upstreamIds(row.task)].map((id) => byId.get(id)));
       resends.push(earlier.then(() => this.#send([row])));
       byId.set(row.taskId, resends.at(-1)!);
     }
+    const firsts = claimed.filter(({ tries }) => tries === 0);
     await Promise.all([...resends, firsts.length > 0 && this.#send(firsts)]);
   }
 
-  async #parse(row: Row): Promise<Parsed | undefined> {
+  /** Returns the row if it is to be sent, and otherwise records its outcome. */
+  async #review(row: Row): Promise<Parsed | undefined> {
+    const { calls, signal, outcomes } = this;
     let task: TaskSpec;
     try {
-      task = TaskSpec.decode(row.spec);
+      task = TaskSpec.decodeStrictly(row.spec);
       if (!task.id) throw new Error('it has no id');
     } catch (error) {
       const text = `FIELD_INVALID: the column spec does not hold a valid TaskSpec: ${(error as Error).message}`;
-      return void this.outcomes.set(row.seq, { text, isPermanent: true });
+      return void outcomes.set(row.seq, { text, isPermanent: true });
     }
-    // A check after the refusal would miss an upstream that another relay has delivered in between.
-    const ids = upstreamIds(task);
-    const hasPendingUpstream = ids.length > 0 && (await this.table.hasEarlier(row.seq, ids, this.signal));
-    return { ...row, task, hasPendingUpstream };
+    if (needsReview(row) && !this.hasHistory) return undefined;
+    try {
+      const verdict = needsReview(row) ? await review(calls, row, task, signal) : 'send';
+      if (verdict !== 'send')
+        return void outcomes.set(
+          row.seq,
+          verdict === 'accepted' ? verdict : { text: UNKNOWN, isPermanent: true },
+        );
+      // A check after the refusal would miss an upstream that another relay has delivered in between.
+      const ids = upstreamIds(task);
+      const hasPendingUpstream = ids.length > 0 && (await this.table.hasEarlier(row.seq, ids, signal));
+      return { ...row, task, hasPendingUpstream };
+    } catch (error) {
+      const { reason } = error as DTaskError;
+      this.hasFailed ||= !reason || OUTAGES.includes(reason);
+      this.hasHistory &&= reason !== 'HISTORY_UNAVAILABLE';
+      return void outcomes.set(row.seq, { text: describe(error), isPermanent: reason === 'HISTORY_GAP' });
+    }
   }
 
   /** Sends one resend, or any number of first tries. */
   async #send(rows: Parsed[]): Promise<void> {
     const { calls, signal, outcomes } = this;
-    const retry = rows[0]!.tries > 1;
+    const retry = rows[0]!.tries !== 0;
     try {
-      const found = retry && (await this.#lookUp(rows[0]!.task));
-      if (found === 'accepted') return void outcomes.set(rows[0]!.seq, undefined);
-      if (found === 'ambiguous')
-        return void outcomes.set(rows[0]!.seq, { text: AMBIGUOUS, isPermanent: true });
       this.checkLease();
       const { results } = await calls.ask(
         SubmitEncoded,
@@ -102,48 +132,24 @@ export class Delivery {
       );
       for (const [at, row] of rows.entries()) {
         const { error } = results[at]!;
-        outcomes.set(row.seq, error ? problemOf(errorOf(error), row) : undefined);
+        outcomes.set(row.seq, error ? outcomeOf(errorOf(error), row) : 'accepted');
       }
     } catch (error) {
-      const isPermanent = retry && error instanceof DTaskError && OF_CONTENT.includes(error.reason);
-      for (const { seq } of rows) outcomes.set(seq, { text: describe(error), isPermanent });
+      const isOfContent = error instanceof DTaskError && OF_CONTENT.includes(error.reason);
+      this.hasFailed ||= !isOfContent;
+      for (const { seq } of rows)
+        outcomes.set(seq, { text: describe(error), isPermanent: retry && isOfContent });
     }
   }
-
-  /** Looks for a row's task. If it is `undecided`, the cluster can decide a resend. Rejects if history cannot tell. */
-  async #lookUp(spec: TaskSpec): Promise<'accepted' | 'ambiguous' | 'undecided'> {
-    // If the id is invalid or forbidden, the resend is refused too.
-    const get = (method: typeof service.getTask) =>
-      this.calls
-        .ask(method, { id: spec.id }, { signal: this.signal })
-        .catch(ignore('NOT_FOUND', 'FIELD_INVALID', 'FORBIDDEN'));
-    const live = await get(service.getTask);
-    const task =
-      live ??
-      (await get(service.getDeletedTask).catch((error: DTaskError) =>
-        // Without a delay, this error means that the cluster has no history database.
-        error.reason === 'HISTORY_UNAVAILABLE' && !error.retryAfter ? undefined : Promise.reject(error),
-      ));
-    if (!task) return 'undecided';
-    if (GENERATED_ID.test(spec.id) && (task.revision > 1 || isDeepStrictEqual(workOf(task), workOf(spec))))
-      return 'accepted';
-    // The application may have reused an id of its own that is free by now. Either guess could be wrong.
-    const endedAt = task.finishedAt ?? (live ? Infinity : task.updatedAt);
-    return wallClock() - endedAt / 1_000 > RESERVED ? 'ambiguous' : 'undecided';
-  }
 }
 
-function workOf({ type, payload, steps }: Pick<TaskSpec, 'type' | 'payload' | 'steps'>): unknown {
-  return (steps.length > 0 ? steps : [{ type, payload }]).map((it) => [it.type, Buffer.from(it.payload)]);
-}
-
-function problemOf(error: DTaskError, { hasPendingUpstream }: Parsed): Problem | undefined {
+function outcomeOf(error: DTaskError, { hasPendingUpstream }: Parsed): Problem | 'accepted' {
   const { reason, retryAfter } = error;
-  if (reason === 'DELETED') return undefined;
+  if (reason === 'DELETED') return 'accepted';
   // An unknown outcome without a delay needs a person: an hour later, the cluster would accept the task again.
   const mayPass =
     TEMPORARY.includes(reason) ||
-    (reason === 'OUTCOME_UNKNOWN' && retryAfter !== undefined) ||
+    retryAfter !== undefined ||
     (reason === 'UPSTREAM_UNKNOWN' && hasPendingUpstream);
   return { text: describe(error), isPermanent: !mayPass };
 }

@@ -8,10 +8,11 @@ import { checkOptions, type Known } from '../options.js';
 import type { Submitted } from '../submitted.js';
 import { millis, type Duration } from '../times.js';
 import { drive, isThenable, settled, type Steps } from '../waiting.js';
+import type { Draft } from '../wire/message.js';
 import { TaskSpec } from '../wire/schema.js';
 import { OutboxJob, type Locate } from './job.js';
 import type { RelaySettings } from './relay.js';
-import { Table, isInTransaction, isSqlite } from './table.js';
+import { INSERT, Table, isInTransaction, isSqlite } from './table.js';
 import type { PostgresClient, PostgresPool, SqliteDatabase } from './table.js';
 
 /** The cluster's limit for a payload, or for the payloads of a workflow. */
@@ -20,16 +21,17 @@ const PAYLOAD_MAX = 1 << 20;
 const SPEC_MAX = 3 << 19;
 /** The ids that the cluster accepts: its own syntax, and the idempotency key of a durable step. */
 const [ID, STEP_KEY] = [/^(?=.{1,128}$)([a-z0-9][a-z0-9-]{0,31}\/)?[A-Za-z0-9][\w.:-]*$/, /.:\d+:.+@./];
-const INSERT = 'INSERT INTO dtask_outbox (task_id, spec)';
+/** The cluster's rule for a type, queue, name or owner. */
+const NAME = /^(?!\s)[^\p{Cc}\uFEFF]{0,128}(?<!\s)$/u;
 
 export interface OutboxOptions {
   /** The database with the table `dtask_outbox`. The relay and `result` use it outside any transaction. */
   database: PostgresPool | SqliteDatabase;
   /** Its middleware, hooks and store apply, and the relay submits with it. Default: the environment's client. */
   client?: Client;
-  /** How long a relay that has died keeps its rows from other relays, 1 s to 10 min. Default: 30 s. */
+  /** How long a relay that has died keeps its rows from other relays, 1 s to 5 min. Default: 30 s. */
   lease?: Duration;
-  /** How often an idle relay looks for rows, 10 ms to 10 min. Default: 250 ms. */
+  /** How often an idle relay looks for rows, 10 ms to 5 min. Default: 250 ms. */
   poll?: Duration;
 }
 
@@ -60,9 +62,9 @@ export class Outbox {
     checkOptions('Outbox', options, OUTBOX);
     const table = new Table(options?.database);
     const [lease, poll] = [millis(options.lease ?? '30s'), millis(options.poll ?? '250ms')];
-    if (!(lease >= 1_000 && poll >= 10 && Math.max(lease, poll) <= 600_000))
+    if (!(lease >= 1_000 && poll >= 10 && Math.max(lease, poll) <= 300_000))
       throw new RangeError(
-        `Outbox: lease must be 1s to 10m and poll 10ms to 10m, got ${lease}ms and ${poll}ms`,
+        `Outbox: lease must be 1s to 5m and poll 10ms to 5m, got ${lease}ms and ${poll}ms`,
       );
     this.#client = () => options.client ?? sharedClient();
     this.#settings = { table, calls: () => callsOf(this.#client()), lease, poll };
@@ -126,8 +128,7 @@ export class Outbox {
     const [{ id: transaction }] = (await connection.query('SELECT txid_current()::text AS id')).rows;
     return submissionOf(this.#client(), type, input, given, async (options, id) => {
       const row = await drive(this.#rowOf(type, input, options, id));
-      const sql = `${INSERT} SELECT $1::text, $2::bytea WHERE txid_current() = $3::bigint RETURNING seq`;
-      const [inserted] = (await connection.query(sql, [row.taskId, row.spec, transaction])).rows;
+      const [inserted] = (await connection.query(INSERT.postgres, [row.taskId, row.spec, transaction])).rows;
       if (!inserted) throw noTransaction();
       const { table } = this.#settings;
       return this.#job(row, async (signal) =>
@@ -174,7 +175,7 @@ export class Outbox {
     if (!isSqlite(connection))
       throw new TypeError('insert: pass a SQLite connection; with pg, use outbox.submit');
     if (!isInTransaction(connection)) throw noTransaction();
-    const [{ seq }] = connection.prepare(`${INSERT} VALUES (?, ?) RETURNING seq`).all(row.taskId, row.spec);
+    const [{ seq }] = connection.prepare(INSERT.sqlite).all(row.taskId, row.spec);
     return this.#job(row, async (signal) =>
       isInTransaction(connection)
         ? { error: null }
@@ -199,6 +200,7 @@ export class Outbox {
     }
     const place = { type: nameOf(type), name: 'input' };
     const draft = Object.assign(oneOff('submit', type, input, place, options), { id: taskId });
+    checkFields(draft);
     const error = hasSchema(type) && (yield* settled(refusal(type, input, place, draft)));
     if (error) throw error;
     const task = yield* settled(callsOf(this.#client()).blobs.offload(draft, options.signal));
@@ -212,6 +214,23 @@ export class Outbox {
     check('input', payloads, task.broadcast ? BROADCAST_MAX : PAYLOAD_MAX);
     check('definition', spec.length, SPEC_MAX);
     return { id, taskId, spec };
+  }
+}
+
+/** Repeats the cluster's most common refusals, while the caller can still roll back. */
+function checkFields(task: Draft<TaskSpec>): void {
+  for (const field of ['type', 'queue', 'name', 'owner'] as const) {
+    if (NAME.test(task[field] ?? '')) continue;
+    const rule = 'use up to 128 characters, without control characters or surrounding spaces';
+    throw new DTaskError('FIELD_INVALID', `the ${field} ${JSON.stringify(task[field])} is invalid; ${rule}`);
+  }
+  for (const [what, value, limit] of [
+    ['the priority', task.priority ?? 0, 9],
+    ['the number of tags', Object.keys(task.tags ?? {}).length, 32],
+    ['the size of the unique key', Buffer.byteLength(task.unique ?? ''), 1 << 10],
+  ] as const) {
+    if (value > limit)
+      throw new DTaskError('FIELD_INVALID', `${what} is ${value}, but the limit is ${limit}`);
   }
 }
 

@@ -3,7 +3,7 @@ import { setMaxListeners } from 'node:events';
 import type { Calls } from '../calls.js';
 import { clearTimeout, nextTurn, performance, setTimeout, sleep, wallClock } from '../timers.js';
 import { Delivery, describe } from './delivery.js';
-import { isSqlite, type Table } from './table.js';
+import { isFull, isSqlite, type Table } from './table.js';
 
 /** The first and the longest delay, in milliseconds, before a row or the database is tried again. */
 const [RETRY_MIN, RETRY_MAX] = [250, 30_000];
@@ -28,6 +28,9 @@ export class Relay {
   /** Gives up the claim that is in progress. */
   #abandon = (): void => {};
   #reportedAt = -Infinity;
+  /** The `seq` after which the next batch starts, so that rows which stay due cannot starve later rows. */
+  #after = 0n;
+  #hasHistory = true;
 
   constructor(settings: RelaySettings, notify: (line: string) => void) {
     [this.#settings, this.#notify] = [settings, notify];
@@ -48,18 +51,20 @@ export class Relay {
     // Without a listener, an idle connection that breaks would end the process.
     pool?.on('error', failed);
     while (!signal.aborted) {
-      const pause = await this.#relayClaim().then(
-        (rows) => (rows > 0 ? 0 : poll),
-        (error: unknown) => (signal.aborted || failed(error), Math.max(poll, RETRY_MIN)),
-      );
+      const pause = await this.#relayBatch().catch((error: unknown) => {
+        if (!signal.aborted) failed(error);
+        return Math.max(poll, RETRY_MIN);
+      });
       await (pause > 0 ? sleep(pause, undefined, { signal }).catch(() => {}) : nextTurn());
     }
     pool?.off('error', failed);
   }
 
-  /** Returns the number of rows that it has claimed. */
-  async #relayClaim(): Promise<number> {
-    const { table, calls, lease } = this.#settings;
+  /** Returns the pause in milliseconds before the next batch. */
+  async #relayBatch(): Promise<number> {
+    const { table, calls, lease, poll } = this.#settings;
+    const after = this.#after;
+    this.#after = 0n;
     // Sending gets half of the lease, which leaves time to record the outcomes.
     const [sending, recording] = [new AbortController(), new AbortController()];
     setMaxListeners(0, sending.signal);
@@ -74,23 +79,32 @@ export class Relay {
       sending.signal.throwIfAborted();
     };
     try {
-      const rows = await table.claim(lease, recording.signal);
-      if (rows.length === 0) return 0;
-      const delivery = new Delivery(calls(), table, sending.signal, checkLease);
+      const rows = await table.due(after, recording.signal);
+      if (rows.length === 0) return poll;
+      const delivery = new Delivery(calls(), table, lease, sending.signal, checkLease);
+      // A lookup takes seconds while history is unavailable, so each pass through the table tries only once.
+      delivery.hasHistory = after === 0n || this.#hasHistory;
       await delivery.run(rows);
-      const accepted = rows.filter(({ seq }) => !delivery.outcomes.get(seq));
+      this.#hasHistory = delivery.hasHistory;
+      const accepted = rows.filter(({ seq }) => delivery.outcomes.get(seq) === 'accepted');
       await table.delete(accepted, recording.signal);
       for (const row of rows) {
-        const problem = delivery.outcomes.get(row.seq);
-        if (!problem) continue;
-        const delay = problem.isPermanent ? 0 : Math.min(RETRY_MIN * 2 ** (row.tries - 1), RETRY_MAX);
-        await table.release(row, delay, problem.isPermanent ? problem.text : null, recording.signal);
+        const [problem, isClaimed] = [delivery.outcomes.get(row.seq), delivery.claimed.has(row.seq)];
+        if (typeof problem !== 'object') continue;
         const name = `row ${row.seq} (task ${row.taskId})`;
-        if (problem.isPermanent)
+        if (problem.isPermanent) {
+          await table.refuse(row, problem.text, isClaimed, recording.signal);
           this.#notify(`outbox: ${name} was refused and stays in the table: ${problem.text}`);
-        else this.#report(`${name} will be sent again: ${problem.text}`);
+        } else {
+          if (isClaimed)
+            await table.postpone(row, Math.min(RETRY_MIN * 2 ** row.tries, RETRY_MAX), recording.signal);
+          this.#report(`${name} will be tried again: ${problem.text}`);
+        }
       }
-      return rows.length;
+      // After a failure, the next batch begins with the same rows, whose review shows whether the cluster is back.
+      if (delivery.hasFailed) return Math.max(poll, RETRY_MIN);
+      if (isFull(rows)) this.#after = rows.at(-1)!.seq;
+      return isFull(rows) || delivery.claimed.size > 0 ? 0 : poll;
     } finally {
       timers.forEach(clearTimeout);
     }

@@ -1,5 +1,6 @@
 // Adapts protobufjs to the SDK's conventions: messages are plain objects, 64-bit integers are numbers, and
 // enum values are lower-case words without their prefix, as in the HTTP API.
+import { isUtf8 } from 'node:buffer';
 import protobuf from 'protobufjs/light.js';
 import { FIELDS } from '../task-fields.js';
 
@@ -34,6 +35,17 @@ export class Message<T> {
 
   decode(bytes: Uint8Array): T {
     return this.#type.toObject(this.#type.decode(bytes), PLAIN) as T;
+  }
+
+  /** Throws if a string is cut off or is not UTF-8, for which a node would fail the whole request. */
+  decodeStrictly(bytes: Uint8Array): T {
+    const reader = protobuf.Reader.create(bytes);
+    reader.string = () => {
+      const text = Buffer.from(reader.bytes());
+      if (isUtf8(text)) return text.toString();
+      throw new RangeError('a string is not UTF-8');
+    };
+    return this.#type.toObject(this.#type.decode(reader), PLAIN) as T;
   }
 }
 

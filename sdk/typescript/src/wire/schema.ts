@@ -130,16 +130,19 @@ export const Status: Message<{ details: { typeUrl: string; value: Uint8Array }[]
 /** `SubmitTasks` for specs that are encoded already, and may have fields that this release does not know. */
 export const SubmitEncoded: Method<{ tasks: Uint8Array[]; retry: boolean }, { results: SubmitResult[] }> = {
   ...TaskService.submitTasks,
-  ask: new Message(
-    protobuf.Root.fromJSON({
-      nested: {
-        Request: {
-          fields: { tasks: { id: 1, type: 'bytes', rule: 'repeated' }, retry: { id: 15, type: 'bool' } },
-        },
-      },
-    }).lookupType('Request'),
-  ),
+  ask: withFields({ tasks: { id: 1, type: 'bytes', rule: 'repeated' }, retry: { id: 15, type: 'bool' } }),
 };
+
+/** The one field of `GetSettings` that the SDK reads. The descriptor does not include the cluster service. */
+export const GetRetention: Method<object, { retain?: number }> = {
+  path: '/dtask.v1.ClusterService/GetSettings',
+  ask: withFields({}),
+  answer: withFields({ retain: { id: 5, type: 'int64' } }),
+};
+
+function withFields<T>(fields: Record<string, protobuf.IField>): Message<T> {
+  return new Message(protobuf.Root.fromJSON({ nested: { Part: { fields } } }).lookupType('Part'));
+}
 
 /** The codec of the message type with this name. */
 export function message<T>(name: string): Message<T> {

@@ -20,7 +20,7 @@ import { Capture, exitProcess } from './capture.js';
 import { now } from './clock.js';
 import { invoke } from './invoke.js';
 import { Link, type Speaker } from './link.js';
-import { settingsOf, type Settings, type WorkerOptions } from './options.js';
+import { outboxOf, settingsOf, type Settings, type WorkerOptions } from './options.js';
 import { opaque } from './references.js';
 import { Replay } from './durable/replay.js';
 import { Scope } from './scope.js';
@@ -115,7 +115,7 @@ export class Worker {
     const cluster = clusterOf(options);
     this.#settings = settingsOf(options);
     this.#calls = new Calls(cluster, new Blobs(options.store, 'worker'));
-    this.#outbox = options.outbox;
+    this.#outbox = outboxOf(options);
     this.#middleware = checkMiddleware(options.middleware);
     this.#capture = new Capture(options, this.#settings.notify);
     this.#tasks = new Map(options.tasks.map((task) => [task.type, task]));

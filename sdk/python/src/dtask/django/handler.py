@@ -28,7 +28,9 @@ def register(app: App) -> None:
 
 
 def _run(context: Context) -> Any:
-    result, statuses, now = messages.decode(context.task_id, context.body), api.base.TaskResultStatus, timezone.now()
+    # Unlike the id that `enqueue` has returned, the context's id includes the namespace.
+    result = messages.decode(context.task_id.rpartition("/")[2], context.body)
+    statuses, now = api.base.TaskResultStatus, timezone.now()
     task, sender = result.task, type(result.task.get_backend())
     # Django counts attempts by `worker_ids`. An attempt does not know where the earlier ones ran.
     workers = [""] * (context.attempt - 1) + [socket.gethostname()]

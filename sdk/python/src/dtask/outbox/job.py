@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Generator
-from typing import Any
 
 from dtask import clock, waits
 from dtask.errors import NotFound, refusal
@@ -27,27 +25,21 @@ class Job(Submitted[R]):
         super().__init__(words, id, True, call)
         self._row = task_id, seq
 
-    def result(self, timeout: Duration | None = None) -> R:
-        """Waits until the row is relayed and the task has finished. Call it after the commit.
+    async def _await_acceptance(self, words: Words, timeout: Duration | None) -> Duration | None:
+        """Waits until the row is relayed.
 
-        If this process has called `outbox.install` for the app, it also raises the error of a refused row, and NotFound
-        if the task will never exist. Otherwise it waits for those until the timeout.
+        If this process has called `outbox.install` for the app, it raises the error of a refused row, and NotFound if
+        the task will never exist. Otherwise it waits for those until the timeout.
         """
-        return self._words.block(self._result(timeout))
-
-    def __await__(self) -> Generator[Any, None, R]:
-        return self._result(None).__await__()
-
-    async def _result(self, timeout: Duration | None) -> R:
-        words, seen_at, pause = self._words, clock.monotonic(), _POLL_SECONDS_MIN
+        seen_at, pause, app = clock.monotonic(), _POLL_SECONDS_MIN, self._words._app or self._call.app
         until = seen_at + (math.inf if timeout is None else seconds(timeout))
-        relays = [it for it in words._app._services if isinstance(it, Relay)] if words._app else []
+        relays = [it for it in app._services if isinstance(it, Relay)] if app else []
         while True:
             # The row comes first, because until it is relayed the id may belong to an earlier task.
             if self._is_pending(relays) if words._blocking else await asyncio.to_thread(self._is_pending, relays):
                 seen_at = clock.monotonic()
-            elif await self._exists():
-                return await words.result(self, None if timeout is None else max(until - clock.monotonic(), 0.0))
+            elif await self._exists(words):
+                return None if timeout is None else max(until - clock.monotonic(), 0.0)
             elif relays and clock.monotonic() - seen_at > COMMIT_SECONDS:
                 raise NotFound(
                     "NOT_FOUND",
@@ -74,9 +66,9 @@ class Job(Submitted[R]):
                     raise refusal(reason, f"task {self.id} was refused, and stays in dtask_outbox: {detail}")
         return False
 
-    async def _exists(self) -> bool:
+    async def _exists(self, words: Words) -> bool:
         try:
-            await self._words._get(self.id)
+            await words._get(self.id)
         except NotFound:
             return False
         return True

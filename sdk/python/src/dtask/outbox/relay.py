@@ -12,7 +12,7 @@ from dtask import interception
 from dtask.app import App
 from dtask.client import Client
 from dtask.outbox.batch import Batch, log
-from dtask.outbox.table import CLAIM_BYTES_MAX, CLAIM_ROWS_MAX, Table, opened
+from dtask.outbox.table import BATCH_BYTES_MAX, BATCH_ROWS_MAX, Table, opened
 
 POLL_SECONDS = 0.2
 _PAUSE_SECONDS_MAX = 10.0
@@ -56,14 +56,15 @@ class Relay:
 
 
 def sweep(table: Table, client: Client, stop: threading.Event) -> bool:
-    """Goes through the table once, and returns whether any row was due.
+    """Goes through the table once, and returns whether it claimed any row.
 
-    Each batch starts after the previous one, so that postponed rows which are due again cannot starve later rows.
+    Each batch starts after the previous one, so that rows which stay due cannot starve later rows.
     """
-    after = 0
-    while not stop.is_set() and (batch := Batch(table, client, after)).rows:
+    after, has_claimed, has_history = 0, False, True
+    while not stop.is_set() and (batch := Batch(table, client, after, has_history)).rows:
         batch.relay()
-        after = batch.rows[-1].seq
-        if len(batch.rows) < CLAIM_ROWS_MAX and sum(len(row.spec) for row in batch.rows) < CLAIM_BYTES_MAX:
+        # A lookup takes seconds while history is unavailable, so a sweep tries only once.
+        after, has_claimed, has_history = batch.rows[-1].seq, has_claimed or batch.has_claimed, batch.has_history
+        if len(batch.rows) < BATCH_ROWS_MAX and sum(len(row.spec) for row in batch.rows) < BATCH_BYTES_MAX:
             break
-    return after > 0
+    return has_claimed

@@ -9,8 +9,8 @@ from typing import Any, NamedTuple
 from dtask.outbox.database import Database
 from dtask.transport import finish
 
-# A claim ends with the row that reaches this size, so a batch stays below the cluster's 4 MiB.
-CLAIM_ROWS_MAX, CLAIM_BYTES_MAX = 200, 2 << 20
+# A batch ends with the row that reaches this size, so it stays below the cluster's 4 MiB.
+BATCH_ROWS_MAX, BATCH_BYTES_MAX = 200, 2 << 20
 
 
 class _Dialect(NamedTuple):
@@ -34,12 +34,15 @@ _DIALECTS = {
 
 
 class Row(NamedTuple):
-    """A claimed row. `tries` includes this claim."""
+    """A row as it was before this relay's claim."""
 
     seq: int
     task_id: str
     spec: bytes
     tries: int
+    due_ms: int
+    age_ms: int
+    """How long the row has been due, or 0 if its `due_ms` is 0."""
 
 
 class Table:
@@ -61,7 +64,8 @@ class Table:
 
     async def insert(self, task_id: str, spec: bytes) -> int:
         """Returns the new row's `seq`."""
-        sql = "INSERT INTO dtask_outbox (task_id, spec) VALUES (:task_id, :spec) RETURNING seq"
+        values = f"(:task_id, :spec, {self._dialect.now_ms})"
+        sql = f"INSERT INTO dtask_outbox (task_id, spec, due_ms) VALUES {values} RETURNING seq"
         return int((await self._database.run(sql, task_id=task_id, spec=spec))[0][0])
 
     def find(self, task_id: str, seq: int | None = None) -> tuple[bytes, str | None] | None:
@@ -70,30 +74,36 @@ class Table:
         rows = self._run(f"SELECT spec, error FROM dtask_outbox WHERE task_id = :id{exact} LIMIT 1", id=task_id)
         return (bytes(rows[0][0]), rows[0][1]) if rows else None
 
-    def claim(self, after: int, lease_ms: int) -> list[Row]:
-        """Leases the first due rows whose `seq` is above `after`, and returns them in order."""
+    def due(self, after: int) -> list[Row]:
+        """The first due rows whose `seq` is above `after`, in order. It only reads, so it takes no lock in SQLite."""
         now = self._dialect.now_ms
-        due = f"FROM dtask_outbox WHERE error IS NULL AND seq > {after:d} AND due_ms <= {now} ORDER BY seq"
-        # In SQLite, even an UPDATE that changes nothing would compete with the application for the write lock.
-        if not self._run(f"SELECT seq {due} LIMIT 1"):
-            return []
         rows = self._run(
-            f"WITH due AS (SELECT seq, length(spec) AS size {due} LIMIT {CLAIM_ROWS_MAX} {self._dialect.lock}), "
+            "WITH due AS (SELECT seq, length(spec) AS size FROM dtask_outbox "
+            f"WHERE error IS NULL AND seq > {after:d} AND due_ms <= {now} ORDER BY seq LIMIT {BATCH_ROWS_MAX}), "
             "sized AS (SELECT seq, sum(size) OVER (ORDER BY seq) - size AS earlier FROM due) "
-            f"UPDATE dtask_outbox SET tries = tries + 1, due_ms = {now} + {lease_ms:d} "
-            f"WHERE seq IN (SELECT seq FROM sized WHERE earlier < {CLAIM_BYTES_MAX}) "
-            "RETURNING seq, task_id, spec, tries"
+            f"SELECT seq, task_id, spec, tries, due_ms, {now} - due_ms AS age_ms FROM dtask_outbox "
+            f"WHERE seq IN (SELECT seq FROM sized WHERE earlier < {BATCH_BYTES_MAX}) ORDER BY seq"
         )
         # SQLite lets a program store text in `spec`. Such a row is refused like any other that cannot be parsed.
-        return sorted(
-            Row(seq, id, bytes(spec) if isinstance(spec, bytes | memoryview) else b"", tries)
-            for seq, id, spec, tries in rows
-        )
+        return [
+            Row(seq, id, bytes(spec) if isinstance(spec, bytes | memoryview) else b"", tries, due_ms, due_ms and age_ms)
+            for seq, id, spec, tries, due_ms, age_ms in rows
+        ]
 
-    def first_pending(self) -> int | None:
-        """The lowest `seq` that is neither relayed nor refused."""
-        first: int | None = self._run("SELECT min(seq) FROM dtask_outbox WHERE error IS NULL")[0][0]
-        return first
+    def claim(self, rows: Sequence[Row], lease_ms: int) -> list[Row]:
+        """Leases and returns those of the rows that no other relay has claimed since they were read."""
+        if not rows:
+            return []
+        free = f"SELECT seq FROM dtask_outbox WHERE error IS NULL AND {_unchanged(rows, False)} {self._dialect.lock}"
+        change = f"tries = tries + 1, due_ms = {self._dialect.now_ms} + {lease_ms:d}"
+        claimed = self._run(f"UPDATE dtask_outbox SET {change} WHERE seq IN ({free}) RETURNING seq")
+        return [row for row in rows if (row.seq,) in claimed]
+
+    def has_earlier(self, seq: int, task_ids: Sequence[str]) -> bool:
+        """Whether a row before `seq` has one of these task ids and has yet to be relayed."""
+        values = {f"id{index}": it for index, it in enumerate(task_ids)}
+        condition = f"error IS NULL AND seq < {seq:d} AND task_id IN ({', '.join(f':{it}' for it in values)})"
+        return bool(self._run(f"SELECT seq FROM dtask_outbox WHERE {condition} LIMIT 1", **values))
 
     def delete(self, rows: Sequence[Row]) -> None:
         """Removes rows that the cluster has accepted. That needs no lease, because an acceptance is final."""
@@ -101,15 +111,19 @@ class Table:
             self._run(f"DELETE FROM dtask_outbox WHERE seq IN ({', '.join(f'{row.seq:d}' for row in rows)})")
 
     def postpone(self, rows: Sequence[Row], delay_ms: int) -> None:
-        self._update(rows, f"due_ms = {self._dialect.now_ms} + {delay_ms:d}")
+        """Skips a row whose lease has expired, because its age must keep counting from its submit."""
+        now = self._dialect.now_ms
+        leased = f"{_unchanged(rows, True)} AND due_ms > {now}"
+        self._run(f"UPDATE dtask_outbox SET due_ms = {now} + {delay_ms:d} WHERE {leased}")
 
-    def refuse(self, row: Row, error: str) -> None:
-        self._update([row], "error = :error", error=error.replace("\0", ""))
+    def refuse(self, row: Row, error: str, is_claimed: bool) -> None:
+        sql = f"UPDATE dtask_outbox SET error = :error WHERE {_unchanged([row], is_claimed)}"
+        self._run(sql, error=error.replace("\0", ""))
 
-    def _update(self, rows: Sequence[Row], change: str, **values: object) -> None:
-        """Skips the rows that another relay has claimed since, which `tries` shows."""
-        claims = " OR ".join(f"(seq = {row.seq:d} AND tries = {row.tries:d})" for row in rows)
-        self._run(f"UPDATE dtask_outbox SET {change} WHERE {claims}", **values)
+
+def _unchanged(rows: Sequence[Row], is_claimed: bool) -> str:
+    """The condition for those of the rows that no other relay has claimed, which `tries` shows."""
+    return "(" + " OR ".join(f"(seq = {row.seq:d} AND tries = {row.tries + is_claimed:d})" for row in rows) + ")"
 
 
 @contextmanager
