@@ -3,8 +3,8 @@
 import datetime
 import heapq
 import itertools
+import json
 import os
-import signal
 import socket
 import subprocess
 import sys
@@ -75,12 +75,12 @@ def test_every_default_setting_is_accepted(tmp_path, monkeypatch):
         Worker(new_app(task_time_limit=5), tmp_path, is_child=False, pool="threads").check([])
 
 
-def test_ordinary_beat_does_not_repeat_the_schedules(tmp_path):
-    variables = environment(tmp_path, "127.0.0.1:1", beat_schedule={"a": {"task": "a", "schedule": 5}})
-    ended = run(
-        variables, "-A", "celery_tasks", "beat", "-s", str(tmp_path / "s"), command=[sys.executable, "-m", "celery"]
-    )
-    assert ended.returncode == 1 and "would run each entry twice" in ended.stderr
+@pytest.mark.parametrize(("name", "advice"), [("beat", "each entry twice"), ("worker", "python -m dtask celery")])
+def test_ordinary_worker_and_beat_are_refused(tmp_path, name, advice):
+    entries = {"a": {"task": "a", "schedule": 5}}
+    variables = environment(tmp_path, "127.0.0.1:1", beat_schedule=entries, beat_schedule_filename=str(tmp_path / "s"))
+    ended = run(variables, "-A", "celery_tasks", name, command=[sys.executable, "-m", "celery"])
+    assert ended.returncode == 1 and advice in ended.stderr and "Traceback" not in ended.stderr
 
 
 def test_transport_refuses_what_it_cannot_carry():
@@ -189,7 +189,9 @@ def free_address():
         return f"127.0.0.1:{listening.getsockname()[1]}"
 
 
-def test_secured_cluster_survives_the_death_of_a_worker_and_of_the_leader(tmp_path):
+@pytest.mark.parametrize("history", ["unavailable", *(["none"] if os.environ.get("DTASK_LONG") else [])])
+def test_secured_cluster_survives_the_death_of_a_worker_and_of_the_leader(tmp_path, history):
+    database = "none" if history == "none" else f"postgres://shop@/absent?host={tmp_path}"
     addresses = [free_address() for _ in range(3)]
     servers, key = ",".join(addresses), ["--cluster-key", "cluster.key"]
 
@@ -213,7 +215,7 @@ def test_secured_cluster_survives_the_death_of_a_worker_and_of_the_leader(tmp_pa
                 free_address(),
             ]
             line += [f"--peer={number}={it}" for number, it in enumerate(addresses, 1)]
-            nodes.append(subprocess.Popen([*line, *key], cwd=tmp_path))
+            nodes.append(subprocess.Popen([*line, *key, "--history", database], cwd=tmp_path))
             stack.callback(nodes[-1].wait)
             stack.callback(nodes[-1].kill)
         for role in ("submit", "worker"):
@@ -229,8 +231,11 @@ def test_secured_cluster_survives_the_death_of_a_worker_and_of_the_leader(tmp_pa
         first.kill()
         stack.enter_context(worker(variables, *arguments))
         until(lambda: len(shop.notes("late")) == 2)
-        leader = command("cluster", "status", "-o", "json", *key, "--server", servers)
-        nodes[int(kombu.utils.json.loads(leader)["leader"]) - 1].send_signal(signal.SIGKILL)
+        # The command fails while the history database is unavailable, but it prints the status.
+        status = subprocess.run(
+            [BINARY, "cluster", "status", "-o", "json", *key, "--server", servers], cwd=tmp_path, stdout=subprocess.PIPE
+        )
+        nodes[int(json.loads(status.stdout)["leader"]) - 1].kill()
         during = [shop.note.delay("during") for _ in range(20)]
         (tmp_path / "late.go").touch()
         assert sorted(map(get, during))[-1] == len(shop.notes("during")) == 20

@@ -22,6 +22,7 @@ from dtask.celery import sending
 from dtask.celery.broker import INTERNAL_QUEUE, PRIORITY_MAX, Broker
 from dtask.celery.message import digest, valid_name
 from dtask.context import Context
+from dtask.errors import Denied
 
 log = logging.getLogger("dtask.celery")
 
@@ -56,15 +57,20 @@ def sync(broker: Broker, app: App) -> None:
     """Applies the schedules, and waits for the cluster if necessary."""
     # The entries may be configured for only some of the workers. The others must not delete their schedules.
     prune = bool(broker.app.conf.beat_schedule) or not broker.replaces_beat
+    words = app.client.words
     while True:
         try:
-            changes = app.sync_schedules(client=broker.client, prune=prune, allow_empty=True)
-            words = broker.client.words
+            changes = app.sync_schedules(prune=prune, allow_empty=True)
             kept = {it.id for it in words.block(declared._declared_by(words, app.name))} - {it.id for it in changes}
             break
         except sending.TRANSIENT_ERRORS as error:
-            log.warning("cannot apply beat_schedule, and will try again: %s", error)
+            log.warning("waiting for the cluster: %s", error)
             time.sleep(1)
+        except Denied as error:
+            raise ImproperlyConfigured(
+                f"{error}\nSet DTASK_ACCESS to an access file with a `submit` token, and pass the `worker` token "
+                "with --access"
+            ) from None
     for change in changes:
         log.log(logging.DEBUG if change.action == "keep" else logging.WARNING, "beat_schedule: %s", change)
     if kept:

@@ -13,6 +13,8 @@ from dtask.access import Access
 from dtask.blobs import Folder, Store
 from dtask.celery.message import valid_name
 from dtask.client import PATIENCE, Client
+from dtask.errors import NotFound, Unreachable
+from dtask.model import Task
 
 SCHEME = "dtask://"
 OPTIONS = frozenset({"access", "store", "outbox", "priorities", "beat", "name"})
@@ -102,6 +104,16 @@ class Broker:
             return list(range(PRIORITY_MAX, -1, -1))
         limit = max(limit, PRIORITY_MAX)
         return [round(priority * PRIORITY_MAX / limit) for priority in range(limit + 1)]
+
+
+def find(client: Client, id: str, *, needs_history: bool = False) -> Task | None:
+    """The task with this id. Unless it `needs_history`, a finished one may be missed while that database is down."""
+    try:
+        return client.get(id)
+    except (NotFound, Unreachable) as error:
+        if isinstance(error, NotFound) or (error.reason == "HISTORY_UNAVAILABLE" and not needs_history):
+            return None
+        raise
 
 
 def _servers(url: str) -> list[str]:

@@ -47,8 +47,12 @@ def main(arguments: list[str]) -> None:
             os.environ[_VARIABLE] = json.dumps([arguments, directory, folder])
             worker = Worker(app, Path(folder), is_child=False, **flags)
             worker.check([name.lstrip("-") for name in flags["ignore_setting"]])
-            globals()["app"] = worker.build()
-            sys.exit(run(worker.runner(globals()["app"], f"{__name__}:app", flags["access"])))
+            try:
+                globals()["app"] = worker.build()
+                runner = worker.runner(globals()["app"], f"{__name__}:app", flags["access"])
+            except (ValueError, OSError) as error:
+                sys.exit(f"error: {error}")
+            sys.exit(run(runner))
 
     try:
         _parse(arguments, start, standalone_mode=True)

@@ -24,7 +24,7 @@ from celery.backends.base import DisabledBackend
 from celery.worker.state import REVOKE_EXPIRES
 
 from dtask import blobs
-from dtask.celery.broker import INTERNAL_QUEUE, PRIORITY_MAX, Broker
+from dtask.celery.broker import INTERNAL_QUEUE, PRIORITY_MAX, Broker, find
 from dtask.celery.message import Message, digest, valid_name
 from dtask.client import Client
 from dtask.context import Context
@@ -55,8 +55,8 @@ def revoke(broker: Broker, id: str, terminate: bool) -> None:
     client, name = broker.client, valid_name(id)
     # The record comes first. A message that is sent from now on finds it, and an earlier one is listed below.
     _record(client, f"{name}:revoked")
-    if (first := _get(client, name)) is None and not _record(client, name):
-        first = _get(client, name)
+    if (first := find(client, name)) is None and not _record(client, name):
+        first = find(client, name)
     is_running = False
     for task in [*client.list(prefix=f"{name}:"), *([first] if first else [])]:
         if task.type != RECORD and task.status not in ENDED:
@@ -91,19 +91,13 @@ def is_revoked(client: Client, context: Context, message: Message) -> bool:
     if context.attempt > 1 or ":" in context.task_id:
         ids.append(f"{valid_name(message.id)}:revoked")
     # An operator's retry is a new run, and overrides the revoke.
-    records = [it for id in ids if context.run == 1 and (it := _get(client, id))]
+    records = [it for id in ids if context.run == 1 and (it := find(client, id))]
     return any(it.message.at > client.get(context.task_id).message.created_at for it in records)
 
 
 def _stamp_records(stamps: Mapping[str, Any]) -> list[str]:
     lists = {name: it if isinstance(it, list | tuple) else [it] for name, it in stamps.items()}
     return [f"stamp-{digest(name, it)}:revoked" for name, values in lists.items() for it in values if it is not None]
-
-
-def _get(client: Client, id: str) -> Task | None:
-    with suppress(NotFound):
-        return client.get(id)
-    return None
 
 
 def _record(client: Client, id: str) -> bool:
@@ -136,7 +130,7 @@ def _notify(client: Client, task: t.Task, priority: int) -> None:
 
 def announce(broker: Broker, hostname: str, id: str, incarnation: int) -> str:
     """The handler of a notice."""
-    task = _get(broker.client, id)
+    task = find(broker.client, id, needs_history=True)
     if task is None or task.message.incarnation != incarnation or task.status != "cancelled":
         return "the task has been deleted or run again"
     request = message_of(broker.client, task).request(broker.app, hostname)

@@ -18,9 +18,9 @@ from typing import Any
 from celery import group
 from kombu.exceptions import OperationalError
 
-from dtask.celery.broker import Broker
+from dtask.celery.broker import Broker, find
 from dtask.celery.message import Message, digest, valid_name
-from dtask.errors import Busy, Conflict, NotFound, OutcomeUnknown, Unreachable
+from dtask.errors import Busy, Conflict, OutcomeUnknown, Unreachable
 from dtask.spec import Call, Options
 
 RETRIES_MAX = 10_000
@@ -88,7 +88,7 @@ class Outgoing:
         # The cluster reserves an id for only 1 hour after its task has finished, but its history lasts longer.
         if self.is_repeat and (self._is_accepted(has_suffix=False) or self._is_accepted(has_suffix=True)):
             return
-        if is_reused or not (self._try(has_suffix=False) or self._is_accepted(has_suffix=False)):
+        if is_reused or not (self._try(has_suffix=False) or self._is_accepted(has_suffix=False, is_taken=True)):
             # Only this sender uses the suffix, so a conflict means that it has been accepted.
             self._try(has_suffix=True)
 
@@ -104,10 +104,10 @@ class Outgoing:
             return False
         return True
 
-    def _is_accepted(self, has_suffix: bool) -> bool:
-        with suppress(NotFound, ValueError):
-            payload = self.broker.client.get(self._id(has_suffix)).payload
-            return isinstance(payload, dict) and payload.get("sender") == self.message.sender
+    def _is_accepted(self, has_suffix: bool, is_taken: bool = False) -> bool:
+        task = find(self.broker.client, self._id(has_suffix), needs_history=is_taken)
+        with suppress(ValueError):
+            return task is not None and isinstance(it := task.payload, dict) and it.get("sender") == self.message.sender
         return False
 
     def _insert(self) -> bool:

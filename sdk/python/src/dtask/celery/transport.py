@@ -109,9 +109,10 @@ class Transport(memory.Transport):  # type: ignore[misc]
     def __init__(self, client: Any, **more: Any) -> None:
         super().__init__(client, **more)
         self.broker = Broker.of(client)
-        is_beat = "celery.apps.beat" in sys.modules and "beat" in sys.argv
-        if is_beat and self.broker.replaces_beat and self.broker.app.conf.beat_schedule:
-            # Beat would catch any other exception, and go on.
+        # These commands would catch any other exception, and print a traceback or go on.
+        if _is_command("worker") and "dtask.celery.worker" not in sys.modules:
+            raise SystemExit("error: with a dtask:// broker, start workers with `python -m dtask celery -A APP worker`")
+        if _is_command("beat") and self.broker.replaces_beat and self.broker.app.conf.beat_schedule:
             raise SystemExit(
                 "error: DTask's workers turn beat_schedule into schedules, so `celery beat` would run each entry "
                 'twice. Stop it, or set "beat": False in broker_transport_options'
@@ -131,3 +132,8 @@ class Transport(memory.Transport):  # type: ignore[misc]
     @classmethod
     def as_uri(cls, uri: str, include_password: bool = False, mask: str = "**") -> str:
         return uri
+
+
+def _is_command(name: str) -> bool:
+    """Whether this process is `celery NAME`."""
+    return f"celery.apps.{name}" in sys.modules and name in sys.argv

@@ -36,6 +36,7 @@ from dtask.worker.log import _Logged
 log = logging.getLogger("dtask.celery")
 
 _HEARTBEAT_PERIOD, _READY_POLL = 2.0, 0.05
+_FEW_TASKS_PER_CHILD = 20
 
 
 class Worker(celery_worker.Worker):  # type: ignore[misc]
@@ -68,6 +69,10 @@ class Worker(celery_worker.Worker):  # type: ignore[misc]
             lines = "".join(f"\n  {name}: {reason}" for name, reason in found)
             advice = "Remove them, or start the worker with --ignore-setting NAME"
             raise ImproperlyConfigured(f"these settings would be ignored:{lines}\n{advice}")
+        if not self.app.conf.broker_transport:
+            log.warning('producers need broker_transport = "dtask.celery:Transport", unless they import dtask.celery')
+        if 0 < (self.max_tasks_per_child or 0) < _FEW_TASKS_PER_CHILD:
+            log.warning("max_tasks_per_child is low, and each new process takes time to import the application")
         if needless := settings.needless(self):
             log.info("DTask does not need these settings: %s", ", ".join(needless))
 
