@@ -28,7 +28,8 @@ EXCEPTIONS = [
     ("threads", "soft_timeout", "threads have no time limits, as in Celery"),
     (
         "prefork",
-        "send_task_without_ignore|retry_preserves_ignore|task_nesting_(level|chain)|instance_(receives|connected)",
+        "send_task_without_ignore|retry_preserves_ignore|task_nesting_(level|chain)|instance_(receives|connected)"
+        "|task_received_has_access|linking_stamped_sig",
         "it watches the worker from inside the test's process",
     ),
 ]
