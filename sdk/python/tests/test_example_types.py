@@ -17,7 +17,7 @@ TOPICS = sorted(ROOT.glob("docs/python/*.md"))
 DOCS = [it for it in ROOT.glob("docs/**/*.md") if it not in TOPICS]
 PAGES = [*ROOT.glob("*.md"), *ROOT.glob("sdk/*/README.md"), *DOCS]
 FOLDERS = [it.parent for it in (*ROOT.glob("docs/guides/examples/*/run"), *ROOT.glob("sdk/examples/*/run"))]
-LIBRARIES = "celery django fastapi flask numpy PIL psycopg pydantic pytest sentry_sdk".split()
+LIBRARIES = "boto3 celery django fastapi flask numpy PIL psycopg pydantic pytest sentry_sdk".split()
 # These libraries have no types, are not installed, or would take longer to check than the examples.
 MYPY = f"""
 [mypy]

@@ -187,7 +187,7 @@ def test_asynchronous_connections(pg_shop: Shop, dtask_scheduler: Scheduler) -> 
 
 
 def test_wrong_arguments_are_refused(pg_shop: Shop) -> None:
-    for wrong in (engine(pg_shop.url), pg_shop.connection.cursor(), pg_shop.url):
+    for wrong in (engine(pg_shop.url), engine(pg_shop.url).raw_connection(), pg_shop.connection.cursor(), pg_shop.url):
         with pytest.raises(TypeError, match="the outbox cannot use a"):
             outbox.submit(wrong, pg_shop.echo.call())
     with pytest.raises(TypeError, match="needs a call"):
@@ -429,7 +429,11 @@ def test_restored_row_is_told_from_one_that_reuses_an_id(pg: str) -> None:
             ids = {"restored": uuid.uuid4(), "restored own": "a", "reused": uuid.uuid4(), "reused own": "b"}
             for text, id in ids.items():
                 shop.client.submit(shop.echo.call(text), id=str(id)).result(30)
+            probe = partial(shop.client.submit, dtask.call("probe"), id="probe")
+            shop.client.cancel(probe().id)
             scheduler.skip("3h")
+            # The cluster frees ids in the background, oldest first.
+            until(lambda: probe().created)
             shop.add("restored", id=str(ids["restored"]))
             shop.add("restored own", id="a")
             sql(pg, "UPDATE dtask_outbox SET due_ms = due_ms - 3 * 3600000")

@@ -14,7 +14,12 @@ BREAKS = [
     ("task_fields.py", "    jitter: Duration", "", "option_keys.ScheduleOptions.jitter: Public object was removed"),
     ("errors.py", "TaskCancelled(TaskFailed)", "TaskCancelled(Conflict)", "dtask.TaskCancelled: Base class"),
     ("model.py", "    paused: bool\n", "", "dtask.Task.paused: Public object was removed"),
-    ("django/__init__.py", "using: str | None = None", "using: str", "dtask_django.submit_on_commit(using): Parameter is now"),
+    (
+        "django/__init__.py",
+        "using: str | None = None",
+        "using: str",
+        "dtask_django.submit_on_commit(using): Parameter is now",
+    ),
 ]
 
 

@@ -406,7 +406,11 @@ test('history decides about a row that comes back after the cluster has freed it
   for (const job of jobs) await job.result();
   await worker.stop();
   await client.delete(jobs[1]!.id);
+  const probe = () => client.submit('probe', {}, { id: 'probe' });
+  await client.cancel((await probe()).id);
   await past.skip('2h');
+  // The cluster frees ids in the background, oldest first.
+  await until(async () => (await probe()).created);
   for (const { task_id, spec } of copies) await insert(task_id, Buffer.from(spec), 1);
   // Two rows come from a backup, and two new ones reuse the id of an earlier task.
   for (const [input, tries, minutes] of [

@@ -249,6 +249,28 @@ def test_wrong_option_is_refused_by_name(options: dict[str, Any], error: str) ->
         Backend("other", {"OPTIONS": options})
 
 
+def test_checks_find_settings_that_would_fail_later() -> None:
+    def problems(**options: object) -> list[str]:
+        return [it.id for it in Backend("default", {"OPTIONS": options}).check()]
+
+    assert (problems(outbox="postgres", store=True), problems(outbox=True)) == ([], ["dtask.W001"])
+    with override_settings(MEDIA_ROOT="", INSTALLED_APPS=["store"]):
+        assert problems(outbox="postgres", store=True) == ["dtask.E001", "dtask.E002"]
+
+
+def test_result_that_is_too_large_is_not_signalled_as_a_success() -> None:
+    statuses = []
+
+    def receive(task_result: Any, **_: object) -> None:
+        statuses.append(task_result.status)
+
+    api.signals.task_finished.connect(receive)
+    task = tasks.repeat.using(backend="postgres", queue_name="postgres")
+    with dtask.testing.inline(task.get_backend().app):
+        task.enqueue("x", 2_000_000)
+    assert statuses == ["FAILED"]
+
+
 def test_worker_refuses_wrong_arguments() -> None:
     for options, error in ((["--backend", "absent"], "does not use"), (["--queue", "mial"], "no queue 'mial'")):
         with pytest.raises(CommandError, match=error):

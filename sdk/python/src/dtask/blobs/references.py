@@ -84,7 +84,7 @@ def load(store: Store | None, data: bytes) -> bytes:
     key, size = reference[1].decode(), int(reference[2])
     blob = f"the value {key} ({size} bytes)"
     if store is None:
-        remedy = "pass the writer's store as store=, or set DTASK_STORE"
+        remedy = "pass the writer's store as the option store, or set DTASK_STORE"
         raise StoreError("STORE_NOT_CONFIGURED", f"{blob} is in a store, but this program has none; {remedy}")
     try:
         value = store.get(key)

@@ -8,6 +8,8 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from typing import Any
 
+from django.apps import apps
+from django.core import checks
 from django.core.exceptions import ImproperlyConfigured
 from django.core.files.storage import storages
 from django.db import DEFAULT_DB_ALIAS, connections
@@ -80,6 +82,22 @@ class Backend(api.BaseTaskBackend):  # type: ignore[misc]
             Database(connections[self._outbox])  # Refuses an unsupported database.
             install_relay(app, self._outbox)
         return app
+
+    def check(self, **kwargs: Any) -> Iterator[Any]:
+        """Django's system checks for this backend."""
+        yield from super().check(**kwargs)
+        if self._outbox and not apps.is_installed("dtask.django"):
+            yield checks.Error("The outbox has no table.", 'Add "dtask.django" to INSTALLED_APPS.', id="dtask.E001")
+        if self._outbox and (database := connections[self._outbox]).vendor == "sqlite":
+            if str(database.settings_dict["OPTIONS"].get("transaction_mode")).upper() not in ("IMMEDIATE", "EXCLUSIVE"):
+                problem = 'The outbox\'s relay can make transactions fail with "database is locked".'
+                hint = 'Set "transaction_mode": "IMMEDIATE" in the OPTIONS of the database.'
+                yield checks.Warning(problem, hint, id="dtask.W001")
+        store = self.options.get("store")
+        if isinstance(alias := "default" if store is True else store, str) and alias:
+            if getattr(storages[alias], "base_location", None) == "":
+                hint = "Set MEDIA_ROOT, or name another storage, that all processes can reach."
+                yield checks.Error("The store would be each process's current directory.", hint, id="dtask.E002")
 
     def enqueue(self, task: Any, args: object, kwargs: object) -> Any:
         self.validate_task(task)

@@ -9,10 +9,12 @@ from typing import Any
 
 from django.utils import timezone
 
+from dtask import values
 from dtask.app import App
 from dtask.context import Context
 from dtask.django import api, messages
-from dtask.errors import Again, Cancelled
+from dtask.errors import Again, Cancelled, ResultRefused
+from dtask.worker.attempts import RESULT_BYTES_MAX
 
 FAILURE_NOTE = "django.tasks error"
 """A failed attempt has no result, so its TaskError is stored as the data of a progress report with this note."""
@@ -39,6 +41,9 @@ def _run(context: Context) -> Any:
         api.signals.task_started.send(sender, task_result=result)
         first = [api.base.TaskContext(task_result=result)] if task.takes_context else []
         value = json.loads(messages.to_json(task.call(*first, *result.args, **result.kwargs)))
+        # The cluster would fail the task only after the signal has reported its success.
+        if context._store is None and len(values.to_json(value)) > RESULT_BYTES_MAX:
+            raise ResultRefused("the result exceeds 1 MiB; set the option store in the TASKS setting", value)
     except (Again, Cancelled):
         raise  # The task may run again, so it has not finished.
     except BaseException as error:

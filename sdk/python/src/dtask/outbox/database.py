@@ -24,7 +24,10 @@ class Database:
         self._library = next((it for it in packages if it in (*_DRIVERS, "sqlalchemy", "django")), "")
         self._connection = connection
         kind = f"{type(connection).__module__}.{type(connection).__qualname__}"
-        if not self._library or not hasattr(connection, "commit"):
+        is_raw = self._library == "sqlalchemy" and not (
+            hasattr(connection, "get_bind") or hasattr(connection, "dialect")
+        )
+        if not self._library or is_raw or not hasattr(connection, "commit"):
             raise TypeError(
                 f"the outbox cannot use a {kind}; pass a connection of psycopg, psycopg2, sqlite3 or Django, "
                 "or a Connection or Session of SQLAlchemy"

@@ -129,7 +129,7 @@ def _unchanged(rows: Sequence[Row], is_claimed: bool) -> str:
 @contextmanager
 def opened(connect: Callable[[], Any]) -> Iterator[Table]:
     """The table on a new connection that commits each statement."""
-    with closing(connect()) as connection:
-        database = Database(connection)
+    database = Database(connection := connect())
+    with closing(connection):
         database.use_autocommit()
         yield Table(database)

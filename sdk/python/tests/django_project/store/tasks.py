@@ -26,6 +26,11 @@ def fail(text: str) -> None:
 
 
 @tasks.task
+def repeat(text: str, times: int) -> str:
+    return text * times
+
+
+@tasks.task
 def leave() -> None:
     sys.exit(3)
 
