@@ -25,6 +25,7 @@ EXCEPTIONS = [
     ("threads prefork", "test_task_success|test_task_failed", "it fails on Redis too"),
     ("threads prefork", "rabbitmq_msg_duplication", "it needs RabbitMQ, and does not run on Redis"),
     ("threads prefork", "headers_simple_canvas", "it undoes a revoke in the worker's memory, but the cluster keeps it"),
+    ("threads", "task_nesting_level_0", "it resets its flag after the send, so it fails if the worker is faster"),
     ("threads", "soft_timeout", "threads have no time limits, as in Celery"),
     (
         "prefork",
