@@ -205,6 +205,8 @@ def test_time_limits(shop, client):
 
 
 def test_rate_limit_covers_all_processes(shop, client):
+    # The worker's start must not count as waiting.
+    get(shop.add.delay(1, 1))
     begun = time.time()
     starts = sorted(get(group([shop.limited.s() for _ in range(8)]).delay()))
     assert all(start >= begun + 0.2 * place - 0.01 for place, start in enumerate(starts))

@@ -113,18 +113,18 @@ def test_priorities_of_rabbitmq_rise():
 
 @pytest.mark.parametrize("is_purged", [False, True])
 def test_rate_limit_is_neither_exceeded_nor_wasted(tmp_path, monkeypatch, is_purged):
-    """200 tasks arrive at once, and another one after 10 s. The clock is simulated."""
+    """200 tasks arrive at once, and 3 more after 10 s. The clock is simulated."""
     now, starts = [1000.0], []
     clock = SimpleNamespace(monotonic=lambda: now[0], sleep=lambda seconds: starts.append(now[0] + seconds))
     monkeypatch.setattr(limits, "time", clock)
-    waiting = [*[(1000.0, 0, "old")] * 200, (1010.0, 0, "new")]
+    waiting = [*[(1000.0, 0, "old")] * 200, *[(1010.0, 0, "new")] * 3]
     while waiting:
         now[0], waits, name = heapq.heappop(waiting)
         if not (is_purged and name == "old" and now[0] > 1009) and (delay := limits.admit(tmp_path / "b", 1, waits)):
             assert waits < 5
             heapq.heappush(waiting, (now[0] + delay, waits + 1, name))
     assert all(later - earlier >= 0.999 for earlier, later in itertools.pairwise(starts))
-    assert starts[-1] < 1015 if is_purged else len(starts) == 201 and starts[-1] < 1205
+    assert starts[-1] < 1018 if is_purged else len(starts) == 203 and starts[-1] < 1207
 
 
 @settings(derandomize=True, deadline=None, max_examples=150)

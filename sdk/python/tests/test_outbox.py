@@ -448,6 +448,18 @@ def test_restored_row_is_told_from_one_that_reuses_an_id(pg: str) -> None:
             assert sorted(shop.ran) == sorted([*ids, "reused own"])
 
 
+def test_failing_resends_do_not_renew_a_row_that_history_cannot_settle(url: str, tmp_path: Path) -> None:
+    with closing(Cluster(tmp_path, 1)) as cluster, closing(Shop(url, cluster.address)) as shop:
+        old, recent = shop.add(), shop.add()
+        with opened(partial(connect, url)) as table:
+            table.claim(table.due(0), 0)
+            sql(url, "UPDATE dtask_outbox SET first_try_ms = first_try_ms - 40 * 60000")
+            sql(url, f"UPDATE dtask_outbox SET first_try_ms = first_try_ms - 15 * 60000 WHERE task_id = '{old.id}'")
+            assert len(table.claim(table.due(0), 0)) == 2
+        shop.relay()
+        assert (shop.rows(), exists(shop.client, recent.id)) == (["OUTCOME_UNKNOWN"], True)
+
+
 def test_repeat_waits_while_history_is_unavailable(pg: str, tmp_path: Path) -> None:
     absent = f"postgres://shop@/absent?host={pg.partition('host=')[2]}"
     with closing(Cluster(tmp_path, 1, "--history", absent)) as cluster, closing(Shop(pg, cluster.address)) as shop:

@@ -462,7 +462,7 @@ async function serve(t: TestContext, history: string): Promise<(...scope: string
 
 test('a submit token relays without history, and a type that it forbids blocks no other', async (t) => {
   const access = (await serve(t, 'none'))('--role', 'submit', '--type', 'note');
-  const { client, add, age, insert, relay, rows, drained } = await open(t, urls.SQLite, {
+  const { client, database, add, age, insert, relay, rows, drained } = await open(t, urls.SQLite, {
     servers: undefined,
     access,
   });
@@ -471,10 +471,20 @@ test('a submit token relays without history, and a type that it forbids blocks n
   }
   await add(note, 1, { id: 'old' });
   await age(1, 55);
+  // Resends that fail have kept this row's `due_ms` recent.
+  await add(note, 1, { id: 'resent' });
+  await database.query(
+    "UPDATE dtask_outbox SET tries = 99, first_try_ms = due_ms - 55 * 60000 WHERE task_id = 'resent' RETURNING seq",
+  );
   relay();
   await drained();
   const refused = (await rows()).map((it) => `${it.task_id} ${it.error.split(':')[0]}`);
-  assert.deepEqual(refused, ['charge0 FORBIDDEN', 'charge1 FORBIDDEN', 'old OUTCOME_UNKNOWN']);
+  const unknown = ['old OUTCOME_UNKNOWN', 'resent OUTCOME_UNKNOWN'];
+  assert.deepEqual(refused, ['charge0 FORBIDDEN', 'charge1 FORBIDDEN', ...unknown]);
+  assert.deepEqual(
+    (await rows()).slice(0, 2).map((it) => it.first_try_ms !== null),
+    [true, false],
+  );
   for (const id of ['note0', 'note1']) assert.equal((await client.get(id)).input, 1);
 });
 

@@ -32,9 +32,11 @@ export async function review(
 ): Promise<'send' | 'accepted' | 'unknown'> {
   const task = await lookUp(calls, spec.id, signal);
   if (typeof task === 'string') {
-    if (row.tries === 0 || row.age <= RESERVED) return 'send';
+    // Without a search, the earlier reviews have ruled out nothing, so any try may have been accepted.
+    const age = task === 'absent' ? row.age : Math.max(row.age, row.triedFor);
+    if (row.tries === 0 || age <= RESERVED) return 'send';
     const kept = task === 'absent' ? await retentionOf(calls, spec, signal) : WINDOW;
-    return row.age > kept - MARGIN ? 'unknown' : 'send';
+    return age > kept - MARGIN ? 'unknown' : 'send';
   }
   const finishedAt = (task.finishedAt ?? Infinity) / 1_000;
   // An application can use its own id again once that is free, even a UUID.

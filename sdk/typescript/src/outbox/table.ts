@@ -32,6 +32,8 @@ export interface Row {
   dueAt: number;
   /** For how many milliseconds the row has been due, or 0 if `dueAt` is 0. */
   age: number;
+  /** How many milliseconds ago the row was first claimed, or 0 if that is unknown or `dueAt` is 0. */
+  triedFor: number;
 }
 
 const POSTGRES = {
@@ -89,7 +91,7 @@ export class Table {
     const script = `
       CREATE TABLE IF NOT EXISTS dtask_outbox (
         seq ${this.#sql.seq}, task_id text NOT NULL, spec ${this.#sql.bytes} NOT NULL,
-        tries integer NOT NULL DEFAULT 0, due_ms bigint NOT NULL DEFAULT 0, error text);
+        tries integer NOT NULL DEFAULT 0, due_ms bigint NOT NULL DEFAULT 0, first_try_ms bigint, error text);
       CREATE INDEX IF NOT EXISTS dtask_outbox_due ON dtask_outbox (seq) WHERE error IS NULL`;
     const { database } = this;
     if (isSqlite(database)) return void database.exec(script);
@@ -100,7 +102,8 @@ export class Table {
   /** The first due rows whose `seq` is above `after`. It only reads, so it takes no lock in SQLite. */
   async due(after: bigint, signal: AbortSignal): Promise<Row[]> {
     const { now } = this.#sql;
-    const sql = `SELECT seq, task_id, spec, tries, due_ms, ${now} - due_ms AS age FROM dtask_outbox WHERE seq IN (
+    const sql = `SELECT seq, task_id, spec, tries, due_ms, ${now} - due_ms AS age,
+      coalesce(${now} - first_try_ms, 0) AS tried FROM dtask_outbox WHERE seq IN (
       WITH due AS (SELECT seq, length(spec) AS size FROM dtask_outbox
           WHERE error IS NULL AND seq > ${after} AND due_ms <= ${now} ORDER BY seq LIMIT ${BATCH_ROWS}),
         placed AS (SELECT seq, sum(size) OVER (ORDER BY seq) - size AS ahead FROM due)
@@ -112,6 +115,7 @@ export class Table {
       tries: Number(it.tries),
       dueAt: Number(it.due_ms),
       age: Number(it.due_ms) && Number(it.age),
+      triedFor: Number(it.due_ms) && Number(it.tried),
     }));
   }
 
@@ -120,7 +124,8 @@ export class Table {
     if (rows.length === 0) return [];
     const { now, lock } = this.#sql;
     const free = `error IS NULL AND (${rows.map((it) => unchanged(it, false)).join(' OR ')})`;
-    const sql = `UPDATE dtask_outbox SET tries = tries + 1, due_ms = ${now} + $1
+    const sql = `UPDATE dtask_outbox SET tries = tries + 1, due_ms = ${now} + $1,
+      first_try_ms = CASE WHEN tries = 0 THEN ${now} ELSE first_try_ms END
       WHERE seq IN (SELECT seq FROM dtask_outbox WHERE ${free} ${lock}) RETURNING seq, tries`;
     const claimed = new Set((await this.#query(sql, [lease], signal)).map((it) => BigInt(it.seq)));
     return rows.filter(({ seq }) => claimed.has(seq));

@@ -6,7 +6,7 @@ expires. If the id is still free, a second record takes it, so that a later mess
 attempt or a task with a suffix therefore has to look for a record, and a plain task pays nothing.
 
 The cluster runs nothing for a cancelled task. A *notice* is a task that has Celery store the state and release the
-chord. Its id is derived from the cancelled run, so it runs once, whoever submits it.
+chord. Its id is derived from the cancelled run, so it runs once even if several processes submit it.
 """
 
 from __future__ import annotations

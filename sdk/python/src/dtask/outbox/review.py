@@ -40,10 +40,12 @@ def review(words: Words, row: Row, spec: t.TaskSpec) -> Literal["send", "accepte
     """Raises DTaskError if the cluster or its history database cannot answer."""
     task, has_history = _look_up(words, spec.id)
     if task is None:
-        if row.tries == 0 or row.age_ms <= _RESERVED_MS:
+        # Without a search, the earlier reviews have ruled out nothing, so any try may have been accepted.
+        age_ms = row.age_ms if has_history else max(row.age_ms, row.tried_ms)
+        if row.tries == 0 or age_ms <= _RESERVED_MS:
             return "send"
         kept_ms = _retention_ms(words, spec) if has_history else _WINDOW_MS
-        return "unknown" if row.age_ms > kept_ms - _MARGIN_MS else "send"
+        return "unknown" if age_ms > kept_ms - _MARGIN_MS else "send"
     finished_ms = task.finished_at / 1000 if task.finished_at else math.inf
     # An application can use its own id again once that is free, even a UUID.
     is_earlier = finished_ms < row.due_ms - _MARGIN_MS

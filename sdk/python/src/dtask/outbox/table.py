@@ -43,6 +43,8 @@ class Row(NamedTuple):
     due_ms: int
     age_ms: int
     """How long the row has been due, or 0 if its `due_ms` is 0."""
+    tried_ms: int
+    """How long ago the row was first claimed, or 0 if that is unknown or its `due_ms` is 0."""
 
 
 class Table:
@@ -58,7 +60,7 @@ class Table:
         self._run(
             f"CREATE TABLE IF NOT EXISTS dtask_outbox (seq {self._dialect.serial}, task_id text NOT NULL, "
             f"spec {self._dialect.binary} NOT NULL, tries integer NOT NULL DEFAULT 0, "
-            "due_ms bigint NOT NULL DEFAULT 0, error text)"
+            "due_ms bigint NOT NULL DEFAULT 0, first_try_ms bigint, error text)"
         )
         self._run("CREATE INDEX IF NOT EXISTS dtask_outbox_due ON dtask_outbox (seq) WHERE error IS NULL")
 
@@ -81,13 +83,21 @@ class Table:
             "WITH due AS (SELECT seq, length(spec) AS size FROM dtask_outbox "
             f"WHERE error IS NULL AND seq > {after:d} AND due_ms <= {now} ORDER BY seq LIMIT {BATCH_ROWS_MAX}), "
             "sized AS (SELECT seq, sum(size) OVER (ORDER BY seq) - size AS earlier FROM due) "
-            f"SELECT seq, task_id, spec, tries, due_ms, {now} - due_ms AS age_ms FROM dtask_outbox "
+            f"SELECT seq, task_id, spec, tries, due_ms, {now} - due_ms AS age_ms, "
+            f"coalesce({now} - first_try_ms, 0) AS tried_ms FROM dtask_outbox "
             f"WHERE seq IN (SELECT seq FROM sized WHERE earlier < {BATCH_BYTES_MAX}) ORDER BY seq"
         )
         # SQLite lets a program store text in `spec`. Such a row is refused like any other that cannot be parsed.
         return [
-            Row(seq, id, bytes(spec) if isinstance(spec, bytes | memoryview) else b"", tries, due_ms, due_ms and age_ms)
-            for seq, id, spec, tries, due_ms, age_ms in rows
+            Row(
+                seq,
+                id,
+                bytes(spec) if isinstance(spec, bytes | memoryview) else b"",
+                tries,
+                due_ms,
+                *(due_ms and it for it in ages),
+            )
+            for seq, id, spec, tries, due_ms, *ages in rows
         ]
 
     def claim(self, rows: Sequence[Row], lease_ms: int) -> list[Row]:
@@ -95,7 +105,9 @@ class Table:
         if not rows:
             return []
         free = f"SELECT seq FROM dtask_outbox WHERE error IS NULL AND {_unchanged(rows, False)} {self._dialect.lock}"
-        change = f"tries = tries + 1, due_ms = {self._dialect.now_ms} + {lease_ms:d}"
+        now = self._dialect.now_ms
+        first = f"CASE WHEN tries = 0 THEN {now} ELSE first_try_ms END"
+        change = f"tries = tries + 1, due_ms = {now} + {lease_ms:d}, first_try_ms = {first}"
         claimed = self._run(f"UPDATE dtask_outbox SET {change} WHERE seq IN ({free}) RETURNING seq")
         return [row for row in rows if (row.seq,) in claimed]
 
