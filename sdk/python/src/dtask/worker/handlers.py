@@ -132,6 +132,9 @@ class Handlers:
 
     def _finish(self, attempt: Attempt, ending: Ending) -> None:
         """Ends the attempt of a handler that has returned. The work of a stopped one is ended first."""
+        if attempt.context is None:
+            # A thread that is being killed can report its end twice.
+            return
         stopped = attempt.outcome is not None or attempt.returned_at >= attempt.timeout_at
         flow = attempt.context._flow
         if stopped or (flow and flow._steps.has_abandoned_step):
@@ -150,6 +153,8 @@ class Handlers:
     def _report(self, attempt: Attempt, ending: Ending) -> None:
         self._streams.leave()
         self._ended(attempt, ending)
+        # Both refer back to the attempt. Collecting those cycles would cost as much as running a short task.
+        attempt.context = attempt.handle = None
 
     def _done(self, attempt: Attempt, ending: Ending) -> None:
         """In the handler's thread; many ends wake the loop once."""
