@@ -156,3 +156,13 @@ test('a result above a mebibyte fails for good', () => {
   assert.deepEqual([report?.outcome, report?.notRetryable, report?.output], ['failed', true, undefined]);
   assert.match(report?.error ?? '', /^RESULT_TOO_LARGE/);
 });
+
+test('a start is announced once in each session, and only while its attempt runs', () => {
+  const { attempts, open } = worker();
+  const announced = () => attempts.takeStarted().map(({ token }) => token);
+  open(1);
+  attempts.end(open(2)!, ENDING);
+  assert.deepEqual([announced(), announced()], [[1], []]);
+  attempts.joined();
+  assert.deepEqual(announced(), [1]);
+});

@@ -42,8 +42,8 @@ export class Attempts {
   readonly #ended = new Map<number, Ended>();
   /** Ended ones whose report is not sent in this session. */
   #unsent: Ended[] = [];
-  /** Running ones whose start may not be told in this session. */
-  #unannounced: Attempt[] = [];
+  /** The running attempts whose start has been sent in this session. */
+  #announced = new WeakSet<Attempt>();
   readonly #seen = new Tokens();
   readonly #early = new Map<number, Halt>();
 
@@ -77,7 +77,6 @@ export class Attempts {
     }
     const attempt = new Attempt(assignment, arrival.now, arrival.leaseFrom, arrival.namedFrom);
     this.running.set(token, attempt);
-    this.#unannounced.push(attempt);
     return attempt;
   }
 
@@ -171,8 +170,8 @@ export class Attempts {
 
   /** A new session: everything is told anew. */
   joined(): void {
-    this.#unannounced = [...this.running.values()];
-    for (const { notes } of this.#unannounced) notes.joined();
+    this.#announced = new WeakSet();
+    for (const { notes } of this.running.values()) notes.joined();
     this.#unsent = [...this.#ended.values()];
     for (const ended of this.#unsent) ended.isSent = false;
   }
@@ -191,8 +190,8 @@ export class Attempts {
 
   /** Starts that are to be told; of what has ended already the report says it. */
   takeStarted(): Draft<StartedAttempt>[] {
-    const started = this.#unannounced.filter(({ token }) => this.running.has(token));
-    this.#unannounced = [];
+    const started = [...this.running.values()].filter((it) => !this.#announced.has(it));
+    for (const attempt of started) this.#announced.add(attempt);
     return started.map(({ token, startedAtUs }) => ({ token, startedAtUs }));
   }
 

@@ -347,6 +347,9 @@ export class Worker {
 
   #beat(): void {
     this.#flush();
+    // Only now, so that a short attempt sends nothing but its report.
+    const attempts = this.#attempts.takeStarted();
+    if (attempts.length > 0) this.#link.send({ started: { attempts } });
     this.#stalls.check([...this.#attempts.running.values()], now());
     // These saves came too soon after the previous ones.
     for (const attempt of this.#attempts.running.values()) this.#sendSave(attempt);
@@ -363,8 +366,6 @@ export class Worker {
   #flush(): void {
     this.#isFlushing = false;
     if (this.#link.isJoined) {
-      const attempts = this.#attempts.takeStarted();
-      if (attempts.length > 0) this.#link.send({ started: { attempts } });
       const { uplink } = this.#link;
       for (let writes; !uplink.isFull && (writes = this.#writes.take()).length > 0;) {
         this.#link.send({ writes: { writes } });
