@@ -18,7 +18,7 @@ from pathlib import Path
 from statistics import median
 
 from processes import cpu_seconds, started, wait_for_port
-from systems import SYSTEMS, System
+from systems import EVERYSEC, SYSTEMS, System
 
 ROLES = ("client", "server", "worker")
 # CPU time is counted for this long after the last result, to include deferred work such as writing history.
@@ -76,7 +76,7 @@ def report(samples: dict[str, list[Sample]]) -> None:
         cells = [SYSTEMS[key].title, spread([run.rate for run in runs], ",.0f")]
         cells += [f"{median(values):.2f}" for values in times]
         print("|", " | ".join([*cells, spread([run.total_cpu for run in runs], ".2f")]), "|")
-    compared = [(key, peer) for key in samples if (peer := SYSTEMS[key].peer) in samples and peer]
+    compared = [(key, peer) for key in samples for peer in samples if peer.removesuffix(EVERYSEC) == SYSTEMS[key].peer]
     if compared:
         print("\n| System | Compared with | Rate ratio | CPU ratio |\n|---|---|---:|---:|")
     for key, peer in compared:

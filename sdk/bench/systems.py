@@ -5,10 +5,13 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 
 from processes import free_ports
+
+EVERYSEC = "-everysec"
 
 
 @dataclass(frozen=True)
@@ -28,7 +31,7 @@ class System:
     client: list[str]
     """The load and the number of tasks are appended."""
     peer: str | None = None
-    """The key of the system that this one is compared with."""
+    """The key of the system that this one is compared with, also with the suffix `EVERYSEC`."""
 
 
 def dtask(directory: Path, hosts: tuple[str, ...] = ("127.0.0.1",)) -> Server:
@@ -43,11 +46,12 @@ def dtask_with_two_addresses(directory: Path) -> Server:
     return dtask(directory, ("127.0.0.1", "localhost"))
 
 
-def redis(directory: Path) -> Server:
+def redis(directory: Path, appendfsync: str = "always") -> Server:
+    """With "always", Redis replies only after an fsync, like DTask."""
     (port,) = free_ports(1)
     command = ["redis-server", "--bind", "127.0.0.1", "--port", str(port), "--dir", str(directory)]
-    # Like DTask, Redis then replies only after an fsync. Snapshots would add work and no durability.
-    command += ["--appendonly", "yes", "--appendfsync", "always", "--save", ""]
+    # Snapshots would add work and no durability.
+    command += ["--appendonly", "yes", "--appendfsync", appendfsync, "--save", ""]
     return Server(command, port, {"REDIS_PORT": str(port)})
 
 
@@ -78,4 +82,10 @@ SYSTEMS = {
     "celery-prefork": _celery("prefork"),
     "typescript": _node("DTask TypeScript", dtask, "with_dtask.mjs", peer="bullmq"),
     "bullmq": _node("BullMQ", redis, "with_bullmq.mjs"),
+}
+# Redis's usual setting, which can lose the last second of writes.
+SYSTEMS |= {
+    key + EVERYSEC: replace(system, title=f"{system.title}, everysec", server=partial(redis, appendfsync="everysec"))
+    for key, system in SYSTEMS.items()
+    if system.server is redis
 }
