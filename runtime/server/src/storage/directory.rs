@@ -221,8 +221,23 @@ fn preallocate(path: &Path, len: u64) -> io::Result<fs::File> {
 /// would disappear with the process.
 fn sync(file: &fs::File) -> io::Result<()> {
     file.sync_data()?;
-    match file.metadata()?.nlink() {
+    match link_count(file)? {
         0 => Err(io::Error::other("the file was deleted while this node was writing to it")),
         _ => Ok(()),
     }
+}
+
+/// Avoids reading the file's times. Since Linux 6.13, that makes the next write give the inode a new
+/// time, and the next sync may then have to write the inode too.
+fn link_count(file: &fs::File) -> io::Result<u64> {
+    #[cfg(target_os = "linux")]
+    {
+        use rustix::fs::{AtFlags, StatxFlags, statx};
+        if let Ok(status) = statx(file, "", AtFlags::EMPTY_PATH, StatxFlags::NLINK)
+            && status.stx_mask & StatxFlags::NLINK.bits() != 0
+        {
+            return Ok(status.stx_nlink.into());
+        }
+    }
+    Ok(file.metadata()?.nlink())
 }
