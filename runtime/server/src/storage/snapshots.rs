@@ -102,8 +102,18 @@ fn write(
     if file.unsynced >= SYNC_EVERY {
         file.unsynced = 0;
         file.file.sync_data().map_err(failed)?;
+        uncache(&file.file);
     }
     Ok(())
+}
+
+/// Frees the page cache of the synced part. Most snapshots are never read, and a large one would
+/// otherwise displace the history database and need new pages for every byte.
+fn uncache(file: &fs::File) {
+    #[cfg(target_os = "linux")]
+    let _only_advice = rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed);
+    #[cfg(not(target_os = "linux"))]
+    let _ = file;
 }
 
 /// Writes a complete snapshot file on the calling thread.
