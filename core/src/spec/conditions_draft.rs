@@ -58,7 +58,7 @@ pub struct ConditionsDraft<'a> {
 impl ConditionsDraft<'_> {
     /// Validates every field. The result is meaningful only if no error was appended.
     pub fn check(&self, errors: &mut Vec<FieldError>) -> Option<Box<Conditions>> {
-        if *self == Self::default() {
+        if self.is_empty() {
             return None;
         }
         let mut span = |field, given: Option<i64>, min| {
@@ -97,6 +97,36 @@ impl ConditionsDraft<'_> {
             ));
         }
         checked.boxed()
+    }
+
+    /// Whether no field is set. Comparing with the default would call `memcmp` for each empty text,
+    /// which is slow for a dangling pointer, and every plain task comes through here.
+    fn is_empty(&self) -> bool {
+        let Self {
+            queue_timeout_ms: None,
+            deadline_ms: None,
+            at_most_once: false,
+            require,
+            prefer,
+            slots: None,
+            broadcast: false,
+            durable: false,
+            after: [],
+            on_failure: None,
+            notify,
+            late_after_ms: None,
+            retain_ms: None,
+            unique,
+            unique_for_ms: None,
+            hooks: HooksDraft { on_finish, on_failure, queue },
+            hook_retries: None,
+            lost_retries: None,
+        } = self
+        else {
+            return false;
+        };
+        [require, prefer, notify].iter().all(|list| list.is_empty())
+            && [unique, on_finish, on_failure, queue].iter().all(|text| text.is_empty())
     }
 
     pub(in crate::spec) const fn default_retries(&self) -> u16 {

@@ -28,11 +28,13 @@ impl CalendarRuleDraft<'_> {
         rule: Option<&RecurrenceRule>,
         has_except: bool,
     ) -> Result<Option<Box<CalendarRule>>, FieldError> {
+        if let Self { names: [], on_closed: None, business_day: None } = self {
+            return Ok(None);
+        }
         let field = if self.business_day.is_some() { "business_day" } else { "on_closed" };
         if self.names.is_empty() {
             let hint = "name a calendar; `dtask calendar list` shows them";
-            let error = FieldError::invalid(field, "requires calendars", hint);
-            return if *self == Self::default() { Ok(None) } else { Err(error) };
+            return Err(FieldError::invalid(field, "requires calendars", hint));
         }
         let Some(RecurrenceRule::Cron { expr, zone, gap, fold }) = rule else {
             let hint =

@@ -12,6 +12,7 @@ use crate::spec::Recurrence;
 use crate::spec::codec::{put_profile, put_recurrence};
 use crate::spec::workflows::steps::{StepTask, TaskNames};
 use crate::state::changes::Changes;
+use crate::state::command::entry::EntryRef;
 use crate::state::entry_profiles::EntryProfiles;
 use crate::state::index::table::id_hash;
 use crate::state::rows::dedup::SpecTexts;
@@ -25,7 +26,18 @@ use crate::time::Timestamp;
 /// A character takes at most 4 bytes in UTF-8.
 const NAME_BYTES_MAX: usize = 4 * limits::NAME_CHARS_MAX;
 
+/// In a smaller entry, hashing each id twice costs more than the cache misses that it would overlap.
+const PREFETCH_COMMANDS_MIN: usize = 16;
+
 impl State {
+    /// Loads the index lines of an entry's new ids together. Each `create` would wait for its own.
+    pub(super) fn prefetch_ids(&self, entry: &EntryRef<'_>) {
+        if entry.len() >= PREFETCH_COMMANDS_MIN {
+            let hashes = Vec::from_iter(entry.created_ids().map(|id| id_hash(self.key, id)));
+            self.ids.prefetch(&hashes);
+        }
+    }
+
     pub(super) fn create(
         &mut self,
         create: &Create<'_>,

@@ -94,6 +94,7 @@ impl State {
         self.evict_dedup_entries();
         keys::remove_old_claims(self, limits::ROWS_PER_COMMAND_MAX);
         if let Some(entry) = &entry {
+            self.prefetch_ids(entry);
             let mut table = EntryProfiles::new(entry.profile_bytes());
             let mut caller = None;
             for (position, command) in entry.commands().enumerate() {

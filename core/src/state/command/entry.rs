@@ -16,6 +16,7 @@ use bytes::Bytes;
 
 use crate::spec::Profile;
 use crate::state::Command;
+use crate::state::rows::tags::command;
 use crate::time::Timestamp;
 
 pub use crate::cursor::{Cursor, DecodeError, Put};
@@ -175,6 +176,17 @@ impl<'a> EntryRef<'a> {
     pub fn profile(&self, number: u16) -> Result<Profile, DecodeError> {
         let bytes = self.profiles.get(usize::from(number));
         crate::spec::codec::read_profile(bytes.ok_or(DecodeError::Range("a profile's number"))?)
+    }
+
+    /// The ids of the tasks that the entry asks to create, without decoding anything else.
+    pub(crate) fn created_ids(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+        let mut from = self.commands;
+        (0..self.count).filter_map(move |_| {
+            let mut fields = Cursor::new(from.bytes().ok()?);
+            fields.u8().ok().filter(|tag| *tag == command::CREATE)?;
+            let len = fields.u16().ok()?;
+            fields.take(usize::from(len)).ok()
+        })
     }
 
     /// Decodes the commands in order. A malformed command does not end the iteration.

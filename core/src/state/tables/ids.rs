@@ -104,6 +104,10 @@ impl IdIndex {
         self.index.find(hash, |number| number < DEDUP_BIT && same(Slot(number))).map(Slot)
     }
 
+    pub(crate) fn prefetch(&self, hashes: &[u64]) {
+        self.index.prefetch(hashes.iter().copied());
+    }
+
     pub(crate) fn insert_task(&mut self, hash: u64, slot: Slot) {
         self.index.insert(hash, slot.0);
         self.live += 1;
