@@ -11,9 +11,9 @@ use crate::fair_queue::{FairQueue, Principal};
 /// 4,096 small tasks, which sustains 400,000 tasks per second even if a commit takes 10 ms.
 const BYTES_PER_BUDGET_UNIT: usize = 2_048;
 const BUDGET_MIN: u64 = 256;
-/// After a small request has met another principal's bulk load, this many full budgets of work are
-/// taken under the short budget.
-const SHORT_BUDGET_SPAN: u64 = 2;
+/// After a small request has met another principal's bulk load, the short budget applies to this many
+/// times its own amount of work.
+const SHORT_BUDGET_SPAN: u64 = 32;
 
 /// The limits on the cost in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,6 +23,8 @@ pub struct Budget {
     /// The limit while small requests compete with a bulk load. Each of them has to wait for all
     /// that is ahead of it in the log.
     pub short: u64,
+    /// The queued cost above which a principal's large requests are a bulk load.
+    pub bulk: u64,
     /// The cost of a slice of a batch, and of one principal's turn in the queue.
     pub quantum: u64,
     /// The highest cost of a small request, by default that of 8 small tasks. A batch must not
@@ -33,7 +35,8 @@ pub struct Budget {
 impl Budget {
     pub fn new(inflight_bytes_max: usize) -> Self {
         let full = ((inflight_bytes_max / BYTES_PER_BUDGET_UNIT) as u64).max(BUDGET_MIN);
-        Self { full, short: full / 16, quantum: full / 32, small: (full / 512).max(16) }
+        let short = (full / 48).max(16);
+        Self { full, short, bulk: full / 16, quantum: short / 2, small: (full / 512).max(16) }
     }
 }
 
@@ -50,7 +53,7 @@ pub(super) struct Backlog<T> {
     queue: FairQueue<Principal, (usize, T)>,
     /// The totals of the principals that have queued items.
     queued: BTreeMap<Principal, Usage>,
-    /// The last principal whose large requests exceeded the short budget, until they have drained.
+    /// The last principal whose large requests were a bulk load, until they have drained.
     bulk: Option<Principal>,
     /// The cost still to be taken under the short budget.
     short_for: u64,
@@ -102,7 +105,7 @@ impl<T> Backlog<T> {
         }
         let cost = queued.cost - before;
         if cost > self.budget.small {
-            if queued.cost > self.budget.short {
+            if queued.cost > self.budget.bulk {
                 self.bulk = Some(by.clone());
             }
         } else if !preliminary
@@ -110,7 +113,7 @@ impl<T> Backlog<T> {
             && self.bulk.as_ref().is_some_and(|bulk| bulk != by)
         {
             self.small += cost;
-            self.short_for = SHORT_BUDGET_SPAN * self.budget.full;
+            self.short_for = SHORT_BUDGET_SPAN * self.budget.short;
         }
     }
 
@@ -138,7 +141,7 @@ impl<T> Backlog<T> {
 
     /// Ends the current plan, and returns the cost that was taken for it.
     pub(super) fn end_plan(&mut self, in_flight: u64) -> u64 {
-        let is_drained = in_flight + self.taken <= self.budget.short
+        let is_drained = in_flight + self.taken <= self.budget.bulk
             && self.bulk.as_ref().is_some_and(|bulk| !self.queued.contains_key(bulk));
         if is_drained {
             self.bulk = None;

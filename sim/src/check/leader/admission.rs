@@ -71,10 +71,14 @@ impl ReferenceAdmission {
 
     /// The cost of one principal's turn, and of a slice.
     pub const fn quantum(&self) -> u64 {
-        self.budget / 32
+        self.short_budget() / 2
     }
 
     const fn short_budget(&self) -> u64 {
+        if self.budget / 48 > 16 { self.budget / 48 } else { 16 }
+    }
+
+    const fn bulk_from(&self) -> u64 {
         self.budget / 16
     }
 
@@ -117,9 +121,9 @@ impl ReferenceAdmission {
         let is_claim = matches!(request, Request::Mutate(Mutation::Claim { .. }));
         let meets_bulk = self.bulk.as_ref().is_some_and(|bulk| bulk != by);
         if cost > (self.budget / 512).max(16) {
-            self.bulk = (queued > self.short_budget()).then(|| by.clone()).or(self.bulk.take());
+            self.bulk = (queued > self.bulk_from()).then(|| by.clone()).or(self.bulk.take());
         } else if meets_bulk && !is_claim && queued <= self.quantum() {
-            (self.small, self.short_for) = (self.small + cost, 2 * self.budget);
+            (self.small, self.short_for) = (self.small + cost, 32 * self.short_budget());
         }
         true
     }
@@ -172,7 +176,7 @@ impl ReferenceAdmission {
             items.push(item);
         }
         let is_drained = self.bulk.as_ref().is_some_and(|it| self.items(Some(it)).next().is_none());
-        if is_drained && ahead + taken <= self.short_budget() {
+        if is_drained && ahead + taken <= self.bulk_from() {
             self.bulk = None;
         }
         self.small = 0;
