@@ -1,6 +1,7 @@
 //! The open connections of a client, and the gRPC stubs that use them.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -30,6 +31,8 @@ pub struct Services {
     pub workers: WorkerAdminServiceClient<Channel>,
     pub cluster: ClusterServiceClient<Channel>,
     pub access: AccessServiceClient<Channel>,
+    /// Tells this connection from all others of the process.
+    pub connection: u64,
     /// The request was sent before and may have been applied (P8.2).
     pub is_resend: bool,
 }
@@ -81,6 +84,7 @@ impl ConnectionPool {
 
 impl Services {
     fn new(channel: Channel) -> Self {
+        static CONNECTIONS: AtomicU64 = AtomicU64::new(0);
         let max = limits::MESSAGE_BYTES_MAX;
         Self {
             tasks: TaskServiceClient::new(channel.clone())
@@ -92,6 +96,7 @@ impl Services {
             workers: WorkerAdminServiceClient::new(channel.clone()).max_decoding_message_size(max),
             cluster: ClusterServiceClient::new(channel.clone()).max_decoding_message_size(max),
             access: AccessServiceClient::new(channel).max_decoding_message_size(max),
+            connection: CONNECTIONS.fetch_add(1, Ordering::Relaxed),
             is_resend: false,
         }
     }

@@ -34,6 +34,7 @@ use crate::error::Error;
 use crate::middleware::submit::SubmitLayer;
 use crate::middleware::{NextSubmit, Submission};
 use crate::runtime::BackgroundRuntime;
+use crate::submit_stream::SubmitStream;
 use crate::target::Target;
 use crate::{Outcome, Task};
 
@@ -51,6 +52,7 @@ pub struct Client {
     /// `AssertUnwindSafe`, here and below, keeps `Client` unwind safe.
     pub(crate) cluster: Arc<AssertUnwindSafe<ClusterClient>>,
     runtime: BackgroundRuntime,
+    submits: Arc<SubmitStream>,
     /// The test kit's simulated clock, which replaces the system clock.
     #[cfg(feature = "testing")]
     pub(crate) calendar: Option<ManualClock>,
@@ -104,6 +106,7 @@ impl Client {
         Ok(Self {
             cluster,
             runtime,
+            submits: Arc::default(),
             #[cfg(feature = "testing")]
             calendar: None,
             #[cfg(feature = "testing")]

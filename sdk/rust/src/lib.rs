@@ -19,6 +19,7 @@ pub mod options;
 mod outcome;
 mod runtime;
 mod schedule;
+mod submit_stream;
 mod target;
 mod task;
 #[cfg(feature = "opentelemetry")]

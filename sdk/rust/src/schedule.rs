@@ -23,7 +23,7 @@ pub(crate) async fn declare(client: &Client, spec: v1::TaskSpec) -> Result<(), E
         Err(error) if NOT_LIVE.contains(&error.reason()) => false,
         Err(error) => return Err(error),
     };
-    match client.create(spec.clone(), None).await {
+    match client.create(spec.clone(), None, None).await {
         Ok(accepted) if accepted.created => return Ok(()),
         // Without a history database, this status is all that the cluster remembers of an ended task.
         Ok(accepted) if !found => {

@@ -9,6 +9,7 @@ mod middleware;
 mod operations;
 mod options;
 mod resends;
+mod submit_stream;
 mod submits;
 #[cfg(feature = "opentelemetry-tests")]
 mod telemetry;

@@ -1,6 +1,7 @@
 //! Submits and schedules tasks.
 
 use std::marker::PhantomData;
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use dtask_client::api::{ApiError, level};
@@ -8,8 +9,10 @@ use dtask_core::client::ResendPolicy;
 use dtask_proto::v1;
 use prost::Message as _;
 use serde::de::DeserializeOwned;
+use tonic::Response;
 
 use crate::middleware::{NewTask, NextSubmit, Submission};
+use crate::submit_stream::push::{Push, PushSender};
 use crate::{Accepted, Call, Client, Error, Progress, json, schedule, warnings};
 
 /// Limits of one request of a batch. They leave a margin below the cluster's limits.
@@ -24,6 +27,7 @@ pub struct Submitted<R> {
     client: Client,
     accepted: Accepted,
     has_steps: bool,
+    push: Option<Push>,
     result: PhantomData<fn() -> R>,
 }
 
@@ -36,9 +40,11 @@ impl Client {
     ///   MiB.
     /// - `ID_CONFLICT` if a task with the same id but a different payload or options exists.
     pub async fn submit<R>(&self, call: Call<R>) -> Result<Submitted<R>, Error> {
-        let submission = Submission::new(vec![self.with_hooks(call.task)], false);
+        let mut submission = Submission::new(vec![self.with_hooks(call.task)], false);
+        let (sender, push) = Push::new();
+        submission.push = Some(sender);
         let accepted = self.through_middleware(submission).await?.swap_remove(0);
-        Ok(self.handle(accepted, call.has_steps))
+        Ok(Submitted { push: Some(push), ..self.handle(accepted, call.has_steps) })
     }
 
     /// Submits any number of tasks, thousands per request, and returns their handles in order.
@@ -129,7 +135,7 @@ impl Client {
         });
         let mut specs = specs.collect::<Result<Vec<_>, _>>()?;
         if !is_batch && let Some(spec) = specs.pop() {
-            return Ok(vec![accepted(self.create(spec, delay).await?)]);
+            return Ok(vec![accepted(self.create(spec, delay, submission.push).await?)]);
         }
         let mut results = Vec::with_capacity(specs.len());
         for request in requests(specs) {
@@ -146,15 +152,24 @@ impl Client {
     }
 
     /// `spec.at` was computed from `delay`, which lets the cluster recognize a repeated submit.
+    /// With `push`, the first try uses the submit stream.
     pub(crate) async fn create(
         &self,
         spec: v1::TaskSpec,
         delay: Option<Duration>,
+        push: Option<PushSender>,
     ) -> Result<v1::SubmitTaskResponse, Error> {
         json::check_size(spec.encoded_len())?;
         warnings::check_spec(&spec, self.cluster.config().has_namespace());
         let delay = delay.map(|span| i64::try_from(span.as_millis()).unwrap_or(i64::MAX));
+        let first_try = Mutex::new(push.filter(|_| delay.is_none()));
         let created = self.call(ResendPolicy::SameId, async |mut to| {
+            let push = first_try.lock().unwrap_or_else(PoisonError::into_inner).take();
+            if let Some(push) = push.filter(|_| !to.is_resend)
+                && let Some(outcome) = self.submits.send(&to, &spec, push).await
+            {
+                return outcome.map(Response::new);
+            }
             let (task, retry) = (Some(Box::new(spec.clone())), to.is_resend);
             let request = v1::SubmitTaskRequest { task, retry, delay, ..Default::default() };
             to.tasks.submit_task(request).await
@@ -187,7 +202,7 @@ impl Client {
         for (result, spec) in results.iter_mut().zip(tasks) {
             // A single submit waits for the key. A task with a concurrency key could lose its order.
             if is_key_held(result) && spec.key.is_empty() {
-                *result = self.create(spec, None).await.map(accepted);
+                *result = self.create(spec, None, None).await.map(accepted);
                 if result.is_err() {
                     break;
                 }
@@ -197,7 +212,7 @@ impl Client {
     }
 
     fn handle<R>(&self, accepted: Accepted, has_steps: bool) -> Submitted<R> {
-        Submitted { client: self.clone(), accepted, has_steps, result: PhantomData }
+        Submitted { client: self.clone(), accepted, has_steps, push: None, result: PhantomData }
     }
 }
 
@@ -226,6 +241,9 @@ impl<R> Submitted<R> {
     /// Waits for the task to finish, including retries, and returns its result. For a
     /// [`Workflow`](crate::Workflow) or a broadcast, that is its [`Client::workflow_result`].
     ///
+    /// Within 250 ms of the submit, the first call may return the result of the task's first run
+    /// although another process has since run it again. [`Client::result`] always reads the latest.
+    ///
     /// # Errors
     /// The same as for [`Client::result`].
     pub async fn result(&self) -> Result<R, Error>
@@ -234,6 +252,14 @@ impl<R> Submitted<R> {
     {
         if self.has_steps {
             return self.client.workflow_result(self.id()).await;
+        }
+        if let Some(push) = &self.push
+            && let Some(pushed) = self.client.runtime.run(push.take(&self.client.submits.demand)).await
+            // Middleware may have returned another task.
+            && pushed.id == self.id()
+        {
+            warnings::check_result(&pushed.kind, &pushed.output);
+            return json::parse(&pushed.output, format_args!("the result of task {}", self.id()));
         }
         self.client.result(self.id()).await
     }

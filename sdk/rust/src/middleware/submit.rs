@@ -6,6 +6,7 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 
 use super::NewTask;
+use crate::submit_stream::push::PushSender;
 use crate::{Accepted, Client, Error};
 
 /// The tasks of one call to [`Client::submit`] or [`Client::submit_many`].
@@ -13,12 +14,14 @@ use crate::{Accepted, Client, Error};
 pub struct Submission {
     pub(crate) tasks: Vec<NewTask>,
     is_batch: bool,
+    /// Where the result of a single task goes if the node pushes it.
+    pub(crate) push: Option<PushSender>,
 }
 
 impl Submission {
     pub(crate) fn new(mut tasks: Vec<NewTask>, is_batch: bool) -> Self {
         tasks.iter_mut().for_each(NewTask::ensure_id);
-        Self { tasks, is_batch }
+        Self { tasks, is_batch, push: None }
     }
 
     /// Returns the tasks. There is at least one, and a workflow counts as one.

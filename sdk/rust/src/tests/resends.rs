@@ -123,12 +123,16 @@ async fn request_whose_response_is_lost_is_applied_once() -> Result<(), Error> {
     assert!(batch.iter().all(|task| !task.created()), "the first request created them");
     assert_eq!((batch[1].result().await?, tasks().await), (2, 2));
 
+    let single = proxy.client.submit(HALVE.with(6));
+    let single = proxy.lose_response(single, async || tasks().await == 3).await?;
+    assert_eq!((single.created(), single.result().await?, tasks().await), (false, 3, 3));
+
     direct.schedule("hourly", HALVE.with(2).every(HOUR)).await?;
     proxy.lose_response(proxy.client.trigger("hourly"), async || runs().await == 1).await?;
     direct.wait("hourly", None).await?;
     proxy.lose_response(proxy.client.retry("hourly", None), async || runs().await == 2).await?;
     kit.advance(HOUR / 2).await?;
-    assert_eq!((runs().await, ran.try_iter().count()), (2, 4));
+    assert_eq!((runs().await, ran.try_iter().count()), (2, 5));
 
     let is_gone = async || direct.get("hourly").await.is_err();
     proxy.lose_response(proxy.client.delete("hourly"), is_gone).await
