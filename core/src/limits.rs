@@ -217,6 +217,10 @@ pub const TICK: Duration = Duration::from_millis(50);
 pub const HEARTBEAT_TICKS: usize = 2;
 /// The minimum election timeout in ticks. The maximum is just below twice this (P3.5).
 pub const ELECTION_TICKS: usize = 10;
+/// The time between two tries to connect to a peer whose connection was just lost (P3.10).
+pub const PEER_PROBE_INTERVAL: Duration = Duration::from_millis(20);
+/// The number of those tries. They last for the minimum election timeout, and later ones back off.
+pub const PEER_PROBES: u32 = 25;
 
 /// The default lease duration (P7.4). Handlers survive a minute without schedulers, and the work of
 /// a lost machine restarts elsewhere after this long.

@@ -11,6 +11,7 @@ mod deleted_ids;
 mod durable;
 mod exact_recovery;
 mod explain;
+mod failover;
 mod incident;
 mod kill;
 mod members;

@@ -18,6 +18,7 @@ use super::message::{HardState, RaftMessage, SnapshotMeta};
 use super::outbound::OutboundSnapshots;
 use super::reads::PendingReads;
 use super::storage::MemoryLog;
+use super::suspicion::LinkFailures;
 use super::timeout::election_timeout;
 use super::turn::RoleState;
 use super::unsynced::Unsynced;
@@ -61,7 +62,7 @@ pub(super) struct RaftGroup {
     seed: u64,
     pub(super) id: NodeId,
     incarnation: Incarnation,
-    election_ticks: usize,
+    pub(super) election_ticks: usize,
     campaigns: u64,
     /// Lets other nodes campaign first.
     pub(super) election_delay: ElectionDelay,
@@ -71,6 +72,7 @@ pub(super) struct RaftGroup {
     deferred_ticks: usize,
     pub(super) tick: u64,
     pub(super) liveness: Liveness,
+    pub(super) links: LinkFailures,
     pub(super) next_persist: u64,
     /// Every `Persist` up to this one is durable.
     pub(super) durable: u64,
@@ -129,6 +131,7 @@ impl RaftGroup {
             deferred_ticks: 0,
             tick: 0,
             liveness: Liveness::new(config.election_ticks),
+            links: LinkFailures::default(),
             next_persist,
             durable: next_persist - 1,
             unsynced: Unsynced::default(),
@@ -175,6 +178,7 @@ impl RaftGroup {
     pub(super) fn tick(&mut self) {
         self.tick += 1;
         self.liveness.expire(self.tick);
+        self.links.expire(self.tick, self.election_ticks);
         let raft = &self.raw.raft;
         let waits = raft.state != StateRole::Leader && raft.promotable();
         let elects = waits && raft.election_elapsed + 1 >= raft.randomized_election_timeout();
@@ -234,6 +238,7 @@ impl RaftGroup {
         if message.term == view.term {
             self.liveness.record(from, kind, self.tick);
         }
+        self.review_suspicion(from, kind, &message);
         if kind == MessageType::MsgAppendResponse
             && view.leading
             && message.term == view.term
@@ -343,6 +348,7 @@ impl RaftGroup {
     }
 
     pub(super) fn unreachable(&mut self, id: NodeId) {
+        self.links.record_break(id, self.tick);
         self.call(|raw| raw.report_unreachable(id.0));
         // The follower may have crashed while decoding the snapshot, and would then never reply.
         if self.outbound.awaits_reply(id) && self.outbound.end(id) {

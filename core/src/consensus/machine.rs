@@ -210,6 +210,14 @@ impl Consensus {
         }
     }
 
+    /// Reports that a peer's address refused a connection, and that the peer has no stream open. If
+    /// that is the leader, further reports start an election early (P3.10).
+    pub fn refused(&mut self, now: Now, id: NodeId) {
+        if let ConsensusStage::Running(group) = &mut self.stage {
+            group.refused(now.mono, id, self.config.tick);
+        }
+    }
+
     /// Reports whether a snapshot file was delivered to `to`.
     pub fn snapshot_sent(&mut self, to: NodeId, delivered: bool) {
         if let ConsensusStage::Running(group) = &mut self.stage

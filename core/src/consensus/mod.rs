@@ -23,6 +23,7 @@ mod reads;
 pub mod record;
 mod senders;
 mod storage;
+mod suspicion;
 mod timeout;
 mod unsynced;
 mod validate;

@@ -23,6 +23,11 @@ pub enum Input {
     PeerUnreachable {
         to: NodeId,
     },
+    /// A peer's process seems to have died: its address refused a probe, and no stream from it is
+    /// open. The host probes every `PEER_PROBE_INTERVAL` after it has lost a connection (P3.10).
+    PeerRefused {
+        to: NodeId,
+    },
     SnapshotSent {
         to: NodeId,
         delivered: bool,

@@ -121,6 +121,7 @@ impl Machine for Node {
                 self.consensus.step_peer(now, *envelope);
             }
             Input::PeerUnreachable { to } => self.consensus.unreachable(to),
+            Input::PeerRefused { to } => self.consensus.refused(now, to),
             Input::SnapshotSent { to, delivered } => self.consensus.snapshot_sent(to, delivered),
             Input::SnapshotWritten { bytes } => self.snapshots.on_written(bytes),
             Input::SnapshotSaved { index } => self.snapshot_saved(index, out),

@@ -221,7 +221,7 @@ impl FuzzCluster {
     fn unreachable(&mut self, from: usize, to: usize) {
         self.link(from, to).clear();
         let to = self.hosts[to].id;
-        self.turn(from, vec![Input::PeerUnreachable { to }]);
+        self.turn(from, vec![Input::PeerUnreachable { to }, Input::PeerRefused { to }]);
     }
 
     fn sync(&mut self, node_index: usize) {

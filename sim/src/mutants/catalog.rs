@@ -27,6 +27,8 @@ catalog! {
     SnapshotOutrunsDisk: "A snapshot is buffered in memory when the disk is slow.",
     SnapshotDropsWaiters: "Installing a snapshot never replies to clients whose task finished.",
     SlowVotersDeferToEachOther: "After a stall of all disks, every voter defers its election.",
+    ReloadDeposesLeader: "Followers replace a leader as soon as its address refuses a connection.",
+    SharedProxyDeposesLeader: "Followers replace a leader although all their connections broke.",
     WrongClockStampsEntries: "A leader with a wrong clock stamps entries with it.",
     PruningDropsNeededSegment: "Pruning the kept log deletes a segment that a snapshot needs.",
     DivergenceIgnored: "A node ignores that its digest differs from the majority's.",

@@ -67,6 +67,7 @@ const fn name(input: &Input) -> &'static str {
         Input::Persisted { .. } => "persisted",
         Input::Peer(_) => "hears a peer",
         Input::PeerUnreachable { .. } => "peer unreachable",
+        Input::PeerRefused { .. } => "peer refused",
         Input::SnapshotSent { .. } => "snapshot sent",
         Input::SnapshotWritten { .. } => "snapshot written",
         Input::SnapshotSaved { .. } => "snapshot saved",

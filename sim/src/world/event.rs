@@ -44,6 +44,8 @@ pub enum SimEvent {
     Peer(usize, Box<Envelope>),
     /// A node learns that a peer is unreachable.
     Unreachable(ProcessRef, NodeId),
+    /// A node probes the peer with this index, and may do so this many more times.
+    PeerProbe(ProcessRef, usize, u32),
     /// The next chunk of this snapshot transfer is sent.
     Transfer(ProcessRef, u64),
     /// A request arrives at this node. The flag tells whether it was forwarded.

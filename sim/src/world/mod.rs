@@ -26,6 +26,7 @@ pub mod divergence;
 mod doctor;
 mod durable;
 mod edge;
+mod elections;
 mod errors;
 pub mod event;
 pub mod failover;
@@ -341,6 +342,7 @@ impl World {
                 .and_then(|()| self.s83_forecast_matches_cluster())
                 .and_then(|()| chain::scripts::run(self.config.seed, self.fresh_profile()))
                 .and_then(|()| pressure::run(self.config.seed))
+                .and_then(|()| elections::run(self.config.seed))
         {
             self.violate(violation);
         }
@@ -374,6 +376,7 @@ impl World {
             | SimEvent::LogIdle(life, _)
             | SimEvent::SnapshotJob(life)
             | SimEvent::Unreachable(life, _)
+            | SimEvent::PeerProbe(life, ..)
             | SimEvent::Transfer(life, _)
             | SimEvent::ToNode(life, ..)
             | SimEvent::SessionBehind(life, ..)

@@ -219,6 +219,9 @@ impl World {
             let late = if power { self.rng.net.below(10_000_000) } else { self.net.delay() };
             self.agenda.push(self.at + late, SimEvent::Disconnected(life, connection));
         }
+        if !power {
+            (0..self.nodes.len()).for_each(|other| self.reset_link(other, who));
+        }
         self.note(who as u32 + 1, "node dies", [u64::from(power), lost as u64, 0]);
     }
 
@@ -285,6 +288,7 @@ impl World {
                 self.note(who as u32 + 1, "unreachable", [to.0, 0, 0]);
                 self.node_feed(who, Input::PeerUnreachable { to });
             }
+            SimEvent::PeerProbe(_, peer, left) => self.probe_peer(life, peer, left),
             SimEvent::ToNode(_, session, frame)
                 if self.nodes[who].sessions.contains_key(&session) =>
             {

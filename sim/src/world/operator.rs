@@ -187,9 +187,15 @@ impl World {
         if one_way {
             self.probes.hit(Probe::OneWay);
         }
+        // A firewall can reject connections instead of dropping their packets.
+        let rejects = self.node_faults.rng.chance(1, 3);
         for from in 0..places {
             for to in 0..places {
                 if side[from] && !side[to] {
+                    if rejects && from.max(to) < self.nodes.len() {
+                        self.reset_link(from, to);
+                        self.reset_link(to, from);
+                    }
                     self.net.cut(from, to, until);
                     if !one_way {
                         self.net.cut(to, from, until);

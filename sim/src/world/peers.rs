@@ -3,11 +3,14 @@
 
 use dtask_core::consensus::{Envelope, EnvelopeBody};
 use dtask_core::id::NodeId;
+use dtask_core::limits::{PEER_PROBE_INTERVAL, PEER_PROBES};
 use dtask_core::node::Input;
 
 use super::World;
 use super::event::{ProcessRef, SimEvent};
 use super::trace::Probe;
+
+const PROBE_MICROS: u64 = PEER_PROBE_INTERVAL.as_micros() as u64;
 
 impl World {
     pub(super) fn peer_send(&mut self, who: usize, envelope: Box<Envelope>) {
@@ -55,6 +58,29 @@ impl World {
                 self.agenda.push(at, SimEvent::Unreachable(life, to));
             }
             None => {}
+        }
+    }
+
+    /// Resets the connection of node `who` to `peer`, after which its host probes that peer (P3.10).
+    pub(super) fn reset_link(&mut self, who: usize, peer: usize) {
+        if self.nodes[who].is_up() && self.has_link(who, NodeId(peer as u64 + 1)) {
+            let life = ProcessRef { who, incarnation: self.nodes[who].incarnation };
+            let at = self.at + self.node_faults.rng.below(2 * PROBE_MICROS);
+            self.agenda.push(at, SimEvent::PeerProbe(life, peer, PEER_PROBES - 1));
+        }
+    }
+
+    /// Reports a refusal, and probes again, unless the peer can be reached.
+    pub(super) fn probe_peer(&mut self, life: ProcessRef, peer: usize, left: u32) {
+        if self.nodes[peer].is_up() && self.net.is_reachable(self.at, life.who, peer) {
+            return;
+        }
+        let to = NodeId(peer as u64 + 1);
+        self.note(life.who as u32 + 1, "is refused", [to.0, 0, 0]);
+        self.node_feed(life.who, Input::PeerUnreachable { to });
+        self.node_feed(life.who, Input::PeerRefused { to });
+        if let Some(left) = left.checked_sub(1) {
+            self.agenda.push(self.at + PROBE_MICROS, SimEvent::PeerProbe(life, peer, left));
         }
     }
 

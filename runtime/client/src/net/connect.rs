@@ -1,5 +1,9 @@
 //! The long-lived connections of nodes and workers, and the meaning of their addresses and errors.
 
+use std::error::Error;
+use std::io;
+use std::sync::Arc;
+
 use futures_util::future::BoxFuture;
 use tonic::transport::Endpoint;
 use tonic::{Code, Status};
@@ -59,9 +63,20 @@ impl ClientConfig {
                 .http2_keep_alive_interval(KEEP_ALIVE_AFTER)
                 .keep_alive_while_idle(true);
             let channel = self.dial_monitored(endpoint, activity, traffic).await;
-            channel.map_err(|error| Status::unavailable(cause(&error)))
+            channel.map_err(|error| {
+                let mut status = Status::unavailable(cause(&error));
+                status.set_source(Arc::new(error));
+                status
+            })
         })
     }
+}
+
+/// Whether connecting failed because nothing listens at the address.
+pub fn was_refused(status: &Status) -> bool {
+    std::iter::successors(status.source(), |&error| error.source())
+        .filter_map(|error| error.downcast_ref::<io::Error>())
+        .any(|error| error.kind() == io::ErrorKind::ConnectionRefused)
 }
 
 /// Returns the message of a status, or an explanation if the node requires authentication.

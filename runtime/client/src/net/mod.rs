@@ -14,6 +14,8 @@ mod settings;
 mod transport;
 
 pub use activity::Activity;
-pub use connect::{SOCKET_PREFIX, requires_authentication, socket_path_of, status_text};
+pub use connect::{
+    SOCKET_PREFIX, requires_authentication, socket_path_of, status_text, was_refused,
+};
 pub use settings::{FRAME_BYTES, WINDOW_BYTES};
 pub use transport::*;

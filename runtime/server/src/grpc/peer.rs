@@ -108,10 +108,11 @@ impl PeerGrpc {
         &self,
         request: Request<Streaming<v1::PeerEnvelope>>,
     ) -> Result<Response<v1::PeerStreamEnd>, Status> {
-        let mut envelopes = request.into_inner();
+        let (mut envelopes, mut counted) = (request.into_inner(), None);
         while let Some(message) = envelopes.message().await? {
             let mut envelope = peer::decode_envelope(message)
                 .map_err(|error| Status::invalid_argument(error.to_string()))?;
+            counted.get_or_insert_with(|| self.service.status().streams().open(envelope.from.0));
             if let EnvelopeBody::Snapshot(piece) = &mut envelope.body {
                 piece.data = self.reserve(std::mem::take(&mut piece.data)).await;
             }

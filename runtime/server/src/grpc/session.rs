@@ -97,7 +97,9 @@ async fn receive(
                 break;
             }
         };
-        greeted = true;
+        if !std::mem::replace(&mut greeted, true) {
+            api.status().election().wait().await;
+        }
         if let WorkerFrame::Hello(hello) = &mut frame
             && let Err(reason) =
                 resolve_queues(hello, context.namespace.as_deref(), token.map(|it| &it.grant))

@@ -3,6 +3,7 @@
 
 mod backup;
 pub mod event_loop;
+pub mod failover;
 pub mod inbox;
 pub mod invariants;
 pub mod memory;

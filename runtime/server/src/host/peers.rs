@@ -7,6 +7,7 @@
 
 mod backlog;
 mod heartbeats;
+mod redial;
 pub(super) mod snapshot;
 
 use std::collections::BTreeMap;
@@ -34,8 +35,9 @@ use tonic::{Response, Status};
 
 use self::backlog::LogStreamState;
 use self::heartbeats::LastHeartbeat;
+use self::redial::Redial;
 use self::snapshot::transfer;
-use super::inbox::NodeHandle;
+use super::inbox::{NodeHandle, NodeStopped};
 use super::status::NodeStatus;
 use crate::ports::SnapshotRead;
 use crate::threads::{Spawner, WakeBatcher};
@@ -44,10 +46,6 @@ use crate::threads::{Spawner, WakeBatcher};
 const APPEND_ENVELOPES_MAX: usize = 1_024;
 /// The capacity of a vote stream's queue, enough for several elections.
 const VOTE_ENVELOPES_MAX: usize = 64;
-/// The first reconnect delay. It doubles up to [`RETRY_LONGEST`].
-const RETRY_FIRST: Duration = Duration::from_millis(50);
-/// The longest reconnect delay. A restarted node is reached within this one election timeout.
-const RETRY_LONGEST: Duration = Duration::from_millis(500);
 /// A stream that has lasted this long counts as healthy, and its earlier problems are cleared.
 const HEALTHY_AFTER: Duration = Duration::from_secs(1);
 
@@ -233,7 +231,7 @@ async fn run_lane(
     node: NodeHandle,
     status: Arc<NodeStatus>,
 ) {
-    let mut wait = RETRY_FIRST;
+    let mut redial = Redial::new();
     // Set when the loss of a healthy connection has been logged.
     let mut broken = false;
     let mut attempt = 0;
@@ -245,6 +243,7 @@ async fn run_lane(
         let result =
             match status.authenticator().client().connect_peer(&address, activity.clone()).await {
                 Ok(channel) => {
+                    status.election().end_for(to);
                     if std::mem::take(&mut broken) {
                         tracing::info!(peer = to.0, %address, ?lane, "reconnected to peer");
                     }
@@ -259,6 +258,10 @@ async fn run_lane(
             };
         let Err(error) = result else { continue };
         attempt += 1;
+        if began.elapsed() > HEALTHY_AFTER {
+            redial.on_healthy_connection_lost();
+        }
+        redial.on_failure(net::was_refused(&error));
         let error = match net::status_text(&error) {
             "" => cause(&error),
             message => message.to_owned(),
@@ -273,19 +276,33 @@ async fn run_lane(
         // The queued messages are stale. Raft sends new ones from its current state.
         queue.clear();
         activity.clear();
-        if lane == Lane::Append && node.send(Input::PeerUnreachable { to }).await.is_err() {
+        let is_dead = redial.finds_no_listener(addresses.list().len()) && !status.streams().has(to);
+        if lane == Lane::Append && report_failure(to, is_dead, &node, &status).await.is_err() {
             return;
         }
-        if began.elapsed() > RETRY_LONGEST * 2 {
-            wait = RETRY_FIRST;
-        }
-        tokio::time::sleep(wait).await;
-        wait = (wait * 2).min(RETRY_LONGEST);
+        tokio::time::sleep(redial.next_delay()).await;
     }
+    status.election().end_for(to);
     // The peer was removed, so its troubles no longer apply.
     for address in addresses.list() {
         status.troubles().clear(&format!("node {to} at {address}: "));
     }
+}
+
+/// Tells the node that a connection to `to` failed, and whether that peer's process seems dead.
+async fn report_failure(
+    to: NodeId,
+    is_dead: bool,
+    node: &NodeHandle,
+    status: &NodeStatus,
+) -> Result<(), NodeStopped> {
+    node.send(Input::PeerUnreachable { to }).await?;
+    if !is_dead {
+        status.election().end_for(to);
+        return Ok(());
+    }
+    status.on_peer_dead(to);
+    node.send(Input::PeerRefused { to }).await
 }
 
 /// Resolves if the address belongs to another node than `to`. Each node silently drops messages

@@ -9,6 +9,7 @@ use dtask_core::effect::{DIVERGED, LogEvent};
 use dtask_core::id::NodeId;
 use dtask_core::spec::StrictDedup;
 
+use super::failover::{ElectionWait, IncomingStreams};
 use super::metrics::Metrics;
 use super::troubles::Troubles;
 use crate::edge::authn::Authenticator;
@@ -24,6 +25,8 @@ pub struct NodeStatus {
     level_may_rise: AtomicBool,
     metrics: Metrics,
     troubles: Troubles,
+    streams: Arc<IncomingStreams>,
+    election: ElectionWait,
     strict_dedup: RwLock<StrictDedup>,
     peer_versions: RwLock<BTreeMap<NodeId, String>>,
     authenticator: Arc<Authenticator>,
@@ -45,6 +48,8 @@ impl NodeStatus {
             level_may_rise: AtomicBool::new(false),
             metrics: Metrics::new(),
             troubles: Troubles::default(),
+            streams: Arc::default(),
+            election: ElectionWait::default(),
             strict_dedup: RwLock::default(),
             peer_versions: RwLock::default(),
             authenticator,
@@ -88,6 +93,31 @@ impl NodeStatus {
         &self.troubles
     }
 
+    pub const fn streams(&self) -> &Arc<IncomingStreams> {
+        &self.streams
+    }
+
+    pub const fn election(&self) -> &ElectionWait {
+        &self.election
+    }
+
+    /// If `peer` is the leader, makes writes and workers wait for its successor.
+    pub(super) fn on_peer_dead(&self, peer: NodeId) {
+        if self.leader() != Some(peer) || self.election.is_pending() {
+            return;
+        }
+        self.election.begin(peer);
+        // The event loop may have learned of a new leader since the check above.
+        if self.leader().is_some_and(|leader| leader != peer) {
+            return self.election.end_for(peer);
+        }
+        tracing::info!(
+            node = self.id.0,
+            leader = peer.0,
+            "the leader refuses connections; an election starts early unless it returns"
+        );
+    }
+
     /// The version of DTask that a peer had when this node last connected to it.
     pub fn peer_version(&self, peer: NodeId) -> Option<String> {
         self.peer_versions.read().unwrap_or_else(PoisonError::into_inner).get(&peer).cloned()
@@ -112,12 +142,16 @@ impl NodeStatus {
                 self.is_leader.store(true, Ordering::Relaxed);
                 self.leader.store(node, Ordering::Relaxed);
                 self.term.store(*term, Ordering::Relaxed);
+                self.election.end();
                 tracing::info!(node, term, "became leader");
             }
             LogEvent::Following { term, leader } => {
                 self.is_leader.store(false, Ordering::Relaxed);
                 self.leader.store(leader.map_or(0, |id| id.0), Ordering::Relaxed);
                 self.term.store(*term, Ordering::Relaxed);
+                if leader.is_some() {
+                    self.election.end();
+                }
                 tracing::info!(node, term, leader = leader.map(|id| id.0), "became follower");
             }
             LogEvent::Formed { cluster } => {

@@ -262,10 +262,20 @@ impl Api {
         self.ask_as(self.context.forwarded, request).map(|reply| Ok(T::from_reply(reply?)?))
     }
 
+    /// Holds a write back while a dead leader is about to be replaced (P3.10).
+    async fn wait_for_election(&self) {
+        if self.status.election().is_pending() {
+            Box::pin(self.status.election().wait()).await;
+        }
+    }
+
     /// Like [`Self::ask`], with an untyped reply. If `forwarded`, the result is never a redirect.
     async fn ask_as(&self, forwarded: bool, request: Request) -> Result<Reply, NotServed> {
         has_memory_for(&request)?;
         let (by, reads) = (self.checked_principal(&request)?, !request.is_write());
+        if !reads {
+            self.wait_for_election().await;
+        }
         if !reads && self.status.level_may_rise() {
             Box::pin(self.wait_for_first_rise()).await?;
         }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use dtask_core::consensus::{Envelope, EnvelopeBody, RaftRole};
+use dtask_core::id::NodeId;
 use dtask_core::node::Node;
 use dtask_core::time::Instant;
 
@@ -17,6 +18,10 @@ pub(super) struct Elections {
     heard_at: Option<Instant>,
     /// The same, for the latest one after which a Raft tick has passed.
     led_at: Option<Instant>,
+    /// The sender of that message, and when its address first refused a connection since then.
+    leader: Option<(NodeId, Option<Instant>)>,
+    /// For how long it had been refusing them, if it did so in this turn (P3.10).
+    refused_for: Option<Duration>,
     /// The latest term in which a leader has told this node to campaign.
     asked_in: Option<u64>,
     /// The node had a wrong clock in its previous turn.
@@ -44,15 +49,24 @@ impl Elections {
         for message in messages.iter().filter(|it| it.term >= node.consensus().term()) {
             self.free_since = ran;
             match message.kind {
-                kind::APPEND | kind::HEARTBEAT => self.heard_at = Some(now),
+                kind::APPEND | kind::HEARTBEAT => {
+                    (self.heard_at, self.leader) = (Some(now), Some((envelope.from.0, None)));
+                }
                 kind::TIMEOUT_NOW => self.asked_in = self.asked_in.max(Some(message.term)),
                 _ => {}
             }
         }
     }
 
+    pub(super) fn on_refusal(&mut self, now: Instant, peer: NodeId) {
+        if let Some((_, since)) = self.leader.as_mut().filter(|(leader, _)| *leader == peer) {
+            self.refused_for = Some(now.since(*since.get_or_insert(now)));
+        }
+    }
+
     pub(super) fn check_turn(&mut self, turn: &NodeTurn<'_>, peers: &Peers) -> Verdict {
         let (now, before, own) = (turn.now.mono, turn.before.role, turn.config.id);
+        let leader_is_dead = self.refused_for.take().is_some_and(|span| span > millis(100));
         if (before.role, turn.role.role) == (RaftRole::Follower, RaftRole::Candidate)
             && self.asked_in < Some(before.term)
         {
@@ -60,6 +74,7 @@ impl Elections {
             let (since, least) = match (self.had_wrong_clock, self.had_slower_disk) {
                 (true, _) => (self.led_at, 4_000),
                 (false, true) => (self.led_at, 1_000),
+                (false, false) if leader_is_dead => (None, 0),
                 (false, false) => (self.heard_at, 450),
             };
             let waited = since.map(|at| now.since(at));

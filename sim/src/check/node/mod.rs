@@ -198,6 +198,9 @@ impl NodeMonitor {
             self.snapshots.on_envelope(envelope);
             self.traffic.on_envelope(node, envelope);
         }
+        if let Input::PeerRefused { to } = input {
+            self.elections.on_refusal(now.mono, *to);
+        }
         self.peers.syncs.on_input(now.mono, input);
         self.snapshots.on_input(input);
         self.history.on_input(node, now.mono, input);

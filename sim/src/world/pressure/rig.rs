@@ -65,7 +65,7 @@ pub(super) struct Worker {
 }
 
 /// A task of the type `job`.
-pub(super) fn task(id: &str, draft: TaskDraft<'_>) -> NewTask {
+pub(in crate::world) fn task(id: &str, draft: TaskDraft<'_>) -> NewTask {
     TaskDraft { id, kind: "job", ..draft }.check().expect("the task is valid")
 }
 

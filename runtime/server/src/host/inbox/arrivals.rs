@@ -78,6 +78,7 @@ impl Senders {
                 | Input::Persisted { .. }
                 | Input::Peer(_)
                 | Input::PeerUnreachable { .. }
+                | Input::PeerRefused { .. }
                 | Input::SnapshotSent { .. }
                 | Input::SnapshotWritten { .. }
                 | Input::SnapshotSaved { .. }

@@ -331,6 +331,7 @@ impl Api {
         let began = Instant::now();
         let request = if retry { Request::Resubmit(tasks) } else { Request::Submit(tasks) };
         has_memory_for(&request)?;
+        self.wait_for_election().await;
         let queued = || turn.into_iter().for_each(BatchTurn::end);
         let reply =
             self.node.request_and_then(self.checked_principal(&request)?, request, queued).await;
