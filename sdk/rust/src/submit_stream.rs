@@ -6,7 +6,7 @@
 mod exchange;
 pub(crate) mod push;
 
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use dtask_client::Services;
@@ -15,7 +15,7 @@ use prost::Message as _;
 use tokio::sync::{mpsc, oneshot};
 use tonic::Status;
 
-use self::exchange::Entry;
+use self::exchange::{BATCH_TASKS_MAX, Entry};
 use self::push::{Demand, PushSender};
 
 /// A larger task has a call of its own, which keeps a shared message below 1 MiB.
@@ -24,16 +24,11 @@ const STREAMED_BYTES_MAX: usize = 10_000;
 /// The stream of the connection that a client has used last.
 #[derive(Debug, Default)]
 pub(crate) struct SubmitStream {
-    current: Mutex<Option<Lane>>,
+    /// The connection, and the queue of its stream.
+    current: Mutex<Option<(u64, mpsc::Sender<Entry>)>>,
+    /// After a failure, no stream is opened before this time, on any connection.
+    paused_until: Arc<Mutex<Option<Instant>>>,
     pub(crate) demand: Demand,
-}
-
-#[derive(Debug)]
-struct Lane {
-    connection: u64,
-    queue: mpsc::UnboundedSender<Entry>,
-    /// Set when the stream ends: the time from which another may be opened.
-    reopens_at: Arc<OnceLock<Instant>>,
 }
 
 impl SubmitStream {
@@ -44,7 +39,7 @@ impl SubmitStream {
         spec: &v1::TaskSpec,
         push: PushSender,
     ) -> Option<Result<v1::SubmitTaskResponse, Status>> {
-        // Batches are answered in order, and the first two can take long.
+        // The first two can take long, and would hold up the submits behind them.
         let is_quick = spec.steps.is_empty()
             && spec.after_task.is_empty()
             && spec.encoded_len() <= STREAMED_BYTES_MAX;
@@ -57,22 +52,27 @@ impl SubmitStream {
         replied.await.ok()
     }
 
-    /// Drops the entry if there is no stream for it.
+    /// Drops the entry if there is no stream for it, or if a whole batch is already waiting.
     fn enqueue(&self, to: &Services, entry: Entry) {
-        let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
-        current.take_if(|lane| {
-            lane.connection != to.connection
-                || lane.reopens_at.get().is_some_and(|at| *at <= Instant::now())
-        });
-        let lane = current.get_or_insert_with(|| {
-            let ((queue, entries), reopens_at) = (mpsc::unbounded_channel(), Arc::default());
-            let (tasks, ended) = (to.tasks.clone(), Arc::<OnceLock<_>>::clone(&reopens_at));
+        if lock(&self.paused_until).is_some_and(|until| Instant::now() < until) {
+            return;
+        }
+        let mut current = lock(&self.current);
+        current.take_if(|(connection, queue)| *connection != to.connection || queue.is_closed());
+        let (_, queue) = current.get_or_insert_with(|| {
+            let (queue, mut entries) = mpsc::channel(BATCH_TASKS_MAX);
+            let (tasks, paused_until) = (to.tasks.clone(), self.paused_until.clone());
             tokio::spawn(async move {
-                let pause = exchange::run(tasks, entries).await;
-                ended.get_or_init(|| Instant::now() + pause);
+                if let Some(pause) = exchange::run(tasks, &mut entries).await {
+                    *lock(&paused_until) = Some(Instant::now() + pause);
+                }
             });
-            Lane { connection: to.connection, queue, reopens_at }
+            (to.connection, queue)
         });
-        drop(lane.queue.send(entry));
+        drop(queue.try_send(entry));
     }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -8,7 +8,7 @@ use dtask_proto::v1;
 
 use super::control::request_id;
 use super::version::too_old;
-use crate::submit_stream::push;
+use crate::submit_stream::push::Outdating;
 use crate::{Client, Error, Filter};
 
 /// A node works on one request for 20 seconds, and then finishes its current page.
@@ -180,7 +180,7 @@ impl Client {
         &self,
         request: &v1::ActOnTasksRequest,
     ) -> Result<v1::ActOnTasksResponse, Error> {
-        push::outdate_all();
+        let _outdating = Outdating::begin();
         let page = self.call_with_wait(PAGE_WAIT, ResendPolicy::SameId, async |mut to| {
             let request = v1::ActOnTasksRequest { retry: to.is_resend, ..request.clone() };
             to.tasks.act_on_tasks(request.clone()).await.map_err(|it| search::explain(&request, it))

@@ -10,7 +10,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use crate::options::Missed;
-use crate::submit_stream::push;
+use crate::submit_stream::push::Outdating;
 use crate::{Call, Client, Error, TaskInfo, json};
 
 impl Client {
@@ -208,7 +208,7 @@ impl Client {
     async fn send_trigger(&self, id: &str, payload: Bytes) -> Result<TaskInfo, Error> {
         let (id, request_id) = (id.to_owned(), request_id());
         let request = v1::TriggerTaskRequest { id, request_id, payload, ..Default::default() };
-        push::outdate_all();
+        let _outdating = Outdating::begin();
         let triggered = self.call(ResendPolicy::SameId, async |mut to| {
             let request = v1::TriggerTaskRequest { retry: to.is_resend, ..request.clone() };
             to.tasks.trigger_task(request).await
@@ -224,7 +224,7 @@ impl Client {
     ) -> Result<(), Error> {
         let (id, request_id) = (id.to_owned(), request_id());
         let request = v1::RetryTaskRequest { id, run, request_id, ..options };
-        push::outdate_all();
+        let _outdating = Outdating::begin();
         let retried = self.call(ResendPolicy::SameId, async |mut to| {
             to.tasks
                 .retry_task(v1::RetryTaskRequest { retry: to.is_resend, ..request.clone() })
@@ -250,7 +250,7 @@ impl Client {
     async fn send_delete(&self, id: &str, cancel: bool) -> Result<(), Error> {
         let request = v1::DeleteTaskRequest { id: id.to_owned(), cancel };
         let was_resent = AtomicBool::new(false);
-        push::outdate_all();
+        let _outdating = Outdating::begin();
         let deleted = self.call(ResendPolicy::SameId, async |mut to| {
             was_resent.store(to.is_resend, Ordering::Relaxed);
             to.tasks.delete_task(request.clone()).await

@@ -1,8 +1,10 @@
 //! The life of one stream: it sends the queued tasks in batches, and hands out their responses.
+//!
+//! Only one batch is in flight. A node ends the stream when it refuses a batch, and the outcome of
+//! any later one would be unknown.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::pin::pin;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use dtask_client::api::{ApiError, Reason};
@@ -17,16 +19,15 @@ use tonic::{Code, Response, Status};
 use super::push::{PushSender, Pushed};
 
 /// A node shortens the errors of a batch's tasks after the first 100.
-const BATCH_TASKS_MAX: usize = 100;
-/// Further tasks wait in the queue, where they can still be cancelled or sent elsewhere.
-const BATCHES_MAX: usize = 32;
+pub(super) const BATCH_TASKS_MAX: usize = 100;
 /// The results that are still expected. Beyond this, the oldest is forgotten.
 const OWED_MAX: usize = 10_000;
 /// A stream is closed after this long without a response, so that the node can evict the connection.
 const IDLE: Duration = Duration::from_secs(2);
-/// How long submits go without a stream after one has failed, and after a node has lacked the call.
+/// How long submits go without a stream after one has failed.
 const FAILED_PAUSE: Duration = Duration::from_secs(2);
-const UNKNOWN_CALL_PAUSE: Duration = Duration::from_secs(3_600);
+/// The same after one that has never worked, as with an older node or a proxy that blocks the call.
+const UNUSABLE_PAUSE: Duration = Duration::from_secs(60);
 
 /// Dropping it tells the caller that the task was certainly not applied.
 type Reply = oneshot::Sender<Result<v1::SubmitTaskResponse, Status>>;
@@ -42,26 +43,24 @@ type Sent = (Reply, Option<(PushSender, String)>);
 
 #[derive(Default)]
 struct Exchange {
-    /// The unanswered batches, oldest first.
-    sent: VecDeque<Vec<Sent>>,
+    /// The batch in flight, or nothing.
+    sent: Vec<Sent>,
+    has_worked: bool,
     /// The results that the node is to push, by incarnation. Their output is still empty.
     owed: BTreeMap<u64, (PushSender, Pushed)>,
 }
 
-/// Runs a stream until it is idle or fails. Returns how long no other should be opened.
+/// Runs a stream until it is idle or unused. If it fails, returns how long no other should be opened.
 pub(super) async fn run(
     mut tasks: TaskServiceClient<Channel>,
-    mut queue: mpsc::UnboundedReceiver<Entry>,
-) -> Duration {
+    queue: &mut mpsc::Receiver<Entry>,
+) -> Option<Duration> {
     let (requests, mut unsent) = mpsc::unbounded_channel();
     let call = tasks.submit_with_results(stream::poll_fn(move |context| unsent.poll_recv(context)));
-    let was_opened = AtomicBool::new(false);
-    let opened = stream::once(call).inspect_ok(|_| was_opened.store(true, Ordering::Relaxed));
-    let mut responses = pin!(opened.map_ok(Response::into_inner).try_flatten());
-    let (mut exchange, mut entries, mut is_used) = (Exchange::default(), Vec::new(), true);
+    let mut responses = pin!(stream::once(call).map_ok(Response::into_inner).try_flatten());
+    let (mut exchange, mut entries) = (Exchange::default(), Vec::new());
     let mut idle = pin!(sleep(IDLE));
     let status = loop {
-        let has_room = is_used && exchange.sent.len() < BATCHES_MAX;
         tokio::select! {
             biased;
             response = responses.next() => {
@@ -69,23 +68,29 @@ pub(super) async fn run(
                 if let Err(status) = response.and_then(|it| exchange.receive(it)) {
                     break status;
                 }
-                idle.as_mut().reset(Instant::now() + IDLE);
             }
-            count = queue.recv_many(&mut entries, BATCH_TASKS_MAX), if has_room => {
-                is_used = count > 0;
+            count = queue.recv_many(&mut entries, BATCH_TASKS_MAX), if exchange.sent.is_empty() => {
+                // The client has been dropped, or uses another connection.
+                if count == 0 {
+                    return None;
+                }
                 // If the call has failed, its response says why.
                 drop(exchange.batch(entries.drain(..)).map(|batch| requests.send(batch)));
             }
             () = &mut idle => {
-                if exchange.sent.iter().flatten().all(|(reply, _)| reply.is_closed()) {
-                    return if exchange.sent.is_empty() { Duration::ZERO } else { FAILED_PAUSE };
+                if exchange.sent.is_empty() {
+                    return None;
                 }
-                idle.as_mut().reset(Instant::now() + IDLE);
+                if exchange.sent.iter().all(|(reply, _)| reply.is_closed()) {
+                    break lost("the node did not respond in time");
+                }
             }
         }
+        idle.as_mut().reset(Instant::now() + IDLE);
     };
-    exchange.fail(&status, was_opened.load(Ordering::Relaxed));
-    if status.code() == Code::Unimplemented { UNKNOWN_CALL_PAUSE } else { FAILED_PAUSE }
+    let pause = if exchange.has_worked { FAILED_PAUSE } else { UNUSABLE_PAUSE };
+    exchange.fail(&status);
+    Some(pause)
 }
 
 impl Exchange {
@@ -94,16 +99,13 @@ impl Exchange {
         &mut self,
         entries: impl Iterator<Item = Entry>,
     ) -> Option<v1::SubmitWithResultsRequest> {
-        let (mut request, mut sent) = (v1::SubmitWithResultsRequest::default(), Vec::new());
+        let mut request = v1::SubmitWithResultsRequest::default();
         for Entry { spec, reply, push } in entries.filter(|it| !it.reply.is_closed()) {
             request.push_results |= push.is_some();
-            sent.push((reply, push.map(|push| (push, spec.r#type.clone()))));
+            self.sent.push((reply, push.map(|push| (push, spec.r#type.clone()))));
             request.tasks.push(*spec);
         }
-        (!sent.is_empty()).then(|| {
-            self.sent.push_back(sent);
-            request
-        })
+        (!self.sent.is_empty()).then_some(request)
     }
 
     fn receive(&mut self, response: v1::SubmitWithResultsResponse) -> Result<(), Status> {
@@ -116,9 +118,11 @@ impl Exchange {
             }
         }
         let Some(batch) = response.batch else { return Ok(()) };
-        let sent = self.sent.pop_front_if(|sent| sent.len() == batch.results.len());
-        let sent = sent.ok_or_else(|| lost("the node's response does not match its request"))?;
-        for ((reply, push), result) in sent.into_iter().zip(batch.results) {
+        if batch.results.len() != self.sent.len() {
+            return Err(lost("the node's response does not match its request"));
+        }
+        self.has_worked = true;
+        for ((reply, push), result) in self.sent.drain(..).zip(batch.results) {
             let created = result.accepted.as_ref().filter(|it| it.created && it.incarnation != 0);
             if let Some((task, (push, kind))) = created.zip(push) {
                 let pushed = Pushed { id: task.id.clone(), kind, output: Vec::new() };
@@ -133,18 +137,17 @@ impl Exchange {
         Ok(())
     }
 
-    /// A refusal concerns the whole stream, or else its oldest batch. Any other batch may have been
-    /// accepted.
-    fn fail(self, status: &Status, was_opened: bool) {
+    /// Unless the status is a refusal, the batch in flight may have been accepted.
+    fn fail(self, status: &Status) {
+        let refuses_call = matches!(
+            status.code(),
+            Code::Unimplemented | Code::Unauthenticated | Code::PermissionDenied
+        );
         let is_refusal = match ApiError::from_status(status) {
             Some(error) => !error.is(Reason::OutcomeUnknown),
-            None => {
-                !was_opened && matches!(status.code(), Code::Unimplemented | Code::Unauthenticated)
-            }
+            None => refuses_call && !self.has_worked,
         };
-        let refused = if was_opened { 1 } else { self.sent.len() };
-        for (reply, _) in self.sent.into_iter().skip(if is_refusal { refused } else { 0 }).flatten()
-        {
+        for (reply, _) in self.sent.into_iter().filter(|_| !is_refusal) {
             drop(reply.send(Err(lost(status.message()))));
         }
     }
@@ -157,32 +160,23 @@ fn lost(why: &str) -> Status {
 
 #[cfg(test)]
 mod tests {
-    use tokio::sync::oneshot::error::TryRecvError;
-
     use super::*;
 
-    /// For each of two batches, whether it counts as possibly applied after `status`.
-    fn may_be_applied(status: &Status, was_opened: bool) -> [bool; 2] {
-        let mut exchange = Exchange::default();
-        let replies = [(); 2].map(|()| {
-            let (reply, replied) = oneshot::channel();
-            exchange.batch([Entry { spec: Box::default(), reply, push: None }].into_iter());
-            replied
-        });
-        exchange.fail(status, was_opened);
-        replies.map(|mut replied| match replied.try_recv() {
-            Ok(result) => result.is_err_and(|status| status.code() == Code::Unavailable),
-            Err(error) => error != TryRecvError::Closed,
-        })
+    /// Whether the batch in flight counts as possibly applied after `status`.
+    fn may_be_applied(status: &Status, has_worked: bool) -> bool {
+        let mut exchange = Exchange { has_worked, ..Exchange::default() };
+        let (reply, mut replied) = oneshot::channel();
+        exchange.batch([Entry { spec: Box::default(), reply, push: None }].into_iter());
+        exchange.fail(status);
+        matches!(replied.try_recv(), Ok(Err(status)) if status.code() == Code::Unavailable)
     }
 
     #[test]
     fn only_a_refused_batch_is_sent_again_as_a_new_request() {
-        let no_leader = ApiError::no_leader().into_status();
-        assert_eq!(may_be_applied(&no_leader, false), [false, false]);
-        assert_eq!(may_be_applied(&no_leader, true), [false, true]);
-        assert_eq!(may_be_applied(&Status::unimplemented(""), false), [false, false]);
-        assert_eq!(may_be_applied(&ApiError::outcome_unknown().into_status(), true), [true, true]);
-        assert_eq!(may_be_applied(&Status::out_of_range("a proxy's limit"), false), [true, true]);
+        assert!(!may_be_applied(&ApiError::no_leader().into_status(), true));
+        assert!(!may_be_applied(&Status::unimplemented(""), false));
+        assert!(may_be_applied(&Status::unimplemented(""), true));
+        assert!(may_be_applied(&ApiError::outcome_unknown().into_status(), true));
+        assert!(may_be_applied(&Status::out_of_range("a proxy's limit"), false));
     }
 }

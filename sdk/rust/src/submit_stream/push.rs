@@ -15,9 +15,21 @@ const UNREAD_MAX: usize = 1_000;
 /// Counts the requests of this process that may have given a task a later run, or removed it.
 static CHANGES: AtomicU64 = AtomicU64::new(0);
 
-/// Discards all unread results. Call it before a request that may outdate one.
-pub(crate) fn outdate_all() {
-    CHANGES.fetch_add(1, Ordering::SeqCst);
+/// Keep this during a request that may outdate a result. It discards all unread results when it
+/// is created, and again when it is dropped.
+pub(crate) struct Outdating(());
+
+impl Outdating {
+    pub(crate) fn begin() -> Self {
+        CHANGES.fetch_add(1, Ordering::SeqCst);
+        Self(())
+    }
+}
+
+impl Drop for Outdating {
+    fn drop(&mut self) {
+        CHANGES.fetch_add(1, Ordering::SeqCst);
+    }
 }
 
 /// Whether a client's program reads results soon after its submits.
