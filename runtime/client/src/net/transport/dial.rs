@@ -58,26 +58,38 @@ async fn race<T, F: Future<Output = io::Result<T>>>(
     let gaps = u32::try_from(addresses.len().saturating_sub(1)).unwrap_or(u32::MAX);
     let head_start = HEAD_START.min(ALL_STARTED / gaps.max(1));
     let (mut waiting, mut attempts) = (addresses.iter(), FuturesUnordered::new());
-    let mut failure = io::Error::other("the host name has no address");
+    let mut failures = Vec::new();
     loop {
         attempts.extend(waiting.next().copied().map(&open));
         tokio::select! {
             biased;
             ended = attempts.next() => match ended {
                 Some(Ok(connection)) => return Ok(connection),
-                // A rejected certificate explains more than an address where nothing listens.
-                Some(Err(_)) if failure.kind() == io::ErrorKind::InvalidData => {}
-                Some(Err(error)) => failure = error,
-                None => return Err(failure),
+                Some(Err(error)) => failures.push(error),
+                None => break,
             },
             () = tokio::time::sleep(head_start), if waiting.len() > 0 => {}
         }
+    }
+    let failure = failures.into_iter().max_by_key(significance);
+    Err(failure.unwrap_or_else(|| io::Error::other("the host name has no address")))
+}
+
+/// Orders the errors of a name's addresses. A refusal is reported only if nothing listens at any
+/// address to which this machine has a route (P3.10).
+fn significance(error: &io::Error) -> u8 {
+    match error.kind() {
+        io::ErrorKind::NetworkUnreachable | io::ErrorKind::AddrNotAvailable => 0,
+        io::ErrorKind::ConnectionRefused => 1,
+        // A rejected certificate.
+        io::ErrorKind::InvalidData => 3,
+        _ => 2,
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use io::ErrorKind::{ConnectionRefused, InvalidData};
+    use io::ErrorKind::{ConnectionRefused, ConnectionReset, InvalidData, NetworkUnreachable};
     use tokio::time::{sleep, timeout};
 
     use super::*;
@@ -106,6 +118,14 @@ mod tests {
     #[tokio::test]
     async fn distant_address_is_not_abandoned_for_a_silent_one() {
         assert_eq!(run(&[(300, None), SILENT]).await, Ok(0));
+    }
+
+    #[tokio::test]
+    async fn refusal_is_reported_only_if_no_routable_address_did_anything_else() {
+        let [refused, reset, unroutable] =
+            [ConnectionRefused, ConnectionReset, NetworkUnreachable].map(|kind| (0, Some(kind)));
+        assert_eq!(run(&[refused, unroutable]).await, Err(ConnectionRefused));
+        assert_eq!(run(&[reset, refused]).await, Err(ConnectionReset));
     }
 
     #[tokio::test]
