@@ -22,6 +22,7 @@ pub enum Bug {
     DivergenceIgnored,
     DrainingWorkerGetsWork,
     DroppedHistoryLooksStored,
+    EarlyCandidatesSplitVote,
     EarlyEventIgnored,
     EditChangesStartedRun,
     EventDoesNotWakeRun,

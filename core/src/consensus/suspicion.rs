@@ -98,12 +98,18 @@ impl RaftGroup {
         message: &RaftMessage,
     ) {
         self.links.suspicion.take_if(|it| it.leader == from);
-        if let Some(suspicion) = &mut self.links.suspicion
-            && kind == MessageType::MsgRequestPreVote
-            && self.raw.raft.state == StateRole::Follower
-            && self.raw.raft.raft_log.is_up_to_date(message.index, message.log_term)
-        {
-            suspicion.yields = true;
+        let Some(suspicion) = self.links.suspicion.as_mut().filter(|it| !it.yields) else { return };
+        let raft = &self.raw.raft;
+        // On a slow link, two voters can each ask before the other's request arrives. If both went
+        // on, they would split the vote.
+        let withdraws = raft.state == StateRole::PreCandidate
+            && from < self.id
+            && !Bug::EarlyCandidatesSplitVote.is_on();
+        suspicion.yields = kind == MessageType::MsgRequestPreVote
+            && (raft.state == StateRole::Follower || withdraws)
+            && raft.raft_log.is_up_to_date(message.index, message.log_term);
+        if suspicion.yields && withdraws {
+            self.call(|raw| raw.raft.become_follower(raw.raft.term, raft::INVALID_ID));
         }
     }
 
@@ -117,7 +123,7 @@ impl RaftGroup {
         self.members.voters().filter(is_intact).count() >= quorum(self.members.voters().count())
     }
 
-    /// The conditions of an election after a timeout (P3.4, P3.9, P5.3).
+    /// The conditions of an election after a timeout (P3.4, P3.9, P5.3, P6.2).
     fn may_campaign_early(&self) -> bool {
         self.raw.raft.promotable()
             && self.election_delay == ElectionDelay::None

@@ -28,6 +28,7 @@ catalog! {
     SnapshotDropsWaiters: "Installing a snapshot never replies to clients whose task finished.",
     SlowVotersDeferToEachOther: "After a stall of all disks, every voter defers its election.",
     ReloadDeposesLeader: "Followers replace a leader as soon as its address refuses a connection.",
+    EarlyCandidatesSplitVote: "Two followers that suspect the leader at once both campaign.",
     SharedProxyDeposesLeader: "Followers replace a leader although all their connections broke.",
     WrongClockStampsEntries: "A leader with a wrong clock stamps entries with it.",
     PruningDropsNeededSegment: "Pruning the kept log deletes a segment that a snapshot needs.",

@@ -24,6 +24,8 @@ pub(super) struct Layout {
     pub seed: u64,
     /// For each node, the delay of the messages that it receives, and of its syncs.
     pub delays: Vec<(u64, u64)>,
+    /// How long a refused connection takes to fail, which delays the next probe.
+    pub refusal_takes: u64,
     /// The time between two submits, if there is a load.
     pub submit_every: Option<u64>,
 }
@@ -87,7 +89,7 @@ impl Cluster {
 
     /// Resets the connections between two nodes. New ones are refused for `millis`.
     pub(super) fn refuse(&mut self, one: usize, other: usize, millis: u64) {
-        let interval = PEER_PROBE_INTERVAL.as_millis() as u64;
+        let interval = PEER_PROBE_INTERVAL.as_millis() as u64 + self.layout.refusal_takes;
         let refusals = millis / interval;
         for (from, to) in [(one, other), (other, one)] {
             let reconnects_at =

@@ -15,6 +15,8 @@ use crate::check::{Verdict, Violation, hold};
 const FOREVER: u64 = u64::MAX / 2;
 /// L27's limit after the death of a process, for 3 voters and for 5.
 const DEATH_MAX: [u64; 2] = [250, 330];
+/// The same for 3 voters with a round trip of up to 34 ms.
+const DISTANT_DEATH_MAX: u64 = 450;
 /// L27's limits after a silent loss. The first is the minimum election timeout, less the age of the
 /// last heartbeat and a tick. The second allows for several split votes.
 const SILENCE: std::ops::RangeInclusive<u64> = 350..=6_000;
@@ -40,11 +42,21 @@ pub(super) fn run(seed: u64) -> Verdict {
     let rng = &mut Rng::new(seed).fork("elections");
     let size = pick(rng, &[3, 3, 5]);
     let delays = (0..size).map(|_| (rng.range(1, 3), rng.range(1, 5))).collect();
-    let layout = Layout { seed, delays, submit_every: pick(rng, &[None, Some(13), Some(29)]) };
+    let submit_every = pick(rng, &[None, Some(13), Some(29)]);
+    let layout = Layout { seed, delays, refusal_takes: 0, submit_every };
     // For 2 s, a new process may wait for the others' clocks before it campaigns (P6.2). The fault
     // then meets any phase of the heartbeats.
     let calm = 1_600 + rng.below(100);
-    l27_lost_leader_is_replaced(&layout, calm, rng.chance(3, 4))?;
+    if rng.chance(1, 4) {
+        let delay = rng.range(8, 17);
+        let delays = vec![(delay, 2); 3];
+        let distant = Layout { delays, refusal_takes: 2 * delay, ..layout.clone() };
+        l27_dead_leader_is_replaced(&distant, calm, DISTANT_DEATH_MAX)?;
+    } else if rng.chance(1, 4) {
+        l27_silent_leader_takes_the_timeout(&layout, calm)?;
+    } else {
+        l27_dead_leader_is_replaced(&layout, calm, DEATH_MAX[usize::from(size > 3)])?;
+    }
     let follower = rng.below(size - 1) as usize;
     let disturbance = match seed % 4 {
         0 => Disturbance::Reload(rng.range(0, RELOAD_MAX)),
@@ -65,21 +77,22 @@ fn start(layout: &Layout, calm: u64, hints: bool) -> Result<(Cluster, usize), Vi
     Ok((cluster, leader.unwrap_or(0)))
 }
 
-/// L27: one quick election follows the death of the leader's process. A silent loss still takes
-/// the election timeout.
-fn l27_lost_leader_is_replaced(layout: &Layout, calm: u64, process_dies: bool) -> Verdict {
+fn l27_silent_leader_takes_the_timeout(layout: &Layout, calm: u64) -> Verdict {
+    let (mut cluster, leader) = start(layout, calm, true)?;
+    cluster.freeze(leader, FOREVER);
+    let took = cluster.run_until_leader(*SILENCE.end() + 1);
+    hold!("L27", SILENCE.contains(&took), "a silent leader is replaced in {took} ms");
+    Ok(())
+}
+
+/// L27: one quick election follows the death of the leader's process.
+fn l27_dead_leader_is_replaced(layout: &Layout, calm: u64, limit: u64) -> Verdict {
     let (mut cluster, leader) = start(layout, calm, true)?;
     let term = cluster.term();
     cluster.freeze(leader, FOREVER);
-    if !process_dies {
-        let took = cluster.run_until_leader(*SILENCE.end() + 1);
-        hold!("L27", SILENCE.contains(&took), "a silent leader is replaced in {took} ms");
-        return Ok(());
-    }
     cluster.others(leader).into_iter().for_each(|other| cluster.refuse(leader, other, FOREVER));
     let took = cluster.run_until_leader(*SILENCE.end());
-    let (limit, elections) =
-        (DEATH_MAX[usize::from(layout.delays.len() > 3)], cluster.term() - term);
+    let elections = cluster.term() - term;
     hold!(
         "L27",
         took <= limit && elections == 1,
