@@ -145,7 +145,7 @@ def test_full_queue_says_when_to_come_again(submit: Callable[..., str], node: No
 
 @faces
 def test_missing_leader_is_waited_for(submit: Callable[..., str], node: Node) -> None:
-    leaderless = refused(types_pb2.Error(reason="NO_LEADER", retry_after=100), grpc.StatusCode.UNAVAILABLE)
+    leaderless = refused(types_pb2.Error(reason="NO_LEADER", retry_after=60_000), grpc.StatusCode.UNAVAILABLE)
 
     def at_last(request: Any, context: Any) -> Any:
         return accepted(request, context) if len(node.requests) == 4 else leaderless(request, context)

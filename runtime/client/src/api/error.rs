@@ -99,10 +99,11 @@ impl ApiError {
         Self::new(Code::Unavailable, Reason::HistoryUnavailable, detail).retry_after_ms(2_000)
     }
 
-    /// The node is shutting down, and the request had no effect.
+    /// The node is shutting down, and the request had no effect. Its successor already leads, so the
+    /// delay is only long enough for its port to close.
     pub fn stopping() -> Self {
         Self::new(Code::Unavailable, Reason::Unavailable, "the node is shutting down")
-            .retry_after_ms(ELECTION_RETRY_MS)
+            .retry_after_ms(50)
     }
 
     /// The request kept conflicting with other work, and had no effect.

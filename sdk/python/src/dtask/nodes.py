@@ -131,7 +131,9 @@ class Nodes:
                     await self._transport.close(unused.channel)
             tries += 1
             self._current = successor
-            pause = max(refused.retry_after or 0, wait) if tries % len(self._servers) == 0 else 0
+            # The delay that comes with these two covers a whole election timeout, and most elections take less.
+            asked = 0 if refused.reason in ("NO_LEADER", "OUTCOME_UNKNOWN") else refused.retry_after or 0
+            pause = max(asked, wait) if tries % len(self._servers) == 0 else 0
             if clock.monotonic() + pause >= until:
                 refused = next(iter(denials.values()), refused)
                 raise (in_doubt(refused) if may_be_applied else refused) from None

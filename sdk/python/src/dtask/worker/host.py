@@ -293,6 +293,8 @@ class Host:
                 self._followed[attempt.token] = attempt
         elif kind == "unfollow":
             self._unfollow(frame.unfollow.token)
+        elif kind == "not_leader":
+            raise NotLeader(frame.not_leader.leader)
         elif kind != "taken":
             raise Parted(f"the node sent an unknown message type: {kind}")
 
