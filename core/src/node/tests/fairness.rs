@@ -13,7 +13,7 @@ use crate::node::Input;
 const FLOOD: u64 = 1;
 const OTHER: u64 = 2;
 
-/// A leader with a full budget of 512 tasks, a short one of 32, and slices of 16.
+/// A leader with a full budget of 512 tasks, a short one of 11, and slices of 6.
 fn leader() -> TestNode {
     TestNode::leading(|config| config.inflight_bytes_max = 8 << 20)
 }
@@ -49,7 +49,7 @@ fn lone_principal_gets_the_full_budget_and_keeps_its_order() {
         sole.turns(1);
         sole.node.state().live_tasks()
     });
-    assert_eq!(live, [0, 524, 1_044, 1_200]);
+    assert_eq!(live, [0, 516, 1_032, 1_200]);
     let ids = (0..1_200).map(|n| alloc::format!("{FLOOD}-{}-{}", n / 300, n % 300));
     assert!(ids.map(|id| sole.node.state().find(&id).expect("it is live").serial).is_sorted());
 }
@@ -83,7 +83,7 @@ fn single_submits_beside_a_flood_take_one_short_commit() {
         let before = sole.node.state().live_tasks();
         assert_eq!(tickets(sole.turns(1)), [ticket]);
         let entry = sole.node.state().live_tasks() - before;
-        assert!((32..=48).contains(&entry), "{entry} tasks share its commit");
+        assert!((11..=17).contains(&entry), "{entry} tasks share its commit");
     }
     // The flood gets the full budget back once it is alone.
     assert_eq!(tickets(sole.turns(40)), [0]);

@@ -93,7 +93,7 @@ fn batch_of_schedules_does_not_delay_a_plain_task() {
         sole.turns(1);
         sole.node.state().live_tasks()
     });
-    assert_eq!(live, [0, 5, 9, 13]);
+    assert_eq!(live, [0, 3, 5, 7]);
     let serial = sole.node.state().find("plain").expect("it is live").serial;
     assert!(serial < sole.node.state().find("2").expect("it is live").serial);
     for _ in 0..40 {
