@@ -10,7 +10,8 @@ if (role === "work") {
   await new Worker("bench", async (job) => job.data.number, options).run();
 } else {
   const queue = new Queue("bench", { connection });
-  const events = new QueueEvents("bench", { connection });
+  // By default, events are read from the first read on, which can come after the first job has finished.
+  const events = new QueueEvents("bench", { connection, lastEventId: "0" });
   await events.waitUntilReady();
   // Each job that is awaited adds a listener.
   queue.setMaxListeners(0);
