@@ -6,6 +6,10 @@ use dtask_sim::world::Sabotage;
 use dtask_sim::world::config::{Config, FaultProfile};
 use dtask_sim::world::trace::{Probe, Probes};
 
+/// A few overloaded seeds have most of the long waits, so the share in a small sample is that of a
+/// single seed.
+const SEEDS: u64 = 64;
+
 /// A calm seed has spare slots, so no run waits long. This one has the workload and the workers of
 /// an ordinary seed, and some handlers fail.
 fn busy_and_calm(seed: u64) -> Config {
@@ -20,7 +24,7 @@ fn busy_and_calm(seed: u64) -> Config {
 #[test]
 fn at_most_5_percent_of_long_waits_is_unknown() {
     let mut probes = Probes::default();
-    for config in (0..8).map(busy_and_calm) {
+    for config in (0..SEEDS).map(busy_and_calm) {
         let outcome = run_seed(config.clone(), Sabotage::Honest, false);
         assert!(outcome.failure.is_none(), "{}", report(&config, &outcome));
         probes.add(&outcome.probes);
