@@ -2,7 +2,8 @@
 //!
 //! 1. No leader, or a paused cluster.
 //! 2. Before the run entered its line: whatever held it, such as a pause, a sleep or another run.
-//! 3. In its line: a paused queue, or the reason that the leader recorded for the line.
+//! 3. In its line or behind its concurrency key: a paused queue, or the reason that the leader
+//!    recorded for the line, or else for the key.
 //! 4. Unknown.
 
 use alloc::collections::BTreeMap;
@@ -20,7 +21,7 @@ use super::evidence::{self, Evidence};
 use super::facts::RunFacts;
 use super::lines::{self, LineRecord};
 use super::source::{Reader, Source, Window};
-use super::spans::push;
+use super::spans::{SAMPLE_GAP, push};
 use super::specs::{Edits, Place, Spec};
 use super::{Claim, Code, Doubt, Question, Span};
 
@@ -51,7 +52,7 @@ pub(super) struct Causes<'a> {
     upstreams: Vec<(&'a str, Timestamp)>,
 }
 
-/// The pauses of a line's queue, its reasons, and the holders of the run's concurrency key.
+/// The pauses of a line's queue, its reasons, and those of the run's concurrency key.
 struct Line {
     queue: Evidence,
     reasons: LineRecord,
@@ -160,7 +161,9 @@ impl<'a> Causes<'a> {
             let (from, to) = (pair[0], pair[1]);
             let found = self.cause_at(reader, wait, timer.as_ref(), from, change);
             let mut span = found.unwrap_or_else(|possible| {
-                let span = self.unknown(reader, from, change);
+                // A key's rows explain neither other holds nor the moment before a start.
+                let needs_key = possible == [WaitCode::KeyLimit] && to.since(from) >= SAMPLE_GAP;
+                let span = self.unknown(reader, from, change, needs_key);
                 Span { possible, ..span }
             });
             if let Some(spec) = self.spec_at(reader, from).filter(|_| is_key_limit(&span)) {
@@ -177,9 +180,16 @@ impl<'a> Causes<'a> {
         }
     }
 
-    fn unknown<S: Source>(&self, reader: &mut Reader<'_, S>, at: Timestamp, change: u64) -> Span {
+    fn unknown<S: Source>(
+        &self,
+        reader: &mut Reader<'_, S>,
+        at: Timestamp,
+        change: u64,
+        needs_key: bool,
+    ) -> Span {
         let is_cut = self.all_evidence().any(|evidence| evidence.horizon <= at)
-            || self.lines.values().any(|line| line.reasons.horizon <= at);
+            || self.lines.values().any(|line| line.reasons.horizon <= at)
+            || needs_key && self.lines.values().any(|line| line.key.horizon <= at);
         let has_gap = !reader.has_changes_since(at, change);
         reader.partial |= is_cut || has_gap;
         Span::unknown(if is_cut {
@@ -245,7 +255,12 @@ impl<'a> Causes<'a> {
             // An earlier gap can hide the start of a pause that still lasts.
             let known = self.task.times.iter().copied().filter(|time| *time <= at).max();
             let since = known.map_or(wait.from, |time| time.max(wait.from));
-            let has_rows = reader.has_changes_since(since, change);
+            // A resume can end a pause from long before the wait.
+            let quiet_since = known.unwrap_or(self.question.task.created_at);
+            let may_be_paused = self.task.resumes_next(at..wait.to)
+                && !(reader.is_recorded(quiet_since)
+                    && reader.has_changes_since(quiet_since, change));
+            let has_rows = reader.has_changes_since(since, change) && !may_be_paused;
             let knows_pauses = reader.is_recorded(at) && has_rows;
             // A run whose end is lost had ended by `at`, if this one started and no gap followed.
             let may_follow_stale = self.facts.has_stale_predecessor
@@ -285,7 +300,7 @@ impl<'a> Causes<'a> {
         // A line's key limit is about its own runs, which a retry joins only after the report of
         // the previous attempt arrives.
         let shares_key_limit = spec.has_key() && (is_in_line || wait.previous.is_none());
-        let span = self.lines.get(&spec.place()).and_then(|Line { queue, reasons, .. }| {
+        let span = self.lines.get(&spec.place()).and_then(|Line { queue, reasons, key }| {
             // A sample of a pause outlives it, so it counts only for a pause without an audit row.
             let is_unaudited = |pauses: &Evidence| pauses.times.iter().all(|time| *time > at);
             let sampled =
@@ -296,7 +311,10 @@ impl<'a> Causes<'a> {
                         shares_key_limit || !is_key_limit(span)
                     }
                 });
-            shown(queue).or(sampled)
+            // A line has no reason while all its runs wait behind their keys.
+            let keyed = key.at(reader, at, wait.to, change);
+            let keyed = keyed.filter(|span| shares_key_limit && is_key_limit(span));
+            shown(queue).or(sampled).or_else(|| keyed.cloned())
         });
         possible.clear();
         possible.extend(spec.has_key().then_some(WaitCode::KeyLimit));

@@ -1,6 +1,7 @@
 //! Turns audit rows and leader rows into periods in which a cause applied.
 
 use alloc::vec::Vec;
+use core::ops::Range;
 
 use dtask_core::state::outbox::{AuditRow, WaitRow};
 use dtask_core::state::view::WaitCode;
@@ -41,6 +42,12 @@ impl Evidence {
             (span.from..span.to).contains(&at) && reader.has_changes(*opened, before.min(*closed))
         });
         period.filter(|_| at < self.horizon).map(|period| &period.span)
+    }
+
+    /// Whether the first row after the start of `period`, up to its end, would end a pause.
+    pub(super) fn resumes_next(&self, period: Range<Timestamp>) -> bool {
+        let next = self.times.iter().filter(|it| period.start < **it && **it <= period.end).min();
+        next.is_some_and(|next| self.periods.iter().all(|it| it.span.from != *next))
     }
 
     /// The times at which the result of [`Self::at`] can change.

@@ -60,10 +60,10 @@ impl LineRecord {
         window: Window,
     ) -> Result<Self, S::Error> {
         let found = reader.waits(&spec.line, Window { limit: LINE_ROWS, ..window }).await?;
-        Ok(Self::new(reader.question, spec, &found, leaders))
+        Ok(Self::new(reader.question, spec, &found, leaders, |_| true))
     }
 
-    /// The holders of the spec's concurrency key.
+    /// The periods in which the spec's concurrency key was closed to the run.
     pub(super) async fn of_key<S: Source>(
         reader: &mut Reader<'_, S>,
         spec: &Spec<'_>,
@@ -75,7 +75,8 @@ impl LineRecord {
         }
         let line = key_line_name(spec.queue, spec.key);
         let found = reader.waits(&line, Window { limit: KEY_ROWS, ..window }).await?;
-        Ok(Self::new(reader.question, spec, &found, leaders))
+        let question = reader.question;
+        Ok(Self::new(question, spec, &found, leaders, |reason| closes_key(question, reason)))
     }
 
     fn new(
@@ -83,10 +84,14 @@ impl LineRecord {
         spec: &Spec<'_>,
         found: &Rows<WaitRow>,
         leaders: &Rows<WaitRow>,
+        applies: impl Fn(&LineReason) -> bool,
     ) -> Self {
         let mut periods = Vec::new();
         for (index, row) in found.rows.iter().enumerate() {
             let WaitEvent::Line { reason: Some(reason), .. } = &row.entry.event else { continue };
+            if !applies(reason) {
+                continue;
+            }
             // A new leader does not know which rows are open, so its own row ends them all.
             let leader = leaders.rows.iter().find(|leader| leader.number > row.number);
             let leader = leader.filter(|_| !Bug::WaitRowSurvivesElection.is_on());
@@ -113,6 +118,20 @@ impl LineRecord {
         }
         Self { periods, horizon: found.horizon.min(leaders.horizon) }
     }
+}
+
+/// Whether the row of a concurrency key shows that the run could not start. A row that names
+/// nothing does not: it can be about an ordered key whose other runs wait for this one.
+fn closes_key(question: &Question<'_>, reason: &LineReason) -> bool {
+    let first = reason.detail.as_ref().and_then(|it| it.reserved_for.as_ref());
+    reason.holders.iter().any(|it| can_wait_for(question, &it.task))
+        || reason.rate.is_some()
+        || first.is_some_and(|task| *task != question.task.id)
+}
+
+/// A one-off task cannot wait for itself. Its previous attempt only ended later than reported.
+fn can_wait_for(question: &Question<'_>, holder: &str) -> bool {
+    question.task.recurrence.is_some() || *holder != *question.task.id
 }
 
 /// Until when a reason was certainly true, if the log did not end it by `at`.
@@ -155,9 +174,7 @@ fn describe(question: &Question<'_>, spec: &Spec<'_>, reason: &LineReason) -> Sp
         if reason.detail.is_some() { reason } else { &bare };
     let is_exact = detail.is_some();
     let LineDetail { silent, reserved_for, priority } = detail.clone().unwrap_or_default();
-    // A one-off task cannot wait for itself. Its previous attempt only ended later than reported.
-    let is_other = |task: &str| question.task.recurrence.is_some() || *task != *question.task.id;
-    let holders = holders.iter().filter(|it| is_other(&it.task));
+    let holders = holders.iter().filter(|it| can_wait_for(question, &it.task));
     let holders = Vec::from_iter(
         holders.filter_map(|it| Some(SlotHolder { task: question.task_name(&it.task)?, ..*it })),
     );

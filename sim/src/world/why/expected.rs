@@ -383,19 +383,29 @@ impl<'a> Life<'a> {
         if let Some(details) = self.paused(spec.queue, &actions, at) {
             return Some(Expected(Code::Wait(WaitCode::PausedQueue), key, details));
         }
-        let Some(reason) = self.sampled(&spec.line, at)? else { return unknown(key) };
-        let (code, mut details) = (reason.code, Vec::new());
         let holders = |reason: &LineReason| {
             let all = reason.holders.iter().filter(|_| reason.detail.is_some());
             let others = all.filter(|it| self.task.recurrence.is_some() || it.task != self.task.id);
             others.cloned().map(Detail::Holder).collect::<Vec<_>>()
         };
+        let held = self.sampled(&key_line_name(spec.queue, spec.key), at);
+        let Some(reason) = self.sampled(&spec.line, at)? else {
+            // The key's own row is evidence if it names a holder, a rate or another task.
+            let Some(held) = held?.filter(|_| has_joined) else { return unknown(key) };
+            let first = held.detail.as_ref().and_then(|it| it.reserved_for.as_ref());
+            let is_paced = held.rate.is_some() || first.is_some_and(|it| *it != self.task.id);
+            let named = holders(held);
+            return match is_paced || !named.is_empty() {
+                true => Some(Expected(Code::Wait(WaitCode::KeyLimit), Vec::new(), named)),
+                false => unknown(key),
+            };
+        };
+        let (code, mut details) = (reason.code, Vec::new());
         match code {
             WaitCode::PausedCluster | WaitCode::PausedQueue => return None,
             WaitCode::KeyLimit if key.is_empty() || !has_joined => return unknown(key),
             WaitCode::KeyLimit => {
-                let held = self.sampled(&key_line_name(spec.queue, spec.key), at).flatten();
-                let named = held.filter(|it| it.code == code).map(holders).unwrap_or_default();
+                let named = held.flatten().map(holders).unwrap_or_default();
                 return Some(Expected(Code::Wait(code), Vec::new(), named));
             }
             WaitCode::NoFreeSlot | WaitCode::QueueLimit => details = holders(reason),

@@ -140,6 +140,73 @@ fn rate_and_order_of_a_key_are_told_apart() {
     assert_eq!(spans(&history.ask(Select::Latest))[..2], expected);
 }
 
+/// A run that was cancelled after 60 s behind its key, which had another reason every 10 s.
+fn cancelled_behind_its_key() -> History {
+    let mut history = History::new(TaskDraft { key: "customer", ..one_off() });
+    let own = history.task.id.clone();
+    let rate = Some(dtask_core::spec::Rate { starts: 5, period_ms: 60_000 });
+    let paced = |rate, reserved_for| {
+        let detail = Some(LineDetail { reserved_for, ..LineDetail::default() });
+        Some(LineReason { rate, detail, ..LineReason::new(KeyLimit) })
+    };
+    let reasons = [
+        Some(full(KeyLimit, 0, &[("a", 1)])),
+        paced(None, Some("b".into())),
+        paced(rate, None),
+        paced(None, Some(own)),
+        paced(None, None),
+        None,
+    ];
+    for (second, reason) in (0..).step_by(10).zip(reasons) {
+        let line = key_line_name("reports", "customer");
+        history.wait(second, WaitEvent::Line { line, reason });
+    }
+    history.run(0, Some(60), TaskStatus::Cancelled, "");
+    history
+}
+
+#[test]
+fn closed_key_explains_a_run_that_never_started() {
+    let answer = cancelled_behind_its_key().ask(Select::Latest);
+    let expected = [
+        "0..10 key_limit: concurrency key customer was at its limit: a 1",
+        "10..20 key_limit: runs of concurrency key customer start in order, and task b was ahead of it",
+        "20..30 key_limit: concurrency key customer was at its rate limit of 5/1m",
+    ];
+    assert_eq!(spans(&answer)[..3], expected);
+    // The key may have been open to this run, with the others waiting for it.
+    let [rest] = &answer.spans[3..] else { panic!("{answer:?}") };
+    assert_eq!((rest.code, &rest.possible[..]), (Code::Unknown, &[KeyLimit][..]));
+}
+
+#[test]
+fn closed_key_has_no_names_for_a_confined_caller() {
+    let history = cancelled_behind_its_key();
+    let question = Question { confined: true, ..history.question(Select::Latest) };
+    let answer = history.try_ask(&question).expect("an answer");
+    let expected = "0..20 key_limit: it waited for the limits of concurrency key customer";
+    assert_eq!(spans(&answer)[0], expected);
+}
+
+#[test]
+fn unread_rows_of_a_key_count_only_if_they_could_explain_a_wait() {
+    for has_started in [false, true] {
+        let mut history = History::new(TaskDraft { key: "customer", ..one_off() });
+        for second in 0..300 {
+            let reason = Some(full(KeyLimit, 0, &[("a", 1)]));
+            let line = key_line_name("reports", "customer");
+            history.wait(second, WaitEvent::Line { line, reason });
+        }
+        if has_started {
+            history.success(0, Some(399), 400, 410);
+        } else {
+            history.run(0, Some(400), TaskStatus::Cancelled, "");
+        }
+        let answer = history.ask(Select::Latest);
+        assert_eq!(answer.partial, !has_started, "{answer:?}");
+    }
+}
+
 #[test]
 fn time_between_a_stopped_attempt_and_a_cancel_is_unknown() {
     let mut history = History::new(one_off());

@@ -116,6 +116,25 @@ fn paused_run_does_not_get_the_reason_of_its_line() {
 }
 
 #[test]
+fn run_whose_earlier_pause_is_lost_does_not_get_the_reason_of_its_line() {
+    for (is_lost, expected) in [(true, "0..50 unknown"), (false, "0..50 no_free_slot")] {
+        let mut history = History::new(one_off());
+        history.task.created_at = at(-100);
+        if is_lost {
+            history.gap();
+            history.leader(-5, None, -5);
+        }
+        history.line(0, reason(WaitCode::NoFreeSlot));
+        // A resume is also audited if the task was not paused.
+        history.act(50, AuditAction::Resume, "report", "");
+        history.line(50, None);
+        history.success(0, None, 50, 51);
+        let first = spans(&history.ask(Select::Latest)).remove(0);
+        assert!(first.starts_with(expected), "{first}");
+    }
+}
+
+#[test]
 fn run_behind_one_whose_end_is_lost_does_not_get_the_reason_of_its_line() {
     let mut history = History::new(TaskDraft { overlap: Some(Overlap::BufferOne), ..every(60) });
     history.run(-60, None, TaskStatus::Running, "");
