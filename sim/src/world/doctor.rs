@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dtask_core::api::{ClusterHealth, ClusterView, Finding, NodeHealth, NodeView, is_history_late};
+use dtask_core::consensus::RaftRole;
 use dtask_core::id::NodeId;
 
 use super::World;
@@ -96,11 +97,12 @@ impl World {
             (living <= voters / 2 + 1 && members().count() > 1).then_some(Diagnosis::NoSpare),
         );
         certain.extend((living <= voters / 2).then_some(Diagnosis::NoLeader));
-        arguable.extend(
-            [Diagnosis::NoLeader, Diagnosis::History]
-                .into_iter()
-                .filter(|_| self.leader().is_none()),
-        );
+        // A leader steps down when it reads a later term, but says so only at the end of its turn.
+        let leader = self.leader().and_then(|who| self.nodes[who].driver.as_ref());
+        let role = leader.map(|driver| driver.machine().consensus().role_state().role);
+        if role != Some(RaftRole::Leader) {
+            arguable.extend([Diagnosis::NoLeader, Diagnosis::History]);
+        }
         certain.extend(state.pause_of("").map(|_| Diagnosis::Paused));
         let is_away = self.history.down_until > self.at || self.is_superseded();
         certain.extend((is_away && state.changes() > state.stored()).then_some(Diagnosis::History));
