@@ -255,12 +255,12 @@ impl<'a> Causes<'a> {
             // An earlier gap can hide the start of a pause that still lasts.
             let known = self.task.times.iter().copied().filter(|time| *time <= at).max();
             let since = known.map_or(wait.from, |time| time.max(wait.from));
+            let has_rows = reader.has_changes_since(since, change);
             // A resume can end a pause from long before the wait.
             let quiet_since = known.unwrap_or(self.question.task.created_at);
             let may_be_paused = self.task.resumes_next(at..wait.to)
                 && !(reader.is_recorded(quiet_since)
                     && reader.has_changes_since(quiet_since, change));
-            let has_rows = reader.has_changes_since(since, change) && !may_be_paused;
             let knows_pauses = reader.is_recorded(at) && has_rows;
             // A run whose end is lost had ended by `at`, if this one started and no gap followed.
             let may_follow_stale = self.facts.has_stale_predecessor
@@ -293,7 +293,7 @@ impl<'a> Causes<'a> {
                 }
                 [only] if is_outside => return Ok(self.held(only, wait)),
                 // A gap can hide what held the run, and its line's reason would then be wrong.
-                [] | [WaitCode::KeyLimit] if !is_outside && has_rows => {}
+                [] | [WaitCode::KeyLimit] if !is_outside && has_rows && !may_be_paused => {}
                 _ => return Err(possible),
             }
         }
