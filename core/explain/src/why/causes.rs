@@ -256,11 +256,14 @@ impl<'a> Causes<'a> {
             let known = self.task.times.iter().copied().filter(|time| *time <= at).max();
             let since = known.map_or(wait.from, |time| time.max(wait.from));
             let has_rows = reader.has_changes_since(since, change);
-            // A resume can end a pause from long before the wait.
+            // A resume, or the end of the task, can end a pause from long before the wait.
             let quiet_since = known.unwrap_or(self.question.task.created_at);
-            let may_be_paused = self.task.resumes_next(at..wait.to)
-                && !(reader.is_recorded(quiet_since)
-                    && reader.has_changes_since(quiet_since, change));
+            let may_lack_pause = !reader.has_changes_since(quiet_since, change);
+            let ends_with_task = self.question.task.finished_at == Some(wait.to);
+            let may_be_paused = match self.task.resumes_next(at..wait.to) {
+                true => may_lack_pause || !reader.is_recorded(quiet_since),
+                false => may_lack_pause && ends_with_task,
+            };
             let knows_pauses = reader.is_recorded(at) && has_rows;
             // A run whose end is lost had ended by `at`, if this one started and no gap followed.
             let may_follow_stale = self.facts.has_stale_predecessor

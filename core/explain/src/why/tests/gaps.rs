@@ -135,6 +135,23 @@ fn run_whose_earlier_pause_is_lost_does_not_get_the_reason_of_its_line() {
 }
 
 #[test]
+fn cancelled_task_whose_pause_may_be_lost_does_not_get_the_reason_of_its_line() {
+    for (is_lost, expected) in [(true, "0..50 unknown"), (false, "0..50 no_free_slot")] {
+        let mut history = History::new(one_off());
+        (history.task.created_at, history.task.finished_at) = (at(-100), Some(at(50)));
+        if is_lost {
+            history.gap();
+        }
+        history.leader(-5, None, -5);
+        history.line(0, reason(WaitCode::NoFreeSlot));
+        history.line(50, None);
+        history.run(0, Some(50), TaskStatus::Cancelled, "");
+        let first = spans(&history.ask(Select::Latest)).remove(0);
+        assert!(first.starts_with(expected), "{first}");
+    }
+}
+
+#[test]
 fn run_behind_one_whose_end_is_lost_does_not_get_the_reason_of_its_line() {
     let mut history = History::new(TaskDraft { overlap: Some(Overlap::BufferOne), ..every(60) });
     history.run(-60, None, TaskStatus::Running, "");
