@@ -7,7 +7,7 @@ import { after, before, describe, test, type TestContext } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import pg from 'pg';
 import { z } from 'zod';
-import { Client, FolderStore, Outbox, WaitTimeout, Worker, steps, task } from 'dtask';
+import { Client, DTaskError, FolderStore, Outbox, WaitTimeout, Worker, steps, task } from 'dtask';
 import type { ClientOptions, Middleware, SubmitOptions, Submitted, WorkerOptions } from 'dtask';
 import { startScheduler, type Scheduler } from 'dtask/testing';
 import { Database, openSqlite, startPostgres } from './databases.js';
@@ -315,7 +315,7 @@ describe('PostgreSQL only', () => {
     const quota = (size: string) =>
       dtask('cluster', 'settings', '--namespace-quota', `shop=${size}`, '--server', scheduler.servers[0]!);
     quota('1MiB');
-    await client.submitBatch(
+    const fillers = await client.submitBatch(
       [1, 2, 3].map((at) => ({
         type: 'unserved',
         input: large.slice(0, 900_000),
@@ -323,6 +323,9 @@ describe('PostgreSQL only', () => {
         queue: 'shop/a',
       })),
     );
+    // An unread refusal would emit a warning a second later, during another test.
+    const refusals = fillers.filter((it) => it instanceof DTaskError).map((it) => it.reason);
+    assert.deepEqual(refusals, ['QUEUE_FULL']);
     process.env['DTASK_NAMESPACE'] = 'shop';
     await add(note, 'in shop', { id: 'mine' }).finally(() => delete process.env['DTASK_NAMESPACE']);
     const other = await add(note, 'outside');
