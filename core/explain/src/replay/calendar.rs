@@ -55,8 +55,12 @@ pub(super) fn recompute(
             Some(correction)
         } else if let Some(due) = due.iter().find(|it| it.task == task) {
             // The leader may have planned the command before a resume of the cluster was applied.
+            // It then skips no fire time for the pause, or only those of an earlier pause, and
+            // leaves the rest to its next command.
             let was_paused = decision.skip == Some(ReasonCode::Paused.as_str());
             let skips_through = due.skips_through.filter(|_| was_paused);
+            let last = decision.next.map_or(Timestamp::MAX, |next| next.plus_micros(-1));
+            let skips_through = skips_through.map(|through| through.min(last));
             firing.fire(&DueSchedule { skips_through, ..due.clone() }, state, at).map(Command::Fire)
         } else {
             // The log moves a future fire time, and this binary would leave it where it is.

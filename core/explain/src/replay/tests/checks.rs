@@ -112,6 +112,37 @@ fn changed_calendar_is_reported_with_both_decisions() {
     assert_eq!(decision.next, Some(FIRST));
 }
 
+/// Replays a daily schedule that misses two fire times in one pause of the cluster, and two more in
+/// the next. The leader then skips the first with `also_missed` others, and continues at `next`.
+fn replay_skip_after_two_pauses(also_missed: u32, next: Timestamp) -> Report {
+    let mut node = Recorder::new();
+    let task = created(&node.run(&[Command::Create(schedule("report", "30 2 * * *", FIRST))]));
+    for days in [1, 3] {
+        node.run(&[Command::SetQueuePause { queue: "", pause: Some("") }]);
+        node.second = FIRST.as_micros() / 1_000_000 + days * 86_400 + 60;
+        node.run(&[Command::SkipAhead]);
+    }
+    let skip = Some("paused");
+    node.run(&[Command::Fire(Fire { skip, also_missed, ..fire(task, FIRST, next) })]);
+    node.snapshot(LogMetadata::Compacted);
+    let report = node.verify().expect("the log is intact");
+    assert_eq!(report.fires_compared, 1);
+    report
+}
+
+#[test]
+fn skip_that_was_planned_before_a_second_pause_is_no_difference() {
+    let day = |days: i64| FIRST.plus_micros(days * 24 * HOUR);
+    let differs = |more, next| replay_skip_after_two_pauses(more, next).fires_different == 1;
+    assert!(!differs(3, day(4)));
+    assert!(!differs(1, day(2)));
+
+    assert!(differs(2, day(2)), "the count is wrong");
+    assert!(differs(1, day(2).plus_micros(-HOUR)), "the next fire time is early");
+    assert!(differs(1, day(2).plus_micros(HOUR)), "the next fire time is late");
+    assert!(differs(4, day(5)), "a fire time after the pause is skipped");
+}
+
 #[test]
 fn trace_contains_no_free_text() {
     const TEXT: &str = "MARKER";
