@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use dtask_core::api::{Accepted, Reply, Request};
 use dtask_core::limits;
 use dtask_core::spec::NewTask;
+use dtask_core::time::Timestamp;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::ledger::Ledger;
@@ -27,8 +28,9 @@ pub struct Acknowledgment {
 pub struct ClientRecord {
     invoked: BTreeMap<Box<str>, Vec<u64>>,
     acknowledged: BTreeMap<Box<str>, Acknowledgment>,
-    /// When each request id was first acknowledged.
-    requests: BTreeMap<Box<str>, u64>,
+    /// When each request id was first acknowledged, by the id and the time of its commit. An id
+    /// that has expired can be committed again.
+    requests: BTreeMap<(Box<str>, Timestamp), u64>,
     /// When each deletion was committed, by serial.
     deleted: BTreeMap<u64, u64>,
 }
@@ -135,9 +137,11 @@ impl ClientRecord {
         request: &str,
         ledger: &Ledger,
     ) -> Verdict {
-        let known = ledger.request_since(request).is_some();
-        hold!("S7", known, "request {request} is acknowledged, and not in the log");
-        self.requests.entry(request.into()).or_insert(at);
+        let since = ledger.request_since(request);
+        hold!("S7", since.is_some(), "request {request} is acknowledged, and not in the log");
+        if let Some(since) = since {
+            self.requests.entry((request.into(), since)).or_insert(at);
+        }
         Ok(())
     }
 
@@ -150,10 +154,9 @@ impl ClientRecord {
         reply: &Reply,
         ledger: &Ledger,
     ) -> Verdict {
-        let answered = self.requests.get(request).is_some_and(|&at| at < asked_at);
-        let kept = ledger
-            .request_since(request)
-            .is_some_and(|since| ledger.at().since(since) < limits::DEDUP_WINDOW);
+        let Some(since) = ledger.request_since(request) else { return Ok(()) };
+        let answered = self.requests.get(&(request.into(), since)).is_some_and(|&at| at < asked_at);
+        let kept = ledger.at().since(since) < limits::DEDUP_WINDOW;
         hold!("S9", !(answered && kept), "{asked:?} came before, but is answered with {reply:?}");
         Ok(())
     }
