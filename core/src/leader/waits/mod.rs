@@ -43,6 +43,8 @@ pub(super) struct WaitObserver {
     /// The drafted entries are right up to this time. `None` until this leader has ended the
     /// reasons of its predecessor.
     confirmed_at: Option<Timestamp>,
+    /// The epoch of the history database in the latest plan, or 0.
+    epoch: u64,
     /// The time of the latest round's samples.
     sampled_at: Timestamp,
     next_round: Instant,
@@ -67,6 +69,11 @@ impl Leader {
             // A later raise of the level is not a takeover.
             self.waits.planned_at = Some((now.mono, at));
             return;
+        }
+        // A new database lacks this leader's entry, which shows that later times are recorded.
+        let epoch = core::mem::replace(&mut self.waits.epoch, state.history_epoch());
+        if ![0, self.waits.epoch].contains(&epoch) {
+            self.waits.confirmed_at = None;
         }
         self.record_takeover(now.mono, at, state);
         self.expire_waits(at, state);

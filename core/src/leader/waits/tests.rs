@@ -275,6 +275,17 @@ fn nothing_is_written_at_level_1_or_while_idle() {
 }
 
 #[test]
+fn leader_records_itself_again_in_a_new_database() {
+    let mut rig = LeaderFixture::at_level(LEVEL_2);
+    for (now, epoch) in [(0, 1), (1, 1), (2, 2), (3, 2)] {
+        run_until(&mut rig, now);
+        rig.apply(&Command::HistoryStored { epoch, through: 0 });
+    }
+    run_until(&mut rig, 5);
+    assert_eq!(entries(&rig), ["0 leader None", "2 leader None"]);
+}
+
+#[test]
 fn raise_of_the_level_is_no_time_without_a_leader() {
     use crate::member::FeatureLevels;
 

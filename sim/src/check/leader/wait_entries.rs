@@ -46,6 +46,8 @@ pub(super) struct QuietLines {
     sampled_at: Option<Instant>,
     /// The number of entries about each line.
     entries: BTreeMap<Box<str>, u32>,
+    /// The epoch of the history database.
+    epoch: u64,
 }
 
 impl QuietLines {
@@ -84,6 +86,10 @@ impl QuietLines {
 
     pub(super) fn s81_lasting_reasons_are_recorded(&mut self, facts: &Facts<'_>) -> Verdict {
         let (now, level) = (facts.now.mono, facts.state.level());
+        // P9.7: the leader ends all reasons in a new database, and then records them again.
+        if std::mem::replace(&mut self.epoch, facts.state.history_epoch()) != self.epoch {
+            self.disturbed_at = now;
+        }
         let classes = facts.state.ready_class_ids().take(LINES_MAX + 1).count();
         if now.since(self.disturbed_at) < 2 * DELAY_MAX || level < LEVEL_2 || classes > LINES_MAX {
             self.reasons = None;
