@@ -21,6 +21,9 @@ use super::sweep_backend::{SLICE, SweepBackend};
 use super::tables::{AUDIT, BULK_TASKS};
 use crate::read::AuditQuery;
 
+/// The table that has the time of the newest entry that has expired.
+pub(super) const EXPIRY: &str = "dtask_audit_expiry";
+
 /// The bulk actions that the audit log lists. The deletions of an erase are part of that action.
 const LISTED: &str = "(act <> 'delete' OR NOT EXISTS (SELECT 1 FROM dtask_bulk_actions e \
                       WHERE e.id = dtask_bulk_actions.id AND e.act = 'erase'))";
@@ -192,6 +195,11 @@ pub(super) fn count_expired<D: SweepBackend>(before: Timestamp) -> Sql {
     Sql::new(format!("SELECT ({own} AND NOT {is_copy}) + ({bulk} AND {LISTED}) AS count"))
 }
 
+/// Selects the time of the newest entry that [`sweep()`] has deleted, or is about to delete.
+pub(super) fn newest_deleted() -> Sql {
+    Sql::new(format!("SELECT at FROM {EXPIRY}"))
+}
+
 /// Deletes a slice of the audit and wait entries from before a time. Returns whether more are due.
 pub(super) async fn sweep<D: SweepBackend>(
     database: &mut D,
@@ -201,6 +209,13 @@ pub(super) async fn sweep<D: SweepBackend>(
         return Ok(true);
     }
     for (table, old) in expired(&D::time_literal(before)) {
+        // The time is recorded first, so that no entry is missing without a trace.
+        let record = format!(
+            "INSERT INTO {EXPIRY} (one, at) SELECT 1, at FROM {table} WHERE {old} \
+             ORDER BY at DESC LIMIT 1 \
+             ON CONFLICT (one) DO UPDATE SET at = excluded.at WHERE excluded.at > {EXPIRY}.at"
+        );
+        database.delete(record).await?;
         // The oldest go first, so that no pause outlives the entry that ends it.
         let sql = format!(
             "DELETE FROM {table} WHERE (at, change) IN \

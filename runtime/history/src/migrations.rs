@@ -43,6 +43,7 @@ const POSTGRES_FILES: &[MigrationFile] = files!("postgres":
     "0022_indexes_of_audit"
     "0023_journal_identities"
     "0024_moved_runs"
+    "0025_audit_expiry"
 );
 
 const SQLITE_FILES: &[MigrationFile] = files!("sqlite":
@@ -73,6 +74,7 @@ const SQLITE_FILES: &[MigrationFile] = files!("sqlite":
     "0025_bulk_tasks_in_audit"
     "0026_journal_identities"
     "0027_moved_runs"
+    "0028_audit_expiry"
 );
 
 pub static POSTGRES: LazyLock<Migrator> = LazyLock::new(|| migrator(POSTGRES_FILES));

@@ -190,7 +190,7 @@ pub const JOURNAL_PAGE_BYTES: usize = 1 << 20;
 /// The last id of some tasks, and how many of them have expired in each status.
 pub type ExpiredTasks = (String, Vec<(String, u64)>);
 
-/// How long the rows of `dtask_waits` are kept.
+/// How long the rows of `dtask_waits` are kept, except those about leaders.
 pub const WAITS_KEPT: Duration = Duration::from_secs(90 * 86_400);
 /// The line of the leader rows in `dtask_waits`. No line of queued runs has this name.
 pub const LEADER_LINE: &str = "";
@@ -404,6 +404,10 @@ pub trait HistoryRead: Send + Sync + 'static {
         _window: TimeWindow,
     ) -> QueryFuture<'_, Vec<outbox::AuditRow>> {
         Box::pin(async { Ok(Vec::new()) })
+    }
+    /// The time from which no audit entry has been deleted, if any entry has.
+    fn audited_since(&self) -> QueryFuture<'_, Option<Timestamp>> {
+        Box::pin(async { Ok(None) })
     }
     /// The wait rows of a line, or the leader rows for [`LEADER_LINE`], oldest first.
     fn waits(&self, _line: &str, _window: TimeWindow) -> QueryFuture<'_, Vec<WaitRow>> {

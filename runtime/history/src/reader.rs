@@ -1,5 +1,6 @@
 //! The history reader for both databases. Any node can use it, and it runs on its own threads.
 
+mod audit_log;
 mod backend;
 mod expired;
 mod run;
@@ -328,26 +329,11 @@ impl<S: ReadBackend> HistoryRead for HistoryReader<S> {
         window: TimeWindow,
     ) -> QueryFuture<'_, Vec<outbox::AuditRow>> {
         let (target, actions) = (target.to_owned(), actions.to_vec());
-        Box::pin(async move {
-            if actions.is_empty() {
-                return Ok(Vec::new());
-            }
-            let is_migrated = self.has_waits().await?;
-            let has_copies = self.has_audit_copies().await?;
-            let query = timeline::audit(
-                &target,
-                &actions,
-                window,
-                is_migrated,
-                has_copies,
-                S::FILTER_STRATEGY,
-            );
-            let in_bulk = (actions.contains(&AuditAction::Pause) && self.has_bulk().await?)
-                .then(|| timeline::bulk_audit(&target, &actions, window, S::FILTER_STRATEGY));
-            let queries = [query].into_iter().chain(in_bulk).collect();
-            let rows = self.all_of(queries, rows::typed_audit_entry).await?;
-            Ok(timeline::in_order(rows, window, |row| (row.entry.at, row.number)))
-        })
+        Box::pin(async move { self.read_audit_around(&target, &actions, window).await })
+    }
+
+    fn audited_since(&self) -> QueryFuture<'_, Option<Timestamp>> {
+        Box::pin(self.read_audited_since())
     }
 
     fn waits(&self, line: &str, window: TimeWindow) -> QueryFuture<'_, Vec<WaitRow>> {

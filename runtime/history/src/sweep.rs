@@ -18,11 +18,10 @@ pub(super) async fn waits<D: SweepBackend>(
 ) -> Result<bool, String> {
     // The oldest go first, so that no wait row outlives the later row that ends it.
     let expired = D::time_literal(before);
-    // The last expired leader row stays, because it proves that later times were recorded.
+    // The leader rows stay, because they show which times were recorded and had a leader.
     let waits = format!(
         "DELETE FROM dtask_waits WHERE at < {expired} AND (at, change) IN (SELECT at, change \
-         FROM dtask_waits WHERE at < {expired} AND (line <> '' OR at < (SELECT max(at) \
-         FROM dtask_waits WHERE line = '' AND at < {expired})) ORDER BY at, change LIMIT {SLICE})"
+         FROM dtask_waits WHERE at < {expired} AND line <> '' ORDER BY at, change LIMIT {SLICE})"
     );
     Ok(database.delete(waits).await? >= SLICE)
 }

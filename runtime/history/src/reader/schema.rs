@@ -22,6 +22,7 @@ pub(super) struct KnownSchema {
     journal: AtomicBool,
     journal_level_4: AtomicBool,
     audit_copies: AtomicBool,
+    audit_expiry: AtomicBool,
     moves: AtomicBool,
 }
 
@@ -66,6 +67,10 @@ impl<S: ReadBackend> HistoryReader<S> {
     /// Whether `dtask_audit` can have copies of the rows of `dtask_bulk_tasks`.
     pub(super) async fn has_audit_copies(&self) -> Checked {
         self.has_column(AUDIT.name, "bulk_id", &self.shared.schema.audit_copies).await
+    }
+
+    pub(super) async fn has_audit_expiry(&self) -> Checked {
+        self.has_table(crate::audit::EXPIRY, &self.shared.schema.audit_expiry).await
     }
 
     pub(super) async fn has_moves(&self) -> Checked {

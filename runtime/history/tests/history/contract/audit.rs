@@ -71,7 +71,11 @@ pub(crate) async fn audit_retention_spares_tokens_and_pauses_that_last<B: Backen
     db.backend.execute("UPDATE tasks SET every = 1000 WHERE id < 'task-000003'").await;
     let reader = db.reader();
     assert_eq!(reader.count_expired_audit(at(10)).await, Ok(4));
-    assert!(!db.writer.clean(Cleanup::Audit { before: at(10) }).await.expect("swept"));
+    // The time of the newest deleted entry is recorded, and a longer retention does not undo that.
+    for (before, newest) in [(0, None), (3, Some(2)), (10, Some(6)), (1, Some(6))] {
+        assert!(!db.writer.clean(Cleanup::Audit { before: at(before) }).await.expect("swept"));
+        assert_eq!(reader.audited_since().await, Ok(newest.map(|it| at(it).plus_micros(1))));
+    }
     let left = ["resume task-000002 0", "update_settings  0", "pause task-000002 0"];
     assert_eq!(listed(&reader, None).await, left);
     assert_eq!(listed(&reader, Some("b")).await, [""; 0]);

@@ -216,10 +216,10 @@ pub(crate) async fn wait_rows_expire_after_90_days<B: Backend>() {
         assert_eq!(db.writer.sweep(at(90 * DAY + now)).await.expect("swept"), has_more);
         assert_eq!(db.backend.numbers(left).await, expected);
     }
-    // The newest leader row stays, because it shows that later times were recorded.
+    // The leader rows stay, because they show which times were recorded.
     db.backend.execute("UPDATE dtask_waits SET line = '' WHERE change IN (2410, 2420)").await;
     db.writer.sweep(at(100 * DAY)).await.expect("swept");
-    assert_eq!(db.backend.numbers(left).await, [1, 2_420, 1]);
+    assert_eq!(db.backend.numbers(left).await, [2, 2_410, 1]);
 }
 
 pub(crate) async fn rejected_wait_row_is_a_gap_but_a_rejected_task_is_not<B: Backend>() {
@@ -249,13 +249,14 @@ pub(crate) async fn database_without_wait_rows_is_readable_and_migrates<B: Backe
     db.writer.close().await;
     for statement in [
         "DROP TABLE dtask_waits",
+        "DROP TABLE dtask_audit_expiry",
         "DROP INDEX dtask_audit_by_act",
         "ALTER TABLE execution_logs DROP COLUMN ready_at",
         "ALTER TABLE execution_logs DROP COLUMN details",
         "ALTER TABLE dtask_audit DROP COLUMN before",
         "ALTER TABLE dtask_audit DROP COLUMN after",
         format!(
-            "DELETE FROM {} WHERE description IN ('waits', 'attempt details')",
+            "DELETE FROM {} WHERE description IN ('waits', 'attempt details', 'audit expiry')",
             B::MIGRATIONS_TABLE
         )
         .leak(),
@@ -265,6 +266,7 @@ pub(crate) async fn database_without_wait_rows_is_readable_and_migrates<B: Backe
     let (reader, all) = (db.reader(), window(0, 9, 9));
     let check = async |waits: &[WaitRow]| {
         assert_eq!(reader.waits("a", all).await.expect("readable"), waits);
+        assert_eq!(reader.audited_since().await, Ok(None));
         let pauses = reader.audit_around("t", &[AuditAction::Pause], all).await;
         assert_eq!(pauses, Ok(vec![pause.clone()]));
         let page = reader.audit(AuditQuery { limit: 9, ..AuditQuery::default() }).await;
