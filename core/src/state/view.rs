@@ -366,7 +366,7 @@ pub enum RunCause {
 
 impl RunCause {
     /// Whether a client requested the run: a trigger, a retry or a backfill.
-    pub(super) const fn is_manual(self) -> bool {
+    pub const fn is_manual(self) -> bool {
         match self {
             Self::Submit | Self::Schedule => false,
             Self::Trigger | Self::Retry | Self::Backfill => true,

@@ -17,7 +17,7 @@ use super::nearby::Nearby;
 use super::source::{LIVE, Reader, Source, Window};
 use super::specs::Edits;
 use super::times::{DAY_MICROS, fire_in};
-use super::{Finding, Found, Question, words};
+use super::{Doubt, Finding, Found, Question, words};
 
 /// How far back to look for the edit that removed a fire time. It covers a monthly schedule.
 const EDITED_WITHIN_MICROS: i64 = 35 * DAY_MICROS;
@@ -239,13 +239,20 @@ async fn missing_fire<S: Source>(
         return Ok(no_run(Finding::Paused, &why));
     }
     reader.outline.missing_fire = fire;
+    let doubted = pauses.iter().find_map(|pauses| pauses.doubted_at(reader, at, LIVE));
+    let doubt = doubted.map_or_else(String::new, |pause| {
+        format!("; at {}, {}, and {}", question.zoned(pause.from), pause.message(), Doubt::PauseEnd)
+    });
     Ok(match fire {
-        None if is_complete => no_run(
+        None if !is_complete => unknown(&format!("history lacks some runs of that time{doubt}")),
+        None if doubted.is_some() => unknown(&format!("history has no run of that time{doubt}")),
+        None => no_run(
             Finding::NoFireTime,
             "the period counts from the end of the previous run, and none was due",
         ),
-        None => unknown("history lacks some runs of that time"),
-        Some(_) => unknown(&format!("the rule has the fire time {time}, but history has no run")),
+        Some(_) => {
+            unknown(&format!("the rule has the fire time {time}, but history has no run{doubt}"))
+        }
     })
 }
 

@@ -61,8 +61,12 @@ pub enum Doubt {
     TooManySpans,
     /// A gap in history may hide rows.
     Gap,
+    /// History has the rows of this time, but may lack the start of a pause that still lasted.
+    EarlierChanges,
+    /// A pause began at feature level 1, so it may have ended without a row.
+    PauseEnd,
     AttemptsMissing,
-    /// The leader recorded reasons then, but none for this wait.
+    /// The leader recorded reasons then, but there is none for this wait, or it has expired.
     NoReason,
     /// The cluster's feature level recorded no reasons.
     NotRecorded,
@@ -177,8 +181,10 @@ impl Display for Doubt {
             Self::TooManyAttempts => "the run has more attempts than one answer can read",
             Self::TooManySpans => return write!(f, "an answer has at most {SPANS_MAX} spans"),
             Self::Gap => "history may lack rows of this time",
+            Self::EarlierChanges => "history may lack earlier changes to the task",
+            Self::PauseEnd => "history may lack the end of that pause",
             Self::AttemptsMissing => "history lacks the attempts of this time",
-            Self::NoReason => "no reason was recorded",
+            Self::NoReason => "history has no reason for this wait",
             Self::NotRecorded => "history has no wait reasons for this time",
             Self::DelayedResult => "the attempt's result was delayed, or the run waited to retry",
             Self::ReasonChanged => "the reason changed in this time",

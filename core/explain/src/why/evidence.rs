@@ -1,7 +1,6 @@
 //! Turns audit rows and leader rows into periods in which a cause applied.
 
 use alloc::vec::Vec;
-use core::ops::Range;
 
 use dtask_core::state::outbox::{AuditRow, WaitRow};
 use dtask_core::state::view::WaitCode;
@@ -18,6 +17,9 @@ pub(super) const ROWS: u32 = 100;
 struct Period {
     span: Span,
     changes: (u64, u64),
+    /// This is false for a pause from feature level 1. That level does not audit a resume while
+    /// authentication is off, so the pause may have ended at any earlier time.
+    is_certain: bool,
 }
 
 /// The periods in which one kind of cause applied.
@@ -25,6 +27,8 @@ pub(super) struct Evidence {
     periods: Vec<Period>,
     /// The times of the rows.
     pub(super) times: Vec<Timestamp>,
+    /// The times of the rows that would end a pause. A resume is audited even without a pause.
+    pub(super) resumes: Vec<Timestamp>,
     /// From this time on, rows may not have been read.
     pub(super) horizon: Timestamp,
 }
@@ -38,16 +42,31 @@ impl Evidence {
         at: Timestamp,
         before: u64,
     ) -> Option<&Span> {
-        let period = self.periods.iter().rfind(|Period { span, changes: (opened, closed) }| {
+        self.find(reader, at, before, true)
+    }
+
+    /// The pause from feature level 1 that held at `at`, unless it ended without a row.
+    pub(super) fn doubted_at<S: Source>(
+        &self,
+        reader: &Reader<'_, S>,
+        at: Timestamp,
+        before: u64,
+    ) -> Option<&Span> {
+        self.find(reader, at, before, false)
+    }
+
+    fn find<S: Source>(
+        &self,
+        reader: &Reader<'_, S>,
+        at: Timestamp,
+        before: u64,
+        is_certain: bool,
+    ) -> Option<&Span> {
+        let mut periods = self.periods.iter().filter(|it| it.is_certain == is_certain);
+        let period = periods.rfind(|Period { span, changes: (opened, closed), .. }| {
             (span.from..span.to).contains(&at) && reader.has_changes(*opened, before.min(*closed))
         });
         period.filter(|_| at < self.horizon).map(|period| &period.span)
-    }
-
-    /// Whether the first row after the start of `period`, up to its end, would end a pause.
-    pub(super) fn resumes_next(&self, period: Range<Timestamp>) -> bool {
-        let next = self.times.iter().filter(|it| period.start < **it && **it <= period.end).min();
-        next.is_some_and(|next| self.periods.iter().all(|it| it.span.from != *next))
     }
 
     /// The times at which the result of [`Self::at`] can change.
@@ -65,10 +84,10 @@ impl Evidence {
             let time = question.time(row.entry.at).into();
             let span = Span::wait(WaitCode::NoLeader, Claim::Leader { node, time, is_stall });
             let span = Span { from: overdue_since?, to: row.entry.at, ..span };
-            Some(Period { span, changes: (LIVE, LIVE) })
+            Some(Period { span, changes: (LIVE, LIVE), is_certain: true })
         });
         let times = leaders.rows.iter().map(|row| row.entry.at).collect();
-        Self { periods: periods.collect(), times, horizon: leaders.horizon }
+        Self { periods: periods.collect(), times, resumes: Vec::new(), horizon: leaders.horizon }
     }
 
     pub(super) async fn cluster_pauses<S: Source>(
@@ -77,13 +96,7 @@ impl Evidence {
     ) -> Result<Self, S::Error> {
         let actions = [AuditAction::PauseCluster, AuditAction::ResumeCluster];
         let rows = reader.audit("", &actions, window).await?;
-        Ok(Self::pauses(
-            reader.question,
-            &rows,
-            actions[0],
-            WaitCode::PausedCluster,
-            &Paused::Cluster,
-        ))
+        Self::pauses(reader, &rows, actions[0], WaitCode::PausedCluster, &Paused::Cluster).await
     }
 
     pub(super) async fn queue_pauses<S: Source>(
@@ -94,7 +107,7 @@ impl Evidence {
         let actions = [AuditAction::PauseQueue, AuditAction::ResumeQueue];
         let rows = reader.audit(queue, &actions, window).await?;
         let what = Paused::Queue(reader.question.local(queue).into());
-        Ok(Self::pauses(reader.question, &rows, actions[0], WaitCode::PausedQueue, &what))
+        Self::pauses(reader, &rows, actions[0], WaitCode::PausedQueue, &what).await
     }
 
     pub(super) async fn task_pauses<S: Source>(
@@ -107,38 +120,48 @@ impl Evidence {
         let actions = &actions[..if question.task.recurrence.is_some() { 2 } else { 3 }];
         let rows = reader.task_audit(actions, window).await?;
         let mut pauses =
-            Self::pauses(question, &rows, actions[0], WaitCode::PausedTask, &Paused::Task);
+            Self::pauses(reader, &rows, actions[0], WaitCode::PausedTask, &Paused::Task).await?;
         // The task shows its current pause, also if that has no audit row.
         if let Some(pause) = &question.task.paused {
+            for period in &mut pauses.periods {
+                period.is_certain |= pause.since <= period.span.from;
+            }
             let claim = Claim::Pause { of: Paused::Task, by: None, note: pause.note.clone() };
             let span = Span::wait(WaitCode::PausedTask, claim);
             let span = Span { from: pause.since, to: Timestamp::MAX, ..span };
-            pauses.periods.insert(0, Period { span, changes: (LIVE, LIVE) });
+            pauses.periods.insert(0, Period { span, changes: (LIVE, LIVE), is_certain: true });
             pauses.times.push(pause.since);
         }
         Ok(pauses)
     }
 
     /// Each row with the action `pause` begins a period, and the next row ends it.
-    fn pauses(
-        question: &Question<'_>,
+    async fn pauses<S: Source>(
+        reader: &mut Reader<'_, S>,
         found: &Rows<AuditRow>,
         pause: AuditAction,
         code: WaitCode,
         what: &Paused,
-    ) -> Self {
+    ) -> Result<Self, S::Error> {
+        let question = reader.question;
         let hides_note = question.confined && code == WaitCode::PausedCluster;
         let pauses = found.rows.iter().enumerate().filter(|(_, row)| row.entry.action == pause);
-        let periods = pauses.map(|(index, AuditRow { number, entry })| {
+        // A pause can be older than the leader rows that have been read so far.
+        if let Some((_, row)) = pauses.clone().find(|(_, row)| reader.may_be_of_level_1(row)) {
+            reader.leaders(Window { from: row.entry.at, to: row.entry.at, limit: 1 }).await?;
+        }
+        let periods = pauses.map(|(index, row @ AuditRow { number, entry })| {
             let next = found.rows.get(index + 1);
             let (to, closed) = next.map_or((Timestamp::MAX, LIVE), |it| (it.entry.at, it.number));
             let note = if hides_note { "".into() } else { entry.detail.clone() };
             let actor = question.actor(&entry.by);
             let claim = Claim::Pause { of: what.clone(), by: actor.clone(), note };
             let span = Span { from: entry.at, to, actor, ..Span::wait(code, claim) };
-            Period { span, changes: (*number, closed) }
+            Period { span, changes: (*number, closed), is_certain: !reader.may_be_of_level_1(row) }
         });
         let times = found.rows.iter().map(|row| row.entry.at).collect();
-        Self { periods: periods.collect(), times, horizon: found.horizon }
+        let resumes = found.rows.iter().filter(|row| row.entry.action != pause);
+        let resumes = resumes.map(|row| row.entry.at).collect();
+        Ok(Self { periods: periods.collect(), times, resumes, horizon: found.horizon })
     }
 }

@@ -103,7 +103,9 @@ impl Display for LineClaim {
                 write!(f, "no available worker for type {kind} in queue {queue} had {all}")
             }
             Self::KeyFull { key, .. } => write!(f, "concurrency key {key} was at its limit"),
-            Self::Key(key) => write!(f, "it waited for the limits of concurrency key {key}"),
+            Self::Key(key) => {
+                write!(f, "it waited for its turn among tasks with concurrency key {key}")
+            }
             Self::KeyOrder { key, first } => write!(
                 f,
                 "runs of concurrency key {key} start in order, and task {first} was ahead of it"

@@ -63,20 +63,22 @@ impl LineRecord {
         Ok(Self::new(reader.question, spec, &found, leaders, |_| true))
     }
 
-    /// The periods in which the spec's concurrency key was closed to the run.
+    /// The periods in which the spec's concurrency key was closed to the run, and those in which
+    /// any run waited for it.
     pub(super) async fn of_key<S: Source>(
         reader: &mut Reader<'_, S>,
         spec: &Spec<'_>,
         leaders: &Rows<WaitRow>,
         window: Window,
-    ) -> Result<Self, S::Error> {
+    ) -> Result<[Self; 2], S::Error> {
         if !spec.has_key() {
-            return Ok(Self { periods: Vec::new(), horizon: Timestamp::MAX });
+            return Ok([(); 2].map(|()| Self { periods: Vec::new(), horizon: Timestamp::MAX }));
         }
         let line = key_line_name(spec.queue, spec.key);
         let found = reader.waits(&line, Window { limit: KEY_ROWS, ..window }).await?;
         let question = reader.question;
-        Ok(Self::new(question, spec, &found, leaders, |reason| closes_key(question, reason)))
+        let closed = Self::new(question, spec, &found, leaders, |it| closes_key(question, it));
+        Ok([closed, Self::new(question, spec, &found, leaders, |_| true)])
     }
 
     fn new(

@@ -71,6 +71,10 @@ pub struct Question<'a> {
     pub now: Timestamp,
     /// History may have deleted the runs that finished before this time.
     pub retained_since: Option<Timestamp>,
+    /// History may have deleted the audit rows about tasks from before this time.
+    pub audited_since: Option<Timestamp>,
+    /// The time and change number of each restore. A restore can lower the feature level.
+    pub restores: &'a [(Timestamp, u64)],
     /// There is no history database, or it lacks the latest changes.
     pub incomplete: bool,
     /// The caller must not see actors, the notes of cluster pauses or the ids of other tasks.

@@ -10,7 +10,7 @@ use dtask_core::spec::calendars::Calendars;
 use dtask_core::spec::durable::{EntryKind, is_below};
 use dtask_core::state::outbox::{AttemptRow, AuditRow, JournalRow, RunRow, WaitRow};
 use dtask_core::state::view::{RunCause, RunView, TaskView};
-use dtask_core::state::{AuditAction, JournalAction};
+use dtask_core::state::{AuditAction, JournalAction, NO_ACTOR};
 use dtask_core::time::Timestamp;
 
 use super::{Outline, Question, ROWS_MAX};
@@ -177,8 +177,9 @@ pub(super) struct Reader<'a, S> {
     gaps: Vec<RangeInclusive<u64>>,
     /// The times and change numbers of the rows read so far, which date the gaps.
     marks: Vec<(Timestamp, u64)>,
-    /// The time of the oldest leader row read. Only feature level 2 writes such rows.
-    recorded_since: Timestamp,
+    /// The time and change number of the oldest leader row read, by the number of restores before
+    /// it. Level 1 writes no such rows, and only a restore can return to that level.
+    recorded_since: BTreeMap<usize, (Timestamp, u64)>,
 }
 
 impl<'a, S: Source> Reader<'a, S> {
@@ -189,14 +190,15 @@ impl<'a, S: Source> Reader<'a, S> {
             gaps.extend(gaps.iter().map(|gap| *gap.start()).min().map(|oldest| 0..=oldest));
         }
         gaps.extend(question.incomplete.then_some(LIVE - 1..=LIVE - 1));
-        let (partial, marks, recorded_since) = (question.incomplete, Vec::new(), Timestamp::MAX);
-        let outline = Outline::default();
+        let (partial, marks) = (question.incomplete, Vec::new());
+        let (outline, recorded_since) = (Outline::default(), BTreeMap::new());
         Ok(Self { source, question, partial, outline, rows_left, gaps, marks, recorded_since })
     }
 
     /// A reader for a step, with the rest of the budget. Pass it to [`Self::rejoin`] afterwards.
     pub(super) fn fork<'s>(&self, source: &'s S, question: &'s Question<'s>) -> Reader<'s, S> {
-        let Self { partial, rows_left, recorded_since, .. } = *self;
+        let Self { partial, rows_left, .. } = *self;
+        let recorded_since = self.recorded_since.clone();
         let (outline, gaps, marks) = (Outline::default(), self.gaps.clone(), self.marks.clone());
         Reader { source, question, partial, outline, rows_left, gaps, marks, recorded_since }
     }
@@ -255,8 +257,11 @@ impl<'a, S: Source> Reader<'a, S> {
     pub(super) async fn leaders(&mut self, window: Window) -> Result<Rows<WaitRow>, S::Error> {
         let found = self.waits("", window).await?;
         for row in &found.rows {
-            self.marks.push((row.entry.at, row.number));
-            self.recorded_since = self.recorded_since.min(row.entry.at);
+            let mark = (row.entry.at, row.number);
+            self.marks.push(mark);
+            let oldest =
+                self.recorded_since.entry(self.restores_before(row.number)).or_insert(mark);
+            *oldest = mark.min(*oldest);
         }
         Ok(found)
     }
@@ -320,9 +325,23 @@ impl<'a, S: Source> Reader<'a, S> {
         self.has_changes(earlier.map(|(_, change)| *change).max().unwrap_or(0), before)
     }
 
-    /// Whether the cluster recorded waits, pauses and edits at `at`. Call [`Self::leaders`] first.
+    /// Whether the cluster recorded waits, pauses and edits at `at`, and the audit rows have not
+    /// expired. Call [`Self::leaders`] first.
     pub(super) fn is_recorded(&self, at: Timestamp) -> bool {
-        self.recorded_since <= at
+        let restores = self.question.restores.iter().filter(|(time, _)| *time <= at).count();
+        self.recorded_since.get(&restores).is_some_and(|(since, _)| *since <= at)
+            && self.question.audited_since.is_none_or(|since| since <= at)
+    }
+
+    /// Whether the row may be from feature level 1, which audits only authenticated requests. Call
+    /// [`Self::leaders`] first, with a window that begins no later than the row.
+    pub(super) fn may_be_of_level_1(&self, row: &AuditRow) -> bool {
+        let oldest = self.recorded_since.get(&self.restores_before(row.number));
+        *row.entry.by != *NO_ACTOR && oldest.is_none_or(|(_, change)| row.number < *change)
+    }
+
+    fn restores_before(&self, change: u64) -> usize {
+        self.question.restores.iter().filter(|(_, restore)| *restore < change).count()
     }
 
     /// Whether a run's row lacks an end that the run may have had. A gap can hide it, and the first

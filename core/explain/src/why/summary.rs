@@ -69,6 +69,12 @@ fn pending(question: &Question<'_>, facts: &RunFacts, last: Option<&Span>) -> Op
             let reason = own_wait(question, facts).map(|wait| wait.code);
             let reason = reason.filter(|code| *code != WaitCode::NoFreeSlot);
             Some(Pending::Waiting(match last.map(|span| span.code) {
+                // The task's own reason omits the pause of a queue that it has not yet entered.
+                Some(Code::Wait(code @ WaitCode::PausedQueue))
+                    if reason == Some(WaitCode::KeyLimit) =>
+                {
+                    Some(code)
+                }
                 Some(Code::Wait(code)) => reason.or(Some(code)),
                 Some(Code::Running | Code::Unknown) | None => reason,
             }))

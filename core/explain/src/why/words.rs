@@ -95,7 +95,7 @@ pub(super) const fn cause(code: WaitCode) -> &'static str {
         WaitCode::PausedCluster => "the cluster to be resumed",
         WaitCode::QueueLimit => "its queue's concurrency limit",
         WaitCode::RateLimit => "its queue's rate limit",
-        WaitCode::KeyLimit => "the limits of its concurrency key",
+        WaitCode::KeyLimit => "its turn among tasks with its concurrency key",
         WaitCode::NoLeader => "a leader",
         WaitCode::Sleep => "a sleep to end",
         WaitCode::Event => "an event",

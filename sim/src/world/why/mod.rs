@@ -16,7 +16,6 @@ use dtask_core::id::{RunNumber, Token};
 use dtask_core::member::LEVEL_1;
 use dtask_core::spec::RecurrenceRule::{Cron, Every};
 use dtask_core::spec::role::Role;
-use dtask_core::state::AuditAction;
 use dtask_core::state::view::{RunCause, RunView, WaitCode};
 use dtask_core::stored_text::AUDIT_REVIVED;
 use dtask_core::time::Timestamp;
@@ -156,9 +155,6 @@ impl World {
             let since = span.from.plus_micros(if serial == own { 0 } else { -TOLERANCE_MICROS });
             let (span, wrong) = (&span, self.wrong_detail(serial, &span, since));
             hold!("S82", wrong.is_none(), "{id}: {wrong:?} in {answer:?}; {}", rows.evidence());
-            if self.may_end_unaudited(span.code, span.to) {
-                continue;
-            }
             let untrue = self.first_untrue(serial, span);
             hold!(
                 "S82",
@@ -188,19 +184,6 @@ impl World {
             span.via.strip_prefix(&[Subtask { kind: SubtaskKind::Step, name: name.into() }])?;
         let own = Span { via: via.to_vec(), tasks: tasks.to_vec(), ..span.clone() };
         Some((self.chain.ledger().find(step)?.0, own))
-    }
-
-    /// Whether `code` is a kind of pause that was audited at level 1, by `at`. Only the simulator
-    /// mixes requests with and without a caller, and level 1 audits only the former.
-    fn may_end_unaudited(&self, code: Code, at: Timestamp) -> bool {
-        let action = match code {
-            Code::Wait(WaitCode::PausedTask) => AuditAction::Pause,
-            Code::Wait(WaitCode::PausedQueue) => AuditAction::PauseQueue,
-            Code::Wait(WaitCode::PausedCluster) => AuditAction::PauseCluster,
-            _ => return false,
-        };
-        let mut entries = self.chain.audit_entries().map(|(_, entry)| entry);
-        entries.any(|it| it.action == action && it.at <= at && it.at <= self.reasons.level_1_until)
     }
 
     /// The first time in a span at which its cause was not true of the run or of its line.
@@ -277,14 +260,13 @@ impl World {
         let was_paused = |code| {
             let timeline = self.reasons.records.get(&rule.task);
             let mut seconds = (0..60).map(|second| start.plus_micros(second * 1_000_000));
-            self.may_end_unaudited(Code::Wait(code), minute.end)
-                || timeline.is_none_or(|it| {
-                    seconds.any(|at| {
-                        self.reasons
-                            .first_untrue(it.periods(Code::Wait(code)), at..at.plus_micros(1))
-                            .is_none()
-                    })
+            timeline.is_none_or(|it| {
+                seconds.any(|at| {
+                    self.reasons
+                        .first_untrue(it.periods(Code::Wait(code)), at..at.plus_micros(1))
+                        .is_none()
                 })
+            })
         };
         let was_revived = self.chain.audit_entries().any(|(_, it)| {
             it.target == *id && *it.detail == *AUDIT_REVIVED && (start..=at).contains(&it.at)

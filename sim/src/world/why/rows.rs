@@ -99,6 +99,8 @@ impl<'a> TaskRows<'a> {
             select,
             now: self.now,
             retained_since: None,
+            audited_since: None,
+            restores: &[],
             incomplete: self.is_behind,
             confined,
             namespace: "",

@@ -115,7 +115,7 @@ fn key_is_named_with_its_holder() {
     history.success(0, Some(20), 20, 30);
     let expected = [
         "0..10 key_limit: concurrency key customer was at its limit: a 1",
-        "10..20 key_limit: it waited for the limits of concurrency key customer",
+        "10..20 key_limit: it waited for its turn among tasks with concurrency key customer",
     ];
     assert_eq!(spans(&history.ask(Select::Latest))[..2], expected);
 }
@@ -184,7 +184,8 @@ fn closed_key_has_no_names_for_a_confined_caller() {
     let history = cancelled_behind_its_key();
     let question = Question { confined: true, ..history.question(Select::Latest) };
     let answer = history.try_ask(&question).expect("an answer");
-    let expected = "0..20 key_limit: it waited for the limits of concurrency key customer";
+    let expected =
+        "0..20 key_limit: it waited for its turn among tasks with concurrency key customer";
     assert_eq!(spans(&answer)[0], expected);
 }
 

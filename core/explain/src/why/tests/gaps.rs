@@ -116,42 +116,6 @@ fn paused_run_does_not_get_the_reason_of_its_line() {
 }
 
 #[test]
-fn run_whose_earlier_pause_is_lost_does_not_get_the_reason_of_its_line() {
-    for (is_lost, expected) in [(true, "0..50 unknown"), (false, "0..50 no_free_slot")] {
-        let mut history = History::new(one_off());
-        history.task.created_at = at(-100);
-        if is_lost {
-            history.gap();
-            history.leader(-5, None, -5);
-        }
-        history.line(0, reason(WaitCode::NoFreeSlot));
-        // A resume is also audited if the task was not paused.
-        history.act(50, AuditAction::Resume, "report", "");
-        history.line(50, None);
-        history.success(0, None, 50, 51);
-        let first = spans(&history.ask(Select::Latest)).remove(0);
-        assert!(first.starts_with(expected), "{first}");
-    }
-}
-
-#[test]
-fn cancelled_task_whose_pause_may_be_lost_does_not_get_the_reason_of_its_line() {
-    for (is_lost, expected) in [(true, "0..50 unknown"), (false, "0..50 no_free_slot")] {
-        let mut history = History::new(one_off());
-        (history.task.created_at, history.task.finished_at) = (at(-100), Some(at(50)));
-        if is_lost {
-            history.gap();
-        }
-        history.leader(-5, None, -5);
-        history.line(0, reason(WaitCode::NoFreeSlot));
-        history.line(50, None);
-        history.run(0, Some(50), TaskStatus::Cancelled, "");
-        let first = spans(&history.ask(Select::Latest)).remove(0);
-        assert!(first.starts_with(expected), "{first}");
-    }
-}
-
-#[test]
 fn run_behind_one_whose_end_is_lost_does_not_get_the_reason_of_its_line() {
     let mut history = History::new(TaskDraft { overlap: Some(Overlap::BufferOne), ..every(60) });
     history.run(-60, None, TaskStatus::Running, "");
@@ -328,4 +292,30 @@ fn gaps_before_and_after_a_run_leave_its_total() {
     history.task.last_run = history.runs.pop().map(|row| row.view);
     history.gap();
     assert_eq!(totals(&history), ["slept for 58s"]);
+}
+
+#[test]
+fn leader_shows_a_pause_whose_audit_row_precedes_a_gap() {
+    use AuditAction::{PauseCluster, PauseQueue, ResumeCluster, ResumeQueue};
+    for (code, target, pause, resume) in [
+        (WaitCode::PausedQueue, "reports", PauseQueue, ResumeQueue),
+        (WaitCode::PausedCluster, "", PauseCluster, ResumeCluster),
+    ] {
+        // The gap can also hide the start of a pause that followed a resume.
+        for earlier in [pause, resume] {
+            let mut history = History::new(one_off());
+            history.act(-60, earlier, target, "");
+            history.gap();
+            history.leader(-50, None, -50);
+            history.line(0, reason(code));
+            history.act(20, resume, target, "");
+            history.line(22, None);
+            history.success(0, Some(0), 30, 31);
+            history.gap();
+            let answer = history.ask(Select::Latest);
+            let spans = answer.spans.iter().map(|span| (span.code.name(), span.to));
+            let expected = [(code.name(), at(20)), ("unknown", at(30)), ("running", at(31))];
+            assert_eq!(Vec::from_iter(spans), expected, "{earlier:?}");
+        }
+    }
 }

@@ -5,6 +5,9 @@ mod children;
 mod details;
 mod durable;
 mod gaps;
+mod keys;
+mod level_1;
+mod pauses;
 mod times;
 mod waits;
 
@@ -270,6 +273,8 @@ impl History {
             select,
             now: at(200 * DAY),
             retained_since: None,
+            audited_since: None,
+            restores: &[],
             incomplete: false,
             confined: false,
             namespace: "",

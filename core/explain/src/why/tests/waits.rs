@@ -71,15 +71,16 @@ fn confined_caller_sees_no_actor_no_other_task_and_no_cluster_note() {
 }
 
 #[test]
-fn level_1_shows_attempts_and_audited_pauses_and_nothing_else() {
+fn level_1_shows_attempts_and_possible_pauses_and_nothing_else() {
     let mut history = History::at_level_1(TaskDraft { key: "customer", ..one_off() });
     history.act(100, AuditAction::PauseQueue, "reports", "");
     history.act(200, AuditAction::ResumeQueue, "reports", "");
     history.success(0, None, 300, 310);
-    let expected =
-        ["0..100 unknown", "100..200 paused_queue", "200..300 unknown", "300..310 running"];
+    let expected = ["0..100 unknown", "100..200 unknown", "200..300 unknown", "300..310 running"];
     assert_eq!(codes(&history), expected);
-    assert_eq!(history.ask(Select::Latest).spans[0].possible, [WaitCode::KeyLimit]);
+    let spans = history.ask(Select::Latest).spans;
+    assert_eq!(spans[0].possible, [WaitCode::KeyLimit]);
+    assert_eq!(spans[1].possible, [WaitCode::KeyLimit, WaitCode::PausedQueue]);
 }
 
 #[test]
@@ -254,8 +255,10 @@ fn waiting_run_is_explained_until_now_also_without_a_database() {
     history.task.wait = Some(WaitView { code, message, since: at(0), until: None, position: None });
     let question = Question { now: at(50), incomplete: true, ..history.question(Select::Latest) };
     let answer = history.try_ask(&question).expect("a valid question");
-    assert!(answer.summary.ends_with("is waiting for the limits of its concurrency key"));
-    let span = "0..50 key_limit: it waited for the limits of concurrency key customer";
+    assert!(
+        answer.summary.ends_with("is waiting for its turn among tasks with its concurrency key")
+    );
+    let span = "0..50 key_limit: it waited for its turn among tasks with concurrency key customer";
     assert_eq!((spans(&answer), answer.partial), ([span.into()].into(), true));
 }
 

@@ -19,7 +19,8 @@ use dtask_explain::why::{
     self, Answer, ChildQuery, Code, Question, Select, Source, Span, WhyError, Window,
 };
 use dtask_history::read::{
-    HistoryRead, JournalChildQuery, JournalQuery, QueryFuture, RejectedQuery, RunQuery, TimeWindow,
+    AuditQuery, HistoryRead, JournalChildQuery, JournalQuery, QueryFuture, RESTORE_ACT,
+    RejectedQuery, RunQuery, TimeWindow,
 };
 use dtask_proto::v1;
 
@@ -31,6 +32,8 @@ use crate::service::replies::LiveTask;
 
 /// The change number of a row that is read from memory, and so cannot be before a gap.
 const IN_MEMORY: u64 = u64::MAX;
+/// The most restores that an answer reads.
+const RESTORES_MAX: u32 = 1_000;
 
 impl Api {
     pub(in crate::service) async fn explain_task(
@@ -42,7 +45,17 @@ impl Api {
         let now = view.now.max(view.at);
         let select = select(&request, task, now)?;
         let (history, mut incomplete) = self.synced_history(request.stale).await?;
+        let settings: SettingsRow = self.ask_local(Request::Settings { stale: true }).await?;
+        // The setting may have been shorter before, and earlier releases do not record deletions.
+        let mut audited_since = settings.audit_retention_ms().map(|ms| now.minus_ms(ms));
+        let mut restores = Vec::new();
         if let Some(history) = history {
+            let (target, action) = (Some("".into()), Some(RESTORE_ACT.into()));
+            let query = AuditQuery { target, action, limit: RESTORES_MAX, ..AuditQuery::default() };
+            let rows = self.rows_or_partial(history.audit(query).await, &mut incomplete);
+            restores.extend(rows.iter().map(|row| (row.at, row.change)));
+            let recorded = history.audited_since().await;
+            audited_since = audited_since.max(self.rows_or_partial(recorded, &mut incomplete));
             let of_task = RejectedQuery::OfTask { id: task.id.clone(), run: None };
             let rejected = history.rejected_rows(of_task).await;
             incomplete |= !self.rows_or_partial(rejected, &mut incomplete).is_empty();
@@ -51,7 +64,9 @@ impl Api {
             task,
             select,
             now,
-            retained_since: self.retained_since(task, now).await?,
+            retained_since: runs_retained_since(&settings, task, now).max(audited_since),
+            audited_since,
+            restores: &restores,
             incomplete: incomplete || history.is_none(),
             confined: self.context.scoped_token().is_some(),
             namespace: self.context.namespace.as_deref().unwrap_or_default(),
@@ -92,21 +107,15 @@ impl Api {
         }
         Ok(live)
     }
+}
 
-    /// The time before which the task's runs or audit entries may have been deleted, if any.
-    async fn retained_since(
-        &self,
-        task: &TaskView,
-        now: Timestamp,
-    ) -> Result<Option<Timestamp>, ApiError> {
-        let row: SettingsRow = self.ask_local(Request::Settings { stale: true }).await?;
-        let runs = match task.profile.conditions().retain_ms {
-            Some(retain_ms) => (retain_ms != KEEP_FOREVER).then(|| now.minus_ms(retain_ms)),
-            None => row.retention().and_then(|default| {
-                Some(now.minus_ms(default.retain_ms)).filter(|limit| *limit > default.since)
-            }),
-        };
-        Ok(runs.max(row.audit_retention_ms().map(|ms| now.minus_ms(ms))))
+/// The time before which the task's runs may have been deleted, if any.
+fn runs_retained_since(row: &SettingsRow, task: &TaskView, now: Timestamp) -> Option<Timestamp> {
+    match task.profile.conditions().retain_ms {
+        Some(retain_ms) => (retain_ms != KEEP_FOREVER).then(|| now.minus_ms(retain_ms)),
+        None => row.retention().and_then(|default| {
+            Some(now.minus_ms(default.retain_ms)).filter(|limit| *limit > default.since)
+        }),
     }
 }
 

@@ -3,23 +3,29 @@
 //! 1. No leader, or a paused cluster.
 //! 2. Before the run entered its line: whatever held it, such as a pause, a sleep or another run.
 //! 3. In its line or behind its concurrency key: a paused queue, or the reason that the leader
-//!    recorded for the line, or else for the key.
-//! 4. Unknown.
+//!    recorded for the line, or else for the key. Those two reasons do not count if the task may
+//!    have been paused: see `pauses`.
+//! 4. Unknown. A pause from feature level 1 is then named as a possible cause.
+
+mod holds;
+mod keys;
+mod pauses;
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::ops::Range;
-use core::time::Duration;
 
-use dtask_core::spec::{AttemptOutcome, Backoff, Overlap, ReasonCode};
+use dtask_core::spec::{AttemptOutcome, ReasonCode};
 use dtask_core::state::outbox::AttemptRow;
-use dtask_core::state::view::{AttemptView, RunCause, RunView, TaskStatus, WaitCode, WaitView};
+use dtask_core::state::view::{AttemptView, RunCause, TaskStatus, WaitCode};
 use dtask_core::time::Timestamp;
 
+pub(super) use self::holds::may_block;
+use self::keys::{is_key_limit, is_shared_limit};
 use super::durable::Suspension;
 use super::evidence::{self, Evidence};
 use super::facts::RunFacts;
-use super::lines::{self, LineRecord};
+use super::lines::LineRecord;
 use super::source::{Reader, Source, Window};
 use super::spans::{SAMPLE_GAP, push};
 use super::specs::{Edits, Place, Spec};
@@ -57,6 +63,8 @@ struct Line {
     queue: Evidence,
     reasons: LineRecord,
     key: LineRecord,
+    /// The periods in which any run waited for the key, which may have been open to this one.
+    contended: LineRecord,
 }
 
 impl<'a> Causes<'a> {
@@ -67,6 +75,15 @@ impl<'a> Causes<'a> {
         let question = reader.question;
         let window = Window { from: facts.start, to: facts.end, limit: evidence::ROWS };
         let leaders = reader.leaders(window).await?;
+        // A pause can have begun at any time in the task's life, so find out how much is recorded.
+        let created_at = question.task.created_at;
+        let restores = question.restores.iter().map(|(time, _)| *time);
+        let restored_at = restores.filter(|time| (created_at..facts.start).contains(time)).max();
+        for since in [created_at].into_iter().chain(restored_at) {
+            if since < facts.start && !reader.is_recorded(since) {
+                reader.leaders(Window { from: since, to: since, limit: 1 }).await?;
+            }
+        }
         let mut causes = Self {
             question,
             facts,
@@ -84,8 +101,8 @@ impl<'a> Causes<'a> {
             let Some(spec) = spec else { continue };
             let queue = Evidence::queue_pauses(reader, spec.queue, window).await?;
             let reasons = LineRecord::of_line(reader, &spec, &leaders, window).await?;
-            let key = LineRecord::of_key(reader, &spec, &leaders, window).await?;
-            lines.insert(spec.place(), Line { queue, reasons, key });
+            let [key, contended] = LineRecord::of_key(reader, &spec, &leaders, window).await?;
+            lines.insert(spec.place(), Line { queue, reasons, key, contended });
         }
         causes.lines = lines;
         let after = &question.task.profile.conditions().after;
@@ -144,7 +161,8 @@ impl<'a> Causes<'a> {
         let timer = timer.or(is_untimed.then_some(wait.from..wait.from));
         let others = self.facts.others.iter().map(|it| &it.view);
         let mut edges: Vec<Timestamp> = self.all_evidence().flat_map(Evidence::edges).collect();
-        edges.extend(self.lines.values().flat_map(|it| it.reasons.edges().chain(it.key.edges())));
+        let records = self.lines.values().flat_map(|it| [&it.reasons, &it.key, &it.contended]);
+        edges.extend(records.flat_map(LineRecord::edges));
         edges.extend(self.edit_times().chain(self.upstreams.iter().map(|(_, end)| *end)));
         edges.extend(
             others.flat_map(|it| [Some(it.scheduled_for), it.started_at, it.finished_at]).flatten(),
@@ -163,14 +181,15 @@ impl<'a> Causes<'a> {
             let mut span = found.unwrap_or_else(|possible| {
                 // A key's rows explain neither other holds nor the moment before a start.
                 let needs_key = possible == [WaitCode::KeyLimit] && to.since(from) >= SAMPLE_GAP;
-                let span = self.unknown(reader, from, change, needs_key);
-                Span { possible, ..span }
+                let span = self.unknown(reader, from, change, needs_key, possible);
+                self.with_doubted_pauses(reader, wait, from, change, span)
             });
+            if span.possible.contains(&WaitCode::PausedTask) {
+                let since = self.unrecorded_pause(reader, wait, from, change);
+                reader.partial |= since.is_some_and(|it| !reader.has_changes_since(it, change));
+            }
             if let Some(spec) = self.spec_at(reader, from).filter(|_| is_key_limit(&span)) {
-                let key = self.lines.get(&spec.place()).map(|line| &line.key);
-                let held = key.and_then(|key| key.at(reader, from, wait.to, change));
-                let named = held.filter(|it| is_key_limit(it)).cloned();
-                span = Span { possible: span.possible, ..named.unwrap_or(lines::key_wait(&spec)) };
+                span = self.key_wait(reader, wait, &spec, from, change, span.possible);
             }
             if !span.possible.is_empty() {
                 let (codes, is_additional) = (span.possible.clone(), span.code != Code::Unknown);
@@ -186,21 +205,25 @@ impl<'a> Causes<'a> {
         at: Timestamp,
         change: u64,
         needs_key: bool,
+        possible: Vec<WaitCode>,
     ) -> Span {
         let is_cut = self.all_evidence().any(|evidence| evidence.horizon <= at)
             || self.lines.values().any(|line| line.reasons.horizon <= at)
             || needs_key && self.lines.values().any(|line| line.key.horizon <= at);
         let has_gap = !reader.has_changes_since(at, change);
         reader.partial |= is_cut || has_gap;
-        Span::unknown(if is_cut {
+        let doubt = if is_cut {
             Doubt::TooManyRows
         } else if has_gap {
             Doubt::Gap
+        } else if possible.contains(&WaitCode::PausedTask) {
+            Doubt::EarlierChanges
         } else if reader.is_recorded(at) {
             Doubt::NoReason
         } else {
             Doubt::NotRecorded
-        })
+        };
+        Span { possible, ..Span::unknown(doubt) }
     }
 
     /// The cause at `at`, which precedes the change number `change`. If the rows show none, returns
@@ -216,8 +239,7 @@ impl<'a> Causes<'a> {
         let run = &self.facts.run.view;
         let shown = |evidence: &Evidence| evidence.at(reader, at, change).cloned();
         let is_in_line = self.ready_at(wait).is_some_and(|ready| ready <= at);
-        let is_manual = !matches!(run.cause, RunCause::Submit | RunCause::Schedule);
-        let paused = || shown(&self.task).filter(|_| !is_in_line && !is_manual);
+        let paused = || shown(&self.task).filter(|_| self.task_pause_holds(wait, at));
         if let Some(span) = shown(&self.outages).or_else(|| shown(&self.cluster)).or_else(paused) {
             return Ok(span);
         }
@@ -237,6 +259,21 @@ impl<'a> Causes<'a> {
         let (Some(spec), Some(timer)) = (self.spec_at(reader, at), timer) else {
             return Err(Vec::new());
         };
+        let may_be_paused =
+            !is_in_line && self.unrecorded_pause(reader, wait, at, change).is_some();
+        // If history lacks `at` itself, a pause is only one of many causes that it can hide.
+        let is_covered = reader.is_recorded(at) && reader.has_changes_since(at, change);
+        let pause = (may_be_paused && is_covered).then_some(WaitCode::PausedTask);
+        let line = self.lines.get(&spec.place());
+        let keyed = line.and_then(|it| it.key.at(reader, at, wait.to, change));
+        let keyed = keyed.filter(|span| is_key_limit(span));
+        let mut sampled = line.and_then(|it| self.sampled(reader, it, wait, at, change));
+        // No row shows how late the leader acted on a due time, so such a run's key needs a sample.
+        let contended = line.and_then(|it| it.contended.at(reader, at, wait.to, change));
+        let is_delayed = run.cause == RunCause::Submit && wait.from > self.question.task.created_at;
+        let may_be_late = (is_fire || is_delayed)
+            && wait.previous.is_none()
+            && !contended.is_some_and(is_key_limit);
         let mut possible = Vec::new();
         if !is_in_line {
             let is_undisturbed = |since: Timestamp| {
@@ -247,8 +284,9 @@ impl<'a> Causes<'a> {
                     && !changed.any(|time| since < time && time <= wait.to)
             };
             // Unless the run was edited or paused later, it was outside its line all the time.
-            let is_outside =
-                wait.next.is_some_and(|row| row.view.ready_at.is_some()) && is_undisturbed(at);
+            let is_dated = wait.next.is_some_and(|row| row.view.ready_at.is_some());
+            let is_outside = is_dated && is_undisturbed(at);
+            let is_fired = !self.may_be_unfired(wait, at);
             // A trigger cuts the backoff of a one-off task short.
             let is_timed =
                 at < timer.start && (spec.recurrence.is_some() || is_undisturbed(wait.from));
@@ -256,15 +294,7 @@ impl<'a> Causes<'a> {
             let known = self.task.times.iter().copied().filter(|time| *time <= at).max();
             let since = known.map_or(wait.from, |time| time.max(wait.from));
             let has_rows = reader.has_changes_since(since, change);
-            // A resume, or the end of the task, can end a pause from long before the wait.
-            let quiet_since = known.unwrap_or(self.question.task.created_at);
-            let may_lack_pause = !reader.has_changes_since(quiet_since, change);
-            let ends_with_task = self.question.task.finished_at == Some(wait.to);
-            let may_be_paused = match self.task.resumes_next(at..wait.to) {
-                true => may_lack_pause || !reader.is_recorded(quiet_since),
-                false => may_lack_pause && ends_with_task,
-            };
-            let knows_pauses = reader.is_recorded(at) && has_rows;
+            let knows_pauses = reader.is_recorded(at) && has_rows && !may_be_paused && is_fired;
             // A run whose end is lost had ended by `at`, if this one started and no gap followed.
             let may_follow_stale = self.facts.has_stale_predecessor
                 && (wait.next.is_none() || !reader.has_changes_since(at, change));
@@ -289,39 +319,46 @@ impl<'a> Causes<'a> {
             }
             let is_report_dated = wait.previous.is_none() || wait.suspension.is_some();
             possible.extend(spec.has_key().then_some(WaitCode::KeyLimit));
+            let is_halted =
+                sampled.is_some_and(|it| it.code == Code::Wait(WaitCode::PausedCluster));
             match possible[..] {
+                // The line's sample shows the pause that kept the run from being created.
+                _ if is_outside && !is_fired && is_halted => {}
                 // A late report of the previous attempt also delays the backoff.
                 [WaitCode::KeyLimit] if is_outside && !is_report_dated => {
                     return Err(alloc::vec![WaitCode::Backoff, WaitCode::KeyLimit]);
                 }
-                [only] if is_outside => return Ok(self.held(only, wait)),
+                // A pause or a lack of workers would have held the run in any case. A limit need
+                // not have, because the run did not compete for it.
+                [WaitCode::KeyLimit]
+                    if may_be_late
+                        && (is_outside && is_fired || is_dated && !is_outside && has_rows) =>
+                {
+                    sampled = sampled.filter(|it| !is_shared_limit(it));
+                }
+                [only] if is_outside && (is_fired || keyed.is_some()) => {
+                    return Ok(self.held(only, wait));
+                }
                 // A gap can hide what held the run, and its line's reason would then be wrong.
-                [] | [WaitCode::KeyLimit] if !is_outside && has_rows && !may_be_paused => {}
-                _ => return Err(possible),
+                [] | [WaitCode::KeyLimit] if !is_outside && has_rows => {}
+                _ => return Err(possible.into_iter().chain(pause).collect()),
             }
         }
         // A line's key limit is about its own runs, which a retry joins only after the report of
         // the previous attempt arrives.
-        let shares_key_limit = spec.has_key() && (is_in_line || wait.previous.is_none());
-        let span = self.lines.get(&spec.place()).and_then(|Line { queue, reasons, key }| {
-            // A sample of a pause outlives it, so it counts only for a pause without an audit row.
-            let is_unaudited = |pauses: &Evidence| pauses.times.iter().all(|time| *time > at);
-            let sampled =
-                reasons.at(reader, at, wait.to, change).cloned().filter(|span| match span.code {
-                    Code::Wait(WaitCode::PausedCluster) => is_unaudited(&self.cluster),
-                    Code::Wait(WaitCode::PausedQueue) => is_unaudited(queue),
-                    Code::Wait(_) | Code::Running | Code::Unknown => {
-                        shares_key_limit || !is_key_limit(span)
-                    }
-                });
-            // A line has no reason while all its runs wait behind their keys.
-            let keyed = key.at(reader, at, wait.to, change);
-            let keyed = keyed.filter(|span| shares_key_limit && is_key_limit(span));
-            shown(queue).or(sampled).or_else(|| keyed.cloned())
-        });
+        let shares_key_limit =
+            spec.has_key() && (is_in_line || wait.previous.is_none() && !may_be_late);
+        // A line has no reason while all its runs wait behind their keys.
+        let sampled = sampled.filter(|it| shares_key_limit || !is_key_limit(it));
+        let sampled = sampled.or(keyed.filter(|_| shares_key_limit)).filter(|_| !may_be_paused);
+        let span = line.and_then(|it| shown(&it.queue)).or_else(|| sampled.cloned());
         possible.clear();
-        possible.extend(spec.has_key().then_some(WaitCode::KeyLimit));
-        let Some(mut span) = span else { return Err(possible) };
+        possible.extend(spec.has_key().then_some(WaitCode::KeyLimit).into_iter().chain(pause));
+        let Some(mut span) = span else {
+            let doubted = line.and_then(|it| it.queue.doubted_at(reader, at, change));
+            possible.extend(doubted.map(|_| WaitCode::PausedQueue));
+            return Err(possible);
+        };
         if !is_key_limit(&span) {
             possible.retain(|code| !span.possible.contains(code));
             span.possible.extend(possible);
@@ -351,121 +388,4 @@ impl<'a> Causes<'a> {
                 .then_some(self.question.task.updated_at),
         }
     }
-
-    /// What holds the run now and since when, if the task's wait reason is about this run.
-    fn current_hold(&self, wait: &Wait<'_>) -> Option<(WaitCode, Timestamp)> {
-        let (task, run) = (self.question.task, &self.facts.run.view);
-        let is_shown = wait.next.is_none()
-            && run.status == TaskStatus::Waiting
-            && task.status != TaskStatus::Ready
-            && run.run.0 == task.runs_count;
-        // The time of a compensation's reason includes the wait for children that preceded it.
-        let is_dated = |wait: &&WaitView| wait.code != WaitCode::Compensating;
-        task.wait.as_ref().filter(|_| is_shown).filter(is_dated).map(|wait| (wait.code, wait.since))
-    }
-
-    /// The range in which the wait's backoff or jitter ends, if no trigger cuts it short.
-    fn timer(&self, wait: &Wait<'_>, spec: &Spec<'_>) -> Range<Timestamp> {
-        let after = |millis: u64| wait.from + Duration::from_millis(millis);
-        let Some(previous) = wait.previous else {
-            let fire = spec.recurrence.filter(|_| self.facts.run.view.cause == RunCause::Schedule);
-            return wait.from..after(fire.map_or(0, |it| it.details.jitter_ms));
-        };
-        if let Some(settled) = wait.suspension.and_then(|it| it.settled_at) {
-            return wait.from..settled;
-        }
-        if let Some(chosen) = previous.retry_delay_ms {
-            return after(chosen)..after(chosen);
-        }
-        match spec.retry.filter(|_| previous.outcome != Some(AttemptOutcome::Interrupted)) {
-            // A handler can ask for a longer delay than the policy's, up to `backoff_max`.
-            Some(retry) => {
-                let least =
-                    retry.backoff_base_ms / if retry.backoff == Backoff::Fixed { 1 } else { 2 };
-                after(least)..after(retry.backoff_max_ms.max(retry.backoff_base_ms))
-            }
-            None => wait.from..Timestamp::MAX,
-        }
-    }
-
-    /// The task or run that held this run at `at`. If the rows show none, returns the kinds that
-    /// they do not rule out.
-    fn hold_at(
-        &self,
-        wait: &Wait<'_>,
-        spec: &Spec<'_>,
-        at: Timestamp,
-        knows_pauses: bool,
-        may_follow_stale: bool,
-    ) -> Result<Span, Vec<WaitCode>> {
-        let (question, run) = (self.question, &self.facts.run.view);
-        let mut possible = Vec::new();
-        let upstreams = &question.task.profile.conditions().after;
-        if wait.previous.is_none() && !upstreams.is_empty() {
-            let open = self.upstreams.iter().filter(|(_, end)| at < *end);
-            if run.cause == RunCause::Submit && open.clone().next().is_some() {
-                let tasks: Vec<_> = open.filter_map(|(id, _)| question.task_name(id)).collect();
-                let span = match tasks.is_empty() {
-                    true => self.held(WaitCode::Dependency, wait),
-                    false => Span::wait(WaitCode::Dependency, Claim::Upstreams(tasks.clone())),
-                };
-                return Ok(Span { tasks, ..span });
-            }
-            let is_known = self.upstreams.len() == upstreams.len() && run.cause == RunCause::Submit;
-            possible.extend((!is_known).then_some(WaitCode::Dependency));
-        }
-        let exclusive = spec.recurrence.filter(|it| it.overlap != Overlap::Allow);
-        if let Some(recurrence) = exclusive.filter(|_| wait.previous.is_none())
-            && run.cause != RunCause::Backfill
-        {
-            let jitter = Duration::from_millis(recurrence.details.jitter_ms);
-            let others = self.facts.others.iter().map(|other| &other.view);
-            let mut others = others.filter(|other| may_block(other, at));
-            // A manual run may have been exempt from the overlap policy, which no row records. A
-            // run that has not started blocks no other while the task is paused.
-            let blocks = |other: &&RunView| {
-                other.run < run.run
-                    && [other.cause, run.cause] == [RunCause::Schedule; 2]
-                    && (knows_pauses && other.scheduled_for + jitter <= at
-                        || other.started_at.is_some_and(|it| it <= at))
-                    && wait.next.is_none_or(|next| {
-                        other.finished_at.is_some_and(|end| end <= next.view.opened_at)
-                    })
-            };
-            if let Some(other) = others.clone().rfind(blocks) {
-                return Ok(Span::wait(WaitCode::PreviousRun, Claim::PreviousRun(other.run)));
-            }
-            let may_be_blocked = others.next().is_some() || may_follow_stale;
-            possible.extend(may_be_blocked.then_some(WaitCode::PreviousRun));
-        }
-        match self.current_hold(wait).filter(|(_, since)| *since <= at) {
-            Some((code, _)) => Ok(self.held(code, wait)),
-            None => Err(possible),
-        }
-    }
-
-    fn held(&self, code: WaitCode, wait: &Wait<'_>) -> Span {
-        if let Some(suspension) = wait.suspension.filter(|it| it.code == code) {
-            return suspension.span();
-        }
-        let claim = match wait.previous.filter(|_| code == WaitCode::Backoff) {
-            Some(attempt) => Claim::Retry { after_attempt: attempt.attempt },
-            None => Claim::Waited(code),
-        };
-        Span::wait(code, claim)
-    }
-}
-
-fn is_key_limit(span: &Span) -> bool {
-    span.code == Code::Wait(WaitCode::KeyLimit)
-}
-
-/// Whether a run was unfinished at `at`, and may have counted for its task's overlap policy.
-pub(super) fn may_block(run: &RunView, at: Timestamp) -> bool {
-    let was_queued =
-        run.status != TaskStatus::Skipped || run.reason_code() == Some(ReasonCode::Replaced);
-    was_queued
-        && run.cause != RunCause::Backfill
-        && run.scheduled_for <= at
-        && run.finished_at.is_none_or(|end| end > at)
 }

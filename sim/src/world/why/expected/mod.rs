@@ -2,6 +2,9 @@
 //! looks up the span that docs/reference/task.md calls for. It expects nothing where an edit, a
 //! pause or a missing sample leaves room for several answers.
 
+mod keys;
+mod pauses;
+
 use std::ops::Range;
 use std::time::Duration;
 
@@ -122,7 +125,17 @@ impl<'a> Life<'a> {
             let to = next.map_or(end, |it| it.opened_at);
             let edges = from.map(|from| self.edges(from..to, next)).unwrap_or_default();
             for pair in edges.windows(2) {
-                let expected = self.wait_at(pair[0], edges[0], previous, next);
+                let mut expected = self.wait_at(pair[0], edges[0], previous, next);
+                // No pause counts, not even a recorded one, unless the run is known to have waited.
+                if let Some(Expected(Code::Unknown, possible, _)) = &mut expected
+                    && previous.is_none_or(|it| self.was_retried(it))
+                {
+                    let task = self
+                        .doubted(WaitCode::PausedTask, pair[0])
+                        .filter(|code| self.obeys_pause(pair[0], next) && !possible.contains(code));
+                    possible.extend(self.doubted(WaitCode::PausedCluster, pair[0]));
+                    possible.extend(task);
+                }
                 self.compare(answer, pair[0]..pair[1], expected)?;
             }
             let Some(attempt) = next else { break };
@@ -237,13 +250,18 @@ impl<'a> Life<'a> {
         edges
     }
 
-    /// The span of a pause, if the latest of a target's rows with these actions began one.
-    fn paused(&self, target: &str, actions: &[AuditAction], at: Timestamp) -> Option<Vec<Detail>> {
-        let is_about = |it: &&&AuditEntry| *it.target == *target && actions.contains(&it.action);
-        let row = self.audit.iter().filter(is_about).rfind(|it| it.at <= at)?;
-        let by = if row.by.is_empty() { "the cluster key" } else { &row.by };
-        let pause = Detail::Pause { by: (by != "-").then(|| by.into()), note: row.detail.clone() };
-        (row.action == actions[0]).then(|| vec![pause])
+    /// A time from which the run stayed in its line, in the wait that the attempt `next` ended.
+    fn ready_at(&self, next: Option<&AttemptView>) -> Option<Timestamp> {
+        match next {
+            Some(attempt) => attempt.ready_at,
+            None => (self.run.status == TaskStatus::Ready).then_some(self.task.updated_at),
+        }
+    }
+
+    /// Whether a pause of the task would hold the run at `at`.
+    fn obeys_pause(&self, at: Timestamp, next: Option<&AttemptView>) -> bool {
+        self.ready_at(next).is_none_or(|ready| at < ready)
+            && matches!(self.run.cause, RunCause::Submit | RunCause::Schedule)
     }
 
     /// The span at `at`, in the wait that began at `from`.
@@ -254,7 +272,6 @@ impl<'a> Life<'a> {
         previous: Option<&AttemptView>,
         next: Option<&AttemptView>,
     ) -> Option<Expected> {
-        use AuditAction::{Pause, PauseCluster, Resume, ResumeCluster, Trigger};
         let (task, run) = (self.task, self.run);
         if previous.is_some_and(|it| !self.was_retried(it)) {
             return unknown([WaitCode::Backoff]);
@@ -267,19 +284,15 @@ impl<'a> Life<'a> {
             return waits(WaitCode::NoLeader).filter(|_| nth == 0);
         }
         let pause = |code, details| Some(Expected(Code::Wait(code), Vec::new(), details));
-        if let Some(details) = self.paused("", &[PauseCluster, ResumeCluster], at) {
+        if let Some(details) = self.paused(WaitCode::PausedCluster, at) {
             return pause(WaitCode::PausedCluster, details);
         }
-        let ready_at = match next {
-            Some(attempt) => attempt.ready_at,
-            None => (run.status == TaskStatus::Ready).then_some(task.updated_at),
-        };
+        let ready_at = self.ready_at(next);
         let is_queued = ready_at.is_some_and(|ready| ready <= at);
-        let actions = &[Pause, Resume, Trigger][..if task.recurrence.is_some() { 2 } else { 3 }];
+        let actions = self.pause_actions(WaitCode::PausedTask);
         let current = task.paused.as_ref().filter(|it| it.since <= at).map(|_| Vec::new());
-        if let Some(details) = self.paused(&task.id, actions, at).or(current)
-            && !is_queued
-            && matches!(run.cause, RunCause::Submit | RunCause::Schedule)
+        if let Some(details) = self.paused(WaitCode::PausedTask, at).or(current)
+            && self.obeys_pause(at, next)
         {
             return pause(WaitCode::PausedTask, details);
         }
@@ -302,16 +315,19 @@ impl<'a> Life<'a> {
             }
             (ends.count() == task.profile.conditions().after.len()).then_some(())?;
         }
+        let is_fired = !self.may_be_unfired(at);
         let mut open = self.unfinished_at(at).peekable();
         if spec.is_exclusive
             && previous.is_none()
             && run.cause != RunCause::Backfill
             && open.peek().is_some()
         {
+            // A run that has not started blocks no other during its jitter or a pause.
+            let is_due = spec.jitter_ms == 0 && !self.may_lack_pause(at) && is_fired;
             let blocks = |it: &RunView| {
                 it.run < run.run
                     && [it.cause, run.cause] == [RunCause::Schedule; 2]
-                    && (spec.jitter_ms == 0 || it.started_at.is_some_and(|start| start <= at))
+                    && (is_due || it.started_at.is_some_and(|start| start <= at))
                     && next.is_none_or(|next| it.finished_at.is_some_and(|it| it <= next.opened_at))
             };
             return waits(WaitCode::PreviousRun).filter(|_| open.any(blocks));
@@ -320,7 +336,7 @@ impl<'a> Life<'a> {
             && (next, run.status, run.run.0) == (None, TaskStatus::Waiting, task.runs_count)
             && task.status != TaskStatus::Ready
         {
-            return waits(wait.code);
+            return waits(wait.code).and_then(|it| self.behind_key(spec, at, it));
         }
         let changes =
             self.audit.iter().filter(|it| it.target == task.id && actions.contains(&it.action));
@@ -340,11 +356,38 @@ impl<'a> Life<'a> {
         let [must_wait, may_wait] =
             [least, most].map(|it| at.since(from) < Duration::from_millis(it));
         let key = (!spec.key.is_empty()).then_some(WaitCode::KeyLimit);
+        let is_timed = run.cause == RunCause::Schedule
+            || run.cause == RunCause::Submit && from > task.created_at;
+        let is_halted = !is_fired
+            && self.sampled(&spec.line, at)?.is_some_and(|it| it.code == WaitCode::PausedCluster);
         match (next.is_some() && ready_at.is_some(), may_wait, key) {
             _ if must_wait => waits(timer),
-            (true, true, None) => waits(timer),
-            (true, false, Some(key)) if previous.is_none() => waits(key),
+            (true, ..) if is_halted => {
+                self.doubted(WaitCode::PausedCluster, at).and(self.in_line(spec, at, true))
+            }
+            (true, true, None) if is_fired => waits(timer),
+            (true, false, Some(key)) if !is_fired => {
+                let shown = self.key_wait(spec, at)?.or_else(|| unknown([key]));
+                shown.and_then(|it| self.behind_key(spec, at, it))
+            }
+            (true, false, Some(key)) if previous.is_none() => {
+                if is_timed && self.sampled(&key_line_name(spec.queue, spec.key), at)?.is_none() {
+                    return self.before_queued(spec, at, &keys::SHARED_LIMITS);
+                }
+                waits(key).and_then(|it| self.behind_key(spec, at, it))
+            }
             (true, false, None) => unknown([]),
+            (false, false, _) if previous.is_none() && self.may_lack_pause(at) => {
+                let possible = Vec::from_iter(key.into_iter().chain([WaitCode::PausedTask]));
+                let code = WaitCode::PausedQueue;
+                match self.paused(code, at) {
+                    Some(details) => Some(Expected(Code::Wait(code), possible, details)),
+                    None => unknown(possible.into_iter().chain(self.doubted(code, at))),
+                }
+            }
+            (false, false, Some(_)) if previous.is_none() && is_timed => {
+                self.before_queued(spec, at, &[])
+            }
             (false, false, _) => self.in_line(spec, at, previous.is_none()),
             _ => unknown([timer].into_iter().chain(key)),
         }
@@ -376,39 +419,34 @@ impl<'a> Life<'a> {
         (at < until).then_some(Some(reason))
     }
 
+    /// The holders in a row that the run can have waited for.
+    fn holders(&self, reason: &LineReason) -> Vec<Detail> {
+        let all = reason.holders.iter().filter(|_| reason.detail.is_some());
+        let others = all.filter(|it| self.task.recurrence.is_some() || it.task != self.task.id);
+        others.cloned().map(Detail::Holder).collect()
+    }
+
     /// The span of a run that is in its line, or that nothing else can have held.
     fn in_line(&self, spec: &Spec<'_>, at: Timestamp, has_joined: bool) -> Option<Expected> {
         let key = Vec::from_iter((!spec.key.is_empty()).then_some(WaitCode::KeyLimit));
-        let actions = [AuditAction::PauseQueue, AuditAction::ResumeQueue];
-        if let Some(details) = self.paused(spec.queue, &actions, at) {
+        if let Some(details) = self.paused(WaitCode::PausedQueue, at) {
             return Some(Expected(Code::Wait(WaitCode::PausedQueue), key, details));
         }
-        let holders = |reason: &LineReason| {
-            let all = reason.holders.iter().filter(|_| reason.detail.is_some());
-            let others = all.filter(|it| self.task.recurrence.is_some() || it.task != self.task.id);
-            others.cloned().map(Detail::Holder).collect::<Vec<_>>()
-        };
+        let unexplained =
+            || unknown(key.iter().copied().chain(self.doubted(WaitCode::PausedQueue, at)));
         let held = self.sampled(&key_line_name(spec.queue, spec.key), at);
         let Some(reason) = self.sampled(&spec.line, at)? else {
-            // The key's own row is evidence if it names a holder, a rate or another task.
-            let Some(held) = held?.filter(|_| has_joined) else { return unknown(key) };
-            let first = held.detail.as_ref().and_then(|it| it.reserved_for.as_ref());
-            let is_paced = held.rate.is_some() || first.is_some_and(|it| *it != self.task.id);
-            let named = holders(held);
-            return match is_paced || !named.is_empty() {
-                true => Some(Expected(Code::Wait(WaitCode::KeyLimit), Vec::new(), named)),
-                false => unknown(key),
-            };
+            return self.key_wait(spec, at)?.filter(|_| has_joined).or_else(unexplained);
         };
         let (code, mut details) = (reason.code, Vec::new());
         match code {
-            WaitCode::PausedCluster | WaitCode::PausedQueue => return None,
-            WaitCode::KeyLimit if key.is_empty() || !has_joined => return unknown(key),
+            WaitCode::PausedCluster | WaitCode::PausedQueue => _ = self.doubted(code, at)?,
+            WaitCode::KeyLimit if key.is_empty() || !has_joined => return unexplained(),
             WaitCode::KeyLimit => {
-                let named = held.flatten().map(holders).unwrap_or_default();
+                let named = held.flatten().map(|it| self.holders(it)).unwrap_or_default();
                 return Some(Expected(Code::Wait(code), Vec::new(), named));
             }
-            WaitCode::NoFreeSlot | WaitCode::QueueLimit => details = holders(reason),
+            WaitCode::NoFreeSlot | WaitCode::QueueLimit => details = self.holders(reason),
             _ => {}
         }
         if let Some(detail) = &reason.detail {

@@ -1,0 +1,109 @@
+//! What the rows show about a run that can have waited for its concurrency key.
+
+use dtask_core::state::view::WaitCode;
+use dtask_core::state::{AuditAction, WaitEvent, key_line_name};
+use dtask_core::time::Timestamp;
+use dtask_explain::why::Code;
+
+use super::{Expected, Life, Spec, line_of, unknown};
+
+/// The limits for which the runs of a line compete.
+pub(super) const SHARED_LIMITS: [WaitCode; 3] =
+    [WaitCode::NoFreeSlot, WaitCode::QueueLimit, WaitCode::RateLimit];
+const NO_WORKER: [WaitCode; 2] = [WaitCode::NoWorkerForType, WaitCode::NoWorkerForLabels];
+
+impl Life<'_> {
+    /// The span that the key's own row shows, if it names a holder, a rate or another task. `None`
+    /// if the row may be outdated.
+    pub(super) fn key_wait(&self, spec: &Spec<'_>, at: Timestamp) -> Option<Option<Expected>> {
+        let held = self.sampled(&key_line_name(spec.queue, spec.key), at)?;
+        Some(held.and_then(|held| {
+            let first = held.detail.as_ref().and_then(|it| it.reserved_for.as_ref());
+            let is_paced = held.rate.is_some() || first.is_some_and(|it| *it != self.task.id);
+            let named = self.holders(held);
+            (is_paced || !named.is_empty())
+                .then(|| Expected(Code::Wait(WaitCode::KeyLimit), Vec::new(), named))
+        }))
+    }
+
+    /// The span of a run on whose due time the leader may not have acted yet. The line's
+    /// `key_limit` and its reasons in `limits` are about other runs, unless the run's own key has a
+    /// sample.
+    pub(super) fn before_queued(
+        &self,
+        spec: &Spec<'_>,
+        at: Timestamp,
+        limits: &[WaitCode],
+    ) -> Option<Expected> {
+        let shown = self.in_line(spec, at, true)?;
+        if limits.iter().chain([&WaitCode::KeyLimit]).all(|code| shown.0 != Code::Wait(*code))
+            || self.sampled(&key_line_name(spec.queue, spec.key), at)?.is_some()
+        {
+            return Some(shown);
+        }
+        unknown([WaitCode::KeyLimit].into_iter().chain(self.doubted(WaitCode::PausedQueue, at)))
+    }
+
+    /// Corrects a wait for the key by the queue's pause and the leader's samples. `None` if the
+    /// span depends on a sample that may be outdated.
+    pub(super) fn behind_key(
+        &self,
+        spec: &Spec<'_>,
+        at: Timestamp,
+        span: Expected,
+    ) -> Option<Expected> {
+        let code = WaitCode::PausedQueue;
+        if span.0 != Code::Wait(WaitCode::KeyLimit) {
+            return Some(span);
+        }
+        let pause = |details| Some(Expected(Code::Wait(code), vec![WaitCode::KeyLimit], details));
+        if let Some(details) = self.paused(code, at) {
+            return pause(details);
+        }
+        let rows = self.audit.iter().filter(|it| *it.target == *spec.queue && it.at <= at);
+        let action = rows.map(|it| it.action).rfind(|it| self.pause_actions(code).contains(it));
+        let sample = self.waits.iter().rfind(|it| *line_of(it) == *spec.line && it.at <= at);
+        let is_sampled = sample.is_some_and(
+            |it| matches!(&it.event, WaitEvent::Line { reason: Some(it), .. } if it.code == code),
+        );
+        if is_sampled
+            && action != Some(AuditAction::ResumeQueue)
+            && self.sampled(&spec.line, at)?.is_some()
+        {
+            return pause(Vec::new());
+        }
+        self.with_samples(spec, at, span)
+    }
+
+    /// Adds the line's reason to a wait for a key that has no sample. If the leader may have
+    /// failed, the wait is unknown instead.
+    fn with_samples(&self, spec: &Spec<'_>, at: Timestamp, span: Expected) -> Option<Expected> {
+        let key_line = key_line_name(spec.queue, spec.key);
+        let held = self.sampled(&key_line, at);
+        let code = self.sampled(&spec.line, at).map(|it| it.map(|it| it.code));
+        if held.flatten().is_some() || code == Some(Some(WaitCode::KeyLimit)) {
+            return Some(span);
+        }
+        if self.is_unobserved(&key_line, at) || self.is_unobserved(&spec.line, at) {
+            return unknown([WaitCode::KeyLimit, WaitCode::NoLeader]);
+        }
+        match code?.filter(|it| SHARED_LIMITS.contains(it) || NO_WORKER.contains(it)) {
+            Some(code) => held.map(|_| Expected(span.0, vec![code], span.2)),
+            None => Some(span),
+        }
+    }
+
+    /// Whether a new leader ended the line's reason, and the old one may have failed before `at`.
+    fn is_unobserved(&self, line: &str, at: Timestamp) -> bool {
+        let rows = || self.waits.iter().filter(|it| ["", line].contains(&line_of(it)));
+        let (last, next) = (rows().rfind(|it| it.at <= at), rows().find(|it| it.at > at));
+        match last.zip(next).map(|(last, next)| (&last.event, &next.event)) {
+            Some((WaitEvent::Line { reason: Some(reason), .. }, WaitEvent::Leader { .. })) => {
+                rows().is_sorted_by_key(|it| it.at)
+                    && !NO_WORKER.contains(&reason.code)
+                    && self.sampled(line, at).is_none()
+            }
+            Some(_) | None => false,
+        }
+    }
+}
