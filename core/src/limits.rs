@@ -107,6 +107,9 @@ pub const WAIT_ENTRIES_PER_SECOND_MAX: usize = 100;
 /// How long a line's reason can stay open in the log after its latest sample (P9.7): 2 rounds of
 /// samples and a slow commit.
 pub const WAIT_AGE_MAX: Duration = Duration::from_millis(2_500);
+/// A leader that is this late with a timer or fire time records that it is behind. `dtask why`
+/// cannot resolve shorter waits anyway.
+pub const OVERDUE_AFTER: Duration = Duration::from_secs(1);
 /// Commands in a log entry. With the byte limit, it keeps an event-loop iteration to 1–2 ms (P1.3).
 pub const ENTRY_COMMANDS_MAX: usize = 1_000;
 /// Bytes in a log entry. A larger command gets an entry of its own (P1.3).

@@ -43,6 +43,7 @@ pub enum Bug {
     KeyRateEndsWithTasks,
     LastChildDoesNotWakeParent,
     LastRevokeNotEnforced,
+    LateLeaderUnrecorded,
     LateResultFinishesRun,
     LostAttemptSkipsBackoff,
     MapResultsReversed,

@@ -65,21 +65,22 @@ impl LeaderFixture {
 
     /// Lets the leader plan at the current time until it has nothing more to propose.
     pub(super) fn turn(&mut self) {
+        assert!((0..100).any(|_| !self.step()), "the leader does not stop proposing");
+        self.state.check_consistency().expect("the state is consistent");
+    }
+
+    /// Lets the leader plan once, and commits its entries. Returns whether there were any.
+    pub(super) fn step(&mut self) -> bool {
         let out = &mut Outbox::new();
-        for _ in 0..100 {
-            self.leader.plan(self.now, &self.state, &mut Vec::new(), out);
-            if self.leader.next_proposal().is_none() {
-                return self.state.check_consistency().expect("the state is consistent");
-            }
-            while let Some(data) = self.leader.next_proposal() {
-                let entry =
-                    EntryId { term: self.leader.term(), index: self.state.applied_index() + 1 };
-                self.leader.on_proposed(entry.term, entry.index);
-                self.commit(&data);
-                self.leader.on_applied(self.now, entry, &self.state, &self.changes, out);
-            }
+        self.leader.plan(self.now, &self.state, &mut Vec::new(), out);
+        let has_proposed = self.leader.next_proposal().is_some();
+        while let Some(data) = self.leader.next_proposal() {
+            let entry = EntryId { term: self.leader.term(), index: self.state.applied_index() + 1 };
+            self.leader.on_proposed(entry.term, entry.index);
+            self.commit(&data);
+            self.leader.on_applied(self.now, entry, &self.state, &self.changes, out);
         }
-        panic!("the leader does not stop proposing");
+        has_proposed
     }
 
     fn commit(&mut self, data: &[u8]) {

@@ -282,9 +282,13 @@ impl Leader {
 
     /// The earliest timer, fire time, backfill step or calendar change that this leader can act on.
     fn next_due(&self, state: &State) -> Option<Timestamp> {
-        let fire = state.fires().find(|(_, task)| !self.firing.is_blocked(task.serial));
         let is_due = self.due_backfills(state).next().is_some() || self.firing.is_rechecking();
-        let due = fire.map(|(due, _)| due).into_iter().chain(is_due.then(|| state.at()));
-        due.chain(state.next_wake()).min()
+        self.next_timer(state).into_iter().chain(is_due.then(|| state.at())).min()
+    }
+
+    /// The earliest timer, or fire time of a schedule that this leader can fire.
+    fn next_timer(&self, state: &State) -> Option<Timestamp> {
+        let fire = state.fires().find(|(_, task)| !self.firing.is_blocked(task.serial));
+        fire.map(|(due, _)| due).into_iter().chain(state.next_wake()).min()
     }
 }

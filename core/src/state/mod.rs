@@ -114,7 +114,8 @@ pub use rows::meta::DroppedRows;
 pub use rows::settings::{ClusterFault, FaultKind, NotifyWindow, Retention, SettingsRow};
 pub use rows::troubles::{QueueTrouble, TroubleKey, TroubleNotice, TroubleRow};
 pub use rows::waits::{
-    LineDetail, LineReason, SlotHolder, WaitEntry, WaitEvent, key_line_name, line_name,
+    LineDetail, LineReason, OVERDUE_LINE, SlotHolder, WaitEntry, WaitEvent, key_line_name,
+    line_name,
 };
 
 /// The replicated state of a cluster, with its derived indexes.

@@ -129,6 +129,8 @@ fn wait_entry(u: &mut Unstructured<'_>) -> Result<WaitEntry> {
             last_active_at: time(u)?,
             is_stall: u.arbitrary()?,
         }
+    } else if u.ratio(1, 8)? {
+        WaitEvent::Overdue { is_behind: u.arbitrary()? }
     } else {
         let holder = SlotHolder { task: word(u)?.into(), slots: u.arbitrary()? };
         let reason = LineReason {

@@ -1,10 +1,10 @@
 //! Encodes and decodes the rows of `dtask_waits`, which record why queued runs waited and when the
-//! leader changed.
+//! leader changed or was late.
 
 use dtask_core::id::NodeId;
 use dtask_core::spec::Rate;
 use dtask_core::state::outbox::WaitRow;
-use dtask_core::state::{LineDetail, LineReason, SlotHolder, WaitEntry, WaitEvent};
+use dtask_core::state::{LineDetail, LineReason, OVERDUE_LINE, SlotHolder, WaitEntry, WaitEvent};
 use dtask_core::time::Timestamp;
 use serde::{Deserialize, Serialize};
 use sqlx::Result;
@@ -17,6 +17,8 @@ use crate::read::LEADER_LINE;
 
 /// The `code` of a leader row.
 const LEADER: &str = "leader";
+/// The `code` of a row from which the leader was behind with due times.
+const OVERDUE: &str = "overdue";
 /// The `code` of a line that is empty, or whose reason is unknown.
 const NO_REASON: &str = "none";
 
@@ -74,6 +76,9 @@ pub(super) fn bind<'r>(row: &mut impl BindRow<'r>, WaitRow { number, entry }: &'
             detail.last_active_at = Some(last_active_at.as_micros());
             (LEADER_LINE, LEADER)
         }
+        WaitEvent::Overdue { is_behind } => {
+            (OVERDUE_LINE, if *is_behind { OVERDUE } else { NO_REASON })
+        }
     };
     row.time(entry.at).number(*number).text(line).text(code);
     // Serialization cannot fail, because the detail has no maps.
@@ -90,6 +95,7 @@ pub(super) fn decode(row: &dyn Columns) -> Result<WaitRow> {
             last_active_at: Timestamp::from_micros(required(detail.last_active_at, "detail")?),
             is_stall: detail.stall,
         },
+        code if *line == *OVERDUE_LINE => WaitEvent::Overdue { is_behind: code == Some(OVERDUE) },
         // A reason that only a newer release knows is unknown here.
         code => {
             let holders =

@@ -115,6 +115,7 @@ catalog! {
     ReplayAppliesUncommitted: "A replay applies entries that were never committed.",
     ReadyTimeStoredAtLevel1: "An attempt records when its run was queued, even at level 1.",
     WaitRowSurvivesElection: "A line's recorded reason is still used after an election.",
+    LateLeaderUnrecorded: "A leader does not record that it is behind with due times.",
     WhyUsesRuleAfterEdit: "A past time is judged by the schedule's rule after a later edit.",
     ForecastIgnoresTimeout: "A forecast lets an attempt run past its timeout.",
 }

@@ -325,6 +325,7 @@ probes! {
     WhyFoundNoRun = "why explained a time without a run",
     WhyAtLevel1 = "why explained a run at level 1",
     WhyAcrossRaise = "why explained a run across the first wait entry",
+    WhyOverdue = "why doubted a wait because the leader was behind",
     WhyInGap = "why was partial because of a gap",
     WhyWaitedSecond = "why explained a second of a long wait",
     WhyUnknownSecond = "why left a second of a long wait unknown",

@@ -129,6 +129,24 @@ fn check_wait_for_slots(mut cluster: Cluster) -> Result<()> {
     Ok(())
 }
 
+/// The leader samples no key that has room. Programs for 0.3.0 still find `key_limit` for such a wait.
+#[test]
+fn delayed_run_behind_a_queued_run_of_its_key_waited_for_the_key() -> Result<()> {
+    let mut cluster = start(1, None)?;
+    let cli = Cli::new(&cluster, &[]);
+    cli.ok("submit --id first --key customer -- true")?;
+    cli.ok("submit --id second --key customer --in 1s -- true")?;
+    cli.until("task get second", |task| task["wait"]["code"] == "key_limit")?;
+    // A shorter wait could be the leader's own delay.
+    std::thread::sleep(Duration::from_secs(3));
+    cluster.start_worker("w1", 1)?;
+    cli.ok("task wait second")?;
+    let answer = cli.json("why second")?;
+    check_coverage(&answer)?;
+    ensure!(text(&span(&answer, "key_limit")["message"]).contains("customer"), "{answer:#}");
+    Ok(())
+}
+
 /// The waits run side by side, in separate queues.
 #[test]
 fn explanations_name_the_true_holder_priority_key_label_worker_and_step() -> Result<()> {

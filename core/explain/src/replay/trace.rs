@@ -187,7 +187,7 @@ fn describe(command: &Command<'_>, state: &State) -> TraceEvent {
         Command::Settings(_) => event("settings"),
         Command::OnBehalfOf(_) => event("caller"),
         Command::Observe(it) => match it.event {
-            WaitEvent::Line { .. } => event("wait_reason"),
+            WaitEvent::Line { .. } | WaitEvent::Overdue { .. } => event("wait_reason"),
             WaitEvent::Leader { node, overdue_since, .. } => {
                 event("leader").number("node", node.0).time("overdue_since", overdue_since)
             }

@@ -73,6 +73,8 @@ pub enum Doubt {
     DelayedResult,
     ReasonChanged,
     LeaderChanged,
+    /// The leader was behind with timers and fire times.
+    Overdue,
     Ending,
 }
 
@@ -189,6 +191,7 @@ impl Display for Doubt {
             Self::DelayedResult => "the attempt's result was delayed, or the run waited to retry",
             Self::ReasonChanged => "the reason changed in this time",
             Self::LeaderChanged => "the leader changed or fell behind",
+            Self::Overdue => "the leader was behind with runs that were due",
             Self::Ending => "it waited for its children or its compensations",
         })
     }

@@ -110,7 +110,7 @@ impl LineRecord {
                     let rest = Span::unknown(Doubt::ReasonChanged);
                     Some((to, Span { possible: alloc::vec![reason.code], ..rest }))
                 }
-                Some(WaitEvent::Line { .. }) | None => None,
+                Some(WaitEvent::Line { .. } | WaitEvent::Overdue { .. }) | None => None,
             };
             if let Some((seen, rest)) = doubt {
                 span.to = confirmed(seen).max(span.from);

@@ -1,5 +1,5 @@
 //! Records in history why runs wait (P9.7): the reason of each line that has queued runs, and the
-//! times without a working leader.
+//! times in which the leader was absent or behind with due times.
 //!
 //! The leader samples the lines once a second, in a turn that Raft's ticks cause anyway. It sets no
 //! deadline, and writes nothing while nothing changes. An entry states only what two samples in a row
@@ -7,6 +7,7 @@
 
 mod holders;
 mod line;
+mod overdue;
 pub(super) mod reason;
 #[cfg(test)]
 mod tests;
@@ -18,11 +19,13 @@ use core::time::Duration;
 
 use self::holders::Holders;
 use self::line::WatchedLine;
+use self::overdue::Backlog;
 use self::reason::Survey;
 use super::Leader;
 use super::origin::Origin;
 use crate::limits;
-use crate::member::{LEVEL_2, LEVEL_3};
+use crate::member::{LEVEL_2, LEVEL_3, LEVEL_4};
+use crate::seeded_bugs::Bug;
 use crate::state::{ClassId, Command, State, WaitEntry, WaitEvent, line_name};
 use crate::time::{Instant, Now, Timestamp};
 
@@ -52,6 +55,8 @@ pub(super) struct WaitObserver {
     next_class: u32,
     /// The lines that have a recorded or sampled reason, by name.
     lines: BTreeMap<Box<str>, WatchedLine>,
+    /// `None` until this leader has written its own entry.
+    backlog: Option<Backlog>,
 }
 
 impl WaitObserver {
@@ -73,8 +78,9 @@ impl Leader {
         // A new database lacks this leader's entry, which shows that later times are recorded.
         let epoch = core::mem::replace(&mut self.waits.epoch, state.history_epoch());
         if ![0, self.waits.epoch].contains(&epoch) {
-            self.waits.confirmed_at = None;
+            (self.waits.confirmed_at, self.waits.backlog) = (None, None);
         }
+        self.record_backlog(at, state);
         self.record_takeover(now.mono, at, state);
         self.expire_waits(at, state);
         // A sample shows the state before the entries in flight.
@@ -108,7 +114,7 @@ impl Leader {
             let last_active_at = confirmed.unwrap_or(state.at()).min(at);
             let (node, is_stall) = (self.config.node, confirmed.is_some());
             let event = WaitEvent::Leader { node, overdue_since: None, last_active_at, is_stall };
-            self.draft_wait(at, at, event);
+            self.draft_leader(at, state, event);
         }
         self.waits.restart(at);
     }
@@ -134,11 +140,27 @@ impl Leader {
         let overdue_since = overdue_since.map(|due| due.max(state.at())).filter(|due| *due < at);
         self.waits.restart(at);
         let node = self.config.node;
-        self.draft_wait(
-            at,
-            at,
-            WaitEvent::Leader { node, overdue_since, last_active_at, is_stall },
-        );
+        let event = WaitEvent::Leader { node, overdue_since, last_active_at, is_stall };
+        self.draft_leader(at, state, event);
+    }
+
+    /// Drafts a leader's entry. It ends a backlog too, so one that began earlier is recorded first.
+    fn draft_leader(&mut self, at: Timestamp, state: &State, event: WaitEvent) {
+        self.record_backlog(at, state);
+        self.draft_wait(at, at, event);
+        self.waits.backlog = Some(Backlog::new(at));
+    }
+
+    /// Drafts an entry if the leader has fallen behind with due times, or has caught up.
+    fn record_backlog(&mut self, at: Timestamp, state: &State) {
+        if state.level() < LEVEL_4 || Bug::LateLeaderUnrecorded.is_on() {
+            self.waits.backlog = self.waits.backlog.take().map(|_| Backlog::new(at));
+            return;
+        }
+        let due = self.next_timer(state);
+        if let Some(entry) = self.waits.backlog.as_mut().and_then(|it| it.update(at, due)) {
+            self.draft_wait(at, entry.at, entry.event);
+        }
     }
 
     /// The most lines of queued runs that one round can sample.

@@ -37,6 +37,7 @@ fn entries(rig: &LeaderFixture) -> Vec<String> {
         WaitEvent::Leader { overdue_since, is_stall, .. } => {
             format!("{} {:?}", if is_stall { "stall" } else { "leader" }, overdue_since.map(second))
         }
+        WaitEvent::Overdue { is_behind } => if is_behind { "overdue" } else { "on time" }.into(),
         WaitEvent::Line { line, reason: None } => format!("{line} ends"),
         WaitEvent::Line { line, reason: Some(it) } => {
             let holders = it.holders.iter().map(|it| format!(" {}={}", it.task, it.slots));
@@ -283,6 +284,55 @@ fn leader_records_itself_again_in_a_new_database() {
     }
     run_until(&mut rig, 5);
     assert_eq!(entries(&rig), ["0 leader None", "2 leader None"]);
+}
+
+/// The entries of a leader whose timers are due at second 5. It plans at `times`, in milliseconds.
+fn entries_with_timers(level: u32, times: &[u64]) -> Vec<String> {
+    let mut rig = LeaderFixture::at_level(level);
+    rig.apply(&Command::Create(Create { start: Start::At(at(5).wall), ..create("a", None) }));
+    run_until(&mut rig, 4);
+    for millis in times {
+        let passed = core::time::Duration::from_millis(*millis);
+        rig.now = crate::time::Now { mono: at(0).mono + passed, wall: at(0).wall + passed };
+        rig.turn();
+    }
+    entries(&rig).into_iter().filter(|it| !it.contains("default:exec")).collect()
+}
+
+#[test]
+fn leader_records_that_it_is_behind_from_level_4() {
+    assert_eq!(entries_with_timers(LEVEL_4, &[5_999]), ["0 leader None"]);
+    assert_eq!(entries_with_timers(LEVEL_4, &[6_000]), ["0 leader None", "5 overdue", "6 on time"]);
+    assert_eq!(entries_with_timers(LEVEL_3, &[6_000]), ["0 leader None"]);
+    // The entry of a stall ends the period.
+    let expected = ["0 leader None", "5 overdue", "20 stall Some(5)"];
+    assert_eq!(entries_with_timers(LEVEL_4, &[20_000, 21_000]), expected);
+}
+
+#[test]
+fn burst_of_due_times_is_one_overdue_period() {
+    let mut rig = LeaderFixture::at_level(LEVEL_4);
+    let timers = 5 * limits::ROWS_PER_COMMAND_MAX;
+    for id in (0..timers).map(|it| format!("t{it}")) {
+        rig.apply(&Command::Create(Create { start: Start::At(at(5).wall), ..create(&id, None) }));
+    }
+    run_until(&mut rig, 4);
+    // One entry is committed each second.
+    for now in 5..15 {
+        rig.now = at(now);
+        rig.step();
+    }
+    let all = entries(&rig).into_iter().filter(|it| !it.contains("default:exec"));
+    assert_eq!(Vec::from_iter(all), ["0 leader None", "5 overdue", "10 on time"]);
+}
+
+#[test]
+fn due_time_in_the_past_does_not_make_the_leader_late() {
+    let mut rig = LeaderFixture::at_level(LEVEL_4);
+    run_until(&mut rig, 30);
+    rig.apply(&Command::Create(Create { start: Start::At(at(5).wall), ..create("a", None) }));
+    rig.turn();
+    assert_eq!(entries(&rig), ["0 leader None"]);
 }
 
 #[test]

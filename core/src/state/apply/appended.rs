@@ -16,7 +16,7 @@ impl State {
     /// by which a restore recognizes the log that it belongs to (P14.6).
     pub(super) fn observe(&mut self, entry: &WaitEntry) -> Applied {
         let at = match entry.event {
-            WaitEvent::Line { .. } => entry.at.min(self.meta.at),
+            WaitEvent::Line { .. } | WaitEvent::Overdue { .. } => entry.at.min(self.meta.at),
             WaitEvent::Leader { .. } => self.meta.at,
         };
         self.append_row(AppendedRow::Wait(WaitEntry { at, event: entry.event.clone() }));

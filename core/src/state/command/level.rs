@@ -7,6 +7,7 @@ use crate::spec::calendars::Position;
 use crate::spec::durable::JournalEntry;
 use crate::spec::workflows::upstream::read_archived_upstreams;
 use crate::spec::{ArchivedUpstreams, Recurrence};
+use crate::state::WaitEvent;
 use crate::state::command::durable::copy;
 
 impl Command<'_> {
@@ -82,6 +83,7 @@ impl Command<'_> {
                     || copy::needs_level_4(rerun.journal())
             }
             Self::Close(close) => !close.error_class.is_empty(),
+            Self::Observe(entry) => matches!(entry.event, WaitEvent::Overdue { .. }),
             Self::Write(write) => write.changes.entries.iter().any(JournalEntry::needs_level_4),
             _ => false,
         }

@@ -268,8 +268,10 @@ fn command(m: &CommandParts, profile: u16) -> Command<'_> {
         }
         18 if m.small[0] % 8 == 2 => {
             let (node, last_active_at) = (NodeId(m.numbers[0]), time);
-            let event =
+            let leader =
                 WaitEvent::Leader { node, overdue_since: later, last_active_at, is_stall: m.flag };
+            let overdue = WaitEvent::Overdue { is_behind: m.flag };
+            let event = if m.small[1] % 2 == 0 { leader } else { overdue };
             Command::Observe(Box::new(WaitEntry { at: time, event }))
         }
         18 => Command::SetQueuePause { queue: &m.other, pause: m.flag.then_some(m.text.as_str()) },

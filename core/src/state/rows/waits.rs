@@ -1,4 +1,5 @@
-//! Wait entries, which record why queued runs did not start and when there was no leader (P9.7).
+//! Wait entries, which record why queued runs did not start, and when the leader was absent or
+//! late (P9.7).
 //!
 //! A *line* is the ready queue of one match class: a queue, a type and worker requirements. Entries
 //! describe lines, never single tasks. The runs that wait for one concurrency key also form a line.
@@ -26,12 +27,15 @@ const LINE: u8 = 1;
 const LEADER: u8 = 2;
 /// A line whose reason has a [`LineDetail`].
 const DETAILED_LINE: u8 = 3;
+const OVERDUE: u8 = 4;
+
+/// The line under which history keeps [`WaitEvent::Overdue`]. Every other name has a colon.
+pub const OVERDUE_LINE: &str = "#overdue";
 
 /// One observation of the leader. Entries are ordered by `at`, and then by change number.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WaitEntry {
-    /// For a line, the time of the sample from which the entry holds. For a leader, the time of its
-    /// log entry.
+    /// The time from which the entry holds. For a leader, that is the time of its log entry.
     pub at: Timestamp,
     pub event: WaitEvent,
 }
@@ -56,6 +60,20 @@ pub enum WaitEvent {
         /// The node was the leader before, but could not plan for several seconds.
         is_stall: bool,
     },
+    /// The leader has fallen behind with timers and fire times, or has caught up. Like a line's
+    /// reason, this holds until the next such entry or that of a leader. It needs feature level 4.
+    Overdue { is_behind: bool },
+}
+
+impl WaitEvent {
+    /// The name of the line that history keeps the event under. That of a leader is empty.
+    pub fn line(&self) -> &str {
+        match self {
+            Self::Line { line, .. } => line,
+            Self::Leader { .. } => "",
+            Self::Overdue { .. } => OVERDUE_LINE,
+        }
+    }
 }
 
 /// Why the queued runs of a line do not start.
@@ -194,7 +212,9 @@ impl WaitEntry {
     pub const fn detail(&self) -> Option<&LineDetail> {
         match &self.event {
             WaitEvent::Line { reason: Some(reason), .. } => reason.detail.as_ref(),
-            WaitEvent::Line { reason: None, .. } | WaitEvent::Leader { .. } => None,
+            WaitEvent::Line { reason: None, .. }
+            | WaitEvent::Leader { .. }
+            | WaitEvent::Overdue { .. } => None,
         }
     }
 
@@ -217,6 +237,10 @@ impl WaitEntry {
                 out.put_time(*last_active_at);
                 out.put_flag(*is_stall);
             }
+            WaitEvent::Overdue { is_behind } => {
+                out.put_u8(OVERDUE);
+                out.put_flag(*is_behind);
+            }
         }
     }
 
@@ -237,6 +261,7 @@ impl WaitEntry {
                 last_active_at: from.time()?,
                 is_stall: from.flag()?,
             },
+            OVERDUE => WaitEvent::Overdue { is_behind: from.flag()? },
             other => return Err(DecodeError::Tag("a wait event", other)),
         };
         Ok(Self { at, event })

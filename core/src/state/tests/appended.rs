@@ -76,6 +76,19 @@ fn invalid_wait_entries_are_refused_and_future_ones_are_dated_now() {
     assert_eq!(batch(&rig).waits[0].entry.at, rig.at);
 }
 
+#[test]
+fn entry_of_a_late_leader_needs_level_4_and_survives_a_snapshot() {
+    let (at, event) = (Timestamp::from_seconds(999), WaitEvent::Overdue { is_behind: true });
+    let entry = WaitEntry { at, event };
+    let observe = || Command::Observe(entry.clone().into());
+    let mut old = StateFixture::new().at_level(crate::member::LEVEL_3);
+    assert_eq!(old.one(observe()), Applied::Refused(Refusal::Malformed));
+    let mut rig = StateFixture::new().at_level(crate::member::LEVEL_4);
+    assert_eq!(rig.one(observe()), Applied::Done);
+    rig.restart();
+    assert_eq!(batch(&rig).waits[0].entry, entry);
+}
+
 /// The history database stores these names.
 #[test]
 fn line_names_are_stable_and_distinct() {

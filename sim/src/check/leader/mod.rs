@@ -8,6 +8,7 @@ mod delivery;
 mod faults;
 mod lines;
 mod order;
+mod overdue;
 mod plans;
 mod refusals;
 mod sessions;
@@ -139,10 +140,14 @@ impl LeaderChecker {
         peers.on_turn(now, state);
         term.confirmations.s68_answers_are_confirmed(now, node, turn.effects)?;
         term.figures.s67_refusals_are_true(state, turn)?;
+        let planned_at = term.plans.at;
         let plan = term.plans.end_turn(node, sessions, turn)?;
         if let Some(plan) = &plan {
             order::check(plan, state, sessions, were_gathered, turn)?;
             peers.s68_faults_have_lasted(now, &plan.commands)?;
+            if !*has_no_history {
+                overdue::s81_late_leader_is_recorded(plan, planned_at, &term.plans, state, turn)?;
+            }
         }
         let is_idle = plan.is_some() && term.plans.in_flight_since().is_none() && !turn.is_degraded;
         term.writes.check_turn(now, turn.effects, is_idle)?;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use dtask_core::member::{LEVEL_2, LEVEL_3};
+use dtask_core::member::{LEVEL_2, LEVEL_3, LEVEL_4};
 use dtask_core::state::outbox::WaitRow;
 use dtask_core::state::view::AttemptView;
 use dtask_core::state::{Applied, LineReason, WaitEntry, WaitEvent};
@@ -18,7 +18,8 @@ const LINE_ENTRIES_MAX: usize = 100;
 /// one.
 const ADDITIONS_BURST: u64 = 16;
 const ADDITION_SECONDS: u64 = 120;
-/// An attempt that starts this late records when its run was queued.
+/// An attempt that starts this late records when its run was queued. A leader that is this late
+/// records that it is behind.
 const LATE: Duration = Duration::from_secs(1);
 
 /// The wait entries of the log.
@@ -34,13 +35,19 @@ pub(super) struct WaitModel {
     additions: BTreeMap<Box<str>, (Timestamp, u64)>,
     /// The time of the latest leader's entry.
     leader_at: Timestamp,
+    /// The time of the latest entry of a leader or about its backlog, and whether it is behind.
+    backlog: (Timestamp, bool),
 }
 
 impl Ledger {
     /// S81: the leader writes a wait entry only at a level that has it, and only if it reports a
     /// change.
     pub(super) fn s81_wait_entry_is_news(&mut self, entry: &WaitEntry, answer: Applied) -> Verdict {
-        let level = if entry.detail().is_some() { LEVEL_3 } else { LEVEL_2 };
+        let level = match entry.event {
+            WaitEvent::Overdue { .. } => LEVEL_4,
+            _ if entry.detail().is_some() => LEVEL_3,
+            WaitEvent::Line { .. } | WaitEvent::Leader { .. } => LEVEL_2,
+        };
         let is_allowed = self.level >= level && answer == Applied::Done;
         hold!("S81", is_allowed, "{entry:?} is answered {answer:?} at level {}", self.level);
         let (waits, mut row) = (&mut self.waits, entry.clone());
@@ -53,6 +60,14 @@ impl Ledger {
                 (row.at, waits.leader_at) = (self.at, self.at);
                 waits.lines.clear();
                 waits.additions.clear();
+                waits.backlog = (self.at, false);
+            }
+            WaitEvent::Overdue { is_behind } => {
+                let (since, before) = std::mem::replace(&mut waits.backlog, (row.at, *is_behind));
+                let is_news = row.at >= since && *is_behind != before;
+                hold!("S81", is_news, "{entry:?} follows {before} since {since}");
+                let has_lasted = !is_behind || self.at.since(row.at) >= LATE;
+                hold!("S81", has_lasted, "{entry:?} is written at {} already", self.at);
             }
             WaitEvent::Line { line, reason } => {
                 let last = waits.lines.insert(line.clone(), (row.at, reason.clone()));
@@ -97,6 +112,11 @@ impl Ledger {
     /// The lines that have an open reason, by name.
     pub fn line_reasons(&self) -> impl Iterator<Item = (&str, &LineReason)> {
         self.waits.lines.iter().filter_map(|(line, (_, reason))| Some((&**line, reason.as_ref()?)))
+    }
+
+    /// Whether the log shows that the leader is behind with due times.
+    pub const fn is_leader_behind(&self) -> bool {
+        self.waits.backlog.1
     }
 
     /// All wait entries of the log, ordered by change number.

@@ -114,7 +114,7 @@ impl World {
                         WaitEvent::Leader { node: leader, is_stall: stalled, .. } => {
                             it.at > since && (leader, stalled) == (*node, *is_stall)
                         }
-                        WaitEvent::Line { .. } => false,
+                        WaitEvent::Line { .. } | WaitEvent::Overdue { .. } => false,
                     })
             }
             Claim::Pause { of, by, .. } => {

@@ -19,7 +19,9 @@ use dtask_core::spec::role::Role;
 use dtask_core::state::view::{RunCause, RunView, WaitCode};
 use dtask_core::stored_text::AUDIT_REVIVED;
 use dtask_core::time::Timestamp;
-use dtask_explain::why::{Answer, Code, Finding, SPANS_MAX, Select, Span, Subtask, SubtaskKind};
+use dtask_explain::why::{
+    Answer, Claim, Code, Doubt, Finding, SPANS_MAX, Select, Span, Subtask, SubtaskKind,
+};
 
 use self::rows::TaskRows;
 pub(super) use self::truth::TrueReasons;
@@ -166,6 +168,8 @@ impl World {
             );
             tally.probes.extend(probe_of(span.code));
         }
+        let is_overdue = spans.iter().any(|it| it.claims.contains(&Claim::Unknown(Doubt::Overdue)));
+        tally.probes.extend(is_overdue.then_some(Probe::WhyOverdue));
         let has_gap = self.history.gaps().next().is_some();
         tally.probes.extend((answer.partial && has_gap).then_some(Probe::WhyInGap));
         let is_old = self.chain.state().level() == LEVEL_1 && !spans.is_empty();

@@ -77,7 +77,7 @@ impl<'a> TaskRows<'a> {
             audit.map(|(n, it)| (n, it.at, it.action, &it.by, &it.detail)).collect();
         let waits = self.history.waits().filter(|(_, entry)| match &entry.event {
             WaitEvent::Line { line, .. } => line.contains(&*self.task.profile.queue),
-            WaitEvent::Leader { .. } => true,
+            WaitEvent::Leader { .. } | WaitEvent::Overdue { .. } => true,
         });
         let waits: Vec<_> = waits.collect();
         let gaps: Vec<_> = self.history.gaps().map(|gap| gap.from..=gap.to).collect();
@@ -216,10 +216,7 @@ impl Source for TaskRows<'_> {
     }
 
     async fn waits(&self, line: &str, window: Window) -> Result<Vec<WaitRow>, Infallible> {
-        let rows = self.history.waits().filter(|(_, entry)| match &entry.event {
-            WaitEvent::Line { line: own, .. } => **own == *line,
-            WaitEvent::Leader { .. } => line.is_empty(),
-        });
+        let rows = self.history.waits().filter(|(_, entry)| entry.event.line() == line);
         let rows: Vec<_> = rows.collect();
         let keys = rows.iter().enumerate().map(|(index, (_, entry))| (entry.at, index, ()));
         let row = |index: usize| WaitRow { number: rows[index].0, entry: rows[index].1.clone() };

@@ -6,9 +6,12 @@
 //!    recorded for the line, or else for the key. Those two reasons do not count if the task may
 //!    have been paused: see `pauses`.
 //! 4. Unknown. A pause from feature level 1 is then named as a possible cause.
+//!
+//! A timer, a key or a limit does not count while the leader may have been late: see `overdue`.
 
 mod holds;
 mod keys;
+mod overdue;
 mod pauses;
 
 use alloc::collections::BTreeMap;
@@ -50,6 +53,7 @@ pub(super) struct Causes<'a> {
     facts: &'a RunFacts,
     edits: Edits,
     outages: Evidence,
+    overdue: Evidence,
     cluster: Evidence,
     task: Evidence,
     /// The lines that the run may have been in.
@@ -89,6 +93,7 @@ impl<'a> Causes<'a> {
             facts,
             edits: Edits::read(reader, facts.start).await?,
             outages: Evidence::outages(question, &leaders),
+            overdue: Evidence::overdue(reader, &leaders, window).await?,
             cluster: Evidence::cluster_pauses(reader, window).await?,
             task: Evidence::task_pauses(reader, window).await?,
             lines: BTreeMap::new(),
@@ -170,6 +175,7 @@ impl<'a> Causes<'a> {
         edges.extend(timer.iter().flat_map(|timer| [timer.start, timer.end]));
         edges.extend(self.ready_at(wait).into_iter().chain(self.current_hold(wait).map(|it| it.1)));
         edges.extend(wait.suspension.and_then(|it| it.settled_at));
+        edges.extend(self.overdue.edges().chain(self.current_timer(wait)));
         edges.retain(|edge| (wait.from..wait.to).contains(edge));
         edges.extend([wait.from, wait.to]);
         edges.sort_unstable();
@@ -184,6 +190,10 @@ impl<'a> Causes<'a> {
                 let span = self.unknown(reader, from, change, needs_key, possible);
                 self.with_doubted_pauses(reader, wait, from, change, span)
             });
+            if let Some(timer) = &timer {
+                span = self.with_overdue_leader(wait, timer, from, span);
+                reader.partial |= span.claims == [Claim::Unknown(Doubt::TooManyRows)];
+            }
             if span.possible.contains(&WaitCode::PausedTask) {
                 let since = self.unrecorded_pause(reader, wait, from, change);
                 reader.partial |= since.is_some_and(|it| !reader.has_changes_since(it, change));
@@ -268,12 +278,12 @@ impl<'a> Causes<'a> {
         let keyed = line.and_then(|it| it.key.at(reader, at, wait.to, change));
         let keyed = keyed.filter(|span| is_key_limit(span));
         let mut sampled = line.and_then(|it| self.sampled(reader, it, wait, at, change));
-        // No row shows how late the leader acted on a due time, so such a run's key needs a sample.
+        // While the leader may not have acted on the run, only a sample shows that its key held it.
         let contended = line.and_then(|it| it.contended.at(reader, at, wait.to, change));
-        let is_delayed = run.cause == RunCause::Submit && wait.from > self.question.task.created_at;
-        let may_be_late = (is_fire || is_delayed)
-            && wait.previous.is_none()
+        let is_overdue = self.is_overdue(wait, timer, at);
+        let may_be_late = (is_overdue || self.is_queued_promptly(wait, timer))
             && !contended.is_some_and(is_key_limit);
+        sampled = sampled.filter(|it| !(is_overdue && is_shared_limit(it)));
         let mut possible = Vec::new();
         if !is_in_line {
             let is_undisturbed = |since: Timestamp| {

@@ -39,6 +39,33 @@ fn fired(history: &mut History, created: i64) {
     history.attempts[0].view.ready_at = Some(at(created).plus_micros(5_000));
 }
 
+/// Adds such a run, which a leader that is behind creates at second 10.
+fn fired_late(history: &mut History) {
+    history.overdue(0, 10);
+    fired(history, 10);
+}
+
+#[test]
+fn scheduled_or_delayed_run_waits_for_an_unsampled_key_if_the_leader_was_on_time() {
+    for draft in [every(60), one_off()] {
+        let mut history = with_key(draft);
+        history.task.created_at = at(-60);
+        history.success(0, Some(10), 10, 11);
+        assert_eq!(codes(&history), ["key_limit", "running"]);
+    }
+}
+
+#[test]
+fn key_holds_a_run_once_the_leader_has_caught_up() {
+    let mut history = with_key(every(60));
+    history.overdue(0, 5);
+    history.overdue(10, 15);
+    history.success(0, Some(20), 20, 21);
+    let answer = history.ask(Select::Latest);
+    assert_eq!(codes(&history), ["unknown", "key_limit", "running"]);
+    assert_eq!((answer.spans[0].to, &answer.spans[0].possible[..]), (at(5), &[KeyLimit][..]));
+}
+
 #[test]
 fn time_to_create_a_scheduled_run_is_no_wait_for_its_key() {
     let mut history = with_key(every(60));
@@ -55,7 +82,7 @@ fn time_to_create_a_scheduled_run_is_no_wait_for_its_key() {
 #[test]
 fn late_fire_is_no_wait_for_its_key() {
     let mut history = with_key(every(60));
-    fired(&mut history, 10);
+    fired_late(&mut history);
     assert_eq!(codes(&history), ["unknown", "no_free_slot", "running"]);
     assert_eq!(history.ask(Select::Latest).spans[0].possible, [KeyLimit]);
 }
@@ -66,7 +93,7 @@ fn limit_of_the_line_does_not_explain_a_scheduled_run_that_was_outside_it() {
     for code in [KeyLimit, NoFreeSlot, QueueLimit, RateLimit] {
         let mut history = with_key(every(60));
         history.line(-5, reason(code));
-        fired(&mut history, 10);
+        fired_late(&mut history);
         assert_eq!(codes(&history), ["unknown", "no_free_slot", "running"], "{code:?}");
         assert_eq!(history.ask(Select::Latest).spans[0].possible, [KeyLimit]);
     }
@@ -77,7 +104,7 @@ fn lack_of_workers_also_holds_a_scheduled_run_outside_its_line() {
     for code in [NoWorkerForType, NoWorkerForLabels] {
         let mut history = with_key(every(60));
         history.line(-5, reason(code));
-        fired(&mut history, 10);
+        fired_late(&mut history);
         assert_eq!(codes(&history), [code.name(), "no_free_slot", "running"]);
         assert_eq!(history.ask(Select::Latest).spans[0].possible, [KeyLimit]);
     }
@@ -88,7 +115,7 @@ fn full_keys_of_other_runs_do_not_explain_a_scheduled_run_that_may_not_have_exis
     let late = || {
         let mut history = with_key(every(60));
         history.line(-5, reason(KeyLimit));
-        fired(&mut history, 10);
+        fired_late(&mut history);
         history
     };
     let mut undated = late();
@@ -97,9 +124,9 @@ fn full_keys_of_other_runs_do_not_explain_a_scheduled_run_that_may_not_have_exis
     let id = paused.task.id.clone();
     paused.act(15, Pause, &id, "");
     paused.act(20, Resume, &id, "");
-    for (history, until) in [(undated, at(10)), (paused, at(10).plus_micros(5_000))] {
+    for history in [undated, paused] {
         let first = &history.ask(Select::Latest).spans[0];
-        assert_eq!((first.code.name(), first.to), ("unknown", until));
+        assert_eq!((first.code.name(), first.to), ("unknown", at(10)));
         assert_eq!(first.possible, [KeyLimit]);
     }
 }
@@ -114,7 +141,7 @@ fn paused_queue_is_named_for_a_scheduled_run_whose_key_was_not_sampled() {
         } else {
             history.line(-5, reason(PausedQueue));
         }
-        fired(&mut history, 10);
+        fired_late(&mut history);
         assert_eq!(codes(&history), ["paused_queue", "no_free_slot", "running"]);
         assert_eq!(history.ask(Select::Latest).spans[0].possible, [KeyLimit]);
     }
@@ -128,7 +155,7 @@ fn scheduled_run_waits_for_a_key_that_the_leader_sampled() {
             let line = key_line_name("reports", "customer");
             history.wait(second, WaitEvent::Line { line, reason });
         }
-        fired(&mut history, 10);
+        fired_late(&mut history);
         assert_eq!(codes(&history), ["key_limit", "no_free_slot", "running"], "{holders:?}");
     }
 }
@@ -180,6 +207,7 @@ fn time_to_queue_a_delayed_run_is_no_wait_for_its_key() {
     {
         let mut history = with_key(one_off());
         history.task.created_at = at(-60);
+        history.overdue(0, queued);
         fired(&mut history, queued);
         assert_eq!(codes(&history), expected);
     }
@@ -224,7 +252,7 @@ fn time_in_which_an_idle_leader_failed_is_no_wait_for_the_key() {
 fn later_pause_gives_no_limit_of_the_line_to_a_run_that_was_outside_it() {
     let mut history = with_key(every(60));
     history.line(-5, reason(NoFreeSlot));
-    fired(&mut history, 10);
+    fired_late(&mut history);
     let id = history.task.id.clone();
     history.act(15, Pause, &id, "");
     history.act(20, Resume, &id, "");

@@ -7,6 +7,7 @@ mod durable;
 mod gaps;
 mod keys;
 mod level_1;
+mod overdue;
 mod pauses;
 mod times;
 mod waits;
@@ -158,6 +159,12 @@ impl History {
             second,
             WaitEvent::Leader { node, overdue_since, last_active_at, is_stall: false },
         );
+    }
+
+    /// Adds the rows of a leader that was behind with due times.
+    fn overdue(&mut self, from: i64, to: i64) {
+        self.wait(from, WaitEvent::Overdue { is_behind: true });
+        self.wait(to, WaitEvent::Overdue { is_behind: false });
     }
 
     fn line(&mut self, second: i64, reason: impl Into<Option<LineReason>>) {
@@ -352,10 +359,7 @@ impl Source for &History {
     }
 
     async fn waits(&self, line: &str, window: Window) -> Result<Vec<WaitRow>, Infallible> {
-        let rows = self.waits.iter().filter(|row| match &row.entry.event {
-            WaitEvent::Line { line: own, .. } => **own == *line,
-            WaitEvent::Leader { .. } => line.is_empty(),
-        });
+        let rows = self.waits.iter().filter(|row| row.entry.event.line() == line);
         self.count(select(&Vec::from_iter(rows), window, |row| row.entry.at))
     }
 

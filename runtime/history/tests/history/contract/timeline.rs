@@ -82,17 +82,22 @@ pub(crate) async fn wait_rows_round_trip_and_are_stored_once<B: Backend>() {
         line_row(3, 2, line, None),
     ];
     let leaders = vec![leader(4, None), leader(5, Some(at(3)))];
-    let waits = [lines.clone(), leaders.clone()].concat();
+    let overdue = Vec::from([(6, true), (7, false)].map(|(number, is_behind)| WaitRow {
+        number,
+        entry: WaitEntry { at: at(9), event: WaitEvent::Overdue { is_behind } },
+    }));
+    let waits = [lines.clone(), leaders.clone(), overdue.clone()].concat();
     // The last batch does not move the cursor, so its rows reach the table again.
-    for after in [0, 0, 5] {
-        let batch = HistoryBatch { waits: waits.clone(), ..db.batch(after, 5) };
-        assert_eq!(db.writer.store(&batch).await.expect("stored"), 5);
+    for after in [0, 0, 7] {
+        let batch = HistoryBatch { waits: waits.clone(), ..db.batch(after, 7) };
+        assert_eq!(db.writer.store(&batch).await.expect("stored"), 7);
     }
     let counts = "SELECT count(*), (SELECT count(*) FROM dtask_rejected) FROM dtask_waits";
-    assert_eq!(db.backend.numbers(counts).await, [5, 0]);
+    assert_eq!(db.backend.numbers(counts).await, [7, 0]);
     let reader = db.reader();
     assert_eq!(reader.waits(line, window(0, 9, 9)).await, Ok(lines));
     assert_eq!(reader.waits(LEADER_LINE, window(0, 9, 9)).await, Ok(leaders));
+    assert_eq!(reader.waits("#overdue", window(0, 9, 9)).await, Ok(overdue));
 
     db.backend.execute("UPDATE dtask_waits SET code = 'newer' WHERE change = 1").await;
     let rows = reader.waits(line, window(0, 9, 9)).await.expect("readable");

@@ -5,7 +5,7 @@ use dtask_core::state::{AuditAction, WaitEvent, key_line_name};
 use dtask_core::time::Timestamp;
 use dtask_explain::why::Code;
 
-use super::{Expected, Life, Spec, line_of, unknown};
+use super::{Expected, Life, Spec, unknown};
 
 /// The limits for which the runs of a line compete.
 pub(super) const SHARED_LIMITS: [WaitCode; 3] =
@@ -62,7 +62,7 @@ impl Life<'_> {
         }
         let rows = self.audit.iter().filter(|it| *it.target == *spec.queue && it.at <= at);
         let action = rows.map(|it| it.action).rfind(|it| self.pause_actions(code).contains(it));
-        let sample = self.waits.iter().rfind(|it| *line_of(it) == *spec.line && it.at <= at);
+        let sample = self.waits.iter().rfind(|it| *it.event.line() == *spec.line && it.at <= at);
         let is_sampled = sample.is_some_and(
             |it| matches!(&it.event, WaitEvent::Line { reason: Some(it), .. } if it.code == code),
         );
@@ -95,7 +95,7 @@ impl Life<'_> {
 
     /// Whether a new leader ended the line's reason, and the old one may have failed before `at`.
     fn is_unobserved(&self, line: &str, at: Timestamp) -> bool {
-        let rows = || self.waits.iter().filter(|it| ["", line].contains(&line_of(it)));
+        let rows = || self.waits.iter().filter(|it| ["", line].contains(&it.event.line()));
         let (last, next) = (rows().rfind(|it| it.at <= at), rows().find(|it| it.at > at));
         match last.zip(next).map(|(last, next)| (&last.event, &next.event)) {
             Some((WaitEvent::Line { reason: Some(reason), .. }, WaitEvent::Leader { .. })) => {

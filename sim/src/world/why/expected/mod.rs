@@ -3,19 +3,21 @@
 //! pause or a missing sample leaves room for several answers.
 
 mod keys;
+mod lines;
+mod overdue;
 mod pauses;
 
 use std::ops::Range;
 use std::time::Duration;
 
-use dtask_core::limits::WAIT_AGE_MAX;
 use dtask_core::spec::{AttemptOutcome, Backoff, Overlap, ReasonCode, RetryPolicy};
 use dtask_core::state::view::{AttemptView, RunCause, RunView, TaskStatus, TaskView, WaitCode};
-use dtask_core::state::{AuditAction, AuditEntry, LineReason, ScheduleFields, WaitEntry};
-use dtask_core::state::{WaitEvent, key_line_name, line_name};
+use dtask_core::state::{AuditAction, AuditEntry, ScheduleFields, WaitEntry};
+use dtask_core::state::{OVERDUE_LINE, WaitEvent, key_line_name, line_name};
 use dtask_core::time::Timestamp;
 use dtask_explain::why::{Answer, Claim, Code, Span};
 
+use self::lines::{confirmed, is_bare};
 use super::rows::TaskRows;
 use super::wanted::Detail;
 use crate::check::{Verdict, hold};
@@ -60,11 +62,6 @@ pub(super) struct Life<'a> {
     waits: Vec<&'a WaitEntry>,
 }
 
-/// The line of a wait row. That of a leader's row is empty.
-fn line_of(row: &WaitEntry) -> &str {
-    if let WaitEvent::Line { line, .. } = &row.event { line } else { "" }
-}
-
 impl<'a> Life<'a> {
     pub(super) fn of(rows: &'a TaskRows<'a>, run: &'a RunView) -> Self {
         let (task, attempts) = (&rows.task, rows.attempts_of(run));
@@ -83,7 +80,7 @@ impl<'a> Life<'a> {
         let is_edit = |it: &&&AuditEntry| it.action == AuditAction::Update && it.target == task.id;
         let next_edit = audit.iter().filter(is_edit).find(|it| it.at >= start).copied();
         let mut waits: Vec<_> = rows.history.waits().map(|(_, row)| row).collect();
-        let is_recorded = waits.iter().any(|it| line_of(it).is_empty() && it.at <= start);
+        let is_recorded = waits.iter().any(|it| it.event.line().is_empty() && it.at <= start);
         let is_later = next_edit.is_some_and(|it| it.at > end) && task.edited_at > Some(end);
         let (queue, key, needs) =
             (&task.profile.queue, &task.profile.key, task.profile.conditions());
@@ -106,8 +103,8 @@ impl<'a> Life<'a> {
             Spec { queue, line, key, priority, jitter_ms, is_exclusive, retry }
         });
         let lines = spec.iter().flat_map(|it| [it.line.clone(), key_line_name(it.queue, it.key)]);
-        let lines: Vec<_> = lines.chain([Box::default()]).collect();
-        waits.retain(|row| lines.iter().any(|line| **line == *line_of(row)));
+        let lines: Vec<_> = lines.chain([Box::default(), OVERDUE_LINE.into()]).collect();
+        waits.retain(|row| lines.iter().any(|line| **line == *row.event.line()));
         let queue = spec.as_ref().map_or("", |it| it.queue);
         audit.retain(|row| ["", queue, &task.id].contains(&&*row.target));
         // An answer looks at 20 later runs, and at 120 in all.
@@ -222,7 +219,7 @@ impl<'a> Life<'a> {
         let mut edges = vec![self.task.updated_at, confirmed(self.rows.now)];
         edges.extend(self.audit.iter().map(|it| it.at).chain(next.and_then(|it| it.ready_at)));
         edges.extend(self.task.paused.iter().map(|it| it.since));
-        edges.extend(self.task.wait.iter().map(|it| it.since));
+        edges.extend(self.task.wait.iter().flat_map(|it| [it.since, it.until.unwrap_or(it.since)]));
         edges.extend(self.rows.upstreams.iter().filter_map(|it| it.finished_at));
         for run in &self.others {
             edges.extend(
@@ -235,7 +232,7 @@ impl<'a> Life<'a> {
                 WaitEvent::Leader { overdue_since, last_active_at, .. } => edges
                     .extend(overdue_since.iter().chain([&confirmed(row.at.min(*last_active_at))])),
                 WaitEvent::Line { reason, .. } if is_bare(reason) => edges.push(confirmed(row.at)),
-                WaitEvent::Line { .. } => {}
+                WaitEvent::Line { .. } | WaitEvent::Overdue { .. } => {}
             }
         }
         if let Some(spec) = &self.spec {
@@ -278,7 +275,7 @@ impl<'a> Life<'a> {
         }
         let later = self.waits.iter().filter(|it| it.at > at).filter_map(|it| match it.event {
             WaitEvent::Leader { overdue_since, .. } => Some(overdue_since),
-            WaitEvent::Line { .. } => None,
+            WaitEvent::Line { .. } | WaitEvent::Overdue { .. } => None,
         });
         if let Some(nth) = later.into_iter().position(|it| it.is_some_and(|since| since <= at)) {
             return waits(WaitCode::NoLeader).filter(|_| nth == 0);
@@ -336,6 +333,9 @@ impl<'a> Life<'a> {
             && (next, run.status, run.run.0) == (None, TaskStatus::Waiting, task.runs_count)
             && task.status != TaskStatus::Ready
         {
+            if wait.until.is_some_and(|until| until <= at) {
+                return self.timed(wait.code, at, next);
+            }
             return waits(wait.code).and_then(|it| self.behind_key(spec, at, it));
         }
         let changes =
@@ -358,6 +358,10 @@ impl<'a> Life<'a> {
         let key = (!spec.key.is_empty()).then_some(WaitCode::KeyLimit);
         let is_timed = run.cause == RunCause::Schedule
             || run.cause == RunCause::Submit && from > task.created_at;
+        let due = from + Duration::from_millis(most);
+        let is_overdue =
+            (is_timed || previous.is_some()) && self.is_behind(at) && at < self.free_since(due);
+        let is_late = is_overdue || is_timed && self.is_prompt(due, next);
         let is_halted = !is_fired
             && self.sampled(&spec.line, at)?.is_some_and(|it| it.code == WaitCode::PausedCluster);
         match (next.is_some() && ready_at.is_some(), may_wait, key) {
@@ -365,13 +369,13 @@ impl<'a> Life<'a> {
             (true, ..) if is_halted => {
                 self.doubted(WaitCode::PausedCluster, at).and(self.in_line(spec, at, true))
             }
-            (true, true, None) if is_fired => waits(timer),
+            (true, true, None) if is_fired => self.timed(timer, at, next),
             (true, false, Some(key)) if !is_fired => {
                 let shown = self.key_wait(spec, at)?.or_else(|| unknown([key]));
                 shown.and_then(|it| self.behind_key(spec, at, it))
             }
             (true, false, Some(key)) if previous.is_none() => {
-                if is_timed && self.sampled(&key_line_name(spec.queue, spec.key), at)?.is_none() {
+                if is_late && self.sampled(&key_line_name(spec.queue, spec.key), at)?.is_none() {
                     return self.before_queued(spec, at, &keys::SHARED_LIMITS);
                 }
                 waits(key).and_then(|it| self.behind_key(spec, at, it))
@@ -385,7 +389,8 @@ impl<'a> Life<'a> {
                     None => unknown(possible.into_iter().chain(self.doubted(code, at))),
                 }
             }
-            (false, false, Some(_)) if previous.is_none() && is_timed => {
+            (false, false, _) if is_overdue => self.overdue_for_line(spec, at, previous.is_none()),
+            (false, false, Some(_)) if previous.is_none() && is_late => {
                 self.before_queued(spec, at, &[])
             }
             (false, false, _) => self.in_line(spec, at, previous.is_none()),
@@ -400,67 +405,6 @@ impl<'a> Life<'a> {
         counted
             .filter(move |it| it.scheduled_for <= at && it.finished_at.is_none_or(|end| at < end))
     }
-
-    /// The reason that the leader recorded for a line at `at`. `None` if it may be outdated.
-    fn sampled(&self, line: &str, at: Timestamp) -> Option<Option<&LineReason>> {
-        let rows = || self.waits.iter().filter(|it| ["", line].contains(&line_of(it)));
-        rows().is_sorted_by_key(|it| it.at).then_some(())?;
-        let Some(WaitEvent::Line { reason: Some(reason), .. }) =
-            rows().rfind(|it| it.at <= at).map(|it| &it.event)
-        else {
-            return Some(None);
-        };
-        let until =
-            rows().find(|it| it.at > at).map_or(confirmed(self.rows.now), |it| match &it.event {
-                WaitEvent::Leader { last_active_at, .. } => confirmed(it.at.min(*last_active_at)),
-                WaitEvent::Line { reason, .. } if is_bare(reason) => confirmed(it.at),
-                WaitEvent::Line { .. } => it.at,
-            });
-        (at < until).then_some(Some(reason))
-    }
-
-    /// The holders in a row that the run can have waited for.
-    fn holders(&self, reason: &LineReason) -> Vec<Detail> {
-        let all = reason.holders.iter().filter(|_| reason.detail.is_some());
-        let others = all.filter(|it| self.task.recurrence.is_some() || it.task != self.task.id);
-        others.cloned().map(Detail::Holder).collect()
-    }
-
-    /// The span of a run that is in its line, or that nothing else can have held.
-    fn in_line(&self, spec: &Spec<'_>, at: Timestamp, has_joined: bool) -> Option<Expected> {
-        let key = Vec::from_iter((!spec.key.is_empty()).then_some(WaitCode::KeyLimit));
-        if let Some(details) = self.paused(WaitCode::PausedQueue, at) {
-            return Some(Expected(Code::Wait(WaitCode::PausedQueue), key, details));
-        }
-        let unexplained =
-            || unknown(key.iter().copied().chain(self.doubted(WaitCode::PausedQueue, at)));
-        let held = self.sampled(&key_line_name(spec.queue, spec.key), at);
-        let Some(reason) = self.sampled(&spec.line, at)? else {
-            return self.key_wait(spec, at)?.filter(|_| has_joined).or_else(unexplained);
-        };
-        let (code, mut details) = (reason.code, Vec::new());
-        match code {
-            WaitCode::PausedCluster | WaitCode::PausedQueue => _ = self.doubted(code, at)?,
-            WaitCode::KeyLimit if key.is_empty() || !has_joined => return unexplained(),
-            WaitCode::KeyLimit => {
-                let named = held.flatten().map(|it| self.holders(it)).unwrap_or_default();
-                return Some(Expected(Code::Wait(code), Vec::new(), named));
-            }
-            WaitCode::NoFreeSlot | WaitCode::QueueLimit => details = self.holders(reason),
-            _ => {}
-        }
-        if let Some(detail) = &reason.detail {
-            let LineReason { used, limit, .. } = reason;
-            let is_full = code == WaitCode::NoFreeSlot && *limit > 0 && used == limit;
-            details.extend(is_full.then_some(Detail::AllSlotsTaken(*limit)));
-            let most = (*limit > 0).then_some(*limit);
-            details.extend((code == WaitCode::QueueLimit).then_some(Detail::Limit(most)));
-            let (is_behind, is_reserved) =
-                (detail.priority > spec.priority, detail.reserved_for.is_some());
-            details.push(Detail::Others([is_behind, is_reserved, !detail.silent.is_empty()]));
-        }
-        Some(Expected(Code::Wait(code), key, details))
-    }
 }
 
 pub(super) fn span_at(answer: &Answer, at: Timestamp) -> Option<&Span> {
@@ -470,16 +414,6 @@ pub(super) fn span_at(answer: &Answer, at: Timestamp) -> Option<&Span> {
 /// Whether a run was not skipped as it was created.
 fn was_queued(run: &RunView) -> bool {
     run.status != TaskStatus::Skipped || run.reason_code() == Some(ReasonCode::Replaced)
-}
-
-/// Whether a row has a reason without details, which is dated less precisely.
-fn is_bare(reason: &Option<LineReason>) -> bool {
-    reason.as_ref().is_some_and(|it| it.detail.is_none())
-}
-
-/// Until when a reason is certain, if no row has ended it by `at`.
-const fn confirmed(at: Timestamp) -> Timestamp {
-    at.plus_micros(-(WAIT_AGE_MAX.as_micros() as i64))
 }
 
 /// The shortest and the longest wait for a retry.

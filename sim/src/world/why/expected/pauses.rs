@@ -4,7 +4,7 @@ use dtask_core::state::view::{RunCause, WaitCode};
 use dtask_core::state::{AuditAction, AuditEntry, NO_ACTOR};
 use dtask_core::time::Timestamp;
 
-use super::{Life, line_of};
+use super::Life;
 use crate::world::why::wanted::Detail;
 
 impl Life<'_> {
@@ -20,7 +20,7 @@ impl Life<'_> {
     }
 
     /// The latest row about this kind of pause, if it began one, and whether that certainly lasted.
-    fn pause_row(&self, code: WaitCode, at: Timestamp) -> Option<(&AuditEntry, bool)> {
+    pub(super) fn pause_row(&self, code: WaitCode, at: Timestamp) -> Option<(&AuditEntry, bool)> {
         let target = match code {
             WaitCode::PausedCluster => "",
             WaitCode::PausedQueue => self.spec.as_ref()?.queue,
@@ -35,7 +35,7 @@ impl Life<'_> {
         let is_current = self.task.paused.as_ref().is_some_and(|it| it.since <= row.at);
         let is_certain = *row.by == *NO_ACTOR
             || code == WaitCode::PausedTask && is_current
-            || history.waits().any(|(earlier, it)| line_of(it).is_empty() && earlier < number);
+            || history.waits().any(|(earlier, it)| it.event.line().is_empty() && earlier < number);
         Some((row, is_certain))
     }
 
@@ -74,6 +74,6 @@ impl Life<'_> {
         let since = unpaused.filter(|time| *time <= at).fold(task.created_at, Timestamp::max);
         let is_first = self.run.cause == RunCause::Submit;
         (is_resumed && (is_fire || is_first) || never_starts && is_first)
-            && !self.waits.iter().any(|it| line_of(it).is_empty() && it.at <= since)
+            && !self.waits.iter().any(|it| it.event.line().is_empty() && it.at <= since)
     }
 }

@@ -1,0 +1,136 @@
+//! Tests that the time for which a run waited for a late leader gets no other cause.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use dtask_core::spec::AttemptOutcome;
+use dtask_core::state::WaitEvent;
+use dtask_core::state::view::WaitCode::{Backoff, NoFreeSlot, NotDue, QueueLimit, RateLimit};
+use dtask_core::state::view::{TaskStatus, WaitView};
+
+use super::{History, at, every, one_off, reason, spans};
+use crate::why::Select;
+
+/// Each span as `FROM..TO CODE`.
+fn codes(history: &History) -> Vec<String> {
+    let all = spans(&history.ask(Select::Latest));
+    all.iter().filter_map(|it| Some(it.split_once(':')?.0.into())).collect()
+}
+
+/// A schedule with a minute of jitter, whose run is due at second 0 and is queued at 20.
+fn jittered(rows: impl FnOnce(&mut History)) -> History {
+    let mut history = History::new(every(600));
+    history.task.recurrence.as_mut().expect("it recurs").details.jitter_ms = 60_000;
+    rows(&mut history);
+    history.success(0, Some(20), 20, 21);
+    history
+}
+
+#[test]
+fn late_fire_is_no_wait_for_jitter() {
+    assert_eq!(codes(&jittered(|_| {})), ["0..20 not_due", "20..21 running"]);
+
+    let history = jittered(|it| it.overdue(5, 21));
+    assert_eq!(codes(&history), ["0..5 not_due", "5..20 unknown", "20..21 running"]);
+    let span = &history.ask(Select::Latest).spans[1];
+    assert_eq!(span.possible, [NotDue]);
+    assert!(span.message().contains("the leader was behind"), "{}", span.message());
+}
+
+#[test]
+fn timer_that_outlasts_a_backlog_explains_it() {
+    assert_eq!(codes(&jittered(|it| it.overdue(5, 15))), ["0..20 not_due", "20..21 running"]);
+}
+
+#[test]
+fn row_of_a_leader_ends_a_backlog() {
+    let history = jittered(|history| {
+        history.wait(-90, WaitEvent::Overdue { is_behind: true });
+        history.leader(-60, None, -60);
+    });
+    assert_eq!(codes(&history), ["0..20 not_due", "20..21 running"]);
+}
+
+#[test]
+fn backlog_continues_across_an_election() {
+    let history = jittered(|history| {
+        history.wait(0, WaitEvent::Overdue { is_behind: true });
+        history.leader(10, Some(7), 7);
+        history.overdue(10, 21);
+    });
+    let expected = ["0..7 unknown", "7..10 no_leader", "10..20 unknown", "20..21 running"];
+    assert_eq!(codes(&history), expected);
+}
+
+#[test]
+fn end_of_a_backlog_shows_it_if_a_gap_hides_its_start() {
+    let history = jittered(|history| {
+        history.gap();
+        history.act(-1, dtask_core::state::AuditAction::ResumeCluster, "", "");
+        history.wait(21, WaitEvent::Overdue { is_behind: false });
+    });
+    assert_eq!(codes(&history), ["0..20 unknown", "20..21 running"]);
+}
+
+#[test]
+fn backlogs_past_the_limit_of_rows_make_the_answer_partial() {
+    let mut history = History::new(every(3_600));
+    history.task.recurrence.as_mut().expect("it recurs").details.jitter_ms = 3_000_000;
+    for start in (0..2_000).step_by(10) {
+        history.overdue(start, start + 2);
+    }
+    history.success(0, Some(2_000), 2_000, 2_001);
+    let expected = ["0..990 not_due", "990..992 unknown", "992..2000 unknown"];
+    assert_eq!(codes(&history)[..3], expected);
+    assert!(history.ask(Select::Latest).partial);
+}
+
+fn retried() -> History {
+    let mut history = History::new(one_off());
+    let retry = &mut alloc::sync::Arc::make_mut(&mut history.task.profile).retry;
+    (retry.backoff_base_ms, retry.backoff_max_ms) = (10_000, 600_000);
+    history.attempt(None, 0, 1, AttemptOutcome::Failed);
+    history
+}
+
+#[test]
+fn late_retry_is_no_backoff_once_its_shortest_delay_has_passed() {
+    let mut history = retried();
+    history.overdue(2, 31);
+    history.success(0, Some(30), 30, 31);
+    let expected = ["0..1 running", "1..6 backoff", "6..30 unknown", "30..31 running"];
+    assert_eq!(codes(&history), expected);
+    assert_eq!(history.ask(Select::Latest).spans[2].possible, [Backoff]);
+}
+
+#[test]
+fn current_backoff_lasts_until_its_time() {
+    let mut history = retried();
+    history.wait(2, WaitEvent::Overdue { is_behind: true });
+    history.run(0, None, TaskStatus::Waiting, "");
+    let (message, since, until) = ("".into(), at(1), Some(at(20)));
+    history.task.wait = Some(WaitView { code: Backoff, message, since, until, position: None });
+    assert_eq!(codes(&history), ["0..1 running", "1..20 backoff", "20..17280000 unknown"]);
+}
+
+#[test]
+fn limit_of_the_line_does_not_explain_a_run_that_the_leader_may_not_have_queued() {
+    for code in [NoFreeSlot, QueueLimit, RateLimit] {
+        let mut history = History::new(every(60));
+        history.line(-5, reason(code));
+        history.overdue(0, 10);
+        history.run(0, Some(30), TaskStatus::Cancelled, "");
+        history.line(40, None);
+        assert_eq!(codes(&history), ["0..10 unknown", &alloc::format!("10..30 {}", code.name())]);
+    }
+}
+
+#[test]
+fn backlog_does_not_concern_a_run_that_was_queued_at_once() {
+    let mut history = History::new(one_off());
+    history.line(-5, reason(NoFreeSlot));
+    history.overdue(0, 10);
+    history.run(0, Some(30), TaskStatus::Cancelled, "");
+    history.line(40, None);
+    assert_eq!(codes(&history), ["0..30 no_free_slot"]);
+}

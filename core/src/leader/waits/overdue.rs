@@ -1,0 +1,37 @@
+//! Notices when the leader falls behind with timers and fire times, and when it has caught up.
+//!
+//! A run that is still outside its line in such a period may be waiting only for the leader.
+
+use crate::limits;
+use crate::state::{WaitEntry, WaitEvent};
+use crate::time::Timestamp;
+
+/// How far a leader has acted on due times since its latest own entry.
+#[derive(Debug)]
+pub(super) struct Backlog {
+    /// The leader has acted on all earlier due times. It never decreases, so a due time that enters
+    /// the past all at once, as with a resume, counts from when the leader could first see it.
+    handled_until: Timestamp,
+    /// History shows the leader as overdue.
+    is_recorded: bool,
+}
+
+impl Backlog {
+    pub(super) const fn new(at: Timestamp) -> Self {
+        Self { handled_until: at, is_recorded: false }
+    }
+
+    /// Takes the earliest due time that is left at `at`. Returns the wait entry that it calls for.
+    pub(super) fn update(&mut self, at: Timestamp, due: Option<Timestamp>) -> Option<WaitEntry> {
+        self.handled_until = self.handled_until.max(due.map_or(at, |due| due.min(at)));
+        let is_behind = at.since(self.handled_until) >= limits::OVERDUE_AFTER;
+        if is_behind == core::mem::replace(&mut self.is_recorded, is_behind) {
+            return None;
+        }
+        if !is_behind {
+            // A delay that stays close to the limit would otherwise cause an entry in every plan.
+            self.handled_until = self.handled_until.max(at);
+        }
+        Some(WaitEntry { at: self.handled_until, event: WaitEvent::Overdue { is_behind } })
+    }
+}
