@@ -2,6 +2,7 @@
 //! task's row is deleted last, so the next sweep finds whatever an interrupted one left. It also
 //! deletes the expired rows of `dtask_waits`.
 
+use dtask_core::state::OVERDUE_LINE;
 use dtask_core::time::Timestamp;
 
 use crate::durable;
@@ -18,10 +19,12 @@ pub(super) async fn waits<D: SweepBackend>(
 ) -> Result<bool, String> {
     // The oldest go first, so that no wait row outlives the later row that ends it.
     let expired = D::time_literal(before);
-    // The leader rows stay, because they show which times were recorded and had a leader.
+    // The rows about leaders stay. They show which times were recorded and had a leader, and a
+    // reader takes a time without an overdue row for one in which the leader was on time.
     let waits = format!(
         "DELETE FROM dtask_waits WHERE at < {expired} AND (at, change) IN (SELECT at, change \
-         FROM dtask_waits WHERE at < {expired} AND line <> '' ORDER BY at, change LIMIT {SLICE})"
+         FROM dtask_waits WHERE at < {expired} AND line NOT IN ('', '{OVERDUE_LINE}') \
+         ORDER BY at, change LIMIT {SLICE})"
     );
     Ok(database.delete(waits).await? >= SLICE)
 }

@@ -1,20 +1,18 @@
-//! Turns audit rows and the rows about leaders into periods in which a cause applied.
+//! Turns audit rows and leader rows into periods in which a cause applied.
 
 use alloc::vec::Vec;
 use core::ops::Range;
 
 use dtask_core::state::outbox::{AuditRow, WaitRow};
 use dtask_core::state::view::WaitCode;
-use dtask_core::state::{AuditAction, OVERDUE_LINE, WaitEvent};
+use dtask_core::state::{AuditAction, WaitEvent};
 use dtask_core::time::Timestamp;
 
 use super::source::{LIVE, Reader, Rows, Source, Window};
-use super::{Claim, Doubt, Paused, Question, Span};
+use super::{Claim, Paused, Question, Span};
 
 /// The most rows that are read about leaders, or about the pauses of one target.
 pub(super) const ROWS: u32 = 100;
-/// The most rows that are read about the times in which the leader was behind.
-const OVERDUE_ROWS: u32 = 200;
 
 /// A period in which a cause applied, with the change numbers of the rows that began and ended it.
 struct Period {
@@ -81,36 +79,6 @@ impl Evidence {
     /// The times of all periods, also of those that may have ended earlier.
     pub(super) fn times_covered(&self) -> impl Iterator<Item = Range<Timestamp>> {
         self.periods.iter().map(|it| it.span.from..it.span.to)
-    }
-
-    pub(super) fn covers(&self, at: Timestamp) -> bool {
-        self.times_covered().any(|period| period.contains(&at))
-    }
-
-    /// The periods in which the leader may have been behind with due times. They include the time
-    /// whose rows were not read.
-    pub(super) async fn overdue<S: Source>(
-        reader: &mut Reader<'_, S>,
-        leaders: &Rows<WaitRow>,
-        window: Window,
-    ) -> Result<Self, S::Error> {
-        let found = reader.waits(OVERDUE_LINE, Window { limit: OVERDUE_ROWS, ..window }).await?;
-        let mut rows = Vec::from_iter(found.rows.iter().chain(&leaders.rows));
-        rows.sort_by_key(|row| row.number);
-        let is = |row: &WaitRow, is_behind| row.entry.event == WaitEvent::Overdue { is_behind };
-        let times = rows.iter().enumerate().filter_map(|(index, row)| {
-            let next = rows.get(index + 1);
-            // The end of a period shows it even if a gap hides its start.
-            (is(row, true) || next.is_some_and(|next| is(next, false)))
-                .then(|| (row.entry.at, next.map_or(Timestamp::MAX, |next| next.entry.at)))
-        });
-        let periods = times.chain([(found.horizon, Timestamp::MAX)]).map(|(from, to)| Period {
-            span: Span { from, to, ..Span::unknown(Doubt::Overdue) },
-            changes: (LIVE, LIVE),
-            is_certain: true,
-        });
-        let periods = periods.filter(|it| it.span.from < it.span.to).collect();
-        Ok(Self { periods, times: Vec::new(), resumes: Vec::new(), horizon: found.horizon })
     }
 
     /// The periods in which work was overdue because no leader acted.

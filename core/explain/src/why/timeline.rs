@@ -20,7 +20,7 @@ pub(super) async fn of_run<S: Source>(
     reader: &mut Reader<'_, S>,
     facts: &RunFacts,
 ) -> Result<Vec<Span>, S::Error> {
-    let causes = Causes::read(reader, facts).await?;
+    let mut causes = Causes::read(reader, facts).await?;
     let mut spans = Vec::new();
     let (mut from, mut previous): (_, Option<&AttemptView>) = (facts.start, None);
     let mut is_dated = true;
@@ -45,7 +45,8 @@ pub(super) async fn of_run<S: Source>(
             };
             push(&mut spans, Span { from, to, ..span });
         } else if is_dated && follows && (next.is_some() || !facts.is_stale) {
-            causes.explain(reader, &Wait { from, to, previous, suspension, next }, &mut spans);
+            let wait = Wait { from, to, previous, suspension, next };
+            causes.explain(reader, &wait, &mut spans).await?;
         } else {
             let is_cut = facts.is_cut && next.is_none();
             let doubt = if is_cut { Doubt::TooManyAttempts } else { Doubt::AttemptsMissing };

@@ -19,12 +19,13 @@ use alloc::vec::Vec;
 use core::ops::Range;
 
 use dtask_core::spec::{AttemptOutcome, ReasonCode};
-use dtask_core::state::outbox::AttemptRow;
+use dtask_core::state::outbox::{AttemptRow, WaitRow};
 use dtask_core::state::view::{AttemptView, RunCause, TaskStatus, WaitCode};
 use dtask_core::time::Timestamp;
 
 pub(super) use self::holds::may_block;
 use self::keys::{is_key_limit, is_shared_limit};
+use self::overdue::Backlog;
 use super::durable::Suspension;
 use super::evidence::{self, Evidence};
 use super::facts::RunFacts;
@@ -53,7 +54,9 @@ pub(super) struct Causes<'a> {
     facts: &'a RunFacts,
     edits: Edits,
     outages: Evidence,
-    overdue: Evidence,
+    leaders: Vec<WaitRow>,
+    /// The periods in which the leader may have been behind, during the wait being explained.
+    backlogs: Vec<Backlog>,
     cluster: Evidence,
     task: Evidence,
     /// The lines that the run may have been in.
@@ -93,7 +96,8 @@ impl<'a> Causes<'a> {
             facts,
             edits: Edits::read(reader, facts.start).await?,
             outages: Evidence::outages(question, &leaders),
-            overdue: Evidence::overdue(reader, &leaders, window).await?,
+            leaders: leaders.rows.clone(),
+            backlogs: Vec::new(),
             cluster: Evidence::cluster_pauses(reader, window).await?,
             task: Evidence::task_pauses(reader, window).await?,
             lines: BTreeMap::new(),
@@ -154,12 +158,13 @@ impl<'a> Causes<'a> {
     }
 
     /// Appends the spans of a wait.
-    pub(super) fn explain<S: Source>(
-        &self,
+    pub(super) async fn explain<S: Source>(
+        &mut self,
         reader: &mut Reader<'_, S>,
         wait: &Wait<'_>,
         spans: &mut Vec<Span>,
-    ) {
+    ) -> Result<(), S::Error> {
+        self.backlogs = self.read_backlogs(reader, wait).await?;
         let timer = self.spec_at(reader, wait.from).map(|spec| self.timer(wait, &spec));
         // The first wait of a one-off task has no timer, whatever its spec was before an edit.
         let is_untimed = wait.previous.is_none() && self.question.task.recurrence.is_none();
@@ -175,7 +180,8 @@ impl<'a> Causes<'a> {
         edges.extend(timer.iter().flat_map(|timer| [timer.start, timer.end]));
         edges.extend(self.ready_at(wait).into_iter().chain(self.current_hold(wait).map(|it| it.1)));
         edges.extend(wait.suspension.and_then(|it| it.settled_at));
-        edges.extend(self.overdue.edges().chain(self.current_timer(wait)));
+        edges.extend(self.backlogs.iter().flat_map(|it| [it.time.start, it.time.end]));
+        edges.extend(self.current_timer(wait));
         edges.retain(|edge| (wait.from..wait.to).contains(edge));
         edges.extend([wait.from, wait.to]);
         edges.sort_unstable();
@@ -191,8 +197,7 @@ impl<'a> Causes<'a> {
                 self.with_doubted_pauses(reader, wait, from, change, span)
             });
             if let Some(timer) = &timer {
-                span = self.with_overdue_leader(wait, timer, from, span);
-                reader.partial |= span.claims == [Claim::Unknown(Doubt::TooManyRows)];
+                span = self.with_overdue_leader(reader, wait, timer, from, span);
             }
             if span.possible.contains(&WaitCode::PausedTask) {
                 let since = self.unrecorded_pause(reader, wait, from, change);
@@ -207,6 +212,7 @@ impl<'a> Causes<'a> {
             }
             push(spans, Span { from, to, ..span });
         }
+        Ok(())
     }
 
     fn unknown<S: Source>(
@@ -280,7 +286,7 @@ impl<'a> Causes<'a> {
         let mut sampled = line.and_then(|it| self.sampled(reader, it, wait, at, change));
         // While the leader may not have acted on the run, only a sample shows that its key held it.
         let contended = line.and_then(|it| it.contended.at(reader, at, wait.to, change));
-        let is_overdue = self.is_overdue(wait, timer, at);
+        let is_overdue = self.backlog_at(wait, timer, at).is_some();
         let may_be_late = (is_overdue || self.is_queued_promptly(wait, timer))
             && !contended.is_some_and(is_key_limit);
         sampled = sampled.filter(|it| !(is_overdue && is_shared_limit(it)));

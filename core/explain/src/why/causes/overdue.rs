@@ -8,16 +8,65 @@ use core::ops::Range;
 use core::time::Duration;
 
 use dtask_core::limits::OVERDUE_AFTER;
+use dtask_core::state::outbox::WaitRow;
 use dtask_core::state::view::{RunCause, WaitCode};
+use dtask_core::state::{OVERDUE_LINE, WaitEvent};
 use dtask_core::time::Timestamp;
 
 use super::{Causes, Wait};
+use crate::why::source::{LIVE, Reader, Source, Window};
 use crate::why::{Claim, Code, Doubt, Span};
 
 /// The longest delay that a leader does not record. It reaches this only just after catching up.
 const DELAY_MAX: Duration = OVERDUE_AFTER.saturating_mul(2);
+/// The most rows that are read for one wait.
+const ROWS: u32 = 200;
+
+/// A period in which the leader may have been behind, and why that is assumed.
+pub(super) struct Backlog {
+    pub(super) time: Range<Timestamp>,
+    doubt: Doubt,
+}
 
 impl Causes<'_> {
+    /// The periods that can have delayed the run in this wait.
+    pub(super) async fn read_backlogs<S: Source>(
+        &self,
+        reader: &mut Reader<'_, S>,
+        wait: &Wait<'_>,
+    ) -> Result<Vec<Backlog>, S::Error> {
+        // The journal shows when the leader ended a suspension.
+        let is_dated = wait.suspension.is_some_and(|it| it.settled_at.is_some());
+        if is_dated || wait.previous.is_none() && !self.begins_with_due_time(wait) {
+            return Ok(Vec::new());
+        }
+        let to = self.ready_at(wait).unwrap_or(wait.to).max(wait.from);
+        let found = reader.waits(OVERDUE_LINE, Window { from: wait.from, to, limit: ROWS }).await?;
+        let mut rows = Vec::from_iter(found.rows.iter().chain(&self.leaders));
+        rows.sort_by_key(|row| row.number);
+        let change = wait.next.map_or(self.facts.run.change, |row| row.number);
+        let is = |row: &WaitRow, is_behind| row.entry.event == WaitEvent::Overdue { is_behind };
+        let periods = rows.iter().enumerate().filter_map(|(index, row)| {
+            let next = rows.get(index + 1);
+            let next_is = |is_behind| next.is_some_and(|next| is(next, is_behind));
+            let before = next.map_or(LIVE, |it| it.number).min(change);
+            let has_gap = !reader.has_changes(row.number, before);
+            let doubt = match (is(row, true), next_is(false)) {
+                (true, true) => Doubt::Overdue,
+                (true, false) if !has_gap => Doubt::Overdue,
+                // A gap hides the end of the period, or its start. If another period begins next,
+                // this one has ended in the gap.
+                (true, false) if !next_is(true) => Doubt::Gap,
+                (false, true) if has_gap => Doubt::Gap,
+                _ => return None,
+            };
+            let end = next.map_or(Timestamp::MAX, |next| next.entry.at);
+            Some(Backlog { time: row.entry.at..end, doubt })
+        });
+        let unread = Backlog { time: found.horizon..Timestamp::MAX, doubt: Doubt::TooManyRows };
+        Ok([unread].into_iter().chain(periods).filter(|it| !it.time.is_empty()).collect())
+    }
+
     /// Whether the wait is the first of a run that became due without a request.
     fn begins_with_due_time(&self, wait: &Wait<'_>) -> bool {
         let cause = self.facts.run.view.cause;
@@ -27,8 +76,9 @@ impl Causes<'_> {
 
     /// The first time from `due` on at which the leader could act on the run, and was not behind.
     fn caught_up(&self, due: Timestamp) -> Timestamp {
-        let all = [&self.overdue, &self.outages, &self.cluster, &self.task];
+        let all = [&self.outages, &self.cluster, &self.task];
         let mut periods: Vec<_> = all.into_iter().flat_map(|it| it.times_covered()).collect();
+        periods.extend(self.backlogs.iter().map(|it| it.time.clone()));
         periods.sort_unstable_by_key(|it| it.start);
         periods.into_iter().fold(
             due,
@@ -43,19 +93,16 @@ impl Causes<'_> {
         self.ready_at(wait).unwrap_or(wait.to).since(self.caught_up(due)) < DELAY_MAX
     }
 
-    /// Whether the leader was behind at `at`, and may not have acted on the run's timer yet.
-    pub(super) fn is_overdue(
+    /// The backlog at `at`, if the leader may not have acted on the run's timer yet.
+    pub(super) fn backlog_at(
         &self,
         wait: &Wait<'_>,
         timer: &Range<Timestamp>,
         at: Timestamp,
-    ) -> bool {
-        // The journal shows when the leader ended a suspension.
-        let is_dated = wait.suspension.is_some_and(|it| it.settled_at.is_some());
-        (wait.previous.is_some() && !is_dated || self.begins_with_due_time(wait))
-            && self.ready_at(wait).is_none_or(|ready| at < ready)
-            && self.overdue.covers(at)
-            && at < self.caught_up(timer.end)
+    ) -> Option<&Backlog> {
+        self.backlogs.iter().find(|it| it.time.contains(&at)).filter(|_| {
+            self.ready_at(wait).is_none_or(|ready| at < ready) && at < self.caught_up(timer.end)
+        })
     }
 
     /// Whether the usual time that it takes to queue a due run can be all that the run waited for.
@@ -70,30 +117,29 @@ impl Causes<'_> {
 
     /// Replaces a wait for a timer that may have expired by `at` while the leader was behind. An
     /// unexplained wait at such a time gets that as its doubt.
-    pub(super) fn with_overdue_leader(
+    pub(super) fn with_overdue_leader<S: Source>(
         &self,
+        reader: &mut Reader<'_, S>,
         wait: &Wait<'_>,
         timer: &Range<Timestamp>,
         at: Timestamp,
         span: Span,
     ) -> Span {
-        if at < self.current_timer(wait).unwrap_or(timer.start) || !self.is_overdue(wait, timer, at)
-        {
+        let may_be_due = self.current_timer(wait).unwrap_or(timer.start) <= at;
+        let Some(backlog) = self.backlog_at(wait, timer, at).filter(|_| may_be_due) else {
             return span;
-        }
-        let is_cut = self.overdue.horizon <= at;
-        let doubted = Span::unknown(if is_cut { Doubt::TooManyRows } else { Doubt::Overdue });
-        match span.code {
+        };
+        let possible = match span.code {
             // A timer that outlasted the period had not expired in it.
             Code::Wait(code @ (WaitCode::NotDue | WaitCode::Backoff))
                 if self.ends_when_handled(wait, at) =>
             {
-                Span { possible: alloc::vec![code], ..doubted }
+                alloc::vec![code]
             }
-            Code::Unknown if span.claims == [Claim::Unknown(Doubt::NoReason)] => {
-                Span { possible: span.possible, ..doubted }
-            }
-            Code::Wait(_) | Code::Running | Code::Unknown => span,
-        }
+            Code::Unknown if span.claims == [Claim::Unknown(Doubt::NoReason)] => span.possible,
+            Code::Wait(_) | Code::Running | Code::Unknown => return span,
+        };
+        reader.partial |= backlog.doubt != Doubt::Overdue;
+        Span { possible, ..Span::unknown(backlog.doubt) }
     }
 }

@@ -4,12 +4,13 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use dtask_core::spec::AttemptOutcome;
+use dtask_core::state::AuditAction::ResumeCluster;
 use dtask_core::state::WaitEvent;
 use dtask_core::state::view::WaitCode::{Backoff, NoFreeSlot, NotDue, QueueLimit, RateLimit};
 use dtask_core::state::view::{TaskStatus, WaitView};
 
 use super::{History, at, every, one_off, reason, spans};
-use crate::why::Select;
+use crate::why::{Claim, Doubt, Select};
 
 /// Each span as `FROM..TO CODE`.
 fn codes(history: &History) -> Vec<String> {
@@ -66,10 +67,45 @@ fn backlog_continues_across_an_election() {
 fn end_of_a_backlog_shows_it_if_a_gap_hides_its_start() {
     let history = jittered(|history| {
         history.gap();
-        history.act(-1, dtask_core::state::AuditAction::ResumeCluster, "", "");
+        history.act(-1, ResumeCluster, "", "");
         history.wait(21, WaitEvent::Overdue { is_behind: false });
     });
     assert_eq!(codes(&history), ["0..20 unknown", "20..21 running"]);
+    assert!(history.ask(Select::Latest).partial);
+}
+
+#[test]
+fn later_gap_that_hides_the_start_of_a_backlog_does_not_concern_a_run() {
+    let mut history = jittered(|_| {});
+    history.gap();
+    history.wait(5_000, WaitEvent::Overdue { is_behind: false });
+    assert_eq!(codes(&history), ["0..20 not_due", "20..21 running"]);
+}
+
+#[test]
+fn backlog_whose_end_a_gap_may_hide_is_not_stated_as_a_fact() {
+    let mut history = jittered(|history| {
+        history.wait(-90, WaitEvent::Overdue { is_behind: true });
+        history.gap();
+        history.act(-1, ResumeCluster, "", "");
+    });
+    let answer = history.ask(Select::Latest);
+    assert_eq!(answer.spans[0].claims[0], Claim::Unknown(Doubt::Gap));
+    assert!(answer.partial);
+    // The next backlog shows that the first had ended.
+    history.overdue(100, 110);
+    assert_eq!(codes(&history), ["0..20 not_due", "20..21 running"]);
+}
+
+#[test]
+fn backlogs_during_an_attempt_do_not_use_up_the_rows_of_a_wait() {
+    let mut history = retried();
+    history.attempts[0].view.finished_at = Some(at(3_000));
+    for start in (0..2_000).step_by(10) {
+        history.overdue(start, start + 2);
+    }
+    history.success(0, Some(3_030), 3_030, 3_031);
+    assert_eq!(codes(&history), ["0..3000 running", "3000..3030 backoff", "3030..3031 running"]);
 }
 
 #[test]

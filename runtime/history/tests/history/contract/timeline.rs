@@ -221,10 +221,11 @@ pub(crate) async fn wait_rows_expire_after_90_days<B: Backend>() {
         assert_eq!(db.writer.sweep(at(90 * DAY + now)).await.expect("swept"), has_more);
         assert_eq!(db.backend.numbers(left).await, expected);
     }
-    // The leader rows stay, because they show which times were recorded.
+    // The rows about leaders stay, because they show which times were recorded and on time.
+    db.backend.execute("UPDATE dtask_waits SET line = '#overdue' WHERE change = 2430").await;
     db.backend.execute("UPDATE dtask_waits SET line = '' WHERE change IN (2410, 2420)").await;
     db.writer.sweep(at(100 * DAY)).await.expect("swept");
-    assert_eq!(db.backend.numbers(left).await, [2, 2_410, 1]);
+    assert_eq!(db.backend.numbers(left).await, [3, 2_410, 1]);
 }
 
 pub(crate) async fn rejected_wait_row_is_a_gap_but_a_rejected_task_is_not<B: Backend>() {
