@@ -146,7 +146,7 @@ impl LeaderChecker {
             order::check(plan, state, sessions, were_gathered, turn)?;
             peers.s68_faults_have_lasted(now, &plan.commands)?;
             if !*has_no_history {
-                overdue::s81_late_leader_is_recorded(plan, planned_at, &term.plans, state, turn)?;
+                overdue::s81_late_leader_is_recorded(plan, planned_at, state)?;
             }
         }
         let is_idle = plan.is_some() && term.plans.in_flight_since().is_none() && !turn.is_degraded;

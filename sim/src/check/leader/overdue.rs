@@ -6,8 +6,7 @@ use dtask_core::member::LEVEL_4;
 use dtask_core::state::{Command, State, WaitEvent};
 use dtask_core::time::Timestamp;
 
-use super::Turn;
-use super::plans::{Plan, Plans};
+use super::plans::Plan;
 use crate::check::{Verdict, hold};
 
 /// A leader that is this late is behind.
@@ -17,9 +16,7 @@ const LATE: Duration = Duration::from_secs(1);
 pub(super) fn s81_late_leader_is_recorded(
     plan: &Plan<'_>,
     previous: Timestamp,
-    plans: &Plans,
     state: &State,
-    turn: &Turn<'_>,
 ) -> Verdict {
     let recorded = plan.commands.iter().find_map(|command| match command {
         Command::Observe(entry) => match entry.event {
@@ -33,8 +30,7 @@ pub(super) fn s81_late_leader_is_recorded(
     let has_cause = oldest.as_ref().is_some_and(is_old);
     hold!("S81", recorded != Some(true) || has_cause, "the leader is not behind at {}", plan.at);
 
-    let is_alone = plans.in_flight_since().is_none_or(|since| since == turn.now.mono);
-    let is_whole = plan.paired.is_some() && plan.is_complete && is_alone && turn.is_current;
+    let is_whole = plan.paired.is_some() && plan.is_complete;
     if !is_whole || state.level() < LEVEL_4 || previous == Timestamp::default() {
         return Ok(());
     }
@@ -44,8 +40,8 @@ pub(super) fn s81_late_leader_is_recorded(
     });
     // The leader cannot have known of a due time that appeared after its previous plan.
     let late = fires.chain(state.next_wake()).map(|due| due.max(previous)).find(is_old);
-    let is_shown = recorded.unwrap_or(turn.ledger.is_leader_behind());
-    hold!("S81", late.is_none() || is_shown, "{late:?} is overdue at {} unrecorded", plan.at);
+    let is_shown = recorded.unwrap_or(plan.was_behind);
+    hold!("S81", late.is_none() || is_shown, "{late:?} is overdue, but not in {:?}", plan.commands);
     hold!("S81", has_cause || !is_shown, "the leader has caught up at {} unrecorded", plan.at);
     Ok(())
 }

@@ -12,7 +12,7 @@ use dtask_core::limits::{ENTRY_BYTES_MAX, ENTRY_COMMANDS_MAX};
 use dtask_core::node::Node;
 use dtask_core::spec::Profile;
 use dtask_core::state::command::entry::EntryRef;
-use dtask_core::state::{ClassId, Command, Start, State};
+use dtask_core::state::{ClassId, Command, Start, State, WaitEvent};
 use dtask_core::time::{Instant, Timestamp};
 
 use super::Turn;
@@ -40,6 +40,8 @@ pub(super) struct Plans {
     /// How many of them belong to commands that Raft has accepted.
     proposed: usize,
     backoff_until: Instant,
+    /// Whether the entries proposed so far show the leader as behind with due times.
+    is_behind: bool,
 }
 
 /// What the dispatcher reported of one plan.
@@ -86,6 +88,8 @@ pub(super) struct Plan<'a> {
     pub paired: Option<(Vec<Pairing>, Vec<ClassId>)>,
     /// Whether Raft has accepted all entries of the plan.
     pub is_complete: bool,
+    /// Whether the entries of earlier plans show the leader as behind with due times.
+    pub was_behind: bool,
 }
 
 /// A run that a command creates.
@@ -160,6 +164,7 @@ impl Plans {
         });
         let own = persists.flatten().filter(|it| it.term == node.consensus().term());
         let (mut fresh, mut commands, mut searches) = (0, Vec::new(), 0);
+        let mut was_behind = self.is_behind;
         for entry in own.filter(|it| !it.conf_change) {
             let Ok(bytes) = EntryRef::parse(&entry.data) else { continue };
             let (size, count) = (entry.data.len(), bytes.len());
@@ -174,7 +179,15 @@ impl Plans {
                 own.is_planning |= is_planned(&command) || is_edit(&command);
                 let run = new_run(&command, &bytes, state);
                 self.s43_command_has_its_slot(&command, run.open, index)?;
+                if let Command::Observe(entry) = &command {
+                    self.is_behind = match entry.event {
+                        WaitEvent::Overdue { is_behind } => is_behind,
+                        WaitEvent::Leader { .. } => false,
+                        WaitEvent::Line { .. } => self.is_behind,
+                    };
+                }
                 if !is_fresh {
+                    was_behind = self.is_behind;
                     own.queues_run = QueuesRun::Maybe;
                     continue;
                 }
@@ -214,7 +227,7 @@ impl Plans {
             || turn.is_degraded || state.ready_class_ids().nth(CLASSES_INDEXED_AT_ONCE).is_some();
         let holds_back = first.withholds_all || !plans && !must_wait;
         hold!("L16", !holds_back || has_cause(), "the leader holds back its plan: {first:?}");
-        Ok(Some(Plan { at: first.at, commands, paired: first.paired, is_complete }))
+        Ok(Some(Plan { at: first.at, commands, paired: first.paired, is_complete, was_behind }))
     }
 
     /// S43: commands name the workers that the dispatcher chose, in the same order.

@@ -114,11 +114,6 @@ impl Ledger {
         self.waits.lines.iter().filter_map(|(line, (_, reason))| Some((&**line, reason.as_ref()?)))
     }
 
-    /// Whether the log shows that the leader is behind with due times.
-    pub const fn is_leader_behind(&self) -> bool {
-        self.waits.backlog.1
-    }
-
     /// All wait entries of the log, ordered by change number.
     pub fn wait_entries(&self) -> impl Iterator<Item = (u64, &WaitEntry)> {
         self.waits.rows.iter().map(|(number, entry)| (*number, entry))

@@ -1,6 +1,6 @@
 //! Decides the cause of each instant of a wait. The first of these applies:
 //!
-//! 1. No leader, or a paused cluster.
+//! 1. No leader, unless the run was not due: see `outages`. Then a paused cluster.
 //! 2. Before the run entered its line: whatever held it, such as a pause, a sleep or another run.
 //! 3. In its line or behind its concurrency key: a paused queue, or the reason that the leader
 //!    recorded for the line, or else for the key. Those two reasons do not count if the task may
@@ -11,6 +11,7 @@
 
 mod holds;
 mod keys;
+mod outages;
 mod overdue;
 mod pauses;
 
@@ -180,32 +181,15 @@ impl<'a> Causes<'a> {
         edges.extend(timer.iter().flat_map(|timer| [timer.start, timer.end]));
         edges.extend(self.ready_at(wait).into_iter().chain(self.current_hold(wait).map(|it| it.1)));
         edges.extend(wait.suspension.and_then(|it| it.settled_at));
-        edges.extend(self.backlogs.iter().flat_map(|it| [it.time.start, it.time.end]));
+        edges.extend(self.backlog_times().flat_map(|it| [it.start, it.end]));
         edges.extend(self.current_timer(wait));
         edges.retain(|edge| (wait.from..wait.to).contains(edge));
         edges.extend([wait.from, wait.to]);
         edges.sort_unstable();
         edges.dedup();
-        let change = wait.next.map_or(self.facts.run.change, |row| row.number);
         for pair in edges.windows(2) {
             let (from, to) = (pair[0], pair[1]);
-            let found = self.cause_at(reader, wait, timer.as_ref(), from, change);
-            let mut span = found.unwrap_or_else(|possible| {
-                // A key's rows explain neither other holds nor the moment before a start.
-                let needs_key = possible == [WaitCode::KeyLimit] && to.since(from) >= SAMPLE_GAP;
-                let span = self.unknown(reader, from, change, needs_key, possible);
-                self.with_doubted_pauses(reader, wait, from, change, span)
-            });
-            if let Some(timer) = &timer {
-                span = self.with_overdue_leader(reader, wait, timer, from, span);
-            }
-            if span.possible.contains(&WaitCode::PausedTask) {
-                let since = self.unrecorded_pause(reader, wait, from, change);
-                reader.partial |= since.is_some_and(|it| !reader.has_changes_since(it, change));
-            }
-            if let Some(spec) = self.spec_at(reader, from).filter(|_| is_key_limit(&span)) {
-                span = self.key_wait(reader, wait, &spec, from, change, span.possible);
-            }
+            let mut span = self.span_with_outage(reader, wait, timer.as_ref(), &(from..to));
             if !span.possible.is_empty() {
                 let (codes, is_additional) = (span.possible.clone(), span.code != Code::Unknown);
                 span.claims.push(Claim::Possible { codes, is_additional });
@@ -213,6 +197,40 @@ impl<'a> Causes<'a> {
             push(spans, Span { from, to, ..span });
         }
         Ok(())
+    }
+
+    /// A change number that follows the wait.
+    fn change(&self, wait: &Wait<'_>) -> u64 {
+        wait.next.map_or(self.facts.run.change, |row| row.number)
+    }
+
+    /// The span of a part of the wait in which no cause changes, if there was a leader.
+    fn span_of<S: Source>(
+        &self,
+        reader: &mut Reader<'_, S>,
+        wait: &Wait<'_>,
+        timer: Option<&Range<Timestamp>>,
+        time: &Range<Timestamp>,
+    ) -> Span {
+        let (from, change) = (time.start, self.change(wait));
+        let found = self.cause_at(reader, wait, timer, from, change);
+        let mut span = found.unwrap_or_else(|possible| {
+            // A key's rows explain neither other holds nor the moment before a start.
+            let needs_key = possible == [WaitCode::KeyLimit] && time.end.since(from) >= SAMPLE_GAP;
+            let span = self.unknown(reader, from, change, needs_key, possible);
+            self.with_doubted_pauses(reader, wait, from, change, span)
+        });
+        if let Some(timer) = timer {
+            span = self.with_overdue_leader(reader, wait, timer, from, span);
+        }
+        if span.possible.contains(&WaitCode::PausedTask) {
+            let since = self.unrecorded_pause(reader, wait, from, change);
+            reader.partial |= since.is_some_and(|it| !reader.has_changes_since(it, change));
+        }
+        match self.spec_at(reader, from).filter(|_| is_key_limit(&span)) {
+            Some(spec) => self.key_wait(reader, wait, &spec, from, change, span.possible),
+            None => span,
+        }
     }
 
     fn unknown<S: Source>(
@@ -256,7 +274,7 @@ impl<'a> Causes<'a> {
         let shown = |evidence: &Evidence| evidence.at(reader, at, change).cloned();
         let is_in_line = self.ready_at(wait).is_some_and(|ready| ready <= at);
         let paused = || shown(&self.task).filter(|_| self.task_pause_holds(wait, at));
-        if let Some(span) = shown(&self.outages).or_else(|| shown(&self.cluster)).or_else(paused) {
+        if let Some(span) = shown(&self.cluster).or_else(paused) {
             return Ok(span);
         }
         if let Some(it) = wait.suspension.filter(|it| it.is_pending(reader, at, change))

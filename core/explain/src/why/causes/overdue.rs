@@ -14,17 +14,18 @@ use dtask_core::state::{OVERDUE_LINE, WaitEvent};
 use dtask_core::time::Timestamp;
 
 use super::{Causes, Wait};
+use crate::why::evidence::Evidence;
 use crate::why::source::{LIVE, Reader, Source, Window};
 use crate::why::{Claim, Code, Doubt, Span};
 
 /// The longest delay that a leader does not record. It reaches this only just after catching up.
-const DELAY_MAX: Duration = OVERDUE_AFTER.saturating_mul(2);
+pub(super) const DELAY_MAX: Duration = OVERDUE_AFTER.saturating_mul(2);
 /// The most rows that are read for one wait.
 const ROWS: u32 = 200;
 
 /// A period in which the leader may have been behind, and why that is assumed.
 pub(super) struct Backlog {
-    pub(super) time: Range<Timestamp>,
+    time: Range<Timestamp>,
     doubt: Doubt,
 }
 
@@ -44,7 +45,7 @@ impl Causes<'_> {
         let found = reader.waits(OVERDUE_LINE, Window { from: wait.from, to, limit: ROWS }).await?;
         let mut rows = Vec::from_iter(found.rows.iter().chain(&self.leaders));
         rows.sort_by_key(|row| row.number);
-        let change = wait.next.map_or(self.facts.run.change, |row| row.number);
+        let change = self.change(wait);
         let is = |row: &WaitRow, is_behind| row.entry.event == WaitEvent::Overdue { is_behind };
         let periods = rows.iter().enumerate().filter_map(|(index, row)| {
             let next = rows.get(index + 1);
@@ -76,16 +77,12 @@ impl Causes<'_> {
 
     /// The first time from `due` on at which the leader could act on the run, and was not behind.
     fn caught_up(&self, due: Timestamp) -> Timestamp {
-        let all = [&self.outages, &self.cluster, &self.task];
-        let mut periods: Vec<_> = all.into_iter().flat_map(|it| it.times_covered()).collect();
-        periods.extend(self.backlogs.iter().map(|it| it.time.clone()));
-        periods.sort_unstable_by_key(|it| it.start);
-        periods.into_iter().fold(
-            due,
-            |at, Range { start, end }| {
-                if start.since(at) < DELAY_MAX { at.max(end) } else { at }
-            },
-        )
+        let others = [&self.outages, &self.cluster, &self.task].map(Evidence::times_covered);
+        first_free(due, others.into_iter().flatten().chain(self.backlog_times()))
+    }
+
+    pub(super) fn backlog_times(&self) -> impl Iterator<Item = Range<Timestamp>> {
+        self.backlogs.iter().map(|it| it.time.clone())
     }
 
     /// Whether the run was queued, or its wait ended, as soon as the leader could act after `due`.
@@ -115,6 +112,11 @@ impl Causes<'_> {
         self.current_hold(wait).and(self.question.task.wait.as_ref()?.until)
     }
 
+    /// The time before which the run's timer cannot have expired.
+    pub(super) fn earliest_due(&self, wait: &Wait<'_>, timer: &Range<Timestamp>) -> Timestamp {
+        self.current_timer(wait).unwrap_or(timer.start)
+    }
+
     /// Replaces a wait for a timer that may have expired by `at` while the leader was behind. An
     /// unexplained wait at such a time gets that as its doubt.
     pub(super) fn with_overdue_leader<S: Source>(
@@ -125,7 +127,7 @@ impl Causes<'_> {
         at: Timestamp,
         span: Span,
     ) -> Span {
-        let may_be_due = self.current_timer(wait).unwrap_or(timer.start) <= at;
+        let may_be_due = self.earliest_due(wait, timer) <= at;
         let Some(backlog) = self.backlog_at(wait, timer, at).filter(|_| may_be_due) else {
             return span;
         };
@@ -142,4 +144,19 @@ impl Causes<'_> {
         reader.partial |= backlog.doubt != Doubt::Overdue;
         Span { possible, ..Span::unknown(backlog.doubt) }
     }
+}
+
+/// The first time, at or after `from`, that no period covers or follows within [`DELAY_MAX`].
+pub(super) fn first_free(
+    from: Timestamp,
+    periods: impl Iterator<Item = Range<Timestamp>>,
+) -> Timestamp {
+    let mut periods = Vec::from_iter(periods);
+    periods.sort_unstable_by_key(|it| it.start);
+    periods.into_iter().fold(
+        from,
+        |at, Range { start, end }| {
+            if start.since(at) < DELAY_MAX { at.max(end) } else { at }
+        },
+    )
 }

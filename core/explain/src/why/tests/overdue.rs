@@ -1,10 +1,12 @@
-//! Tests that the time for which a run waited for a late leader gets no other cause.
+//! Tests that a late or absent leader is told apart from the other causes of a wait.
 
 use alloc::string::String;
 use alloc::vec::Vec;
 
 use dtask_core::spec::AttemptOutcome;
-use dtask_core::state::AuditAction::ResumeCluster;
+use dtask_core::state::AuditAction::{
+    Pause, PauseCluster, PauseQueue, Resume, ResumeCluster, ResumeQueue,
+};
 use dtask_core::state::WaitEvent;
 use dtask_core::state::view::WaitCode::{Backoff, NoFreeSlot, NotDue, QueueLimit, RateLimit};
 use dtask_core::state::view::{TaskStatus, WaitView};
@@ -169,4 +171,39 @@ fn backlog_does_not_concern_a_run_that_was_queued_at_once() {
     history.run(0, Some(30), TaskStatus::Cancelled, "");
     history.line(40, None);
     assert_eq!(codes(&history), ["0..30 no_free_slot"]);
+}
+
+#[test]
+fn outage_does_not_explain_a_timer_that_outlasts_it() {
+    let history = jittered(|it| it.leader(10, Some(5), 5));
+    assert_eq!(codes(&history), ["0..20 not_due", "20..21 running"]);
+
+    let history = jittered(|it| it.leader(20, Some(5), 5));
+    assert_eq!(codes(&history), ["0..5 not_due", "5..20 no_leader", "20..21 running"]);
+}
+
+#[test]
+fn outage_explains_a_retry_only_once_its_shortest_delay_has_passed() {
+    let mut history = retried();
+    history.leader(30, Some(2), 2);
+    history.success(0, Some(30), 30, 31);
+    let expected = ["0..1 running", "1..6 backoff", "6..30 no_leader", "30..31 running"];
+    assert_eq!(codes(&history), expected);
+}
+
+#[test]
+fn outage_does_not_explain_a_pause_that_outlasts_it() {
+    let pauses = [
+        (Pause, Resume, "report", "paused_task"),
+        (PauseQueue, ResumeQueue, "reports", "paused_queue"),
+        (PauseCluster, ResumeCluster, "", "paused_cluster"),
+    ];
+    for (pause, resume, target, code) in pauses {
+        let mut history = History::new(one_off());
+        history.act(0, pause, target, "");
+        history.leader(10, Some(5), 5);
+        history.act(20, resume, target, "");
+        history.success(0, Some(if pause == Pause { 20 } else { 0 }), 20, 21);
+        assert_eq!(codes(&history), [&alloc::format!("0..20 {code}"), "20..21 running"]);
+    }
 }

@@ -11,7 +11,9 @@ use std::ops::Range;
 use std::time::Duration;
 
 use dtask_core::spec::{AttemptOutcome, Backoff, Overlap, ReasonCode, RetryPolicy};
-use dtask_core::state::view::{AttemptView, RunCause, RunView, TaskStatus, TaskView, WaitCode};
+use dtask_core::state::view::{
+    AttemptView, RunCause, RunView, TaskStatus, TaskView, WaitCode, WaitView,
+};
 use dtask_core::state::{AuditAction, AuditEntry, ScheduleFields, WaitEntry};
 use dtask_core::state::{OVERDUE_LINE, WaitEvent, key_line_name, line_name};
 use dtask_core::time::Timestamp;
@@ -122,7 +124,7 @@ impl<'a> Life<'a> {
             let to = next.map_or(end, |it| it.opened_at);
             let edges = from.map(|from| self.edges(from..to, next)).unwrap_or_default();
             for pair in edges.windows(2) {
-                let mut expected = self.wait_at(pair[0], edges[0], previous, next);
+                let mut expected = self.wait_at(pair[0], edges[0]..to, previous, next);
                 // No pause counts, not even a recorded one, unless the run is known to have waited.
                 if let Some(Expected(Code::Unknown, possible, _)) = &mut expected
                     && previous.is_none_or(|it| self.was_retried(it))
@@ -261,8 +263,8 @@ impl<'a> Life<'a> {
             && matches!(self.run.cause, RunCause::Submit | RunCause::Schedule)
     }
 
-    /// The span at `at`, in the wait that began at `from`.
-    fn wait_at(
+    /// The span at `at`, in the wait that began at `from`, if there was a leader.
+    fn led_wait_at(
         &self,
         at: Timestamp,
         from: Timestamp,
@@ -270,16 +272,6 @@ impl<'a> Life<'a> {
         next: Option<&AttemptView>,
     ) -> Option<Expected> {
         let (task, run) = (self.task, self.run);
-        if previous.is_some_and(|it| !self.was_retried(it)) {
-            return unknown([WaitCode::Backoff]);
-        }
-        let later = self.waits.iter().filter(|it| it.at > at).filter_map(|it| match it.event {
-            WaitEvent::Leader { overdue_since, .. } => Some(overdue_since),
-            WaitEvent::Line { .. } | WaitEvent::Overdue { .. } => None,
-        });
-        if let Some(nth) = later.into_iter().position(|it| it.is_some_and(|since| since <= at)) {
-            return waits(WaitCode::NoLeader).filter(|_| nth == 0);
-        }
         let pause = |code, details| Some(Expected(Code::Wait(code), Vec::new(), details));
         if let Some(details) = self.paused(WaitCode::PausedCluster, at) {
             return pause(WaitCode::PausedCluster, details);
@@ -329,10 +321,7 @@ impl<'a> Life<'a> {
             };
             return waits(WaitCode::PreviousRun).filter(|_| open.any(blocks));
         }
-        if let Some(wait) = task.wait.as_ref().filter(|it| it.since <= at)
-            && (next, run.status, run.run.0) == (None, TaskStatus::Waiting, task.runs_count)
-            && task.status != TaskStatus::Ready
-        {
+        if let Some(wait) = self.current_wait(next).filter(|it| it.since <= at) {
             if wait.until.is_some_and(|until| until <= at) {
                 return self.timed(wait.code, at, next);
             }
@@ -342,17 +331,7 @@ impl<'a> Life<'a> {
             self.audit.iter().filter(|it| it.target == task.id && actions.contains(&it.action));
         let mut changes = changes.map(|it| it.at).chain(task.paused.iter().map(|it| it.since));
         (!changes.any(|time| from < time && time <= self.period.end)).then_some(())?;
-        let (timer, [least, most]) = match previous {
-            Some(it) if it.outcome == Some(AttemptOutcome::Interrupted) => {
-                (WaitCode::Backoff, [0, u64::MAX])
-            }
-            Some(it) => match it.retry_delay_ms {
-                Some(chosen) => (WaitCode::Backoff, [chosen; 2]),
-                None => (WaitCode::Backoff, backoff_ms(spec.retry?)),
-            },
-            None if run.cause == RunCause::Schedule => (WaitCode::NotDue, [0, spec.jitter_ms]),
-            None => (WaitCode::NotDue, [0, 0]),
-        };
+        let (timer, [least, most]) = self.timer(previous)?;
         let [must_wait, may_wait] =
             [least, most].map(|it| at.since(from) < Duration::from_millis(it));
         let key = (!spec.key.is_empty()).then_some(WaitCode::KeyLimit);
@@ -396,6 +375,29 @@ impl<'a> Life<'a> {
             (false, false, _) => self.in_line(spec, at, previous.is_none()),
             _ => unknown([timer].into_iter().chain(key)),
         }
+    }
+
+    /// The task's wait reason, if it is about the wait that the attempt `next` ended.
+    fn current_wait(&self, next: Option<&AttemptView>) -> Option<&WaitView> {
+        let (task, run) = (self.task, self.run);
+        let is_own = (next, run.status, run.run.0) == (None, TaskStatus::Waiting, task.runs_count);
+        task.wait.as_ref().filter(|_| is_own && task.status != TaskStatus::Ready)
+    }
+
+    /// The timer of the wait after `previous`, with its shortest and longest time in milliseconds.
+    fn timer(&self, previous: Option<&AttemptView>) -> Option<(WaitCode, [u64; 2])> {
+        let (run, spec) = (self.run, self.spec.as_ref()?);
+        Some(match previous {
+            Some(it) if it.outcome == Some(AttemptOutcome::Interrupted) => {
+                (WaitCode::Backoff, [0, u64::MAX])
+            }
+            Some(it) => match it.retry_delay_ms {
+                Some(chosen) => (WaitCode::Backoff, [chosen; 2]),
+                None => (WaitCode::Backoff, backoff_ms(spec.retry?)),
+            },
+            None if run.cause == RunCause::Schedule => (WaitCode::NotDue, [0, spec.jitter_ms]),
+            None => (WaitCode::NotDue, [0, 0]),
+        })
     }
 
     /// The other runs that were unfinished at `at`, and that an overlap policy counts.

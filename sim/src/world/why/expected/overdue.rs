@@ -1,12 +1,31 @@
-//! What the rows show about a leader that can have been late with a run's timer or fire time.
+//! What the rows show about a leader that can have been absent, or late with a run's timer or fire time.
 
-use dtask_core::state::WaitEvent;
+use std::ops::Range;
+use std::time::Duration;
+
 use dtask_core::state::view::{AttemptView, WaitCode};
+use dtask_core::state::{WaitEntry, WaitEvent};
 use dtask_core::time::Timestamp;
 use dtask_explain::why::Code;
 
 use super::keys::SHARED_LIMITS;
 use super::{Expected, Life, SECOND, Spec, unknown, waits};
+
+const TIMERS: [WaitCode; 2] = [WaitCode::NotDue, WaitCode::Backoff];
+
+/// Whether the row is that of a leader, and shows that none could act at `at`.
+fn is_outage(row: &WaitEntry, at: Timestamp) -> bool {
+    matches!(row.event, WaitEvent::Leader { overdue_since: Some(since), .. }
+        if (since..row.at).contains(&at))
+}
+
+/// What keeps the run from being due, or the timer that may do so.
+fn hold_of(Expected(code, possible, _): &Expected) -> Option<WaitCode> {
+    use WaitCode::{Dependency, PausedCluster, PausedQueue, PausedTask, PreviousRun};
+    let holds = [Dependency, PreviousRun, PausedCluster, PausedQueue, PausedTask];
+    let doubted = TIMERS.into_iter().find(|it| *code == Code::Unknown && possible.contains(it));
+    holds.into_iter().chain(TIMERS).find(|it| *code == Code::Wait(*it)).or(doubted)
+}
 
 impl Life<'_> {
     /// Whether the leader had recorded that it was behind at `at`.
@@ -16,28 +35,65 @@ impl Life<'_> {
             .is_some_and(|it| it.event == WaitEvent::Overdue { is_behind: true })
     }
 
-    /// Whether the leader was behind, absent or kept from acting by a pause.
-    fn is_hindered(&self, at: Timestamp) -> bool {
-        let is_absent = self.waits.iter().any(|row| {
-            matches!(row.event, WaitEvent::Leader { overdue_since: Some(since), .. }
-                if (since..row.at).contains(&at))
-        });
-        let pauses = [WaitCode::PausedCluster, WaitCode::PausedTask];
-        self.is_behind(at)
-            || is_absent
-            || pauses.into_iter().any(|code| self.pause_row(code, at).is_some())
-            || self.task.paused.as_ref().is_some_and(|it| it.since <= at)
+    fn is_absent(&self, at: Timestamp) -> bool {
+        self.waits.iter().any(|row| is_outage(row, at))
     }
 
-    /// The start of the first 2 seconds from `due` on in which nothing hindered the leader.
-    pub(super) fn free_since(&self, due: Timestamp) -> Timestamp {
-        let mut since = due;
-        for pair in self.edges(due..Timestamp::MAX, None).windows(2) {
-            if self.is_hindered(pair[0]) && pair[0].since(since) < 2 * SECOND {
+    /// The start of the first 2 seconds from `from` on in which `is_hindered` is never true.
+    fn first_free(&self, from: Timestamp, is_hindered: impl Fn(Timestamp) -> bool) -> Timestamp {
+        let mut since = from;
+        for pair in self.edges(from..Timestamp::MAX, None).windows(2) {
+            if is_hindered(pair[0]) && pair[0].since(since) < 2 * SECOND {
                 since = pair[1];
             }
         }
         since
+    }
+
+    /// The start of the first 2 seconds from `due` on with a prompt leader and without a pause.
+    pub(super) fn free_since(&self, due: Timestamp) -> Timestamp {
+        let pauses = [WaitCode::PausedCluster, WaitCode::PausedTask];
+        self.first_free(due, |at| {
+            self.is_absent(at)
+                || self.is_behind(at)
+                || pauses.into_iter().any(|code| self.pause_row(code, at).is_some())
+                || self.task.paused.as_ref().is_some_and(|it| it.since <= at)
+        })
+    }
+
+    /// The span at `at`. An outage is its cause, unless the run's timer or hold outlasts that time.
+    pub(super) fn wait_at(
+        &self,
+        at: Timestamp,
+        wait: Range<Timestamp>,
+        previous: Option<&AttemptView>,
+        next: Option<&AttemptView>,
+    ) -> Option<Expected> {
+        if previous.is_some_and(|it| !self.was_retried(it)) {
+            return unknown([WaitCode::Backoff]);
+        }
+        let own = self.led_wait_at(at, wait.start, previous, next);
+        let leaders = self.waits.iter().filter(|it| it.at > at && it.event.line().is_empty());
+        match leaders.enumerate().find(|(_, row)| is_outage(row, at)) {
+            None => return own,
+            Some((0, _)) => {}
+            Some(_) => return None,
+        }
+        let mut later = self.first_free(at, |at| self.is_absent(at)) + 2 * SECOND;
+        if later >= wait.end && previous.is_none() && next.is_some() {
+            return waits(WaitCode::NoLeader);
+        }
+        let Some(hold) = hold_of(own.as_ref()?) else { return waits(WaitCode::NoLeader) };
+        if TIMERS.contains(&hold) {
+            let least = wait.start + Duration::from_millis(self.timer(previous)?.1[0]);
+            if at < self.current_wait(next).and_then(|it| it.until).unwrap_or(least) {
+                return own;
+            }
+            later = self.first_free(at, |at| self.is_absent(at) || self.is_behind(at)) + 2 * SECOND;
+        }
+        let lasts = later < wait.end
+            && hold_of(&self.led_wait_at(later, wait.start, previous, next)?) == Some(hold);
+        if lasts { own } else { waits(WaitCode::NoLeader) }
     }
 
     /// Whether the run was queued within those 2 seconds, or its wait ended in them.
