@@ -129,7 +129,7 @@ fn check_wait_for_slots(mut cluster: Cluster) -> Result<()> {
     Ok(())
 }
 
-/// The leader samples no key that has room. Programs for 0.3.0 still find `key_limit` for such a wait.
+/// The leader samples no key that has room. Such a wait is `key_limit` all the same, as in 0.3.0.
 #[test]
 fn delayed_run_behind_a_queued_run_of_its_key_waited_for_the_key() -> Result<()> {
     let mut cluster = start(1, None)?;

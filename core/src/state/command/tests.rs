@@ -271,7 +271,7 @@ fn command(m: &CommandParts, profile: u16) -> Command<'_> {
             let leader =
                 WaitEvent::Leader { node, overdue_since: later, last_active_at, is_stall: m.flag };
             let overdue = WaitEvent::Overdue { is_behind: m.flag };
-            let event = if m.small[1] % 2 == 0 { leader } else { overdue };
+            let event = if m.small[1].is_multiple_of(2) { leader } else { overdue };
             Command::Observe(Box::new(WaitEntry { at: time, event }))
         }
         18 => Command::SetQueuePause { queue: &m.other, pause: m.flag.then_some(m.text.as_str()) },

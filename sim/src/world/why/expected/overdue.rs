@@ -1,4 +1,4 @@
-//! What the rows show about a leader that can have been absent, or late with a run's timer or fire time.
+//! What the rows show about a leader that can have been absent, or late with a run's due time.
 
 use std::ops::Range;
 use std::time::Duration;

@@ -52,7 +52,7 @@ impl Life<'_> {
         self.pause_row(code, at).filter(|(_, is_certain)| !is_certain).map(|_| code)
     }
 
-    /// Whether a fire time was still waiting for its first attempt when the cluster was next resumed.
+    /// Whether a fire time still waited for its first attempt when the cluster was next resumed.
     pub(super) fn may_be_unfired(&self, at: Timestamp) -> bool {
         let end = self.attempts.first().map_or(self.period.end, |it| it.opened_at);
         let mut resumes = self.audit.iter().filter(|it| it.action == AuditAction::ResumeCluster);
