@@ -42,6 +42,11 @@ pub(super) fn s81_late_leader_is_recorded(
     let late = fires.chain(state.next_wake()).map(|due| due.max(previous)).find(is_old);
     let is_shown = recorded.unwrap_or(plan.was_behind);
     hold!("S81", late.is_none() || is_shown, "{late:?} is overdue, but not in {:?}", plan.commands);
-    hold!("S81", has_cause || !is_shown, "the leader has caught up at {} unrecorded", plan.at);
+    hold!(
+        "S81",
+        has_cause || !plan.is_behind,
+        "the leader is not behind after {:?}",
+        plan.commands
+    );
     Ok(())
 }

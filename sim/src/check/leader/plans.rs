@@ -90,6 +90,8 @@ pub(super) struct Plan<'a> {
     pub is_complete: bool,
     /// Whether the entries of earlier plans show the leader as behind with due times.
     pub was_behind: bool,
+    /// The same, with the entries of this plan. A leader's own entry also ends such a period.
+    pub is_behind: bool,
 }
 
 /// A run that a command creates.
@@ -227,7 +229,8 @@ impl Plans {
             || turn.is_degraded || state.ready_class_ids().nth(CLASSES_INDEXED_AT_ONCE).is_some();
         let holds_back = first.withholds_all || !plans && !must_wait;
         hold!("L16", !holds_back || has_cause(), "the leader holds back its plan: {first:?}");
-        Ok(Some(Plan { at: first.at, commands, paired: first.paired, is_complete, was_behind }))
+        let (Observed { at, paired, .. }, is_behind) = (first, self.is_behind);
+        Ok(Some(Plan { at, commands, paired, is_complete, was_behind, is_behind }))
     }
 
     /// S43: commands name the workers that the dispatcher chose, in the same order.

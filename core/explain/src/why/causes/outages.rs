@@ -5,6 +5,7 @@
 
 use core::ops::Range;
 
+use dtask_core::state::WaitEvent;
 use dtask_core::state::view::WaitCode;
 use dtask_core::time::Timestamp;
 
@@ -23,25 +24,52 @@ impl Causes<'_> {
         time: &Range<Timestamp>,
     ) -> Span {
         let was_partial = reader.partial;
-        let own = self.span_of(reader, wait, timer, time);
+        let mut own = self.span_of(reader, wait, timer, time);
         let Some(outage) = self.outages.at(reader, time.start, self.change(wait)) else {
             return own;
         };
         let is_timed = timer.is_some_and(|it| time.start < self.earliest_due(wait, it));
-        let is_held = hold_of(&own).is_some_and(|hold| {
-            // The next leader's backlog can delay a timer further.
-            let backlogs = self.backlog_times().filter(|_| is_timer(hold));
-            let later = first_free(outage.to, self.outages.times_covered().chain(backlogs));
-            let later = later + DELAY_MAX;
-            is_timed && is_timer(hold)
-                || later < wait.to
-                    && hold_of(&self.span_of(reader, wait, timer, &(later..later))) == Some(hold)
-        });
-        if is_held {
-            return own;
+        match hold_of(&own) {
+            Some(hold) if is_timer(hold) && self.is_reported_after(wait, outage) => {}
+            Some(hold) if is_timer(hold) && is_timed => return own,
+            Some(hold) if self.outlasts(reader, wait, timer, hold, outage) => {
+                // A timer that is only possible may have expired in the outage.
+                own.possible.extend((own.code == Code::Unknown).then_some(WaitCode::NoLeader));
+                return own;
+            }
+            Some(_) | None => {}
         }
         reader.partial = was_partial;
         outage.clone()
+    }
+
+    /// Whether `hold` still applied once a leader had taken over and could have ended it.
+    fn outlasts<S: Source>(
+        &self,
+        reader: &mut Reader<'_, S>,
+        wait: &Wait<'_>,
+        timer: Option<&Range<Timestamp>>,
+        hold: WaitCode,
+        outage: &Span,
+    ) -> bool {
+        // The next leader's backlog can delay a timer further.
+        let expires = is_timer(hold) || matches!(hold, WaitCode::Sleep | WaitCode::Event);
+        let backlogs = self.backlog_times().filter(|_| expires);
+        let later = first_free(outage.to, self.outages.times_covered().chain(backlogs)) + DELAY_MAX;
+        later < wait.to
+            && hold_of(&self.span_of(reader, wait, timer, &(later..later))) == Some(hold)
+    }
+
+    /// Whether the previous attempt ended while no leader could commit its report. Its backoff then
+    /// began only after the outage.
+    fn is_reported_after(&self, wait: &Wait<'_>, outage: &Span) -> bool {
+        let mut rows = self.leaders.iter().map(|row| &row.entry);
+        wait.previous.is_some()
+            && rows.any(|row| {
+                matches!(row.event, WaitEvent::Leader { last_active_at, .. }
+                    if last_active_at < wait.from && wait.from < row.at)
+                    && first_free(row.at, self.outages.times_covered()) >= outage.to
+            })
     }
 }
 

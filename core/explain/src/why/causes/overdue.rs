@@ -36,9 +36,10 @@ impl Causes<'_> {
         reader: &mut Reader<'_, S>,
         wait: &Wait<'_>,
     ) -> Result<Vec<Backlog>, S::Error> {
-        // The journal shows when the leader ended a suspension.
-        let is_dated = wait.suspension.is_some_and(|it| it.settled_at.is_some());
-        if is_dated || wait.previous.is_none() && !self.begins_with_due_time(wait) {
+        let has_outage =
+            self.outages.times_covered().any(|it| (wait.from..=wait.to).contains(&it.end));
+        let has_timer = wait.previous.is_some() || self.begins_with_due_time(wait);
+        if !has_timer || is_settled(wait) && !has_outage {
             return Ok(Vec::new());
         }
         let to = self.ready_at(wait).unwrap_or(wait.to).max(wait.from);
@@ -98,7 +99,9 @@ impl Causes<'_> {
         at: Timestamp,
     ) -> Option<&Backlog> {
         self.backlogs.iter().find(|it| it.time.contains(&at)).filter(|_| {
-            self.ready_at(wait).is_none_or(|ready| at < ready) && at < self.caught_up(timer.end)
+            !is_settled(wait)
+                && self.ready_at(wait).is_none_or(|ready| at < ready)
+                && at < self.caught_up(timer.end)
         })
     }
 
@@ -144,6 +147,11 @@ impl Causes<'_> {
         reader.partial |= backlog.doubt != Doubt::Overdue;
         Span { possible, ..Span::unknown(backlog.doubt) }
     }
+}
+
+/// Whether the wait is a suspension, and the journal shows when the leader ended it.
+fn is_settled(wait: &Wait<'_>) -> bool {
+    wait.suspension.is_some_and(|it| it.settled_at.is_some())
 }
 
 /// The first time, at or after `from`, that no period covers or follows within [`DELAY_MAX`].

@@ -84,6 +84,21 @@ fn suspension_lasts_until_its_entry_is_settled_and_the_run_then_queues() {
 }
 
 #[test]
+fn outage_explains_a_sleep_only_if_the_next_leader_found_it_due() {
+    for (woken, expected) in [(605, &["sleep", "no_leader", "sleep"][..]), (700, &["sleep"])] {
+        let mut history = History::new(durable());
+        history.suspended(0, "pause", Timer);
+        history.leader(600, Some(10), 10);
+        history.overdue(600, 606);
+        history.record(woken, "pause", Some(Timer), Succeeded);
+        history.success(0, Some(woken), woken, woken + 1);
+        let answer = history.ask(Select::Latest);
+        let waits = answer.spans.iter().filter(|it| it.code != Code::Running);
+        assert!(waits.map(|it| it.code.name()).eq(expected.iter().copied()), "{answer:?}");
+    }
+}
+
+#[test]
 fn total_includes_a_sleep_that_a_cancel_cut_short() {
     let mut history = History::new(durable());
     history.suspended(0, "first", Timer);

@@ -8,7 +8,9 @@ use dtask_core::state::AuditAction::{
     Pause, PauseCluster, PauseQueue, Resume, ResumeCluster, ResumeQueue,
 };
 use dtask_core::state::WaitEvent;
-use dtask_core::state::view::WaitCode::{Backoff, NoFreeSlot, NotDue, QueueLimit, RateLimit};
+use dtask_core::state::view::WaitCode::{
+    Backoff, KeyLimit, NoFreeSlot, NoLeader, NotDue, QueueLimit, RateLimit,
+};
 use dtask_core::state::view::{TaskStatus, WaitView};
 
 use super::{History, at, every, one_off, reason, spans};
@@ -206,4 +208,24 @@ fn outage_does_not_explain_a_pause_that_outlasts_it() {
         history.success(0, Some(if pause == Pause { 20 } else { 0 }), 20, 21);
         assert_eq!(codes(&history), [&alloc::format!("0..20 {code}"), "20..21 running"]);
     }
+}
+
+#[test]
+fn outage_that_delays_the_report_of_a_failure_is_no_backoff() {
+    let mut history = retried();
+    history.leader(60, Some(1), 0);
+    history.success(0, Some(70), 70, 71);
+    let expected = ["0..1 running", "1..60 no_leader", "60..70 backoff", "70..71 running"];
+    assert_eq!(codes(&history), expected);
+}
+
+#[test]
+fn retry_with_a_key_may_have_waited_for_an_outage_that_it_outlasted() {
+    let mut history = retried();
+    alloc::sync::Arc::make_mut(&mut history.task.profile).key = "customer".into();
+    history.leader(60, Some(10), 10);
+    history.success(0, Some(70), 70, 71);
+    let answer = history.ask(Select::Latest);
+    let span = answer.spans.iter().find(|it| it.from == at(10)).expect("a span of the outage");
+    assert_eq!((span.to, &span.possible[..]), (at(60), &[Backoff, KeyLimit, NoLeader][..]));
 }

@@ -85,6 +85,9 @@ impl Life<'_> {
         }
         let Some(hold) = hold_of(own.as_ref()?) else { return waits(WaitCode::NoLeader) };
         if TIMERS.contains(&hold) {
+            if previous.is_some() && self.may_delay_report(wait.start, at) {
+                return waits(WaitCode::NoLeader);
+            }
             let least = wait.start + Duration::from_millis(self.timer(previous)?.1[0]);
             if at < self.current_wait(next).and_then(|it| it.until).unwrap_or(least) {
                 return own;
@@ -93,7 +96,18 @@ impl Life<'_> {
         }
         let lasts = later < wait.end
             && hold_of(&self.led_wait_at(later, wait.start, previous, next)?) == Some(hold);
-        if lasts { own } else { waits(WaitCode::NoLeader) }
+        let Expected(code, mut possible, details) = own?;
+        possible.extend((code == Code::Unknown).then_some(WaitCode::NoLeader));
+        if lasts { Some(Expected(code, possible, details)) } else { waits(WaitCode::NoLeader) }
+    }
+
+    /// Whether no leader could commit the report of an attempt from its `end` until after `at`.
+    fn may_delay_report(&self, end: Timestamp, at: Timestamp) -> bool {
+        self.waits.iter().any(|row| {
+            matches!(row.event, WaitEvent::Leader { last_active_at, .. } if last_active_at < end)
+                && end < row.at
+                && at < self.first_free(row.at, |at| self.is_absent(at))
+        })
     }
 
     /// Whether the run was queued within those 2 seconds, or its wait ended in them.
