@@ -180,7 +180,9 @@ impl<'a> Causes<'a> {
         );
         edges.extend(timer.iter().flat_map(|timer| [timer.start, timer.end]));
         edges.extend(self.ready_at(wait).into_iter().chain(self.current_hold(wait).map(|it| it.1)));
-        edges.extend(wait.suspension.and_then(|it| it.settled_at));
+        edges.extend(
+            wait.suspension.iter().flat_map(|it| [it.settled_at, it.sleeps_until]).flatten(),
+        );
         edges.extend(self.backlog_times().flat_map(|it| [it.start, it.end]));
         edges.extend(self.current_timer(wait));
         edges.retain(|edge| (wait.from..wait.to).contains(edge));

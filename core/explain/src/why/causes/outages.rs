@@ -29,7 +29,11 @@ impl Causes<'_> {
             return own;
         };
         let is_timed = timer.is_some_and(|it| time.start < self.earliest_due(wait, it));
+        let sleeps_until = wait.suspension.and_then(|it| it.sleeps_until);
         match hold_of(&own) {
+            Some(WaitCode::Sleep) if sleeps_until.is_some_and(|due| time.start < due) => {
+                return own;
+            }
             Some(hold) if is_timer(hold) && self.is_reported_after(wait, outage) => {}
             Some(hold) if is_timer(hold) && is_timed => return own,
             Some(hold) if self.outlasts(reader, wait, timer, hold, outage) => {

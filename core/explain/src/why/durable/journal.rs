@@ -36,6 +36,8 @@ pub(in crate::why) struct Suspension {
     child: Option<Child>,
     /// The name of the timer or event.
     name: String,
+    /// When a sleep was to end, if a row shows that.
+    pub(in crate::why) sleeps_until: Option<Timestamp>,
     /// When the awaited entry was settled, if a row shows that.
     pub(in crate::why) settled_at: Option<Timestamp>,
     /// The codes that the wait may have had, if the rows about its children or events are missing.
@@ -87,6 +89,11 @@ impl Suspensions {
             if row.change.action == JournalAction::Suspended && suspension.is_none() {
                 suspension =
                     Some(Suspension::for_children(reader, &rows, index, later.next()).await?);
+            }
+            if let Some(sleep) = suspension.as_mut().filter(|it| it.code == WaitCode::Sleep) {
+                let earlier = rows[..index].iter().rev().map(|it| &it.change);
+                sleep.sleeps_until =
+                    earlier.filter(|it| it.name == row.change.name).find_map(|it| it.due);
             }
             found.by_attempt.extend(suspension.map(|it| (attempt.token, it)));
         }
@@ -202,6 +209,7 @@ impl Suspension {
             span,
             child: None,
             name: String::new(),
+            sleeps_until: None,
             settled_at: None,
             doubts: &[],
         }

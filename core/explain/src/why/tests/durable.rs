@@ -99,6 +99,19 @@ fn outage_explains_a_sleep_only_if_the_next_leader_found_it_due() {
 }
 
 #[test]
+fn outage_explains_a_sleep_only_from_its_due_time() {
+    let mut history = History::new(durable());
+    history.suspended(0, "pause", Timer);
+    history.journal[0].change.due = Some(at(590));
+    history.leader(600, Some(10), 10);
+    history.record(600, "pause", Some(Timer), Succeeded);
+    history.success(0, Some(600), 600, 601);
+    let answer = history.ask(Select::Latest);
+    let ends = [1, 2].map(|index| (answer.spans[index].code.name(), answer.spans[index].to));
+    assert_eq!(ends, [("sleep", at(590)), ("no_leader", at(600))]);
+}
+
+#[test]
 fn total_includes_a_sleep_that_a_cancel_cut_short() {
     let mut history = History::new(durable());
     history.suspended(0, "first", Timer);
