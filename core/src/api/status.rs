@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 use crate::consensus::{Membership, RaftRole};
 use crate::id::{ClusterId, NodeId};
 use crate::member::FeatureLevels;
+use crate::state::JitterKey;
 use crate::state::view::PauseView;
 use crate::time::Timestamp;
 
@@ -85,6 +86,8 @@ pub struct ClusterView {
     pub level: u32,
     /// Set while the whole cluster is paused, so that nothing starts or fires.
     pub paused: Option<PauseView>,
+    /// Lets the node compute when a past run was due. No reply to a client includes it.
+    pub jitter_key: JitterKey,
 }
 
 /// The status of one member, as the responding node sees it.

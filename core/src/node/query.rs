@@ -256,6 +256,7 @@ impl Node {
             now: self.now.wall,
             level: self.state.level(),
             paused: self.state.pause_of("").cloned(),
+            jitter_key: self.state.jitter_key(),
         }
     }
 }

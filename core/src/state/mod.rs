@@ -117,6 +117,7 @@ pub use rows::waits::{
     LineDetail, LineReason, OVERDUE_LINE, SlotHolder, WaitEntry, WaitEvent, key_line_name,
     line_name,
 };
+pub use schedules::JitterKey;
 
 /// The replicated state of a cluster, with its derived indexes.
 #[derive(Debug)]

@@ -405,6 +405,8 @@ pub struct AttemptView {
     pub progress: Option<Box<ProgressView>>,
     /// The exact delay before the retry, if the handler chose one. Level 3.
     pub retry_delay_ms: Option<u64>,
+    /// When the delay before the next attempt was to end, if there was one. Level 4.
+    pub retry_at: Option<Timestamp>,
     /// The class of a failed attempt's error, or empty if it is unknown.
     pub error_class: Box<str>,
 }

@@ -1,5 +1,5 @@
-//! The JSON in `execution_logs.details`: an attempt's last progress, its chosen retry delay and the
-//! class of its error.
+//! The JSON in `execution_logs.details`: an attempt's last progress, the delay and the time of its
+//! retry, and the class of its error.
 
 use std::fmt::Write as _;
 
@@ -15,6 +15,9 @@ struct Details {
     /// Milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     retry_delay: Option<u64>,
+    /// Unix microseconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    retry_at: Option<i64>,
     #[serde(default, skip_serializing_if = "str::is_empty")]
     error_class: Box<str>,
 }
@@ -32,7 +35,8 @@ struct StoredProgress {
 /// The column's value, or `None` if the attempt has no details. It is ASCII, so that a note cannot
 /// make a database with another encoding reject the attempt's result.
 pub(super) fn write(view: &AttemptView) -> Option<String> {
-    if view.progress.is_none() && view.retry_delay_ms.is_none() && view.error_class.is_empty() {
+    let has_retry = view.retry_delay_ms.is_some() || view.retry_at.is_some();
+    if view.progress.is_none() && !has_retry && view.error_class.is_empty() {
         return None;
     }
     let progress = view.progress.as_deref().map(|ProgressView { value, at }| {
@@ -42,6 +46,7 @@ pub(super) fn write(view: &AttemptView) -> Option<String> {
     let details = Details {
         progress,
         retry_delay: view.retry_delay_ms,
+        retry_at: view.retry_at.map(Timestamp::as_micros),
         error_class: view.error_class.clone(),
     };
     let mut ascii = String::new();
@@ -56,8 +61,9 @@ pub(super) fn write(view: &AttemptView) -> Option<String> {
 
 /// Sets the fields of `view` that the column holds.
 pub(super) fn read(json: &str, view: &mut AttemptView) -> serde_json::Result<()> {
-    let Details { progress, retry_delay, error_class } = serde_json::from_str(json)?;
+    let Details { progress, retry_delay, retry_at, error_class } = serde_json::from_str(json)?;
     (view.retry_delay_ms, view.error_class) = (retry_delay, error_class);
+    view.retry_at = retry_at.map(Timestamp::from_micros);
     view.progress = progress.map(|StoredProgress { percent, note, data, at }| {
         let value = Progress { percent, note, data };
         Box::new(ProgressView { value, at: Timestamp::from_micros(at) })

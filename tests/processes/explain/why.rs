@@ -147,6 +147,45 @@ fn delayed_run_behind_a_queued_run_of_its_key_waited_for_the_key() -> Result<()>
     Ok(())
 }
 
+/// Another task is overdue from the start of the outage, so only the run's own time can tell.
+#[test]
+fn outage_explains_a_retry_only_from_the_end_of_its_backoff() -> Result<()> {
+    let mut cluster = start(1, None)?;
+    cluster.start_worker("w1", 2)?;
+    let cli = Cli::new(&cluster, &[]);
+    cli.until("cluster status", |status| status["level"] == dtask_tests::LEVEL)?;
+    cli.ok("submit --id retried --retries 1 --backoff-base 8s -- false")?;
+    let retry = cli.until("task get retried", |task| task["wait"]["code"] == "backoff")?;
+    cli.ok("submit --id early --in 1s -- true")?;
+    cluster.kill(1)?;
+    std::thread::sleep(Duration::from_secs(10));
+    cluster.start(1)?;
+    cluster.leader()?;
+    let answer =
+        cli.until("why retried", |it| it["run"]["status"] == "failed" && it["partial"] == false)?;
+    check_coverage(&answer)?;
+    let (backoff, outage) = (span(&answer, "backoff"), span(&answer, "no_leader"));
+    ensure!(backoff["to"] == retry["wait"]["until"], "{retry:#} {answer:#}");
+    ensure!(outage["from"] == backoff["to"] && outage["possible"] == json!([]), "{answer:#}");
+    Ok(())
+}
+
+/// With a key, only the computed due time tells the jitter from a wait for that key.
+#[test]
+fn jitter_of_a_run_with_a_key_is_computed() -> Result<()> {
+    let mut cluster = start(1, None)?;
+    cluster.start_worker("w1", 1)?;
+    let cli = Cli::new(&cluster, &[]);
+    let options = "--every 1s --jitter 3s --overlap allow --key customer --max-runs 4";
+    cli.ok(&format!("submit --id spread {options} -- true"))?;
+    cli.ok("task wait spread")?;
+    for run in 1..=4 {
+        let answer = cli.until(&format!("why spread --run {run}"), |it| it["partial"] == false)?;
+        ensure!(answer["spans"][0]["code"] == "not_due", "{answer:#}");
+    }
+    Ok(())
+}
+
 /// The waits run side by side, in separate queues.
 #[test]
 fn explanations_name_the_true_holder_priority_key_label_worker_and_step() -> Result<()> {

@@ -75,6 +75,8 @@ pub enum Doubt {
     LeaderChanged,
     /// The leader was behind with timers and fire times.
     Overdue,
+    /// The run's timer expired at an unknown time of an outage.
+    DueTime,
     Ending,
 }
 
@@ -192,6 +194,7 @@ impl Display for Doubt {
             Self::ReasonChanged => "the reason changed in this time",
             Self::LeaderChanged => "the leader changed or fell behind",
             Self::Overdue => "the leader was behind with runs that were due",
+            Self::DueTime => "history does not show when the run became due",
             Self::Ending => "it waited for its children or its compensations",
         })
     }

@@ -47,6 +47,7 @@ use alloc::vec::Vec;
 
 use dtask_core::id::RunNumber;
 use dtask_core::spec::{RecurrenceRule, zone};
+use dtask_core::state::JitterKey;
 use dtask_core::state::view::{RunView, TaskView, WaitCode};
 use dtask_core::time::Timestamp;
 
@@ -75,6 +76,7 @@ pub struct Question<'a> {
     pub audited_since: Option<Timestamp>,
     /// The time and change number of each restore. A restore can lower the feature level.
     pub restores: &'a [(Timestamp, u64)],
+    pub jitter_key: JitterKey,
     /// There is no history database, or it lacks the latest changes.
     pub incomplete: bool,
     /// The caller must not see actors, the notes of cluster pauses or the ids of other tasks.

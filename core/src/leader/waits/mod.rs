@@ -57,6 +57,8 @@ pub(super) struct WaitObserver {
     lines: BTreeMap<Box<str>, WatchedLine>,
     /// `None` until this leader has written its own entry.
     backlog: Option<Backlog>,
+    /// This leader has written an entry about its backlog to the current history database.
+    has_backlog_entry: bool,
 }
 
 impl WaitObserver {
@@ -79,10 +81,12 @@ impl Leader {
         let epoch = core::mem::replace(&mut self.waits.epoch, state.history_epoch());
         if ![0, self.waits.epoch].contains(&epoch) {
             (self.waits.confirmed_at, self.waits.backlog) = (None, None);
+            self.waits.has_backlog_entry = false;
         }
         self.record_backlog(at, state);
         self.record_takeover(now.mono, at, state);
         self.expire_waits(at, state);
+        self.announce_backlogs(at, state);
         // A sample shows the state before the entries in flight.
         let sampled_at = self.pipeline.unapplied_since().unwrap_or(at);
         if now.mono < self.waits.next_round
@@ -160,6 +164,16 @@ impl Leader {
         let due = self.next_timer(state);
         if let Some(entry) = self.waits.backlog.as_mut().and_then(|it| it.update(at, due)) {
             self.draft_wait(at, entry.at, entry.event);
+            self.waits.has_backlog_entry = true;
+        }
+    }
+
+    /// Drafts an entry that the leader is on time, unless it has written one about its backlog.
+    /// History has no feature levels, so only such an entry shows that later backlogs are recorded.
+    fn announce_backlogs(&mut self, at: Timestamp, state: &State) {
+        if state.level() >= LEVEL_4 && !self.waits.has_backlog_entry {
+            self.draft_wait(at, at, WaitEvent::Overdue { is_behind: false });
+            (self.waits.backlog, self.waits.has_backlog_entry) = (Some(Backlog::new(at)), true);
         }
     }
 

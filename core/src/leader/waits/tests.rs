@@ -301,11 +301,14 @@ fn entries_with_timers(level: u32, times: &[u64]) -> Vec<String> {
 
 #[test]
 fn leader_records_that_it_is_behind_from_level_4() {
-    assert_eq!(entries_with_timers(LEVEL_4, &[5_999]), ["0 leader None"]);
-    assert_eq!(entries_with_timers(LEVEL_4, &[6_000]), ["0 leader None", "5 overdue", "6 on time"]);
+    assert_eq!(entries_with_timers(LEVEL_4, &[5_999]), ["0 leader None", "0 on time"]);
+    assert_eq!(
+        entries_with_timers(LEVEL_4, &[6_000]),
+        ["0 leader None", "0 on time", "5 overdue", "6 on time"]
+    );
     assert_eq!(entries_with_timers(LEVEL_3, &[6_000]), ["0 leader None"]);
     // The entry of a stall ends the period.
-    let expected = ["0 leader None", "5 overdue", "20 stall Some(5)"];
+    let expected = ["0 leader None", "0 on time", "5 overdue", "20 stall Some(5)"];
     assert_eq!(entries_with_timers(LEVEL_4, &[20_000, 21_000]), expected);
 }
 
@@ -323,7 +326,7 @@ fn burst_of_due_times_is_one_overdue_period() {
         rig.step();
     }
     let all = entries(&rig).into_iter().filter(|it| !it.contains("default:exec"));
-    assert_eq!(Vec::from_iter(all), ["0 leader None", "5 overdue", "10 on time"]);
+    assert_eq!(Vec::from_iter(all), ["0 leader None", "0 on time", "5 overdue", "10 on time"]);
 }
 
 #[test]
@@ -332,7 +335,7 @@ fn due_time_in_the_past_does_not_make_the_leader_late() {
     run_until(&mut rig, 30);
     rig.apply(&Command::Create(Create { start: Start::At(at(5).wall), ..create("a", None) }));
     rig.turn();
-    assert_eq!(entries(&rig), ["0 leader None"]);
+    assert_eq!(entries(&rig), ["0 leader None", "0 on time"]);
 }
 
 #[test]

@@ -8,7 +8,7 @@ use super::alarms::deadline;
 use crate::id::{InstanceId, RecordRef, Slot, Token};
 use crate::invariant::Assume;
 use crate::limits;
-use crate::member::LEVEL_2;
+use crate::member::{LEVEL_2, LEVEL_4};
 use crate::rng::mix;
 use crate::seeded_bugs::Bug;
 use crate::spec::durable::Suspension;
@@ -22,6 +22,7 @@ use crate::state::rows::run_conditions::FinishReason;
 use crate::state::view::TaskStatus;
 use crate::state::{Applied, Close, Open, Refusal, State, digest, durable};
 use crate::stored_text;
+use crate::time::Timestamp;
 
 /// How many times an interrupted run is requeued without delay. After that it backs off, so that a
 /// worker that declines everything cannot make it spin (P17.5).
@@ -161,6 +162,7 @@ impl State {
                 if wait > 0 {
                     let until = self.meta.at.plus_micros(wait);
                     self.edit(slot).make_wait(until, true);
+                    self.record_retry_time(token, &bounded, until);
                 } else {
                     self.admit(slot, None, changes);
                     if !counts && close.started_at.is_some() && close.suspension.is_none() {
@@ -191,16 +193,25 @@ impl State {
         let times = (close.reported.started_at, finished_at);
         let texts = (close.error, close.output, close.tail);
         let mut ending = AttemptEnd::new(close.outcome, times, close.reported.exit_code, texts);
-        ending.add_details(AttemptDetails {
-            progress: close.reported.progress.map(ProgressRef::bounded),
-            retry_delay_ms: exact_delay_ms(close.reported),
-            error_class: close.error_class,
-        });
+        ending.add_details(close.details());
         let change = self.outbox.push(ChangeRef::Attempt { token });
         self.attempts.edit(token, &mut self.walk, |attempt| {
             (attempt.result, attempt.change) = (Some(Box::new(ending)), change);
         });
         Some(instance)
+    }
+
+    /// Adds to an attempt that has just closed when its run is due again. History cannot derive
+    /// that time, because it has neither the backoff's jitter nor a handler's minimum delay.
+    fn record_retry_time(&mut self, token: u64, close: &BoundedClose<'_>, due: Timestamp) {
+        if self.meta.level < LEVEL_4 {
+            return;
+        }
+        self.attempts.edit(token, &mut self.walk, |attempt| {
+            if let Some(ending) = &mut attempt.result {
+                ending.add_details(AttemptDetails { retry_at: Some(due), ..close.details() });
+            }
+        });
     }
 
     /// Stops counting an open attempt against its queue and its key, and returns its worker.
@@ -382,6 +393,15 @@ struct BoundedClose<'a> {
 }
 
 impl<'a> BoundedClose<'a> {
+    fn details(&self) -> AttemptDetails<'a> {
+        AttemptDetails {
+            progress: self.reported.progress.map(ProgressRef::bounded),
+            retry_delay_ms: exact_delay_ms(self.reported),
+            retry_at: None,
+            error_class: self.error_class,
+        }
+    }
+
     fn suspension(&self) -> Option<Suspension<&'a str>> {
         let applies =
             self.outcome == AttemptOutcome::Interrupted && self.reported.again_after_ms.is_none();

@@ -56,24 +56,38 @@ impl<'a> ProgressRef<'a> {
     }
 }
 
+/// The bits of the byte that says which fields about the retry follow.
+const HAS_RETRY_DELAY: u8 = 1;
+const HAS_RETRY_AT: u8 = 2;
+
 /// What a closed attempt may record besides its result.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct AttemptDetails<'a> {
     pub(crate) progress: Option<ProgressRef<'a>>,
     /// The exact delay before the retry that the handler chose.
     pub(crate) retry_delay_ms: Option<u64>,
+    /// When the delay before the next attempt ends, if there is one. Level 4.
+    pub(crate) retry_at: Option<Timestamp>,
     /// The class of a failed attempt's error, or empty. Level 4.
     pub(crate) error_class: &'a str,
 }
 
 impl<'a> AttemptDetails<'a> {
     pub(crate) const fn is_empty(&self) -> bool {
-        self.progress.is_none() && self.retry_delay_ms.is_none() && self.error_class.is_empty()
+        self.progress.is_none()
+            && self.retry_delay_ms.is_none()
+            && self.retry_at.is_none()
+            && self.error_class.is_empty()
     }
 
     pub(crate) fn put(self, out: &mut Vec<u8>) {
         out.put_option(self.progress, ProgressRef::put);
-        out.put_option(self.retry_delay_ms, Vec::put_u64);
+        out.put_u8(
+            self.retry_delay_ms.map_or(0, |_| HAS_RETRY_DELAY)
+                | self.retry_at.map_or(0, |_| HAS_RETRY_AT),
+        );
+        self.retry_delay_ms.into_iter().for_each(|millis| out.put_u64(millis));
+        self.retry_at.into_iter().for_each(|at| out.put_time(at));
         if !self.error_class.is_empty() {
             out.put_text(self.error_class);
         }
@@ -81,9 +95,14 @@ impl<'a> AttemptDetails<'a> {
 
     pub(crate) fn read(from: &mut Cursor<'a>) -> Result<Self, DecodeError> {
         let progress = from.option(ProgressRef::read)?;
-        let retry_delay_ms = from.option(Cursor::u64)?;
+        let flags = from.u8()?;
+        if flags & !(HAS_RETRY_DELAY | HAS_RETRY_AT) != 0 {
+            return Err(DecodeError::Tag("an attempt's retry", flags));
+        }
+        let retry_delay_ms = (flags & HAS_RETRY_DELAY != 0).then(|| from.u64()).transpose()?;
+        let retry_at = (flags & HAS_RETRY_AT != 0).then(|| from.time()).transpose()?;
         let error_class = from.trailing(error_class::read)?.unwrap_or_default();
-        let details = Self { progress, retry_delay_ms, error_class };
+        let details = Self { progress, retry_delay_ms, retry_at, error_class };
         if details.is_empty() || progress.is_some_and(|it| it != it.bounded()) {
             return Err(DecodeError::Range("an attempt's details"));
         }

@@ -81,13 +81,14 @@ impl AttemptEnd {
         }
     }
 
-    /// Adds the details, which must be within their limits. Call it at most once.
+    /// Adds the details, which must be within their limits. They replace earlier ones.
     pub(crate) fn add_details(&mut self, details: AttemptDetails<'_>) {
         if details.is_empty() {
             return;
         }
+        let start = self.split().0.len();
         let mut packed = core::mem::take(&mut self.texts).into_vec();
-        let start = packed.len();
+        packed.truncate(start);
         details.put(&mut packed);
         packed.put_u16((packed.len() - start) as u16);
         (self.texts, self.has_details) = (packed.into_boxed_slice(), true);

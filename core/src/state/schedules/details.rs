@@ -1,15 +1,14 @@
 //! Applies a schedule's optional settings: `max_runs`, periods that count from the end of a run,
-//! pausing after failures, and jitter.
+//! and pausing after failures.
 
 use crate::id::{RecordRef, Slot};
 use crate::member::LEVEL_3;
-use crate::rng::mix;
 use crate::spec::{Recurrence, RecurrenceRule, ScheduleDetails};
 use crate::state::changes::Changes;
 use crate::state::rows::record::flag;
 use crate::state::rows::schedules::RunSeries;
 use crate::state::view::ScheduleProgress;
-use crate::state::{AuditAction, State, digest};
+use crate::state::{AuditAction, State};
 use crate::stored_text;
 use crate::time::Timestamp;
 
@@ -143,18 +142,4 @@ pub(in crate::state) fn pause_if_failing(
             state.audit_automatic(task.slot, AuditAction::Pause, &note);
         }
     }
-}
-
-/// The time at which the run for a fire time is due. The jitter comes from a keyed hash, so
-/// every node computes the same time.
-pub(super) fn jittered_time(state: &State, task: RecordRef, fire_time: Timestamp) -> Timestamp {
-    let details = state.records.series(task.slot).and_then(RunSeries::details);
-    let jitter = details.map_or(0, |details| details.jitter_ms).saturating_mul(1_000);
-    if jitter == 0 {
-        return fire_time;
-    }
-    let key = digest::seed(state.key);
-    let draw = mix(mix(key ^ task.serial.0).wrapping_add(fire_time.as_micros().cast_unsigned()));
-    let wait = ((u128::from(draw) * (u128::from(jitter) + 1)) >> 64) as u64;
-    fire_time.plus_micros(i64::try_from(wait).unwrap_or(i64::MAX))
 }

@@ -49,6 +49,7 @@
 
 mod backfill;
 mod details;
+mod jitter;
 mod overlap;
 mod recurring;
 mod revive;
@@ -57,5 +58,6 @@ pub(super) use self::backfill::{backfill, fire_backfill, stop_backfill};
 pub(super) use self::details::{
     apply_details, pause_if_failing, reset_next_fire, set_next_fire, start_period_after_run,
 };
+pub use self::jitter::JitterKey;
 pub(super) use self::recurring::{NewRun, fire, new_run, only_run, reschedule, trigger};
 pub(super) use self::revive::revive;

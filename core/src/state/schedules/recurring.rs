@@ -2,7 +2,8 @@
 
 use alloc::format;
 
-use super::details::{advance_schedule, jittered_time, set_next_fire};
+use super::details::{advance_schedule, set_next_fire};
+use super::jitter::jittered_time;
 use super::overlap::displace_earlier_runs;
 use crate::id::{InstanceId, RecordRef, RunNumber, Slot};
 use crate::limits;

@@ -1,8 +1,8 @@
-//! Tests of the last progress of an attempt, and of exact retry delays.
+//! Tests of the last progress of an attempt, and of the delay and time of its retry.
 
 use super::*;
 use crate::limits;
-use crate::member::{LEVEL_2, LEVEL_3};
+use crate::member::{LEVEL_2, LEVEL_3, LEVEL_4};
 use crate::state::{ProgressRef, Refusal};
 
 fn progress(data: &str) -> ProgressRef<'_> {
@@ -56,6 +56,23 @@ fn exact_delay_replaces_the_backoff_in_both_directions() {
         rig.restart();
         assert_eq!(rig.state.next_wake(), Some(rig.at.plus_micros(millis as i64 * 1_000)));
         assert_eq!(rig.state.attempt_views(task)[0].retry_delay_ms, Some(millis));
+    }
+}
+
+#[test]
+fn attempt_records_the_time_of_its_retry_from_level_4() {
+    for level in [LEVEL_3, LEVEL_4] {
+        let (mut rig, task, token) = running(level);
+        let failed = Close { output: b"result", ..close(token, AttemptOutcome::Failed) };
+        let end = Close { progress: Some(progress("[1]")), again_after_ms: Some(45_000), ..failed };
+        rig.one(Command::Close(end));
+        rig.restart();
+        let view = rig.state.attempt_views(task).remove(0);
+        let due = rig.at.plus_micros(45_000_000);
+        assert_eq!(rig.state.next_wake(), Some(due));
+        assert_eq!(view.retry_at, (level == LEVEL_4).then_some(due));
+        assert_eq!(view.progress.as_deref(), Some(&progress("[1]").to_view()));
+        assert_eq!((&*view.output, view.retry_delay_ms), (end.output, None));
     }
 }
 

@@ -92,6 +92,7 @@ fn attempt(outcome: Option<AttemptOutcome>) -> AttemptRow {
         finished_at: None,
         progress: None,
         retry_delay_ms: None,
+        retry_at: None,
         error_class: Default::default(),
         stop_requested: false,
     };
@@ -231,6 +232,7 @@ impl HistoryRead for RacingHistory {
 
 fn cluster_view() -> ClusterView {
     ClusterView {
+        jitter_key: Default::default(),
         now: Timestamp::from_micros(1),
         level: 1,
         paused: None,

@@ -31,6 +31,16 @@ pub(super) fn s81_late_leader_is_recorded(
     hold!("S81", recorded != Some(true) || has_cause, "the leader is not behind at {}", plan.at);
 
     let is_whole = plan.paired.is_some() && plan.is_complete;
+    let takes_over = plan.commands.iter().any(|command| {
+        matches!(command, Command::Observe(entry)
+            if matches!(entry.event, WaitEvent::Leader { is_stall: false, .. }))
+    });
+    hold!(
+        "S81",
+        !(is_whole && takes_over && state.level() >= LEVEL_4) || recorded.is_some(),
+        "a new leader does not show that it records backlogs: {:?}",
+        plan.commands
+    );
     if !is_whole || state.level() < LEVEL_4 || previous == Timestamp::default() {
         return Ok(());
     }

@@ -1,6 +1,7 @@
 //! Checks the start and end of attempts, and the waits between them (S11 to S14).
 
 use dtask_core::id::{InstanceId, RecordRef, Token};
+use dtask_core::member::LEVEL_4;
 use dtask_core::spec::AttemptOutcome;
 use dtask_core::state::{Applied, Close};
 use xxhash_rust::xxh3::xxh3_64;
@@ -12,6 +13,8 @@ use crate::check::{Verdict, Violation, hold};
 
 /// The most bytes that the progress of a simulated handler takes in memory.
 const PROGRESS_BYTES_MAX: usize = 64;
+/// The most bytes that the time of a retry adds to an attempt.
+const RETRY_TIME_BYTES_MAX: usize = 12;
 
 impl Ledger {
     pub(super) fn open(
@@ -125,6 +128,7 @@ impl Ledger {
             finished_at: if is_lost { Some(entry.at) } else { close.finished_at },
             progress: close.progress.map(|it| it.to_view().into()),
             retry_delay_ms: policy::chosen_delay_ms(close),
+            retry_between: None,
         });
         if let Some(open) = self.open_by_instance.get_mut(&attempt.instance) {
             *open -= 1;
@@ -175,6 +179,13 @@ impl Ledger {
         if retried {
             record.not_before = entry.at.plus_micros(least);
             record.due_by = entry.at.plus_micros(most);
+            if let Some(result) = &mut attempt.result
+                && self.level >= LEVEL_4
+                && most > 0
+            {
+                result.retry_between = Some((record.not_before, record.due_by));
+                result.bytes += RETRY_TIME_BYTES_MAX;
+            }
             self.suspend(serial, close);
             self.release_limits(&profile);
             return Ok(LedgerEvent::Closed { token, outcome: close.outcome, retried });

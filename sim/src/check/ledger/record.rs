@@ -46,6 +46,8 @@ pub(super) struct AttemptResult {
     pub finished_at: Option<Timestamp>,
     pub progress: Option<Box<ProgressView>>,
     pub retry_delay_ms: Option<u64>,
+    /// The earliest and the latest time of the retry, if the attempt must record one.
+    pub retry_between: Option<(Timestamp, Timestamp)>,
 }
 
 /// Whether a record is a task or a run, with the state that only this kind has.

@@ -37,6 +37,8 @@ pub(super) struct WaitModel {
     leader_at: Timestamp,
     /// The time of the latest entry of a leader or about its backlog, and whether it is behind.
     backlog: (Timestamp, bool),
+    /// An entry about the backlog follows the latest leader's entry. The first need not be a change.
+    has_backlog_entry: bool,
 }
 
 impl Ledger {
@@ -60,11 +62,12 @@ impl Ledger {
                 (row.at, waits.leader_at) = (self.at, self.at);
                 waits.lines.clear();
                 waits.additions.clear();
-                waits.backlog = (self.at, false);
+                (waits.backlog, waits.has_backlog_entry) = ((self.at, false), false);
             }
             WaitEvent::Overdue { is_behind } => {
                 let (since, before) = std::mem::replace(&mut waits.backlog, (row.at, *is_behind));
-                let is_news = row.at >= since && *is_behind != before;
+                let is_first = !std::mem::replace(&mut waits.has_backlog_entry, true);
+                let is_news = row.at >= since && (*is_behind != before || is_first);
                 hold!("S81", is_news, "{entry:?} follows {before} since {since}");
                 let has_lasted = !is_behind || self.at.since(row.at) >= LATE;
                 hold!("S81", has_lasted, "{entry:?} is written at {} already", self.at);

@@ -12,7 +12,7 @@ use dtask_core::spec::durable::EntryKind;
 use dtask_core::spec::workflows::steps;
 use dtask_core::state::outbox::{AttemptRow, AuditRow, JournalRow, RunRow, WaitRow};
 use dtask_core::state::view::{AttemptView, RunView, TaskView};
-use dtask_core::state::{AuditAction, JournalAction, OwnPayload, WaitEvent};
+use dtask_core::state::{AuditAction, JitterKey, JournalAction, OwnPayload, WaitEvent};
 use dtask_core::time::Timestamp;
 use dtask_explain::why::{
     Answer, ChildQuery, GAPS_MAX, Question, Select, Source, Window, explain, timezone,
@@ -87,6 +87,10 @@ impl<'a> TaskRows<'a> {
         )
     }
 
+    pub(super) fn jitter_key(&self) -> JitterKey {
+        self.log.state().jitter_key()
+    }
+
     /// Whether a query for the latest answer has reached its limit of rows.
     pub(super) fn is_cut(&self) -> bool {
         self.is_cut.load(Relaxed)
@@ -101,6 +105,7 @@ impl<'a> TaskRows<'a> {
             retained_since: None,
             audited_since: None,
             restores: &[],
+            jitter_key: self.jitter_key(),
             incomplete: self.is_behind,
             confined,
             namespace: "",

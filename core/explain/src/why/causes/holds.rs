@@ -1,10 +1,9 @@
-//! Finds what held a run before it entered its line: a timer, an upstream task or another run.
+//! Finds what held a run before it entered its line: an upstream task or another run.
 
 use alloc::vec::Vec;
-use core::ops::Range;
 use core::time::Duration;
 
-use dtask_core::spec::{AttemptOutcome, Backoff, Overlap, ReasonCode};
+use dtask_core::spec::{Overlap, ReasonCode};
 use dtask_core::state::view::{RunCause, RunView, TaskStatus, WaitCode, WaitView};
 use dtask_core::time::Timestamp;
 
@@ -23,30 +22,6 @@ impl Causes<'_> {
         // The time of a compensation's reason includes the wait for children that preceded it.
         let is_dated = |wait: &&WaitView| wait.code != WaitCode::Compensating;
         task.wait.as_ref().filter(|_| is_shown).filter(is_dated).map(|wait| (wait.code, wait.since))
-    }
-
-    /// The range in which the wait's backoff or jitter ends, if no trigger cuts it short.
-    pub(super) fn timer(&self, wait: &Wait<'_>, spec: &Spec<'_>) -> Range<Timestamp> {
-        let after = |millis: u64| wait.from + Duration::from_millis(millis);
-        let Some(previous) = wait.previous else {
-            let fire = spec.recurrence.filter(|_| self.facts.run.view.cause == RunCause::Schedule);
-            return wait.from..after(fire.map_or(0, |it| it.details.jitter_ms));
-        };
-        if let Some(settled) = wait.suspension.and_then(|it| it.settled_at) {
-            return wait.from..settled;
-        }
-        if let Some(chosen) = previous.retry_delay_ms {
-            return after(chosen)..after(chosen);
-        }
-        match spec.retry.filter(|_| previous.outcome != Some(AttemptOutcome::Interrupted)) {
-            // A handler can ask for a longer delay than the policy's, up to `backoff_max`.
-            Some(retry) => {
-                let least =
-                    retry.backoff_base_ms / if retry.backoff == Backoff::Fixed { 1 } else { 2 };
-                after(least)..after(retry.backoff_max_ms.max(retry.backoff_base_ms))
-            }
-            None => wait.from..Timestamp::MAX,
-        }
     }
 
     /// The task or run that held this run at `at`. If the rows show none, returns the kinds that

@@ -14,6 +14,7 @@ mod keys;
 mod outages;
 mod overdue;
 mod pauses;
+mod timers;
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -26,7 +27,7 @@ use dtask_core::time::Timestamp;
 
 pub(super) use self::holds::may_block;
 use self::keys::{is_key_limit, is_shared_limit};
-use self::overdue::Backlog;
+use self::overdue::Backlogs;
 use super::durable::Suspension;
 use super::evidence::{self, Evidence};
 use super::facts::RunFacts;
@@ -56,8 +57,8 @@ pub(super) struct Causes<'a> {
     edits: Edits,
     outages: Evidence,
     leaders: Vec<WaitRow>,
-    /// The periods in which the leader may have been behind, during the wait being explained.
-    backlogs: Vec<Backlog>,
+    /// What history shows about a late leader, during the wait being explained.
+    backlogs: Backlogs,
     cluster: Evidence,
     task: Evidence,
     /// The lines that the run may have been in.
@@ -98,7 +99,7 @@ impl<'a> Causes<'a> {
             edits: Edits::read(reader, facts.start).await?,
             outages: Evidence::outages(question, &leaders),
             leaders: leaders.rows.clone(),
-            backlogs: Vec::new(),
+            backlogs: Backlogs::default(),
             cluster: Evidence::cluster_pauses(reader, window).await?,
             task: Evidence::task_pauses(reader, window).await?,
             lines: BTreeMap::new(),
@@ -166,10 +167,7 @@ impl<'a> Causes<'a> {
         spans: &mut Vec<Span>,
     ) -> Result<(), S::Error> {
         self.backlogs = self.read_backlogs(reader, wait).await?;
-        let timer = self.spec_at(reader, wait.from).map(|spec| self.timer(wait, &spec));
-        // The first wait of a one-off task has no timer, whatever its spec was before an edit.
-        let is_untimed = wait.previous.is_none() && self.question.task.recurrence.is_none();
-        let timer = timer.or(is_untimed.then_some(wait.from..wait.from));
+        let timer = self.timer(reader, wait);
         let others = self.facts.others.iter().map(|it| &it.view);
         let mut edges: Vec<Timestamp> = self.all_evidence().flat_map(Evidence::edges).collect();
         let records = self.lines.values().flat_map(|it| [&it.reasons, &it.key, &it.contended]);
@@ -180,9 +178,7 @@ impl<'a> Causes<'a> {
         );
         edges.extend(timer.iter().flat_map(|timer| [timer.start, timer.end]));
         edges.extend(self.ready_at(wait).into_iter().chain(self.current_hold(wait).map(|it| it.1)));
-        edges.extend(
-            wait.suspension.iter().flat_map(|it| [it.settled_at, it.sleeps_until]).flatten(),
-        );
+        edges.extend(wait.suspension.iter().flat_map(|it| [it.settled_at, it.due]).flatten());
         edges.extend(self.backlog_times().flat_map(|it| [it.start, it.end]));
         edges.extend(self.current_timer(wait));
         edges.retain(|edge| (wait.from..wait.to).contains(edge));
@@ -224,6 +220,7 @@ impl<'a> Causes<'a> {
         });
         if let Some(timer) = timer {
             span = self.with_overdue_leader(reader, wait, timer, from, span);
+            span = self.with_unrecorded_delay(reader, wait, timer, from, span);
         }
         if span.possible.contains(&WaitCode::PausedTask) {
             let since = self.unrecorded_pause(reader, wait, from, change);
@@ -282,7 +279,9 @@ impl<'a> Causes<'a> {
         if let Some(it) = wait.suspension.filter(|it| it.is_pending(reader, at, change))
             && !is_in_line
         {
-            return Ok(it.span());
+            // The rest of an entry's wait is not the run's own if the leader ended it late.
+            let is_late = overdue::late_expiry(wait).is_some_and(|due| due <= at);
+            return if is_late { Err(Vec::new()) } else { Ok(it.span()) };
         }
         // Such a run was skipped as it was created, so it never waited for anything else.
         let is_fire = run.cause == RunCause::Schedule;
@@ -310,6 +309,7 @@ impl<'a> Causes<'a> {
         let may_be_late = (is_overdue || self.is_queued_promptly(wait, timer))
             && !contended.is_some_and(is_key_limit);
         sampled = sampled.filter(|it| !(is_overdue && is_shared_limit(it)));
+        let is_due_dated = wait.previous.is_none() || self.retry_time(wait).is_some();
         let mut possible = Vec::new();
         if !is_in_line {
             let is_undisturbed = |since: Timestamp| {
@@ -334,12 +334,16 @@ impl<'a> Causes<'a> {
             // A run whose end is lost had ended by `at`, if this one started and no gap followed.
             let may_follow_stale = self.facts.has_stale_predecessor
                 && (wait.next.is_none() || !reader.has_changes_since(at, change));
+            let timed = match (wait.previous, wait.suspension) {
+                (None, _) => WaitCode::NotDue,
+                (Some(_), Some(it)) if it.code == WaitCode::Diverged => it.code,
+                (Some(_), _) => WaitCode::Backoff,
+            };
             possible = match self.hold_at(wait, &spec, at, knows_pauses, may_follow_stale) {
                 Ok(span) => return Ok(span),
-                Err(_) if is_timed => return Ok(self.held(WaitCode::Backoff, wait)),
+                Err(_) if is_timed => return Ok(self.held(timed, wait)),
                 Err(possible) => possible,
             };
-            let timed = if wait.previous.is_some() { WaitCode::Backoff } else { WaitCode::NotDue };
             match wait.suspension {
                 _ if at >= timer.end => {}
                 Some(it) if !it.doubts.is_empty() => possible.extend(it.doubts),
@@ -353,7 +357,7 @@ impl<'a> Causes<'a> {
                     WaitCode::Children,
                 ]);
             }
-            let is_report_dated = wait.previous.is_none() || wait.suspension.is_some();
+            let is_report_dated = is_due_dated || wait.suspension.is_some();
             possible.extend(spec.has_key().then_some(WaitCode::KeyLimit));
             let is_halted =
                 sampled.is_some_and(|it| it.code == Code::Wait(WaitCode::PausedCluster));
@@ -382,8 +386,7 @@ impl<'a> Causes<'a> {
         }
         // A line's key limit is about its own runs, which a retry joins only after the report of
         // the previous attempt arrives.
-        let shares_key_limit =
-            spec.has_key() && (is_in_line || wait.previous.is_none() && !may_be_late);
+        let shares_key_limit = spec.has_key() && (is_in_line || is_due_dated && !may_be_late);
         // A line has no reason while all its runs wait behind their keys.
         let sampled = sampled.filter(|it| shares_key_limit || !is_key_limit(it));
         let sampled = sampled.or(keyed.filter(|_| shares_key_limit)).filter(|_| !may_be_paused);

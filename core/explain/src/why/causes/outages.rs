@@ -1,8 +1,10 @@
 //! Decides whether a time without a leader is the cause of a run's wait.
 //!
-//! It is, unless the run was not due: its timer had not expired, or something of its own held it
-//! until after a leader had taken over.
+//! It is, once the run's timer has expired. If history does not show when that was, the time is
+//! unknown. Any other hold is the cause if it lasted until after a leader had taken over. If it
+//! ended with the outage, the outage may have prolonged it, so it is only a possible cause.
 
+use alloc::vec::Vec;
 use core::ops::Range;
 
 use dtask_core::state::WaitEvent;
@@ -12,7 +14,7 @@ use dtask_core::time::Timestamp;
 use super::overdue::{DELAY_MAX, first_free};
 use super::{Causes, Wait};
 use crate::why::source::{Reader, Source};
-use crate::why::{Code, Span};
+use crate::why::{Claim, Code, Doubt, Span};
 
 impl Causes<'_> {
     /// The span of a part of the wait in which no cause changes.
@@ -23,28 +25,58 @@ impl Causes<'_> {
         timer: Option<&Range<Timestamp>>,
         time: &Range<Timestamp>,
     ) -> Span {
-        let was_partial = reader.partial;
+        let (at, was_partial) = (time.start, reader.partial);
         let mut own = self.span_of(reader, wait, timer, time);
-        let Some(outage) = self.outages.at(reader, time.start, self.change(wait)) else {
+        let Some(outage) = self.outages.at(reader, at, self.change(wait)) else {
             return own;
         };
-        let is_timed = timer.is_some_and(|it| time.start < self.earliest_due(wait, it));
-        let sleeps_until = wait.suspension.and_then(|it| it.sleeps_until);
-        match hold_of(&own) {
-            Some(WaitCode::Sleep) if sleeps_until.is_some_and(|due| time.start < due) => {
+        let is_known = own.code != Code::Unknown;
+        let mut possible = holds_of(&own);
+        if let Some(hold) = hold_of(&own) {
+            let expiry = self.expiry(wait, timer, hold);
+            let has_expired = expiry.as_ref().is_some_and(|it| it.end <= at);
+            if is_timer(hold) && self.is_reported_after(wait, outage) || has_expired && is_known {
+                possible.clear();
+            } else if expiry.as_ref().is_some_and(|it| at < it.start) {
                 return own;
-            }
-            Some(hold) if is_timer(hold) && self.is_reported_after(wait, outage) => {}
-            Some(hold) if is_timer(hold) && is_timed => return own,
-            Some(hold) if self.outlasts(reader, wait, timer, hold, outage) => {
+            } else if self.outlasts(reader, wait, timer, hold, outage) {
                 // A timer that is only possible may have expired in the outage.
-                own.possible.extend((own.code == Code::Unknown).then_some(WaitCode::NoLeader));
+                if !is_known && !own.possible.contains(&WaitCode::NoLeader) {
+                    own.possible.push(WaitCode::NoLeader);
+                }
                 return own;
+            } else if expiry.is_some() && !has_expired {
+                possible.push(WaitCode::NoLeader);
+                let claims = outage.claims.iter().cloned().chain([Claim::Unknown(Doubt::DueTime)]);
+                return Span { possible, ..Span::new(Code::Unknown, claims) };
             }
-            Some(_) | None => {}
         }
         reader.partial = was_partial;
-        outage.clone()
+        Span { possible, ..outage.clone() }
+    }
+
+    /// The range in which `hold` expired, if it ends at a planned time.
+    fn expiry(
+        &self,
+        wait: &Wait<'_>,
+        timer: Option<&Range<Timestamp>>,
+        hold: WaitCode,
+    ) -> Option<Range<Timestamp>> {
+        let timed_end = wait.suspension.and_then(|it| it.timed_end());
+        // A suspension's row names only the first of the entries that can each wake the run.
+        let settled_at = wait.suspension.and_then(|it| it.settled_at);
+        let is_woken_by_another = wait.next.is_some() && settled_at.is_none_or(|at| at > wait.to);
+        match hold {
+            _ if is_timer(hold) => {
+                self.current_timer(wait).map(|due| due..due).or_else(|| timer.cloned())
+            }
+            WaitCode::Sleep | WaitCode::Event if is_woken_by_another => {
+                Some(wait.from..Timestamp::MAX)
+            }
+            WaitCode::Sleep if timed_end.is_none() => Some(wait.from..Timestamp::MAX),
+            WaitCode::Sleep | WaitCode::Event | WaitCode::Children => timed_end.map(|it| it..it),
+            _ => None,
+        }
     }
 
     /// Whether `hold` still applied once a leader had taken over and could have ended it.
@@ -77,20 +109,27 @@ impl Causes<'_> {
     }
 }
 
-const fn is_timer(code: WaitCode) -> bool {
-    matches!(code, WaitCode::NotDue | WaitCode::Backoff)
+pub(super) const fn is_timer(code: WaitCode) -> bool {
+    matches!(code, WaitCode::NotDue | WaitCode::Backoff | WaitCode::Diverged)
+}
+
+/// What keeps the run of a span from being due. For an unknown span, these are its possible holds.
+fn holds_of(span: &Span) -> Vec<WaitCode> {
+    use WaitCode::{Children, Dependency, Event, PreviousRun, Sleep};
+    use WaitCode::{PausedCluster, PausedQueue, PausedTask};
+    let mut codes = match span.code {
+        Code::Wait(code) => alloc::vec![code],
+        Code::Unknown | Code::Running => span.possible.clone(),
+    };
+    codes.retain(|code| {
+        is_timer(*code)
+            || matches!(code, Dependency | PreviousRun | Sleep | Event | Children)
+            || matches!(code, PausedCluster | PausedQueue | PausedTask)
+    });
+    codes
 }
 
 /// What keeps the run of a span from being due, or the timer that may do so.
 fn hold_of(span: &Span) -> Option<WaitCode> {
-    use WaitCode::{Backoff, Children, Dependency, Diverged, Event, NotDue, PreviousRun, Sleep};
-    use WaitCode::{PausedCluster, PausedQueue, PausedTask};
-    match span.code {
-        Code::Wait(
-            code @ (NotDue | Backoff | Dependency | PreviousRun | Sleep | Event | Children
-            | Diverged | PausedCluster | PausedQueue | PausedTask),
-        ) => Some(code),
-        Code::Unknown => span.possible.iter().copied().find(|code| is_timer(*code)),
-        Code::Wait(_) | Code::Running => None,
-    }
+    holds_of(span).into_iter().find(|code| span.code != Code::Unknown || is_timer(*code))
 }

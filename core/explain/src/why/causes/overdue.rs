@@ -1,7 +1,8 @@
 //! Decides whether a run whose timer or fire time had come may have waited only for the leader.
 //!
 //! From feature level 4, history has the periods in which the leader was behind with due times.
-//! Outside them, it acts within [`DELAY_MAX`]. Lower levels do not record such periods.
+//! Outside them, it acts within [`DELAY_MAX`]. Lower levels do not record such periods, so a cause
+//! that only follows from a run's absence from its line then has `no_leader` as a possible one.
 
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -13,6 +14,8 @@ use dtask_core::state::view::{RunCause, WaitCode};
 use dtask_core::state::{OVERDUE_LINE, WaitEvent};
 use dtask_core::time::Timestamp;
 
+use super::keys::is_key_limit;
+use super::outages::is_timer;
 use super::{Causes, Wait};
 use crate::why::evidence::Evidence;
 use crate::why::source::{LIVE, Reader, Source, Window};
@@ -29,18 +32,26 @@ pub(super) struct Backlog {
     doubt: Doubt,
 }
 
+/// What history shows about the leader's delays in one wait.
+#[derive(Default)]
+pub(super) struct Backlogs {
+    periods: Vec<Backlog>,
+    /// The time before which the leader may not have recorded its backlogs, if that matters.
+    unrecorded_until: Option<Timestamp>,
+}
+
 impl Causes<'_> {
     /// The periods that can have delayed the run in this wait.
     pub(super) async fn read_backlogs<S: Source>(
         &self,
         reader: &mut Reader<'_, S>,
         wait: &Wait<'_>,
-    ) -> Result<Vec<Backlog>, S::Error> {
+    ) -> Result<Backlogs, S::Error> {
         let has_outage =
             self.outages.times_covered().any(|it| (wait.from..=wait.to).contains(&it.end));
         let has_timer = wait.previous.is_some() || self.begins_with_due_time(wait);
         if !has_timer || is_settled(wait) && !has_outage {
-            return Ok(Vec::new());
+            return Ok(Backlogs::default());
         }
         let to = self.ready_at(wait).unwrap_or(wait.to).max(wait.from);
         let found = reader.waits(OVERDUE_LINE, Window { from: wait.from, to, limit: ROWS }).await?;
@@ -66,7 +77,14 @@ impl Causes<'_> {
             Some(Backlog { time: row.entry.at..end, doubt })
         });
         let unread = Backlog { time: found.horizon..Timestamp::MAX, doubt: Doubt::TooManyRows };
-        Ok([unread].into_iter().chain(periods).filter(|it| !it.time.is_empty()).collect())
+        let periods = [unread].into_iter().chain(periods).filter(|it| !it.time.is_empty());
+        // Each leader at level 4 writes a row as it begins. A restore can lower the level.
+        let restores = self.question.restores.iter().map(|(time, _)| *time);
+        let restored_at = restores.filter(|time| *time <= to).max();
+        let times = found.rows.iter().map(|row| row.entry.at);
+        let first = times.filter(|time| restored_at <= Some(*time)).min();
+        let unrecorded_until = (!is_settled(wait)).then_some(first.unwrap_or(Timestamp::MAX));
+        Ok(Backlogs { periods: periods.collect(), unrecorded_until })
     }
 
     /// Whether the wait is the first of a run that became due without a request.
@@ -83,7 +101,7 @@ impl Causes<'_> {
     }
 
     pub(super) fn backlog_times(&self) -> impl Iterator<Item = Range<Timestamp>> {
-        self.backlogs.iter().map(|it| it.time.clone())
+        self.backlogs.periods.iter().map(|it| it.time.clone())
     }
 
     /// Whether the run was queued, or its wait ended, as soon as the leader could act after `due`.
@@ -98,7 +116,7 @@ impl Causes<'_> {
         timer: &Range<Timestamp>,
         at: Timestamp,
     ) -> Option<&Backlog> {
-        self.backlogs.iter().find(|it| it.time.contains(&at)).filter(|_| {
+        self.backlogs.periods.iter().find(|it| it.time.contains(&at)).filter(|_| {
             !is_settled(wait)
                 && self.ready_at(wait).is_none_or(|ready| at < ready)
                 && at < self.caught_up(timer.end)
@@ -107,17 +125,8 @@ impl Causes<'_> {
 
     /// Whether the usual time that it takes to queue a due run can be all that the run waited for.
     pub(super) fn is_queued_promptly(&self, wait: &Wait<'_>, timer: &Range<Timestamp>) -> bool {
-        self.begins_with_due_time(wait) && self.ends_when_handled(wait, timer.end)
-    }
-
-    /// When the run's timer ends, if it still has one.
-    pub(super) fn current_timer(&self, wait: &Wait<'_>) -> Option<Timestamp> {
-        self.current_hold(wait).and(self.question.task.wait.as_ref()?.until)
-    }
-
-    /// The time before which the run's timer cannot have expired.
-    pub(super) fn earliest_due(&self, wait: &Wait<'_>, timer: &Range<Timestamp>) -> Timestamp {
-        self.current_timer(wait).unwrap_or(timer.start)
+        (self.begins_with_due_time(wait) || self.retry_time(wait).is_some())
+            && self.ends_when_handled(wait, timer.end)
     }
 
     /// Replaces a wait for a timer that may have expired by `at` while the leader was behind. An
@@ -136,9 +145,7 @@ impl Causes<'_> {
         };
         let possible = match span.code {
             // A timer that outlasted the period had not expired in it.
-            Code::Wait(code @ (WaitCode::NotDue | WaitCode::Backoff))
-                if self.ends_when_handled(wait, at) =>
-            {
+            Code::Wait(code) if is_timer(code) && self.ends_when_handled(wait, at) => {
                 alloc::vec![code]
             }
             Code::Unknown if span.claims == [Claim::Unknown(Doubt::NoReason)] => span.possible,
@@ -147,11 +154,49 @@ impl Causes<'_> {
         reader.partial |= backlog.doubt != Doubt::Overdue;
         Span { possible, ..Span::unknown(backlog.doubt) }
     }
+
+    /// Adds a late leader as a possible cause, if history has no backlogs for this time and only the
+    /// run's absence from its line shows the span's timer or key.
+    pub(super) fn with_unrecorded_delay<S: Source>(
+        &self,
+        reader: &Reader<'_, S>,
+        wait: &Wait<'_>,
+        timer: &Range<Timestamp>,
+        at: Timestamp,
+        mut span: Span,
+    ) -> Span {
+        let (due, end) = (self.earliest_due(wait, timer), self.ready_at(wait).unwrap_or(wait.to));
+        let is_unrecorded = self.backlogs.unrecorded_until.is_some_and(|until| due < until);
+        if !is_unrecorded || end <= at || end.since(due) < DELAY_MAX {
+            return span;
+        }
+        let is_inferred = match span.code {
+            Code::Wait(code) if is_timer(code) => {
+                due <= at || !timer.is_empty() && self.current_timer(wait).is_none()
+            }
+            Code::Wait(WaitCode::KeyLimit) => {
+                let line = self.spec_at(reader, at).and_then(|it| self.lines.get(&it.place()));
+                let change = self.change(wait);
+                let sample = line.and_then(|it| it.contended.at(reader, at, wait.to, change));
+                wait.next.is_some() && !sample.is_some_and(is_key_limit)
+            }
+            Code::Wait(_) | Code::Running | Code::Unknown => false,
+        };
+        span.possible.extend(is_inferred.then_some(WaitCode::NoLeader));
+        span
+    }
 }
 
-/// Whether the wait is a suspension, and the journal shows when the leader ended it.
+/// When the suspension's sleep or timeout expired, if the leader ended it only much later.
+pub(super) fn late_expiry(wait: &Wait<'_>) -> Option<Timestamp> {
+    let suspension = wait.suspension?;
+    let end = suspension.settled_at.unwrap_or(Timestamp::MAX).min(wait.to);
+    suspension.timed_end().filter(|due| end.since(*due) >= DELAY_MAX)
+}
+
+/// Whether the wait is a suspension, and the journal shows that the leader ended it on time.
 fn is_settled(wait: &Wait<'_>) -> bool {
-    wait.suspension.is_some_and(|it| it.settled_at.is_some())
+    wait.suspension.is_some_and(|it| it.settled_at.is_some()) && late_expiry(wait).is_none()
 }
 
 /// The first time, at or after `from`, that no period covers or follows within [`DELAY_MAX`].

@@ -36,8 +36,8 @@ pub(in crate::why) struct Suspension {
     child: Option<Child>,
     /// The name of the timer or event.
     name: String,
-    /// When a sleep was to end, if a row shows that.
-    pub(in crate::why) sleeps_until: Option<Timestamp>,
+    /// When a sleep was to end, or another wait was to time out, if a row shows that.
+    pub(in crate::why) due: Option<Timestamp>,
     /// When the awaited entry was settled, if a row shows that.
     pub(in crate::why) settled_at: Option<Timestamp>,
     /// The codes that the wait may have had, if the rows about its children or events are missing.
@@ -90,10 +90,9 @@ impl Suspensions {
                 suspension =
                     Some(Suspension::for_children(reader, &rows, index, later.next()).await?);
             }
-            if let Some(sleep) = suspension.as_mut().filter(|it| it.code == WaitCode::Sleep) {
+            if let Some(wait) = suspension.as_mut().filter(|it| it.code != WaitCode::Diverged) {
                 let earlier = rows[..index].iter().rev().map(|it| &it.change);
-                sleep.sleeps_until =
-                    earlier.filter(|it| it.name == row.change.name).find_map(|it| it.due);
+                wait.due = earlier.filter(|it| it.name == row.change.name).find_map(|it| it.due);
             }
             found.by_attempt.extend(suspension.map(|it| (attempt.token, it)));
         }
@@ -209,7 +208,7 @@ impl Suspension {
             span,
             child: None,
             name: String::new(),
-            sleeps_until: None,
+            due: None,
             settled_at: None,
             doubts: &[],
         }
@@ -363,6 +362,11 @@ impl Suspension {
 
     pub(in crate::why) fn span(&self) -> Span {
         self.span.clone()
+    }
+
+    /// When the sleep or the timeout was to end, unless the entry was settled before that.
+    pub(in crate::why) fn timed_end(&self) -> Option<Timestamp> {
+        self.due.filter(|due| self.settled_at.is_none_or(|at| *due <= at))
     }
 
     /// Whether the awaited entry was certainly pending at `at`, which precedes the change number

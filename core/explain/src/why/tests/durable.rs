@@ -84,8 +84,8 @@ fn suspension_lasts_until_its_entry_is_settled_and_the_run_then_queues() {
 }
 
 #[test]
-fn outage_explains_a_sleep_only_if_the_next_leader_found_it_due() {
-    for (woken, expected) in [(605, &["sleep", "no_leader", "sleep"][..]), (700, &["sleep"])] {
+fn sleep_without_a_due_time_may_have_expired_in_an_outage_unless_it_outlasted_it() {
+    for (woken, expected) in [(605, &["sleep", "unknown", "sleep"][..]), (700, &["sleep"])] {
         let mut history = History::new(durable());
         history.suspended(0, "pause", Timer);
         history.leader(600, Some(10), 10);

@@ -9,6 +9,7 @@ mod keys;
 mod level_1;
 mod overdue;
 mod pauses;
+mod timers;
 mod times;
 mod waits;
 
@@ -23,15 +24,15 @@ use core::sync::atomic::{AtomicUsize, Ordering};
 use core::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
-use dtask_core::id::{NodeId, RunNumber, Token};
+use dtask_core::id::{NodeId, RunNumber, Serial, Token};
 use dtask_core::spec::calendars::Calendars;
 use dtask_core::spec::text::parse_time;
 use dtask_core::spec::{AttemptOutcome, Profile, Recurrence, Schedule, TaskDraft, TraceContext};
 use dtask_core::state::outbox::{AttemptRow, AuditRow, JournalRow, RunRow, WaitRow};
 use dtask_core::state::view::{AttemptView, RunCause, RunView, TaskStatus, TaskView, WaitCode};
 use dtask_core::state::{
-    AuditAction, AuditEntry, LineDetail, LineReason, OwnPayload, ScheduleFields, SlotHolder,
-    WaitEntry, WaitEvent,
+    AuditAction, AuditEntry, JitterKey, LineDetail, LineReason, OwnPayload, ScheduleFields,
+    SlotHolder, WaitEntry, WaitEvent,
 };
 use dtask_core::time::Timestamp;
 
@@ -109,6 +110,7 @@ struct History {
     calendars: Calendars,
     upstreams: Vec<TaskView>,
     steps: Vec<Self>,
+    jitter_key: JitterKey,
     changes: u64,
     rows_read: AtomicUsize,
 }
@@ -127,15 +129,33 @@ impl History {
             calendars: Calendars::new(),
             upstreams: Vec::new(),
             steps: Vec::new(),
+            jitter_key: JitterKey::default(),
             changes: 0,
             rows_read: AtomicUsize::new(0),
         }
     }
 
-    fn new(draft: TaskDraft<'_>) -> Self {
+    /// The history of a cluster at feature level 3, which records no backlogs of its leader.
+    fn at_level_3(draft: TaskDraft<'_>) -> Self {
         let mut history = Self::at_level_1(draft);
         history.leader(-20 * DAY, None, -20 * DAY);
         history
+    }
+
+    fn new(draft: TaskDraft<'_>) -> Self {
+        let mut history = Self::at_level_3(draft);
+        history.wait(-20 * DAY, WaitEvent::Overdue { is_behind: false });
+        history
+    }
+
+    /// Gives the schedule `longest` seconds of jitter, and finds a key with which the run for
+    /// second 0 is due at `second`, to within a ten-thousandth of the jitter.
+    fn jitter(&mut self, longest: u64, second: i64) {
+        self.task.recurrence.as_mut().expect("it recurs").details.jitter_ms = longest * 1_000;
+        let wanted = at(second)..at(second).plus_micros(longest as i64 * 100);
+        let due = |key: &JitterKey| key.due_time(Serial(self.task.serial), at(0), longest * 1_000);
+        self.jitter_key =
+            (0..).map(JitterKey).find(|key| wanted.contains(&due(key))).expect("a key");
     }
 
     fn change(&mut self) -> u64 {
@@ -221,6 +241,7 @@ impl History {
             finished_at: Some(at(end)),
             progress: None,
             retry_delay_ms: None,
+            retry_at: None,
             error_class: Default::default(),
         };
         let (task_id, incarnation, queue) = (self.task.id.clone(), 7, "reports".into());
@@ -282,6 +303,7 @@ impl History {
             retained_since: None,
             audited_since: None,
             restores: &[],
+            jitter_key: self.jitter_key,
             incomplete: false,
             confined: false,
             namespace: "",

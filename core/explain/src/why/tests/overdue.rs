@@ -9,7 +9,7 @@ use dtask_core::state::AuditAction::{
 };
 use dtask_core::state::WaitEvent;
 use dtask_core::state::view::WaitCode::{
-    Backoff, KeyLimit, NoFreeSlot, NoLeader, NotDue, QueueLimit, RateLimit,
+    Backoff, KeyLimit, NoFreeSlot, NoLeader, QueueLimit, RateLimit,
 };
 use dtask_core::state::view::{TaskStatus, WaitView};
 
@@ -17,59 +17,59 @@ use super::{History, at, every, one_off, reason, spans};
 use crate::why::{Claim, Doubt, Select};
 
 /// Each span as `FROM..TO CODE`.
-fn codes(history: &History) -> Vec<String> {
+pub(super) fn codes(history: &History) -> Vec<String> {
     let all = spans(&history.ask(Select::Latest));
     all.iter().filter_map(|it| Some(it.split_once(':')?.0.into())).collect()
 }
 
-/// A schedule with a minute of jitter, whose run is due at second 0 and is queued at 20.
-fn jittered(rows: impl FnOnce(&mut History)) -> History {
-    let mut history = History::new(every(600));
-    history.task.recurrence.as_mut().expect("it recurs").details.jitter_ms = 60_000;
+/// A run whose backoff of unknown length begins at second 0, and that is queued at 20.
+fn backing_off(rows: impl FnOnce(&mut History)) -> History {
+    let mut history = History::new(one_off());
+    history.attempt(None, 0, 0, AttemptOutcome::Interrupted);
     rows(&mut history);
     history.success(0, Some(20), 20, 21);
     history
 }
 
 #[test]
-fn late_fire_is_no_wait_for_jitter() {
-    assert_eq!(codes(&jittered(|_| {})), ["0..20 not_due", "20..21 running"]);
+fn late_wake_is_no_backoff() {
+    assert_eq!(codes(&backing_off(|_| {})), ["0..20 backoff", "20..21 running"]);
 
-    let history = jittered(|it| it.overdue(5, 21));
-    assert_eq!(codes(&history), ["0..5 not_due", "5..20 unknown", "20..21 running"]);
+    let history = backing_off(|it| it.overdue(5, 21));
+    assert_eq!(codes(&history), ["0..5 backoff", "5..20 unknown", "20..21 running"]);
     let span = &history.ask(Select::Latest).spans[1];
-    assert_eq!(span.possible, [NotDue]);
+    assert_eq!(span.possible, [Backoff]);
     assert!(span.message().contains("the leader was behind"), "{}", span.message());
 }
 
 #[test]
 fn timer_that_outlasts_a_backlog_explains_it() {
-    assert_eq!(codes(&jittered(|it| it.overdue(5, 15))), ["0..20 not_due", "20..21 running"]);
+    assert_eq!(codes(&backing_off(|it| it.overdue(5, 15))), ["0..20 backoff", "20..21 running"]);
 }
 
 #[test]
 fn row_of_a_leader_ends_a_backlog() {
-    let history = jittered(|history| {
+    let history = backing_off(|history| {
         history.wait(-90, WaitEvent::Overdue { is_behind: true });
         history.leader(-60, None, -60);
     });
-    assert_eq!(codes(&history), ["0..20 not_due", "20..21 running"]);
+    assert_eq!(codes(&history), ["0..20 backoff", "20..21 running"]);
 }
 
 #[test]
 fn backlog_continues_across_an_election() {
-    let history = jittered(|history| {
+    let history = backing_off(|history| {
         history.wait(0, WaitEvent::Overdue { is_behind: true });
         history.leader(10, Some(7), 7);
         history.overdue(10, 21);
     });
-    let expected = ["0..7 unknown", "7..10 no_leader", "10..20 unknown", "20..21 running"];
+    let expected = ["0..7 unknown", "7..10 unknown", "10..20 unknown", "20..21 running"];
     assert_eq!(codes(&history), expected);
 }
 
 #[test]
 fn end_of_a_backlog_shows_it_if_a_gap_hides_its_start() {
-    let history = jittered(|history| {
+    let history = backing_off(|history| {
         history.gap();
         history.act(-1, ResumeCluster, "", "");
         history.wait(21, WaitEvent::Overdue { is_behind: false });
@@ -80,15 +80,15 @@ fn end_of_a_backlog_shows_it_if_a_gap_hides_its_start() {
 
 #[test]
 fn later_gap_that_hides_the_start_of_a_backlog_does_not_concern_a_run() {
-    let mut history = jittered(|_| {});
+    let mut history = backing_off(|_| {});
     history.gap();
     history.wait(5_000, WaitEvent::Overdue { is_behind: false });
-    assert_eq!(codes(&history), ["0..20 not_due", "20..21 running"]);
+    assert_eq!(codes(&history), ["0..20 backoff", "20..21 running"]);
 }
 
 #[test]
 fn backlog_whose_end_a_gap_may_hide_is_not_stated_as_a_fact() {
-    let mut history = jittered(|history| {
+    let mut history = backing_off(|history| {
         history.wait(-90, WaitEvent::Overdue { is_behind: true });
         history.gap();
         history.act(-1, ResumeCluster, "", "");
@@ -98,7 +98,7 @@ fn backlog_whose_end_a_gap_may_hide_is_not_stated_as_a_fact() {
     assert!(answer.partial);
     // The next backlog shows that the first had ended.
     history.overdue(100, 110);
-    assert_eq!(codes(&history), ["0..20 not_due", "20..21 running"]);
+    assert_eq!(codes(&history), ["0..20 backoff", "20..21 running"]);
 }
 
 #[test]
@@ -114,18 +114,18 @@ fn backlogs_during_an_attempt_do_not_use_up_the_rows_of_a_wait() {
 
 #[test]
 fn backlogs_past_the_limit_of_rows_make_the_answer_partial() {
-    let mut history = History::new(every(3_600));
-    history.task.recurrence.as_mut().expect("it recurs").details.jitter_ms = 3_000_000;
+    let mut history = History::new(one_off());
+    history.attempt(None, 0, 0, AttemptOutcome::Interrupted);
     for start in (0..2_000).step_by(10) {
         history.overdue(start, start + 2);
     }
     history.success(0, Some(2_000), 2_000, 2_001);
-    let expected = ["0..990 not_due", "990..992 unknown", "992..2000 unknown"];
+    let expected = ["0..990 backoff", "990..992 unknown", "992..2000 unknown"];
     assert_eq!(codes(&history)[..3], expected);
     assert!(history.ask(Select::Latest).partial);
 }
 
-fn retried() -> History {
+pub(super) fn retried() -> History {
     let mut history = History::new(one_off());
     let retry = &mut alloc::sync::Arc::make_mut(&mut history.task.profile).retry;
     (retry.backoff_base_ms, retry.backoff_max_ms) = (10_000, 600_000);
@@ -177,20 +177,8 @@ fn backlog_does_not_concern_a_run_that_was_queued_at_once() {
 
 #[test]
 fn outage_does_not_explain_a_timer_that_outlasts_it() {
-    let history = jittered(|it| it.leader(10, Some(5), 5));
-    assert_eq!(codes(&history), ["0..20 not_due", "20..21 running"]);
-
-    let history = jittered(|it| it.leader(20, Some(5), 5));
-    assert_eq!(codes(&history), ["0..5 not_due", "5..20 no_leader", "20..21 running"]);
-}
-
-#[test]
-fn outage_explains_a_retry_only_once_its_shortest_delay_has_passed() {
-    let mut history = retried();
-    history.leader(30, Some(2), 2);
-    history.success(0, Some(30), 30, 31);
-    let expected = ["0..1 running", "1..6 backoff", "6..30 no_leader", "30..31 running"];
-    assert_eq!(codes(&history), expected);
+    let history = backing_off(|it| it.leader(10, Some(5), 5));
+    assert_eq!(codes(&history), ["0..20 backoff", "20..21 running"]);
 }
 
 #[test]

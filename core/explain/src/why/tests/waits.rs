@@ -210,11 +210,13 @@ fn attempt_that_was_stopped_for_its_timeout_does_not_last_until_a_later_cancel()
 #[test]
 fn schedule_waits_for_its_jitter_or_its_previous_run() {
     let draft = TaskDraft { overlap: Some(Overlap::BufferAll), ..cron(NIGHTLY) };
-    let mut history = History::new(TaskDraft { jitter_ms: Some(60_000), ..draft });
-    history.success(-DAY, Some(20 - DAY), 20 - DAY, 300);
-    assert_eq!(codes(&history), ["-86400..-86380 not_due", "-86380..300 running"]);
-    history.success(0, Some(300), 300, 310);
-    assert_eq!(spans(&history.ask(Select::Latest))[0], "0..300 previous_run: run 1 had not ended");
+    let mut history = History::new(draft);
+    history.jitter(60, 20);
+    history.success(0, Some(20), 20, DAY + 300);
+    assert_eq!(codes(&history), ["0..20 not_due", "20..86700 running"]);
+    history.success(DAY, Some(DAY + 300), DAY + 300, DAY + 310);
+    let expected = "86400..86700 previous_run: run 1 had not ended";
+    assert_eq!(spans(&history.ask(Select::Latest))[0], expected);
 }
 
 #[test]

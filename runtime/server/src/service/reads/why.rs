@@ -67,6 +67,7 @@ impl Api {
             retained_since: runs_retained_since(&settings, task, now).max(audited_since),
             audited_since,
             restores: &restores,
+            jitter_key: view.jitter_key,
             incomplete: incomplete || history.is_none(),
             confined: self.context.scoped_token().is_some(),
             namespace: self.context.namespace.as_deref().unwrap_or_default(),

@@ -6,11 +6,12 @@ mod keys;
 mod lines;
 mod overdue;
 mod pauses;
+mod timers;
 
 use std::ops::Range;
 use std::time::Duration;
 
-use dtask_core::spec::{AttemptOutcome, Backoff, Overlap, ReasonCode, RetryPolicy};
+use dtask_core::spec::{AttemptOutcome, Overlap, ReasonCode, RetryPolicy};
 use dtask_core::state::view::{
     AttemptView, RunCause, RunView, TaskStatus, TaskView, WaitCode, WaitView,
 };
@@ -124,17 +125,7 @@ impl<'a> Life<'a> {
             let to = next.map_or(end, |it| it.opened_at);
             let edges = from.map(|from| self.edges(from..to, next)).unwrap_or_default();
             for pair in edges.windows(2) {
-                let mut expected = self.wait_at(pair[0], edges[0]..to, previous, next);
-                // No pause counts, not even a recorded one, unless the run is known to have waited.
-                if let Some(Expected(Code::Unknown, possible, _)) = &mut expected
-                    && previous.is_none_or(|it| self.was_retried(it))
-                {
-                    let task = self
-                        .doubted(WaitCode::PausedTask, pair[0])
-                        .filter(|code| self.obeys_pause(pair[0], next) && !possible.contains(code));
-                    possible.extend(self.doubted(WaitCode::PausedCluster, pair[0]));
-                    possible.extend(task);
-                }
+                let expected = self.wait_at(pair[0], edges[0]..to, previous, next);
                 self.compare(answer, pair[0]..pair[1], expected)?;
             }
             let Some(attempt) = next else { break };
@@ -237,11 +228,9 @@ impl<'a> Life<'a> {
                 WaitEvent::Line { .. } | WaitEvent::Overdue { .. } => {}
             }
         }
-        if let Some(spec) = &self.spec {
-            let delays = spec.retry.map_or([0; 2], backoff_ms).into_iter().chain([spec.jitter_ms]);
-            let delays = delays.chain(self.attempts.iter().filter_map(|it| it.retry_delay_ms));
-            edges.extend(delays.map(|millis| wait.start + Duration::from_millis(millis)));
-        }
+        let previous = self.attempts.iter().map(Some).chain([None]);
+        let timers = previous.filter_map(|previous| self.timer(wait.start, previous));
+        edges.extend(timers.flat_map(|(_, expiry)| [expiry.start, expiry.end]));
         edges.retain(|edge| wait.contains(edge));
         edges.extend([wait.start, wait.end.max(wait.start)]);
         edges.sort_unstable();
@@ -331,16 +320,15 @@ impl<'a> Life<'a> {
             self.audit.iter().filter(|it| it.target == task.id && actions.contains(&it.action));
         let mut changes = changes.map(|it| it.at).chain(task.paused.iter().map(|it| it.since));
         (!changes.any(|time| from < time && time <= self.period.end)).then_some(())?;
-        let (timer, [least, most]) = self.timer(previous)?;
-        let [must_wait, may_wait] =
-            [least, most].map(|it| at.since(from) < Duration::from_millis(it));
+        let (timer, expiry) = self.timer(from, previous)?;
+        let (must_wait, may_wait, due) = (at < expiry.start, at < expiry.end, expiry.end);
+        let has_retry_time = previous.is_some_and(|it| it.retry_at.is_some());
+        let is_dated = previous.is_none() || has_retry_time;
         let key = (!spec.key.is_empty()).then_some(WaitCode::KeyLimit);
-        let is_timed = run.cause == RunCause::Schedule
-            || run.cause == RunCause::Submit && from > task.created_at;
-        let due = from + Duration::from_millis(most);
+        let is_timed = self.has_due_time(from);
         let is_overdue =
             (is_timed || previous.is_some()) && self.is_behind(at) && at < self.free_since(due);
-        let is_late = is_overdue || is_timed && self.is_prompt(due, next);
+        let is_late = is_overdue || (is_timed || has_retry_time) && self.is_prompt(due, next);
         let is_halted = !is_fired
             && self.sampled(&spec.line, at)?.is_some_and(|it| it.code == WaitCode::PausedCluster);
         match (next.is_some() && ready_at.is_some(), may_wait, key) {
@@ -353,7 +341,7 @@ impl<'a> Life<'a> {
                 let shown = self.key_wait(spec, at)?.or_else(|| unknown([key]));
                 shown.and_then(|it| self.behind_key(spec, at, it))
             }
-            (true, false, Some(key)) if previous.is_none() => {
+            (true, false, Some(key)) if is_dated => {
                 if is_late && self.sampled(&key_line_name(spec.queue, spec.key), at)?.is_none() {
                     return self.before_queued(spec, at, &keys::SHARED_LIMITS);
                 }
@@ -368,11 +356,9 @@ impl<'a> Life<'a> {
                     None => unknown(possible.into_iter().chain(self.doubted(code, at))),
                 }
             }
-            (false, false, _) if is_overdue => self.overdue_for_line(spec, at, previous.is_none()),
-            (false, false, Some(_)) if previous.is_none() && is_late => {
-                self.before_queued(spec, at, &[])
-            }
-            (false, false, _) => self.in_line(spec, at, previous.is_none()),
+            (false, false, _) if is_overdue => self.overdue_for_line(spec, at, is_dated),
+            (false, false, Some(_)) if is_dated && is_late => self.before_queued(spec, at, &[]),
+            (false, false, _) => self.in_line(spec, at, is_dated),
             _ => unknown([timer].into_iter().chain(key)),
         }
     }
@@ -382,22 +368,6 @@ impl<'a> Life<'a> {
         let (task, run) = (self.task, self.run);
         let is_own = (next, run.status, run.run.0) == (None, TaskStatus::Waiting, task.runs_count);
         task.wait.as_ref().filter(|_| is_own && task.status != TaskStatus::Ready)
-    }
-
-    /// The timer of the wait after `previous`, with its shortest and longest time in milliseconds.
-    fn timer(&self, previous: Option<&AttemptView>) -> Option<(WaitCode, [u64; 2])> {
-        let (run, spec) = (self.run, self.spec.as_ref()?);
-        Some(match previous {
-            Some(it) if it.outcome == Some(AttemptOutcome::Interrupted) => {
-                (WaitCode::Backoff, [0, u64::MAX])
-            }
-            Some(it) => match it.retry_delay_ms {
-                Some(chosen) => (WaitCode::Backoff, [chosen; 2]),
-                None => (WaitCode::Backoff, backoff_ms(spec.retry?)),
-            },
-            None if run.cause == RunCause::Schedule => (WaitCode::NotDue, [0, spec.jitter_ms]),
-            None => (WaitCode::NotDue, [0, 0]),
-        })
     }
 
     /// The other runs that were unfinished at `at`, and that an overlap policy counts.
@@ -416,10 +386,4 @@ pub(super) fn span_at(answer: &Answer, at: Timestamp) -> Option<&Span> {
 /// Whether a run was not skipped as it was created.
 fn was_queued(run: &RunView) -> bool {
     run.status != TaskStatus::Skipped || run.reason_code() == Some(ReasonCode::Replaced)
-}
-
-/// The shortest and the longest wait for a retry.
-fn backoff_ms(retry: &RetryPolicy) -> [u64; 2] {
-    let base = retry.backoff_base_ms;
-    [if retry.backoff == Backoff::Fixed { base } else { base / 2 }, base.max(retry.backoff_max_ms)]
 }

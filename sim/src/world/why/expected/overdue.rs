@@ -1,10 +1,9 @@
 //! What the rows show about a leader that can have been absent, or late with a run's due time.
 
 use std::ops::Range;
-use std::time::Duration;
 
 use dtask_core::state::view::{AttemptView, WaitCode};
-use dtask_core::state::{WaitEntry, WaitEvent};
+use dtask_core::state::{WaitEntry, WaitEvent, key_line_name};
 use dtask_core::time::Timestamp;
 use dtask_explain::why::Code;
 
@@ -19,12 +18,17 @@ fn is_outage(row: &WaitEntry, at: Timestamp) -> bool {
         if (since..row.at).contains(&at))
 }
 
-/// What keeps the run from being due, or the timer that may do so.
-fn hold_of(Expected(code, possible, _): &Expected) -> Option<WaitCode> {
+/// What keeps the run from being due. For an unknown span, these are its possible holds.
+fn holds_of(Expected(code, possible, _): &Expected) -> Vec<WaitCode> {
     use WaitCode::{Dependency, PausedCluster, PausedQueue, PausedTask, PreviousRun};
     let holds = [Dependency, PreviousRun, PausedCluster, PausedQueue, PausedTask];
-    let doubted = TIMERS.into_iter().find(|it| *code == Code::Unknown && possible.contains(it));
-    holds.into_iter().chain(TIMERS).find(|it| *code == Code::Wait(*it)).or(doubted)
+    let codes = if let Code::Wait(code) = code { vec![*code] } else { possible.clone() };
+    codes.into_iter().filter(|it| holds.contains(it) || TIMERS.contains(it)).collect()
+}
+
+/// What keeps the run from being due, or the timer that may do so.
+fn hold_of(span: &Expected) -> Option<WaitCode> {
+    holds_of(span).into_iter().find(|it| span.0 != Code::Unknown || TIMERS.contains(it))
 }
 
 impl Life<'_> {
@@ -61,7 +65,71 @@ impl Life<'_> {
         })
     }
 
-    /// The span at `at`. An outage is its cause, unless the run's timer or hold outlasts that time.
+    /// The span at `at` if there was a leader, with the causes that lower levels do not rule out.
+    fn own_wait_at(
+        &self,
+        at: Timestamp,
+        wait: &Range<Timestamp>,
+        previous: Option<&AttemptView>,
+        next: Option<&AttemptView>,
+    ) -> Option<Expected> {
+        let Expected(code, mut possible, details) =
+            self.led_wait_at(at, wait.start, previous, next)?;
+        if code == Code::Unknown {
+            let task = self
+                .doubted(WaitCode::PausedTask, at)
+                .filter(|code| self.obeys_pause(at, next) && !possible.contains(code));
+            possible.extend(self.doubted(WaitCode::PausedCluster, at).into_iter().chain(task));
+        } else if self.may_hide_delay(code, at, wait, previous, next)? {
+            possible.insert(0, WaitCode::NoLeader);
+        }
+        Some(Expected(code, possible, details))
+    }
+
+    /// Whether a timer or an unsampled key can include the delay of a leader that recorded none.
+    fn may_hide_delay(
+        &self,
+        code: Code,
+        at: Timestamp,
+        wait: &Range<Timestamp>,
+        previous: Option<&AttemptView>,
+        next: Option<&AttemptView>,
+    ) -> Option<bool> {
+        let is_key = code == Code::Wait(WaitCode::KeyLimit) && next.is_some();
+        let end = self.ready_at(next).unwrap_or(wait.end);
+        let has_timer = previous.is_some() || self.has_due_time(wait.start);
+        if !has_timer || end <= at || !(is_key || TIMERS.map(Code::Wait).contains(&code)) {
+            return Some(false);
+        }
+        let expiry = self.expiry(wait.start, previous, next)?;
+        let is_announced = |row: &&WaitEntry| {
+            matches!(row.event, WaitEvent::Overdue { .. }) && row.at <= expiry.start
+        };
+        if self.waits.iter().any(is_announced) || end.since(expiry.start) < 2 * SECOND {
+            return Some(false);
+        }
+        let spec = self.spec.as_ref()?;
+        Some(match is_key {
+            true => self.sampled(&key_line_name(spec.queue, spec.key), at)?.is_none(),
+            false => expiry.start <= at || !expiry.is_empty(),
+        })
+    }
+
+    /// The range in which the timer of the wait that began at `from` ends.
+    fn expiry(
+        &self,
+        from: Timestamp,
+        previous: Option<&AttemptView>,
+        next: Option<&AttemptView>,
+    ) -> Option<Range<Timestamp>> {
+        match self.current_wait(next).and_then(|it| it.until) {
+            Some(due) => Some(due..due),
+            None => Some(self.timer(from, previous)?.1),
+        }
+    }
+
+    /// The span at `at`. An outage is its cause once the run's timer has expired, unless another
+    /// hold outlasts that time.
     pub(super) fn wait_at(
         &self,
         at: Timestamp,
@@ -69,36 +137,51 @@ impl Life<'_> {
         previous: Option<&AttemptView>,
         next: Option<&AttemptView>,
     ) -> Option<Expected> {
+        // No pause counts, not even a recorded one, unless the run is known to have waited.
         if previous.is_some_and(|it| !self.was_retried(it)) {
             return unknown([WaitCode::Backoff]);
         }
-        let own = self.led_wait_at(at, wait.start, previous, next);
+        let own = self.own_wait_at(at, &wait, previous, next);
         let leaders = self.waits.iter().filter(|it| it.at > at && it.event.line().is_empty());
         match leaders.enumerate().find(|(_, row)| is_outage(row, at)) {
             None => return own,
             Some((0, _)) => {}
             Some(_) => return None,
         }
+        let outage =
+            |possible| Some(Expected(Code::Wait(WaitCode::NoLeader), possible, Vec::new()));
+        let Some(own) = own else {
+            // Only a pause holds a queued run.
+            let is_queued = self.ready_at(next).is_some_and(|ready| ready <= at);
+            let is_unpaused = self.spec.is_some() && self.audit.iter().all(|it| it.at > wait.end);
+            return outage(Vec::new()).filter(|_| is_queued && is_unpaused);
+        };
+        let Some(hold) = hold_of(&own) else { return outage(holds_of(&own)) };
         let mut later = self.first_free(at, |at| self.is_absent(at)) + 2 * SECOND;
-        if later >= wait.end && previous.is_none() && next.is_some() {
-            return waits(WaitCode::NoLeader);
-        }
-        let Some(hold) = hold_of(own.as_ref()?) else { return waits(WaitCode::NoLeader) };
+        let mut may_be_pending = false;
         if TIMERS.contains(&hold) {
             if previous.is_some() && self.may_delay_report(wait.start, at) {
-                return waits(WaitCode::NoLeader);
+                return outage(Vec::new());
             }
-            let least = wait.start + Duration::from_millis(self.timer(previous)?.1[0]);
-            if at < self.current_wait(next).and_then(|it| it.until).unwrap_or(least) {
-                return own;
+            let expiry = self.expiry(wait.start, previous, next)?;
+            may_be_pending = at < expiry.end;
+            if at < expiry.start {
+                return Some(own);
+            } else if !may_be_pending && own.0 != Code::Unknown {
+                return outage(Vec::new());
             }
             later = self.first_free(at, |at| self.is_absent(at) || self.is_behind(at)) + 2 * SECOND;
         }
         let lasts = later < wait.end
             && hold_of(&self.led_wait_at(later, wait.start, previous, next)?) == Some(hold);
-        let Expected(code, mut possible, details) = own?;
-        possible.extend((code == Code::Unknown).then_some(WaitCode::NoLeader));
-        if lasts { Some(Expected(code, possible, details)) } else { waits(WaitCode::NoLeader) }
+        match own {
+            Expected(Code::Unknown, possible, _) if lasts => {
+                unknown(possible.into_iter().chain([WaitCode::NoLeader]))
+            }
+            _ if lasts => Some(own),
+            _ if may_be_pending => unknown(holds_of(&own).into_iter().chain([WaitCode::NoLeader])),
+            _ => outage(holds_of(&own)),
+        }
     }
 
     /// Whether no leader could commit the report of an attempt from its `end` until after `at`.

@@ -1,0 +1,99 @@
+//! Finds when the jitter or the backoff of a wait ended.
+//!
+//! The result is a range, which is empty if the time is known exactly. Jitter can be computed
+//! again, and from feature level 4 an attempt records the time of its retry.
+
+use core::ops::Range;
+use core::time::Duration;
+
+use dtask_core::id::Serial;
+use dtask_core::spec::{AttemptOutcome, Backoff};
+use dtask_core::state::view::{RunCause, WaitCode};
+use dtask_core::time::Timestamp;
+
+use super::{Causes, Wait};
+use crate::why::source::{Reader, Source};
+use crate::why::specs::Spec;
+
+impl Causes<'_> {
+    /// The range in which the wait's backoff or jitter ends, if no trigger cuts it short.
+    pub(super) fn timer<S: Source>(
+        &self,
+        reader: &Reader<'_, S>,
+        wait: &Wait<'_>,
+    ) -> Option<Range<Timestamp>> {
+        let after = |millis: u64| wait.from + Duration::from_millis(millis);
+        let Some(previous) = wait.previous else { return self.jitter(reader, wait) };
+        if let Some(due) = self.retry_time(wait) {
+            return Some(due..due);
+        }
+        let spec = self.spec_at(reader, wait.from)?;
+        if let Some(settled) = wait.suspension.and_then(|it| it.settled_at) {
+            return Some(wait.from..settled);
+        }
+        if let Some(chosen) = previous.retry_delay_ms {
+            return Some(after(chosen)..after(chosen));
+        }
+        Some(match spec.retry.filter(|_| previous.outcome != Some(AttemptOutcome::Interrupted)) {
+            // A handler can ask for a longer delay than the policy's, up to `backoff_max`.
+            Some(retry) => {
+                let least =
+                    retry.backoff_base_ms / if retry.backoff == Backoff::Fixed { 1 } else { 2 };
+                after(least)..after(retry.backoff_max_ms.max(retry.backoff_base_ms))
+            }
+            None => wait.from..Timestamp::MAX,
+        })
+    }
+
+    /// The timer of a run's first wait.
+    fn jitter<S: Source>(
+        &self,
+        reader: &Reader<'_, S>,
+        wait: &Wait<'_>,
+    ) -> Option<Range<Timestamp>> {
+        let (task, run) = (self.question.task, &self.facts.run.view);
+        // The first wait of a one-off task has no timer, whatever its spec was before an edit.
+        if task.recurrence.is_none() {
+            return Some(wait.from..wait.from);
+        }
+        let jitter_of = |spec: Spec<'_>| {
+            let fire = spec.recurrence.filter(|_| run.cause == RunCause::Schedule);
+            fire.map_or(0, |it| it.details.jitter_ms)
+        };
+        let first = jitter_of(self.spec_at(reader, wait.from)?);
+        // A leader that fires late uses the jitter of any edit that came in between.
+        let edits = self.edit_times().filter(|at| (wait.from..=wait.to).contains(at));
+        let (mut longest, mut is_exact) = (first, !self.is_restored_in(wait));
+        for edited in edits.map(|at| self.edits.spec_at(reader, at).map(jitter_of)) {
+            longest = longest.max(edited.unwrap_or(0));
+            is_exact &= edited == Some(first);
+        }
+        if !is_exact || first == 0 {
+            return Some(wait.from..wait.from + Duration::from_millis(longest));
+        }
+        let due = self.question.jitter_key.due_time(Serial(task.serial), run.scheduled_for, first);
+        Some(due.max(wait.from)..due.max(wait.from))
+    }
+
+    /// When the run was due again, if the previous attempt has recorded that.
+    pub(super) fn retry_time(&self, wait: &Wait<'_>) -> Option<Timestamp> {
+        let is_backoff = wait.suspension.is_none_or(|it| it.code == WaitCode::Diverged);
+        let due = wait.previous?.retry_at.filter(|_| is_backoff && !self.is_restored_in(wait))?;
+        Some(due.max(wait.from))
+    }
+
+    /// Whether a restore may have created the run again, with another timer.
+    fn is_restored_in(&self, wait: &Wait<'_>) -> bool {
+        self.question.restores.iter().any(|(time, _)| (wait.from..=wait.to).contains(time))
+    }
+
+    /// When the run's timer ends, if it still has one.
+    pub(super) fn current_timer(&self, wait: &Wait<'_>) -> Option<Timestamp> {
+        self.current_hold(wait).and(self.question.task.wait.as_ref()?.until)
+    }
+
+    /// The time before which the run's timer cannot have expired.
+    pub(super) fn earliest_due(&self, wait: &Wait<'_>, timer: &Range<Timestamp>) -> Timestamp {
+        self.current_timer(wait).unwrap_or(timer.start)
+    }
+}

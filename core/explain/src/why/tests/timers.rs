@@ -1,0 +1,201 @@
+//! Tests that a jitter, a backoff, a sleep or a timeout explains only the time until it expired.
+
+use alloc::format;
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+use dtask_core::spec::AttemptOutcome::{Failed, Interrupted};
+use dtask_core::spec::TaskDraft;
+use dtask_core::spec::durable::EntryKind::{self, Event, Timer};
+use dtask_core::state::AuditAction::{Pause, Resume};
+use dtask_core::state::JournalAction::{self, Diverged, Succeeded, TimedOut};
+use dtask_core::state::WaitEvent;
+
+use super::durable::durable;
+use super::overdue::retried;
+use super::{DAY, History, at, every, one_off};
+use crate::why::{Answer, Claim, Code, Doubt, Question, Select};
+
+/// Each span of a wait as `FROM..TO CODE`, followed by `?CODE` for each possible cause.
+fn waits_of(answer: &Answer) -> Vec<String> {
+    let second = |time: dtask_core::time::Timestamp| time.since(at(0)).as_secs();
+    let waits = answer.spans.iter().filter(|it| it.code != Code::Running);
+    waits
+        .map(|it| {
+            let possible =
+                String::from_iter(it.possible.iter().map(|it| format!(" ?{}", it.name())));
+            format!("{}..{} {}{possible}", second(it.from), second(it.to), it.code.name())
+        })
+        .collect()
+}
+
+/// Adds a last attempt, which starts as it is queued at `second`, and returns the run's waits.
+fn waits_until(mut history: History, second: i64) -> Vec<String> {
+    history.success(0, Some(second), second, second + 1);
+    waits_of(&history.ask(Select::Latest))
+}
+
+fn with_key(mut history: History) -> History {
+    Arc::make_mut(&mut history.task.profile).key = "customer".into();
+    history
+}
+
+/// A schedule with a minute of jitter, whose run for second 0 is due at 20.
+fn jittered(mut history: History) -> History {
+    history.jitter(60, 20);
+    history
+}
+
+/// A run that fails at second 1, and records that it is due again at 20.
+fn due_again() -> History {
+    let mut history = retried();
+    history.attempts[0].view.retry_at = Some(at(20));
+    history
+}
+
+/// A run that is suspended at second 2 for an entry that is due at 20.
+fn suspended(kind: EntryKind) -> History {
+    let mut history = History::new(durable());
+    history.suspended(0, "entry", kind);
+    history.journal[0].change.due = Some(at(20));
+    history
+}
+
+fn settled(mut history: History, second: i64, action: JournalAction) -> Vec<String> {
+    history.record(second, "entry", history.journal[0].change.kind, action);
+    waits_until(history, second)
+}
+
+#[test]
+fn outage_explains_a_scheduled_run_only_after_its_jitter() {
+    for level in [History::at_level_3, History::new] {
+        let mut history = jittered(level(every(600)));
+        history.leader(50, Some(5), 5);
+        assert_eq!(waits_until(history, 50), ["0..20 not_due", "20..50 no_leader"]);
+    }
+}
+
+#[test]
+fn late_leader_is_no_jitter_at_any_level() {
+    for level in [History::at_level_3, History::new] {
+        let history = jittered(level(every(600)));
+        assert_eq!(waits_until(history, 50), ["0..20 not_due", "20..50 unknown"]);
+    }
+}
+
+#[test]
+fn jitter_and_backoff_are_told_apart_from_a_key() {
+    let history = || with_key(jittered(History::new(every(600))));
+    assert_eq!(waits_until(history(), 50), ["0..20 not_due", "20..50 key_limit"]);
+    assert_eq!(waits_until(history(), 21), ["0..21 not_due"]);
+    assert_eq!(waits_until(with_key(due_again()), 50), ["1..20 backoff", "20..50 key_limit"]);
+    assert_eq!(waits_until(with_key(due_again()), 21), ["1..21 backoff"]);
+}
+
+#[test]
+fn jitter_is_not_computed_if_an_edit_may_have_preceded_a_late_fire() {
+    let mut history = jittered(History::new(every(600)));
+    history.edit(1, TaskDraft { jitter_ms: Some(90_000), ..every(600) });
+    history.leader(80, Some(5), 5);
+    assert_eq!(
+        waits_until(history, 80).last().expect("a span"),
+        "5..80 unknown ?not_due ?no_leader"
+    );
+}
+
+#[test]
+fn outage_explains_a_retry_only_from_its_recorded_time() {
+    let mut history = due_again();
+    history.leader(50, Some(2), 2);
+    assert_eq!(waits_until(history, 50), ["1..20 backoff", "20..50 no_leader"]);
+}
+
+#[test]
+fn retry_without_a_recorded_time_became_due_at_an_unknown_time_of_an_outage() {
+    let mut history = retried();
+    history.leader(900, Some(2), 2);
+    history.success(0, Some(900), 900, 901);
+    let answer = history.ask(Select::Latest);
+    let expected = ["1..6 backoff", "6..601 unknown ?backoff ?no_leader", "601..900 no_leader"];
+    assert_eq!(waits_of(&answer), expected);
+    assert!(matches!(
+        answer.spans[2].claims[..2],
+        [Claim::Leader { .. }, Claim::Unknown(Doubt::DueTime)]
+    ));
+}
+
+#[test]
+fn recorded_time_of_a_retry_does_not_hold_across_a_restore() {
+    let mut history = with_key(due_again());
+    history.leader(10, None, 10);
+    history.success(0, Some(50), 50, 51);
+    let question = Question { restores: &[(at(10), 3)], ..history.question(Select::Latest) };
+    let answer = history.try_ask(&question).expect("a valid question");
+    assert!(waits_of(&answer).iter().all(|it| !it.contains(" key_limit")), "{answer:?}");
+}
+
+#[test]
+fn outage_explains_a_divergence_only_from_its_recorded_time() {
+    let mut history = History::new(durable());
+    history.attempt(None, 0, 1, Interrupted);
+    history.attempts[0].view.retry_at = Some(at(20));
+    history.record(1, "", None, Diverged);
+    history.leader(50, Some(2), 2);
+    assert_eq!(waits_until(history, 50), ["1..20 diverged", "20..50 no_leader"]);
+}
+
+#[test]
+fn outage_explains_a_wait_for_an_event_only_after_its_timeout() {
+    let mut history = suspended(Event);
+    history.leader(50, Some(5), 5);
+    assert_eq!(settled(history, 50, TimedOut), ["2..20 event", "20..50 no_leader"]);
+}
+
+#[test]
+fn run_that_another_entry_wakes_may_have_become_due_in_an_outage() {
+    let mut history = suspended(Timer);
+    history.leader(15, Some(5), 5);
+    assert_eq!(waits_until(history, 15), ["2..5 sleep", "5..15 unknown ?sleep ?no_leader"]);
+}
+
+#[test]
+fn hold_that_ends_with_an_outage_stays_a_possible_cause() {
+    let mut history = suspended(Event);
+    history.leader(15, Some(5), 5);
+    assert_eq!(settled(history, 15, Succeeded), ["2..5 event", "5..15 no_leader ?event"]);
+
+    let mut history = History::new(one_off());
+    history.act(0, Pause, "report", "");
+    history.leader(15, Some(5), 5);
+    history.act(15, Resume, "report", "");
+    assert_eq!(waits_until(history, 15), ["0..5 paused_task", "5..15 no_leader ?paused_task"]);
+}
+
+#[test]
+fn late_leader_is_no_sleep() {
+    assert_eq!(settled(suspended(Timer), 21, Succeeded), ["2..21 sleep"]);
+    let mut history = suspended(Timer);
+    history.overdue(20, 50);
+    history.record(50, "entry", Some(Timer), Succeeded);
+    history.success(0, Some(50), 50, 51);
+    let answer = history.ask(Select::Latest);
+    assert_eq!(waits_of(&answer), ["2..20 sleep", "20..50 unknown"]);
+    assert_eq!(answer.spans[2].claims, [Claim::Unknown(Doubt::Overdue)]);
+}
+
+#[test]
+fn late_leader_is_a_possible_cause_until_backlogs_are_recorded() {
+    for (raised_at, doubt) in [(-DAY, ""), (DAY, " ?no_leader")] {
+        let raised = |draft| {
+            let mut history = History::at_level_3(draft);
+            history.wait(raised_at, WaitEvent::Overdue { is_behind: false });
+            history
+        };
+        let keyed = waits_until(with_key(raised(every(600))), 30);
+        assert_eq!(keyed, [format!("0..30 key_limit{doubt}")]);
+        let mut history = raised(one_off());
+        history.attempt(None, 0, 1, Failed);
+        assert_eq!(waits_until(history, 30), [format!("1..30 backoff{doubt}")]);
+    }
+}
