@@ -405,10 +405,19 @@ pub struct AttemptView {
     pub progress: Option<Box<ProgressView>>,
     /// The exact delay before the retry, if the handler chose one. Level 3.
     pub retry_delay_ms: Option<u64>,
-    /// When the delay before the next attempt was to end, if there was one. Level 4.
-    pub retry_at: Option<Timestamp>,
+    /// The delay before the next attempt, if there was one. Level 4.
+    pub backoff: Option<BackoffView>,
     /// The class of a failed attempt's error, or empty if it is unknown.
     pub error_class: Box<str>,
+}
+
+/// The delay between two attempts, in replicated time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BackoffView {
+    /// When the end of the earlier attempt was committed.
+    pub from: Timestamp,
+    /// When the run was due again. A trigger can start it earlier.
+    pub until: Timestamp,
 }
 
 /// Progress that has reached the leader.

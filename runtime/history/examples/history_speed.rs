@@ -166,7 +166,7 @@ fn attempt(number: u64, ordered: bool) -> AttemptRow {
             finished_at: Some(at),
             progress: None,
             retry_delay_ms: None,
-            retry_at: None,
+            backoff: None,
             error_class: Default::default(),
         },
     }

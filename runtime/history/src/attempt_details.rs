@@ -1,10 +1,10 @@
-//! The JSON in `execution_logs.details`: an attempt's last progress, the delay and the time of its
+//! The JSON in `execution_logs.details`: an attempt's last progress, the delay before its
 //! retry, and the class of its error.
 
 use std::fmt::Write as _;
 
 use dtask_core::frame::Progress;
-use dtask_core::state::view::{AttemptView, ProgressView};
+use dtask_core::state::view::{AttemptView, BackoffView, ProgressView};
 use dtask_core::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -15,11 +15,17 @@ struct Details {
     /// Milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     retry_delay: Option<u64>,
-    /// Unix microseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
-    retry_at: Option<i64>,
+    backoff: Option<StoredBackoff>,
     #[serde(default, skip_serializing_if = "str::is_empty")]
     error_class: Box<str>,
+}
+
+/// Unix microseconds.
+#[derive(Deserialize, Serialize)]
+struct StoredBackoff {
+    from: i64,
+    until: i64,
 }
 
 #[derive(Deserialize, Serialize)]
@@ -35,7 +41,7 @@ struct StoredProgress {
 /// The column's value, or `None` if the attempt has no details. It is ASCII, so that a note cannot
 /// make a database with another encoding reject the attempt's result.
 pub(super) fn write(view: &AttemptView) -> Option<String> {
-    let has_retry = view.retry_delay_ms.is_some() || view.retry_at.is_some();
+    let has_retry = view.retry_delay_ms.is_some() || view.backoff.is_some();
     if view.progress.is_none() && !has_retry && view.error_class.is_empty() {
         return None;
     }
@@ -46,7 +52,9 @@ pub(super) fn write(view: &AttemptView) -> Option<String> {
     let details = Details {
         progress,
         retry_delay: view.retry_delay_ms,
-        retry_at: view.retry_at.map(Timestamp::as_micros),
+        backoff: view
+            .backoff
+            .map(|it| StoredBackoff { from: it.from.as_micros(), until: it.until.as_micros() }),
         error_class: view.error_class.clone(),
     };
     let mut ascii = String::new();
@@ -61,9 +69,12 @@ pub(super) fn write(view: &AttemptView) -> Option<String> {
 
 /// Sets the fields of `view` that the column holds.
 pub(super) fn read(json: &str, view: &mut AttemptView) -> serde_json::Result<()> {
-    let Details { progress, retry_delay, retry_at, error_class } = serde_json::from_str(json)?;
+    let Details { progress, retry_delay, backoff, error_class } = serde_json::from_str(json)?;
     (view.retry_delay_ms, view.error_class) = (retry_delay, error_class);
-    view.retry_at = retry_at.map(Timestamp::from_micros);
+    view.backoff = backoff.map(|it| BackoffView {
+        from: Timestamp::from_micros(it.from),
+        until: Timestamp::from_micros(it.until),
+    });
     view.progress = progress.map(|StoredProgress { percent, note, data, at }| {
         let value = Progress { percent, note, data };
         Box::new(ProgressView { value, at: Timestamp::from_micros(at) })

@@ -144,7 +144,7 @@ pub(super) fn attempt_brief(row: &dyn Columns) -> Result<AttemptRow> {
             finished_at: row.time("finished_at")?,
             progress: None,
             retry_delay_ms: None,
-            retry_at: None,
+            backoff: None,
             error_class: Default::default(),
         },
     };

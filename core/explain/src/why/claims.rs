@@ -71,6 +71,8 @@ pub enum Doubt {
     /// The cluster's feature level recorded no reasons.
     NotRecorded,
     DelayedResult,
+    /// The attempt had ended, but its result was not committed yet.
+    LateResult,
     ReasonChanged,
     LeaderChanged,
     /// The leader was behind with timers and fire times.
@@ -191,6 +193,7 @@ impl Display for Doubt {
             Self::NoReason => "history has no reason for this wait",
             Self::NotRecorded => "history has no wait reasons for this time",
             Self::DelayedResult => "the attempt's result was delayed, or the run waited to retry",
+            Self::LateResult => "the attempt's result had not reached a leader",
             Self::ReasonChanged => "the reason changed in this time",
             Self::LeaderChanged => "the leader changed or fell behind",
             Self::Overdue => "the leader was behind with runs that were due",

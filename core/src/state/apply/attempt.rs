@@ -19,7 +19,7 @@ use crate::state::rows::attempt_details::{AttemptDetails, ProgressRef};
 use crate::state::rows::attempts::{Attempt, AttemptEnd};
 use crate::state::rows::record::{Phase, Record, flag};
 use crate::state::rows::run_conditions::FinishReason;
-use crate::state::view::TaskStatus;
+use crate::state::view::{BackoffView, TaskStatus};
 use crate::state::{Applied, Close, Open, Refusal, State, digest, durable};
 use crate::stored_text;
 use crate::time::Timestamp;
@@ -162,7 +162,7 @@ impl State {
                 if wait > 0 {
                     let until = self.meta.at.plus_micros(wait);
                     self.edit(slot).make_wait(until, true);
-                    self.record_retry_time(token, &bounded, until);
+                    self.record_backoff(token, &bounded, until);
                 } else {
                     self.admit(slot, None, changes);
                     if !counts && close.started_at.is_some() && close.suspension.is_none() {
@@ -201,15 +201,16 @@ impl State {
         Some(instance)
     }
 
-    /// Adds to an attempt that has just closed when its run is due again. History cannot derive
-    /// that time, because it has neither the backoff's jitter nor a handler's minimum delay.
-    fn record_retry_time(&mut self, token: u64, close: &BoundedClose<'_>, due: Timestamp) {
+    /// Adds to an attempt that has just closed the delay that follows it. History cannot derive that,
+    /// because it has neither the commit's time, the jitter nor a handler's minimum delay.
+    fn record_backoff(&mut self, token: u64, close: &BoundedClose<'_>, until: Timestamp) {
         if self.meta.level < LEVEL_4 {
             return;
         }
+        let backoff = Some(BackoffView { from: self.meta.at, until });
         self.attempts.edit(token, &mut self.walk, |attempt| {
             if let Some(ending) = &mut attempt.result {
-                ending.add_details(AttemptDetails { retry_at: Some(due), ..close.details() });
+                ending.add_details(AttemptDetails { backoff, ..close.details() });
             }
         });
     }
@@ -397,7 +398,7 @@ impl<'a> BoundedClose<'a> {
         AttemptDetails {
             progress: self.reported.progress.map(ProgressRef::bounded),
             retry_delay_ms: exact_delay_ms(self.reported),
-            retry_at: None,
+            backoff: None,
             error_class: self.error_class,
         }
     }

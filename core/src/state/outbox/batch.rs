@@ -274,7 +274,7 @@ impl State {
             finished_at: ending.finished_at,
             progress: None,
             retry_delay_ms: None,
-            retry_at: None,
+            backoff: None,
             error_class: Default::default(),
         };
         let (task_id, queue) = (Box::default(), Box::default());

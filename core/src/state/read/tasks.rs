@@ -458,7 +458,7 @@ impl State {
             finished_at: ending.and_then(|ending| ending.finished_at),
             progress: details.progress.map(|progress| progress.to_view().into()),
             retry_delay_ms: details.retry_delay_ms,
-            retry_at: details.retry_at,
+            backoff: details.backoff,
             error_class: details.error_class.into(),
         })
     }

@@ -7,7 +7,7 @@ use crate::cursor::{Cursor, DecodeError, Put};
 use crate::frame::Progress;
 use crate::limits;
 use crate::spec::error_class;
-use crate::state::view::ProgressView;
+use crate::state::view::{BackoffView, ProgressView};
 use crate::time::Timestamp;
 
 /// A [`ProgressView`] that borrows from a log entry or a row.
@@ -58,7 +58,7 @@ impl<'a> ProgressRef<'a> {
 
 /// The bits of the byte that says which fields about the retry follow.
 const HAS_RETRY_DELAY: u8 = 1;
-const HAS_RETRY_AT: u8 = 2;
+const HAS_BACKOFF: u8 = 2;
 
 /// What a closed attempt may record besides its result.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -66,8 +66,8 @@ pub(crate) struct AttemptDetails<'a> {
     pub(crate) progress: Option<ProgressRef<'a>>,
     /// The exact delay before the retry that the handler chose.
     pub(crate) retry_delay_ms: Option<u64>,
-    /// When the delay before the next attempt ends, if there is one. Level 4.
-    pub(crate) retry_at: Option<Timestamp>,
+    /// The delay before the next attempt, if there is one. Level 4.
+    pub(crate) backoff: Option<BackoffView>,
     /// The class of a failed attempt's error, or empty. Level 4.
     pub(crate) error_class: &'a str,
 }
@@ -76,7 +76,7 @@ impl<'a> AttemptDetails<'a> {
     pub(crate) const fn is_empty(&self) -> bool {
         self.progress.is_none()
             && self.retry_delay_ms.is_none()
-            && self.retry_at.is_none()
+            && self.backoff.is_none()
             && self.error_class.is_empty()
     }
 
@@ -84,10 +84,13 @@ impl<'a> AttemptDetails<'a> {
         out.put_option(self.progress, ProgressRef::put);
         out.put_u8(
             self.retry_delay_ms.map_or(0, |_| HAS_RETRY_DELAY)
-                | self.retry_at.map_or(0, |_| HAS_RETRY_AT),
+                | self.backoff.map_or(0, |_| HAS_BACKOFF),
         );
         self.retry_delay_ms.into_iter().for_each(|millis| out.put_u64(millis));
-        self.retry_at.into_iter().for_each(|at| out.put_time(at));
+        if let Some(BackoffView { from, until }) = self.backoff {
+            out.put_time(from);
+            out.put_time(until);
+        }
         if !self.error_class.is_empty() {
             out.put_text(self.error_class);
         }
@@ -96,13 +99,16 @@ impl<'a> AttemptDetails<'a> {
     pub(crate) fn read(from: &mut Cursor<'a>) -> Result<Self, DecodeError> {
         let progress = from.option(ProgressRef::read)?;
         let flags = from.u8()?;
-        if flags & !(HAS_RETRY_DELAY | HAS_RETRY_AT) != 0 {
+        if flags & !(HAS_RETRY_DELAY | HAS_BACKOFF) != 0 {
             return Err(DecodeError::Tag("an attempt's retry", flags));
         }
         let retry_delay_ms = (flags & HAS_RETRY_DELAY != 0).then(|| from.u64()).transpose()?;
-        let retry_at = (flags & HAS_RETRY_AT != 0).then(|| from.time()).transpose()?;
+        let backoff = match flags & HAS_BACKOFF {
+            0 => None,
+            _ => Some(BackoffView { from: from.time()?, until: from.time()? }),
+        };
         let error_class = from.trailing(error_class::read)?.unwrap_or_default();
-        let details = Self { progress, retry_delay_ms, retry_at, error_class };
+        let details = Self { progress, retry_delay_ms, backoff, error_class };
         if details.is_empty() || progress.is_some_and(|it| it != it.bounded()) {
             return Err(DecodeError::Range("an attempt's details"));
         }

@@ -1,4 +1,4 @@
-//! Tests of the last progress of an attempt, and of the delay and time of its retry.
+//! Tests of the last progress of an attempt, and of the delay before its retry.
 
 use super::*;
 use crate::limits;
@@ -60,7 +60,7 @@ fn exact_delay_replaces_the_backoff_in_both_directions() {
 }
 
 #[test]
-fn attempt_records_the_time_of_its_retry_from_level_4() {
+fn attempt_records_its_backoff_from_level_4() {
     for level in [LEVEL_3, LEVEL_4] {
         let (mut rig, task, token) = running(level);
         let failed = Close { output: b"result", ..close(token, AttemptOutcome::Failed) };
@@ -70,7 +70,8 @@ fn attempt_records_the_time_of_its_retry_from_level_4() {
         let view = rig.state.attempt_views(task).remove(0);
         let due = rig.at.plus_micros(45_000_000);
         assert_eq!(rig.state.next_wake(), Some(due));
-        assert_eq!(view.retry_at, (level == LEVEL_4).then_some(due));
+        let backoff = view.backoff.map(|it| (it.from, it.until));
+        assert_eq!(backoff, (level == LEVEL_4).then_some((rig.at, due)));
         assert_eq!(view.progress.as_deref(), Some(&progress("[1]").to_view()));
         assert_eq!((&*view.output, view.retry_delay_ms), (end.output, None));
     }

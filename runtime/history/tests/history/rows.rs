@@ -112,7 +112,7 @@ pub(crate) fn attempt(number: u64) -> AttemptRow {
             finished_at: Some(at(4)),
             progress: None,
             retry_delay_ms: None,
-            retry_at: None,
+            backoff: None,
             error_class: Default::default(),
         },
     }

@@ -92,7 +92,7 @@ fn attempt(outcome: Option<AttemptOutcome>) -> AttemptRow {
         finished_at: None,
         progress: None,
         retry_delay_ms: None,
-        retry_at: None,
+        backoff: None,
         error_class: Default::default(),
         stop_requested: false,
     };

@@ -13,8 +13,8 @@ use crate::check::{Verdict, Violation, hold};
 
 /// The most bytes that the progress of a simulated handler takes in memory.
 const PROGRESS_BYTES_MAX: usize = 64;
-/// The most bytes that the time of a retry adds to an attempt.
-const RETRY_TIME_BYTES_MAX: usize = 12;
+/// The most bytes that the times of a backoff add to an attempt.
+const BACKOFF_BYTES_MAX: usize = 20;
 
 impl Ledger {
     pub(super) fn open(
@@ -128,7 +128,7 @@ impl Ledger {
             finished_at: if is_lost { Some(entry.at) } else { close.finished_at },
             progress: close.progress.map(|it| it.to_view().into()),
             retry_delay_ms: policy::chosen_delay_ms(close),
-            retry_between: None,
+            backoff: None,
         });
         if let Some(open) = self.open_by_instance.get_mut(&attempt.instance) {
             *open -= 1;
@@ -183,8 +183,8 @@ impl Ledger {
                 && self.level >= LEVEL_4
                 && most > 0
             {
-                result.retry_between = Some((record.not_before, record.due_by));
-                result.bytes += RETRY_TIME_BYTES_MAX;
+                result.backoff = Some((entry.at, record.not_before..=record.due_by));
+                result.bytes += BACKOFF_BYTES_MAX;
             }
             self.suspend(serial, close);
             self.release_limits(&profile);

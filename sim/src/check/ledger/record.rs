@@ -46,8 +46,8 @@ pub(super) struct AttemptResult {
     pub finished_at: Option<Timestamp>,
     pub progress: Option<Box<ProgressView>>,
     pub retry_delay_ms: Option<u64>,
-    /// The earliest and the latest time of the retry, if the attempt must record one.
-    pub retry_between: Option<(Timestamp, Timestamp)>,
+    /// The start of the backoff and the range of its end, if the attempt must record one.
+    pub backoff: Option<(Timestamp, std::ops::RangeInclusive<Timestamp>)>,
 }
 
 /// Whether a record is a task or a run, with the state that only this kind has.

@@ -320,7 +320,7 @@ impl Ledger {
             finished_at,
             progress,
             retry_delay_ms,
-            retry_at,
+            backoff,
             error_class,
         } = view;
         let Some(known) = self.attempt(*token) else {
@@ -370,12 +370,12 @@ impl Ledger {
             progress == &result.progress,
             retry_delay_ms == &result.retry_delay_ms,
         );
-        let wanted = result.retry_between;
-        let is_right = match wanted {
-            Some((first, last)) => (Some(first)..=Some(last)).contains(retry_at),
-            None => retry_at.is_none(),
+        let wanted = &result.backoff;
+        let is_right = match (backoff, wanted) {
+            (Some(it), Some((from, until))) => it.from == *from && until.contains(&it.until),
+            (backoff, wanted) => backoff.is_none() && wanted.is_none(),
         };
-        hold!("S81", is_right, "attempt {token} has the retry time {retry_at:?}, not {wanted:?}");
+        hold!("S81", is_right, "attempt {token} has the backoff {backoff:?}, not {wanted:?}");
         Ok(())
     }
 

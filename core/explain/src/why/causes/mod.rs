@@ -178,9 +178,11 @@ impl<'a> Causes<'a> {
         );
         edges.extend(timer.iter().flat_map(|timer| [timer.start, timer.end]));
         edges.extend(self.ready_at(wait).into_iter().chain(self.current_hold(wait).map(|it| it.1)));
-        edges.extend(wait.suspension.iter().flat_map(|it| [it.settled_at, it.due]).flatten());
+        edges.extend(
+            wait.suspension.iter().flat_map(|it| [it.settled_at, it.due, it.other_due]).flatten(),
+        );
         edges.extend(self.backlog_times().flat_map(|it| [it.start, it.end]));
-        edges.extend(self.current_timer(wait));
+        edges.extend(self.current_timer(wait).into_iter().chain(self.late_result(wait)));
         edges.retain(|edge| (wait.from..wait.to).contains(edge));
         edges.extend([wait.from, wait.to]);
         edges.sort_unstable();
@@ -211,6 +213,9 @@ impl<'a> Causes<'a> {
         time: &Range<Timestamp>,
     ) -> Span {
         let (from, change) = (time.start, self.change(wait));
+        if let Some(span) = self.before_late_result(wait, from) {
+            return span;
+        }
         let found = self.cause_at(reader, wait, timer, from, change);
         let mut span = found.unwrap_or_else(|possible| {
             // A key's rows explain neither other holds nor the moment before a start.
@@ -309,7 +314,7 @@ impl<'a> Causes<'a> {
         let may_be_late = (is_overdue || self.is_queued_promptly(wait, timer))
             && !contended.is_some_and(is_key_limit);
         sampled = sampled.filter(|it| !(is_overdue && is_shared_limit(it)));
-        let is_due_dated = wait.previous.is_none() || self.retry_time(wait).is_some();
+        let is_due_dated = wait.previous.is_none() || self.recorded_backoff(wait).is_some();
         let mut possible = Vec::new();
         if !is_in_line {
             let is_undisturbed = |since: Timestamp| {

@@ -33,11 +33,18 @@ impl Causes<'_> {
         let is_known = own.code != Code::Unknown;
         let mut possible = holds_of(&own);
         if let Some(hold) = hold_of(&own) {
-            let expiry = self.expiry(wait, timer, hold);
+            let timer_ends = self.timer_expiry(reader, wait, timer, at);
+            let entry_ends = entry_expiry(wait);
+            let is_early = [&timer_ends, &entry_ends].into_iter().flatten().any(|it| at < it.start);
+            let expiry = match hold {
+                _ if is_timer(hold) => timer_ends,
+                WaitCode::Sleep | WaitCode::Event | WaitCode::Children => entry_ends,
+                _ => None,
+            };
             let has_expired = expiry.as_ref().is_some_and(|it| it.end <= at);
             if is_timer(hold) && self.is_reported_after(wait, outage) || has_expired && is_known {
                 possible.clear();
-            } else if expiry.as_ref().is_some_and(|it| at < it.start) {
+            } else if is_early {
                 return own;
             } else if self.outlasts(reader, wait, timer, hold, outage) {
                 // A timer that is only possible may have expired in the outage.
@@ -55,28 +62,23 @@ impl Causes<'_> {
         Span { possible, ..outage.clone() }
     }
 
-    /// The range in which `hold` expired, if it ends at a planned time.
-    fn expiry(
+    /// The range in which the run's jitter or backoff expired, given the triggers up to `at`.
+    fn timer_expiry<S: Source>(
         &self,
+        reader: &Reader<'_, S>,
         wait: &Wait<'_>,
         timer: Option<&Range<Timestamp>>,
-        hold: WaitCode,
+        at: Timestamp,
     ) -> Option<Range<Timestamp>> {
-        let timed_end = wait.suspension.and_then(|it| it.timed_end());
-        // A suspension's row names only the first of the entries that can each wake the run.
-        let settled_at = wait.suspension.and_then(|it| it.settled_at);
-        let is_woken_by_another = wait.next.is_some() && settled_at.is_none_or(|at| at > wait.to);
-        match hold {
-            _ if is_timer(hold) => {
-                self.current_timer(wait).map(|due| due..due).or_else(|| timer.cloned())
-            }
-            WaitCode::Sleep | WaitCode::Event if is_woken_by_another => {
-                Some(wait.from..Timestamp::MAX)
-            }
-            WaitCode::Sleep if timed_end.is_none() => Some(wait.from..Timestamp::MAX),
-            WaitCode::Sleep | WaitCode::Event | WaitCode::Children => timed_end.map(|it| it..it),
-            _ => None,
+        let is_current = self.current_hold(wait).is_some_and(|(code, _)| is_timer(code));
+        if let Some(due) = self.current_timer(wait).filter(|_| is_current) {
+            return Some(due..due);
         }
+        let may_be_triggered = self.question.task.recurrence.is_none()
+            && (self.task.resumes.iter().any(|time| (wait.from..=at).contains(time))
+                || self.task.horizon <= at
+                || !reader.has_changes_since(wait.from, self.change(wait)));
+        timer.map(|it| if may_be_triggered { wait.from..it.end } else { it.clone() })
     }
 
     /// Whether `hold` still applied once a leader had taken over and could have ended it.
@@ -97,15 +99,27 @@ impl Causes<'_> {
     }
 
     /// Whether the previous attempt ended while no leader could commit its report. Its backoff then
-    /// began only after the outage.
+    /// began only after the outage. A recorded backoff shows that without the worker's clock.
     fn is_reported_after(&self, wait: &Wait<'_>, outage: &Span) -> bool {
         let mut rows = self.leaders.iter().map(|row| &row.entry);
         wait.previous.is_some()
+            && self.recorded_backoff(wait).is_none()
             && rows.any(|row| {
                 matches!(row.event, WaitEvent::Leader { last_active_at, .. }
                     if last_active_at < wait.from && wait.from < row.at)
                     && first_free(row.at, self.outages.times_covered()) >= outage.to
             })
+    }
+}
+
+/// The range in which a suspended run became due, if a sleep or a timeout may have woken it.
+fn entry_expiry(wait: &Wait<'_>) -> Option<Range<Timestamp>> {
+    let suspension = wait.suspension?;
+    let other = suspension.other_due.filter(|due| *due <= wait.to);
+    match (suspension.timed_end(), other) {
+        (Some(own), other) => Some(other.unwrap_or(own).min(own)..own),
+        (None, _) if suspension.code == WaitCode::Sleep => Some(wait.from..Timestamp::MAX),
+        (None, other) => other.map(|due| due..Timestamp::MAX),
     }
 }
 

@@ -125,7 +125,7 @@ impl Causes<'_> {
 
     /// Whether the usual time that it takes to queue a due run can be all that the run waited for.
     pub(super) fn is_queued_promptly(&self, wait: &Wait<'_>, timer: &Range<Timestamp>) -> bool {
-        (self.begins_with_due_time(wait) || self.retry_time(wait).is_some())
+        (self.begins_with_due_time(wait) || self.recorded_backoff(wait).is_some())
             && self.ends_when_handled(wait, timer.end)
     }
 

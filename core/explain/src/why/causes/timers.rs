@@ -1,19 +1,22 @@
 //! Finds when the jitter or the backoff of a wait ended.
 //!
 //! The result is a range, which is empty if the time is known exactly. Jitter can be computed
-//! again, and from feature level 4 an attempt records the time of its retry.
+//! again, and from feature level 4 an attempt records the backoff that follows it.
 
+use alloc::vec::Vec;
 use core::ops::Range;
 use core::time::Duration;
 
 use dtask_core::id::Serial;
 use dtask_core::spec::{AttemptOutcome, Backoff};
-use dtask_core::state::view::{RunCause, WaitCode};
+use dtask_core::state::view::{BackoffView, RunCause, WaitCode};
 use dtask_core::time::Timestamp;
 
+use super::overdue::DELAY_MAX;
 use super::{Causes, Wait};
 use crate::why::source::{Reader, Source};
 use crate::why::specs::Spec;
+use crate::why::{Doubt, Span};
 
 impl Causes<'_> {
     /// The range in which the wait's backoff or jitter ends, if no trigger cuts it short.
@@ -24,7 +27,8 @@ impl Causes<'_> {
     ) -> Option<Range<Timestamp>> {
         let after = |millis: u64| wait.from + Duration::from_millis(millis);
         let Some(previous) = wait.previous else { return self.jitter(reader, wait) };
-        if let Some(due) = self.retry_time(wait) {
+        if let Some(backoff) = self.recorded_backoff(wait) {
+            let due = backoff.until.max(wait.from);
             return Some(due..due);
         }
         let spec = self.spec_at(reader, wait.from)?;
@@ -75,11 +79,26 @@ impl Causes<'_> {
         Some(due.max(wait.from)..due.max(wait.from))
     }
 
-    /// When the run was due again, if the previous attempt has recorded that.
-    pub(super) fn retry_time(&self, wait: &Wait<'_>) -> Option<Timestamp> {
+    /// The backoff of the wait, if the previous attempt has recorded it.
+    pub(super) fn recorded_backoff(&self, wait: &Wait<'_>) -> Option<BackoffView> {
         let is_backoff = wait.suspension.is_none_or(|it| it.code == WaitCode::Diverged);
-        let due = wait.previous?.retry_at.filter(|_| is_backoff && !self.is_restored_in(wait))?;
-        Some(due.max(wait.from))
+        wait.previous?.backoff.filter(|_| is_backoff && !self.is_restored_in(wait))
+    }
+
+    /// When the backoff began, if the result of the previous attempt was committed late.
+    pub(super) fn late_result(&self, wait: &Wait<'_>) -> Option<Timestamp> {
+        let committed_at = self.recorded_backoff(wait)?.from;
+        (committed_at.since(wait.from) >= DELAY_MAX).then_some(committed_at)
+    }
+
+    /// The span until such a result was committed. A leader that was idle leaves no record of when
+    /// it failed, so the worker or the leader can have been unavailable.
+    pub(super) fn before_late_result(&self, wait: &Wait<'_>, at: Timestamp) -> Option<Span> {
+        let committed_at = self.late_result(wait).filter(|time| at < *time)?;
+        let mut takeovers = self.leaders.iter().map(|row| row.entry.at);
+        let may_lack_leader = takeovers.any(|time| at < time && time <= committed_at);
+        let possible = Vec::from_iter(may_lack_leader.then_some(WaitCode::NoLeader));
+        Some(Span { possible, ..Span::unknown(Doubt::LateResult) })
     }
 
     /// Whether a restore may have created the run again, with another timer.

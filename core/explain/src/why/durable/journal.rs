@@ -38,6 +38,9 @@ pub(in crate::why) struct Suspension {
     name: String,
     /// When a sleep was to end, or another wait was to time out, if a row shows that.
     pub(in crate::why) due: Option<Timestamp>,
+    /// The earliest due time of another pending entry. A suspension's row names only the first of
+    /// the entries that can each wake the run.
+    pub(in crate::why) other_due: Option<Timestamp>,
     /// When the awaited entry was settled, if a row shows that.
     pub(in crate::why) settled_at: Option<Timestamp>,
     /// The codes that the wait may have had, if the rows about its children or events are missing.
@@ -81,7 +84,14 @@ impl Suspensions {
             attempts.retain(|row| Some(row.view.token) < last);
         }
         let mut found = Self { is_durable, is_cut, ..Self::default() };
+        let mut pending = BTreeMap::new();
         for (index, row) in rows.iter().enumerate() {
+            let name = &*row.change.name;
+            match (row.change.action, row.change.due) {
+                (JournalAction::Suspended | JournalAction::Diverged, _) => {}
+                (_, Some(due)) => _ = pending.insert(name, due),
+                (_, None) => _ = pending.remove(name),
+            }
             let mut later =
                 attempts.iter().skip_while(|it| Some(it.view.token) != row.change.token);
             let Some(attempt) = later.next().map(|row| &row.view) else { continue };
@@ -91,8 +101,9 @@ impl Suspensions {
                     Some(Suspension::for_children(reader, &rows, index, later.next()).await?);
             }
             if let Some(wait) = suspension.as_mut().filter(|it| it.code != WaitCode::Diverged) {
-                let earlier = rows[..index].iter().rev().map(|it| &it.change);
-                wait.due = earlier.filter(|it| it.name == row.change.name).find_map(|it| it.due);
+                wait.due = pending.get(name).copied();
+                let others = pending.iter().filter(|(other, _)| **other != name);
+                wait.other_due = others.map(|(_, due)| *due).min();
             }
             found.by_attempt.extend(suspension.map(|it| (attempt.token, it)));
         }
@@ -209,6 +220,7 @@ impl Suspension {
             child: None,
             name: String::new(),
             due: None,
+            other_due: None,
             settled_at: None,
             doubts: &[],
         }

@@ -241,7 +241,7 @@ impl History {
             finished_at: Some(at(end)),
             progress: None,
             retry_delay_ms: None,
-            retry_at: None,
+            backoff: None,
             error_class: Default::default(),
         };
         let (task_id, incarnation, queue) = (self.task.id.clone(), 7, "reports".into());

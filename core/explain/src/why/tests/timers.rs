@@ -8,9 +8,10 @@ use alloc::vec::Vec;
 use dtask_core::spec::AttemptOutcome::{Failed, Interrupted};
 use dtask_core::spec::TaskDraft;
 use dtask_core::spec::durable::EntryKind::{self, Event, Timer};
-use dtask_core::state::AuditAction::{Pause, Resume};
-use dtask_core::state::JournalAction::{self, Diverged, Succeeded, TimedOut};
+use dtask_core::state::AuditAction::{Pause, Resume, Trigger};
+use dtask_core::state::JournalAction::{self, Diverged, Succeeded, Suspended, TimedOut, Waiting};
 use dtask_core::state::WaitEvent;
+use dtask_core::state::view::BackoffView;
 
 use super::durable::durable;
 use super::overdue::retried;
@@ -50,7 +51,7 @@ fn jittered(mut history: History) -> History {
 /// A run that fails at second 1, and records that it is due again at 20.
 fn due_again() -> History {
     let mut history = retried();
-    history.attempts[0].view.retry_at = Some(at(20));
+    history.attempts[0].view.backoff = Some(BackoffView { from: at(1), until: at(20) });
     history
 }
 
@@ -139,7 +140,7 @@ fn recorded_time_of_a_retry_does_not_hold_across_a_restore() {
 fn outage_explains_a_divergence_only_from_its_recorded_time() {
     let mut history = History::new(durable());
     history.attempt(None, 0, 1, Interrupted);
-    history.attempts[0].view.retry_at = Some(at(20));
+    history.attempts[0].view.backoff = Some(BackoffView { from: at(1), until: at(20) });
     history.record(1, "", None, Diverged);
     history.leader(50, Some(2), 2);
     assert_eq!(waits_until(history, 50), ["1..20 diverged", "20..50 no_leader"]);
@@ -153,10 +154,53 @@ fn outage_explains_a_wait_for_an_event_only_after_its_timeout() {
 }
 
 #[test]
-fn run_that_another_entry_wakes_may_have_become_due_in_an_outage() {
-    let mut history = suspended(Timer);
+fn run_that_awaits_two_sleeps_may_have_been_due_from_the_end_of_the_shorter() {
+    let mut history = History::new(durable());
+    history.attempt(None, 0, 2, Interrupted);
+    for (name, due) in [("entry", 40), ("short", 20)] {
+        history.record(2, name, Some(Timer), Waiting);
+        history.journal.last_mut().expect("it was just added").change.due = Some(at(due));
+    }
+    history.record(2, "entry", Some(Timer), Suspended);
+    history.leader(50, Some(5), 5);
+    let expected = ["2..20 sleep", "20..40 unknown ?sleep ?no_leader", "40..50 no_leader"];
+    assert_eq!(settled(history, 50, Succeeded), expected);
+}
+
+#[test]
+fn outage_does_not_explain_a_paused_run_before_its_backoff_ends() {
+    let mut history = due_again();
+    history.act(3, Pause, "report", "");
     history.leader(15, Some(5), 5);
-    assert_eq!(waits_until(history, 15), ["2..5 sleep", "5..15 unknown ?sleep ?no_leader"]);
+    history.act(15, Resume, "report", "");
+    assert_eq!(waits_until(history, 20)[1..], ["3..15 paused_task", "15..20 backoff"]);
+}
+
+#[test]
+fn outage_may_explain_a_retry_that_a_trigger_made_due() {
+    let mut history = with_key(due_again());
+    history.act(3, Trigger, "report", "");
+    history.leader(15, Some(5), 5);
+    assert_eq!(waits_until(history, 15)[1..], ["5..15 unknown ?backoff ?no_leader"]);
+}
+
+#[test]
+fn result_that_was_committed_late_is_no_backoff() {
+    for (overdue, expected) in [(None, "1..600 unknown ?no_leader"), (Some(1), "1..600 no_leader")]
+    {
+        let mut history = retried();
+        history.attempts[0].view.backoff = Some(BackoffView { from: at(600), until: at(605) });
+        history.leader(600, overdue, 0);
+        assert_eq!(waits_until(history, 605), [expected, "600..605 backoff"]);
+    }
+}
+
+#[test]
+fn worker_clock_that_is_ahead_does_not_move_a_recorded_backoff_behind_an_outage() {
+    let mut history = due_again();
+    history.attempts[0].view.finished_at = Some(at(3));
+    history.leader(50, Some(5), 1);
+    assert_eq!(waits_until(history, 50), ["3..20 backoff", "20..50 no_leader"]);
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Contract case for an attempt's last progress, chosen retry delay and error class.
 
 use dtask_core::frame::Progress;
-use dtask_core::state::view::ProgressView;
+use dtask_core::state::view::{BackoffView, ProgressView};
 
 use super::*;
 
@@ -11,7 +11,7 @@ pub(crate) async fn every_read_of_an_attempt_has_its_details<B: Backend>() {
     let value = Progress::new(40, "größer \0 🚀").with_data("{\"n\": 1e400, \"é\": \"\\n\"}");
     batch.attempts[0].view.progress = Some(Box::new(ProgressView { value, at: at(3) }));
     batch.attempts[0].view.retry_delay_ms = Some(0);
-    batch.attempts[0].view.retry_at = Some(at(4));
+    batch.attempts[0].view.backoff = Some(BackoffView { from: at(4), until: at(5) });
     batch.attempts[0].view.error_class = "shop.Déclined".into();
     db.writer.store(&batch).await.expect("stored");
     let (reader, stored) = (db.reader(), &batch.attempts[0]);

@@ -231,6 +231,7 @@ impl<'a> Life<'a> {
         let previous = self.attempts.iter().map(Some).chain([None]);
         let timers = previous.filter_map(|previous| self.timer(wait.start, previous));
         edges.extend(timers.flat_map(|(_, expiry)| [expiry.start, expiry.end]));
+        edges.extend(self.attempts.iter().filter_map(|it| Some(it.backoff?.from)));
         edges.retain(|edge| wait.contains(edge));
         edges.extend([wait.start, wait.end.max(wait.start)]);
         edges.sort_unstable();
@@ -322,13 +323,13 @@ impl<'a> Life<'a> {
         (!changes.any(|time| from < time && time <= self.period.end)).then_some(())?;
         let (timer, expiry) = self.timer(from, previous)?;
         let (must_wait, may_wait, due) = (at < expiry.start, at < expiry.end, expiry.end);
-        let has_retry_time = previous.is_some_and(|it| it.retry_at.is_some());
-        let is_dated = previous.is_none() || has_retry_time;
+        let has_backoff = previous.is_some_and(|it| it.backoff.is_some());
+        let is_dated = previous.is_none() || has_backoff;
         let key = (!spec.key.is_empty()).then_some(WaitCode::KeyLimit);
         let is_timed = self.has_due_time(from);
         let is_overdue =
             (is_timed || previous.is_some()) && self.is_behind(at) && at < self.free_since(due);
-        let is_late = is_overdue || (is_timed || has_retry_time) && self.is_prompt(due, next);
+        let is_late = is_overdue || (is_timed || has_backoff) && self.is_prompt(due, next);
         let is_halted = !is_fired
             && self.sampled(&spec.line, at)?.is_some_and(|it| it.code == WaitCode::PausedCluster);
         match (next.is_some() && ready_at.is_some(), may_wait, key) {

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use dtask_core::state::view::{AttemptView, WaitCode};
-use dtask_core::state::{WaitEntry, WaitEvent, key_line_name};
+use dtask_core::state::{AuditAction, AuditEntry, WaitEntry, WaitEvent, key_line_name};
 use dtask_core::time::Timestamp;
 use dtask_explain::why::Code;
 
@@ -73,6 +73,14 @@ impl Life<'_> {
         previous: Option<&AttemptView>,
         next: Option<&AttemptView>,
     ) -> Option<Expected> {
+        let committed_at = previous.and_then(|it| it.backoff).map(|it| it.from);
+        if let Some(end) = committed_at.filter(|it| at < *it && it.since(wait.start) >= 2 * SECOND)
+        {
+            let mut leaders = self.waits.iter().filter(|it| it.event.line().is_empty());
+            return unknown(
+                leaders.any(|it| at < it.at && it.at <= end).then_some(WaitCode::NoLeader),
+            );
+        }
         let Expected(code, mut possible, details) =
             self.led_wait_at(at, wait.start, previous, next)?;
         if code == Code::Unknown {
@@ -115,6 +123,11 @@ impl Life<'_> {
         })
     }
 
+    /// When the run's jitter or backoff ends, if it is still waiting for that.
+    fn current_timer(&self, next: Option<&AttemptView>) -> Option<Timestamp> {
+        self.current_wait(next).filter(|it| TIMERS.contains(&it.code))?.until
+    }
+
     /// The range in which the timer of the wait that began at `from` ends.
     fn expiry(
         &self,
@@ -122,7 +135,7 @@ impl Life<'_> {
         previous: Option<&AttemptView>,
         next: Option<&AttemptView>,
     ) -> Option<Range<Timestamp>> {
-        match self.current_wait(next).and_then(|it| it.until) {
+        match self.current_timer(next) {
             Some(due) => Some(due..due),
             None => Some(self.timer(from, previous)?.1),
         }
@@ -159,15 +172,28 @@ impl Life<'_> {
         let Some(hold) = hold_of(&own) else { return outage(holds_of(&own)) };
         let mut later = self.first_free(at, |at| self.is_absent(at)) + 2 * SECOND;
         let mut may_be_pending = false;
+        let is_undated = previous.is_some_and(|it| it.backoff.is_none());
+        if TIMERS.contains(&hold) && is_undated && self.may_delay_report(wait.start, at) {
+            return outage(Vec::new());
+        }
+        let mut expiry = self.expiry(wait.start, previous, next)?;
+        let is_cut_short = |it: &&AuditEntry| {
+            it.target == self.task.id
+                && matches!(it.action, AuditAction::Trigger | AuditAction::Resume)
+                && (wait.start..=at).contains(&it.at)
+        };
+        if self.task.recurrence.is_none()
+            && self.current_timer(next).is_none()
+            && self.audit.iter().any(is_cut_short)
+        {
+            expiry.start = wait.start;
+        }
+        if at < expiry.start {
+            return Some(own);
+        }
         if TIMERS.contains(&hold) {
-            if previous.is_some() && self.may_delay_report(wait.start, at) {
-                return outage(Vec::new());
-            }
-            let expiry = self.expiry(wait.start, previous, next)?;
             may_be_pending = at < expiry.end;
-            if at < expiry.start {
-                return Some(own);
-            } else if !may_be_pending && own.0 != Code::Unknown {
+            if !may_be_pending && own.0 != Code::Unknown {
                 return outage(Vec::new());
             }
             later = self.first_free(at, |at| self.is_absent(at) || self.is_behind(at)) + 2 * SECOND;

@@ -27,8 +27,8 @@ impl Life<'_> {
             };
             return Some((WaitCode::NotDue, exactly(due)));
         };
-        if let Some(due) = previous.retry_at {
-            return Some((WaitCode::Backoff, exactly(due)));
+        if let Some(backoff) = previous.backoff {
+            return Some((WaitCode::Backoff, exactly(backoff.until)));
         }
         let [least, most] = match previous.retry_delay_ms {
             _ if previous.outcome == Some(AttemptOutcome::Interrupted) => [0, u64::MAX],
