@@ -85,6 +85,11 @@ impl Service {
         *until = arrives_at.max(*until);
     }
 
+    /// Records an injected break of the connection on which `node` receives a snapshot.
+    pub(super) fn on_cut_transfer(&mut self, at: u64, node: usize) {
+        self.machines[node].faulty_at = at;
+    }
+
     pub(super) fn on_overload(&mut self, at: u64, node: usize) {
         self.machines[node].overloaded_at = at;
     }

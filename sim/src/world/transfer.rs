@@ -94,10 +94,14 @@ impl World {
         let file = self.nodes[who].disk.read(&snapshot_name(transfer.index));
         let length = file.map_or(0, <[u8]>::len) as u64;
         let header = self.nodes[who].header.clone();
-        let passes = place < self.nodes.len()
+        let is_reachable = place < self.nodes.len()
             && self.net.is_reachable(self.at, who, place)
-            && self.nodes[place].is_up()
-            && (self.healed || !self.rng.net.chance(1, 200));
+            && self.nodes[place].is_up();
+        let is_cut = is_reachable && !self.healed && self.rng.net.chance(1, 200);
+        if is_cut {
+            self.service.on_cut_transfer(self.at, place);
+        }
+        let passes = is_reachable && !is_cut;
         let (Some(file), Some(header), true) = (file, header, passes) else {
             self.probes.hit(Probe::SnapshotBroken);
             let input = Input::SnapshotSent { to: transfer.to, delivered: false };
