@@ -405,7 +405,7 @@ pub struct AttemptView {
     pub progress: Option<Box<ProgressView>>,
     /// The exact delay before the retry, if the handler chose one. Level 3.
     pub retry_delay_ms: Option<u64>,
-    /// The delay before the next attempt, if there was one. Level 4.
+    /// The delay before the next attempt, which can be empty. A suspension has none. Level 4.
     pub backoff: Option<BackoffView>,
     /// The class of a failed attempt's error, or empty if it is unknown.
     pub error_class: Box<str>,

@@ -159,10 +159,15 @@ impl State {
                 } else {
                     self.edit(slot).record(|record| record.failures += u16::from(counts));
                 }
-                if wait > 0 {
-                    let until = self.meta.at.plus_micros(wait);
-                    self.edit(slot).make_wait(until, true);
+                let until = self.meta.at.plus_micros(wait);
+                // A suspension has a row in the journal instead.
+                if self.meta.level >= LEVEL_4
+                    && self.records.suspension_hold(slot, bounded.suspension()).is_none()
+                {
                     self.record_backoff(token, &bounded, until);
+                }
+                if wait > 0 {
+                    self.edit(slot).make_wait(until, true);
                 } else {
                     self.admit(slot, None, changes);
                     if !counts && close.started_at.is_some() && close.suspension.is_none() {
@@ -204,9 +209,6 @@ impl State {
     /// Adds to an attempt that has just closed the delay that follows it. History cannot derive that,
     /// because it has neither the commit's time, the jitter nor a handler's minimum delay.
     fn record_backoff(&mut self, token: u64, close: &BoundedClose<'_>, until: Timestamp) {
-        if self.meta.level < LEVEL_4 {
-            return;
-        }
         let backoff = Some(BackoffView { from: self.meta.at, until });
         self.attempts.edit(token, &mut self.walk, |attempt| {
             if let Some(ending) = &mut attempt.result {

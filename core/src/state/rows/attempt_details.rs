@@ -66,7 +66,7 @@ pub(crate) struct AttemptDetails<'a> {
     pub(crate) progress: Option<ProgressRef<'a>>,
     /// The exact delay before the retry that the handler chose.
     pub(crate) retry_delay_ms: Option<u64>,
-    /// The delay before the next attempt, if there is one. Level 4.
+    /// The delay before the next attempt, which can be empty. Level 4.
     pub(crate) backoff: Option<BackoffView>,
     /// The class of a failed attempt's error, or empty. Level 4.
     pub(crate) error_class: &'a str,

@@ -179,14 +179,14 @@ impl Ledger {
         if retried {
             record.not_before = entry.at.plus_micros(least);
             record.due_by = entry.at.plus_micros(most);
-            if let Some(result) = &mut attempt.result
-                && self.level >= LEVEL_4
-                && most > 0
-            {
-                result.backoff = Some((entry.at, record.not_before..=record.due_by));
+            let backoff = (entry.at, record.not_before..=record.due_by);
+            self.suspend(serial, close);
+            let has_backoff = self.level >= LEVEL_4 && !self.records[&serial].was_suspended();
+            let result = self.attempts.get_mut(&token).and_then(|it| it.result.as_mut());
+            if let Some(result) = result.filter(|_| has_backoff) {
+                result.backoff = Some(backoff);
                 result.bytes += BACKOFF_BYTES_MAX;
             }
-            self.suspend(serial, close);
             self.release_limits(&profile);
             return Ok(LedgerEvent::Closed { token, outcome: close.outcome, retried });
         }

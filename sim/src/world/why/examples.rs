@@ -22,6 +22,8 @@ const START: Timestamp = Timestamp::from_seconds(20_000 * 86_400);
 pub(in crate::world) fn s82_examples_hold(log: &CommittedLog, real: &HistoryDb) -> Verdict {
     let rows = real.runs().next().cloned().zip(real.attempts().next().cloned());
     let (mut run, mut attempt) = rows.expect("a schedule has run");
+    // The real attempt's times are far from those of the examples.
+    attempt.view.backoff = None;
     let rows = || TaskRows::of(log, real, run.incarnation).expect("history has the schedule");
     let (mut task, mut db, mut tries) = (rows().task, HistoryDb::default(), 0);
     (task.last_run, task.finished_at, task.next_run_at, task.wait) = (None, None, None, None);

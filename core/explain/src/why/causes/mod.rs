@@ -28,6 +28,7 @@ use dtask_core::time::Timestamp;
 pub(super) use self::holds::may_block;
 use self::keys::{is_key_limit, is_shared_limit};
 use self::overdue::Backlogs;
+pub(super) use self::overdue::DELAY_MAX;
 use super::durable::Suspension;
 use super::evidence::{self, Evidence};
 use super::facts::RunFacts;
@@ -183,6 +184,7 @@ impl<'a> Causes<'a> {
         );
         edges.extend(self.backlog_times().flat_map(|it| [it.start, it.end]));
         edges.extend(self.current_timer(wait).into_iter().chain(self.late_result(wait)));
+        edges.extend(self.policy_end(reader, wait));
         edges.retain(|edge| (wait.from..wait.to).contains(edge));
         edges.extend([wait.from, wait.to]);
         edges.sort_unstable();
@@ -328,9 +330,7 @@ impl<'a> Causes<'a> {
             let is_dated = wait.next.is_some_and(|row| row.view.ready_at.is_some());
             let is_outside = is_dated && is_undisturbed(at);
             let is_fired = !self.may_be_unfired(wait, at);
-            // A trigger cuts the backoff of a one-off task short.
-            let is_timed =
-                at < timer.start && (spec.recurrence.is_some() || is_undisturbed(wait.from));
+            let is_timed = at < timer.start && !self.may_be_cut_short(reader, wait, at);
             // An earlier gap can hide the start of a pause that still lasts.
             let known = self.task.times.iter().copied().filter(|time| *time <= at).max();
             let since = known.map_or(wait.from, |time| time.max(wait.from));

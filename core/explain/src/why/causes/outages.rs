@@ -1,8 +1,9 @@
 //! Decides whether a time without a leader is the cause of a run's wait.
 //!
 //! It is, once the run's timer has expired. If history does not show when that was, the time is
-//! unknown. Any other hold is the cause if it lasted until after a leader had taken over. If it
-//! ended with the outage, the outage may have prolonged it, so it is only a possible cause.
+//! unknown until the retry policy's longest delay has passed. Any other hold is the cause if it
+//! lasted until after a leader had taken over. If it ended with the outage, the outage may have
+//! prolonged it, so it is only a possible cause.
 
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -52,7 +53,10 @@ impl Causes<'_> {
                     own.possible.push(WaitCode::NoLeader);
                 }
                 return own;
-            } else if expiry.is_some() && !has_expired {
+            } else if expiry.is_some()
+                && !has_expired
+                && self.policy_end(reader, wait).is_none_or(|end| at < end)
+            {
                 possible.push(WaitCode::NoLeader);
                 let claims = outage.claims.iter().cloned().chain([Claim::Unknown(Doubt::DueTime)]);
                 return Span { possible, ..Span::new(Code::Unknown, claims) };
@@ -74,10 +78,7 @@ impl Causes<'_> {
         if let Some(due) = self.current_timer(wait).filter(|_| is_current) {
             return Some(due..due);
         }
-        let may_be_triggered = self.question.task.recurrence.is_none()
-            && (self.task.resumes.iter().any(|time| (wait.from..=at).contains(time))
-                || self.task.horizon <= at
-                || !reader.has_changes_since(wait.from, self.change(wait)));
+        let may_be_triggered = self.may_be_cut_short(reader, wait, at);
         timer.map(|it| if may_be_triggered { wait.from..it.end } else { it.clone() })
     }
 

@@ -22,7 +22,7 @@ use crate::why::source::{LIVE, Reader, Source, Window};
 use crate::why::{Claim, Code, Doubt, Span};
 
 /// The longest delay that a leader does not record. It reaches this only just after catching up.
-pub(super) const DELAY_MAX: Duration = OVERDUE_AFTER.saturating_mul(2);
+pub(in crate::why) const DELAY_MAX: Duration = OVERDUE_AFTER.saturating_mul(2);
 /// The most rows that are read for one wait.
 const ROWS: u32 = 200;
 

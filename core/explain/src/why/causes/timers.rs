@@ -28,7 +28,8 @@ impl Causes<'_> {
         let after = |millis: u64| wait.from + Duration::from_millis(millis);
         let Some(previous) = wait.previous else { return self.jitter(reader, wait) };
         if let Some(backoff) = self.recorded_backoff(wait) {
-            let due = backoff.until.max(wait.from);
+            let is_empty = backoff.until == backoff.from;
+            let due = if is_empty { wait.from } else { backoff.until.max(wait.from) };
             return Some(due..due);
         }
         let spec = self.spec_at(reader, wait.from)?;
@@ -47,6 +48,29 @@ impl Causes<'_> {
             }
             None => wait.from..Timestamp::MAX,
         })
+    }
+
+    /// When an unrecorded backoff had ended, unless the handler asked for a longer one.
+    pub(super) fn policy_end<S: Source>(
+        &self,
+        reader: &Reader<'_, S>,
+        wait: &Wait<'_>,
+    ) -> Option<Timestamp> {
+        let previous = wait.previous.filter(|it| {
+            it.outcome != Some(AttemptOutcome::Interrupted)
+                && it.backoff.is_none()
+                && it.retry_delay_ms.is_none()
+        })?;
+        let retry = self.spec_at(reader, wait.from)?.retry?;
+        let doublings =
+            if retry.backoff == Backoff::Fixed { 0 } else { previous.attempt.saturating_sub(1) };
+        let millis = retry.backoff_base_ms.saturating_mul(2_u64.saturating_pow(doublings.into()));
+        Some(
+            wait.from
+                + Duration::from_millis(
+                    millis.min(retry.backoff_max_ms.max(retry.backoff_base_ms)),
+                ),
+        )
     }
 
     /// The timer of a run's first wait.
@@ -99,6 +123,22 @@ impl Causes<'_> {
         let may_lack_leader = takeovers.any(|time| at < time && time <= committed_at);
         let possible = Vec::from_iter(may_lack_leader.then_some(WaitCode::NoLeader));
         Some(Span { possible, ..Span::unknown(Doubt::LateResult) })
+    }
+
+    /// Whether a trigger or an edit may have ended the backoff of a one-off task by `at`.
+    pub(super) fn may_be_cut_short<S: Source>(
+        &self,
+        reader: &Reader<'_, S>,
+        wait: &Wait<'_>,
+        at: Timestamp,
+    ) -> bool {
+        // A trigger is audited like a resume. Only the latest edit has a time.
+        self.question.task.recurrence.is_none()
+            && (!reader.is_recorded(wait.from)
+                || !reader.has_changes_since(wait.from, self.change(wait))
+                || self.task.horizon <= at
+                || self.task.resumes.iter().any(|time| wait.from < *time && *time <= at)
+                || self.edit_times().any(|time| wait.from < time && time <= wait.to))
     }
 
     /// Whether a restore may have created the run again, with another timer.

@@ -16,6 +16,7 @@ use dtask_core::time::Timestamp;
 
 use super::children::{Candidates, Child};
 use super::claims::{JournalClaim, RaceEnd};
+use crate::why::causes::DELAY_MAX;
 use crate::why::source::{LIVE, Reader, Source};
 use crate::why::{Claim, Doubt, Span, words};
 
@@ -88,7 +89,10 @@ impl Suspensions {
         for (index, row) in rows.iter().enumerate() {
             let name = &*row.change.name;
             match (row.change.action, row.change.due) {
-                (JournalAction::Suspended | JournalAction::Diverged, _) => {}
+                (
+                    JournalAction::Suspended | JournalAction::Diverged | JournalAction::Buffered,
+                    _,
+                ) => {}
                 (_, Some(due)) => _ = pending.insert(name, due),
                 (_, None) => _ = pending.remove(name),
             }
@@ -102,7 +106,9 @@ impl Suspensions {
             }
             if let Some(wait) = suspension.as_mut().filter(|it| it.code != WaitCode::Diverged) {
                 wait.due = pending.get(name).copied();
-                let others = pending.iter().filter(|(other, _)| **other != name);
+                // A loop forgets its pending entries without a row for each.
+                let is_recent = |due: Timestamp| row.change.at.since(due) < DELAY_MAX;
+                let others = pending.iter().filter(|(it, due)| **it != name && is_recent(**due));
                 wait.other_due = others.map(|(_, due)| *due).min();
             }
             found.by_attempt.extend(suspension.map(|it| (attempt.token, it)));
@@ -181,7 +187,9 @@ impl Suspensions {
         let ending = ending.map(|(index, it)| (it, self.ending.get(index + 1).map(|it| it.at)));
         let ended = Vec::from_iter(suspended.chain(ending).filter_map(|(it, next)| {
             let end = [it.settled_at, next, finished_at].into_iter().flatten().min()?;
-            Some((it.code, end.since(it.at)))
+            // The rest of the wait is not the entry's own if the leader ended it late.
+            let due = it.timed_end().filter(|due| end.since(*due) >= DELAY_MAX);
+            Some((it.code, due.unwrap_or(end).since(it.at)))
         }));
         let total = |code| {
             let total: Duration = ended.iter().filter(|it| it.0 == code).map(|it| it.1).sum();

@@ -118,7 +118,12 @@ fn retry_without_a_recorded_time_became_due_at_an_unknown_time_of_an_outage() {
     history.leader(900, Some(2), 2);
     history.success(0, Some(900), 900, 901);
     let answer = history.ask(Select::Latest);
-    let expected = ["1..6 backoff", "6..601 unknown ?backoff ?no_leader", "601..900 no_leader"];
+    let expected = [
+        "1..6 backoff",
+        "6..11 unknown ?backoff ?no_leader",
+        "11..601 no_leader ?backoff",
+        "601..900 no_leader",
+    ];
     assert_eq!(waits_of(&answer), expected);
     assert!(matches!(
         answer.spans[2].claims[..2],
@@ -173,7 +178,7 @@ fn outage_does_not_explain_a_paused_run_before_its_backoff_ends() {
     history.act(3, Pause, "report", "");
     history.leader(15, Some(5), 5);
     history.act(15, Resume, "report", "");
-    assert_eq!(waits_until(history, 20)[1..], ["3..15 paused_task", "15..20 backoff"]);
+    assert_eq!(waits_until(history, 20), ["1..3 backoff", "3..15 paused_task", "15..20 backoff"]);
 }
 
 #[test]
@@ -181,7 +186,10 @@ fn outage_may_explain_a_retry_that_a_trigger_made_due() {
     let mut history = with_key(due_again());
     history.act(3, Trigger, "report", "");
     history.leader(15, Some(5), 5);
-    assert_eq!(waits_until(history, 15)[1..], ["5..15 unknown ?backoff ?no_leader"]);
+    assert_eq!(
+        waits_until(history, 15).last().expect("a span"),
+        "5..15 unknown ?backoff ?no_leader"
+    );
 }
 
 #[test]
@@ -192,6 +200,17 @@ fn result_that_was_committed_late_is_no_backoff() {
         history.attempts[0].view.backoff = Some(BackoffView { from: at(600), until: at(605) });
         history.leader(600, overdue, 0);
         assert_eq!(waits_until(history, 605), [expected, "600..605 backoff"]);
+    }
+}
+
+#[test]
+fn interrupted_attempt_has_no_backoff_however_late_its_result_is() {
+    for committed in [2, 30] {
+        let mut history = History::new(one_off());
+        history.attempt(None, 0, 1, Interrupted);
+        let (from, until) = (at(committed), at(committed));
+        history.attempts[0].view.backoff = Some(BackoffView { from, until });
+        assert_eq!(waits_until(history, committed), [format!("1..{committed} unknown")]);
     }
 }
 
@@ -226,6 +245,7 @@ fn late_leader_is_no_sleep() {
     let answer = history.ask(Select::Latest);
     assert_eq!(waits_of(&answer), ["2..20 sleep", "20..50 unknown"]);
     assert_eq!(answer.spans[2].claims, [Claim::Unknown(Doubt::Overdue)]);
+    assert!(answer.summary.ends_with("it slept for 18s"), "{}", answer.summary);
 }
 
 #[test]

@@ -232,6 +232,7 @@ impl<'a> Life<'a> {
         let timers = previous.filter_map(|previous| self.timer(wait.start, previous));
         edges.extend(timers.flat_map(|(_, expiry)| [expiry.start, expiry.end]));
         edges.extend(self.attempts.iter().filter_map(|it| Some(it.backoff?.from)));
+        edges.extend(self.attempts.iter().filter_map(|it| self.policy_end(wait.start, it)));
         edges.retain(|edge| wait.contains(edge));
         edges.extend([wait.start, wait.end.max(wait.start)]);
         edges.sort_unstable();

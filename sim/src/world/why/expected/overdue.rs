@@ -177,14 +177,15 @@ impl Life<'_> {
             return outage(Vec::new());
         }
         let mut expiry = self.expiry(wait.start, previous, next)?;
-        let is_cut_short = |it: &&AuditEntry| {
+        let may_be_cut_short = |it: &&AuditEntry| {
             it.target == self.task.id
                 && matches!(it.action, AuditAction::Trigger | AuditAction::Resume)
-                && (wait.start..=at).contains(&it.at)
+                && wait.start < it.at
+                && it.at <= at
         };
         if self.task.recurrence.is_none()
             && self.current_timer(next).is_none()
-            && self.audit.iter().any(is_cut_short)
+            && self.audit.iter().any(may_be_cut_short)
         {
             expiry.start = wait.start;
         }
@@ -200,12 +201,15 @@ impl Life<'_> {
         }
         let lasts = later < wait.end
             && hold_of(&self.led_wait_at(later, wait.start, previous, next)?) == Some(hold);
+        let policy_end = previous.and_then(|it| self.policy_end(wait.start, it));
         match own {
             Expected(Code::Unknown, possible, _) if lasts => {
                 unknown(possible.into_iter().chain([WaitCode::NoLeader]))
             }
             _ if lasts => Some(own),
-            _ if may_be_pending => unknown(holds_of(&own).into_iter().chain([WaitCode::NoLeader])),
+            _ if may_be_pending && policy_end.is_none_or(|end| at < end) => {
+                unknown(holds_of(&own).into_iter().chain([WaitCode::NoLeader]))
+            }
             _ => outage(holds_of(&own)),
         }
     }

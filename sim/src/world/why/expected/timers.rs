@@ -28,7 +28,8 @@ impl Life<'_> {
             return Some((WaitCode::NotDue, exactly(due)));
         };
         if let Some(backoff) = previous.backoff {
-            return Some((WaitCode::Backoff, exactly(backoff.until)));
+            let due = if backoff.from < backoff.until { backoff.until } else { from };
+            return Some((WaitCode::Backoff, exactly(due)));
         }
         let [least, most] = match previous.retry_delay_ms {
             _ if previous.outcome == Some(AttemptOutcome::Interrupted) => [0, u64::MAX],
@@ -37,6 +38,16 @@ impl Life<'_> {
         };
         let after = |millis| from + Duration::from_millis(millis);
         Some((WaitCode::Backoff, after(least)..after(most)))
+    }
+
+    /// When the policy's longest delay after `previous` ended, if that attempt recorded none.
+    pub(super) fn policy_end(&self, from: Timestamp, previous: &AttemptView) -> Option<Timestamp> {
+        let is_recorded = previous.backoff.is_some() || previous.retry_delay_ms.is_some();
+        let applies = !is_recorded && previous.outcome != Some(AttemptOutcome::Interrupted);
+        let retry = self.spec.as_ref()?.retry.filter(|_| applies)?;
+        let failures = if retry.backoff == Backoff::Fixed { 1 } else { previous.attempt };
+        let doubled = (1..failures).fold(retry.backoff_base_ms, |ms, _| ms.saturating_mul(2));
+        Some(from + Duration::from_millis(doubled.min(backoff_ms(retry)[1])))
     }
 
     /// Whether the run is a scheduled or delayed one, for a wait that began at `from`.
