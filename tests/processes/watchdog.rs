@@ -7,6 +7,7 @@ use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
 use dtask_tests::cluster::dtask;
+use dtask_tests::process::free_port;
 use rustix::process::{Pid, Signal, kill_process};
 
 /// The shortest lease, for tests that wait until it ends.
@@ -33,10 +34,7 @@ struct HandlerStart {
 impl WatchdogFixture {
     fn new() -> Self {
         let folder = tempfile::tempdir().expect("a temporary directory");
-        let port = || {
-            let socket = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
-            socket.local_addr().expect("it is bound").to_string()
-        };
+        let port = || format!("127.0.0.1:{}", free_port().expect("a free port"));
         let (server, http) = (port(), port());
         let node = Self::node(&folder, &server, &http);
         let fixture = Self { folder, server, http, node, workers: Vec::new() };

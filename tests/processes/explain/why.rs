@@ -154,7 +154,7 @@ fn outage_explains_a_retry_only_from_the_end_of_its_backoff() -> Result<()> {
     cluster.start_worker("w1", 2)?;
     let cli = Cli::new(&cluster, &[]);
     cli.until("cluster status", |status| status["level"] == dtask_tests::LEVEL)?;
-    cli.ok("submit --id retried --retries 1 --backoff-base 8s -- false")?;
+    cli.ok("submit --id retried --max-retries 1 --backoff-base 8s -- false")?;
     let retry = cli.until("task get retried", |task| task["wait"]["code"] == "backoff")?;
     cli.ok("submit --id early --in 1s -- true")?;
     cluster.kill(1)?;
@@ -178,7 +178,7 @@ fn jitter_of_a_run_with_a_key_is_computed() -> Result<()> {
     let cli = Cli::new(&cluster, &[]);
     let options = "--every 1s --jitter 3s --overlap allow --key customer --max-runs 4";
     cli.ok(&format!("submit --id spread {options} -- true"))?;
-    cli.ok("task wait spread")?;
+    cli.until("task get spread", |task| task["finished_at"].is_string())?;
     for run in 1..=4 {
         let answer = cli.until(&format!("why spread --run {run}"), |it| it["partial"] == false)?;
         ensure!(answer["spans"][0]["code"] == "not_due", "{answer:#}");
