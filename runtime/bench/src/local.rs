@@ -1,12 +1,12 @@
 //! Runs a benchmark cluster of node and worker processes in a temporary directory.
 
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use dtask_client::credentials::keys;
+use tokio::net::TcpSocket;
 
 use crate::{KIND, LocalConfig, workload};
 
@@ -19,6 +19,8 @@ pub(super) struct LocalCluster {
     /// Each node with its gRPC address.
     nodes: Vec<(Process, String)>,
     workers: Vec<Process>,
+    /// The sockets that reserve the nodes' ports.
+    reservations: Vec<TcpSocket>,
 }
 
 #[derive(Debug)]
@@ -33,7 +35,8 @@ impl LocalCluster {
         let folder = std::env::temp_dir().join(format!("dtask-bench-{}", std::process::id()));
         std::fs::create_dir_all(&folder)?;
         let key = options.closed.then(|| folder.join("key"));
-        let mut local = Self { folder, key, nodes: Vec::new(), workers: Vec::new() };
+        let mut local =
+            Self { folder, key, nodes: Vec::new(), workers: Vec::new(), reservations: Vec::new() };
         if let Some(key) = &local.key {
             keys::create_file(key).map_err(anyhow::Error::msg)?;
         }
@@ -45,8 +48,7 @@ impl LocalCluster {
 
     fn start_nodes(&mut self, binary: &Path, options: &LocalConfig) -> Result<()> {
         let file = format!("sqlite:{}", self.folder.join("history.db").display());
-        let ports = free_ports(2 * options.nodes)?;
-        let addresses: Vec<_> = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
+        let addresses = self.reserve_addresses(2 * options.nodes)?;
         let (grpc, http) = addresses.split_at(options.nodes);
         for (id, (address, http)) in (1..).zip(grpc.iter().zip(http)) {
             let mut command = Command::new(binary);
@@ -61,6 +63,23 @@ impl LocalCluster {
             self.nodes.push((process, address.clone()));
         }
         Ok(())
+    }
+
+    /// Returns unused addresses. Linux gives the port of a bound socket to no connection, but lets a
+    /// node bind it as long as that socket does not listen. Other systems would refuse the node.
+    fn reserve_addresses(&mut self, count: usize) -> Result<Vec<String>> {
+        let mut addresses = Vec::new();
+        for _ in 0..count {
+            let socket = TcpSocket::new_v4()?;
+            socket.set_reuseaddr(true)?;
+            socket.bind(([127, 0, 0, 1], 0).into())?;
+            addresses.push(socket.local_addr()?.to_string());
+            self.reservations.push(socket);
+        }
+        if !cfg!(target_os = "linux") {
+            self.reservations.clear();
+        }
+        Ok(addresses)
     }
 
     fn start_workers(&mut self, binary: &Path, options: &LocalConfig) -> Result<()> {
@@ -154,10 +173,4 @@ impl Drop for LocalCluster {
             eprintln!("cannot remove {}: {error}", self.folder.display());
         }
     }
-}
-
-fn free_ports(count: usize) -> Result<Vec<u16>> {
-    let listeners: Vec<_> =
-        (0..count).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<Result<_, _>>()?;
-    listeners.iter().map(|listener| Ok(listener.local_addr()?.port())).collect()
 }

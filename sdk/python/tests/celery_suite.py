@@ -3,7 +3,6 @@
 import asyncio
 import os
 import re
-import socket
 import subprocess
 import sys
 import tempfile
@@ -18,6 +17,7 @@ from celery.contrib.testing.app import TestApp
 
 from dtask.celery.worker import Worker
 from dtask.testing import Scheduler
+from dtask.testing.ports import reserve
 
 POOL = os.environ["CELERY_SUITE_POOL"]
 # The tests that cannot pass: the pools that it concerns, a pattern of their names, and the reason.
@@ -40,8 +40,7 @@ _cleanup = ExitStack()
 def _start_servers():
     scheduler = _cleanup.enter_context(Scheduler())
     folder = _cleanup.enter_context(tempfile.TemporaryDirectory())
-    with socket.create_server(("127.0.0.1", 0)) as listening:
-        port = str(listening.getsockname()[1])
+    port = reserve(1, _cleanup)[0].split(":")[1]
     line = ["redis-server", "--bind", "127.0.0.1", "--port", port, "--dir", folder, "--save", ""]
     redis = _cleanup.enter_context(subprocess.Popen(line, stdout=subprocess.DEVNULL))
     _cleanup.callback(redis.kill)

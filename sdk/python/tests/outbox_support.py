@@ -4,15 +4,16 @@ from __future__ import annotations
 
 import os
 import shutil
-import socket
 import sqlite3
 import subprocess
 import tempfile
 import time
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Any, TypeVar
+
+from addresses import free_address
 
 import dtask
 
@@ -71,9 +72,7 @@ class Cluster:
     """Nodes that can be killed and started again. `options` are more arguments of `dtask serve`."""
 
     def __init__(self, folder: Path, size: int, *options: str) -> None:
-        with ExitStack() as sockets:
-            ports = [sockets.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(2 * size)]
-            addresses = [f"127.0.0.1:{it.getsockname()[1]}" for it in ports]
+        addresses = [free_address() for _ in range(2 * size)]
         self._folder, self._options, self._grpc, self._http = folder, options, addresses[:size], addresses[size:]
         self.address = ",".join(self._grpc)
         self.nodes = [self.start(index) for index in range(size)]

@@ -8,6 +8,7 @@ import subprocess
 from contextlib import contextmanager
 from dataclasses import dataclass
 
+from addresses import free_address
 from test_processes import wait_until
 
 NGINX = """
@@ -54,9 +55,8 @@ class Proxy:
 def proxy(name, folder, node, settings=""):
     program = shutil.which(name, path=os.environ["PATH"] + ":/usr/sbin")
     assert program, f"these tests need {name}; install it"
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        host, port = free.getsockname()
-    address, file = f"{host}:{port}", folder / f"{name}.conf"
+    address, file = free_address(), folder / f"{name}.conf"
+    host, port = address.split(":")
     template, options, reload_signal = {
         "nginx": (NGINX, ["-e", "stderr", "-p", folder, "-c"], signal.SIGHUP),
         "haproxy": (HAPROXY, ["-W", "-db", "-f"], signal.SIGUSR2),
@@ -66,7 +66,7 @@ def proxy(name, folder, node, settings=""):
     def is_listening():
         assert process.poll() is None, (folder / "proxy.log").read_text()
         with socket.socket() as probe:
-            return probe.connect_ex((host, port)) == 0
+            return probe.connect_ex((host, int(port))) == 0
 
     with (folder / "proxy.log").open("wb") as log:
         process = subprocess.Popen([program, *options, file], stdout=log, stderr=log)

@@ -5,7 +5,6 @@ import heapq
 import itertools
 import json
 import os
-import socket
 import subprocess
 import sys
 import textwrap
@@ -29,6 +28,7 @@ from dtask.celery.worker import Worker
 from dtask.testing import Scheduler
 
 sys.path.insert(0, str(Path(__file__).parent))
+from addresses import free_address
 from celery_support import HERE, environment, get, load, run, until, worker
 
 BINARY = os.path.abspath(os.environ.get("DTASK_BIN", "dtask"))
@@ -182,11 +182,6 @@ def test_crontab_fires_in_its_zone_on_days_that_match_both_fields():
         beat.declare(broker, app := dtask.App("shop", server=scheduler.address))
         beat.sync(broker, app)
         assert [it.id for it in app.client.list(recurring=True)] == ["shop.early"]
-
-
-def free_address():
-    with socket.create_server(("127.0.0.1", 0)) as listening:
-        return f"127.0.0.1:{listening.getsockname()[1]}"
 
 
 @pytest.mark.parametrize("history", ["unavailable", *(["none"] if os.environ.get("DTASK_LONG") else [])])

@@ -3,7 +3,6 @@
 import json
 import os
 import shutil
-import socket
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -13,21 +12,17 @@ import dtask
 import pytest
 
 sys.path.insert(0, str(Path(__file__).parent))
+from addresses import free_address
 from tasks import Point, mirror
 
 BINARY = os.path.abspath(os.environ.get("DTASK_BIN") or shutil.which("dtask") or "dtask")
-
-
-def free_port() -> int:
-    with socket.create_server(("127.0.0.1", 0)) as listening:
-        return int(listening.getsockname()[1])
 
 
 @pytest.fixture(scope="module")
 def folder(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
     """Has access files for each role; the cluster runs meanwhile."""
     folder = tmp_path_factory.mktemp("closed")
-    address, http = f"127.0.0.1:{free_port()}", f"127.0.0.1:{free_port()}"
+    address, http = free_address(), free_address()
 
     def run(*line: str) -> None:
         subprocess.run([BINARY, *line], check=True, cwd=folder, timeout=30)

@@ -13,7 +13,8 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from test_slow_link import BINARY, free_address, wait_until_listening
+from addresses import free_address
+from test_slow_link import BINARY, wait_until_listening
 
 import dtask
 from dtask.access import Access

@@ -12,6 +12,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
+from addresses import free_address
 
 import dtask
 from dtask.access import Access
@@ -19,11 +20,6 @@ from dtask.access import Access
 BINARY = os.path.abspath(os.environ.get("DTASK_BIN") or shutil.which("dtask") or "dtask")
 PROXY = Path(__file__).resolve().parents[2] / "conformance/slow_link.py"
 MEGABYTE = 1_000_000
-
-
-def free_address() -> str:
-    with socket.create_server(("127.0.0.1", 0)) as listening:
-        return f"127.0.0.1:{listening.getsockname()[1]}"
 
 
 def wait_until_listening(node: subprocess.Popen[bytes], address: str) -> None:

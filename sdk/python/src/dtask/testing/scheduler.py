@@ -10,14 +10,14 @@ import os
 import re
 import shutil
 import signal
-import socket
 import subprocess
 import tempfile
 import threading
 import time
 import uuid
+import weakref
 from collections.abc import Iterator, Mapping
-from contextlib import closing, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from datetime import datetime
 from pathlib import Path
 from types import TracebackType
@@ -28,6 +28,7 @@ from dtask.app import App
 from dtask.client import Client
 from dtask.clock import monotonic
 from dtask.errors import DTaskError
+from dtask.testing.ports import reserve
 from dtask.times import Duration, milliseconds
 from dtask.worker import Worker
 
@@ -50,7 +51,9 @@ class Scheduler:
         self._process: subprocess.Popen[bytes] | None = None
         self._is_stuck = False
         """A skip was given up, because an attempt did not end."""
-        self.address, self.http = (f"127.0.0.1:{port}" for port in _free_ports(2))
+        reservations = ExitStack()
+        self.address, self.http = reserve(2, reservations)
+        self._release_ports = weakref.finalize(self, reservations.close)
         interception.test_servers.add(self.address)
 
     def start(self) -> Scheduler:
@@ -163,6 +166,7 @@ class Scheduler:
     def close(self) -> None:
         """Ends it and removes its folder."""
         self.stop()
+        self._release_ports()
         shutil.rmtree(self._folder, ignore_errors=True)
 
     def __enter__(self) -> Scheduler:
@@ -170,11 +174,3 @@ class Scheduler:
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, _: TracebackType | None) -> None:
         self.close()
-
-
-def _free_ports(count: int) -> list[int]:
-    sockets = [socket.create_server(("127.0.0.1", 0)) for _ in range(count)]
-    ports = [one.getsockname()[1] for one in sockets]
-    for one in sockets:
-        one.close()
-    return ports
