@@ -11,4 +11,4 @@ atexit.register(_reservations.close)
 
 def free_address():
     """An unused loopback address, which stays reserved until the tests end."""
-    return reserve(1, _reservations)[0]
+    return reserve(_reservations)

@@ -40,7 +40,7 @@ _cleanup = ExitStack()
 def _start_servers():
     scheduler = _cleanup.enter_context(Scheduler())
     folder = _cleanup.enter_context(tempfile.TemporaryDirectory())
-    port = reserve(1, _cleanup)[0].split(":")[1]
+    port = reserve(_cleanup).split(":")[1]
     line = ["redis-server", "--bind", "127.0.0.1", "--port", port, "--dir", folder, "--save", ""]
     redis = _cleanup.enter_context(subprocess.Popen(line, stdout=subprocess.DEVNULL))
     _cleanup.callback(redis.kill)

@@ -2,50 +2,56 @@
 
 import gc
 import socket
-import sys
-from pathlib import Path
+from contextlib import ExitStack
 
 import pytest
 
-from dtask.testing import Scheduler
+from dtask.testing import Scheduler, ports
 
 
-def bound_ports():
-    """The ports that this process has bound, which the system therefore does not hand out."""
-    ports = set()
-    for descriptor in Path("/proc/self/fd").iterdir():
-        try:
-            with socket.fromfd(int(descriptor.name), socket.AF_INET, socket.SOCK_STREAM) as copy:
-                ports.add(copy.getsockname()[1])
-        except (OSError, IndexError):
-            continue
-    return ports
+def port_of(address):
+    return int(address.split(":")[1])
 
 
-def ports_of(scheduler):
-    return {int(address.split(":")[1]) for address in (scheduler.address, scheduler.http)}
+def allow_only(monkeypatch, address):
+    monkeypatch.setattr(ports, "PORTS", range(port_of(address), port_of(address) + 1))
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="only Linux can reserve a port for another process")
-def test_ports_are_reserved_until_the_scheduler_is_closed():
+def test_ports_are_below_those_that_the_system_assigns():
     scheduler = Scheduler()
-    ports = ports_of(scheduler)
-    assert ports <= bound_ports()
-    with scheduler:
-        scheduler.stop()
-        assert ports <= bound_ports()
-        scheduler.start()
-    assert not ports & bound_ports()
+    scheduler.close()
+    assert port_of(scheduler.address) != port_of(scheduler.http)
+    assert max(port_of(scheduler.address), port_of(scheduler.http)) < 32_768
 
 
-def test_stopped_scheduler_refuses_connections_and_a_mock_can_take_its_address():
-    with Scheduler() as scheduler:
+def test_port_is_reserved_until_the_scheduler_is_closed(monkeypatch):
+    scheduler = Scheduler()
+    allow_only(monkeypatch, scheduler.http)
+    with scheduler, ExitStack() as reservations:
         scheduler.stop()
-        host, port = scheduler.address.split(":")
-        with pytest.raises(ConnectionRefusedError):
-            socket.create_connection((host, int(port)))
-        with socket.create_server((host, int(port))), socket.create_connection((host, int(port))) as connection:
-            assert connection.getpeername() == (host, int(port))
+        with pytest.raises(OSError, match="is free on"):
+            ports.reserve(reservations)
+    with socket.socket(type=socket.SOCK_DGRAM) as lock:
+        lock.bind((ports.HOST, port_of(scheduler.http)))
+
+
+def test_port_of_another_server_is_skipped(monkeypatch):
+    with ExitStack() as reservations:
+        address = ports.reserve(reservations)
+        server = socket.create_server((ports.HOST, port_of(address)))
+    allow_only(monkeypatch, address)
+    with server, ExitStack() as reservations, pytest.raises(OSError, match="is free on"):
+        ports.reserve(reservations)
+
+
+def test_any_server_can_stand_in_for_a_stopped_scheduler():
+    with Scheduler() as scheduler, socket.socket() as server:
+        scheduler.stop()
+        address = (ports.HOST, port_of(scheduler.http))
+        server.bind(address)
+        server.listen()
+        with socket.create_connection(address) as connection:
+            assert connection.getpeername() == address
 
 
 def test_scheduler_that_was_never_closed_does_not_warn_about_its_ports(recwarn, monkeypatch, tmp_path):

@@ -1,24 +1,32 @@
 """Reserves loopback ports for a server that starts later, or that stops and starts again."""
 
+import errno
+import random
 import socket
-import sys
 from contextlib import ExitStack
 
+HOST = "127.0.0.1"
+PORTS = range(12_000, 20_000)
+"""These are below the ports that a system gives to connections, and to servers that ask for any port."""
 
-def reserve(count: int, reservations: ExitStack) -> list[str]:
-    """Returns unused addresses as `HOST:PORT`. On Linux, they stay reserved until `reservations` is closed.
 
-    Linux gives the port of a bound socket to no connection and to no server that asks for any port. If that socket
-    does not listen, connections are refused, and a server that sets SO_REUSEADDR can still bind the port. Other
-    systems would refuse that server, so they get the ports back at once.
+def reserve(reservations: ExitStack) -> str:
+    """Returns an unused TCP address. No caller in any process gets the same one until `reservations` is closed.
+
+    A UDP socket with the same number is the lock, so any server can bind the TCP port.
     """
-    with ExitStack() as sockets:
-        addresses = []
-        for _ in range(count):
-            holder = sockets.enter_context(socket.socket())
-            holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            holder.bind(("127.0.0.1", 0))
-            addresses.append(f"127.0.0.1:{holder.getsockname()[1]}")
-        if sys.platform == "linux":
-            reservations.enter_context(sockets.pop_all())
-    return addresses
+    # A test can have seeded the global generator.
+    first = random.SystemRandom().randrange(len(PORTS))
+    for port in (*PORTS[first:], *PORTS[:first]):
+        with ExitStack() as attempt, socket.socket() as probe:
+            lock = attempt.enter_context(socket.socket(type=socket.SOCK_DGRAM))
+            try:
+                lock.bind((HOST, port))
+                probe.bind((HOST, port))
+            except OSError as error:
+                if error.errno not in (errno.EADDRINUSE, errno.EACCES):
+                    raise
+            else:
+                reservations.enter_context(attempt.pop_all())
+                return f"{HOST}:{port}"
+    raise OSError(errno.EADDRINUSE, f"no port from {PORTS[0]} to {PORTS[-1]} is free on {HOST}")

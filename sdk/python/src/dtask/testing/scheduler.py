@@ -52,7 +52,7 @@ class Scheduler:
         self._is_stuck = False
         """A skip was given up, because an attempt did not end."""
         reservations = ExitStack()
-        self.address, self.http = reserve(2, reservations)
+        self.address, self.http = reserve(reservations), reserve(reservations)
         self._release_ports = weakref.finalize(self, reservations.close)
         interception.test_servers.add(self.address)
 
