@@ -24,6 +24,7 @@ pub enum Claim {
         is_additional: bool,
     },
     Unknown(Doubt),
+    Caveat(Caveat),
     /// `worker` is empty for an attempt that the scheduler runs itself.
     Attempt {
         number: u16,
@@ -51,6 +52,18 @@ pub enum Claim {
     },
     Line(LineClaim),
     Journal(JournalClaim),
+}
+
+/// What history cannot rule out for a part of a span, below feature level 4 or across a restore.
+///
+/// Only the message has it, because programs read the other fields of these spans in release 0.3.0.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Caveat {
+    LateLeader,
+    /// The result of the attempt before a backoff can have been late, and so can the leader.
+    LateResult,
+    /// A handler's request or a late result can have extended a backoff into an outage.
+    LongerBackoff,
 }
 
 /// Why the cause of a span is unknown.
@@ -146,6 +159,9 @@ impl Display for Claim {
                 write!(f, "it may {also}have waited for {}", causes.join(" or "))
             }
             Self::Unknown(doubt) => doubt.fmt(f),
+            Self::Caveat(caveat) => {
+                write!(f, "history does not show whether {}", caveat.text())
+            }
             Self::Attempt { number, worker, end } => {
                 let on = if worker.is_empty() { "" } else { " on " };
                 write!(f, "attempt {number}{on}{worker}{}", end.suffix())
@@ -200,6 +216,16 @@ impl Display for Doubt {
             Self::DueTime => "history does not show when the run became due",
             Self::Ending => "it waited for its children or its compensations",
         })
+    }
+}
+
+impl Caveat {
+    const fn text(self) -> &'static str {
+        match self {
+            Self::LateLeader => "a late leader caused part of this wait",
+            Self::LateResult => "a late result or a late leader caused part of this wait",
+            Self::LongerBackoff => "the backoff lasted into this time",
+        }
     }
 }
 

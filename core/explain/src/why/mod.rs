@@ -51,7 +51,7 @@ use dtask_core::state::JitterKey;
 use dtask_core::state::view::{RunView, TaskView, WaitCode};
 use dtask_core::time::Timestamp;
 
-pub use self::claims::{AttemptEnd, Claim, Doubt, Paused, Subtask, SubtaskKind};
+pub use self::claims::{AttemptEnd, Caveat, Claim, Doubt, Paused, Subtask, SubtaskKind};
 pub use self::durable::{JournalClaim, RaceEnd};
 pub use self::line_claims::LineClaim;
 pub use self::outline::{Blocker, Outline, Parent, Pending, Start};

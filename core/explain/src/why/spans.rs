@@ -26,7 +26,10 @@ pub(super) fn limited<S: Source>(reader: &mut Reader<'_, S>, mut spans: Vec<Span
                     last.possible.sort_unstable();
                     last.possible.dedup();
                     (last.to, last.actor) = (span.to, None);
-                    (last.via, last.claims) = (Vec::new(), alloc::vec![Claim::Waited(code)]);
+                    let mut claims = last.claims.iter().chain(&span.claims);
+                    let caveat = claims.find(|it| matches!(it, Claim::Caveat(_))).cloned();
+                    last.claims = [Claim::Waited(code)].into_iter().chain(caveat).collect();
+                    last.via.clear();
                     last.tasks.clear();
                 }
                 _ => spans.push(span),

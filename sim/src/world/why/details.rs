@@ -8,7 +8,7 @@ use dtask_core::spec::{AttemptOutcome, Profile};
 use dtask_core::state::view::WaitCode;
 use dtask_core::state::{AuditAction, JournalAction, SlotHolder, WaitEvent};
 use dtask_core::time::Timestamp;
-use dtask_explain::why::{AttemptEnd, Claim, Code, JournalClaim, LineClaim, Paused, Span};
+use dtask_explain::why::{AttemptEnd, Caveat, Claim, Code, JournalClaim, LineClaim, Paused, Span};
 
 use super::facts::{Facts, WorkerFacts};
 use super::truth::TOLERANCE_MICROS;
@@ -80,6 +80,9 @@ impl World {
             Claim::Waited(code) => is(*code),
             Claim::Possible { codes, is_additional } => *is_additional && *codes == span.possible,
             Claim::Unknown(_) => false,
+            Claim::Caveat(Caveat::LateLeader) => span.code != Code::Running,
+            Claim::Caveat(Caveat::LateResult) => is(WaitCode::Backoff),
+            Claim::Caveat(Caveat::LongerBackoff) => is(WaitCode::NoLeader),
             Claim::Attempt { number, worker, end } => {
                 span.code == Code::Running && self.is_attempt(subject, *number, worker, *end)
             }

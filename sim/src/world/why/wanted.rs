@@ -1,7 +1,7 @@
 //! S82: the details that the rows call for, and whether the claims of a span have them.
 
 use dtask_core::state::SlotHolder;
-use dtask_explain::why::{Claim, LineClaim};
+use dtask_explain::why::{Caveat, Claim, LineClaim};
 
 /// Something that the claims of a span must say.
 #[derive(Debug)]
@@ -17,6 +17,8 @@ pub(super) enum Detail {
     Limit(Option<u32>),
     /// Whether higher priorities, a reservation and silent workers are named.
     Others([bool; 3]),
+    /// The span's caveat, or that it has none.
+    Caveat(Option<Caveat>),
 }
 
 impl Detail {
@@ -37,6 +39,10 @@ impl Detail {
             }),
             Self::Limit(most) => {
                 says(&|it| matches!(it, LineClaim::QueueLimit { limit, .. } if limit == most))
+            }
+            Self::Caveat(caveat) => {
+                let found = claims.iter().find(|it| matches!(it, Claim::Caveat(_)));
+                found == caveat.map(Claim::Caveat).as_ref()
             }
             Self::Others(named) => {
                 let priority = says(&|it| matches!(it, LineClaim::Priority(_)));

@@ -6,9 +6,8 @@ use dtask_explain::why::{Claim, JournalClaim, LineClaim, Paused, RaceEnd};
 pub(super) fn unshown_value(claim: &Claim) -> Option<String> {
     let sentence = claim.to_string();
     let values = match claim {
-        Claim::Waited(_) | Claim::Possible { .. } | Claim::Unknown(_) | Claim::HandlerTook(_) => {
-            Vec::new()
-        }
+        Claim::Waited(_) | Claim::Possible { .. } | Claim::HandlerTook(_) => Vec::new(),
+        Claim::Unknown(_) | Claim::Caveat(_) => Vec::new(),
         Claim::Attempt { number, worker, .. } => texts(&[number, worker]),
         Claim::Retry { after_attempt } => texts(&[after_attempt]),
         Claim::PreviousRun(run) => texts(&[run]),

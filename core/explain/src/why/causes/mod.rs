@@ -184,7 +184,9 @@ impl<'a> Causes<'a> {
         );
         edges.extend(self.backlog_times().flat_map(|it| [it.start, it.end]));
         edges.extend(self.current_timer(wait).into_iter().chain(self.late_result(wait)));
-        edges.extend(self.policy_end(reader, wait));
+        edges.extend(
+            self.policy_end(reader, wait).into_iter().chain(self.backlogs.unrecorded_until),
+        );
         edges.retain(|edge| (wait.from..wait.to).contains(edge));
         edges.extend([wait.from, wait.to]);
         edges.sort_unstable();
@@ -227,16 +229,17 @@ impl<'a> Causes<'a> {
         });
         if let Some(timer) = timer {
             span = self.with_overdue_leader(reader, wait, timer, from, span);
-            span = self.with_unrecorded_delay(reader, wait, timer, from, span);
         }
         if span.possible.contains(&WaitCode::PausedTask) {
             let since = self.unrecorded_pause(reader, wait, from, change);
             reader.partial |= since.is_some_and(|it| !reader.has_changes_since(it, change));
         }
-        match self.spec_at(reader, from).filter(|_| is_key_limit(&span)) {
-            Some(spec) => self.key_wait(reader, wait, &spec, from, change, span.possible),
-            None => span,
+        if let Some(spec) = self.spec_at(reader, from).filter(|_| is_key_limit(&span)) {
+            span = self.key_wait(reader, wait, &spec, from, change, span.possible);
         }
+        let caveat = timer.and_then(|it| self.unrecorded_delay(reader, wait, it, from, &span));
+        span.claims.extend(caveat.map(Claim::Caveat));
+        span
     }
 
     fn unknown<S: Source>(

@@ -8,6 +8,7 @@
 use alloc::vec::Vec;
 use core::ops::Range;
 
+use dtask_core::spec::AttemptOutcome;
 use dtask_core::state::WaitEvent;
 use dtask_core::state::view::WaitCode;
 use dtask_core::time::Timestamp;
@@ -15,7 +16,7 @@ use dtask_core::time::Timestamp;
 use super::overdue::{DELAY_MAX, first_free};
 use super::{Causes, Wait};
 use crate::why::source::{Reader, Source};
-use crate::why::{Claim, Code, Doubt, Span};
+use crate::why::{Caveat, Claim, Code, Doubt, Span};
 
 impl Causes<'_> {
     /// The span of a part of the wait in which no cause changes.
@@ -32,7 +33,7 @@ impl Causes<'_> {
             return own;
         };
         let is_known = own.code != Code::Unknown;
-        let mut possible = holds_of(&own);
+        let (mut possible, mut claims) = (holds_of(&own), outage.claims.clone());
         if let Some(hold) = hold_of(&own) {
             let timer_ends = self.timer_expiry(reader, wait, timer, at);
             let entry_ends = entry_expiry(wait);
@@ -43,27 +44,44 @@ impl Causes<'_> {
                 _ => None,
             };
             let has_expired = expiry.as_ref().is_some_and(|it| it.end <= at);
+            let may_be_pending = expiry.is_some() && !has_expired;
+            let is_past_policy =
+                may_be_pending && self.policy_end(reader, wait).is_some_and(|end| end <= at);
             if is_timer(hold) && self.is_reported_after(wait, outage) || has_expired && is_known {
                 possible.clear();
             } else if is_early {
                 return own;
-            } else if self.outlasts(reader, wait, timer, hold, outage) {
+            } else if (is_known || !is_past_policy)
+                && self.outlasts(reader, wait, timer, hold, outage)
+            {
                 // A timer that is only possible may have expired in the outage.
                 if !is_known && !own.possible.contains(&WaitCode::NoLeader) {
                     own.possible.push(WaitCode::NoLeader);
                 }
                 return own;
-            } else if expiry.is_some()
-                && !has_expired
-                && self.policy_end(reader, wait).is_none_or(|end| at < end)
-            {
+            } else if is_past_policy {
+                possible.retain(|code| *code != hold);
+            } else if may_be_pending {
                 possible.push(WaitCode::NoLeader);
-                let claims = outage.claims.iter().cloned().chain([Claim::Unknown(Doubt::DueTime)]);
+                claims.push(Claim::Unknown(Doubt::DueTime));
                 return Span { possible, ..Span::new(Code::Unknown, claims) };
             }
         }
         reader.partial = was_partial;
-        Span { possible, ..outage.clone() }
+        if self.may_be_in_backoff(wait, at) && !self.is_reported_after(wait, outage) {
+            claims.push(Claim::Caveat(Caveat::LongerBackoff));
+        }
+        Span { possible, claims, ..outage.clone() }
+    }
+
+    /// Whether a backoff without recorded times can have lasted until `at`. A lost attempt has no
+    /// result that could be late or ask for a longer one.
+    fn may_be_in_backoff(&self, wait: &Wait<'_>, at: Timestamp) -> bool {
+        let previous = wait.previous.filter(|it| it.outcome != Some(AttemptOutcome::Lost));
+        previous.is_some_and(|it| it.backoff.is_none())
+            && wait.suspension.is_none()
+            && self.current_timer(wait).is_none()
+            && self.ready_at(wait).is_none_or(|ready| at < ready)
     }
 
     /// The range in which the run's jitter or backoff expired, given the triggers up to `at`.

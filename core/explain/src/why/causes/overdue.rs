@@ -2,7 +2,7 @@
 //!
 //! From feature level 4, history has the periods in which the leader was behind with due times.
 //! Outside them, it acts within [`DELAY_MAX`]. Lower levels do not record such periods, so a cause
-//! that only follows from a run's absence from its line then has `no_leader` as a possible one.
+//! that the leader's delay could imitate then has a [`Caveat`].
 
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -14,12 +14,12 @@ use dtask_core::state::view::{RunCause, WaitCode};
 use dtask_core::state::{OVERDUE_LINE, WaitEvent};
 use dtask_core::time::Timestamp;
 
-use super::keys::is_key_limit;
+use super::keys::{is_key_limit, is_shared_limit};
 use super::outages::is_timer;
 use super::{Causes, Wait};
 use crate::why::evidence::Evidence;
 use crate::why::source::{LIVE, Reader, Source, Window};
-use crate::why::{Claim, Code, Doubt, Span};
+use crate::why::{Caveat, Claim, Code, Doubt, Span};
 
 /// The longest delay that a leader does not record. It reaches this only just after catching up.
 pub(in crate::why) const DELAY_MAX: Duration = OVERDUE_AFTER.saturating_mul(2);
@@ -37,7 +37,7 @@ pub(super) struct Backlog {
 pub(super) struct Backlogs {
     periods: Vec<Backlog>,
     /// The time before which the leader may not have recorded its backlogs, if that matters.
-    unrecorded_until: Option<Timestamp>,
+    pub(super) unrecorded_until: Option<Timestamp>,
 }
 
 impl Causes<'_> {
@@ -155,20 +155,32 @@ impl Causes<'_> {
         Span { possible, ..Span::unknown(backlog.doubt) }
     }
 
-    /// Adds a late leader as a possible cause, if history has no backlogs for this time and only the
-    /// run's absence from its line shows the span's timer or key.
-    pub(super) fn with_unrecorded_delay<S: Source>(
+    /// The delay that the span at `at` can include, if history has no backlogs for that time.
+    pub(super) fn unrecorded_delay<S: Source>(
         &self,
         reader: &Reader<'_, S>,
         wait: &Wait<'_>,
         timer: &Range<Timestamp>,
         at: Timestamp,
-        mut span: Span,
-    ) -> Span {
-        let (due, end) = (self.earliest_due(wait, timer), self.ready_at(wait).unwrap_or(wait.to));
-        let is_unrecorded = self.backlogs.unrecorded_until.is_some_and(|until| due < until);
-        if !is_unrecorded || end <= at || end.since(due) < DELAY_MAX {
-            return span;
+        span: &Span,
+    ) -> Option<Caveat> {
+        let unrecorded_until = self.backlogs.unrecorded_until?;
+        let end = self.ready_at(wait).unwrap_or(wait.to);
+        if end <= at {
+            return None;
+        }
+        // A backoff begins when the result is committed, but only the attempt's end has a time.
+        let latest_due = self.current_timer(wait).map_or(end, |due| due.max(end));
+        if span.code == Code::Wait(WaitCode::Backoff)
+            && self.recorded_backoff(wait).is_none()
+            && wait.from < unrecorded_until
+            && latest_due.since(timer.start) >= DELAY_MAX
+        {
+            return Some(Caveat::LateResult);
+        }
+        let due = self.earliest_due(wait, timer);
+        if unrecorded_until <= due.max(at) || end.since(due) < DELAY_MAX {
+            return None;
         }
         let is_inferred = match span.code {
             Code::Wait(code) if is_timer(code) => {
@@ -180,10 +192,10 @@ impl Causes<'_> {
                 let sample = line.and_then(|it| it.contended.at(reader, at, wait.to, change));
                 wait.next.is_some() && !sample.is_some_and(is_key_limit)
             }
-            Code::Wait(_) | Code::Running | Code::Unknown => false,
+            // A run does not compete for its line's limits until the leader has queued it.
+            Code::Wait(_) | Code::Running | Code::Unknown => is_shared_limit(span),
         };
-        span.possible.extend(is_inferred.then_some(WaitCode::NoLeader));
-        span
+        is_inferred.then_some(Caveat::LateLeader)
     }
 }
 

@@ -5,20 +5,21 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use dtask_core::spec::AttemptOutcome::{Failed, Interrupted};
+use dtask_core::spec::AttemptOutcome::{Failed, Interrupted, Lost};
 use dtask_core::spec::TaskDraft;
 use dtask_core::spec::durable::EntryKind::{self, Event, Timer};
 use dtask_core::state::AuditAction::{Pause, Resume, Trigger};
 use dtask_core::state::JournalAction::{self, Diverged, Succeeded, Suspended, TimedOut, Waiting};
 use dtask_core::state::WaitEvent;
-use dtask_core::state::view::BackoffView;
+use dtask_core::state::view::{BackoffView, TaskStatus, WaitCode, WaitView};
 
 use super::durable::durable;
 use super::overdue::retried;
-use super::{DAY, History, at, every, one_off};
+use super::{DAY, History, at, every, one_off, reason};
 use crate::why::{Answer, Claim, Code, Doubt, Question, Select};
 
-/// Each span of a wait as `FROM..TO CODE`, followed by `?CODE` for each possible cause.
+/// Each span of a wait as `FROM..TO CODE`, followed by `?CODE` for each possible cause and by its
+/// caveat in parentheses.
 fn waits_of(answer: &Answer) -> Vec<String> {
     let second = |time: dtask_core::time::Timestamp| time.since(at(0)).as_secs();
     let waits = answer.spans.iter().filter(|it| it.code != Code::Running);
@@ -26,7 +27,11 @@ fn waits_of(answer: &Answer) -> Vec<String> {
         .map(|it| {
             let possible =
                 String::from_iter(it.possible.iter().map(|it| format!(" ?{}", it.name())));
-            format!("{}..{} {}{possible}", second(it.from), second(it.to), it.code.name())
+            let caveat = String::from_iter(it.claims.iter().filter_map(|claim| match claim {
+                Claim::Caveat(caveat) => Some(format!(" ({caveat:?})")),
+                _ => None,
+            }));
+            format!("{}..{} {}{possible}{caveat}", second(it.from), second(it.to), it.code.name())
         })
         .collect()
 }
@@ -118,17 +123,38 @@ fn retry_without_a_recorded_time_became_due_at_an_unknown_time_of_an_outage() {
     history.leader(900, Some(2), 2);
     history.success(0, Some(900), 900, 901);
     let answer = history.ask(Select::Latest);
-    let expected = [
-        "1..6 backoff",
-        "6..11 unknown ?backoff ?no_leader",
-        "11..601 no_leader ?backoff",
-        "601..900 no_leader",
-    ];
+    let expected =
+        ["1..6 backoff", "6..11 unknown ?backoff ?no_leader", "11..900 no_leader (LongerBackoff)"];
     assert_eq!(waits_of(&answer), expected);
     assert!(matches!(
         answer.spans[2].claims[..2],
         [Claim::Leader { .. }, Claim::Unknown(Doubt::DueTime)]
     ));
+}
+
+#[test]
+fn late_result_can_have_extended_an_exact_delay_into_an_outage() {
+    let mut history = retried();
+    history.attempts[0].view.retry_delay_ms = Some(60_000);
+    history.leader(120, Some(70), 70);
+    let waits = waits_until(history, 120);
+    assert_eq!(waits.last().expect("a span"), "70..120 no_leader (LongerBackoff)");
+}
+
+#[test]
+fn lost_attempt_cannot_have_asked_for_a_longer_backoff() {
+    let mut history = retried();
+    history.attempts[0].view.outcome = Some(Lost);
+    history.leader(900, Some(2), 2);
+    assert_eq!(waits_until(history, 900).last().expect("a span"), "11..900 no_leader");
+}
+
+#[test]
+fn outage_explains_a_retry_past_its_policy_although_the_run_then_waits_for_its_key() {
+    let mut history = with_key(retried());
+    history.leader(100, Some(2), 2);
+    let waits = waits_until(history, 130);
+    assert!(waits.contains(&"11..100 no_leader (LongerBackoff)".into()), "{waits:?}");
 }
 
 #[test]
@@ -248,18 +274,64 @@ fn late_leader_is_no_sleep() {
     assert!(answer.summary.ends_with("it slept for 18s"), "{}", answer.summary);
 }
 
+/// A history at level 3 that rises to level 4 at `second`.
+fn raised_at(second: i64, draft: TaskDraft) -> History {
+    let mut history = History::at_level_3(draft);
+    history.wait(second, WaitEvent::Overdue { is_behind: false });
+    history
+}
+
 #[test]
-fn late_leader_is_a_possible_cause_until_backlogs_are_recorded() {
-    for (raised_at, doubt) in [(-DAY, ""), (DAY, " ?no_leader")] {
-        let raised = |draft| {
-            let mut history = History::at_level_3(draft);
-            history.wait(raised_at, WaitEvent::Overdue { is_behind: false });
+fn late_leader_is_a_caveat_until_backlogs_are_recorded() {
+    for (second, caveat) in [(-DAY, ""), (DAY, " (LateLeader)")] {
+        let keyed = waits_until(with_key(raised_at(second, every(600))), 30);
+        assert_eq!(keyed, [format!("0..30 key_limit{caveat}")]);
+
+        let mut history = History::at_level_3(every(600));
+        history.line(-2 * DAY, reason(WaitCode::NoFreeSlot));
+        history.wait(second.min(35), WaitEvent::Overdue { is_behind: false });
+        history.run(0, Some(30), TaskStatus::Cancelled, "");
+        history.line(40, None);
+        let never_started = waits_of(&history.ask(Select::Latest));
+        assert_eq!(never_started, [format!("0..30 no_free_slot{caveat}")]);
+    }
+}
+
+#[test]
+fn caveat_of_a_late_leader_ends_when_the_level_rises() {
+    let waits = waits_until(with_key(raised_at(10, every(600))), 30);
+    assert_eq!(waits, ["0..10 key_limit (LateLeader)", "10..30 key_limit"]);
+}
+
+#[test]
+fn late_result_is_a_caveat_until_backoffs_are_recorded() {
+    for (second, caveat) in [(-DAY, ""), (DAY, " (LateResult)")] {
+        let failed = || {
+            let mut history = raised_at(second, one_off());
+            history.attempt(None, 0, 1, Failed);
+            history.attempts[0].view.retry_delay_ms = Some(10_000);
             history
         };
-        let keyed = waits_until(with_key(raised(every(600))), 30);
-        assert_eq!(keyed, [format!("0..30 key_limit{doubt}")]);
-        let mut history = raised(one_off());
-        history.attempt(None, 0, 1, Failed);
-        assert_eq!(waits_until(history, 30), [format!("1..30 backoff{doubt}")]);
+        assert_eq!(waits_until(failed(), 11), ["1..11 backoff"]);
+        assert_eq!(waits_until(failed(), 30)[0], format!("1..11 backoff{caveat}"));
+
+        let mut history = failed();
+        history.run(0, None, TaskStatus::Waiting, "");
+        let (code, message, until) = (WaitCode::Backoff, "".into(), Some(at(30)));
+        history.task.wait = Some(WaitView { code, message, since: at(20), until, position: None });
+        let current = waits_of(&history.ask(Select::Latest));
+        assert!(current[0].ends_with(&format!(" backoff{caveat}")), "{current:?}");
     }
+}
+
+#[test]
+fn caveat_is_only_in_the_message() {
+    let mut history = raised_at(DAY, one_off());
+    history.attempt(None, 0, 1, Failed);
+    history.success(0, Some(30), 30, 31);
+    let span = &history.ask(Select::Latest).spans[1];
+    assert_eq!((span.code, &span.possible[..]), (Code::Wait(WaitCode::Backoff), &[][..]));
+    let expected = "it waited to retry after attempt 1; history does not show whether a late \
+        result or a late leader caused part of this wait";
+    assert_eq!(span.message(), expected);
 }

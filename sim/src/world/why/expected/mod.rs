@@ -154,7 +154,11 @@ impl<'a> Life<'a> {
         let Some(Expected(code, possible, details)) = &wanted else { return Ok(()) };
         let is_short = at.end.since(at.start) < SAMPLE_GAP;
         let is_right = |span: &Span| {
-            let is_bare = *code != Code::Unknown && matches!(span.claims[..], [Claim::Waited(_)]);
+            let is_bare = *code != Code::Unknown
+                && matches!(
+                    span.claims[..],
+                    [Claim::Waited(_)] | [Claim::Waited(_), Claim::Caveat(_)]
+                );
             let has_details =
                 span.possible == *possible && details.iter().all(|it| it.is_in(&span.claims));
             span.code == *code && (is_short || has_details || is_bare && self.is_eventful())

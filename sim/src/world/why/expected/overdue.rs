@@ -2,13 +2,15 @@
 
 use std::ops::Range;
 
+use dtask_core::spec::AttemptOutcome;
 use dtask_core::state::view::{AttemptView, WaitCode};
 use dtask_core::state::{AuditAction, AuditEntry, WaitEntry, WaitEvent, key_line_name};
 use dtask_core::time::Timestamp;
-use dtask_explain::why::Code;
+use dtask_explain::why::{Caveat, Code};
 
 use super::keys::SHARED_LIMITS;
 use super::{Expected, Life, SECOND, Spec, unknown, waits};
+use crate::world::why::wanted::Detail;
 
 const TIMERS: [WaitCode; 2] = [WaitCode::NotDue, WaitCode::Backoff];
 
@@ -81,46 +83,58 @@ impl Life<'_> {
                 leaders.any(|it| at < it.at && it.at <= end).then_some(WaitCode::NoLeader),
             );
         }
-        let Expected(code, mut possible, details) =
+        let Expected(code, mut possible, mut details) =
             self.led_wait_at(at, wait.start, previous, next)?;
         if code == Code::Unknown {
             let task = self
                 .doubted(WaitCode::PausedTask, at)
                 .filter(|code| self.obeys_pause(at, next) && !possible.contains(code));
             possible.extend(self.doubted(WaitCode::PausedCluster, at).into_iter().chain(task));
-        } else if self.may_hide_delay(code, at, wait, previous, next)? {
-            possible.insert(0, WaitCode::NoLeader);
+        } else {
+            details.extend(self.caveat(code, at, wait, previous, next).map(Detail::Caveat));
         }
         Some(Expected(code, possible, details))
     }
 
-    /// Whether a timer or an unsampled key can include the delay of a leader that recorded none.
-    fn may_hide_delay(
+    /// The delay that a timer, an unsampled key or a limit can include, if the level recorded none.
+    /// The outer option is empty if the rows leave that open.
+    fn caveat(
         &self,
         code: Code,
         at: Timestamp,
         wait: &Range<Timestamp>,
         previous: Option<&AttemptView>,
         next: Option<&AttemptView>,
-    ) -> Option<bool> {
+    ) -> Option<Option<Caveat>> {
         let is_key = code == Code::Wait(WaitCode::KeyLimit) && next.is_some();
+        let is_limit = SHARED_LIMITS.map(Code::Wait).contains(&code);
         let end = self.ready_at(next).unwrap_or(wait.end);
         let has_timer = previous.is_some() || self.has_due_time(wait.start);
-        if !has_timer || end <= at || !(is_key || TIMERS.map(Code::Wait).contains(&code)) {
-            return Some(false);
+        let is_timer = TIMERS.map(Code::Wait).contains(&code);
+        if !has_timer || end <= at || !(is_key || is_limit || is_timer) {
+            return Some(None);
+        }
+        let is_announced = |time: Timestamp| {
+            let mut rows = self.waits.iter().take_while(|row| row.at <= time);
+            rows.any(|row| matches!(row.event, WaitEvent::Overdue { .. }))
+        };
+        let is_undated = previous.is_some_and(|it| it.backoff.is_none());
+        if code == Code::Wait(WaitCode::Backoff) && is_undated && !is_announced(wait.start) {
+            let latest_due = end.max(self.current_timer(next).unwrap_or(end));
+            if latest_due.since(self.timer(wait.start, previous)?.1.start) >= 2 * SECOND {
+                return Some(Some(Caveat::LateResult));
+            }
         }
         let expiry = self.expiry(wait.start, previous, next)?;
-        let is_announced = |row: &&WaitEntry| {
-            matches!(row.event, WaitEvent::Overdue { .. }) && row.at <= expiry.start
-        };
-        if self.waits.iter().any(is_announced) || end.since(expiry.start) < 2 * SECOND {
-            return Some(false);
+        if is_announced(expiry.start.max(at)) || end.since(expiry.start) < 2 * SECOND {
+            return Some(None);
         }
         let spec = self.spec.as_ref()?;
-        Some(match is_key {
+        let may_be_late = match is_key {
             true => self.sampled(&key_line_name(spec.queue, spec.key), at)?.is_none(),
-            false => expiry.start <= at || !expiry.is_empty(),
-        })
+            false => is_limit || expiry.start <= at || !expiry.is_empty(),
+        };
+        Some(may_be_late.then_some(Caveat::LateLeader))
     }
 
     /// When the run's jitter or backoff ends, if it is still waiting for that.
@@ -161,19 +175,24 @@ impl Life<'_> {
             Some((0, _)) => {}
             Some(_) => return None,
         }
-        let outage =
-            |possible| Some(Expected(Code::Wait(WaitCode::NoLeader), possible, Vec::new()));
+        let is_undated = previous.is_some_and(|it| it.backoff.is_none());
+        let is_report_delayed = is_undated && self.may_delay_report(wait.start, at);
+        let may_last = is_undated
+            && !is_report_delayed
+            && previous.is_some_and(|it| it.outcome != Some(AttemptOutcome::Lost))
+            && self.current_timer(next).is_none()
+            && self.ready_at(next).is_none_or(|ready| at < ready);
+        let outage = |possible| {
+            let caveat = Detail::Caveat(may_last.then_some(Caveat::LongerBackoff));
+            Some(Expected(Code::Wait(WaitCode::NoLeader), possible, vec![caveat]))
+        };
         let Some(own) = own else {
-            // Only a pause holds a queued run.
-            let is_queued = self.ready_at(next).is_some_and(|ready| ready <= at);
-            let is_unpaused = self.spec.is_some() && self.audit.iter().all(|it| it.at > wait.end);
-            return outage(Vec::new()).filter(|_| is_queued && is_unpaused);
+            return outage(Vec::new()).filter(|_| self.is_unheld(at, &wait, previous, next));
         };
         let Some(hold) = hold_of(&own) else { return outage(holds_of(&own)) };
         let mut later = self.first_free(at, |at| self.is_absent(at)) + 2 * SECOND;
         let mut may_be_pending = false;
-        let is_undated = previous.is_some_and(|it| it.backoff.is_none());
-        if TIMERS.contains(&hold) && is_undated && self.may_delay_report(wait.start, at) {
+        if TIMERS.contains(&hold) && is_report_delayed {
             return outage(Vec::new());
         }
         let mut expiry = self.expiry(wait.start, previous, next)?;
@@ -202,16 +221,51 @@ impl Life<'_> {
         let lasts = later < wait.end
             && hold_of(&self.led_wait_at(later, wait.start, previous, next)?) == Some(hold);
         let policy_end = previous.and_then(|it| self.policy_end(wait.start, it));
+        let is_past_policy = may_be_pending && policy_end.is_some_and(|end| end <= at);
         match own {
-            Expected(Code::Unknown, possible, _) if lasts => {
+            Expected(Code::Unknown, possible, _) if lasts && !is_past_policy => {
                 unknown(possible.into_iter().chain([WaitCode::NoLeader]))
             }
-            _ if lasts => Some(own),
-            _ if may_be_pending && policy_end.is_none_or(|end| at < end) => {
-                unknown(holds_of(&own).into_iter().chain([WaitCode::NoLeader]))
+            _ if lasts && own.0 != Code::Unknown => Some(own),
+            _ if is_past_policy => {
+                outage(holds_of(&own).into_iter().filter(|it| *it != hold).collect())
             }
+            _ if may_be_pending => unknown(holds_of(&own).into_iter().chain([WaitCode::NoLeader])),
             _ => outage(holds_of(&own)),
         }
+    }
+
+    /// Whether the run is known to have been due at `at`, and held by no pause and no other run.
+    fn is_unheld(
+        &self,
+        at: Timestamp,
+        wait: &Range<Timestamp>,
+        previous: Option<&AttemptView>,
+        next: Option<&AttemptView>,
+    ) -> bool {
+        let Some(spec) = &self.spec else { return false };
+        let pauses = [WaitCode::PausedCluster, WaitCode::PausedQueue, WaitCode::PausedTask];
+        let is_pause = |row: &&AuditEntry| {
+            row.at <= wait.end
+                && pauses.iter().any(|it| self.pause_actions(*it).contains(&row.action))
+        };
+        // A pause that began at level 1 can be in the leader's samples alone.
+        let is_sampled_pause = |row: &&WaitEntry| {
+            row.at <= wait.end
+                && matches!(&row.event, WaitEvent::Line { reason: Some(it), .. } if pauses.contains(&it.code))
+        };
+        if self.audit.iter().any(is_pause) || self.waits.iter().any(is_sampled_pause) {
+            return false;
+        }
+        if self.ready_at(next).is_some_and(|ready| ready <= at) {
+            return true;
+        }
+        let may_follow = previous.is_none() && !self.task.profile.conditions().after.is_empty()
+            || spec.is_exclusive && self.unfinished_at(at).next().is_some();
+        self.expiry(wait.start, previous, next).is_some_and(|it| it.end <= at)
+            && !may_follow
+            && self.task.paused.is_none()
+            && !self.may_lack_pause(at)
     }
 
     /// Whether no leader could commit the report of an attempt from its `end` until after `at`.
