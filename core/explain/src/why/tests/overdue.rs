@@ -60,7 +60,7 @@ fn row_of_a_leader_ends_a_backlog() {
 fn backlog_continues_across_an_election() {
     let history = backing_off(|history| {
         history.wait(0, WaitEvent::Overdue { is_behind: true });
-        history.leader(10, Some(7), 7);
+        history.leader(11, Some(8), 8);
         history.overdue(10, 21);
     });
     let expected = ["0..7 unknown", "7..10 unknown", "10..20 unknown", "20..21 running"];
@@ -211,9 +211,9 @@ fn outage_that_delays_the_report_of_a_failure_is_no_backoff() {
 fn retry_with_a_key_may_have_waited_for_an_outage_that_it_outlasted() {
     let mut history = retried();
     alloc::sync::Arc::make_mut(&mut history.task.profile).key = "customer".into();
-    history.leader(10, Some(7), 7);
+    history.leader(11, Some(8), 8);
     history.success(0, Some(70), 70, 71);
     let answer = history.ask(Select::Latest);
-    let span = answer.spans.iter().find(|it| it.from == at(7)).expect("a span of the outage");
-    assert_eq!((span.to, &span.possible[..]), (at(10), &[Backoff, KeyLimit, NoLeader][..]));
+    let span = answer.spans.iter().find(|it| it.from == at(8)).expect("a span of the outage");
+    assert_eq!((span.to, &span.possible[..]), (at(11), &[Backoff, KeyLimit, NoLeader][..]));
 }
