@@ -6,6 +6,7 @@ from contextlib import ExitStack
 
 import pytest
 
+import dtask
 from dtask.testing import Scheduler, ports
 
 
@@ -52,6 +53,24 @@ def test_any_server_can_stand_in_for_a_stopped_scheduler():
         server.listen()
         with socket.create_connection(address) as connection:
             assert connection.getpeername() == address
+
+
+def test_second_start_leaves_no_process_on_the_port():
+    with Scheduler().start() as scheduler:
+        scheduler.stop()
+        with pytest.raises(ConnectionRefusedError):
+            socket.create_connection((ports.HOST, port_of(scheduler.address)))
+
+
+def test_restart_that_finds_its_port_in_use_keeps_the_data():
+    with Scheduler() as scheduler:
+        with dtask.Client(scheduler.address) as client:
+            client.submit(dtask.call("mail"))
+        scheduler.stop()
+        with socket.create_server((ports.HOST, port_of(scheduler.http))), pytest.raises(RuntimeError, match="in use"):
+            scheduler.start()
+        with dtask.Client(scheduler.start().address) as client:
+            assert len(list(client.list(type="mail"))) == 1
 
 
 def test_scheduler_that_was_never_closed_does_not_warn_about_its_ports(recwarn, monkeypatch, tmp_path):

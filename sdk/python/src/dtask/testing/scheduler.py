@@ -58,6 +58,9 @@ class Scheduler:
 
     def start(self) -> Scheduler:
         """Starts it, again after `stop`: what it has accepted is still there."""
+        if self._process is not None and self._process.poll() is None:
+            return self
+        is_restart = self.log.exists()
         line = [self._binary, "dev", "--dir", f"{self._folder}/data", "--workers", "0"]
         line += ["--grpc", self.address, "--http", self.http, *(["--clock", self._clock] if self._clock else [])]
         with open(self.log, "ab") as log:
@@ -72,7 +75,10 @@ class Scheduler:
                 except DTaskError as error:
                     if self._process.poll() is not None or monotonic() > until:
                         said = self.log.read_text()
-                        self.close()
+                        # A failed restart keeps the data, so that it can be tried again.
+                        self.stop()
+                        if not is_restart:
+                            self.close()
                         raise RuntimeError(f"the scheduler did not start: {error}\n{said}") from None
                     # On a busy machine, a scheduler that has started may need longer to answer.
                     patience = min(1.5 * patience, START_SECONDS / 3)
