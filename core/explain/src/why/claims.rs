@@ -222,9 +222,9 @@ impl Display for Doubt {
 impl Caveat {
     const fn text(self) -> &'static str {
         match self {
-            Self::LateLeader => "a late leader caused part of this wait",
-            Self::LateResult => "a late result or a late leader caused part of this wait",
-            Self::LongerBackoff => "the backoff lasted into this time",
+            Self::LateLeader => "a busy leader caused part of this wait",
+            Self::LateResult => "a slow worker or a busy leader caused part of this wait",
+            Self::LongerBackoff => "the handler or a slow worker extended the backoff",
         }
     }
 }

@@ -48,6 +48,19 @@ impl LineRecord {
         (is_known && at < self.horizon).then_some(span)
     }
 
+    /// If a new leader ended the reason at `at`, the time of that and the holders that it named.
+    pub(super) fn holders_before_takeover(
+        &self,
+        at: Timestamp,
+    ) -> Option<(Timestamp, &[Box<str>])> {
+        // The time in which a leader can have failed precedes the period of the same row.
+        let mut pairs = self.periods.iter().zip(self.periods.iter().skip(1));
+        let ((rest, ..), (seen, ..)) = pairs.rfind(|((rest, row, _), (_, same, _))| {
+            row == same && (rest.from..rest.to).contains(&at)
+        })?;
+        rest.possible.contains(&WaitCode::NoLeader).then_some((rest.to, &seen.tasks))
+    }
+
     /// The times at which the reason can change.
     pub(super) fn edges(&self) -> impl Iterator<Item = Timestamp> {
         self.periods.iter().flat_map(|(span, ..)| [span.from, span.to]).chain([self.horizon])

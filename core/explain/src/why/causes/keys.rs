@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use dtask_core::state::view::WaitCode;
 use dtask_core::time::Timestamp;
 
-use super::{Causes, Wait};
+use super::{Causes, DELAY_MAX, Line, Wait};
 use crate::why::source::{Reader, Source};
 use crate::why::specs::Spec;
 use crate::why::{Code, Doubt, Span, lines};
@@ -34,6 +34,9 @@ impl Causes<'_> {
             let named = closed.filter(|it| is_key_limit(it)).cloned();
             return Span { possible, ..named.unwrap_or_else(|| lines::key_wait(spec)) };
         }
+        if self.holders_outlast_takeover(reader, line, wait, at, change) {
+            return Span { possible, ..lines::key_wait(spec) };
+        }
         // A key stays held while no leader can commit the results of its holders.
         if [contended, reason].into_iter().flatten().any(may_lack_leader) {
             let possible = alloc::vec![WaitCode::KeyLimit, WaitCode::NoLeader];
@@ -48,6 +51,25 @@ impl Causes<'_> {
             possible.extend(&span.possible);
         }
         Span { possible, ..lines::key_wait(spec) }
+    }
+
+    /// Whether the key's holders still kept the run waiting once the next leader could have
+    /// committed their results. The run then lost no time to a leader that may have failed by `at`.
+    fn holders_outlast_takeover<S: Source>(
+        &self,
+        reader: &Reader<'_, S>,
+        line: &Line,
+        wait: &Wait<'_>,
+        at: Timestamp,
+        change: u64,
+    ) -> bool {
+        let Some((takeover, holders)) = line.key.holders_before_takeover(at) else { return false };
+        let later = takeover + DELAY_MAX;
+        let sample = line.key.at(reader, later, wait.to, change);
+        !holders.is_empty()
+            && later < self.ready_at(wait).unwrap_or(wait.to)
+            && line.key.at(reader, at, wait.to, change).is_some()
+            && sample.is_some_and(|it| holders.iter().all(|task| it.tasks.contains(task)))
     }
 }
 

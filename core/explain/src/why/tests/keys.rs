@@ -249,6 +249,30 @@ fn time_in_which_an_idle_leader_failed_is_no_wait_for_the_key() {
 }
 
 #[test]
+fn key_explains_the_time_of_an_idle_leader_if_its_holder_outlasts_the_takeover() {
+    let cases = [
+        ("a", 60, &["key_limit", "running"][..]),
+        ("b", 60, &["key_limit", "unknown", "key_limit", "running"]),
+        ("a", 31, &["key_limit", "unknown", "key_limit", "running"]),
+    ];
+    for (holder, released_at, expected) in cases {
+        let mut history = with_key(one_off());
+        let held = |holder: Option<&str>| WaitEvent::Line {
+            line: key_line_name("reports", "customer"),
+            reason: holder.map(|task| full(KeyLimit, 0, &[(task, 1)])),
+        };
+        history.wait(0, held(Some("a")));
+        history.leader(30, None, 10);
+        history.wait(30, held(Some(holder)));
+        history.wait(released_at, held(None));
+        history.success(0, Some(released_at), released_at, 70);
+        let mut found = codes(&history);
+        found.dedup();
+        assert_eq!(found, expected, "{holder} until {released_at}");
+    }
+}
+
+#[test]
 fn later_pause_gives_no_limit_of_the_line_to_a_run_that_was_outside_it() {
     let mut history = with_key(every(60));
     history.line(-5, reason(NoFreeSlot));

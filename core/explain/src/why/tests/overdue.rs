@@ -60,7 +60,7 @@ fn row_of_a_leader_ends_a_backlog() {
 fn backlog_continues_across_an_election() {
     let history = backing_off(|history| {
         history.wait(0, WaitEvent::Overdue { is_behind: true });
-        history.leader(11, Some(8), 8);
+        history.leader(10, Some(7), 7);
         history.overdue(10, 21);
     });
     let expected = ["0..7 unknown", "7..10 unknown", "10..20 unknown", "20..21 running"];

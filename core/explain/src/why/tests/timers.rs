@@ -331,7 +331,7 @@ fn caveat_is_only_in_the_message() {
     history.success(0, Some(30), 30, 31);
     let span = &history.ask(Select::Latest).spans[1];
     assert_eq!((span.code, &span.possible[..]), (Code::Wait(WaitCode::Backoff), &[][..]));
-    let expected = "it waited to retry after attempt 1; history does not show whether a late \
-        result or a late leader caused part of this wait";
+    let expected = "it waited to retry after attempt 1; history does not show whether a slow \
+        worker or a busy leader caused part of this wait";
     assert_eq!(span.message(), expected);
 }

@@ -1,11 +1,11 @@
 //! What the rows show about a run that can have waited for its concurrency key.
 
 use dtask_core::state::view::WaitCode;
-use dtask_core::state::{AuditAction, WaitEvent, key_line_name};
+use dtask_core::state::{AuditAction, LineReason, WaitEvent, key_line_name};
 use dtask_core::time::Timestamp;
 use dtask_explain::why::Code;
 
-use super::{Expected, Life, Spec, unknown};
+use super::{Expected, Life, SECOND, Spec, unknown};
 
 /// The limits for which the runs of a line compete.
 pub(super) const SHARED_LIMITS: [WaitCode; 3] =
@@ -84,6 +84,9 @@ impl Life<'_> {
         if held.flatten().is_some() || code == Some(Some(WaitCode::KeyLimit)) {
             return Some(span);
         }
+        if self.is_unobserved(&key_line, at) && self.is_held_past_takeover(&key_line, at)? {
+            return Some(span);
+        }
         if self.is_unobserved(&key_line, at) || self.is_unobserved(&spec.line, at) {
             return unknown([WaitCode::KeyLimit, WaitCode::NoLeader]);
         }
@@ -91,6 +94,33 @@ impl Life<'_> {
             Some(code) => held.map(|_| Expected(span.0, vec![code], span.2)),
             None => Some(span),
         }
+    }
+
+    /// Whether the tasks that the key's last sample names still held the run 2 seconds after the
+    /// next leader took over. `None` if the sample of that time may be outdated.
+    fn is_held_past_takeover(&self, line: &str, at: Timestamp) -> Option<bool> {
+        let last = self.waits.iter().rfind(|it| it.event.line() == line && it.at <= at)?;
+        let WaitEvent::Line { reason: Some(before), .. } = &last.event else { return None };
+        let takeover = self.waits.iter().find(|it| it.event.line().is_empty() && it.at > at)?;
+        let later = takeover.at + 2 * SECOND;
+        let next = self.attempts.iter().find(|it| it.opened_at > at);
+        let end = self.ready_at(next).or(next.map(|it| it.opened_at)).unwrap_or(self.period.end);
+        let before = self.named(before);
+        if before.is_empty() || end <= later {
+            return Some(false);
+        }
+        let after = self.sampled(line, later)?.map(|it| self.named(it)).unwrap_or_default();
+        Some(before.iter().all(|task| after.contains(task)))
+    }
+
+    /// The other tasks that a sample of a key names as its holders, or else as the first in order.
+    fn named<'r>(&self, reason: &'r LineReason) -> Vec<&'r str> {
+        let Some(detail) = &reason.detail else { return Vec::new() };
+        let holders = reason.holders.iter().map(|it| &*it.task);
+        let holders = holders.filter(|id| self.task.recurrence.is_some() || **id != *self.task.id);
+        let holders = Vec::from_iter(holders);
+        let first = detail.reserved_for.as_deref().filter(|id| **id != *self.task.id);
+        if holders.is_empty() { Vec::from_iter(first) } else { holders }
     }
 
     /// Whether a new leader ended the line's reason, and the old one may have failed before `at`.
