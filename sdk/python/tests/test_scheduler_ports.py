@@ -1,6 +1,7 @@
 """The ports of a test scheduler are not given to anyone else while it is down."""
 
 import gc
+import signal
 import socket
 from contextlib import ExitStack
 
@@ -60,6 +61,13 @@ def test_second_start_leaves_no_process_on_the_port():
         scheduler.stop()
         with pytest.raises(ConnectionRefusedError):
             socket.create_connection((ports.HOST, port_of(scheduler.address)))
+
+
+def test_start_right_after_a_kill_starts_a_new_process():
+    with Scheduler() as scheduler:
+        scheduler.signal(signal.SIGKILL)
+        with dtask.Client(scheduler.start().address, patience=5) as client:
+            assert client.submit(dtask.call("mail")).id
 
 
 def test_restart_that_finds_its_port_in_use_keeps_the_data():

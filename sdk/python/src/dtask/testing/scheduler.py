@@ -57,9 +57,8 @@ class Scheduler:
         interception.test_servers.add(self.address)
 
     def start(self) -> Scheduler:
-        """Starts it, again after `stop`: what it has accepted is still there."""
-        if self._process is not None and self._process.poll() is None:
-            return self
+        """Starts or restarts it. What it has accepted is still there."""
+        self.stop()
         is_restart = self.log.exists()
         line = [self._binary, "dev", "--dir", f"{self._folder}/data", "--workers", "0"]
         line += ["--grpc", self.address, "--http", self.http, *(["--clock", self._clock] if self._clock else [])]
