@@ -54,12 +54,16 @@ pub enum Claim {
     Journal(JournalClaim),
 }
 
-/// What history cannot rule out for a part of a span, below feature level 4 or across a restore.
+/// What history cannot rule out for a part of a span whose cause is otherwise known.
 ///
 /// Only the message has it, because programs read the other fields of these spans in release 0.3.0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Caveat {
+    /// A leader that recorded no backlogs can have been behind with the run's due time.
     LateLeader,
+    /// An idle leader failed at an unknown time. A sample names only some holders, and not their
+    /// runs, so another one can have ended meanwhile.
+    AbsentLeader,
     /// The result of the attempt before a backoff can have been late, and so can the leader.
     LateResult,
     /// A handler's request or a late result can have extended a backoff into an outage.
@@ -223,6 +227,7 @@ impl Caveat {
     const fn text(self) -> &'static str {
         match self {
             Self::LateLeader => "a busy leader caused part of this wait",
+            Self::AbsentLeader => "the cluster had a leader for all of this time",
             Self::LateResult => "a slow worker or a busy leader caused part of this wait",
             Self::LongerBackoff => "the handler or a slow worker extended the backoff",
         }

@@ -48,7 +48,8 @@ impl LineRecord {
         (is_known && at < self.horizon).then_some(span)
     }
 
-    /// If a new leader ended the reason at `at`, the time of that and the holders that it named.
+    /// If a takeover ended the reason of the time `at`, returns when that was and the tasks that
+    /// the reason named.
     pub(super) fn holders_before_takeover(
         &self,
         at: Timestamp,

@@ -81,6 +81,7 @@ impl World {
             Claim::Possible { codes, is_additional } => *is_additional && *codes == span.possible,
             Claim::Unknown(_) => false,
             Claim::Caveat(Caveat::LateLeader) => span.code != Code::Running,
+            Claim::Caveat(Caveat::AbsentLeader) => is(WaitCode::KeyLimit),
             Claim::Caveat(Caveat::LateResult) => is(WaitCode::Backoff),
             Claim::Caveat(Caveat::LongerBackoff) => is(WaitCode::NoLeader),
             Claim::Attempt { number, worker, end } => {

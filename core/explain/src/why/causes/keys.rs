@@ -8,7 +8,7 @@ use dtask_core::time::Timestamp;
 use super::{Causes, DELAY_MAX, Line, Wait};
 use crate::why::source::{Reader, Source};
 use crate::why::specs::Spec;
-use crate::why::{Code, Doubt, Span, lines};
+use crate::why::{Caveat, Claim, Code, Doubt, Span, lines};
 
 impl Causes<'_> {
     /// The span of a run that was behind its key at `at`, with its other `possible` causes.
@@ -35,7 +35,9 @@ impl Causes<'_> {
             return Span { possible, ..named.unwrap_or_else(|| lines::key_wait(spec)) };
         }
         if self.holders_outlast_takeover(reader, line, wait, at, change) {
-            return Span { possible, ..lines::key_wait(spec) };
+            let mut span = Span { possible, ..lines::key_wait(spec) };
+            span.claims.push(Claim::Caveat(Caveat::AbsentLeader));
+            return span;
         }
         // A key stays held while no leader can commit the results of its holders.
         if [contended, reason].into_iter().flatten().any(may_lack_leader) {
@@ -54,7 +56,7 @@ impl Causes<'_> {
     }
 
     /// Whether the key's holders still kept the run waiting once the next leader could have
-    /// committed their results. The run then lost no time to a leader that may have failed by `at`.
+    /// committed their results. The wait then outlasted a leader that may have failed by `at`.
     fn holders_outlast_takeover<S: Source>(
         &self,
         reader: &Reader<'_, S>,

@@ -237,7 +237,10 @@ impl<'a> Causes<'a> {
         if let Some(spec) = self.spec_at(reader, from).filter(|_| is_key_limit(&span)) {
             span = self.key_wait(reader, wait, &spec, from, change, span.possible);
         }
-        let caveat = timer.and_then(|it| self.unrecorded_delay(reader, wait, it, from, &span));
+        let has_caveat = matches!(span.claims.last(), Some(Claim::Caveat(_)));
+        let caveat = timer
+            .filter(|_| !has_caveat)
+            .and_then(|it| self.unrecorded_delay(reader, wait, it, from, &span));
         span.claims.extend(caveat.map(Claim::Caveat));
         span
     }

@@ -80,7 +80,7 @@ impl Causes<'_> {
         let previous = wait.previous.filter(|it| it.outcome != Some(AttemptOutcome::Lost));
         previous.is_some_and(|it| it.backoff.is_none())
             && wait.suspension.is_none()
-            && self.current_timer(wait).is_none()
+            && !self.current_hold(wait).is_some_and(|(code, _)| is_timer(code))
             && self.ready_at(wait).is_none_or(|ready| at < ready)
     }
 

@@ -14,7 +14,7 @@ use dtask_core::state::view::{TaskStatus, WaitView};
 use dtask_core::state::{WaitEvent, key_line_name};
 
 use super::{History, at, every, full, one_off, reason, spans};
-use crate::why::Select;
+use crate::why::{Caveat, Claim, Select};
 
 fn with_key(draft: TaskDraft<'_>) -> History {
     History::new(TaskDraft { key: "customer", ..draft })
@@ -268,6 +268,9 @@ fn key_explains_the_time_of_an_idle_leader_if_its_holder_outlasts_the_takeover()
         history.success(0, Some(released_at), released_at, 70);
         let mut found = codes(&history);
         found.dedup();
+        let spans = history.ask(Select::Latest).spans;
+        let has_caveat = spans[1].claims.contains(&Claim::Caveat(Caveat::AbsentLeader));
+        assert_eq!(has_caveat, !expected.contains(&"unknown"));
         assert_eq!(found, expected, "{holder} until {released_at}");
     }
 }

@@ -3,9 +3,10 @@
 use dtask_core::state::view::WaitCode;
 use dtask_core::state::{AuditAction, LineReason, WaitEvent, key_line_name};
 use dtask_core::time::Timestamp;
-use dtask_explain::why::Code;
+use dtask_explain::why::{Caveat, Code};
 
 use super::{Expected, Life, SECOND, Spec, unknown};
+use crate::world::why::wanted::Detail;
 
 /// The limits for which the runs of a line compete.
 pub(super) const SHARED_LIMITS: [WaitCode; 3] =
@@ -85,7 +86,11 @@ impl Life<'_> {
             return Some(span);
         }
         if self.is_unobserved(&key_line, at) && self.is_held_past_takeover(&key_line, at)? {
-            return Some(span);
+            return Some(Expected(
+                span.0,
+                span.1,
+                vec![Detail::Caveat(Some(Caveat::AbsentLeader))],
+            ));
         }
         if self.is_unobserved(&key_line, at) || self.is_unobserved(&spec.line, at) {
             return unknown([WaitCode::KeyLimit, WaitCode::NoLeader]);

@@ -90,7 +90,7 @@ impl Life<'_> {
                 .doubted(WaitCode::PausedTask, at)
                 .filter(|code| self.obeys_pause(at, next) && !possible.contains(code));
             possible.extend(self.doubted(WaitCode::PausedCluster, at).into_iter().chain(task));
-        } else {
+        } else if !details.iter().any(|it| matches!(it, Detail::Caveat(_))) {
             details.extend(self.caveat(code, at, wait, previous, next).map(Detail::Caveat));
         }
         Some(Expected(code, possible, details))
