@@ -1,10 +1,10 @@
 # A worker image. Unlike the image `dtask`, it has a shell, which --handler commands need.
 #
-#   docker build -f packaging/worker.Dockerfile -t dtask-worker:0.4.0 packaging
+#   docker build -f packaging/worker.Dockerfile -t dtask-worker:0.5.0 packaging
 #
 # Load the image `dtask` first. BASE can be any image whose glibc is new enough for the binary,
 # such as python:3.12-slim, but not Alpine.
-ARG DTASK=dtask:0.4.0
+ARG DTASK=dtask:0.5.0
 ARG BASE=debian:12-slim
 
 FROM ${DTASK} AS dtask

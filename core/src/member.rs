@@ -21,7 +21,7 @@ pub struct FeatureLevels {
 }
 
 impl FeatureLevels {
-    pub const SUPPORTED: Self = Self { min: LEVEL_1, max: LEVEL_4 };
+    pub const SUPPORTED: Self = Self { min: LEVEL_1, max: LEVEL_5 };
 
     pub const fn supports(self, level: u32) -> bool {
         self.min <= level && level <= self.max
@@ -37,9 +37,16 @@ pub const LEVEL_2: u32 = 2;
 /// The feature level of release 0.3.0.
 pub const LEVEL_3: u32 = 3;
 
-/// The feature level of release 0.4.0. The earlier levels are frozen, so any change to `apply` or
-/// to stored bytes must check for this level.
+/// The feature level of release 0.4.0.
 pub const LEVEL_4: u32 = 4;
+
+/// The feature level of release 0.5.0. The earlier levels are frozen, so any change to `apply` or
+/// to stored bytes must check for this level.
+pub const LEVEL_5: u32 = 5;
+
+/// The lowest level at which a cluster serves requests, which is that of the previous release. A
+/// leader that finds a lower level raises it before it does anything else (P15.4).
+pub const LEVEL_FLOOR: u32 = LEVEL_4;
 
 /// A level that no release has. Tests and simulators raise a cluster to it, to exercise upgrades
 /// before the next real level exists. Its only difference is that the state counts the entries
@@ -53,6 +60,7 @@ pub const fn release(level: u32) -> &'static str {
         LEVEL_2 => "0.2.0",
         LEVEL_3 => "0.3.0",
         LEVEL_4 => "0.4.0",
+        LEVEL_5 => "0.5.0",
         _ => "the next release",
     }
 }

@@ -20,7 +20,7 @@ x-scheduler-environment: &scheduler-environment
 
 x-scheduler: &scheduler
   <<: *restricted
-  image: dtask:0.4.0
+  image: dtask:0.5.0
   command: [serve]
   restart: unless-stopped
   # Give every scheduler the same limit. A node refuses new tasks at 40% of it.
@@ -39,7 +39,7 @@ services:
   # Generates the cluster key and the database password, unless they exist.
   setup:
     <<: *restricted
-    image: dtask-worker:0.4.0
+    image: dtask-worker:0.5.0
     # The files belong to root and are readable by the schedulers' group.
     user: "0:65532"
     network_mode: none
@@ -111,7 +111,7 @@ services:
   # Creates the worker's access file, unless it exists. The worker never sees the cluster key.
   worker-token:
     <<: *restricted
-    image: dtask-worker:0.4.0
+    image: dtask-worker:0.5.0
     user: "0:65532"
     depends_on:
       scheduler-1: { condition: service_healthy }
@@ -132,7 +132,7 @@ services:
 
   worker:
     <<: *restricted
-    image: dtask-worker:0.4.0
+    image: dtask-worker:0.5.0
     user: "65532:65532"
     command: [work, --allow-exec]
     restart: unless-stopped

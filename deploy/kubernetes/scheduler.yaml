@@ -47,7 +47,7 @@ spec:
                   matchLabels: *labels
       containers:
         - name: scheduler
-          image: dtask:0.4.0
+          image: dtask:0.5.0
           args: [serve]
           env:
             - name: POD

@@ -27,7 +27,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: worker
-          image: dtask-worker:0.4.0
+          image: dtask-worker:0.5.0
           args: [work, --allow-exec]
           env:
             - name: DTASK_ACCESS
