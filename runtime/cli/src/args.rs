@@ -1,6 +1,4 @@
 //! The top-level command line: the list of commands, and the options from `global_options`.
-//!
-//! The list is frozen: prefer an option or a subcommand to a new top-level command (decision 34).
 
 use std::path::PathBuf;
 
