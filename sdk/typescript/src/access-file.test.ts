@@ -23,6 +23,7 @@ for (const [form, content] of Object.entries({
   'a byte order mark': `\ufeff${text}`,
   'Windows line endings': text.replaceAll('\n', '\r\n'),
   'UTF-16': Buffer.from(`\ufeff${text}`, 'utf16le'),
+  'big-endian UTF-16': Buffer.from(`\ufeff${text}`, 'utf16le').swap16(),
   comments: `# token = "old"\n${text.replace(', ', ', # node [1]\n  ').replace('#1"', '#1" # "rotated"')}`,
   'indentation and other quotes': text.replace('"b:2"', "'b:2',").replace('token', '  "token"'),
   'every line indented': text.replace(/^/gm, '  '),
@@ -44,6 +45,17 @@ test('the error for an invalid access file names the cause, but not the token', 
     );
   }
 });
+
+for (const [encoding, content] of Object.entries({
+  'Latin-1': Buffer.from(text.replace('secret', 'secrét'), 'latin1'),
+  'UTF-16 without a byte order mark': Buffer.from(text, 'utf16le'),
+  'UTF-16 with half of a surrogate pair': Buffer.from(`\ufeff# \ud800\n${text}`, 'utf16le'),
+  'UTF-32': Buffer.from(Uint32Array.from(`\ufeff${text}`, (it) => it.charCodeAt(0)).buffer),
+})) {
+  test(`an access file in ${encoding} is refused`, () => {
+    assert.throws(() => read(content), /w7\.access .* save the file as UTF-8/);
+  });
+}
 
 test('an IPv6 address needs brackets and a port', () => {
   assert.deepEqual(clusterOf({ servers: '[::1]:1, [2001:db8::1]:2' }).servers, [

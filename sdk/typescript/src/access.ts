@@ -30,8 +30,6 @@ export const CONNECT: Known<Connect> = { servers: true, access: true };
 /** The other properties of a test's `Scheduler`, which is passed as options, as in `new Client(scheduler)`. */
 export const OF_SCHEDULER = ['page', 'setCalendar', 'skip', 'stop'];
 const ACCESS: Known<Access> = { servers: '["10.0.0.1:7100"]', token: true, authority: true };
-/** gRPC's prefixes of an address. In `dns:7100`, the word is a host name. */
-const SCHEME = /^(ipv4|ipv6|dns):(?=.*:)/;
 
 /** What the options say, or else the environment. */
 export function clusterOf({ servers, access }: Connect): Cluster {
@@ -42,7 +40,7 @@ export function clusterOf({ servers, access }: Connect): Cluster {
   const list = typeof asked === 'string' ? [asked] : (asked ?? opened?.servers ?? ['127.0.0.1:7100']);
   const trimmed = list
     .flatMap((it) => it.split(','))
-    .map((it) => it.trim().replace(SCHEME, ''))
+    .map((it) => it.trim())
     .filter(Boolean);
   for (const server of trimmed) {
     const [, ipv6, port] = /^(?:\[(.+)]|[^/[\]\s]+):(\d+)$/.exec(server) ?? [];
@@ -57,17 +55,23 @@ export function clusterOf({ servers, access }: Connect): Cluster {
 
 function readAccess(path: string): Access {
   const invalid = (why: string) =>
-    new TypeError(`${path} is not a valid access file: ${why}; create one with \`dtask token create\``);
+    new TypeError(
+      `${path} is not a valid access file: ${why}; to create a new one, run \`dtask token create\``,
+    );
   const bytes = readFileSync(path);
   // Windows PowerShell 5 redirects output as UTF-16. The decoder removes a byte order mark.
-  const text = new TextDecoder(bytes[0] === 0xff && bytes[1] === 0xfe ? 'utf-16le' : 'utf-8').decode(bytes);
+  const encoding = { fffe: 'utf-16le', feff: 'utf-16be' }[bytes.toString('hex', 0, 2)] ?? 'utf-8';
   let fields: Record<string, unknown>;
   try {
-    fields = parse(text.replaceAll('\r\n', '\n'));
+    fields = parse(new TextDecoder(encoding, { fatal: true }).decode(bytes).replaceAll('\r\n', '\n'));
   } catch (error) {
-    if (!(error instanceof TomlError)) throw error;
-    // The parser's message quotes the lines around the error, which may hold the access token.
-    throw invalid(`invalid TOML at line ${error.line}, column ${error.column}`);
+    // The parser's message quotes the lines around the error, which may hold the access token. UTF-16 without a
+    // byte order mark passes the decoder, and fails in the parser.
+    const why =
+      error instanceof TomlError
+        ? `invalid TOML at line ${error.line}, column ${error.column}`
+        : `the text is not valid ${encoding.toUpperCase()}`;
+    throw invalid(`${why}; correct it and save the file as UTF-8`);
   }
   const { servers, token, authority } = fields;
   if (!Array.isArray(servers) || servers.some((it) => typeof it !== 'string'))
