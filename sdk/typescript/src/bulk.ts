@@ -1,7 +1,7 @@
 // Filters that select tasks, and the actions that change all selected tasks.
 import { randomUUID } from 'node:crypto';
 import { CALL, type CallOptions, type Calls } from './calls.js';
-import { DTaskError, errorOf, needsUpgrade } from './errors.js';
+import { DTaskError, errorOf } from './errors.js';
 import { checkOptions, defined, type Known } from './options.js';
 import { POLICIES } from './task-fields.js';
 import { micros, optional, type Moment } from './times.js';
@@ -25,7 +25,7 @@ export interface Selection {
   recurring?: boolean;
   /** Only schedules that failed since they last succeeded. */
   failing?: boolean;
-  /** Text in the latest error, in any case. This and the following filters require DTask 0.3.0. */
+  /** Text in the latest error, in any case. */
   error?: string;
   /** The id that `dtask errors` shows for the error of the latest attempt. */
   errorGroup?: string;
@@ -109,8 +109,8 @@ const PROGRESS_SECONDS = 2;
 /** A node counts for 4 seconds, and then finishes its current page. */
 const COUNT_TIME = 8_000;
 
-/** Whether a filter has a part that older nodes ignore. */
-export function isSearch(filter: Draft<ListTasksRequest>): boolean {
+/** Whether a filter has a part that a bulk action sends in `search`. */
+function isSearch(filter: Draft<ListTasksRequest>): boolean {
   const { error, errorGroup, worker, payloadField, exitCode, finishedAfter, finishedBefore } = filter;
   const hasNumber = (exitCode ?? finishedAfter ?? finishedBefore) !== undefined;
   return hasNumber || Boolean(error || errorGroup || worker || payloadField?.length);
@@ -150,7 +150,6 @@ export async function count(calls: Calls, selection: Selection, options: CallOpt
   checkOptions('count', options, CALL);
   const request = { ...filterOf('count', selection), count: true };
   const page = await calls.ask(service.listTasks, request, { signal: options.signal, wait: COUNT_TIME });
-  if (page.counts.length === 0) throw needsUpgrade('count tasks');
   if (page.partial || page.stopped) {
     const detail = 'cannot count all tasks, because the history database is unavailable, behind or too slow';
     throw new DTaskError(
@@ -184,7 +183,7 @@ export async function act(
   const filter = filterOf('bulk', selection);
   // A node refuses a filter that has only `oneOff`, unless `all` is set.
   const all = filter.oneOff && Object.keys(selection).length === 1;
-  // An older node would ignore the new fields in `filter`. This way it finds no filter, and refuses.
+  // A node of 0.4.0 takes search filters and a rate only with `search`.
   const search =
     rate !== undefined || isSearch(filter) ? { ...filter, ...(all && { createdAfter: 0 }) } : undefined;
   const request = {
@@ -197,14 +196,9 @@ export async function act(
     requestId: randomUUID(),
   };
   const send = (more: { dryRun?: boolean; seen?: string; asOf?: number; pageToken?: string }) =>
-    calls.ask(service.actOnTasks, { ...request, ...more }, { signal, wait: PAGE_TIME }).catch((error) => {
-      const isOld = search && error instanceof DTaskError && error.fields.some((it) => it.field === 'filter');
-      throw isOld ? needsUpgrade('apply search filters or a rate') : error;
-    });
+    calls.ask(service.actOnTasks, { ...request, ...more }, { signal, wait: PAGE_TIME });
   const result: BulkResult = { matched: 0, done: 0, refused: 0, errors: [], partial: false, erasing: 0 };
   const preview = await send({ dryRun: true });
-  // An older node would include schedules. It refuses the `seen` value, which covers a failover too.
-  if (filter.oneOff && preview.scheduleCount === undefined) throw needsUpgrade('select only one-off tasks');
   const add = (page: typeof preview): BulkResult => {
     result.matched += page.count;
     result.done += page.done;

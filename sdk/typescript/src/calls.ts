@@ -244,18 +244,15 @@ export class Calls {
     if (testing.substitute) return yield await this.ask(method, ask(), { signal });
     /** The time of the first failure since a node last worked. */
     let lostAt: number | undefined;
-    let [wasOpen, wasHeld] = [false, false];
+    let wasOpen = false;
     for (;;) {
       signal?.throwIfAborted();
       const server = this.#nodes.current;
-      let [sentAt, openedAt] = [Infinity, Infinity];
+      let openedAt = Infinity;
       const opened = () => void (openedAt = performance.now());
       const use = this.#nodes.useToWait(server, 0);
       try {
         const connection = await use.connection;
-        // An older node sends no headers before its first message, so a proxy times out although the node works.
-        if (wasHeld && (await connection.answers({ within: TRY, signal }))) lostAt = undefined;
-        sentAt = performance.now();
         for await (const answer of connection.read(method, method.ask.encode(ask()), { signal, opened })) {
           lostAt = undefined;
           yield answer;
@@ -269,7 +266,6 @@ export class Calls {
         const isMissing = wasOpen && (error as CallError).code === CODES.UNIMPLEMENTED;
         const told = isMissing ? undefined : refusalOf(error as CallError);
         if (told && !isPassing(told)) throw told;
-        wasHeld = !told && now - sentAt > HELD;
         // A stream that was open but quiet has not used up the time for reconnecting.
         if (lostAt === undefined || now - openedAt > PAUSE_MAX) lostAt = now;
         if (now - lostAt > PATIENCE) throw told ?? this.#unreachable(error as Error);

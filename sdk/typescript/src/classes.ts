@@ -5,8 +5,6 @@ export type Class = abstract new (...parameters: any[]) => unknown;
 
 /** Holds the name of one of this package's classes, which survives a minifier. */
 const BRAND = Symbol.for('dtask.class');
-/** Releases up to 0.3.0 have no brand. This is how their published classes begin. */
-const UNBRANDED = /^class (Fail|Again|Retry) extends Error \{\n {4}name = '\1';/;
 /** A proxy can have an endless chain of prototypes. */
 const DEPTH_MAX = 100;
 
@@ -26,7 +24,7 @@ export function brand(classes: Record<string, Class>): void {
 
 /** The name of a class of this package, but not of an application's subclass. */
 export function brandOf(type: object): string | undefined {
-  return Object.getOwnPropertyDescriptor(type, BRAND)?.value ?? UNBRANDED.exec(sourceOf(type))?.[1];
+  return Object.getOwnPropertyDescriptor(type, BRAND)?.value;
 }
 
 /** Like `instanceof`, but a built-in class such as `TypeError` also matches its twin in another realm. */

@@ -3,13 +3,13 @@ import { randomUUID } from 'node:crypto';
 import { CONNECT, OF_SCHEDULER, clusterOf, type Connect } from './access.js';
 import { Blobs } from './blobs/blobs.js';
 import type { Store } from './blobs/store.js';
-import { SELECTION, act, count, filterOf, isSearch } from './bulk.js';
+import { SELECTION, act, count, filterOf } from './bulk.js';
 import type { BulkAction, BulkOptions, BulkResult, Selection } from './bulk.js';
 import { CALL, Calls, type Accepted, type CallOptions } from './calls.js';
 import { warnIfDeclared } from './declared.js';
 import { draft, hasSchema, nameOf, oneOff, refusal, sendBatch, withDefaults } from './drafts.js';
 import type { AnyType, BatchItem, OutputOf, TypeOf } from './drafts.js';
-import { DTaskError, TaskFailed, WaitTimeout, needsUpgrade } from './errors.js';
+import { DTaskError, TaskFailed, WaitTimeout } from './errors.js';
 import { watchEvents, type EventOptions, type Events } from './events.js';
 import { outputOf, workflowResult } from './final-steps.js';
 import { hookFields, type Hooks } from './hooks.js';
@@ -23,7 +23,7 @@ import {
 import type { Json } from './json.js';
 import { readLog, type LogOptions } from './logs.js';
 import { checkMiddleware, submit, withRegistered, type Middleware } from './middleware.js';
-import { checkOptions, defined, refuseBareRun, type Known } from './options.js';
+import { checkOptions, defined, type Known } from './options.js';
 import { pages } from './pages.js';
 import { Queue, queueInfo, type QueueInfo, type WorkerInfo } from './queues.js';
 import { declareSchedule } from './schedules.js';
@@ -286,7 +286,7 @@ export class Client {
     const { signal } = options;
     const { run, task, output } = succeeded(id, await this.#ended(id, options, true));
     if (task.broadcast) throw new TypeError(noSingleResult(id));
-    // Older nodes do not return the output with the wait.
+    // A wait returns only the output of the latest run, and only if the node can read it.
     const ask = { taskId: id, run, orderBy: 'id desc', pageSize: 1, view: 'full' as const };
     const read = async () => (await this.#calls.ask(service.listExecutions, ask, { signal })).executions[0];
     return {
@@ -364,7 +364,6 @@ export class Client {
 
   /** Ends a task, or one run of a schedule. What runs is asked to end; this does not wait for that. */
   async cancel(id: string, options: CallOptions & { run?: number } = {}): Promise<TaskInfo> {
-    refuseBareRun('cancel', arguments);
     checkOptions('cancel', options, { run: true, ...CALL });
     const { run, signal } = options;
     const ask = { id, run, requestId: randomUUID() };
@@ -399,7 +398,6 @@ export class Client {
     id: string,
     options: CallOptions & { run?: number; allSteps?: boolean; from?: string; payload?: unknown } = {},
   ): Promise<TaskInfo> {
-    refuseBareRun('retry', arguments);
     checkOptions('retry', options, { run: true, allSteps: true, from: true, payload: true, ...CALL });
     const { run, allSteps, from, signal } = options;
     if (from === '') throw new TypeError('retry: from is empty; pass the name of a call, or leave it out');
@@ -441,12 +439,9 @@ export class Client {
     const ask = { ...filterOf('list', selection), view: withInput ? 'full' : 'brief' } as const;
     yield* pages(async (pageToken) => {
       const page = await this.#calls.ask(service.listTasks, { ...ask, pageToken }, { signal });
-      if (isSearch(ask) && !page.searched) throw needsUpgrade('apply search filters');
-      // Nodes of version 0.2.0 ignore `oneOff`.
-      const tasks = page.tasks.filter((task) => !(ask.oneOff && (task.every || task.cronExpr)));
       // A task can need a further request, so they take turns.
       const items: TaskInfo[] = [];
-      for (const task of tasks) {
+      for (const task of page.tasks) {
         signal?.throwIfAborted();
         items.push(await taskInfo(this.#calls, task, signal));
       }

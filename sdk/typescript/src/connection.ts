@@ -135,7 +135,7 @@ export class Connection {
       ':authority': access?.authority ? NODE : address,
       'content-type': 'application/grpc',
       te: 'trailers',
-      // Without it, a node takes this SDK for version 0.3.0, and appends each error's class to its text.
+      // Without it, a node of 0.4.0 appends each error's class to its text.
       'user-agent': 'dtask-node',
       ...(access && { authorization: `Bearer ${access.token}`, ...trustHeader(access.authority) }),
       ...(namespace && { 'dtask-namespace': namespace }),

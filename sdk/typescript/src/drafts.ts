@@ -7,7 +7,7 @@ import { DTaskError, errorOf } from './errors.js';
 import { hooksFor, type Hooks } from './hooks.js';
 import { inputCheck } from './input.js';
 import { defined } from './options.js';
-import { checkWhen, markLevel, specOf, type When } from './spec.js';
+import { checkWhen, specOf, type When } from './spec.js';
 import type { Steps } from './steps.js';
 import { reviewSubmit } from './submit-warnings.js';
 import type { Policies } from './task-fields.js';
@@ -56,9 +56,7 @@ export function withDefaults<Options extends Policies>(
     const advice = 'pass them too, or pass them as undefined';
     warnOnce('DTASK_TAGS_DROPPED', nameOf(type), `task ${nameOf(type)}: ${effect}; ${advice}`);
   }
-  const defaults: SubmitOptions = defined(own);
-  if ((options as SubmitOptions)?.at) delete defaults.in;
-  return { ...inherited, ...defaults, ...defined(options) };
+  return { ...inherited, ...defined(own), ...defined(options) };
 }
 
 export function draft(
@@ -72,7 +70,7 @@ export function draft(
   const payload = hasSchema(type) ? serialize(input, place) : encode(input, place);
   const spec = specOf(place.type, payload, policies, when);
   if (typeof type !== 'string' && !('steps' in type) && type.durable) spec.durable = true;
-  return markLevel(typeof type !== 'string' && 'steps' in type ? { ...spec, steps: type.steps } : spec);
+  return typeof type !== 'string' && 'steps' in type ? { ...spec, steps: type.steps } : spec;
 }
 
 /** The spec of a one-off task. */

@@ -164,21 +164,6 @@ function delayOf(after: Duration): number {
   throw new TypeError(`invalid duration ${after}; use a value such as 1h30m, 250ms or 7d`);
 }
 
-/** An entry of `notify` that new nodes drop, and that nodes of version 0.2.0 and older refuse. */
-export const LEVEL_3_MARK = 'needs_dtask_0.3.0';
-
-/** The error for a node that is too old. `action` completes "it cannot". */
-export function needsUpgrade(action: string): DTaskError {
-  const detail = `the node runs DTask 0.2.0 or older, so it cannot ${action}`;
-  return new DTaskError(
-    'FEATURE_LEVEL_TOO_LOW',
-    detail,
-    [],
-    undefined,
-    'upgrade the cluster to 0.3.0 or later',
-  );
-}
-
 /** Converts the protocol's form of an error. */
 export function errorOf(error: {
   reason: string;
@@ -186,9 +171,6 @@ export function errorOf(error: {
   errors: FieldError[];
   retryAfter?: number;
 }): DTaskError {
-  if (error.errors.some(({ field, detail }) => field === 'notify' && detail.includes(LEVEL_3_MARK))) {
-    return needsUpgrade('run durable functions, or apply unique keys, hooks, lostRetries or calendars');
-  }
   // The node's own hints do not know about stores. The `value` of an event can be invalid only by its size.
   const isSize = error.reason === 'PAYLOAD_TOO_LARGE' || error.errors.some(({ field }) => field === 'value');
   const advice = isSize ? USE_STORE : undefined;

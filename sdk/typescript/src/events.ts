@@ -1,6 +1,6 @@
 // Streams the status changes of tasks and runs, and resumes after the last one when a connection is lost.
 import { CALL, type CallOptions, type Calls } from './calls.js';
-import { DTaskError, needsUpgrade } from './errors.js';
+import { DTaskError } from './errors.js';
 import { checkOptions, type Known } from './options.js';
 import { sleep } from './timers.js';
 import { date } from './times.js';
@@ -52,7 +52,6 @@ export function watchEvents(calls: Calls, options: EventOptions = {}): Events {
   const { queue, after, signal } = options;
   if (queue === '')
     throw new TypeError('events: queue is empty; pass a name, or leave it out for all queues');
-  const isFiltered = queue || process.env['DTASK_NAMESPACE'];
   const start = after === undefined ? currentCursor(calls, options) : Promise.resolve(after);
   const ready = start.then(() => {});
   // The iterator throws the same error.
@@ -65,8 +64,6 @@ export function watchEvents(calls: Calls, options: EventOptions = {}): Events {
       for await (const { events } of calls.read(service.watchEvents, request, { signal })) {
         for (const event of events) {
           signal?.throwIfAborted();
-          if (isFiltered && !event.missed && !event.queue)
-            throw needsUpgrade('select events by queue or namespace');
           cursor = event.cursor;
           yield eventOf(event);
         }

@@ -11,8 +11,6 @@ type Shape = true | `[${string}]` | `{${string}}`;
 
 /** The options of a submit or a wait, which programs pass on to the later calls for that task. */
 const SHARED = { id: true, at: true, in: true, follow: true, signal: true, ...POLICIES, ...TRACE_CONTEXT };
-/** Remarks for the reader, which ask for no behavior. */
-const REMARKS = ['description', 'comment', 'reason'];
 /** Calls that neither change nor select tasks, so that an ignored option does no harm. */
 const READS = /^(result|resultText|lastResult|wait|get|progress|runs|executions|steps|output|logs|tracing)$/;
 /** Calls that change one task. */
@@ -33,10 +31,6 @@ export function checkOptions(
   if (options === undefined || options === null) return;
   // A handler's context and a Request can serve as options, because they have a signal.
   if (known['signal'] && options.constructor !== Object && Object(options).signal) return;
-  // `ids.map(client.get.bind(client))` passes an index, and a Set's `forEach` passes the id again.
-  const isForOne = typeof options !== 'object' && (READS.test(call) || CHANGES.test(call));
-  if (isForOne || (typeof options === 'number' && /^submit(Many)?$/.test(call)))
-    return warnIgnored(`${call}: the options must be an object, so the ${typeof options} is ignored`);
   if (!isRecord(options))
     throw new TypeError(`${call}: the options must be an object, got ${brief(options)}`);
   for (const name of Object.keys(options)) {
@@ -62,20 +56,12 @@ export function checkOptions(
 function isShared(call: string, name: string, options: object, known: object): boolean {
   if (call === 'Client' || call === 'Worker' || (name === 'timeout' && 'signal' in known)) return true;
   const names = Object.keys(options);
-  // In a call that selects tasks, these names would be meant as filters.
-  if (REMARKS.includes(name) && (CHANGES.test(call) || call.startsWith('task '))) return true;
   if (call === 'run' || call === 'attempt') return name in SHARED;
   if (READS.test(call)) return names.some((it) => it === 'run' || it in known || it in SHARED);
   return name in SHARED && (CHANGES.test(call) || (call === 'list' && names.some((it) => it in known)));
 }
 
-/** Refuses `cancel(id, 3)`, which means a run. As a callback of `map`, the call has a third argument. */
-export function refuseBareRun(call: string, { 1: options, length }: IArguments): void {
-  if (length === 2 && (typeof options === 'number' || (typeof options === 'string' && Number(options))))
-    throw new TypeError(`${call}: the options must be an object, got ${options}; pass { run: ${options} }`);
-}
-
-/** Warns once about an option without effect that working programs pass. */
+/** Warns once about a harmless option that has no effect. */
 export function warnIgnored(message: string): void {
   warnOnce('DTASK_OPTION_IGNORED', message, message);
 }

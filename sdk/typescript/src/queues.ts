@@ -1,8 +1,6 @@
 // Reads and controls queues, and lists workers.
 import { act, type BulkOptions, type BulkResult } from './bulk.js';
 import { CALL, type CallOptions, type Calls } from './calls.js';
-import { needsUpgrade } from './errors.js';
-import { CODES } from './grpc.js';
 import { checkOptions, defined, snakeCase, type Known } from './options.js';
 import { date } from './times.js';
 import { QueueService as service, type Queue as StoredQueue } from './wire/schema.js';
@@ -110,14 +108,11 @@ export class Queue {
     checkOptions('counts', options, { finished: true, ...CALL });
     const { finished: countFinished = true, signal } = options;
     const { waiting, behind, ready, running, finished } = await this.#read(countFinished, { signal });
-    if (waiting === undefined || (countFinished && !finished)) throw needsUpgrade("count a queue's tasks");
-    return { waiting: waiting + behind, ready, running, ...finished };
+    return { waiting: waiting! + behind, ready, running, ...finished };
   }
 
   #read(countFinished: boolean, options: CallOptions | undefined): Promise<StoredQueue> {
-    return this.#calls.ask(service.getQueue, { name: this.name, countFinished }, options).catch((error) => {
-      throw error?.cause?.code === CODES.UNIMPLEMENTED ? needsUpgrade('read one queue') : error;
-    });
+    return this.#calls.ask(service.getQueue, { name: this.name, countFinished }, options);
   }
 
   /** Starts no further attempts until `resume`. Running attempts continue, and submits are accepted. */
@@ -138,15 +133,7 @@ export class Queue {
     const { signal, ...limits } = changes;
     const reset = Object.entries(limits).flatMap(([name, value]) => (value === null ? snakeCase(name) : []));
     const request = { ...(limits as QueueLimits), name: this.name, reset };
-    const queue = await this.#calls.ask(service.limitQueue, request, { signal });
-    const ignored = [
-      limits.keyRate && !queue.keyRate && 'keyRate',
-      (limits.burst ?? 1) > 1 && !queue.burst && 'burst',
-      limits.ordered && !queue.ordered && 'ordered',
-    ].filter(Boolean);
-    if (ignored.length > 0)
-      throw needsUpgrade(`apply ${ignored.join(' or ')}, and has set only the other limits`);
-    return queueInfo(queue);
+    return queueInfo(await this.#calls.ask(service.limitQueue, request, { signal }));
   }
 
   /** Cancels the one-off tasks that are not running, including delayed ones. Schedules and hooks stay. */

@@ -1,9 +1,8 @@
 // Checks the options of a task, and converts them to the protocol's TaskSpec.
 import { warnIfDeclared } from './declared.js';
-import { LEVEL_3_MARK } from './errors.js';
 import { hookFields } from './hooks.js';
 import { checkOptions, defined, warnIgnored, type Known } from './options.js';
-import { BACKOFF, CRON, FIELDS, INTERVAL, LEVEL_3, POLICIES } from './task-fields.js';
+import { BACKOFF, CRON, FIELDS, INTERVAL, POLICIES } from './task-fields.js';
 import type { Cron, Interval, Policies } from './task-fields.js';
 import { micros, millis, type Duration, type Moment } from './times.js';
 import { wallClock } from './timers.js';
@@ -43,9 +42,7 @@ export function checkWhen(call: string, when: unknown): When {
   checkOptions(call, when, WHEN);
   // A configuration file has `null` for an option that is not set.
   const given = Object.entries(when ?? {}).filter(([, value]) => value !== undefined && value !== null);
-  const { at, in: delay } = Object.fromEntries(given) as { at?: Moment; in?: Duration };
-  const isAtOnly = at !== undefined && delay !== undefined && (delay === '' || millis(delay) === 0);
-  const names = given.map(([name]) => name).filter((name) => !(isAtOnly && name === 'in'));
+  const names = given.map(([name]) => name);
   const [kind, second] = names.filter((name) => Object.hasOwn(KINDS, name)) as (keyof typeof KINDS)[];
   if (!kind) throw new TypeError(`${call}: no time is given; pass one of at, in, every or cron`);
   if (second) throw new TypeError(`${call}: ${kind} and ${second} contradict each other; pass only one`);
@@ -82,14 +79,6 @@ export function specOf(type: string, payload: Buffer, policies: Policies, when?:
   setFields(spec, policies.backoff, BACKOFF, 'backoff.');
   if (when && 'in' in when) spec.at = (wallClock() + millis(when.in)) * 1_000;
   else setFields(spec, when, WHEN);
-  return spec;
-}
-
-/** Makes an older node refuse the spec if it has a field that such a node would ignore. */
-export function markLevel(spec: Draft<TaskSpec>): Draft<TaskSpec> {
-  const isNew = (part: Record<string, unknown>) => LEVEL_3.some((field) => String(part[field] ?? '') !== '');
-  if (spec.durable || isNew(spec) || spec.steps?.some(isNew))
-    spec.notify = { ...spec.notify, [LEVEL_3_MARK]: '' };
   return spec;
 }
 

@@ -6,7 +6,7 @@ import { checkInput } from './input.js';
 import { checkOptions, defined, warnIgnored } from './options.js';
 import { specOf, type When } from './spec.js';
 import type { Submitted } from './submitted.js';
-import { LEVEL_3, POLICIES, STEP_POLICIES, type Policies, type StepPolicies } from './task-fields.js';
+import { POLICIES, STEP_POLICIES, type Policies, type StepPolicies } from './task-fields.js';
 import type { Task } from './task.js';
 import { serialize } from './values.js';
 import type { Draft } from './wire/message.js';
@@ -16,8 +16,6 @@ import type { Step } from './wire/schema.js';
 const LABELS = ['name', 'owner', 'tags'];
 /** The other options that only a whole task can have. */
 const OF_THE_WHOLE = Object.keys(POLICIES).filter((it) => !(it in STEP_POLICIES) && !LABELS.includes(it));
-/** Those that a step leaves out of its task's declaration by passing `undefined`. */
-const REMOVABLE = OF_THE_WHOLE.filter((option) => !LEVEL_3.some((it) => it === option));
 
 export interface StepOptions<Name extends string> extends StepPolicies {
   /** A step cannot have a hook. `null` leaves out the hook that its task declares. */
@@ -51,9 +49,6 @@ export class Steps<Name extends string = never> {
     const policies: Policies = { ...own.policies, ...options };
     if (typeof type === 'string')
       warnIfDeclared(type, options, STEP_POLICIES, "the workflow's inherited options or the defaults");
-    for (const [option, value] of Object.entries(given ?? {})) {
-      if (value === undefined && REMOVABLE.includes(option)) delete policies[option as keyof Policies];
-    }
     const whole = OF_THE_WHOLE.find(
       (option) => (policies[option as keyof Policies] ?? undefined) !== undefined,
     );

@@ -1,7 +1,7 @@
 // Changes some options of a task and keeps the others.
 import { CALL, type CallOptions, type Calls } from './calls.js';
 import { checkOptions, snakeCase, type Known } from './options.js';
-import { checkWhen, markLevel, specOf, type When } from './spec.js';
+import { checkWhen, specOf, type When } from './spec.js';
 import { BACKOFF, FIELDS, POLICIES, type Policies } from './task-fields.js';
 import { encode } from './values.js';
 import { TaskService as service, type Task } from './wire/schema.js';
@@ -49,7 +49,7 @@ export async function update(calls: Calls, id: string, changes: UpdateOptions): 
   if (setsHooks) reset.push(...HOOK_FIELDS.filter((field) => spec[field] === undefined));
   if (spec.except?.length === 0) reset.push('except');
   if (spec.calendars?.length === 0) reset.push('calendars', 'onClosed', 'businessDay');
-  const task = markLevel({ ...spec, id, type: '' });
+  const task = { ...spec, id, type: '' };
   const request = { task, reset: [...new Set(reset)].map(snakeCase), revision };
   return calls.ask(service.updateTask, request, { signal });
 }

@@ -51,16 +51,16 @@ configure({ exactValues: true });
 // An application has payloads of many shapes, which keeps the compiler from specializing the check for one.
 for (let shape = 0; shape < 100; shape++) codec.encode({ [`key${shape}`]: [shape, 0.5, 'text', {}] }, place);
 for (const { name, value, repeats } of payloads) {
-  const bytes = codec.old.encode(value);
+  const bytes = codec.plain.encode(value);
   compare(
     `write ${name}`,
-    () => codec.old.encode(value),
+    () => codec.plain.encode(value),
     () => codec.encode(value, place),
     repeats,
   );
   compare(
     `read ${name}`,
-    () => codec.old.decode(bytes),
+    () => codec.plain.decode(bytes),
     () => codec.decode(bytes, place),
     repeats,
   );

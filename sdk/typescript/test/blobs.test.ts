@@ -337,14 +337,13 @@ test('DTASK_STORE is the default store, and null turns it off', async (t) => {
   await assert.rejects(new Client({ servers, store: null }).submit(echo, big('K')), DTaskError);
 });
 
-test('an unrelated store or outbox in the options of an older program causes only a warning', async () => {
-  const config = { servers: scheduler.servers, store: 'redis', outbox: '/var/mail' } as {};
+test('a store without put and get is ignored, with a warning', async () => {
+  const config = { servers: scheduler.servers, store: 'redis' } as {};
   const warnings = await warningsOf(async () => {
     new Worker({ ...config, tasks: [echo] });
     assert.equal(await (await new Client(config).submit(echo, 1)).result(), 1);
   });
   assert.match(warnings.join(), /option store is ignored.*new FolderStore/);
-  assert.match(warnings.join(), /option outbox is ignored/);
 });
 
 test('a task that was submitted before the store was configured stays a repeat', async () => {

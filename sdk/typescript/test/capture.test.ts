@@ -72,13 +72,6 @@ test('an error after the end of its attempt is logged, and the worker continues'
   await result('release', 'still-alive');
 });
 
-test('the worker names the option that ends the process once, at the first uncaught exception', async () => {
-  for (const id of ['first', 'second']) await assert.rejects(result('obedient', id), /uncaught exception/);
-  await result('late', 'third');
-  await printed(/after the end of task third/);
-  assert.equal(terminal.match(/set the worker option catchUnhandled: true/g)?.length, 1);
-});
-
 test("the application's own listener takes precedence", async () => {
   worker.send('listen');
   await once(worker, 'message');

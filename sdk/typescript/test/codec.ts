@@ -1,4 +1,4 @@
-// The installed SDK's internal codec, and the codec of release 0.2.0 to compare it with.
+// The installed SDK's internal codec, and plain JSON to compare it with.
 import { createRequire } from 'node:module';
 import { pathToFileURL } from 'node:url';
 
@@ -13,7 +13,7 @@ const { encode, decode } = (await import(new URL('values.js', entry).href)) as {
 export const codec = {
   encode,
   decode,
-  old: {
+  plain: {
     encode(value: unknown): Buffer {
       const text: string | undefined = JSON.stringify(value);
       return text === undefined ? Buffer.alloc(0) : Buffer.from(text);

@@ -1,4 +1,4 @@
-// A worker whose handlers keep state between attempts, start helpers and clean up. It uses only the API of 0.2.0.
+// A worker whose handlers keep state between attempts, start helpers and clean up.
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { exec, execSync, spawn, type ChildProcess } from 'node:child_process';
 import { once } from 'node:events';

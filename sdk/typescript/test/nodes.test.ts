@@ -39,7 +39,7 @@ async function took(work: Promise<unknown>): Promise<number> {
 
 test('a new cluster has the newest feature level as soon as it has started', async () => {
   const { level } = (await (await fetch(`${scheduler.page}/v1/cluster`)).json()) as { level: number };
-  assert.equal(level, 4);
+  assert.equal(level, 5);
 });
 
 test('every node takes a submit, whoever leads', async () => {

@@ -101,7 +101,7 @@ test('an option that would have no effect is refused', async () => {
   for (const [call, message] of cases) await assert.rejects(async () => call(), message);
 });
 
-test('an option without effect that working programs pass gives a warning', async () => {
+test('a harmless option without effect gives a warning', async () => {
   const shared = { ...scheduler, tasks: [echo], concurrency: 5 };
   const warnings = await warningsOf(async () => {
     new Client(shared).close();
@@ -115,6 +115,7 @@ test('a worker refuses an option of the wrong shape', () => {
   const worker = (options: object) => () => new Worker({ ...scheduler, tasks: [echo], ...options });
   assert.throws(worker({ queues: 'mail' }), /queues must be an array/);
   assert.throws(worker({ labels: { gpu: 'a100' } }), /labels must be an array/);
+  assert.throws(worker({ outbox: '/var/mail' }), /outbox is not an Outbox/);
   assert.doesNotThrow(worker({ slots: undefined }));
 });
 

@@ -1,5 +1,4 @@
-// Queue controls, bulk actions, updates, progress and events against a real scheduler, and against a node that
-// is too old for them.
+// Queue controls, bulk actions, updates, progress and events against a real scheduler.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { connect, createServer, type AddressInfo, type Socket } from 'node:net';
@@ -7,7 +6,7 @@ import { after, test, type TestContext } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { Server, ServerCredentials, loadPackageDefinition } from '@grpc/grpc-js';
 import { loadSync } from '@grpc/proto-loader';
-import { Client, steps, task, type DTaskError, type Events } from 'dtask';
+import { Client, task, type Events } from 'dtask';
 import { startScheduler } from 'dtask/testing';
 
 const echo = task('echo', (value: number) => value);
@@ -196,9 +195,11 @@ test('events of a queue resume after a lost connection, also before the first ev
   await assert.rejects(pending, { name: 'AbortError' });
 });
 
-const files = ['dtask/v1/task.proto', 'dtask/v1/admin.proto'];
-const definition = loadSync(files, { includeDirs: [process.env['DTASK_PROTO']!], defaults: true });
-const { TaskService, QueueService } = (loadPackageDefinition(definition) as any).dtask.v1;
+const definition = loadSync('dtask/v1/task.proto', {
+  includeDirs: [process.env['DTASK_PROTO']!],
+  defaults: true,
+});
+const { TaskService } = (loadPackageDefinition(definition) as any).dtask.v1;
 const reply = (answer: (request: any) => object) => (call: any, done: any) =>
   done(null, answer(call.request));
 
@@ -215,7 +216,7 @@ test('every page of a bulk action or a purge has the time of its dry run', async
   const node = new Server();
   node.addService(TaskService.service, {
     ActOnTasks: reply(({ dryRun, asOf, pageToken }) => {
-      if (dryRun) return { asOf: 7, scheduleCount: 0 };
+      if (dryRun) return { asOf: 7 };
       times.push(Number(asOf));
       return { asOf: 8, nextPageToken: pageToken ? '' : 'next' };
     }),
@@ -224,53 +225,4 @@ test('every page of a bulk action or a purge has the time of its dry run', async
   await paged.bulk('cancel', { queue: 'mail' });
   await paged.queue('mail').purge();
   assert.deepEqual(times, [7, 7, 7, 7]);
-});
-
-test('a node that ignores the new fields causes an error, not a wrong result', async (t) => {
-  const resultOf = ({ notify }: { notify: object }) => {
-    const errors = Object.keys(notify).map((name) => ({
-      field: 'notify',
-      detail: `unknown event "${name}"`,
-    }));
-    return errors.length > 0 ? { error: { reason: 'FIELD_INVALID', errors } } : { accepted: { id: 'a' } };
-  };
-  const updates: (string | undefined)[] = [];
-  const old = new Server();
-  old.addService(QueueService.service, { LimitQueue: reply(() => ({})) });
-  old.addService(TaskService.service, {
-    SubmitTasks: reply(({ tasks }) => ({ results: tasks.map(resultOf) })),
-    UpdateTask: (call: any, done: any) => {
-      updates.push(resultOf(call.request.task).error?.reason);
-      done(null, {});
-    },
-    ListTasks: reply(() => ({})),
-    ActOnTasks: reply(({ dryRun, filter }) => ({ count: filter ? 1 : 0, done: dryRun || !filter ? 0 : 1 })),
-    WatchEvents: (call: any) => call.write({ events: [{ cursor: 1, taskId: 'a' }] }),
-  });
-  const outdated = await clientOf(t, old);
-  const results = await outdated.submitBatch([
-    { type: echo, input: 1, onFinish: null },
-    { type: echo, input: 1, unique: 'a' },
-    { type: echo, input: 1, onFailure: 'a' },
-    { type: steps().add('a', echo, 1, { lostRetries: 0 }), input: undefined },
-  ]);
-  const reason = 'FEATURE_LEVEL_TOO_LOW';
-  assert.deepEqual(
-    results.map((it) => (it as DTaskError).reason),
-    [undefined, reason, reason, reason],
-  );
-  // Such a node would refuse these updates as a whole, instead of applying only the older fields.
-  await outdated.update('a', { lostRetries: 0 });
-  await outdated.update('a', { when: { cron: '@daily', calendars: ['bank'] } });
-  await outdated.update('a', { when: { cron: '@daily', businessDay: -1 } });
-  await outdated.update('a', { when: { cron: '@daily' } });
-  assert.deepEqual(updates, ['FIELD_INVALID', 'FIELD_INVALID', 'FIELD_INVALID', undefined]);
-  const queue = outdated.queue('mail');
-  await assert.rejects(queue.limit({ keyRate: '1/1s', ordered: true }), /cannot apply keyRate or ordered/);
-  await assert.rejects(queue.counts(), { reason });
-  await assert.rejects(queue.purge(), { reason });
-  await assert.rejects(outdated.count(), { reason });
-  await assert.rejects(outdated.list({ exitCode: 0 }).next(), { reason });
-  assert.equal((await outdated.bulk('retry', { queue: 'mail', error: 'declined' })).done, 0);
-  await assert.rejects(outdated.events({ queue: 'mail' }).next(), { reason });
 });

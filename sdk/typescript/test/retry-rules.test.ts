@@ -86,7 +86,8 @@ const QUOTED = 'no (error class: Declined)';
 const quote = task('quote', () => Promise.reject(new Declined(QUOTED)), { retries: 0 });
 const passes: string[] = [];
 const replayed = durable('replayed', async (_: void, flow) => {
-  for (const error of [new Fail(MISLEADING), Object.assign(new Fail('no'), { name: 'Carte refusée' })]) {
+  const named = (name: string, message: string) => Object.assign(new Fail(message), { name });
+  for (const error of [new Fail(MISLEADING), named('Carte refusée', 'no'), named('Declined', QUOTED)]) {
     await flow.step('pay', () => Promise.reject(error)).catch((it) => passes.push(String(it)));
   }
   return flow.call('child', decline, true).catch((it: TaskFailed) => `${it.errorClass} ${it.detail}`);
@@ -207,6 +208,6 @@ test("an uncaught error keeps a step's class, and is a TaskFailed for a child", 
 
 test('the first pass and a replay see the same class', async () => {
   assert.equal(await (await client.submit(replayed, undefined)).result(), `undefined ${MISLEADING}`);
-  const pass = [`Fail: ${MISLEADING}`, 'Carte refusée: no'];
+  const pass = [`Fail: ${MISLEADING}`, 'Carte refusée: no', `Declined: ${QUOTED}`];
   assert.deepEqual(passes, [...pass, ...pass]);
 });

@@ -139,7 +139,7 @@ test('after a failure, exactly the submits that may have been accepted are marke
   }
 });
 
-test('an older node gets unmarked unary submits', async (t) => {
+test('a server without the stream gets unmarked unary submits', async (t) => {
   const { submit, marks } = await scripted(t);
   await Promise.all(['a', 'b'].map(submit));
   await submit('c');

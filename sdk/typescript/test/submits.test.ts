@@ -31,7 +31,7 @@ after(() => scheduler.stop());
 const untyped = (value: unknown) => value as never;
 const at = new Date('2099-05-01T00:00:00Z');
 
-describe('programs of 0.2.0', () => {
+describe('harmless options', () => {
   test('one options object serves a submit and the later calls', async () => {
     const options = untyped({ id: 'shared', queue: 'default', retries: 1, timeout: '1m' });
     const job = await client.submit(echo, 1, options);
@@ -42,64 +42,18 @@ describe('programs of 0.2.0', () => {
       await client[call]('shared', options);
   });
 
-  test('a method can be the callback of map', async () => {
-    const submitted: Submitted[] = await Promise.all(
-      [1, 2].map<never>(untyped(client.submit.bind(client, 'idle'))),
-    );
-    const ids = submitted.map(({ id }) => id);
-    for (const call of ['get', 'pause', 'resume', 'cancel', 'wait', 'delete'] as const) {
-      await Promise.all(ids.map(untyped(client[call].bind(client))));
-    }
-  });
-
-  test('at wins over a delay of 0, and over a declared delay', async () => {
-    const delayed = task('delayed', (it: number) => it, untyped({ in: '1h' }));
-    for (const [type, options] of [
-      ['idle', { at, in: 0 }],
-      ['idle', { in: '0s', at }],
-      [delayed, { at }],
-    ] as const) {
-      assert.deepEqual((await client.get((await client.submit(type, 1, options)).id)).at, at);
-    }
-  });
-
   test('a schedule takes options that change no fire time', async () => {
     await client.schedule('hourly', untyped({ every: '1h', except: [], dstGap: 'skip' }), 'idle', 1);
     await client.schedule('once', untyped({ at, maxRuns: 1, catchUp: '1h' }), 'idle', 1);
   });
 
-  test('a step takes the options of a submit, and can leave out a declared deadline', async () => {
-    const shared = { retries: 1, tags: { team: 'a' }, owner: 'a', deadline: undefined };
-    const urgent = task('urgent', () => {}, { deadline: '1h' });
-    await client.submit(steps().add('a', urgent, undefined, shared), undefined);
-  });
-
-  test('remarks and unused options are ignored with a warning', async () => {
+  test('unused options are ignored with a warning', async () => {
     const calls = [
-      () => task('described', () => {}, untyped({ description: 'Does nothing' })),
-      async () => client.cancel((await client.submit('idle', 1)).id, untyped({ reason: 'obsolete' })),
       () => steps().add('a', echo, 1, untyped({ name: 'First' })),
       () => run(echo, 1, untyped({ priority: 1 })),
       async () => (await startScheduler({ middleware: [{ execute: (_, next) => next() }] })).stop(),
     ];
     for (const call of calls) assert.notDeepEqual(await warningsOf(call), [], String(call));
-    await assert.rejects(client.list(untyped({ reason: 'timeout' })).next(), /unknown option reason/);
-  });
-
-  test('a flag can be the text true', async () => {
-    await client.delete((await client.submit('idle', 1)).id, untyped({ cancel: 'true' }));
-  });
-
-  test('an address can have a prefix of gRPC', async () => {
-    const port = servers[0].split(':')[1];
-    for (const server of [
-      `ipv4:${servers[0]}`,
-      `dns:localhost:${port}`,
-      `ipv4:${servers[0]},${servers[0]}`,
-    ]) {
-      const own = new Client({ servers: [server] });
-      await own.submit('idle', 1).finally(() => own.close());
-    }
   });
 });
 
@@ -121,7 +75,7 @@ test('an ignored option gives a warning, unless it could select another run', as
   await warnsOnce(/tags has no effect on a step/, () => steps().add('a', echo, 1, untyped({ tags: {} })));
   await assert.rejects(client.cancel(id, untyped({ timeout: 1, runs: 3 })), /unknown option runs/);
   await assert.rejects(client.delete(id, untyped({ run: 3 })), /unknown option run/);
-  await assert.rejects(client.retry(id, untyped(3)), /pass { run: 3 }/);
+  await assert.rejects(client.retry(id, untyped(3)), /options must be an object, got 3/);
 });
 
 test('an id that selects a namespace gives a warning', async () => {

@@ -1,4 +1,4 @@
-// The rule for values over generated ones, and compatibility with the codec of 0.2.0, which is plain JSON.
+// The rule for values over generated ones, and the reading of stored values, which are plain JSON.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { isDeepStrictEqual } from 'node:util';
@@ -152,20 +152,11 @@ test('plain JSON and undefined properties are never reported', async () => {
   await fc.assert(property, RUNS);
 });
 
-test('this codec and that of 0.2.0 write the same bytes and read them alike', () => {
-  const place = { type: 'compatible', name: 'input' };
-  const property = fc.property(anything, (value) => {
-    configure({ exactValues: false });
-    let bytes: Buffer;
-    try {
-      bytes = codec.old.encode(value);
-    } catch {
-      return void assert.throws(() => codec.encode(value, place), TypeError);
-    }
-    assert.deepEqual(codec.encode(value, place), bytes);
-    assert.deepEqual(codec.decode(bytes, place), codec.old.decode(bytes));
-    configure({ exactValues: true });
-    assert.deepEqual(codec.decode(bytes, place), codec.old.decode(bytes));
+test('a value that JSON.stringify has written is read as by JSON.parse', () => {
+  const property = fc.property(trees(leaf), fc.boolean(), (value, exactValues) => {
+    configure({ exactValues });
+    const bytes = codec.plain.encode(value);
+    assert.deepEqual(codec.decode(bytes, { type: 'stored', name: 'input' }), codec.plain.decode(bytes));
   });
   fc.assert(property, RUNS);
 });
@@ -185,7 +176,7 @@ test('an integer from another language keeps its digits, or is reported with its
     );
     const [first, second] = read as [unknown, { id: unknown }];
     assert.deepEqual(first, other);
-    if (!exactValues) assert.deepEqual(read, codec.old.decode(bytes));
+    if (!exactValues) assert.deepEqual(read, codec.plain.decode(bytes));
     if (exactValues || String(second.id) === String(id)) {
       assert.deepEqual([String(second.id), warnings], [String(id), []]);
     } else {

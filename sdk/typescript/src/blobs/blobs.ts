@@ -26,7 +26,6 @@ export class Blobs {
 
   /** `null` means no store, even if DTASK_STORE is set. */
   constructor(store: Store | null | undefined, user: keyof typeof PATIENCE) {
-    // Older programs pass their own configuration as options, which may have an unrelated `store`.
     if (
       store !== undefined &&
       store !== null &&

@@ -51,7 +51,7 @@ export interface ChildHandle<Output = unknown> {
 
 /** The result of `DurableFlow.start`. */
 export interface StartedChild<Output = unknown> extends ChildHandle<Output> {
-  /** The id of the child's task. It throws if the child was started below feature level 4, or by release 0.3.0. */
+  /** The id of the child's task. It throws if the child was started before the upgrade to 0.4.0. */
   readonly id: string;
 }
 

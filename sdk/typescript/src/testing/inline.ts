@@ -2,7 +2,6 @@
 import type { Store } from '../blobs/store.js';
 import { testing } from '../calls.js';
 import { splitError } from '../error-class.js';
-import { LEVEL_3_MARK } from '../errors.js';
 import { checkMiddleware, type Middleware } from '../middleware.js';
 import { checkOptions } from '../options.js';
 import { FIELDS } from '../task-fields.js';
@@ -88,7 +87,7 @@ function recorded({ spec, status, output, explanation, ownErrorClass }: Job): Re
   const inputOf = ({ type, payload }: { type: string; payload: Uint8Array }) =>
     valueOf(payload, { type, name: 'input' });
   const options = Object.entries(FIELDS).flatMap(([option, { field, kind }]) => {
-    const value = field === 'notify' ? withoutMark(spec.notify) : spec[field];
+    const value = spec[field];
     const isUnset = typeof value === 'object' ? Object.keys(value).length === 0 : !value && value !== 0;
     if (isUnset || (kind === 'choice' && value === 'unspecified')) return [];
     return [[option, kind === 'time' ? date(value as number) : value]];
@@ -109,8 +108,4 @@ function recorded({ spec, status, output, explanation, ownErrorClass }: Job): Re
     result: resultOf(output, spec.type),
     ...splitError(explanation, ownErrorClass),
   };
-}
-
-function withoutMark(notify: Record<string, string>): Record<string, string> {
-  return Object.fromEntries(Object.entries(notify).filter(([event]) => event !== LEVEL_3_MARK));
 }

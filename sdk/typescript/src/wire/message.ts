@@ -87,8 +87,6 @@ function single({ name, type, resolvedType }: protobuf.Field, value: unknown): u
     throw new TypeError(`${optionOf(name)}: expected a string, got ${typeof value}`);
   }
   if (type === 'bytes') return value;
-  // These texts, as from an environment variable, mean the same to a reader and to JavaScript.
-  if (type === 'bool' && typeof value === 'string' && /^(true|yes|on|1|)$/i.test(value)) return value !== '';
   if (typeof value === 'string') {
     const expected = type === 'bool' ? 'a boolean' : 'a number';
     throw new TypeError(`${optionOf(name)}: expected ${expected}, got the string ${JSON.stringify(value)}`);

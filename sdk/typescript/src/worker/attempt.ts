@@ -1,6 +1,5 @@
 // One attempt that runs: when it is asked to end, when it must be dead, and what its function sees of it.
 import { inspect } from 'node:util';
-import { joinError } from '../error-class.js';
 import { USE_STORE } from '../errors.js';
 import { Stopped, type Context, type Upstream } from '../task.js';
 import { wallClock } from '../timers.js';
@@ -151,9 +150,8 @@ export class Attempt {
       finishedAtUs: wallClock() * 1_000,
       notRetryable: this.halt ? this.halt === 'cancelled' : isFinal,
       output: outcome === 'succeeded' ? output : undefined,
-      error: joinError(text.slice(0, ERROR_MAX), errorClass, !this.assignment.storesErrorClass),
-      // The level can rise during an attempt, and a stored class means that the text has no suffix.
-      errorClass: this.assignment.storesErrorClass ? errorClass : undefined,
+      error: text.slice(0, ERROR_MAX),
+      errorClass,
       ...(outcome === 'failed' &&
         retryAfter !== undefined && { retryAfterMs: retryAfter, retryExactly: true }),
       progress: this.notes.progress,

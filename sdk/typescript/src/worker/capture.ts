@@ -52,28 +52,13 @@ let isPrinting = false;
 export class Capture {
   readonly console: boolean;
   readonly errors: boolean | 'all';
-  /** Writes to the worker's log, as long as `explainDefault` has something to explain. */
-  #notify: ((line: string) => void) | undefined;
   /** The async context in which the worker was started. */
   #root: AsyncResource | undefined;
 
-  constructor(options: CaptureOptions, notify?: (line: string) => void) {
+  constructor(options: CaptureOptions) {
     const { captureConsole = true, catchUnhandled = 'all' } = options;
     this.console = captureConsole;
     this.errors = catchUnhandled;
-    if (options.catchUnhandled === undefined) this.#notify = notify;
-  }
-
-  /** Names the option once, because a program for release 0.2.0 expects an uncaught exception to end it. */
-  explainDefault(): void {
-    const notify = this.#notify;
-    this.#notify = undefined;
-    owners.run(undefined, () =>
-      notify?.(
-        'the worker continues after an uncaught exception in a handler; ' +
-          'to end the process instead, set the worker option catchUnhandled: true',
-      ),
-    );
   }
 
   open(): void {
@@ -154,7 +139,6 @@ function intercept(error: unknown, origin: NodeJS.UncaughtExceptionOrigin): void
   process.once('uncaughtException', () => {
     if (error !== undefined && error === owner.exit) return;
     owner.unhandled(error, origin);
-    if (origin === 'uncaughtException') owner.capture.explainDefault();
   });
 }
 

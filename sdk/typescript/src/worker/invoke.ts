@@ -45,6 +45,9 @@ export interface Ending {
 }
 
 const NOTHING = Buffer.alloc(0);
+/** Such a cluster would, for example, record a `release` but still run the compensation. */
+const LEVEL_TOO_LOW =
+  'this worker cannot run a durable function, because the cluster is below feature level 4; upgrade all nodes';
 
 export async function invoke(
   task: Runnable,
@@ -64,6 +67,7 @@ export async function invoke(
     if (!task.durable !== !replay) throw mismatch(task);
     const place = { type: task.type, name: 'input' };
     isInputUnfit = true;
+    if (replay && !assignment.storesErrorClass) throw new Error(LEVEL_TOO_LOW);
     // A durable function must not be able to catch the failure of a store, which a replay would not repeat.
     for (const { value } of assignment.journal?.entries ?? []) checkLoaded(value);
     const json = read(assignment.payload);

@@ -3,7 +3,7 @@ import { hostname } from 'node:os';
 import { CONNECT, OF_SCHEDULER, type Connect } from '../access.js';
 import type { Store } from '../blobs/store.js';
 import type { Middleware } from '../middleware.js';
-import { checkOptions, warnIgnored, type Known } from '../options.js';
+import { checkOptions, type Known } from '../options.js';
 import { Outbox } from '../outbox/outbox.js';
 import type { Runnable } from '../task.js';
 import { millis, type Duration } from '../times.js';
@@ -61,18 +61,11 @@ export interface Settings {
   notify: (line: string) => void;
 }
 
-/** Older programs pass their own configuration as options, which may have an unrelated `outbox`. */
-export function outboxOf({ outbox }: WorkerOptions): Outbox | undefined {
-  if (outbox === undefined || outbox instanceof Outbox) return outbox;
-  warnIgnored(
-    'Worker: the option outbox is ignored, because it is not an Outbox; pass new Outbox({ database })',
-  );
-  return undefined;
-}
-
 export function settingsOf(options: WorkerOptions): Settings {
   checkOptions('Worker', options, WORKER, OF_SCHEDULER);
-  const { name, slots, queues, labels, lease, drainTimeout, notify } = options;
+  const { name, slots, queues, labels, lease, drainTimeout, notify, outbox } = options;
+  if (outbox && !(outbox instanceof Outbox))
+    throw new TypeError('Worker: the option outbox is not an Outbox; pass new Outbox({ database })');
   const list = (variable: string) => process.env[variable]?.split(',').filter(Boolean) ?? [];
   const settings = {
     name: name ?? (process.env['DTASK_NAME'] || hostname()),

@@ -6,7 +6,6 @@ import { syncBuiltinESMExports } from 'node:module';
 import { clusterOf } from '../access.js';
 import { Blobs } from '../blobs/blobs.js';
 import { Calls } from '../calls.js';
-import { splitError } from '../error-class.js';
 import { checkMiddleware, type Middleware } from '../middleware.js';
 import { relaySettingsOf, type Outbox } from '../outbox/outbox.js';
 import { Relay } from '../outbox/relay.js';
@@ -20,7 +19,7 @@ import { Capture, exitProcess } from './capture.js';
 import { now } from './clock.js';
 import { invoke } from './invoke.js';
 import { Link, type Speaker } from './link.js';
-import { outboxOf, settingsOf, type Settings, type WorkerOptions } from './options.js';
+import { settingsOf, type Settings, type WorkerOptions } from './options.js';
 import { opaque } from './references.js';
 import { Replay } from './durable/replay.js';
 import { Scope } from './scope.js';
@@ -115,9 +114,9 @@ export class Worker {
     const cluster = clusterOf(options);
     this.#settings = settingsOf(options);
     this.#calls = new Calls(cluster, new Blobs(options.store, 'worker'));
-    this.#outbox = outboxOf(options);
+    this.#outbox = options.outbox;
     this.#middleware = checkMiddleware(options.middleware);
-    this.#capture = new Capture(options, this.#settings.notify);
+    this.#capture = new Capture(options);
     this.#tasks = new Map(options.tasks.map((task) => [task.type, task]));
     if (this.#tasks.size < options.tasks.length)
       throw new TypeError('two entries in `tasks` have the same type; give each a unique type');
@@ -291,12 +290,12 @@ export class Worker {
     if (attempt.output.isFollowed) {
       this.#link.send({ output: { token: attempt.token, offset: attempt.output.written, end: true } });
     }
-    const { outcome, error, errorClass, diverged } = this.#attempts.end(attempt, ending);
+    const { outcome, error, diverged } = this.#attempts.end(attempt, ending);
     this.#flushSoon();
     const failure = diverged ? 'cannot continue' : outcome && FAILURES[outcome];
     if (failure) {
       this.#settings.notify(
-        `${attempt.describe()} ${failure}: ${splitError(error ?? '', errorClass).error}${ending.stack ? `\n${ending.stack}` : ''}`,
+        `${attempt.describe()} ${failure}: ${error}${ending.stack ? `\n${ending.stack}` : ''}`,
       );
     }
   }

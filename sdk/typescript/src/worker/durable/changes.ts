@@ -13,12 +13,9 @@ export async function changed({ reader, writer }: Engine, given: string): Promis
   return isNew;
 }
 
-export async function release({ scope, halts, reader, writer }: Engine, given: string): Promise<void> {
+export async function release({ reader, writer }: Engine, given: string): Promise<void> {
   const name = reader.name(given, 'change', '#released').full;
   if (reader.take(name, 'change')) return;
   reader.checkAllRead(`reached the new release \`${name}\``);
-  // An older node would record the entry, but keep the compensation.
-  if (!scope.attempt.assignment.storesErrorClass)
-    throw halts.fail('`release` needs feature level 4; upgrade all nodes', false);
   await writer.write({ name, kind: 'change', state: 'succeeded', value: NOTHING });
 }

@@ -37,7 +37,7 @@ function canonical(_: string, value: unknown): unknown {
   return Object.fromEntries(fields.sort(([a], [b]) => (a < b ? -1 : 1)));
 }
 
-/** Hashes the items of a map twice: for its fingerprint, and for the value that workers of 0.3.0 compare. */
+/** Hashes the items of a map twice: for its fingerprint, and for its value, which is all that a journal of 0.3.0 has. */
 export class MapHash {
   readonly #fingerprint = createHash('sha256');
   readonly #value = createHash('sha256');

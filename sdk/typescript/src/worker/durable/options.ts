@@ -1,5 +1,5 @@
-// Reads the options of `step` and `loop`. Release 0.3.0 ignored this argument, and a refusal would fail and
-// compensate the runs of its programs. An option that cannot be used therefore gets a warning.
+// Reads the options of `step` and `loop`. A refusal would fail and compensate the run, so an option that cannot
+// be used gets a warning.
 import { inspect } from 'node:util';
 import { millis, type Duration } from '../../times.js';
 import { tryTo } from '../thrown.js';

@@ -1,8 +1,8 @@
 // Replays a step, and the timers between its tries.
 import type { StepContext } from '../../durable/index.js';
-import { joinError } from '../../error-class.js';
+import { stepErrorText } from '../../error-class.js';
 import { encode } from '../../values.js';
-import { describeThrown, type Thrown } from '../thrown.js';
+import { describeThrown } from '../thrown.js';
 import { ERROR_MAX } from '../timings.js';
 import type { Engine } from './engine.js';
 import { NOTHING, placeOf, read, STARTED, type Entry } from './entries.js';
@@ -46,7 +46,7 @@ export async function step(engine: Engine, given: string, body: Body, extra: unk
     writer.checkMayStart(name);
     reader.abandonStarted(call);
     calls.runningStep = name;
-    if (engine.scope.attempt.assignment.storesErrorClass && mayReadKey(body)) {
+    if (mayReadKey(body)) {
       await writer.write({
         name: STARTED,
         kind: 'change',
@@ -129,17 +129,14 @@ async function afterFailure(
   if (!isFinal && (retries === undefined || againAfter !== undefined))
     throw halts.halt(error, isTimeout ? { output: NOTHING, error: message, errorClass, isFinal } : undefined);
   scope.print(isFinal ? `${details}\n` : `try ${failures} of the step \`${name}\` failed: ${details}\n`);
-  if (isFinal || failures > retries!) return failed(name, thrown, scope.attempt.assignment.storesErrorClass);
+  if (isFinal || failures > retries!) {
+    const value = Buffer.from(stepErrorText(message.slice(0, ERROR_MAX), errorClass));
+    return { name, kind: 'step', state: 'failed', value, errorClass };
+  }
   const doubled = retryDelay && retryDelay * 2 ** (failures - 1);
   const delay = retryAfter ?? Math.min(doubled, Math.max(RETRY_DELAY_MAX, retryDelay));
   const timer = reader.checkLength(`${name}/retry-${failures}`);
   const { state } = await writer.write(newWait(halts, timer, 'timer', delay));
   if (state === 'pending') throw calls.suspend(timer);
   return undefined;
-}
-
-function failed(name: string, { message, errorClass }: Thrown, storesErrorClass: boolean): Entry {
-  const value = Buffer.from(joinError(message.slice(0, ERROR_MAX), errorClass));
-  // The value keeps its suffix for workers of 0.3.0. This pass must read only what a replay will get.
-  return { name, kind: 'step', state: 'failed', value, errorClass: storesErrorClass ? errorClass : '' };
 }

@@ -142,8 +142,8 @@ function handleOf({ name, childNumber }: Entry, parent: string): StartedChild {
   const get = () => {
     if (childNumber) return `${roleOf(parent).root}~child.${childNumber}`;
     throw new Fail(
-      `the id of the child \`${name}\` is unknown, because it was started below feature level 4 or by a worker ` +
-        'of 0.3.0; finish the upgrade, or read its childId from client.journal in a step',
+      `the id of the child \`${name}\` is unknown, because it was started before the upgrade to 0.4.0; ` +
+        'read its childId from client.journal in a step',
     );
   };
   return Object.defineProperty({ name }, 'id', { get }) as StartedChild;
