@@ -244,8 +244,6 @@ type Word<Enum> = Exclude<Enum, 'unspecified'>;"""
     yield "export const FIELDS = {"
     yield from (f"  '{it.typescript}': {{ field: '{_camel(it.name)}', kind: '{it.kind}' }}," for it in fields)
     yield "} as const;"
-    yield "\n/** The fields that nodes of version 0.2.0 and older ignore. */\n// prettier-ignore"
-    yield f"export const LEVEL_3 = {[_camel(it.name) for it in fields if int(it.level) == 3]} as const;"
 
 
 def _camel(name: str) -> str:

@@ -474,7 +474,3 @@ export const FIELDS = {
   'traceparent': { field: 'traceparent', kind: 'text' },
   'tracestate': { field: 'tracestate', kind: 'text' },
 } as const;
-
-/** The fields that nodes of version 0.2.0 and older ignore. */
-// prettier-ignore
-export const LEVEL_3 = ['unique', 'uniqueFor', 'lostRetries', 'onFinish', 'onFailure', 'hookQueue', 'hookRetries', 'calendars', 'onClosed', 'businessDay'] as const;
