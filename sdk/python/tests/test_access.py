@@ -44,7 +44,8 @@ def test_environment_speaks_when_arguments_do_not(file: Path, monkeypatch: pytes
     "saved",
     [
         FILE.replace("\n", "\r\n").encode("utf-8-sig"),
-        FILE.encode("utf-16"),
+        f"\ufeff# Zoë\n{FILE}".replace("\n", "\r\n").encode("utf-16-le"),
+        f"\ufeff# Zoë\n{FILE}".encode("utf-16-be"),
         FILE.replace("\n", "\n  ").encode(),
         FILE.replace('"]', '", # "10.0.0.3:7100"\n]').replace('secret"', 'secret"  # expires in May').encode(),
         FILE.replace("token", '  "token"').replace("_secret", "\\u005fsecret").encode(),
@@ -54,6 +55,14 @@ def test_edited_access_file_reads_the_same(file: Path, saved: bytes) -> None:
     expected = Access.read(file)
     file.write_bytes(saved)
     assert Access.read(file) == expected
+
+
+@pytest.mark.parametrize("encoding", ["cp1252", "utf-16-le", "utf-16-be", "utf-32"])
+def test_access_file_in_another_encoding_is_refused(file: Path, encoding: str) -> None:
+    file.write_bytes(f"# Zoë\n{FILE}".encode(encoding))
+    with pytest.raises(ValueError, match="save the file as UTF-8") as caught:
+        Access.read(file)
+    assert "dtask_secret" not in str(caught.value)
 
 
 def test_access_file_may_have_ipv6_addresses(file: Path) -> None:

@@ -55,7 +55,7 @@ class Access:
         try:
             # Windows editors add a byte order mark, and PowerShell 5 redirects output as UTF-16.
             text = data.decode("utf-16" if data.startswith((BOM_UTF16_LE, BOM_UTF16_BE)) else "utf-8-sig")
-            values = tomllib.loads("\n".join(text.splitlines()))
+            values = tomllib.loads(text)
             servers = values.get("servers")
             if not (isinstance(servers, list) and servers and all(_is_text(it) for it in servers)):
                 raise ValueError('`servers` must be a list of addresses, such as ["10.0.0.1:7100"]')
@@ -64,7 +64,8 @@ class Access:
                     raise ValueError(f"`{name}` must be a non-empty string")
         except ValueError as error:
             raise ValueError(
-                f"{path} is not a valid access file: {error}; create one with `dtask token create`"
+                f"{path} is not a valid access file: {error}; "
+                "correct it and save the file as UTF-8, or create one with `dtask token create`"
             ) from None
         # TLS libraries refuse a certificate whose lines are indented.
         authority = "\n".join(line.lstrip() for line in values["authority"].split("\n"))
