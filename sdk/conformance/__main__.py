@@ -33,9 +33,6 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--jobs", type=int, default=12, help="Number of checks to run in parallel [default: 12]")
     parser.add_argument("--watchdog", action="store_true", help="Require a watchdog to report after the worker exits")
     parser.add_argument(
-        "--level", type=int, choices=(3, 4), default=4, help="Leave out checks above this feature level [default: 4]"
-    )
-    parser.add_argument(
         "--seeds", type=seed_range, metavar="FIRST[-LAST]", help="Run these random programs instead of the usual ones"
     )
     parser.add_argument("command", nargs="*", metavar="COMMAND", help="Command that starts one worker process")
@@ -46,7 +43,7 @@ async def run(check: Check, asked: argparse.Namespace, jobs: asyncio.Semaphore) 
     """One check: "passed", "skipped" or "FAILED", printed with what there is to say."""
     async with jobs:
         with tempfile.TemporaryDirectory(prefix="conformance-") as folder:
-            case = Case(asked.command, Path(folder), asked.watchdog, check.level, asked.seeds)
+            case = Case(asked.command, Path(folder), asked.watchdog, asked.seeds)
             begun = time.monotonic()
             said = ""
             try:
@@ -68,7 +65,6 @@ async def main() -> int:
     asked = arguments()
     words = asked.only or [""]
     chosen = [check for check in CHECKS if any(word in check.name or word == check.rule for word in words)]
-    chosen = [check for check in chosen if check.level <= asked.level]
     if asked.list:
         for check in chosen:
             print(f"[{check.rule}] {check.name}: {check.says}")

@@ -29,9 +29,7 @@ class Skipped(Exception):
 class Case:
     """One run of one check: a leader and a worker of its own."""
 
-    def __init__(self, command: list[str], folder: Path, has_watchdog: bool, level: int, seeds: range | None) -> None:
-        self.level = level
-        """The feature level of the scripted cluster."""
+    def __init__(self, command: list[str], folder: Path, has_watchdog: bool, seeds: range | None) -> None:
         self.seeds = seeds
         """The random programs that the command line asks for."""
         self.folder = folder
@@ -87,20 +85,16 @@ class Check:
     rule: str
     says: str
     run: Callable[[Case], Awaitable[None]]
-    level: int
-    """The feature level whose rules the worker must know."""
 
 
 CHECKS: list[Check] = []
 
 
-def check(
-    rule: str, level: int = 3
-) -> Callable[[Callable[[Case], Awaitable[None]]], Callable[[Case], Awaitable[None]]]:
+def check(rule: str) -> Callable[[Callable[[Case], Awaitable[None]]], Callable[[Case], Awaitable[None]]]:
     """Puts a function on the list; its name is the check's, its first line what it holds the worker to."""
 
     def register(run: Callable[[Case], Awaitable[None]]) -> Callable[[Case], Awaitable[None]]:
-        CHECKS.append(Check(run.__name__, rule, (run.__doc__ or "").strip().splitlines()[0], run, level))
+        CHECKS.append(Check(run.__name__, rule, (run.__doc__ or "").strip().splitlines()[0], run))
         return run
 
     return register

@@ -92,8 +92,6 @@ class Replay:
     logs: str = ""
     """Text that the log contains."""
     key_run: int = 0
-    level: int | None = None
-    """The cluster's feature level, if it is not that of the check."""
 
 
 class Attempt:
@@ -105,12 +103,12 @@ class Attempt:
         self.assignment = session.assignment("flow", {"file": str(self._trace.path), "program": case.program})
         self.assignment.run, self.assignment.scheduled_for_us = RUN, DUE_US
         self.assignment.traceparent = TRACEPARENT
-        self.assignment.stores_error_class = (case.level or it.level) >= 4
         if case.journal is not None:
             # A journal has no order, so the worker must not rely on the order of the calls.
             entries = [self._encodings.message(entry) for entry in reversed(case.journal)]
             self.assignment.journal.CopyFrom(p.RunJournal(entries=entries, key_run=case.key_run))
         self.token: int = self.assignment.token
+        self._answered_start = 0
 
     @property
     def writes(self) -> list[Any]:
@@ -122,6 +120,18 @@ class Attempt:
 
     async def open(self) -> None:
         await self.session.say(open=p.SessionOpen(assignments=[self.assignment]))
+
+    async def write_of(self, name: str) -> Any:
+        """Waits for the write of this entry, and leaves it unanswered. It answers the starts of steps before it."""
+
+        def news() -> list[Any]:
+            starts = [it for it in self._all_writes if is_start(it) and it.sequence > self._answered_start]
+            return [it for it in self.writes if it.entries[0].name == name] or starts
+
+        while is_start(write := (await self.session.until(f"the write of `{name}`", news, within=10))[0]):
+            self._answered_start = write.sequence
+            await self.session.answer(self.token, write.sequence)
+        return write
 
     async def serve(self) -> None:
         """Answers each write until the attempt is reported."""
@@ -174,7 +184,6 @@ class Attempt:
 
     def _verify_starts(self) -> None:
         starts = {it.entries[0].value: it for it in self._all_writes if is_start(it)}
-        must(self.assignment.stores_error_class or not starts, "the start of a step was recorded below level 4")
         for entry in self.case.starts:
             must(entry.value in starts, f"the step {entry.value} has read its key, but its start was not recorded")
             self._encodings.learn(starts[entry.value], [entry])

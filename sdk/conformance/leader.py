@@ -185,6 +185,7 @@ class Session:
         return p.AttemptAssignment(
             token=token or next(self._tokens), task_id=f"{kind}-task", task_name=kind, run=1, attempt=1, kind=kind,
             payload=json.dumps(payload).encode(), scheduled_for_us=time.time_ns() // 1000, run_timeout_ms=timeout_ms,
+            stores_error_class=True,
         )
 
     async def open(self, kind: str, payload: Any = None, token: int = 0, timeout_ms: int = 0) -> int:

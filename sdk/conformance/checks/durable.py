@@ -359,36 +359,48 @@ async def durable_misuse_and_refused_writes_fail_the_attempt(it: Case) -> None:
 
 
 @check("durable")
+async def durable_assignment_below_level_4_fails_retryably(it: Case) -> None:
+    """Without `stores_error_class`, a durable assignment runs nothing, writes nothing and fails retryably."""
+    _, session = await it.begin("flow")
+    attempt = Attempt(it, session, Replay("a cluster below level 4", [step("a")], Ending("failed")))
+    attempt.assignment.stores_error_class = False
+    await attempt.open()
+    await attempt.serve()
+    attempt.verify()
+    must(attempt.token not in session.writes, "the worker has recorded the start of a step")
+
+
+@check("durable")
 async def durable_function_continues_only_after_its_write_is_answered(it: Case) -> None:
     """Only the matching answer ends a write. An unanswered write is sent again after a Welcome that extends it."""
     leader, first = await it.begin("flow")
-    # At level 3, each step has exactly one write.
-    case = Replay("three steps", [step("a"), step("b"), step("c")], returns(1, 1, 1), level=3)
+    case = Replay("three steps", [step("a"), step("b"), step("c")], returns(1, 1, 1))
     kept, lost = Attempt(it, first, case), Attempt(it, first, case)
     for attempt in (kept, lost):
         await attempt.open()
-        await first.write(attempt.token, 1)
-    await first.answer(kept.token, 2)
-    await first.answer(first.assignment("flow").token, 1)
+        await attempt.write_of("a")
+    sequence = (await kept.write_of("a")).sequence
+    await first.answer(kept.token, sequence + 1)
+    await first.answer(first.assignment("flow").token, sequence)
     await asyncio.sleep(QUIET_SECONDS)
     kept.must_have_run(["a"], "after answers with another sequence number or token")
 
-    await first.answer(kept.token, 1)
-    unanswered = await first.write(kept.token, 2)
-    await first.answer(kept.token, 1)
-    await first.answer(kept.token, 1, error="a stale refusal")
+    await first.answer(kept.token, sequence)
+    unanswered = await kept.write_of("b")
+    for stale in range(sequence, unanswered.sequence):
+        await first.answer(kept.token, stale)
+        await first.answer(kept.token, stale, error="a stale refusal")
     await asyncio.sleep(QUIET_SECONDS)
     kept.must_have_run(["a", "b"], "after repeated answers to the previous write")
     must(not first.reports, "an attempt was reported while its write was unanswered")
 
     first.end()
-    second = await leader.session()
+    second = kept.session = await leader.session()
     await second.welcome(without={lost.token})
-    await second.write(kept.token, 2)
+    await kept.write_of("b")
     must(second.writes[kept.token] == [unanswered], "the writes after the Welcome differ from the unanswered write")
-    await second.answer(kept.token, 2)
-    await second.write(kept.token, 3)
-    await second.answer(kept.token, 3)
+    await second.answer(kept.token, unanswered.sequence)
+    await second.answer(kept.token, (await kept.write_of("c")).sequence)
     case.ends.verify(await second.report(kept.token))
     kept.must_have_run(["a", "b", "c"], "after the reconnection")
     lost.must_have_run(["a"], "in the attempt whose write was never answered")
@@ -398,18 +410,18 @@ async def durable_function_continues_only_after_its_write_is_answered(it: Case) 
 async def durable_attempt_ends_while_its_write_is_in_flight(it: Case) -> None:
     """A Stop ends an attempt that waits for an answer, and it runs nothing more. A drain keeps awaits."""
     _, session = await it.begin("flow")
-    case = Replay("a stop", despite(step("a")), Ending("cancelled"), runs=["a"], writes=[result("a")], level=3)
+    case = Replay("a stop", despite(step("a")), Ending("cancelled"), runs=["a"], writes=[result("a")])
     cancelled = Attempt(it, session, case)
     timed_out = Attempt(it, session, replace(case, ends=Ending("timed_out")))
     drained = Attempt(it, session, Replay("a drain", [sleep("nap")], awaits("nap"), writes=[NAP]))
-    for attempt in (cancelled, timed_out, drained):
+    for attempt, name in ((cancelled, "a"), (timed_out, "a"), (drained, "nap")):
         await attempt.open()
-        await session.write(attempt.token, 1)
+        await attempt.write_of(name)
     await session.stop(cancelled.token, p.STOP_REASON_CANCELLED)
     await session.stop(timed_out.token, p.STOP_REASON_TIMED_OUT)
     for attempt in (cancelled, timed_out):
         await session.report(attempt.token, within=8)
-        await session.answer(attempt.token, 1)
+        await session.answer(attempt.token, attempt.writes[0].sequence)
 
     it.worker.signal(signal.SIGTERM)
     await session.until("Draining", lambda: session.heard("draining"))

@@ -10,7 +10,7 @@ from ..flow import DIVERGES, DUE_US, Attempt, Operation, Replay, replay_all
 from ..journal import Entry
 from ..leader import Session
 from .children import CHILD_ID, registered, reset, running, start, undo
-from .durable import GUARD, GUARDED, despite, fails_retryably, finished, loop, result, returns, step
+from .durable import GUARD, GUARDED, finished, loop, result, returns, step
 
 RELEASE: Operation = {"release": "a"}
 RELEASED = Entry("change", "a#released")
@@ -39,7 +39,6 @@ CASES = [
     Replay("a new release before an unread entry", [RELEASE, step("b")], DIVERGES, [result("b")]),
     Replay("a guard before a recorded release is false", [GUARD, RELEASE], returns(False, None), [RELEASED]),
     Replay("a release is removed from the code", [step("b")], DIVERGES, [RELEASED]),
-    Replay("a release below level 4", despite(RELEASE), fails_retryably(""), level=3),
     Replay(
         "a replay ends with the last entry that is not a guard",
         [REPLAYING, step("a"), REPLAYING],
@@ -84,7 +83,7 @@ async def verify_new_values(it: Case, session: Session) -> None:
     attempt.verify()
 
 
-@check("durable", level=4)
+@check("durable")
 async def durable_release_ids_and_clock_follow_the_journal(it: Case) -> None:
     """`release`, `now` and `uuid` are recorded. Child ids, the replay flag and a retry's keys come from the journal."""
     _, session = await it.begin("flow")

@@ -212,7 +212,7 @@ RESUMED = [
 ]
 
 
-@check("durable", level=4)
+@check("durable")
 async def durable_call_with_another_input_warns_or_diverges(it: Case) -> None:
     """Entries have fingerprints. Another input diverges if the call is repeated, and otherwise logs a warning."""
     encodings = Encodings()

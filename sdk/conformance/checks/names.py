@@ -128,7 +128,7 @@ GUARDS = [
 ]
 
 
-@check("durable", level=4)
+@check("durable")
 async def durable_names_are_escaped_and_guards_keep_their_answer(it: Case) -> None:
     """Any name that is not empty works. A guard that was false stays false wherever a replay would see that use."""
     _, session = await it.begin("flow")

@@ -40,7 +40,7 @@ async def verify(attempt: Attempt) -> None:
         raise Failed(f"\n    {case.name}: {failure}\n      {details}") from None
 
 
-@check("durable", level=4)
+@check("durable")
 async def durable_random_programs_match_the_oracle(it: Case) -> None:
     """With crashes, events and code changes, each attempt has the steps, writes and report that the rules predict."""
     _, session = await it.begin("flow")

@@ -91,7 +91,7 @@ RETRIES = [
 ]
 
 
-@check("durable", level=4)
+@check("durable")
 async def durable_step_has_its_own_retries_and_timeout(it: Case) -> None:
     """A step with retries writes a timer after each failure or timeout, and records the last one as its failure."""
     _, session = await it.begin("flow")

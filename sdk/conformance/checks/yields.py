@@ -65,7 +65,7 @@ WITHDRAWN = Replay(
 )
 
 
-@check("durable", level=4)
+@check("durable")
 async def durable_attempt_yields_before_new_work(it: Case) -> None:
     """After an answer with should_yield, the attempt ends before its next step or child, and asks to run again."""
     _, session = await it.begin("flow")
