@@ -61,7 +61,6 @@ class Field:
 
     name: str
     kind: str
-    level: str
     applies: str
     role: str
     step: str
@@ -196,7 +195,6 @@ FIELDS = {'''
         option = it.python if _is_option(it.python) else ""
         yield f"    {it.name!r}: Field{(option, it.kind, it.applies, it.role, it.step, default, it.shape)!r},"
     yield "}"
-    yield f"LEVEL_3_FIELDS = frozenset({[it.name for it in fields if it.level == '3']})"
 
 
 def typescript(fields: list[Field]) -> Iterator[str]:

@@ -8,7 +8,7 @@ import sys
 import threading
 import time
 from collections.abc import Awaitable, Callable, Iterator
-from contextlib import ExitStack, suppress
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import date, datetime, timezone
 from decimal import Decimal
@@ -26,7 +26,7 @@ from opentelemetry.trace import StatusCode
 import dtask
 from dtask.opentelemetry import Tracing
 from dtask.testing import InlineError, Scheduler, capture, inline, run
-from dtask.v1 import types_pb2, worker_pb2
+from dtask.v1 import types_pb2
 
 Program = Callable[[dtask.Flow], Awaitable[Any]]
 Start = Callable[..., dtask.Submitted[Any]]
@@ -351,7 +351,7 @@ def test_retry_reuses_the_journal_unless_it_forks_or_starts_empty(start: Start, 
     assert keys == ["1:a", "1:b", "1:b", "1:c", "3:c", "4:a", "4:b", "4:c"]
     with pytest.raises(dtask.DTaskError, match="missing"):
         client.retry(job.id, from_step="missing")
-    with pytest.raises(ValueError, match="from_step applies only to durable tasks"):
+    with pytest.raises(dtask.Invalid, match="applies only to durable tasks"):
         client.retry(client.submit(plain.call()).id, from_step="a")
 
 
@@ -394,31 +394,6 @@ def test_retry_logs_its_warnings(start: Start, client: dtask.Client, caplog: pyt
             client.result(job.id, 30)
         retry()
     assert caplog.text.count("`mail` has succeeded and has no `undo`") == 2
-
-
-@pytest.mark.parametrize(("is_connected", "number"), [(True, 2), (False, 1)])
-def test_worker_that_ignores_key_run_agrees_on_the_keys(
-    monkeypatch: pytest.MonkeyPatch, is_connected: bool, number: int
-) -> None:
-    hello, errors = worker_pb2.WorkerHello, [dtask.Fail("declined")]
-    monkeypatch.setattr(worker_pb2, "WorkerHello", lambda reads_key_run=False, **fields: hello(**fields))
-
-    def charge(run: int) -> list[int]:
-        if errors:
-            raise errors.pop()
-        # Release 0.3.0 builds its key from the first number, and later ones from the second.
-        return [run, int(dtask.idempotency_key().split(":")[1])]
-
-    programs["mixed"] = lambda flow: flow.step("charge", charge, flow.context.run)
-    with Scheduler() as scheduler, dtask.Client(scheduler.address) as client, ExitStack() as worker:
-        worker.enter_context(scheduler.working(app))
-        with pytest.raises(dtask.TaskFailed, match="declined"):
-            client.submit(interpret.call(), id="mixed").result(30)
-        if not is_connected:
-            worker.close()
-        client.retry("mixed")
-        worker.enter_context(scheduler.working(app))
-        assert client.result("mixed", 30) == [number, number]
 
 
 def test_schedules_and_updates_follow_the_function(client: dtask.Client) -> None:

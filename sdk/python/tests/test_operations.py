@@ -1,4 +1,4 @@
-"""Queues, workers, updates, bulk actions and events, against a scheduler and against the answers of older nodes."""
+"""Queues, workers, updates, bulk actions and events, against a scheduler."""
 
 import asyncio
 import threading
@@ -10,8 +10,6 @@ import grpc
 import pytest
 
 import dtask
-from dtask.errors import LEVEL_3_MARK, FieldError, refusal
-from dtask.nodes import Nodes
 from dtask.testing import Scheduler
 from dtask.v1 import task_pb2 as w
 
@@ -180,47 +178,3 @@ def test_cursor_request_names_the_queue_and_times_out_without_a_leader(monkeypat
     finally:
         node.stop(0)
     assert set(queues) == {"mail"}
-
-
-@pytest.fixture
-def old_client(monkeypatch: pytest.MonkeyPatch) -> Iterator[dtask.Client]:
-    """A client whose node answers as version 0.2.0 does."""
-
-    async def call(_: Nodes, method: str, request: Any, answer: Any, takes: float, pushes: Any) -> Any:
-        if method.endswith("GetQueue"):
-            raise refusal("UNIMPLEMENTED", "")
-        if method.endswith(("SubmitTask", "UpdateTask")) and LEVEL_3_MARK in request.task.notify:
-            raise refusal("FIELD_INVALID", "invalid", (FieldError("notify", f'unknown event "{LEVEL_3_MARK}"'),))
-        if method.endswith("ActOnTasks") and not request.HasField("filter"):
-            raise refusal("FIELD_INVALID", "invalid", (FieldError("filter", "is empty"),))
-        return answer()
-
-    monkeypatch.setattr(Nodes, "call", call)
-    with dtask.Client() as client:
-        yield client
-
-
-@pytest.mark.parametrize(
-    "use",
-    [
-        lambda client: client.submit(CALL, unique="a"),
-        lambda client: client.submit(dtask.steps(dtask.step("a", CALL, lost_retries=0))),
-        lambda client: client.schedule("a", CALL, every="1h", on_failure="alert"),
-        lambda client: client.schedule("a", CALL, cron="@daily", calendars=["bank"]),
-        lambda client: client.update("a", lost_retries=0),
-        lambda client: client.update("a", cron="@daily", business_day=-1),
-        lambda client: client.queue("a").counts(),
-        lambda client: client.queue("a").purge(),
-        lambda client: client.count(),
-        lambda client: list(client.list(error="declined")),
-        lambda client: client.bulk("retry", queue="a", error="declined"),
-        lambda client: client.bulk("retry", queue="a", rate=5),
-        lambda client: client.queue("a").limit(key_rate="1/1s"),
-        lambda client: client.queue("a").limit(burst=2),
-        lambda client: client.queue("a").limit(ordered=True),
-    ],
-)
-def test_older_node_does_not_ignore_a_feature(old_client: dtask.Client, use: Any) -> None:
-    old_client.submit(CALL, unique=None, on_finish=False)
-    with pytest.raises(dtask.Conflict, match="upgrade the cluster"):
-        use(old_client)

@@ -169,7 +169,7 @@ def test_repeat_of_a_generated_id_counts_as_created(middleware):
     node.stop()
 
 
-def test_older_node_gets_unmarked_unary_submits():
+def test_submits_are_unary_and_unmarked_if_the_stream_is_unimplemented():
     node = Node(accepted)
 
     async def submit():

@@ -110,13 +110,10 @@ def test_call_by_name_gets_the_declared_options(client):
         dtask.call("undeclared", 1)
 
 
-def test_options_that_a_call_by_name_gains_are_logged_once(caplog):
+def test_plain_call_gets_no_declared_options():
     with capture(app) as tasks:
-        app.client.submit(dtask.call("crawl"), unique="own")
         app.client.submit(dtask.Call("debit", BY_NAME.payload))
-        assert tasks[-1].queue == "default" and "by name" not in caplog.text
-        app.client.submit_many([BY_NAME, BY_NAME])
-    assert caplog.text.count("declared prefer, queue, retries, tags") == 1 and "dtask.Call(" in caplog.text
+    assert tasks[0].queue == "default"
 
 
 def test_declared_schedule_gets_the_options_of_a_type_that_is_registered_later(client):
@@ -125,11 +122,6 @@ def test_declared_schedule_gets_the_options_of_a_type_that_is_registered_later(c
     late.task("late", queue="night")(lambda: None)
     late.sync_schedules(client=client)
     assert client.get("late").queue == "night"
-
-
-def test_call_by_name_repeats_an_id_that_was_submitted_without_the_declared_options(client):
-    client.submit(dtask.Call("debit", BY_NAME.payload), id="without-options")
-    assert not client.submit(BY_NAME, id="without-options").created
 
 
 def test_error_of_a_batch_counts_all_refusals(client):

@@ -5,7 +5,7 @@ from dtask.app import App, TaskFunction
 from dtask.client import AsyncClient, Client
 from dtask.context import Context, Upstream
 from dtask.declared import ScheduleChange, SyncFailed
-from dtask.durable import _restore_old_paths
+from dtask.durable import _register_stored_names
 from dtask.durable.children import Child
 from dtask.durable.flow import Flow, idempotency_key
 from dtask.durable.flow_values import Done
@@ -44,7 +44,7 @@ from dtask.submitting import Submission
 from dtask.worker import Worker
 from dtask.words import Submitted
 
-_restore_old_paths()
+_register_stored_names()
 
 __all__ = [
     "Again", "App", "AsyncClient", "Busy", "Call", "Cancelled", "Client", "Conflict", "Context", "DTaskError", "Denied",

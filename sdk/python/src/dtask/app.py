@@ -19,12 +19,11 @@ from dtask.durable.signature import DurableSignature
 from dtask.loading import Loader
 from dtask.model import Task
 from dtask.retry_rules import Exceptions
-from dtask.spec import BY_FUNCTION, Call, Options, Origin, ScheduleOptions, override
+from dtask.spec import Call, Options, ScheduleOptions, override
 from dtask.spec import warn_about_namespace, warn_about_replaced
 from dtask.task import Signature
 from dtask.times import Duration
 from dtask.v1 import types_pb2 as t
-from dtask.values import forms
 from dtask.words import Submitted
 
 if TYPE_CHECKING:
@@ -301,12 +300,9 @@ class TaskFunction(Generic[P, Returned, R]):
 
     def call(self, *arguments: P.args, **named: P.kwargs) -> Call[R]:
         """A call that is not made yet: for `client.submit`, `client.submit_many` and `client.schedule`."""
-        signature, when, origin, sets = self.signature, self._when or None, BY_FUNCTION, forms.sets_written
+        signature, when = self.signature, self._when or None
         payload, durable = signature.payload(arguments, named), signature.is_durable
-        if sets != forms.sets_written:
-            origin = Origin(with_sets=signature._public.bind(*arguments, **named).arguments | named)
-        reader = signature.result
-        return Call(self.type, payload, self._options, reader, (), when, self.app, durable=durable, _origin=origin)
+        return Call(self.type, payload, self._options, signature.result, (), when, self.app, durable=durable)
 
     def options(
         self,

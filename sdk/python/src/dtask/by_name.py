@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 from weakref import WeakSet
 
 from dtask import hooks
-from dtask.notices import is_first, log, warn_once
+from dtask.notices import warn_once
 from dtask.task_fields import StepOptions
 
 if TYPE_CHECKING:
@@ -40,7 +40,7 @@ def resolve(call: Call[R], app: App | None, given: Mapping[str, Any], *, is_subm
     Another app may belong to another cluster, so its options are never used. A schedule or a child gets only the step
     options, because it would be refused with some of the others.
     """
-    if not call._origin.is_by_name or call.type not in _functions:
+    if not call._is_by_name or call.type not in _functions:
         return call
     own = call.merged(given).keys()
     function = app.tasks.get(call.type) if app else None
@@ -57,14 +57,4 @@ def resolve(call: Call[R], app: App | None, given: Mapping[str, Any], *, is_subm
             warn_once("by name", call.type, f"{problem}; use function.call(arguments), or pass those options")
     if function is None:
         return call
-    origin = call._origin._replace(declared=tuple(it for it in added.keys() - own if added[it] is not None))
-    if origin.declared and is_first("declared options", call.type):
-        log.warning(
-            "task type %r: a call by name gets the declared %s, unlike in version 0.3.0; "
-            "use function.call(arguments) to confirm that, or dtask.Call(type, json_bytes) for the cluster's defaults",
-            call.type,
-            ", ".join(sorted(origin.declared)),
-        )
-    return replace(
-        call, options=added | call.options, durable=call.durable or function.signature.is_durable, _origin=origin
-    )
+    return replace(call, options=added | call.options, durable=call.durable or function.signature.is_durable)

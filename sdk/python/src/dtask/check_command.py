@@ -175,7 +175,7 @@ async def _replay(
 
 async def replay_attempt(signature: DurableSignature, assignment: w.AttemptAssignment) -> tuple[str, Replay]:
     """Replays a journal without the app's middleware, which may have effects. The problem is empty if there is none."""
-    entries, assignment.stores_error_class = assignment.journal.entries, True
+    entries = assignment.journal.entries
     context = Context.of(assignment, time.time_ns() // 1000, lambda _: None)
     reset = {it.name: it.child_number or 1 for it in entries if it.state == w.ENTRY_STATE_RESET}
 

@@ -87,7 +87,7 @@ class Context:
         "task_id", "task_name", "type", "run", "attempt", "token", "body", "cancelled", "step", "last_save", "last_progress",
         "timezone", "queue", "tags", "traceparent", "tracestate",
         "_scheduled_for_us", "_started_us", "_timeout_ms", "_write", "_waiter", "_upstreams", "_saved",
-        "_saved_guard", "_error", "_progress", "_rules", "_stores_error_class", "_flow", "_is_only_step_stopped",
+        "_saved_guard", "_error", "_progress", "_rules", "_flow", "_is_only_step_stopped",
         "_moved_from_us", "_store", "_stored",
     )  # fmt: skip
 
@@ -113,7 +113,6 @@ class Context:
         tags: Mapping[str, str] | None = None,
         traceparent: str = "",
         tracestate: str = "",
-        stores_error_class: bool = False,
         moved_from_us: int = 0,
     ) -> None:
         self.task_id = task_id
@@ -154,7 +153,7 @@ class Context:
         self._error: BaseException | None = None
         self._progress: tuple[int, str, bytes] | None = None
         """`last_progress` and the JSON of its data."""
-        self._rules, self._stores_error_class = _DEFAULT_RULES, stores_error_class
+        self._rules = _DEFAULT_RULES
         self._flow: Flow | None = None
         self._store: Store | None = None
         self._stored: dict[bytes, Lazy] = {}
@@ -182,7 +181,6 @@ class Context:
             tags=assignment.tags,
             traceparent=assignment.traceparent,
             tracestate=assignment.tracestate,
-            stores_error_class=assignment.stores_error_class,
             moved_from_us=assignment.moved_from_us,
         )
 

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Literal
 from dtask import clock, schedules
 from dtask.blobs.references import ReadOnly
 from dtask.blobs.transfers import Transfers
-from dtask.errors import LEVEL_3_MARK, Conflict, DTaskError, Invalid, NotFound
+from dtask.errors import Conflict, DTaskError, Invalid, NotFound
 from dtask.option_values import converter
 from dtask.spec import option_name
 from dtask.task_fields import FIELDS
@@ -161,7 +161,7 @@ def _definition(task: t.Task | t.TaskSpec) -> dict[str, Any]:
     if isinstance(task, t.Task):
         # A stored task has these even if they are 0.
         found |= {name: getattr(task, name) for name in ("priority", "max_retries", "backoff_base", "backoff_max")}
-    found["notify"] = {event: url for event, url in task.notify.items() if event != LEVEL_3_MARK}
+    found["notify"] = dict(task.notify)
     found["calendars"] = schedules.calendar_names(task)
     if not task.jitter:
         found.pop("jitter", None)

@@ -7,11 +7,9 @@ from dataclasses import dataclass
 
 from dtask.times import Duration, milliseconds
 
-# An entry of `notify` that nodes of version 0.3.0 drop and older nodes refuse. Those would ignore a newer option.
-LEVEL_3_MARK = "needs_dtask_0.3.0"
 # The start of the last line of a traceback. A workflow's error first names its failed step.
 _EXCEPTION = re.compile(r"(?:step \S+: )?(?:[\w<>]+\.)*(_*[A-Z]\w*[a-z]\w*)(?:: |\n|$)")
-# TypeScript workers append this if the cluster stores no class.
+# Attempts and journal entries from before feature level 4 have the class of a TypeScript error in their text.
 _CLASS_SUFFIX = re.compile(r" \(error class: (\S+)\)$")
 _PLAIN_CLASSES = ("dtask.Fail", "Error", "Fail", "dtask::Failure", "panic")
 _CLASS_BYTES_MAX = 255
@@ -194,7 +192,7 @@ class TaskFailed(DTaskError):
     def exception(self) -> str | None:
         """The class name without its module, such as "ValueError". None for a plain `dtask.Fail` or a timeout.
 
-        Without an `error_class`, as from a worker of version 0.3.0, the name is guessed from `error`.
+        Without an `error_class`, as in a task that failed before release 0.4.0, the name is guessed from `error`.
         """
         return exception_name(self.error, self.error_class)
 
@@ -267,14 +265,7 @@ def refusal(
     reason: str, detail: str, fields: tuple[FieldError, ...] = (), retry_after: float | None = None
 ) -> DTaskError:
     """The error for a reason that a node has given."""
-    if reason == "FIELD_INVALID" and LEVEL_3_MARK in " ".join([detail, *(it.detail for it in fields)]):
-        return outdated("a durable task or a task with a hook, a unique key, lost_retries or calendars")
     is_value_too_large = any(it.field in ("payload", "value", "steps") and " bytes, but" in it.detail for it in fields)
     if is_value_too_large or reason in ("PAYLOAD_TOO_LARGE", "BATCH_TOO_LARGE"):
         detail += f"; {STORE_ADVICE}"
     return _BY_REASON.get(reason, DTaskError)(reason, detail, fields, retry_after)
-
-
-def outdated(feature: str) -> DTaskError:
-    """The error for a feature that a node of version 0.2.0 or older lacks."""
-    return Conflict("FEATURE_LEVEL_TOO_LOW", f"{feature} requires DTask 0.3.0 or later; upgrade the cluster")

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import AsyncIterator
 from contextlib import aclosing
 from dataclasses import dataclass, field
@@ -10,7 +9,7 @@ from datetime import datetime
 from typing import TYPE_CHECKING
 
 from dtask import times
-from dtask.errors import OutcomeUnknown, Unreachable, outdated
+from dtask.errors import OutcomeUnknown, Unreachable
 from dtask.model import _STATUS, Status
 from dtask.v1 import task_pb2 as w
 
@@ -68,8 +67,6 @@ async def watch(client: Operations, queue: str, after: int | None) -> AsyncItera
             async with aclosing(client._stream("WatchEvents", request, w.WatchEventsResponse)) as batches:
                 async for batch in batches:
                     for event in batch.events:
-                        if (queue or os.environ.get("DTASK_NAMESPACE")) and not event.missed and not event.queue:
-                            raise outdated("watching the events of one queue or namespace")
                         request.after = event.cursor
                         yield Event.of(event)
         except (Unreachable, OutcomeUnknown) as error:

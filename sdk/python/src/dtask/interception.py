@@ -18,7 +18,7 @@ test_servers: set[str] = set()
 
 
 def warn_about_submit(servers: Sequence[str]) -> None:
-    """Warns if a handler under `testing.run` submits to a real cluster, which releases up to 0.2.0 allowed."""
+    """Warns if a handler under `testing.run` submits to a real cluster."""
     if in_test_run.get() and not test_servers.issuperset(servers):
         warnings.warn(
             f"a task under dtask.testing.run is submitting to the cluster at {', '.join(servers)}; "

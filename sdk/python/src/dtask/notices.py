@@ -17,18 +17,11 @@ class UsageWarning(UserWarning):
     """An option, rule or value is ignored, or has an effect that is probably unintended."""
 
 
-def is_first(kind: str, type: str) -> bool:
-    """Returns True once for each kind and task type."""
-    if (kind, type) in _given or len(_given) >= _WARNINGS_MAX:
-        return False
-    _given.add((kind, type))
-    return True
-
-
 def warn_once(kind: str, type: str, message: str) -> None:
     """Warns once for each kind and task type, at the nearest caller outside the SDK."""
-    if not is_first(kind, type):
+    if (kind, type) in _given or len(_given) >= _WARNINGS_MAX:
         return
+    _given.add((kind, type))
     message = f"task type {type!r}: {message}" if type else message
     frame, level = sys._getframe(), 1
     while frame.f_back and frame.f_globals.get("__name__", "").startswith("dtask."):

@@ -14,7 +14,7 @@ from google.protobuf.message import Message
 from dtask import hooks, interception, pushed, relay
 from dtask.blobs.references import Store
 from dtask.blobs.transfers import Transfers
-from dtask.errors import LEVEL_3_MARK, DTaskError, outdated, refusal
+from dtask.errors import DTaskError, refusal
 from dtask.events import Event, watch
 from dtask.model import Progress, Status, Task, status_numbers
 from dtask.nodes import Nodes
@@ -134,21 +134,18 @@ class Operations:
         # The cluster keeps the stored value of an empty field, so an empty value has to be sent as a reset.
         names = {field_name(name) for name in (*given, *named("reset", texts, reset)) if name != "delay"}
         names |= {"type", "payload", "steps"} if call else set()
+        # A call by name may be that of a durable function.
+        names |= {"durable"} if function else set()
         # The two hooks share a queue and retries, which cannot be derived from one of them.
         if given.keys() & hooks.OPTIONS and not names.issuperset(hooks.OPTIONS):
             raise TypeError("update() takes on_finish and on_failure together; pass False for an unwanted hook")
         names |= {"hook_queue", "hook_retries"} if names.issuperset(hooks.OPTIONS) else set()
-        is_set = {it.name for it, _ in spec.ListFields()} - ({"notify"} if [*spec.notify] == [LEVEL_3_MARK] else set())
+        is_set = {it.name for it, _ in spec.ListFields()}
         if both := {field_name(name) for name in reset} & is_set:
             raise ValueError(f"update() cannot both set and reset {min(both)}")
         await self._offload(spec)
         request = w.UpdateTaskRequest(task=spec, reset=sorted(names - is_set), revision=revision)
-        task = await self._call("UpdateTask", request, t.Task)
-        # Nodes before 0.3.0 would refuse this field in the first request. A call by name may well be durable.
-        if call and task.durable and not call.durable and function is not None:
-            request = w.UpdateTaskRequest(task=t.TaskSpec(id=id), reset=["durable"], revision=task.revision)
-            task = await self._call("UpdateTask", request, t.Task)
-        return Task.of(task, self._store)
+        return Task.of(await self._call("UpdateTask", request, t.Task), self._store)
 
     async def bulk(
         self,
@@ -209,7 +206,7 @@ class Operations:
             if not isinstance(rate, int) or not 0 < rate < 2**32:
                 raise ValueError(f"rate must be a whole number of tasks per second, at least 1, not {rate!r}")
             request.rate = rate
-        # An older node would ignore the new fields in `filter`. This way it finds no filter, and refuses.
+        # A node of release 0.4.0 accepts search filters and a rate only with `search`.
         request.search.CopyFrom(request.filter)
         request.ClearField("filter")
         add_search(request.search, search)
@@ -230,8 +227,6 @@ class Operations:
         request = w.ListTasksRequest(status=status_numbers(status), type=type, queue=queue, count=True)
         add_search(request, search)
         page = await self._call("ListTasks", request, w.ListTasksResponse, _COUNT_SECONDS)
-        if not page.counts:
-            raise outdated("counting tasks")
         if page.partial:
             raise refusal("HISTORY_UNAVAILABLE", "cannot count tasks: the history database is unavailable or behind")
         if page.stopped:
@@ -243,8 +238,6 @@ class Operations:
     ) -> BulkResult:
         request.dry_run = True
         preview = await self._act_on_page(request)
-        if request.filter.one_off and not preview.HasField("schedule_count"):
-            raise outdated("a bulk action that leaves out schedules")
         if dry_run:
             return _bulk_result([preview])
         request.dry_run, request.retry, request.request_id, request.seen = False, False, str(uuid.uuid4()), preview.seen
@@ -271,12 +264,7 @@ class Operations:
             processed += pages[-1].done + pages[-1].refused
 
     async def _act_on_page(self, request: w.ActOnTasksRequest) -> w.ActOnTasksResponse:
-        try:
-            return await self._call("ActOnTasks", request, w.ActOnTasksResponse, _BULK_SECONDS)
-        except DTaskError as error:
-            if request.HasField("search") and any(it.field == "filter" for it in error.fields):
-                raise outdated("a bulk action with search filters or a rate") from None
-            raise
+        return await self._call("ActOnTasks", request, w.ActOnTasksResponse, _BULK_SECONDS)
 
     async def workers(self) -> Sequence[WorkerInfo]:
         """The cluster's workers, sorted by name."""

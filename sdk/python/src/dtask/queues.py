@@ -7,7 +7,6 @@ from dataclasses import dataclass, field
 from functools import wraps
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar
 
-from dtask.errors import DTaskError, outdated
 from dtask.option_values import count, flag, named, text, texts
 from dtask.transport import finish
 from dtask.v1 import admin_pb2 as a
@@ -48,12 +47,7 @@ class AsyncQueue:
 
     async def counts(self, *, finished: bool = True) -> QueueCounts:
         """Counts the queue's tasks. With `finished=False`, the call is cheap and needs no history database."""
-        try:
-            queue = await self._call("GetQueue", a.GetQueueRequest(name=self.name, count_finished=finished))
-        except DTaskError as error:
-            if error.reason != "UNIMPLEMENTED":
-                raise
-            raise outdated("counting a queue's tasks") from None
+        queue = await self._call("GetQueue", a.GetQueueRequest(name=self.name, count_finished=finished))
         statuses = ("succeeded", "failed", "cancelled", "skipped")
         ended = {status: getattr(queue.finished, status) if finished else None for status in statuses}
         paused = queue.HasField("paused")
@@ -91,12 +85,7 @@ class AsyncQueue:
         ]:
             if value is not None:
                 setattr(request, name, named(name, convert, value))
-        queue = await self._call("LimitQueue", request)
-        # Nodes of version 0.2.0 and older apply the limits that they know and ignore the others.
-        if request.key_rate and not queue.key_rate or request.ordered > queue.ordered:
-            raise outdated("the limit key_rate" if request.key_rate else "the limit ordered")
-        if request.burst > max(queue.burst, 1):
-            raise outdated("the limit burst")
+        await self._call("LimitQueue", request)
 
     async def purge(self, *, dry_run: bool = False) -> BulkResult:
         """Cancels the queue's one-off tasks that are not running, including delayed ones. Schedules and hooks stay."""

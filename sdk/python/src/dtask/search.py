@@ -13,7 +13,7 @@ from dtask.v1 import task_pb2 as w
 
 
 class Search(TypedDict, total=False):
-    """Filters that the node checks task by task. They require DTask 0.3.0."""
+    """Filters that the node checks task by task."""
 
     error: str
     """Text in the latest error, in any case."""

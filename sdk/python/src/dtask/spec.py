@@ -5,19 +5,17 @@ from __future__ import annotations
 import os
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from dtask import by_name, hooks, values
-from dtask.errors import LEVEL_3_MARK
 from dtask.notices import warn_once
 from dtask.option_values import converter, named
-from dtask.task_fields import FIELDS, LEVEL_3_FIELDS
+from dtask.task_fields import FIELDS
 from dtask.task_fields import Options as Options
 from dtask.task_fields import ScheduleOptions as ScheduleOptions
 from dtask.task_fields import StepOptions as StepOptions
 from dtask.times import milliseconds
 from dtask.v1 import types_pb2 as t
-from dtask.values import forms
 
 if TYPE_CHECKING:
     from dtask.app import App
@@ -27,19 +25,6 @@ R = TypeVar("R")
 # The field that each option sets, and the function that converts its value.
 _FIELDS = {it.option: (name, converter(name, it)) for name, it in FIELDS.items() if it.option}
 _LABEL_OPTIONS = frozenset({"tags", "require", "prefer"})
-
-
-class Origin(NamedTuple):
-    """How a call was made."""
-
-    is_by_name: bool = False
-    with_sets: Mapping[str, Any] | None = None
-    """The arguments by name, if they may contain a set."""
-    declared: tuple[str, ...] = ()
-    """The options that a call by name has from the declaration of its type."""
-
-
-BY_FUNCTION, _BY_NAME = Origin(), Origin(is_by_name=True)
 
 
 @dataclass(frozen=True)
@@ -56,7 +41,7 @@ class Call(Generic[R]):
     """The `id`, `at` and `delay` of its submit, if `function.options(...)` set any."""
     app: App | None = field(default=None, compare=False, repr=False)
     durable: bool = field(default=False, repr=False, kw_only=True)
-    _origin: Origin = field(default=BY_FUNCTION, compare=False, repr=False, kw_only=True)
+    _is_by_name: bool = field(default=False, compare=False, repr=False, kw_only=True)
 
     def __post_init__(self) -> None:
         # The calls of a function share this dict, and an iterator would be empty for all but the first of them.
@@ -79,8 +64,6 @@ class Call(Generic[R]):
         if self.durable:
             given["durable"] = True
         spec = t.TaskSpec(id=id, type=self.type, payload=self.payload, steps=self.steps, **given)
-        if not LEVEL_3_FIELDS.isdisjoint(given) or any(step.HasField("lost_retries") for step in self.steps):
-            spec.notify[LEVEL_3_MARK] = ""
         # The cluster refuses the other options that have no effect, but it ignores this one, and programs pass it.
         if spec.timezone and not spec.cron_expr and spec.timezone != "UTC":
             problem = f"option timezone: {spec.timezone!r} has no effect without cron="
@@ -117,7 +100,7 @@ def override(options: Mapping[str, Any], given: Mapping[str, Any]) -> dict[str, 
 
 
 def check_start(options: dict[str, Any]) -> None:
-    """Raises ValueError if the options give two start times. A delay of 0 removes `at`, as in version 0.2.0."""
+    """Raises ValueError if the options give two start times. A delay of 0 removes `at`."""
     if options.get("at") is not None and options.get("delay") is not None:
         if named("delay", milliseconds, options["delay"]):
             raise ValueError("the options at= and delay= contradict each other; pass only one of them")
@@ -173,7 +156,5 @@ def call(type: str, *positional: Any, **arguments: Any) -> Call[Any]:
     queue "default" and 3 retries. Positional arguments require a declaration in this process.
     """
     if positional:
-        return Call(type, by_name.payload(type, positional, arguments), _origin=_BY_NAME)
-    sets = forms.sets_written
-    payload = values.to_json(arguments) if arguments else b""
-    return Call(type, payload, _origin=_BY_NAME if sets == forms.sets_written else Origin(True, arguments))
+        return Call(type, by_name.payload(type, positional, arguments), _is_by_name=True)
+    return Call(type, values.to_json(arguments) if arguments else b"", _is_by_name=True)

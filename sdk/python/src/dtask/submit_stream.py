@@ -207,8 +207,7 @@ class SubmitStream:
 
     def _end(self, failure: Refused | None) -> None:
         if failure:
-            is_older = failure.error.reason == "UNIMPLEMENTED"
-            self._paused_until = float("inf") if is_older else clock.monotonic() + REFUSED_PAUSE
+            self._paused_until = clock.monotonic() + REFUSED_PAUSE
         self._has_ended = True
         self.close()
         self._cancel()

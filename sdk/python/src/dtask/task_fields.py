@@ -286,4 +286,3 @@ FIELDS = {
     'traceparent': Field('traceparent', 'text', 'once', 'context', '', None, ''),
     'tracestate': Field('tracestate', 'text', 'once', 'context', '', None, ''),
 }
-LEVEL_3_FIELDS = frozenset(['unique', 'unique_for', 'lost_retries', 'durable', 'on_finish', 'on_failure', 'hook_queue', 'hook_retries', 'calendars', 'on_closed', 'business_day'])

@@ -18,7 +18,7 @@ from dtask import by_name, clock, graph, interception, schedules, submitting, va
 from dtask.blobs.references import needs_store
 from dtask.blobs.transfers import BUILT_IN_TYPES
 from dtask.context import current
-from dtask.errors import DTaskError, FieldError, outdated, refusal, task_failure
+from dtask.errors import DTaskError, FieldError, refusal, task_failure
 from dtask.middleware import Middleware
 from dtask.model import ENDED, JournalChange, Progress, Run, Status, Step, Task, status_numbers
 from dtask.notices import log, warn_once
@@ -130,7 +130,7 @@ class Words(Operations):
 
         When this returns it is on the disks of a majority. The same `id` with the same task is accepted once.
         """
-        if task._origin.is_by_name:
+        if task._is_by_name:
             task = by_name.resolve(task, self._app, options, is_submit=True)
         return await submitting.one(self, task, {"id": id, "at": at, "delay": delay, **options})
 
@@ -333,8 +333,7 @@ class Words(Operations):
             queue=queue,
             prefix=prefix,
             recurring=bool(recurring),
-            # In 0.2.0, False was the default, so programs may pass it together with `failing`.
-            one_off=recurring is False and not failing,
+            one_off=recurring is False,
             failing=failing,
             owner=owner,
             page_size=page_size,
@@ -342,12 +341,8 @@ class Words(Operations):
         )
         add_search(request, search)
         async for page in self._pages("ListTasks", request, w.ListTasksResponse):
-            if search and not page.searched:
-                raise outdated("a list with search filters")
             for task in page.tasks:
-                # Nodes of version 0.2.0 ignore `one_off`.
-                if not (request.one_off and (task.HasField("every") or task.HasField("cron_expr"))):
-                    yield Task.of(task)
+                yield Task.of(task)
 
     async def runs(self, id: str) -> AsyncIterator[Run]:
         """The runs of a task, the latest first; the skipped ones too."""
@@ -463,9 +458,6 @@ class Words(Operations):
         request = w.RetryTaskRequest(id=id, run=run, all_steps=all_steps, payload=body, request_id=str(uuid.uuid4()))
         if from_step is not None:
             request.from_step = named("from_step", nonempty, from_step)
-            # A node before 0.3.0 has no durable tasks, and would ignore the field.
-            if not (await self._get(id)).durable:
-                raise ValueError(f"from_step applies only to durable tasks, and task {id} is not one; leave it out")
         task = await self._task("RetryTask", request)
         for warning in task.message.retry_warnings:
             log.warning("retry of %s: %s", id, warning)
@@ -495,7 +487,7 @@ def _batches(tasks: Iterable[Call[R]], app: App | None) -> Iterator[list[Call[R]
         if batch and (len(batch) == BATCH_TASKS_MAX or size + len(task.payload) > BATCH_BYTES_MAX):
             yield batch
             batch, size = [], 0
-        batch.append(by_name.resolve(task, app, {}, is_submit=True) if task._origin.is_by_name else task)
+        batch.append(by_name.resolve(task, app, {}, is_submit=True) if task._is_by_name else task)
         size += len(task.payload)
     if batch:
         yield batch

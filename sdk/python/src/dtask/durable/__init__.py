@@ -43,20 +43,9 @@ from __future__ import annotations
 
 import sys
 from importlib import import_module
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from dtask.durable.signature import DurableSignature as DurableSignature
-
-# Version 0.3.0 had the first 4 directly in `dtask`, where a stub now stands for each one in type checkers. The last is
-# in the stored name of `StepTimeout`, by which pickle finds that class.
-_MOVED = ("children", "flow", "flow_values", "replay", "flow_steps")
 
 
-def _restore_old_paths() -> None:
-    """Keeps the import paths of version 0.3.0 working. `dtask` calls this once it has imported the parts."""
-    for name in _MOVED:
-        sys.modules[f"dtask.{name}"] = vars(sys.modules["dtask"])[name] = import_module(f"{__name__}.{name}")
-    # `dtask.durable` was the module that is now `signature`.
-    for name, value in vars(import_module(f"{__name__}.signature")).items():
-        globals().setdefault(name, value)
+def _register_stored_names() -> None:
+    """Lets pickle find the error classes whose stored names have these modules. `dtask` calls this after its imports."""
+    for name in ("flow_steps", "flow_values", "replay"):
+        sys.modules[f"dtask.{name}"] = import_module(f"{__name__}.{name}")

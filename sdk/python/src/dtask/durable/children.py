@@ -258,7 +258,7 @@ async def _in_turns(items: Iterable[T]) -> AsyncIterator[T]:
 
 
 async def _collect(name: str, given: Iterable[Call[Any]]) -> tuple[list[Call[Any]], w.JournalEntry]:
-    """The items of a map, and its own entry. Workers of version 0.3.0 compare only the value of that."""
+    """The items of a map, and its own entry. An entry that release 0.3.0 has recorded has only the value."""
     if not isinstance(given, Iterable):
         raise ReplayError(f"the map `{name}` needs a list of calls, not {type(given).__name__}")
     calls: list[Call[Any]] = []

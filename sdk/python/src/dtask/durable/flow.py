@@ -16,7 +16,6 @@ from dtask.durable.call_site import run_iteration
 from dtask.durable.children import Child, Children
 from dtask.durable.entry_identity import of_input
 from dtask.durable.flow_calls import Calls
-from dtask.durable.flow_calls import Halted as Halted  # Version 0.3.0 defined it here.
 from dtask.durable.flow_steps import CallOptions, Steps, now_ms, random_uuid
 from dtask.durable.flow_values import Done, FlowValues, decode, encode, read_event
 from dtask.durable.replay import Replay, ReplayError

@@ -267,9 +267,7 @@ class Steps:
                 delay_ms = options.delay_after(failures) if delay_ms is None else delay_ms
                 return pending(timer, w.ENTRY_KIND_TIMER, after_ms=wait_ms(timer, delay_ms / 1_000))
         entry = w.JournalEntry(name=name, kind=w.ENTRY_KIND_STEP, state=w.ENTRY_STATE_FAILED, value=text.encode())
-        # This attempt must not see a class that a replay would lack.
-        if context._stores_error_class:
-            entry.error_class = class_name(deciding)
+        entry.error_class = class_name(deciding)
         return entry
 
 

@@ -338,9 +338,6 @@ class Replay:
         full = self.name(name, w.ENTRY_KIND_CHANGE, "#released").full
         if self.take(full, w.ENTRY_KIND_CHANGE) is None:
             self.check_all_read(f"reached the new release `{full}`")
-            # An older leader would record the entry, and keep the compensation.
-            if not self.context._stores_error_class:
-                raise ReplayError("`release` needs feature level 4; upgrade all nodes", retryable=True)
             await self.write(succeeded(full, w.ENTRY_KIND_CHANGE, b""))
 
     def enter_loop(self, call: Named, fingerprint: int) -> w.JournalEntry | None:

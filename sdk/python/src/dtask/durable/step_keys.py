@@ -30,7 +30,7 @@ class StepKey:
     def __init__(self, replay: Replay, name: str, fingerprint: int) -> None:
         self._replay, self._name, self._fingerprint = replay, name, fingerprint
         self._loop, self._loop_thread = asyncio.get_running_loop(), threading.get_ident()
-        self._may_write = replay.context._stores_error_class
+        self._may_write = True
         self.write: asyncio.Task[None] | None = None
 
     def read(self) -> str:

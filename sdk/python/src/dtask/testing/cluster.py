@@ -103,13 +103,9 @@ class LocalCluster:
         function = next((app.tasks[spec.type] for app in self._apps if spec.type in app.tasks), None)
         task = self._tasks[spec.id] = Recorded(spec, function, self._apps[0]._store)
         self.recorded.append(task)
-        role = role_of(spec.id).role
         # A step gets its number when it starts.
-        if role != "step":
+        if role_of(spec.id).role != "step":
             task._serial = next(self._runner.serials)
-        # Version 0.3.0 gave each hook the number 1, and tests may look it up by that id.
-        if role == "hook":
-            self._tasks.setdefault(f"{spec.id.rpartition('.')[0]}.1", task)
         return task
 
     async def _submit_batch(self, request: w.SubmitTasksRequest, blocking: bool) -> w.SubmitTasksResponse:

@@ -51,10 +51,10 @@ def changes(sent: Any, got: Any, seen: Seen, path: str = "") -> Iterator[Change]
         yield from _conversion(sent, got, path)
     if isinstance(sent, dict) and isinstance(got, dict):
         for key, other in _pairs(sent, got):
-            # Releases before 0.3.0 refused other keys, so no program relies on their conversion.
-            is_old = key is None or isinstance(key, (str, int, float))
+            # The conversion of any other key is always refused.
+            is_plain = key is None or isinstance(key, (str, int, float))
             for change in changes(key, other, seen, f"{path} (key {shown(key)})"):
-                yield change if is_old else change._replace(harm=Harm.SWAPPED, pair=None)
+                yield change if is_plain else change._replace(harm=Harm.SWAPPED, pair=None)
             yield from changes(sent[key], got[other], seen, path + step_to(key))
     elif isinstance(sent, (set, frozenset)) and isinstance(got, (set, frozenset, *_SEQUENCES)):
         for item, other in _pairs(in_order(sent), in_order(got)):

@@ -64,8 +64,8 @@ class Codecs:
     """Makes codecs.
 
     With `exact`, an int for a float stays an int. With `lenient`, `Any` fits values that change, and a NamedTuple
-    takes items that contradict its annotations, as it did in 0.2.0. With `marking`, a value that is annotated as a
-    key of `MARKS` is read as that subclass, which tells it from a value under `Any`.
+    takes items that contradict its annotations. With `marking`, a value that is annotated as a key of `MARKS` is
+    read as that subclass, which tells it from a value under `Any`.
     """
 
     def __init__(self, *, exact: bool = False, lenient: bool = False, marking: bool = False) -> None:

@@ -1,4 +1,4 @@
-"""The JSON form of each Python value. It has no type tags, so other languages and older workers can read it."""
+"""The JSON form of each Python value. It has no type tags, so other languages can read it."""
 
 from __future__ import annotations
 
@@ -30,9 +30,6 @@ TOO_DEEP = "the value contains itself or is nested too deeply"
 _CUT_SIZES = (65_535, 65_536)
 # A float as other languages write it, with no redundant zero.
 _FLOAT = re.compile(rb"-?(0\.\d*[1-9]|[1-9](\.\d*[1-9])?e[+-]?[1-9]\d{0,2})")
-
-sets_written = 0
-"""If encoding a value leaves this unchanged, the value has no set. That costs less than a search."""
 
 
 class WrongValue(ValueError):
@@ -212,8 +209,6 @@ def moving_zone(value: datetime.datetime | datetime.time) -> datetime.tzinfo | N
 
 def in_order(items: Iterable[Any]) -> list[Any]:
     """The items of a set in an order that is the same in every process, so that equal calls have equal payloads."""
-    global sets_written
-    sets_written += 1
     items = list(items)
     kinds = set(map(type, items))
     return sorted(items) if kinds in ({int}, {str}) else sorted(items, key=lambda item: text(plain(item)))

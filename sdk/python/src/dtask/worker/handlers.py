@@ -29,6 +29,10 @@ _NO_JOURNAL = (
     "as dtask.call(...).as_durable(), or with `dtask submit --durable`"
 )
 _NOT_DURABLE = "the task is durable, but the function {!r} is not; submit it without `durable`, or use @app.durable"
+_BELOW_LEVEL_4 = (
+    "durable functions require feature level 4, but the cluster runs below it; "
+    "upgrade all nodes to release 0.4.0 or later, and remove --max-level"
+)
 
 
 class Handlers:
@@ -61,6 +65,10 @@ class Handlers:
         if signature.is_durable != assignment.HasField("journal"):
             error = (_NO_JOURNAL if signature.is_durable else _NOT_DURABLE).format(assignment.kind)
             self._loop.call_soon(self._ended, attempt, Ending(False, error=error, retryable=False))
+            return
+        if signature.is_durable and not assignment.stores_error_class:
+            # Such a cluster would record a `release`, and still run the compensation.
+            self._loop.call_soon(self._ended, attempt, Ending(False, error=_BELOW_LEVEL_4))
             return
         context = attempt.context = Context.of(assignment, attempt.started_us, attempt.write)
         if isinstance(signature, DurableSignature) and self._commit:

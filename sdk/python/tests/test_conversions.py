@@ -1,6 +1,5 @@
-"""Calls and values that worked in version 0.2.0 keep working."""
+"""The conversions of values and options that the SDK makes by default, and their warnings."""
 
-import json
 import warnings
 from dataclasses import dataclass
 from datetime import datetime
@@ -52,7 +51,7 @@ class Visit:
 
 
 @app.task
-def tag(ids=None, order=None) -> None: ...
+def tag() -> None: ...
 
 
 @pytest.mark.parametrize(
@@ -86,35 +85,7 @@ def test_computed_count_loses_its_fraction():
 
 def test_step_and_schedule_ignore_the_options_of_a_submit(dtask_client):
     assert dtask.step("a", tag.options(id="a", tags={"a": "b"}, name="b", owner="c").call()).name == "a"
-    assert dtask_client.schedule("older", tag.options(id="a", delay=5).call(), every="1d").id == "older"
-
-
-@pytest.mark.parametrize("how", ["submit", "batch", "by name", "step"])
-@pytest.mark.parametrize(
-    ("ids", "written"),
-    [
-        ({8, 1}, [8, 1]),
-        ({"a": [Event({8, 1})]}, {"a": [{"user": [8, 1]}]}),
-        ({frozenset({8, 1})}, [[8, 1]]),
-        (Team(ids={8, 1}), {"ids": [8, 1]}),
-    ],
-)
-def test_id_whose_payload_has_an_unsorted_set_can_be_repeated(dtask_client, how, ids, written):
-    id = str(uuid4())
-
-    def submit(call):
-        return dtask_client.submit(dtask.steps(dtask.step("a", call)) if how == "step" else call, id=id)
-
-    def repeat(**arguments):
-        if how == "batch":
-            return dtask_client.submit_many([tag.options(id=id).call(**arguments)])[0]
-        return submit(dtask.call("tag", **arguments) if how == "by name" else tag.call(**arguments))
-
-    submit(dtask.Call("tag", json.dumps({"ids": written, "order": [8, 1]}, separators=(",", ":")).encode()))
-    assert not repeat(ids=ids, order=[8, 1]).created
-    for other in ({"ids": ids, "order": [1, 8]}, {"ids": {8, 2}, "order": [8, 1]}):
-        with pytest.raises(dtask.Conflict):
-            repeat(**other)
+    assert dtask_client.schedule("daily-tag", tag.options(id="a", delay=5).call(), every="1d").id == "daily-tag"
 
 
 @pytest.mark.parametrize(

@@ -1,2 +1,0 @@
-# The path of this module in version 0.3.0. `dtask.durable` provides it at run time.
-from dtask.durable.replay import *  # noqa: F403
