@@ -1,4 +1,4 @@
-"""The comparison with the releases notices each kind of break."""
+"""The comparison with the previous release notices each kind of break, and accepts only those in the changelog."""
 
 import runpy
 import shutil
@@ -28,5 +28,19 @@ def test_deliberate_breaks_are_reported(tmp_path: Path) -> None:
     for name, old, new, _ in BREAKS:
         (package / name).write_text((package / name).read_text().replace(old, new))
     api = runpy.run_path(str(SDK / "public_api.py"))
-    found = "\n".join(api["breaks"]((SDK / "releases/dc315614.txt").read_text(), api["describe"](tmp_path)))
+    found = "\n".join(api["breaks"]((SDK / "releases/api.txt").read_text(), api["describe"](tmp_path)))
     assert [report for *_, report in BREAKS if report not in found] == [], found
+
+
+def test_break_must_be_listed_with_text_from_the_changelog() -> None:
+    problems = runpy.run_path(str(SDK / "public_api.py"))["problems"]
+    changelog, removed = "- Python has no\n  `Busy`.", "dtask.Busy: Public object was removed"
+    assert list(problems([removed], {removed: "has no `Busy`"}, changelog)) == []
+    for found, intended, expected in [
+        ([removed], {}, "undo that, or list it"),
+        ([removed], {removed: "has no `Idle`"}, "does not contain that text"),
+        ([removed], {removed: " "}, "does not contain that text"),
+        ([], {removed: "has no `Busy`"}, "is not a break"),
+    ]:
+        [problem] = problems(found, intended, changelog)
+        assert expected in problem
