@@ -169,7 +169,7 @@ for (const mode of ['cluster', 'inline']) {
         offline: [2, 'Offline', 'no route'],
         banned: [1, 'Banned', 'go away'],
         plain: [1, undefined, 'ENOENT: no file'],
-        long: [1, 'RangeError', 'é'.repeat(2_048)],
+        long: [1, 'RangeError', 'é'.repeat(2_000)],
         fail: [1, undefined, 'never'],
         retry: [2, 'Retry', 'busy'],
       };

@@ -1,4 +1,5 @@
 // One attempt that runs: when it is asked to end, when it must be dead, and what its function sees of it.
+import { StringDecoder } from 'node:string_decoder';
 import { inspect } from 'node:util';
 import { USE_STORE } from '../errors.js';
 import { Stopped, type Context, type Upstream } from '../task.js';
@@ -150,7 +151,8 @@ export class Attempt {
       finishedAtUs: wallClock() * 1_000,
       notRetryable: this.halt ? this.halt === 'cancelled' : isFinal,
       output: outcome === 'succeeded' ? output : undefined,
-      error: text.slice(0, ERROR_MAX),
+      // The cluster's limit is in bytes. The decoder drops a character that is cut.
+      error: text && new StringDecoder().write(Buffer.from(text.slice(0, ERROR_MAX)).subarray(0, ERROR_MAX)),
       errorClass,
       ...(outcome === 'failed' &&
         retryAfter !== undefined && { retryAfterMs: retryAfter, retryExactly: true }),
