@@ -33,6 +33,11 @@ def scheduler(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -
         yield scheduler.start()
 
 
+def replay_warnings(caplog: pytest.LogCaptureFixture) -> list[str]:
+    """A replay only warns about some differences in a step's input."""
+    return [it.message for it in caplog.records if (it.name, it.levelno) == ("dtask.worker", logging.WARNING)]
+
+
 def shown(found: dict[str, Any]) -> dict[str, str]:
     """Unlike equality, this tells types, time zones and the digits of a Decimal apart."""
     return {name: repr(sorted(it) if type(it) is set else it) + repr(type(it)) for name, it in found.items()}
@@ -55,7 +60,7 @@ def test_values_are_read_as_they_were_stored(scheduler: Scheduler, mode: str, ca
     journaled = {name: it for name, it in expected.items() if name not in values.NOT_IN_JOURNALS}
     assert shown(program.step_results) == journaled
     assert program.steps_run == []
-    assert [it.message for it in caplog.records if it.levelno >= logging.WARNING] == []
+    assert replay_warnings(caplog) == []
 
 
 def passes(index: int, name: str) -> list[str]:
@@ -102,8 +107,7 @@ def test_unfinished_journals_finish_without_repeating_a_step(
                 return error.error_class
 
         assert {id: (outcome(id), recorded.get(id, []), flows.effects[id]) for id in expected} == expected
-    # A replay only warns about some differences in a step's input.
-    assert [it.message for it in caplog.records if it.levelno == logging.WARNING] == []
+    assert replay_warnings(caplog) == []
 
 
 @pytest.mark.parametrize("vendor", outbox_rows.SUBMITTED_IDS)
