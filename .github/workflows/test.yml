@@ -4,13 +4,16 @@ on:
   push:
     branches: [main]
   pull_request:
+  schedule:
+    - cron: "23 2 * * *"
+  workflow_dispatch:
   workflow_call:
 
 permissions:
   contents: read
 
 concurrency:
-  group: test-${{ github.ref }}
+  group: test-${{ github.event_name }}-${{ github.ref }}
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 env:
@@ -19,7 +22,7 @@ env:
 jobs:
   linux:
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: 120
     container:
       image: rust:1.95-bookworm
       # The tests create namespaces and mounts, and need a PID 1 that reaps orphans.
@@ -32,6 +35,11 @@ jobs:
           fetch-depth: 0
       - uses: ./.github/actions/debian
       - run: .ci/run
+        timeout-minutes: 30
+      - name: Full run
+        # Nightly, on request, and for a release.
+        if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch' || github.ref_type == 'tag'
+        run: cargo xtask test
 
   dependencies:
     runs-on: ubuntu-24.04

@@ -1,6 +1,9 @@
 //! Tests of backup, restore and recovery after the loss of nodes, following
 //! docs/operations/backup-restore.md.
 
+#[cfg(feature = "slow")]
+mod slow;
+
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};

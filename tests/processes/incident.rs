@@ -298,9 +298,19 @@ fn erase(incident: &Incident) -> Result<()> {
 
 #[test]
 fn commands_repair_it_on_sqlite() -> Result<()> {
-    dtask_tests::exclusive::run_alone();
-    // This is more than one page of a search, and of the failed attempts that `errors` reads.
-    repair_with_commands(&Incident::begin(1, None, 1_020)?)
+    repair_with_commands(&Incident::begin(1, None, 100)?)
+}
+
+#[cfg(feature = "slow")]
+mod slow {
+    use super::*;
+
+    #[test]
+    fn commands_repair_more_than_one_page_on_sqlite() -> Result<()> {
+        dtask_tests::exclusive::run_alone();
+        // This is more than one page of a search, and of the failed attempts that `errors` reads.
+        repair_with_commands(&Incident::begin(1, None, 1_020)?)
+    }
 }
 
 #[cfg(feature = "services")]

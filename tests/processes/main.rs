@@ -1,7 +1,8 @@
 //! Tests on real processes with SQLite. They need only Rust, a C compiler and a shell, and no root.
 //!
 //! They run side by side, so each has its own ports and directories. A variant that needs more, such
-//! as PostgreSQL, goes into a submodule named `services` behind the feature of that name.
+//! as PostgreSQL, goes into a submodule named `services` behind the feature of that name. The
+//! slowest tests go into a submodule named `slow` in the same way.
 
 mod apply;
 mod backup;
@@ -9,7 +10,6 @@ mod calendars;
 mod daily;
 mod deleted_ids;
 mod durable;
-mod exact_recovery;
 mod explain;
 mod failover;
 mod incident;

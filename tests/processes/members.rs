@@ -1,15 +1,10 @@
 //! Tests of membership changes on real processes under load, with the commands from
 //! docs/operations/membership.md.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use dtask_proto::v1::TaskSpec;
 use dtask_tests::cluster::{Cluster, dtask};
-use dtask_tests::effects::{self, never_two_at_once};
-use dtask_tests::load;
 use dtask_tests::process::run_cli;
 use serde_json::Value;
 
@@ -28,53 +23,6 @@ fn until_voting(cluster: &Cluster, ids: &[u64]) -> Result<()> {
             .collect();
         Ok((voters == ids && nodes.len() == ids.len()).then_some(()))
     })
-}
-
-/// Each machine in turn loses its disk, restarts with the same options and rejoins under a new id.
-#[test]
-fn every_machine_is_replaced_under_load() -> Result<()> {
-    let mut cluster = Cluster::new(3)?;
-    cluster.start_all()?;
-    cluster.start_worker("w1", 8)?;
-    cluster.leader()?;
-    let every = ["submit", "tick", "--id", "tick", "--every", "1s"];
-    ensure!(run_cli(&cluster.servers(), &every)?.0 == 0, "it takes a schedule");
-    let runtime = tokio::runtime::Runtime::new()?;
-    let stop = Arc::new(AtomicBool::new(false));
-    let servers: Vec<_> = cluster.ids().map(|id| cluster.grpc(id)).collect();
-    let task =
-        |id| TaskSpec { id, r#type: "effect".into(), payload: "3".into(), ..TaskSpec::default() };
-    let load = runtime.spawn(load::submit_until(servers, 2, task, stop.clone()));
-
-    let mut ids = vec![1, 2, 3];
-    for machine in cluster.ids() {
-        let (lost, new) = (ids[0], machine as u64 + 3);
-        cluster.kill(machine)?;
-        std::fs::remove_dir_all(cluster.data(machine))?;
-        cluster.start(machine)?;
-        let refused = cluster.wait_for_exit(machine, Duration::from_secs(10))?;
-        let log = cluster.latest_log(machine);
-        ensure!(refused.code() == Some(4) && log.contains("dtask cluster remove"), "{log}");
-        let (code, said) = run_cli(&cluster.servers(), &["cluster", "remove", &lost.to_string()])?;
-        ensure!(code == 0 && said.contains("can be shut down"), "{said}\n{}", cluster.logs());
-        cluster.start(machine)?;
-        ids.remove(0);
-        ids.push(new);
-        until_voting(&cluster, &ids)?;
-    }
-    stop.store(true, Ordering::Relaxed);
-    let reported = runtime.block_on(load)??;
-    cluster.until("every acknowledged task has run", Duration::from_secs(60), |cluster| {
-        let effects = effects::read(&cluster.effects())?;
-        let ran = |id: &str| effects.get(id).is_some_and(|all| all.iter().any(|e| e.end.is_some()));
-        Ok(reported.iter().all(|task| ran(&task.id)).then_some(()))
-    })?;
-    never_two_at_once(&effects::read(&cluster.effects())?)?;
-    let (code, said) = run_cli(&cluster.servers(), &["cluster", "doctor"])?;
-    ensure!(code == 0, "{said}");
-    let slowest = reported.iter().map(|task| task.took).max().context("some were submitted")?;
-    println!("{} tasks, the slowest submit took {} ms", reported.len(), slowest.as_millis());
-    Ok(())
 }
 
 /// A fourth machine joins a secured cluster with the options that `cluster add` prints, and the
@@ -153,4 +101,69 @@ fn auto_replace_refuses_the_directory_of_another_node() -> Result<()> {
         ensure!(status.code() == Some(4) && log.contains(error), "{status}: {log}");
     }
     Ok(())
+}
+
+#[cfg(feature = "slow")]
+mod slow {
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicBool, Ordering};
+
+    use dtask_proto::v1::TaskSpec;
+    use dtask_tests::effects::{self, never_two_at_once};
+    use dtask_tests::load;
+
+    use super::*;
+
+    /// Each machine in turn loses its disk, restarts with the same options and rejoins under a new id.
+    #[test]
+    fn every_machine_is_replaced_under_load() -> Result<()> {
+        let mut cluster = Cluster::new(3)?;
+        cluster.start_all()?;
+        cluster.start_worker("w1", 8)?;
+        cluster.leader()?;
+        let every = ["submit", "tick", "--id", "tick", "--every", "1s"];
+        ensure!(run_cli(&cluster.servers(), &every)?.0 == 0, "it takes a schedule");
+        let runtime = tokio::runtime::Runtime::new()?;
+        let stop = Arc::new(AtomicBool::new(false));
+        let servers: Vec<_> = cluster.ids().map(|id| cluster.grpc(id)).collect();
+        let task = |id| TaskSpec {
+            id,
+            r#type: "effect".into(),
+            payload: "3".into(),
+            ..TaskSpec::default()
+        };
+        let load = runtime.spawn(load::submit_until(servers, 2, task, stop.clone()));
+
+        let mut ids = vec![1, 2, 3];
+        for machine in cluster.ids() {
+            let (lost, new) = (ids[0], machine as u64 + 3);
+            cluster.kill(machine)?;
+            std::fs::remove_dir_all(cluster.data(machine))?;
+            cluster.start(machine)?;
+            let refused = cluster.wait_for_exit(machine, Duration::from_secs(10))?;
+            let log = cluster.latest_log(machine);
+            ensure!(refused.code() == Some(4) && log.contains("dtask cluster remove"), "{log}");
+            let (code, said) =
+                run_cli(&cluster.servers(), &["cluster", "remove", &lost.to_string()])?;
+            ensure!(code == 0 && said.contains("can be shut down"), "{said}\n{}", cluster.logs());
+            cluster.start(machine)?;
+            ids.remove(0);
+            ids.push(new);
+            until_voting(&cluster, &ids)?;
+        }
+        stop.store(true, Ordering::Relaxed);
+        let reported = runtime.block_on(load)??;
+        cluster.until("every acknowledged task has run", Duration::from_secs(60), |cluster| {
+            let effects = effects::read(&cluster.effects())?;
+            let ran =
+                |id: &str| effects.get(id).is_some_and(|all| all.iter().any(|e| e.end.is_some()));
+            Ok(reported.iter().all(|task| ran(&task.id)).then_some(()))
+        })?;
+        never_two_at_once(&effects::read(&cluster.effects())?)?;
+        let (code, said) = run_cli(&cluster.servers(), &["cluster", "doctor"])?;
+        ensure!(code == 0, "{said}");
+        let slowest = reported.iter().map(|task| task.took).max().context("some were submitted")?;
+        println!("{} tasks, the slowest submit took {} ms", reported.len(), slowest.as_millis());
+        Ok(())
+    }
 }

@@ -216,13 +216,23 @@ fn restart_keeps_tasks(mut dev: TourServer, reader: &Reader) -> Result<()> {
     Ok(())
 }
 
-#[test]
-fn documented_benchmark_command_reports_results() -> Result<()> {
-    let words = ["bench", "--local", "1", "--tasks", "2000", "--clients", "8", "--batch", "100"];
-    let ended = dtask().args(words).output()?;
-    let (said, why) = (String::from_utf8(ended.stdout)?, String::from_utf8(ended.stderr)?);
-    ensure!(ended.status.success() && said.contains("completed"), "{}: {said}{why}", ended.status);
-    Ok(())
+#[cfg(feature = "slow")]
+mod slow {
+    use super::*;
+
+    #[test]
+    fn documented_benchmark_command_reports_results() -> Result<()> {
+        let words =
+            ["bench", "--local", "1", "--tasks", "2000", "--clients", "8", "--batch", "100"];
+        let ended = dtask().args(words).output()?;
+        let (said, why) = (String::from_utf8(ended.stdout)?, String::from_utf8(ended.stderr)?);
+        ensure!(
+            ended.status.success() && said.contains("completed"),
+            "{}: {said}{why}",
+            ended.status
+        );
+        Ok(())
+    }
 }
 
 #[cfg(feature = "services")]

@@ -10,7 +10,7 @@ use crate::command::{Lane, cargo, check, command, is_long};
 /// The packages and features of every debug build and of Clippy. They reuse the libraries that
 /// `cargo run` and `cargo test` have built, which `tests/source/builds.rs` checks.
 pub(crate) const WORKSPACE: &[&str] =
-    &["--workspace", "--features", "dtask-bin/services,dtask/opentelemetry-tests"];
+    &["--workspace", "--features", "dtask-bin/services,dtask-bin/slow,dtask/opentelemetry-tests"];
 
 /// Where [`build_simulator`] puts the simulator.
 pub(crate) const SIMULATOR: &str = "target/release/dtask-sim";

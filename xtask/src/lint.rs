@@ -1,7 +1,7 @@
 //! The `lint` stage: ruff, oxlint and the type checkers on every Python, JavaScript and TypeScript
 //! file that `xtask/lint/exempt.txt` does not list.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 use std::process::Command;
@@ -9,8 +9,8 @@ use std::process::Command;
 use anyhow::{Context as _, Result, ensure};
 use serde_json::json;
 
-use crate::command::{check, command};
-use crate::packages::{self, install_if_changed};
+use crate::command::{Lane, check, command};
+use crate::packages::install_if_changed;
 
 const PYTHON: &[&str] = &["py", "pyi"];
 const TYPESCRIPT: &[&str] = &["ts", "mts", "cts", "tsx"];
@@ -25,19 +25,22 @@ const TYPED_BY_SDK: &[&str] = &["sdk/python/src/", "sdk/typescript/src/"];
 
 const RUFF: &str = "target/lint/venv/bin/ruff";
 
-/// Runs every linter, even after one has failed.
-pub(crate) fn run() -> Result<()> {
+fn source_files() -> Result<Vec<String>> {
     let exempt = fs::read_to_string("xtask/lint/exempt.txt").context("cannot read exempt.txt")?;
     let exempt: BTreeSet<&str> = exempt.lines().chain([GENERATED]).collect();
     let mut files = Vec::new();
     collect(Path::new("."), &mut files)?;
     files.retain(|file| !exempt.contains(file.as_str()));
     files.sort();
+    Ok(files)
+}
 
+/// Runs ruff, mypy and oxlint, even after one has failed.
+pub(crate) fn run(lane: Lane) -> Result<()> {
+    let files = source_files()?;
     let python = with_extension(&files, PYTHON);
     let scripts = with_extension(&files, &[TYPESCRIPT, JAVASCRIPT].concat());
     println!("{} Python and {} JavaScript or TypeScript files", python.len(), scripts.len());
-    packages::interpreters()?;
     let mut commands = Vec::new();
     if !python.is_empty() {
         install_python_tools()?;
@@ -48,13 +51,11 @@ pub(crate) fn run() -> Result<()> {
         let oxlint = "target/lint/node_modules/.bin/oxlint";
         commands.push(on_files(oxlint, &["--deny-warnings"], &scripts));
     }
-    let mut typescript = with_extension(&files, TYPESCRIPT);
-    typescript.retain(|file| needs_type_check(file));
-    if !typescript.is_empty() {
-        commands.push(tsc(&typescript)?);
-    }
-    let failed: Vec<String> =
-        commands.into_iter().filter_map(|it| check(it).err()).map(|it| format!("{it:#}")).collect();
+    let failed: Vec<String> = commands
+        .into_iter()
+        .filter_map(|it| lane.check(it).err())
+        .map(|it| format!("{it:#}"))
+        .collect();
     ensure!(failed.is_empty(), "linters failed:\n  {}", failed.join("\n  "));
     Ok(())
 }
@@ -62,9 +63,13 @@ pub(crate) fn run() -> Result<()> {
 fn python_commands(files: &[&str]) -> Vec<Command> {
     let mut commands =
         vec![on_files(RUFF, &["check"], files), on_files(RUFF, &["format", "--diff"], files)];
-    // One run for each file, because separate scripts may have the same module name.
+    // One run for each directory, because scripts in different ones may have the same module name.
+    let mut directories: BTreeMap<Option<&Path>, Vec<&str>> = BTreeMap::new();
     for file in files.iter().filter(|file| needs_type_check(file)) {
-        let mut mypy = command("target/lint/venv/bin/mypy", &["--strict", file]);
+        directories.entry(Path::new(file).parent()).or_default().push(file);
+    }
+    for files in directories.values() {
+        let mut mypy = on_files("target/lint/venv/bin/mypy", &["--strict"], files);
         mypy.args(["--follow-imports=silent", "--ignore-missing-imports"]);
         // The SDK's settings exempt its generated stubs, which `--follow-imports` does not.
         mypy.arg("--config-file=sdk/python/pyproject.toml");
@@ -75,8 +80,12 @@ fn python_commands(files: &[&str]) -> Vec<Command> {
 }
 
 /// Type-checks files against the TypeScript SDK. Its `check` script builds and installs the package,
-/// and then runs the given command instead of the SDK's tests.
-fn tsc(files: &[&str]) -> Result<Command> {
+/// and then runs the given command instead of the SDK's tests. It must not run beside those tests,
+/// which use the same directory.
+pub(crate) fn tsc() -> Result<()> {
+    let files = source_files()?;
+    let mut files = with_extension(&files, TYPESCRIPT);
+    files.retain(|file| needs_type_check(file));
     let modules = "../sdk/typescript/user/node_modules";
     let project = json!({
         "compilerOptions": {
@@ -95,10 +104,11 @@ fn tsc(files: &[&str]) -> Result<Command> {
         "files": files.iter().map(|file| format!("../../{file}")).collect::<Vec<_>>(),
     });
     let path = std::path::absolute("target/lint/tsconfig.json")?;
+    fs::create_dir_all("target/lint")?;
     fs::write(&path, project.to_string())?;
     let mut tsc = command("sdk/typescript/check", &["tsc", "--project"]);
     tsc.arg(path);
-    Ok(tsc)
+    check(tsc)
 }
 
 fn install_python_tools() -> Result<()> {

@@ -1,4 +1,4 @@
-//! Build and test automation for developers and CI: `cargo xtask test` and its stages.
+//! Build and test automation for developers and CI: `cargo xtask ci`, `cargo xtask test` and others.
 //!
 //! Each stage is one or more ordinary commands. xtask prints and times them, stops at the first
 //! failure and says how to repeat it.
@@ -25,10 +25,11 @@ const HELP: &str = "\
 Usage: cargo xtask <COMMAND>
 
 Commands:
-  quick                     Check formatting and lints, and run `cargo test`
-  test [STAGE…]             Run what `cargo test` leaves out: all stages, or the named ones
+  ci [STAGE…]               Run what CI checks after `cargo test`: all stages, or the named ones
       --serial                Run one stage at a time
-  stages                    List the stages of `test`
+  test [STAGE…]             Run everything that `cargo test` leaves out, or the named stages
+      --serial                Run one stage at a time
+  stages                    List the stages of `ci` and `test`
   package [KIND…]           Build all or the named packages, and SHA256SUMS. The kinds are tarball,
                             deb, image, binary-wheel, python, npm and crates
       --binary PATH           Package this `dtask` binary instead of building one
@@ -70,7 +71,7 @@ Environment:
   DTASK_LONG=1              Run the long form of every test, on a release build
 
 Examples:
-  cargo xtask quick
+  cargo xtask ci
   cargo xtask test fmt clippy";
 
 fn main() -> ExitCode {
@@ -87,10 +88,9 @@ fn run() -> Result<()> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let words: Vec<&str> = arguments.iter().map(String::as_str).collect();
     match words.as_slice() {
-        ["quick"] => stages::quick(),
-        ["quick", extra, ..] => anyhow::bail!("unexpected argument `{extra}`; `quick` takes none"),
+        ["ci", wanted @ ..] => stages::ci(wanted),
         ["baseline", arguments @ ..] => stages::baseline(arguments),
-        ["test", wanted @ ..] => stages::run(wanted),
+        ["test", wanted @ ..] => stages::test(wanted),
         ["stages"] => {
             stages::list();
             Ok(())

@@ -29,25 +29,27 @@ pub(crate) fn interpreters() -> Result<()> {
     install(&interpreter_packages())
 }
 
-/// Everything that the SDK, database and browser tests need.
+/// Everything that `cargo xtask ci` needs.
+pub(crate) fn ci() -> Result<()> {
+    install(&ci_packages())
+}
+
+/// Everything that `cargo xtask test` needs.
 pub(crate) fn all() -> Result<()> {
     let has_version = |program: &&str| succeeds(program, &["--version"]);
     let services = [
-        ("postgresql", has_postgresql()),
         ("pgbouncer", ["pgbouncer", "/usr/sbin/pgbouncer"].iter().any(has_version)),
         ("nginx-light", ["nginx", "/usr/sbin/nginx"].iter().any(|it| succeeds(it, &["-v"]))),
         ("haproxy", ["haproxy", "/usr/sbin/haproxy"].iter().any(|it| succeeds(it, &["-v"]))),
         (PROMETHEUS, ["promtool", PROMTOOL].iter().any(has_version)),
         ("iproute2", succeeds("ip", &["-Version"])),
         ("curl", succeeds("curl", &["--version"])),
-        ("procps", succeeds("ps", &["-A"])),
         ("binutils", succeeds("readelf", &["--version"])),
-        ("git", succeeds("git", &["--version"])),
         ("openssl", succeeds("openssl", &["version"])),
         ("chromium", succeeds("chromium", &["--version"])),
         ("chromium-driver", succeeds("chromedriver", &["--version"])),
     ];
-    install(&[&interpreter_packages()[..], &services].concat())
+    install(&[&ci_packages()[..], &services].concat())
 }
 
 /// Runs `install` unless `stamp` holds a copy of the file that pins the versions.
@@ -74,6 +76,15 @@ fn interpreter_packages() -> [(&'static str, bool); 3] {
         ("nodejs", succeeds("node", &["--version"])),
         ("npm", succeeds("npm", &["--version"])),
     ]
+}
+
+fn ci_packages() -> Vec<(&'static str, bool)> {
+    let others = [
+        ("postgresql", has_postgresql()),
+        ("procps", succeeds("ps", &["-A"])),
+        ("git", succeeds("git", &["--version"])),
+    ];
+    [interpreter_packages(), others].concat()
 }
 
 /// Takes each package's name and whether it is present.

@@ -13,7 +13,7 @@ use anyhow::{Context as _, Result};
 
 use crate::command::Lane;
 
-/// A named part of `cargo xtask test`.
+/// A named part of `cargo xtask ci` or `cargo xtask test`.
 #[derive(Clone, Copy)]
 pub(crate) struct Stage {
     pub name: &'static str,
@@ -60,8 +60,9 @@ struct Timing {
     skipped: Option<Skipped>,
 }
 
-/// Runs the stages. After a failure, no further step starts. With `serial`, nothing overlaps.
-pub(crate) fn run(stages: &[Stage], serial: bool) -> Result<()> {
+/// Runs the stages of `cargo xtask COMMAND`. After a failure, no further step starts. With `serial`,
+/// nothing overlaps.
+pub(crate) fn run(command: &str, stages: &[Stage], serial: bool) -> Result<()> {
     let start = Instant::now();
     let jobs = |wanted: fn(&Step) -> bool| -> Vec<Job<'_>> {
         let all = stages.iter().flat_map(|it| it.steps.iter().map(move |step| (it, *step)));
@@ -77,10 +78,10 @@ pub(crate) fn run(stages: &[Stage], serial: bool) -> Result<()> {
 
     let failed = &AtomicBool::new(false);
     let results = std::thread::scope(|scope| {
-        let independent = scope.spawn(|| run_lane(&independent, Lane::Background, failed));
-        let first = run_lane(&first, Lane::Foreground, failed);
-        let background = scope.spawn(|| run_lane(&background, Lane::Background, failed));
-        let foreground = run_lane(&foreground, Lane::Foreground, failed);
+        let independent = scope.spawn(|| run_lane(command, &independent, Lane::Background, failed));
+        let first = run_lane(command, &first, Lane::Foreground, failed);
+        let background = scope.spawn(|| run_lane(command, &background, Lane::Background, failed));
+        let foreground = run_lane(command, &foreground, Lane::Foreground, failed);
         let [background, independent] = [background, independent]
             .map(|lane| lane.join().unwrap_or_else(|it| resume_unwind(it)));
         [first, foreground, background, independent]
@@ -122,7 +123,12 @@ fn summary(stages: &[Stage], timings: &[Timing], elapsed: Duration) -> String {
     format!("{passed} of {all} stages passed in {seconds} s; skipped: {skipped}\n{rows}")
 }
 
-fn run_lane(jobs: &[Job<'_>], lane: Lane, failed: &AtomicBool) -> Result<Vec<Timing>> {
+fn run_lane(
+    command: &str,
+    jobs: &[Job<'_>],
+    lane: Lane,
+    failed: &AtomicBool,
+) -> Result<Vec<Timing>> {
     let mut timings = Vec::new();
     for (Stage { name, summary, .. }, step) in jobs {
         if failed.load(Ordering::Relaxed) {
@@ -142,7 +148,7 @@ fn run_lane(jobs: &[Job<'_>], lane: Lane, failed: &AtomicBool) -> Result<Vec<Tim
         } else {
             failed.fetch_or(result.is_err(), Ordering::Relaxed);
             result.with_context(|| {
-                format!("stage {name} failed; repeat it with `cargo xtask test {name}`")
+                format!("stage {name} failed; repeat it with `cargo xtask {command} {name}`")
             })?;
         }
         timings.push(Timing { stage: name, lane, elapsed: start.elapsed(), skipped });
@@ -176,8 +182,8 @@ mod tests {
         ];
         for stages in [FOREGROUND, BACKGROUND, INDEPENDENT] {
             for serial in [false, true] {
-                let error = run(&stages, serial).expect_err("a step fails");
-                assert!(error.to_string().contains("cargo xtask test bad"), "{error}");
+                let error = run("ci", &stages, serial).expect_err("a step fails");
+                assert!(error.to_string().contains("cargo xtask ci bad"), "{error}");
             }
         }
     }
@@ -189,7 +195,8 @@ mod tests {
             stage("good", &[Step::First(|| Ok(()))]),
         ];
         let jobs: Vec<Job<'_>> = STAGES.iter().map(|stage| (stage, stage.steps[0])).collect();
-        let timings = run_lane(&jobs, Lane::Foreground, &AtomicBool::new(false)).expect("no error");
+        let timings =
+            run_lane("test", &jobs, Lane::Foreground, &AtomicBool::new(false)).expect("no error");
         assert_eq!(timings.len(), 2);
         let text = summary(&STAGES, &timings, Duration::ZERO);
         assert!(text.starts_with("1 of 2 stages passed in 0 s; skipped: deny\n"), "{text}");
@@ -206,8 +213,8 @@ mod tests {
             })],
         );
         const TIMED: Stage = stage("timed", &[Step::Foreground(|| Ok(()))]);
-        assert!(run(&[PROBE], false).is_ok());
-        assert!(run(&[PROBE, TIMED], true).is_ok());
-        assert!(run(&[PROBE, TIMED], false).is_err());
+        assert!(run("test", &[PROBE], false).is_ok());
+        assert!(run("test", &[PROBE, TIMED], true).is_ok());
+        assert!(run("test", &[PROBE, TIMED], false).is_err());
     }
 }

@@ -1,7 +1,8 @@
-//! The stages of `cargo xtask test` and `cargo xtask quick`, and the commands that each one runs.
+//! The stages of `cargo xtask ci` and `cargo xtask test`, and the commands that each one runs.
 
 use std::path::{Path, absolute};
 use std::process::Command;
+use std::time::Instant;
 
 use anyhow::{Result, bail, ensure};
 
@@ -28,23 +29,46 @@ const FMT: Stage = Stage { name: "fmt", summary: "Rust formatting check", steps:
 const LINT: Stage = Stage {
     name: "lint",
     summary: "linters and type checkers for Python, JavaScript and TypeScript",
-    steps: &[First(lint::run)],
+    steps: &[First(packages::interpreters), Foreground(lint::tsc), Background(lint::run)],
 };
-const CLIPPY: Stage = Stage { name: "clippy", summary: "Rust lints", steps: &[Background(clippy)] };
+const WEB: Stage = Stage {
+    name: "web",
+    summary: "types, formatting and unit tests of the web UI",
+    steps: &[First(web_tools), Foreground(|| npm(&["run", "--silent", "check"]))],
+};
 
-const QUICK: &[Stage] = &[
+/// The stages of `cargo xtask ci`. They use only the debug build, and check nothing that [`FULL`]
+/// leaves out.
+const CI: &[Stage] = &[
     FMT,
     LINT,
-    CLIPPY,
-    Stage { name: "unit", summary: "`cargo test`", steps: &[First(|| check(cargo(&["test"])))] },
+    Stage { name: "clippy", summary: "Rust lints", steps: &[Background(clippy)] },
+    WEB,
+    Stage {
+        name: "postgres",
+        summary: "the history contract, earlier releases and 2 faults on PostgreSQL, and xtask's tests",
+        steps: &[
+            First(|| build().and_then(|()| suites::build(Group::Ci))),
+            Foreground(|| suites::run(Group::Ci, Lane::Foreground)),
+        ],
+    },
+    Stage {
+        name: "sdk",
+        summary: "types, unit tests and 1 conformance run of each SDK",
+        steps: &[First(build_sdk), Foreground(|| check_sdks(&["--quick"]))],
+    },
 ];
 
-/// Within each lane, steps run in this order. `sdk` is last because it needs the most CPU time of
-/// the foreground stages, and the background is usually done by then.
-const STAGES: &[Stage] = &[
+/// The stages of `cargo xtask test`. Within each lane, steps run in this order. `sdk` is last because
+/// it needs the most CPU time of the foreground stages, and the background is usually done by then.
+const FULL: &[Stage] = &[
     FMT,
     LINT,
-    CLIPPY,
+    Stage {
+        name: "clippy",
+        summary: "Rust lints, also of the Rust SDK without its default features",
+        steps: &[Background(clippy), Background(clippy_of_small_sdk)],
+    },
     Stage {
         name: "deny",
         summary: "dependency checks: licenses, banned crates and sources",
@@ -55,7 +79,7 @@ const STAGES: &[Stage] = &[
         name: "unit",
         summary: "the Rust tests that `cargo test` omits: PostgreSQL, fuzz corpora and the test tools",
         steps: &[
-            First(|| packages::all().and_then(|()| suites::build(Group::Unit))),
+            First(|| suites::build(Group::Unit)),
             First(|| if is_long() { check(cargo(&["test", "--doc"])) } else { Ok(()) }),
             Foreground(|| suites::run(Group::Unit, Lane::Foreground)),
             Background(suites::run_deterministic),
@@ -76,14 +100,10 @@ const STAGES: &[Stage] = &[
         summary: "rustdoc build, which fails on broken links (long form)",
         steps: &[Background(doc)],
     },
-    Stage {
-        name: "web",
-        summary: "types, formatting and unit tests of the web UI",
-        steps: &[First(web_tools), Foreground(|| npm(&["run", "--silent", "check"]))],
-    },
+    WEB,
     Stage {
         name: "real",
-        summary: "real processes with PostgreSQL, a browser, network namespaces and injected faults",
+        summary: "real processes: the slow tests, PostgreSQL, a browser, network namespaces and faults",
         steps: &[First(prepare_real), Foreground(real)],
     },
     Stage {
@@ -94,50 +114,65 @@ const STAGES: &[Stage] = &[
     Stage {
         name: "sdk",
         summary: "tests and examples of the Rust, Python and TypeScript SDKs",
-        steps: &[First(prepare_sdk), Foreground(sdk)],
+        steps: &[First(build_sdk), Foreground(sdk)],
     },
     Stage {
         name: "programs",
-        summary: "each release's own SDK tests and README examples, on this checkout (long form)",
-        steps: &[First(prepare_sdk), Foreground(programs)],
+        summary: "the documented examples of the previous release, on this checkout (long form)",
+        steps: &[First(|| packages::python().and_then(|()| build())), Foreground(programs)],
     },
 ];
 
 /// The stages that run only in the long form, or if they are named.
 const LONG_STAGES: &[&str] = &["doc", "programs"];
 
-/// Prints the stages, one a line.
+/// The stages that need more system packages than Python and Node.js.
+const STAGES_WITH_SERVICES: &[&str] = &["postgres", "unit", "real", "package", "sdk"];
+
+/// Prints the stages of both commands, one a line.
 pub(crate) fn list() {
-    for stage in STAGES {
-        println!("{:8} {}", stage.name, stage.summary);
+    for (command, stages) in [("ci", CI), ("test", FULL)] {
+        println!("cargo xtask {command}");
+        for stage in stages {
+            println!("  {:8} {}", stage.name, stage.summary);
+        }
     }
 }
 
-/// Runs the named stages, or all of them.
-pub(crate) fn run(arguments: &[&str]) -> Result<()> {
+/// Runs the named stages of [`CI`], or all of them.
+pub(crate) fn ci(arguments: &[&str]) -> Result<()> {
+    run("ci", CI, packages::ci, arguments)
+}
+
+/// Runs the named stages of [`FULL`], or all of them.
+pub(crate) fn test(arguments: &[&str]) -> Result<()> {
+    run("test", FULL, packages::all, arguments)
+}
+
+fn run(
+    command: &str,
+    all: &[Stage],
+    install: fn() -> Result<()>,
+    arguments: &[&str],
+) -> Result<()> {
     let (serial, wanted): (Vec<&str>, Vec<&str>) =
         arguments.iter().partition(|argument| **argument == "--serial");
     for name in &wanted {
         ensure!(
-            STAGES.iter().any(|stage| stage.name == *name),
-            "unknown stage `{name}`; list the stages with `cargo xtask stages`"
+            all.iter().any(|stage| stage.name == *name),
+            "`{command}` has no stage `{name}`; list the stages with `cargo xtask stages`"
         );
     }
-    let mut stages = STAGES.to_vec();
+    let mut stages = all.to_vec();
     let is_default = |name| is_long() || !LONG_STAGES.contains(&name);
     stages.retain(|stage| {
         (wanted.is_empty() && is_default(stage.name)) || wanted.contains(&stage.name)
     });
     // Ask about system packages now, not after minutes of compiling.
-    if stages.iter().any(|stage| ["unit", "web", "real", "sdk", "package"].contains(&stage.name)) {
-        packages::all()?;
+    if stages.iter().any(|stage| STAGES_WITH_SERVICES.contains(&stage.name)) {
+        install()?;
     }
-    schedule::run(&stages, !serial.is_empty())
-}
-
-/// Runs formatting, lints and `cargo test`.
-pub(crate) fn quick() -> Result<()> {
-    schedule::run(QUICK, false)
+    schedule::run(command, &stages, !serial.is_empty())
 }
 
 /// Runs the seeded bugs, all or the named ones. The build has its own target directory, so that
@@ -174,11 +209,15 @@ fn with_clippy(arguments: &[&str]) -> Command {
 }
 
 fn clippy(lane: Lane) -> Result<()> {
-    // `--all-targets` omits a target that has `test = false`.
+    // `--all-targets` omits a target that has `test = false`. The second command checks only that.
     for targets in ["--all-targets", "--test=*"] {
         lane.check(with_clippy(&[&["check", targets, BENCHMARKS], WORKSPACE].concat()))?;
     }
-    // A workspace build enables every default feature, so it cannot check the SDK without them.
+    Ok(())
+}
+
+/// A workspace build enables every default feature, so it cannot check the SDK without them.
+fn clippy_of_small_sdk(lane: Lane) -> Result<()> {
     lane.check(with_clippy(&["check", "--package=dtask", "--no-default-features"]))
 }
 
@@ -214,10 +253,19 @@ fn madsim(lane: Lane) -> Result<()> {
     lane.check(command)
 }
 
-fn prepare_sdk() -> Result<()> {
-    packages::all()?;
+fn build_sdk() -> Result<()> {
     build()?;
     suites::build_sdk_examples()
+}
+
+/// Runs the `check` script of each SDK. The Rust SDK's script has only one form.
+fn check_sdks(options: &[&str]) -> Result<()> {
+    for (sdk, options) in [("rust", &[][..]), ("python", options), ("typescript", options)] {
+        let (script, start) = (format!("sdk/{sdk}/check"), Instant::now());
+        check(with_dtask(&script, options)?)?;
+        println!("{:6} s  {script}", start.elapsed().as_secs());
+    }
+    Ok(())
 }
 
 /// Builds and installs each SDK as a user would, tests it against a real scheduler, and tests
@@ -226,9 +274,7 @@ fn sdk() -> Result<()> {
     if is_long() {
         semver::run()?;
     }
-    for script in ["sdk/rust/check", "sdk/python/check", "sdk/typescript/check"] {
-        check(with_dtask(script, &[])?)?;
-    }
+    check_sdks(&[])?;
     let mut own = with_dtask("sdk/conformance/run", &[])?;
     // Each durable call starts a process, and with more checks at once they miss their time limits.
     own.args(["--jobs", "4", "--only", "notes", "--only", "durable", "--only", "6", "--"]);
@@ -246,7 +292,7 @@ fn programs() -> Result<()> {
 
 /// Installs the tools that check the web UI, including axe-core for the browser test.
 fn web_tools() -> Result<()> {
-    packages::all()?;
+    packages::interpreters()?;
     let (pins, stamp) = ("tests/web/package-lock.json", "tests/web/node_modules/installed");
     packages::install_if_changed(pins, stamp, || {
         npm(&["ci", "--silent", "--no-audit", "--no-fund"])

@@ -11,8 +11,8 @@ use std::time::Instant;
 use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;
 
-use crate::binaries::{WORKSPACE, build_debug, with_dtask};
-use crate::command::{Lane, cargo, is_long, output};
+use crate::binaries::{WORKSPACE, with_dtask};
+use crate::command::{Lane, cargo, check, is_long, output};
 
 /// Packages whose tests never depend on the wall clock.
 const DETERMINISTIC: &[&str] =
@@ -37,7 +37,16 @@ const OPTIMIZED: &[&str] = &[
 type Selections = &'static [(&'static str, &'static [&'static str])];
 
 /// The tests that the features in [`WORKSPACE`] add to targets that `cargo test` runs.
-const ADDED: Selections = &[("dtask", &["tests::telemetry::"]), ("processes", &["::services::"])];
+const ADDED: Selections =
+    &[("dtask", &["tests::telemetry::"]), ("processes", &["services::", "slow::"])];
+
+/// The tests of `cargo xtask ci`.
+const CI: Selections = &[
+    ("dtask-xtask", &[]),
+    ("postgres", &["postgres::"]),
+    ("processes", &["releases::services::"]),
+    ("services", &["history_outlives_the_leader", "after_an_older_dump_is_restored"]),
+];
 
 /// The worker's tests, which run again on the portable implementation of
 /// `runtime/client/src/platform`.
@@ -56,6 +65,8 @@ pub(crate) enum Group {
     Real,
     /// All other tests.
     Unit,
+    /// The tests that [`CI`] selects from the other groups.
+    Ci,
 }
 
 /// A target in the output of `cargo metadata`.
@@ -93,7 +104,10 @@ pub(crate) fn build(group: Group) -> Result<()> {
 pub(crate) fn build_sdk_examples() -> Result<()> {
     let targets = targets()?;
     let examples = targets.iter().filter(|it| it.package == "dtask" && it.kind == "example");
-    build_debug(&examples.flat_map(|it| ["--example", &it.name]).collect::<Vec<_>>())
+    // Without `WORKSPACE`, these are the examples that `cargo test` has built.
+    let mut command = cargo(&["build"]);
+    command.args(examples.flat_map(|it| ["--example", &it.name]));
+    check(command)
 }
 
 /// Builds and runs the tests that do not depend on the wall clock.
@@ -106,7 +120,7 @@ pub(crate) fn run_deterministic(lane: Lane) -> Result<()> {
 pub(crate) fn run(group: Group, lane: Lane) -> Result<()> {
     let (mut failed, mut summary) = (Vec::new(), String::new());
     for suite in suites(group)? {
-        for pass in suite.target.passes(is_long()) {
+        for pass in suite.target.passes_in(group) {
             let platform = if pass.is_portable { " (DTASK_PLATFORM=portable)" } else { "" };
             let name = format!("{} -- {}{platform}", suite.target, pass.filter.join(" "));
             let start = Instant::now();
@@ -124,7 +138,7 @@ pub(crate) fn run(group: Group, lane: Lane) -> Result<()> {
 
 /// The executables of a group. The first call builds them.
 fn suites(group: Group) -> Result<&'static [Suite]> {
-    static BUILT: [OnceLock<Vec<Suite>>; 3] = [const { OnceLock::new() }; 3];
+    static BUILT: [OnceLock<Vec<Suite>>; 4] = [const { OnceLock::new() }; 4];
     let built = &BUILT[group as usize];
     if let Some(suites) = built.get() {
         return Ok(suites);
@@ -161,8 +175,7 @@ fn compile(group: Group) -> Result<Vec<Suite>> {
 }
 
 fn group_targets(group: Group) -> Result<Vec<Target>> {
-    let is_wanted = |it: &Target| it.group() == group && !it.passes(is_long()).is_empty();
-    Ok(targets()?.into_iter().filter(is_wanted).collect())
+    Ok(targets()?.into_iter().filter(|it| !it.passes_in(group).is_empty()).collect())
 }
 
 fn targets() -> Result<Vec<Target>> {
@@ -199,14 +212,29 @@ impl Target {
         }
     }
 
+    fn filter_in(&self, list: Selections) -> Option<&'static [&'static str]> {
+        list.iter().find(|it| self.has_tests && it.0 == self.name).map(|it| it.1)
+    }
+
+    fn passes_in(&self, group: Group) -> Vec<Pass> {
+        if group == Group::Ci {
+            Vec::from_iter(self.filter_in(CI).map(|filter| Pass { filter, is_portable: false }))
+        } else if group == self.group() {
+            self.passes(is_long())
+        } else {
+            Vec::new()
+        }
+    }
+
+    /// The passes of `cargo xtask test`.
     fn passes(&self, is_long: bool) -> Vec<Pass> {
         if !self.has_tests || (!is_long && LONG.contains(&self.name.as_str())) {
             return Vec::new();
         }
-        let find = |list: Selections| list.iter().find(|it| it.0 == self.name).map(|it| it.1);
-        let native = if self.is_in_cargo_test && !is_long { find(ADDED) } else { Some(&[][..]) };
+        let native =
+            if self.is_in_cargo_test && !is_long { self.filter_in(ADDED) } else { Some(&[][..]) };
         let native = native.map(|filter| Pass { filter, is_portable: false });
-        let portable = find(PORTABLE).map(|filter| Pass { filter, is_portable: true });
+        let portable = self.filter_in(PORTABLE).map(|filter| Pass { filter, is_portable: true });
         native.into_iter().chain(portable).collect()
     }
 
@@ -233,10 +261,10 @@ impl std::fmt::Display for Target {
 impl Suite {
     fn run(&self, pass: &Pass, lane: Lane) -> Result<()> {
         let directory = self.target.manifest.parent().context("a manifest has no directory")?;
-        if !pass.filter.is_empty() {
-            let listed = Command::new(&self.executable).arg("--list").args(pass.filter).output()?;
+        for name in pass.filter.iter().take_while(|word| !word.starts_with("--")) {
+            let listed = Command::new(&self.executable).args(["--list", name]).output()?;
             let has_tests = String::from_utf8_lossy(&listed.stdout).contains(": test");
-            ensure!(has_tests, "the filter selects no test; correct it in xtask/src/suites.rs");
+            ensure!(has_tests, "`{name}` selects no test; correct it in xtask/src/suites.rs");
         }
         let mut command = with_dtask(&self.executable.to_string_lossy(), pass.filter)?;
         command.current_dir(directory).env("CARGO_MANIFEST_DIR", directory);
@@ -246,7 +274,7 @@ impl Suite {
             Group::Real if is_long() => command.args(["--test-threads=1", "--nocapture"]),
             // Each of these can have a browser or a database beside its nodes.
             Group::Real => command.arg("--test-threads=3"),
-            Group::Deterministic | Group::Unit => command.arg("--quiet"),
+            Group::Deterministic | Group::Unit | Group::Ci => command.arg("--quiet"),
         };
         lane.check(command)
     }
@@ -270,10 +298,34 @@ mod tests {
         }
     }
 
+    /// [`ADDED`] finds these tests by the names of their modules.
+    #[test]
+    fn each_feature_of_the_process_tests_adds_only_modules_of_its_name() {
+        let (mut paths, mut count) = (vec![PathBuf::from("../tests/processes")], 0);
+        while let Some(path) = paths.pop() {
+            if let Ok(entries) = path.read_dir() {
+                paths.extend(entries.map(|entry| entry.expect("it is listed").path()));
+            } else if path.extension().is_some_and(|extension| extension == "rs") {
+                let source = std::fs::read_to_string(&path).expect("it is text");
+                for rest in source.split("feature = \"").skip(1) {
+                    let words: Vec<_> = rest.split_whitespace().take(3).collect();
+                    let name = words[0].trim_end_matches("\")]");
+                    let is_module = words[1] == "mod" && words[2].trim_end_matches(';') == name;
+                    assert!(
+                        is_module && ["services", "slow"].contains(&name),
+                        "{path:?}: {words:?}"
+                    );
+                    count += 1;
+                }
+            }
+        }
+        assert!(count > 0, "no feature was found");
+    }
+
     #[test]
     fn each_listed_name_is_one_target() {
         let targets = targets().expect("Cargo lists them");
-        for name in ADDED.iter().chain(PORTABLE).map(|it| &it.0).chain(REAL).chain(LONG) {
+        for name in [ADDED, CI, PORTABLE].concat().iter().map(|it| &it.0).chain(REAL).chain(LONG) {
             let found = targets.iter().filter(|it| it.has_tests && it.name == *name);
             assert_eq!(found.count(), 1, "{name}");
         }

@@ -162,42 +162,6 @@ fn concurrent_update_with_a_stale_revision_is_refused() -> Result<()> {
     })
 }
 
-/// An update whose reply is lost is sent again, and applied once.
-#[test]
-fn updates_survive_leader_kills() -> Result<()> {
-    let mut cluster = cluster(3)?;
-    ok(&cluster, &NIGHTLY)?;
-    let servers = cluster.servers();
-    let edits = std::thread::spawn(move || -> Result<()> {
-        for n in 1..=30 {
-            let retries = n.to_string();
-            let words = ["task", "update", "nightly", "--max-retries", &retries];
-            let output = dtask().args(["--server", &servers]).args(words).output()?;
-            ensure!(output.status.success(), "edit {n}: {output:?}");
-        }
-        Ok(())
-    });
-    for _ in 0..2 {
-        let seen =
-            task(&cluster, "nightly").map_or(0, |task| task["revision"].as_u64().unwrap_or(0));
-        cluster.until("edits arrive", PATIENCE, |cluster| {
-            let now = cluster.ids().find_map(|id| get(cluster, id, "/v1/tasks/nightly").ok());
-            let now = now.and_then(|answer| answer.body["revision"].as_u64());
-            Ok(now.filter(|now| *now > seen + 3 || *now > 30).map(drop))
-        })?;
-        let leader = cluster.leader()?;
-        cluster.kill(leader)?;
-        cluster.start(leader)?;
-    }
-    edits.join().map_err(|_| anyhow::anyhow!("the editor panicked"))??;
-    let task = cluster.until("a leader answers", PATIENCE, |cluster| {
-        Ok(get(cluster, 1, "/v1/tasks/nightly").ok().filter(|it| it.status == 200))
-    })?;
-    let ends = (&task.body["max_retries"], &task.body["revision"]);
-    ensure!(ends == (&json!(30), &json!(31)), "an edit is lost, or counts twice: {task:?}");
-    Ok(())
-}
-
 /// With a concurrency limit of 1, runs do not overlap although 4 slots are free.
 #[test]
 fn queue_concurrency_limit_is_enforced() -> Result<()> {
@@ -248,4 +212,45 @@ fn shell_completion_lists_cluster_names() -> Result<()> {
         })?;
     }
     Ok(())
+}
+
+#[cfg(feature = "slow")]
+mod slow {
+    use super::*;
+
+    /// An update whose reply is lost is sent again, and applied once.
+    #[test]
+    fn updates_survive_leader_kills() -> Result<()> {
+        let mut cluster = cluster(3)?;
+        ok(&cluster, &NIGHTLY)?;
+        let servers = cluster.servers();
+        let edits = std::thread::spawn(move || -> Result<()> {
+            for n in 1..=30 {
+                let retries = n.to_string();
+                let words = ["task", "update", "nightly", "--max-retries", &retries];
+                let output = dtask().args(["--server", &servers]).args(words).output()?;
+                ensure!(output.status.success(), "edit {n}: {output:?}");
+            }
+            Ok(())
+        });
+        for _ in 0..2 {
+            let seen =
+                task(&cluster, "nightly").map_or(0, |task| task["revision"].as_u64().unwrap_or(0));
+            cluster.until("edits arrive", PATIENCE, |cluster| {
+                let now = cluster.ids().find_map(|id| get(cluster, id, "/v1/tasks/nightly").ok());
+                let now = now.and_then(|answer| answer.body["revision"].as_u64());
+                Ok(now.filter(|now| *now > seen + 3 || *now > 30).map(drop))
+            })?;
+            let leader = cluster.leader()?;
+            cluster.kill(leader)?;
+            cluster.start(leader)?;
+        }
+        edits.join().map_err(|_| anyhow::anyhow!("the editor panicked"))??;
+        let task = cluster.until("a leader answers", PATIENCE, |cluster| {
+            Ok(get(cluster, 1, "/v1/tasks/nightly").ok().filter(|it| it.status == 200))
+        })?;
+        let ends = (&task.body["max_retries"], &task.body["revision"]);
+        ensure!(ends == (&json!(30), &json!(31)), "an edit is lost, or counts twice: {task:?}");
+        Ok(())
+    }
 }

@@ -2,7 +2,6 @@
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpListener;
-use std::time::{Duration, Instant};
 
 use dtask_tests::cluster::ProcessOptions;
 use dtask_tests::http::post;
@@ -125,46 +124,58 @@ fn dependencies_labels_and_deadlines_are_enforced() -> Result<()> {
     Ok(())
 }
 
-/// Runs fan-out and chain workflows of 100 steps, 1,000 of them with `DTASK_LONG`. Status requests
-/// measure the delay that a heartbeat would see.
-#[test]
-fn many_workflows_finish_without_a_leader_change() -> Result<()> {
-    dtask_tests::exclusive::run_alone();
-    let graphs = if std::env::var_os("DTASK_LONG").is_some() { 1_000 } else { 20 };
-    let mut cluster = cluster(3)?;
-    let args = ["--noop", "nothing"].map(Into::into).into();
-    cluster.start_worker_at("wide", 1_000, ProcessOptions { args, ..ProcessOptions::default() })?;
-    line(&cluster, "cluster pause")?;
-    let graph = |after: fn(u32) -> std::ops::Range<u32>| {
-        let names = |step| after(step).map(|it| format!("s{it}")).collect::<Vec<_>>();
-        let step = |it| json!({"name": format!("s{it}"), "type": "nothing", "after": names(it)});
-        json!({"steps": (0..100).map(step).collect::<Vec<_>>()})
-    };
-    let fan = graph(|step| if step == 99 { 1..99 } else { 0..step.min(1) });
-    let both = json!({"tasks": [fan, graph(|step| step.saturating_sub(1)..step)]});
-    for _ in 0..graphs / 2 {
-        post(&cluster, 1, "/v1/tasks/batch", &both)?;
-    }
-    let leader = cluster.leader()?;
-    let term = cluster.http(leader, "/v1/cluster")?["term"].clone();
-    line(&cluster, "cluster resume")?;
-    let (begun, mut longest) = (Instant::now(), Duration::ZERO);
-    loop {
-        let asked = Instant::now();
-        let view = cluster.http(leader, "/v1/cluster")?;
-        longest = longest.max(asked.elapsed());
-        ensure!(view["term"] == term && begun.elapsed() < 10 * PATIENCE, "{view}");
-        if view["live_tasks"] == 0 {
-            break;
+#[cfg(feature = "slow")]
+mod slow {
+    use std::time::Instant;
+
+    use super::*;
+
+    /// Runs fan-out and chain workflows of 100 steps, 1,000 of them with `DTASK_LONG`. Status requests
+    /// measure the delay that a heartbeat would see.
+    #[test]
+    fn many_workflows_finish_without_a_leader_change() -> Result<()> {
+        dtask_tests::exclusive::run_alone();
+        let graphs = if std::env::var_os("DTASK_LONG").is_some() { 1_000 } else { 20 };
+        let mut cluster = cluster(3)?;
+        let args = ["--noop", "nothing"].map(Into::into).into();
+        cluster.start_worker_at(
+            "wide",
+            1_000,
+            ProcessOptions { args, ..ProcessOptions::default() },
+        )?;
+        line(&cluster, "cluster pause")?;
+        let graph = |after: fn(u32) -> std::ops::Range<u32>| {
+            let names = |step| after(step).map(|it| format!("s{it}")).collect::<Vec<_>>();
+            let step =
+                |it| json!({"name": format!("s{it}"), "type": "nothing", "after": names(it)});
+            json!({"steps": (0..100).map(step).collect::<Vec<_>>()})
+        };
+        let fan = graph(|step| if step == 99 { 1..99 } else { 0..step.min(1) });
+        let both = json!({"tasks": [fan, graph(|step| step.saturating_sub(1)..step)]});
+        for _ in 0..graphs / 2 {
+            post(&cluster, 1, "/v1/tasks/batch", &both)?;
         }
-        std::thread::sleep(Duration::from_millis(5));
+        let leader = cluster.leader()?;
+        let term = cluster.http(leader, "/v1/cluster")?["term"].clone();
+        line(&cluster, "cluster resume")?;
+        let (begun, mut longest) = (Instant::now(), Duration::ZERO);
+        loop {
+            let asked = Instant::now();
+            let view = cluster.http(leader, "/v1/cluster")?;
+            longest = longest.max(asked.elapsed());
+            ensure!(view["term"] == term && begun.elapsed() < 10 * PATIENCE, "{view}");
+            if view["live_tasks"] == 0 {
+                break;
+            }
+            std::thread::sleep(Duration::from_millis(5));
+        }
+        println!(
+            "{graphs} graphs in {:.1?}; the leader answered within {longest:.1?}",
+            begun.elapsed()
+        );
+        cluster.converged()?;
+        let well = cluster.http(leader, "/v1/tasks?type=steps&status=succeeded&page_size=1000")?;
+        ensure!(well["tasks"].as_array().map(Vec::len) == Some(graphs), "not all have succeeded");
+        Ok(())
     }
-    println!(
-        "{graphs} graphs in {:.1?}; the leader answered within {longest:.1?}",
-        begun.elapsed()
-    );
-    cluster.converged()?;
-    let well = cluster.http(leader, "/v1/tasks?type=steps&status=succeeded&page_size=1000")?;
-    ensure!(well["tasks"].as_array().map(Vec::len) == Some(graphs), "not all have succeeded");
-    Ok(())
 }

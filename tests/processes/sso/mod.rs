@@ -2,7 +2,6 @@
 //! HTTP requests against a mock provider that can issue faulty tokens. All are on loopback.
 
 mod client;
-mod limits;
 mod mock;
 mod outage;
 mod providers;
@@ -10,6 +9,8 @@ mod refusals;
 #[cfg(feature = "services")]
 mod services;
 mod sessions;
+#[cfg(feature = "slow")]
+mod slow;
 
 use std::process::{Command, Output};
 use std::time::Duration;
