@@ -46,10 +46,6 @@ impl Context {
         })
     }
 
-    pub(crate) fn stores_error_class(&self) -> bool {
-        self.handle.assignment.stores_error_class
-    }
-
     /// The idempotency key of the step with this full name.
     pub(crate) fn idempotency_key(&self, step: &str, kept_run: Option<RunNumber>) -> String {
         let due = self.handle.assignment.scheduled_for.as_micros();
@@ -73,9 +69,6 @@ impl Context {
     }
 
     /// Returns the queue in which the task waited.
-    ///
-    /// A leader of an earlier release sends no queue, tags or trace context. The queue is then
-    /// reported as `default`.
     pub fn queue(&self) -> &str {
         self.handle.assignment.queue_name()
     }

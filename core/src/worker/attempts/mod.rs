@@ -151,6 +151,13 @@ impl WorkerAttempts {
             Some((outcome_of(why), "stopped before the worker received it"))
         } else if context.refusal.is_some() {
             context.refusal
+        } else if assignment.journal.is_some() && !assignment.stores_error_class {
+            // Such a leader would still run a compensation that the function has released.
+            Some((
+                AttemptOutcome::Failed,
+                "this worker runs durable tasks only on a cluster at feature level 4 or higher; \
+                 upgrade all nodes, and restart any that have --max-level without it",
+            ))
         } else if self.running >= self.slots {
             Some((AttemptOutcome::Interrupted, "the worker had no free slot"))
         } else if now.mono >= context.lease_from + self.fence.term {

@@ -45,7 +45,7 @@ impl ChildCall {
 
 impl Replay {
     /// The task id of the child with this full name, whose parent is the task `parent`. `None` if
-    /// it was started below feature level 4 or by a worker of 0.3.0.
+    /// its entry has no number, as in a journal that release 0.3.0 wrote.
     pub fn child_id(&self, parent: &str, name: &str) -> Option<String> {
         let number = self.children.get(name)?.identity.child_number;
         (number != 0).then(|| format!("{}~child.{number}", role::root_of(parent)))
@@ -103,9 +103,6 @@ impl Replay {
             return Ok(Answer::Return(entry));
         }
         self.check_all_read(&format!("reached the new release `{}`", entry.name))?;
-        if !self.is_level_4 {
-            return Err(JournalError::release_needs_level().into());
-        }
         self.write(None, entry.clone(), Then::Answer(Answer::Return(entry)))
     }
 

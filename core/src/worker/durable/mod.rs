@@ -139,7 +139,6 @@ pub struct Replay {
     children: BTreeMap<Box<str>, JournalEntry>,
     progress: Progress,
     should_yield: bool,
-    is_level_4: bool,
     /// The step that an earlier attempt has started, until this one reaches it or a new step.
     started: Option<StartedStep>,
     warnings: Vec<String>,
@@ -192,13 +191,6 @@ impl Replay {
         let entries = journal.into_iter().map(|entry| (entry.name.clone(), entry));
         let (changes, unread) = entries.partition(|(_, entry)| entry.is_guard());
         Self { unread, changes, started, ..Self::default() }
-    }
-
-    /// Says whether the cluster is at feature level 4, which [`Call::Release`] and
-    /// [`Self::record_start`] need.
-    #[must_use]
-    pub fn with_level_4(self, is_level_4: bool) -> Self {
-        Self { is_level_4, ..self }
     }
 
     /// Whether the function has yet to reach a recorded call.

@@ -51,7 +51,7 @@ impl Replay {
     /// one. [`Self::written`] then answers with [`Answer::RunStep`] again.
     pub fn record_start(&mut self, reads_key: bool) -> Option<JournalChanges> {
         let Progress::InStep(step) = &self.progress else { return None };
-        if step.is_start_recorded || !self.is_level_4 {
+        if step.is_start_recorded {
             return None;
         }
         let entry = StartedStep { name: step.name.clone(), input: step.input, reads_key }.entry();

@@ -90,6 +90,20 @@ fn attempt_without_a_free_slot_is_declined() {
 }
 
 #[test]
+fn durable_attempt_from_a_cluster_below_level_4_fails_retryably_without_starting() {
+    let mut bench = WorkerHarness::joined(3);
+    let effects = bench.receive(LeaderFrame::Open(vec![
+        Assignment { journal: Some(vec![]), stores_error_class: false, ..assignment(5) },
+        Assignment { journal: Some(vec![]), ..assignment(6) },
+        Assignment { stores_error_class: false, ..assignment(7) },
+    ]));
+    assert_eq!(starts(&effects), [6, 7]);
+    assert_eq!(outcomes(&effects), [(5, AttemptOutcome::Failed)]);
+    let report = reports(&effects).swap_remove(0);
+    assert!(report.retryable && report.error.contains("feature level 4"), "{report:?}");
+}
+
+#[test]
 fn oversized_result_fails_permanently_and_keeps_its_tail() {
     let mut bench = WorkerHarness::joined(1);
     bench.open([5]);

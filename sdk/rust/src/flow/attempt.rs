@@ -69,7 +69,7 @@ where
         let attempt = assignment.journal.take().map(|journal| {
             let may_mistake_calls =
                 assignment.attempt > 1 || assignment.key_run.is_some() || !journal.is_empty();
-            let replay = Some(Replay::new(journal).with_level_4(assignment.stores_error_class));
+            let replay = Some(Replay::new(journal));
             let state = Mutex::new(State { replay, may_mistake_calls, ..State::default() });
             Arc::new(Attempt {
                 log: events.log().clone(),

@@ -23,12 +23,12 @@ impl<R> Child<R> {
     /// Returns the id of the child's task, including any namespace, for example to send it an event.
     ///
     /// # Errors
-    /// A non-retryable failure if it was started below feature level 4 or by a worker of 0.3.0.
+    /// A non-retryable failure if the journal has no id for it. Release 0.3.0 recorded none.
     pub fn id(&self) -> Result<&str, Failure> {
         self.id.as_deref().ok_or_else(|| {
             Failure::for_good(format!(
-                "the id of the child `{}` is unknown, because it was started below feature level 4 \
-                 or by a worker of 0.3.0; upgrade all nodes and workers",
+                "the id of the child `{}` is unknown, because it was started before the upgrade to \
+                 DTask 0.4.0 or later, which records it",
                 self.name
             ))
         })
@@ -137,7 +137,7 @@ impl Flow {
     }
 
     /// Removes the newest compensation that [`Flow::undo`] has registered with this name, once its
-    /// work is final. The run fails if there is none. It needs feature level 4.
+    /// work is final. The run fails if there is none.
     pub async fn release(&mut self, name: &str) {
         self.ask(name, durable::Call::Release(name.into())).await;
     }

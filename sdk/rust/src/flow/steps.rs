@@ -253,8 +253,7 @@ impl Flow {
 
     async fn end_step(&self, name: &str, failed: bool, value: Bytes, class: &str) -> Answer {
         // The function must see the class that a replay will read.
-        let class =
-            if self.context.stores_error_class() { error_class::bounded(class) } else { "" };
+        let class = error_class::bounded(class);
         let end = Call::EndStep { failed, value };
         let answer = self.attempt.ask(name, end, class, self.context.cancellation()).await;
         Answer::Return(entry_of(answer).with_error_class(class))

@@ -147,7 +147,7 @@ impl Runner for FunctionRunner {
         let attempt = Attempt {
             script: self.0.clone(),
             assignment: (*assignment).clone(),
-            replay: Replay::new(journal).with_level_4(assignment.stores_error_class),
+            replay: Replay::new(journal),
             log: events.log().clone(),
             answers,
         };

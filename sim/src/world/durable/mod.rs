@@ -110,7 +110,7 @@ impl World {
     /// Prepares the function of an attempt, if that is durable.
     pub(super) fn start_function(
         &mut self,
-        Assignment { token, task_id, payload, journal, stores_error_class, .. }: &Assignment,
+        Assignment { token, task_id, payload, journal, .. }: &Assignment,
     ) {
         let (Some(journal), Some(attempt)) = (journal, self.chain.ledger().attempt(*token)) else {
             return;
@@ -131,10 +131,8 @@ impl World {
             Code::New
         };
         let payload = functions.payloads.entry(origin).or_insert_with(|| payload.clone());
-        let (program, replay) = (
-            Program::of(task_id, payload, code, self.config.names),
-            Replay::new(journal.clone()).with_level_4(*stores_error_class),
-        );
+        let (program, replay) =
+            (Program::of(task_id, payload, code, self.config.names), Replay::new(journal.clone()));
         functions.running.insert(
             *token,
             Function {

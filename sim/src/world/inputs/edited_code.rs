@@ -40,7 +40,7 @@ pub(super) fn s118_edits_are_noticed(rng: &mut Rng) -> Verdict {
     new.push(draw(rng));
     // The last old step may have started without ending.
     let recorded = old.len() - usize::from(rng.chance(1, 2));
-    let mut replay = Replay::new(journal(&old, recorded)).with_level_4(true);
+    let mut replay = Replay::new(journal(&old, recorded));
     for (position, (name, input)) in new.iter().enumerate() {
         let call = Call::Step { name: (*name).into(), input: Fingerprint::from_bits(*input) };
         let (answer, warns) = (replay.call(call), !replay.take_warnings().is_empty());

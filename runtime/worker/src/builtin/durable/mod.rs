@@ -114,8 +114,7 @@ impl Flow {
         assignment: &mut Assignment,
         cwd: Option<&str>,
     ) -> Option<(Box<Self>, FlowControl)> {
-        let replay =
-            Replay::new(assignment.journal.take()?).with_level_4(assignment.stores_error_class);
+        let replay = Replay::new(assignment.journal.take()?);
         let run = assignment.key_run.unwrap_or(assignment.run);
         let Assignment { task_id, scheduled_for, queue, .. } = &*assignment;
         let (sender, written) = mpsc::unbounded_channel();
@@ -446,8 +445,8 @@ impl Flow {
             return self.exit(0, format!("{id}\n").as_bytes()).await;
         }
         let error = format!(
-            "the id of the child `{handle}` is unknown; pass the handle of a child that was \
-             started at feature level 4, by a worker of 0.4.0 or later"
+            "the id of the child `{handle}` is unknown; pass the handle of a child that this run \
+             has started with DTask 0.4.0 or later"
         );
         self.return_failure(CallFailure { code: 1, error }).await
     }

@@ -19,7 +19,7 @@ pub fn commit_calls(
     commit: &mut dyn FnMut(JournalChanges) -> WriteResult,
 ) -> Result<(Option<HandlerExit>, String), String> {
     let calls = calls::parse(body, mask)?;
-    let assignment = Assignment { stores_error_class: true, ..Assignment::default() };
+    let assignment = Assignment::default();
     let ((inbox, mut inputs), (results, written)) = (mpsc::channel(1), mpsc::unbounded_channel());
     let events = AttemptEvents::new(assignment.token, inbox);
     let log = events.log().clone();

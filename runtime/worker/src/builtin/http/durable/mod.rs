@@ -38,7 +38,6 @@ pub(super) struct HttpFlow {
     /// The assignment's journal, with this attempt's committed writes.
     journal: Journal,
     written: mpsc::UnboundedReceiver<WriteResult>,
-    is_level_4: bool,
     warnings: CallWarnings,
     /// The recorded calls that have had their warning. Every response lists them again.
     warned: BTreeSet<Box<str>>,
@@ -71,7 +70,6 @@ impl HttpFlow {
         Self {
             journal: journal.into_iter().map(|it| (it.name.clone(), it)).collect(),
             written,
-            is_level_4: assignment.stores_error_class,
             warnings: CallWarnings::new(assignment),
             warned: BTreeSet::new(),
         }
@@ -140,8 +138,7 @@ impl HttpFlow {
         mask: &SecretMask,
         log: &AttemptLog,
     ) -> Option<HandlerExit> {
-        let mut replay =
-            Replay::new(self.journal.values().cloned().collect()).with_level_4(self.is_level_4);
+        let mut replay = Replay::new(self.journal.values().cloned().collect());
         let (mut has_written, mut should_yield) = (false, false);
         let last_step = calls.iter().rposition(|it| it.step_end.is_some()).unwrap_or(0);
         for (index, listed) in calls.into_iter().enumerate() {
