@@ -172,7 +172,6 @@ fn workers() -> Sessions {
             draining: false,
             lease: LEASE_TTL,
             durable: false,
-            ignores_key_run: false,
         };
         assert!(sessions.hello(NOW, SessionId(worker), hello, &mut Outbox::new()));
         sessions.session_mut(SessionId(worker)).expect("it is there").active = true;

@@ -177,7 +177,6 @@ impl Cluster {
                 draining: false,
                 lease: LEASE_TTL,
                 durable: false,
-                ignores_key_run: false,
             };
             self.step(Input::Worker {
                 session: SessionId(worker),

@@ -117,8 +117,6 @@ pub struct Hello {
     pub lease: Duration,
     /// True if the worker can run durable tasks.
     pub durable: bool,
-    /// True for a durable worker of release 0.3.0, which does not know [`Assignment::key_run`].
-    pub ignores_key_run: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

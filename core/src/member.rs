@@ -31,7 +31,7 @@ impl FeatureLevels {
 /// The feature level of release 0.1.0.
 pub const LEVEL_1: u32 = 1;
 
-/// The feature level of release 0.2.0. docs/operations/upgrades.md lists what each level changes.
+/// The feature level of release 0.2.0. docs/internals/feature-levels.md lists each level's changes.
 pub const LEVEL_2: u32 = 2;
 
 /// The feature level of release 0.3.0.

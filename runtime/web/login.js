@@ -86,7 +86,7 @@ export function account(at) {
   const { cluster } = at.got;
   if (!cluster?.closed || isLocked(at)) return nothing;
   wasLoggedIn = true;
-  /** Below feature level 3, a login with an access token has no session. @type {SignOn['session']} */
+  /** @type {SignOn['session']} */
   const session = at.got.sso?.session;
   const name = session ? plain(session.subject) : 'an access token';
   const leave = async () => {

@@ -60,17 +60,15 @@ function confirmation(settings, body, preview) {
 /** @param {Settings} settings @param {At} at */
 function edit(settings, at) {
   const dialog = document.createElement('dialog');
-  // Below feature level 3, a node could ignore the other settings and apply only `retain`.
-  const fields = at.got.cluster.level >= 3 ? FIELDS : FIELDS.slice(0, 1);
   /** @param {SubmitEvent} event */
   async function preview(event) {
     event.preventDefault();
     const form = new FormData(/** @type {HTMLFormElement} */ (event.target));
     /** @type {Change} */
-    const body = Object.fromEntries(fields.map(({ name }) => [name, String(form.get(name)).trim() || null]));
+    const body = Object.fromEntries(FIELDS.map(({ name }) => [name, String(form.get(name)).trim() || null]));
     if (form.has('retain_existing')) body.retain_existing = true;
     // A value that was not edited could undo another administrator's change.
-    for (const { name } of fields.slice(body.retain_existing ? 1 : 0))
+    for (const { name } of FIELDS.slice(body.retain_existing ? 1 : 0))
       if (body[name] === (inDays(settings[name]) ?? null)) delete body[name];
     if (!Object.keys(body).length) return dialog.close();
     draw(true);
@@ -92,7 +90,7 @@ function edit(settings, at) {
       html`<form @submit=${preview}>
         <h2 id="retention-title">Retention</h2>
         <p>Enter a duration of at least 1h, such as <code>30d</code>, or <code>forever</code>.</p>
-        ${fields.map(
+        ${FIELDS.map(
           ({ name, label, empty }) =>
             html`<div class="limit">
               <label for=${name}>${label}</label>

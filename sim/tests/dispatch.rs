@@ -144,7 +144,6 @@ impl Workload {
             draining: self.rng.chance(1, 20),
             lease: LEASE_TTL,
             durable: false,
-            ignores_key_run: false,
         };
         self.workers.insert(worker, (session, Vec::new()));
         self.step(Input::Worker { session, frame: WorkerFrame::Hello(hello) });

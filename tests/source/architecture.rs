@@ -88,6 +88,8 @@ const STATE: Layers = Layers {
             ],
         ),
         ("access", &["calendars", "rows", "workflows"]),
+        // The rules of old levels. Any module asks for them through `State::rules`.
+        ("replay", &["command", "index", "rows"]),
         // The parts of the kernel that call features.
         ("read", &["durable", "index", "keys", "rows", "workflows"]),
         (
@@ -103,6 +105,7 @@ const STATE: Layers = Layers {
                 "keys",
                 "notifications",
                 "outbox",
+                "replay",
                 "rows",
                 "schedules",
                 "tables",
@@ -110,7 +113,7 @@ const STATE: Layers = Layers {
             ],
         ),
         ("consistency", &["digest", "durable", "index", "keys", "rows", "tables"]),
-        ("snapshot", &["apply", "digest", "index", "keys", "outbox", "rows", "tables"]),
+        ("snapshot", &["digest", "index", "keys", "outbox", "replay", "rows", "tables"]),
         ("level", &["command", "snapshot"]),
         (
             "restore",

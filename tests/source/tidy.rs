@@ -48,6 +48,31 @@ fn every_file_has_a_module_comment() {
 }
 
 #[test]
+fn only_replay_and_the_formats_name_a_level_below_5() {
+    let allowed = [
+        "core/src/member.rs",
+        "core/src/state/replay/",
+        "core/src/state/rows/meta.rs",
+        "core/src/state/snapshot/",
+    ];
+    let is_product = |name: &str| {
+        ["core/", "runtime/", "sdk/"].iter().any(|it| name.starts_with(it))
+            && !["tests/", "tests.rs", "fixture.rs"].iter().any(|it| name.contains(it))
+    };
+    let names_a_level = |source: &str| {
+        let mut words = source.split(|c: char| !c.is_alphanumeric() && c != '_');
+        words.any(|word| ["LEVEL_1", "LEVEL_2", "LEVEL_3", "LEVEL_4"].contains(&word))
+    };
+    let wrong: Vec<_> = sources()
+        .into_iter()
+        .filter(|(name, source)| is_product(name) && names_a_level(source))
+        .map(|(name, _)| name)
+        .filter(|name| !allowed.iter().any(|it| name.starts_with(it)))
+        .collect();
+    assert!(wrong.is_empty(), "live code is at level 4 or above; see `state/replay`: {wrong:?}");
+}
+
+#[test]
 fn core_uses_the_glossary() {
     let banned = ["Manager", "Helper", "Util"];
     let mut wrong = Vec::new();

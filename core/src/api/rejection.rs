@@ -25,13 +25,6 @@ pub enum Rejection {
     Backfilling,
     /// The calendar cannot be deleted, because these schedules name it. HTTP 409.
     CalendarInUse(CalendarUse),
-    /// The request needs a higher feature level than the cluster has. HTTP 409.
-    NeedsLevel {
-        /// The feature that was requested, as the subject of a sentence.
-        feature: &'static str,
-        needed: u32,
-        level: u32,
-    },
     /// The fire time or payload of the run to retry is no longer known. HTTP 409.
     RunInputUnknown { detail: Box<str> },
     /// No run can receive the event now. HTTP 409.

@@ -6,9 +6,8 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use crate::grant::{NO_ACTOR, Principal};
+use crate::grant::Principal;
 use crate::limits;
-use crate::member::LEVEL_3;
 use crate::spec::Profile;
 use crate::spec::durable::Suspension;
 use crate::spec::error_class;
@@ -66,13 +65,7 @@ impl Drafts {
 
     /// Sets the principal of the next commands (P12.4).
     pub fn set_principal(&mut self, by: Option<Arc<Principal>>) {
-        self.principal = match by {
-            Some(by) if self.level < LEVEL_3 && by.bulk.is_some() => {
-                let plain = Principal { bulk: None, ..Principal::clone(&by) };
-                (plain.hash.is_some() || *plain.name != *NO_ACTOR).then(|| Arc::new(plain))
-            }
-            by => by,
-        };
+        self.principal = by;
     }
 
     pub const fn principal(&self) -> Option<&Arc<Principal>> {

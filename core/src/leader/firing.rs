@@ -22,7 +22,6 @@ use alloc::vec::Vec;
 
 use crate::id::{RecordRef, Serial};
 use crate::limits;
-use crate::member::LEVEL_2;
 use crate::seeded_bugs::Bug;
 use crate::spec::calendars::Position;
 use crate::spec::schedule::{self, FireTimes, ParsedRule};
@@ -56,13 +55,17 @@ pub struct ScheduleEvaluator {
 }
 
 /// Progress of the pass over all schedules that verifies their stored fire times.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug)]
 enum Verification {
-    #[default]
-    NotStarted,
     /// The pass continues at this slot.
     At(u64),
     Done,
+}
+
+impl Default for Verification {
+    fn default() -> Self {
+        Self::At(0)
+    }
 }
 
 /// Progress of the pass that follows a change of a calendar.
@@ -140,15 +143,10 @@ impl ScheduleEvaluator {
         self.blocked.values().filter(|lacks_calendar| !**lacks_calendar).count()
     }
 
-    /// Verifies the next batch of schedules, and returns the moves that they need. At level 1 a fire
-    /// time cannot move before it is due, so the pass waits for level 2.
+    /// Verifies the next batch of schedules, and returns the moves that they need.
     pub fn verify(&mut self, state: &State, at: Timestamp) -> Vec<Reschedule> {
         let mut moves = Vec::new();
-        let from = match self.verification {
-            Verification::NotStarted if state.level() >= LEVEL_2 => 0,
-            Verification::At(slot) => slot,
-            Verification::NotStarted | Verification::Done => return moves,
-        };
+        let Verification::At(from) = self.verification else { return moves };
         self.reset_budget();
         let rest = state.walk_recurring((from, false), VERIFIED_MAX, |task| {
             moves.extend(self.reschedule(task, state, at));
@@ -159,23 +157,14 @@ impl ScheduleEvaluator {
     }
 
     /// The command to propose instead of [`ScheduleEvaluator::fire`] when a due fire time is wrong
-    /// by this node's tables. At level 1 a fire time can only move later, by a skipped run; one
-    /// that should have been earlier runs at its stored time.
+    /// by this node's tables.
     pub fn correct(
         &mut self,
         task: RecordRef,
         state: &State,
         at: Timestamp,
     ) -> Option<Command<'static>> {
-        let moved = self.reschedule(task, state, at)?;
-        if state.level() >= LEVEL_2 {
-            return Some(Command::Reschedule(moved));
-        }
-        (moved.to > moved.from).then_some(Command::Fire(Fire {
-            next: Some(moved.to),
-            skip: Some(ReasonCode::Moved.as_str()),
-            ..Fire::new(task, moved.revision, moved.from)
-        }))
+        self.reschedule(task, state, at).map(Command::Reschedule)
     }
 
     fn reschedule(&mut self, task: RecordRef, state: &State, at: Timestamp) -> Option<Reschedule> {

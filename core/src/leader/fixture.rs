@@ -27,6 +27,11 @@ pub(super) struct LeaderFixture {
 }
 
 impl LeaderFixture {
+    pub(super) fn new() -> Self {
+        Self::at_level(FeatureLevels::SUPPORTED.max)
+    }
+
+    /// No leader serves below the floor, so use such a level only to test a rule of `apply`.
     pub(super) fn at_level(level: u32) -> Self {
         let state = State::new(IndexKey([7; 16]));
         let (leader, failures, changes) = (leading(&state), Default::default(), Changes::default());

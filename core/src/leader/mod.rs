@@ -61,7 +61,7 @@ use crate::api::Rejection;
 use crate::effect::{Effect, LogEvent};
 use crate::id::{ClusterId, NodeId, Ticket};
 use crate::machine::{Deadline, Outbox, WakeTime};
-use crate::member::{LEVEL_1, NodeInfo};
+use crate::member::{LEVEL_FLOOR, NodeInfo};
 use crate::state::State;
 use crate::time::{Instant, Now, Timestamp};
 
@@ -92,7 +92,9 @@ pub struct LeaderConfig {
 pub struct Leader {
     config: LeaderConfig,
     term: u64,
-    /// The first entry of `term` is applied. Nothing is planned before that (P2.4).
+    /// An entry of `term` is applied. Nothing is planned before that (P2.4).
+    has_applied: bool,
+    /// The feature level has also reached the floor, so the leader serves requests (P15.4).
     awake: bool,
     clock: EntryClock,
     admission: Admission,
@@ -111,32 +113,35 @@ pub struct Leader {
 
 impl Leader {
     pub fn new(config: LeaderConfig, term: u64, now: Now) -> Self {
+        let mut roster = Roster::default();
+        roster.on_announcement(config.node, config.member.clone());
         Self {
             workers: Workers::new(config.heartbeat, config.delivery_bytes_max, now.mono),
             admission: Admission::new(config.inflight_bytes_max),
             config,
             term,
+            has_applied: false,
             awake: false,
             clock: EntryClock::new(now.wall, now),
             firing: ScheduleEvaluator::default(),
             dispatcher: Dispatcher::default(),
-            drafts: Drafts::new(LEVEL_1),
+            drafts: Drafts::new(LEVEL_FLOOR),
             pipeline: Pipeline::default(),
             failures: FailureLog::default(),
             waits: WaitObserver::default(),
             notices: TroubleMonitor::default(),
             history: HistorySync::default(),
-            roster: Roster::default(),
+            roster,
             faults: FaultMonitor::default(),
         }
     }
 
-    /// Starts to lead once the term's first entry is applied, so `state` has every committed entry.
+    /// Starts to serve. An entry of this term must be applied, so that `state` has every committed
+    /// entry, and its feature level must be at least the floor.
     pub fn wake(&mut self, now: Now, state: &State, out: &mut Outbox<Effect>) {
         self.awake = true;
         self.clock = EntryClock::new(state.at(), now);
         self.workers.adopt_open_attempts(now, state);
-        self.roster.on_announcement(self.config.node, self.config.member.clone());
         self.history.open(&self.config, now.mono, out);
         out.push(Effect::Note(LogEvent::Leading { term: self.term }));
     }

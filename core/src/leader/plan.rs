@@ -9,13 +9,13 @@ use core::time::Duration;
 
 use super::origin::Origin;
 use super::requests::admission::{PendingMutation, PendingTask};
-use super::requests::{intake, replies};
+use super::requests::intake;
 use super::{Leader, firing};
 use crate::api::Rejection;
+use crate::consensus::Membership;
 use crate::effect::{Effect, LogEvent, Topic};
 use crate::id::InstanceId;
 use crate::machine::Outbox;
-use crate::member::{LEVEL_2, LEVEL_3};
 use crate::seeded_bugs::Bug;
 use crate::spec::calendars::Position;
 use crate::spec::schedule::searches;
@@ -78,6 +78,18 @@ impl Leader {
         if self.pipeline.has_queued() {
             self.clock.take(now);
         }
+    }
+
+    /// Plans a turn below the floor: only announcements and the next raise (P15.4). The entries do
+    /// not advance time, so the old rules decide nothing that fell due while the cluster was stopped.
+    pub fn plan_floor(&mut self, members: &Membership, state: &State) {
+        if !self.has_applied || self.pipeline.has_queued() {
+            return;
+        }
+        self.drafts.set_level(state.level());
+        self.roster.plan_floor(members, state, &mut self.drafts);
+        self.roster.plan_addresses(state.at(), state, &mut self.drafts);
+        self.pipeline.enqueue(self.drafts.finish(), 0);
     }
 
     /// Drafts the planning entry: expired leases, run timeouts, starts and fire times (P2.3).
@@ -208,19 +220,17 @@ impl Leader {
     fn plan_creates(&mut self, at: Timestamp, state: &State, out: &mut Outbox<Effect>) {
         while let Some(staged) = self.admission.pop() {
             let PendingTask { submit, position, task, retry: is_resend, by } = staged;
-            let checked = replies::check_level(&task.profile, &task.payload, state);
-            let (start, status, due) =
-                match checked.and_then(|()| self.initial_status(&task, at, state)) {
-                    Ok(initial) => initial,
-                    Err(why) => {
-                        if let Some((ticket, reply)) =
-                            self.admission.record_result(submit, position, Err(why))
-                        {
-                            out.push(Effect::Reply { ticket, reply });
-                        }
-                        continue;
+            let (start, status, due) = match self.initial_status(&task, at, state) {
+                Ok(initial) => initial,
+                Err(why) => {
+                    if let Some((ticket, reply)) =
+                        self.admission.record_result(submit, position, Err(why))
+                    {
+                        out.push(Effect::Reply { ticket, reply });
                     }
-                };
+                    continue;
+                }
+            };
             self.drafts.set_principal(by);
             let open = (status == TaskStatus::Ready)
                 .then(|| self.reserve_for_new_run(&task.profile, state))
@@ -247,8 +257,7 @@ impl Leader {
                 open,
                 archived_upstreams,
                 absent_as_of,
-                // Dropped instead of refused: tracing must not fail submits during an upgrade.
-                trace: if state.level() >= LEVEL_2 { trace.as_stored() } else { "" },
+                trace: trace.as_stored(),
             };
             // A run that its own queue holds back delays no others. The id moves into the origin
             // after it is encoded.
@@ -280,15 +289,12 @@ impl Leader {
                     None => (self.firing.first(recurrence, at), Position::default()),
                     // `apply` answers a repeated submit, whatever has become of its calendars.
                     Some(_)
-                        if state.level() >= LEVEL_3
-                            && state.find(&task.id).and_then(|it| state.recurrence(it))
-                                == Some(recurrence) =>
+                        if state.find(&task.id).and_then(|it| state.recurrence(it))
+                            == Some(recurrence) =>
                     {
                         let fires =
                             self.firing.calendar_fires(recurrence, state).map(|it| it.starting(at));
-                        fires
-                            .map(|it| (it.peek(), it.position().for_level(state.level())))
-                            .unwrap_or_default()
+                        fires.map(|it| (it.peek(), it.position().clone())).unwrap_or_default()
                     }
                     Some(_) => {
                         self.firing.start_with_calendars(recurrence, state, |it| it.starting(at))?

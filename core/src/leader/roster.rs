@@ -5,9 +5,11 @@ use alloc::vec::Vec;
 
 use super::draft::Drafts;
 use super::origin::Origin;
+use crate::consensus::{Membership, quorum};
 use crate::id::NodeId;
 use crate::limits;
-use crate::member::{self, NodeInfo};
+use crate::member::{self, LEVEL_FLOOR, NodeInfo};
+use crate::seeded_bugs::Bug;
 use crate::state::{Command, RaiseLevel, State};
 use crate::time::Timestamp;
 
@@ -39,13 +41,38 @@ impl Roster {
     /// P15.3: raises the cluster's feature level once every member supports the next one. `apply`
     /// checks again, because a node may be rolled back. The command must come first in its entry.
     pub(super) fn plan_level(&mut self, at: Timestamp, state: &State, drafts: &mut Drafts) {
-        let to = state.level() + 1;
-        if !self.raising && state.may_raise(to, &self.members) {
-            self.raising = true;
-            let (release, members) = (member::release(to), self.members.clone());
-            let command = Command::RaiseLevel(RaiseLevel { to, release, members });
-            drafts.push(at, &command, Origin::RaiseLevel);
+        if !self.raising && state.may_raise(state.level() + 1, &self.members) {
+            self.raise(at, self.members.clone(), state, drafts);
         }
+    }
+
+    /// P15.4: raises a level below the floor once a majority of the voters supports the floor.
+    ///
+    /// If all members had to, one dead node would keep the cluster from serving, and from removing
+    /// that node. If fewer sufficed, one node that was upgraded by mistake would halt the others.
+    pub(super) fn plan_floor(&mut self, members: &Membership, state: &State, drafts: &mut Drafts) {
+        let to = state.level() + 1;
+        let is_ready = |id: &NodeId| {
+            state
+                .member(*id)
+                .is_some_and(|it| it.levels.max >= LEVEL_FLOOR && it.levels.supports(to))
+        };
+        let ready: Vec<NodeId> = members.voters().filter(is_ready).collect();
+        let needed = if Bug::FloorRaisedWithoutMajority.is_on() {
+            1
+        } else {
+            quorum(members.voters().count())
+        };
+        if !self.raising && ready.len() >= needed {
+            self.raise(state.at(), ready, state, drafts);
+        }
+    }
+
+    fn raise(&mut self, at: Timestamp, members: Vec<NodeId>, state: &State, drafts: &mut Drafts) {
+        self.raising = true;
+        let to = state.level() + 1;
+        let command = Command::RaiseLevel(RaiseLevel { to, release: member::release(to), members });
+        drafts.push(at, &command, Origin::RaiseLevel);
     }
 
     pub(super) const fn on_raise_settled(&mut self) {

@@ -36,6 +36,7 @@ impl Leader {
         changes: &Changes,
         out: &mut Outbox<Effect>,
     ) {
+        self.has_applied |= applied.term == self.term;
         if self.awake {
             self.workers.on_applied(now, state, changes, out);
             for finished in &changes.finished {

@@ -82,6 +82,7 @@ pub(crate) fn one_attempt() -> State {
     entry.push(&Command::RegisterInstance { instance: WORKER, name: "w1", lease_ms: TTL_MS });
     entry.push(&Command::Create(create("a", Some(WORKER))));
     let mut state = State::new(IndexKey([7; 16]));
+    state.raise_to_floor();
     state.apply(1, &entry.finish(), &mut Changes::default()).expect("the level is supported");
     assert_eq!(state.attempts_running(), 1);
     state
@@ -161,6 +162,7 @@ pub(super) fn two_schedules() -> State {
         entry.push(&Command::Create(Create { start, ..create(id, None) }));
     }
     let mut state = State::new(IndexKey([7; 16]));
+    state.raise_to_floor();
     state.apply(1, &entry.finish(), &mut Changes::default()).expect("the level is supported");
     state
 }
@@ -214,7 +216,10 @@ fn suspended_leader_proposes_nothing_for_due_schedules() {
     let mut leader = leading(&state);
     leader.set_suspended(true);
     leader.plan(at(20), &state, &mut Vec::new(), &mut Outbox::new());
-    assert_eq!(leader.next_proposal(), None);
+    // A new leader records its takeover.
+    let data = leader.next_proposal().expect("it has planned");
+    let entry = EntryRef::parse(&data).expect("the entry is valid");
+    assert!(entry.commands().all(|it| matches!(it, Ok(Command::Observe(_)))));
 }
 
 #[test]
@@ -243,6 +248,7 @@ fn plan_after_an_outage_is_short_and_prefers_on_time_schedules() {
     }
     entry.push(&Command::Create(Create { start: schedule(86_420), ..create("new", None) }));
     let mut state = State::new(IndexKey([7; 16]));
+    state.raise_to_floor();
     state.apply(1, &entry.finish(), &mut Changes::default()).expect("the level is supported");
     let mut leader = leading(&state);
     leader.plan(at(86_421), &state, &mut Vec::new(), &mut Outbox::new());

@@ -10,7 +10,6 @@ use crate::consensus::{Consensus, Membership};
 use crate::effect::{Effect, LogEvent, PeerAddresses};
 use crate::id::NodeId;
 use crate::machine::Outbox;
-use crate::member::LEVEL_2;
 use crate::spec::StrictDedup;
 use crate::state::State;
 use crate::time::{Instant, Now};
@@ -55,7 +54,7 @@ impl Announcer {
     ) {
         let own = config.member(state.level());
         let replicated = state.member(config.id) == Some(&own);
-        if replicated || own.grpc.is_empty() || now.mono < self.announce_at {
+        if replicated || now.mono < self.announce_at {
             return;
         }
         let Some(leader) = leader else { return };
@@ -70,17 +69,9 @@ impl Announcer {
         }
     }
 
-    /// Passes this turn's wanted change to the leader (P9.6). Below level 2, the leader delays
-    /// nothing and may not know the message.
-    pub(super) fn forward_wanted(
-        &mut self,
-        state: &State,
-        leader: Option<NodeId>,
-        consensus: &mut Consensus,
-    ) {
-        if let (Some(change), Some(leader)) = (self.wanted.take(), leader)
-            && state.level() >= LEVEL_2
-        {
+    /// Passes this turn's wanted change to the leader (P9.6).
+    pub(super) fn forward_wanted(&mut self, leader: Option<NodeId>, consensus: &mut Consensus) {
+        if let (Some(change), Some(leader)) = (self.wanted.take(), leader) {
             consensus.want_history(leader, change);
         }
     }

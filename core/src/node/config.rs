@@ -21,13 +21,14 @@ pub struct NodeConfig {
     pub incarnation: Incarnation,
     /// Entropy from the host, which seeds the election timeouts.
     pub seed: u64,
-    /// This node's addresses, which the leader replicates (P3.6).
+    /// This node's addresses, which the leader replicates with its feature levels (P3.6). The gRPC
+    /// address must not be empty. The default is a name for tests.
     pub addresses: Addresses,
     /// The feature levels that this binary supports (P15.2). Only tests and simulators set anything
     /// but [`FeatureLevels::SUPPORTED`].
     pub levels: FeatureLevels,
     /// Holds the cluster at this feature level, so that nodes can still be rolled back: the node announces
-    /// no higher one. It has no effect once the cluster is above it.
+    /// no higher one. It has no effect once the cluster is above it. The least value is the floor.
     pub max_level: u32,
     /// The gRPC addresses from `--peer`, used until a node's own announcement is replicated.
     pub peers: Vec<(NodeId, Box<str>)>,
@@ -54,7 +55,7 @@ pub struct NodeConfig {
 }
 
 /// The `host:port` addresses on which clients and peers reach a node.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Addresses {
     pub grpc: Box<str>,
     /// Empty if the node does not serve HTTP.
@@ -80,7 +81,7 @@ impl NodeConfig {
             voters,
             incarnation,
             seed,
-            addresses: Addresses::default(),
+            addresses: Addresses { grpc: alloc::format!("node{id}:7100").into(), http: "".into() },
             levels: FeatureLevels::SUPPORTED,
             max_level: u32::MAX,
             peers: Vec::new(),

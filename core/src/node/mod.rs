@@ -221,7 +221,7 @@ impl Node {
         &self.consensus
     }
 
-    /// Whether this node is the leader and has applied the first entry of its term (P2.4).
+    /// Whether this node is the leader and serves requests (P2.4, P15.4).
     pub fn is_leading(&self) -> bool {
         self.leader.as_ref().is_some_and(|leader| leader.is_awake())
     }
@@ -252,8 +252,9 @@ impl Node {
         frame: WorkerFrame,
         out: &mut Outbox<Effect>,
     ) {
+        let is_open = !self.is_stopping() && !self.is_below_floor();
         match &mut self.leader {
-            Some(leader) if self.lifecycle != Lifecycle::Stopping => {
+            Some(leader) if is_open => {
                 let confirm = leader.workers.on_frame(now, session, frame, &self.state, out);
                 self.confirm(now, confirm);
             }
@@ -301,7 +302,7 @@ impl Node {
     }
 
     fn not_leader(&self) -> Rejection {
-        match self.other_leader() {
+        match self.serving_leader() {
             Some(_) if Bug::FollowerHidesLeader.is_on() && self.role.term > 1 => {
                 Rejection::NoLeader
             }
@@ -314,10 +315,20 @@ impl Node {
     }
 
     fn not_leader_frame(&self) -> LeaderFrame {
-        let leader = self.other_leader();
+        let leader = self.serving_leader();
         LeaderFrame::NotLeader {
             leader: leader.and_then(|leader| Some((leader, self.address(leader)?))),
         }
+    }
+
+    /// P15.4: until its state has reached the floor, a node tells clients that there is no leader.
+    fn is_below_floor(&self) -> bool {
+        self.state.is_below_floor() && !Bug::ServesBelowFloor.is_on()
+    }
+
+    /// The leader to which clients and workers are sent.
+    fn serving_leader(&self) -> Option<NodeId> {
+        self.other_leader().filter(|_| !self.is_below_floor())
     }
 
     fn other_leader(&self) -> Option<NodeId> {

@@ -25,6 +25,7 @@ impl Node {
         out: &mut Outbox<Effect>,
     ) {
         let reply = match request {
+            _ if self.is_below_floor() => Reply::Rejected(self.not_leader()),
             Request::Task { id, .. } => self.task(&id),
             Request::Tasks { ids: Some(ids), .. } => {
                 let found = ids.iter().filter_map(|id| self.state.find(id));
@@ -228,7 +229,7 @@ impl Node {
         ClusterView {
             cluster: self.consensus.cluster_id(),
             node: self.config.id,
-            leader: standing.leader,
+            leader: standing.leader.filter(|_| !self.is_below_floor()),
             term: standing.term,
             commit_index: self.consensus.commit_index(),
             applied_index: self.state.applied_index(),

@@ -76,7 +76,7 @@ impl Node {
         by: Requester,
         out: &mut Outbox<Effect>,
     ) {
-        if self.leader.is_none() {
+        if self.leader.is_none() || self.is_below_floor() {
             let reply = match (&request, self.not_leader()) {
                 // P13.5: a founder that was stopped while the others formed the cluster may hold
                 // the missing vote, so it gets its reply even without a leader.

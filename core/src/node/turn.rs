@@ -24,7 +24,7 @@ impl Node {
         self.check_health(now, out);
         let leader = self.other_leader();
         self.announcer.announce(now, &self.config, &self.state, leader, &mut self.consensus);
-        self.announcer.forward_wanted(&self.state, leader, &mut self.consensus);
+        self.announcer.forward_wanted(self.serving_leader(), &mut self.consensus);
         let applied = self.state.applied_index();
         // The loop ends because a proposal must be durable before it commits (P3.1), which takes a
         // later turn. The second pass therefore has nothing more to propose or read.
@@ -82,6 +82,7 @@ impl Node {
 
     fn plan(&mut self, now: Now, out: &mut Outbox<Effect>) -> bool {
         let (stamped, split) = (self.fitness.corrected(now), self.fitness.digests().is_split());
+        let is_below_floor = self.is_below_floor();
         let Some(leader) = &mut self.leader else { return false };
         // P5.3: every node takes a digest checkpoint at an empty entry.
         let force_checkpoint = self
@@ -91,7 +92,11 @@ impl Node {
         let asked = force_checkpoint && self.consensus.propose(Bytes::new()).is_ok();
         leader.set_suspended(split);
         let mut unknown = Vec::new();
-        leader.plan(stamped, &self.state, &mut unknown, out);
+        if is_below_floor {
+            leader.plan_floor(self.consensus.members(), &self.state);
+        } else {
+            leader.plan(stamped, &self.state, &mut unknown, out);
+        }
         let mut proposed = asked | self.plan_members(now, out);
         let Some(leader) = &mut self.leader else { return false };
         while let Some(data) = leader.next_proposal() {
@@ -215,10 +220,11 @@ impl Node {
                 digest,
             });
         }
+        let may_wake = !self.is_below_floor();
         if let Some(leader) = &mut self.leader {
             let applied = EntryId { term: entry.term, index: entry.index };
             leader.on_applied(now, applied, &self.state, &self.changes, out);
-            if !leader.is_awake() && entry.term == leader.term() {
+            if may_wake && !leader.is_awake() && entry.term == leader.term() {
                 leader.wake(now, &self.state, out);
             }
         }

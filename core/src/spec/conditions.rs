@@ -4,12 +4,11 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use super::defaults;
 use super::hooks::Hooks;
 use super::workflows::upstream::OnFailure;
-use super::{defaults, secret};
 use crate::cursor::{Cursor, DecodeError, Put};
 use crate::limits;
-use crate::member::{LEVEL_2, LEVEL_3};
 
 /// The task type of the notifications that are sent for a [`NotifyEvent`].
 pub const NOTIFY_KIND: &str = "http";
@@ -17,7 +16,7 @@ pub const NOTIFY_QUEUE: &str = "notify";
 /// The prefix of the label `worker=NAME`, which every worker has implicitly.
 pub const WORKER_LABEL: &str = "worker=";
 
-/// The value of [`Conditions::retain_ms`] that keeps history forever. Level 2.
+/// The value of [`Conditions::retain_ms`] that keeps history forever.
 pub const KEEP_FOREVER: u64 = 0;
 /// [`KEEP_FOREVER`] in the API, where a zero is refused as too short.
 pub const RETAIN_FOREVER: i64 = -1;
@@ -111,15 +110,6 @@ impl NotifyEvent {
             Self::Overlap => "overlap",
         }
     }
-
-    /// For an event that level 1 cannot decode: its description, and the feature level that it needs.
-    pub const fn required_level(self) -> Option<(&'static str, u32)> {
-        match self {
-            Self::Failure | Self::Recovered | Self::Late => None,
-            Self::Missed => Some(("the notify event `missed`", LEVEL_2)),
-            Self::Overlap => Some(("the notify event `overlap`", LEVEL_2)),
-        }
-    }
 }
 
 /// The conditions of a task that sets none.
@@ -183,27 +173,13 @@ impl Conditions {
         self.notify.is_empty() && !self.no_default_notify
     }
 
-    /// The first feature that level 1 lacks, with the feature level that it needs.
-    pub(super) fn newest_feature(&self) -> Option<(&'static str, u32)> {
-        let has_secret = self.notify.iter().any(|(_, url)| url.starts_with(secret::URL_PREFIX));
-        let features = [
-            (has_secret, "a secret as a notification URL"),
-            (self.no_default_notify, "opting out of default notifications"),
-            (self.retain_ms == Some(KEEP_FOREVER), "`retain: forever`"),
-        ];
-        let other = features.into_iter().find_map(|(used, name)| used.then_some((name, LEVEL_2)));
-        let event = self.notify.iter().find_map(|(event, _)| event.required_level());
-        let durable = self.needs.durable.then_some("a durable task");
-        self.level_3_feature().or(durable).map(|name| (name, LEVEL_3)).or(event).or(other)
-    }
-
-    fn level_3_feature(&self) -> Option<&'static str> {
-        let features = [
-            (self.unique.is_some() || self.unique_for_ms.is_some(), "a unique key"),
-            (self.hooks != Hooks::NONE || self.hook_retries.is_some(), "a hook"),
-            (self.lost_retries.is_some(), "`lost_retries`"),
-        ];
-        features.into_iter().find_map(|(used, name)| used.then_some(name))
+    /// Whether any of the fields behind [`LEVEL_3_FIELDS_BIT`] is set.
+    fn has_level_3_fields(&self) -> bool {
+        self.unique.is_some()
+            || self.unique_for_ms.is_some()
+            || self.hooks != Hooks::NONE
+            || self.hook_retries.is_some()
+            || self.lost_retries.is_some()
     }
 
     /// How long after its fire time a run that has not started is late.
@@ -226,7 +202,7 @@ impl Conditions {
             out.put_text(url);
         });
         let opt_out = if self.no_default_notify { NO_DEFAULT_NOTIFY_BIT } else { 0 };
-        if self.level_3_feature().is_some() {
+        if self.has_level_3_fields() {
             out.put_u8(opt_out | LEVEL_3_FIELDS_BIT);
             out.put_option(self.unique.as_deref(), Vec::put_text);
             out.put_option(self.unique_for_ms, Vec::put_u64);
@@ -266,7 +242,7 @@ impl Conditions {
         }
         if last
             .is_some_and(|bits| !(1..=NO_DEFAULT_NOTIFY_BIT | LEVEL_3_FIELDS_BIT).contains(&bits))
-            || has(LEVEL_3_FIELDS_BIT) != read.level_3_feature().is_some()
+            || has(LEVEL_3_FIELDS_BIT) != read.has_level_3_fields()
         {
             return Err(DecodeError::Range("the last conditions"));
         }

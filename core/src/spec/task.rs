@@ -62,12 +62,6 @@ impl Profile {
         self.conditions.as_deref().unwrap_or(&conditions::NONE)
     }
 
-    /// The feature of this profile that needs the highest feature level, with that level. `None` if every
-    /// release can decode the profile.
-    pub fn newest_feature(&self) -> Option<(&'static str, u32)> {
-        self.conditions.as_ref()?.newest_feature()
-    }
-
     /// Whether the task's runs consist of steps, as in a workflow or a broadcast.
     pub fn has_steps(&self) -> bool {
         *self.kind == *WORKFLOW_KIND || self.conditions().needs.broadcast

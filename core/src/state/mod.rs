@@ -17,6 +17,7 @@
 //! - `index`: the containers, and the derived indexes such as timers and ready queues.
 //! - `outbox`: the changes that history has not stored yet.
 //! - `snapshot`: the format of snapshots, and their loader.
+//! - `replay`: the rules of old feature levels, which only old log entries meet.
 //! - `read` and `view`: queries, and the types that they return.
 //!
 //! # Features
@@ -59,6 +60,7 @@ pub mod outbox;
 mod outcome;
 mod quota;
 mod read;
+mod replay;
 mod restore;
 mod rows;
 mod schedules;
@@ -80,7 +82,7 @@ use crate::member::FeatureLevels;
 pub use crate::grant::NO_ACTOR;
 pub use calendars::{CalendarUse, CalendarUser};
 pub use changes::{ApplyError, Changes, Finished};
-pub use command::durable::copy::{copy_for_level_3, copy_has_entries, copy_without_keys};
+pub use command::durable::copy::copy_has_entries;
 pub use command::{
     ArchivedTaskRef, Backfill, CalendarStep, Close, Command, Create, Fire, LimitsPatch,
     MissedFires, Open, OriginalRun, Patch, PrincipalRef, RaiseLevel, RequestId, Rerun, RerunKind,

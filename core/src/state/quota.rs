@@ -55,12 +55,14 @@ impl State {
 
     /// The namespaces that are too full to accept a task of a new type, with their quotas.
     pub fn full_namespaces(&self) -> Vec<(Box<str>, u64)> {
-        let full = self.classes.usage.all(self.meta.level).filter_map(|(name, used)| {
-            let quota = self.quotas().quota_of(name);
-            // Such a task also costs a match class, so it is refused before others are.
-            let margin = (2 * limits::CLASS_COST).min(quota / 8);
-            (used.bytes >= quota - margin).then(|| (name.into(), quota))
-        });
+        let full = self.classes.usage.all(self.rules().discounts_further_queues()).filter_map(
+            |(name, used)| {
+                let quota = self.quotas().quota_of(name);
+                // Such a task also costs a match class, so it is refused before others are.
+                let margin = (2 * limits::CLASS_COST).min(quota / 8);
+                (used.bytes >= quota - margin).then(|| (name.into(), quota))
+            },
+        );
         full.collect()
     }
 
@@ -68,14 +70,14 @@ impl State {
     pub fn has_half_full_namespace(&self) -> bool {
         self.classes
             .usage
-            .all(self.meta.level)
+            .all(self.rules().discounts_further_queues())
             .any(|(name, used)| used.bytes >= self.quotas().quota_of(name) / 2)
     }
 
     /// Whether the namespace of a profile has reached its quota, and so accepts no new work.
     pub(super) fn is_at_quota(&self, profile: u32) -> bool {
         self.charged_queue(profile).is_some_and(|queue| {
-            self.classes.usage.of(queue, self.meta.level).bytes
+            self.classes.usage.of(queue, self.rules().discounts_further_queues()).bytes
                 >= self.quotas().quota_of(namespace::of(queue))
         })
     }
@@ -86,7 +88,7 @@ impl State {
         let queue =
             self.records.require(slot).and_then(|record| self.charged_queue(record.profile));
         queue.is_some_and(|queue| {
-            self.classes.usage.of(queue, self.meta.level).bytes
+            self.classes.usage.of(queue, self.rules().discounts_further_queues()).bytes
                 >= 2 * self.allowance_of(namespace::of(queue))
         })
     }
@@ -109,8 +111,11 @@ impl State {
         }
         let is_over =
             |name, used: Cost| used.bytes > new.quota_of(name).max(limits::NAMESPACE_QUOTA);
-        let over =
-            self.classes.usage.all(self.meta.level).filter(|(name, used)| is_over(name, *used));
+        let over = self
+            .classes
+            .usage
+            .all(self.rules().discounts_further_queues())
+            .filter(|(name, used)| is_over(name, *used));
         // Each of these uses more than the initial quota, so no node has the memory for more.
         let over = over.take(limits::NAMESPACE_QUOTAS_MAX);
         former.namespace_quotas =
@@ -134,7 +139,9 @@ impl State {
     pub(super) fn usage_of(&self, slot: Slot) -> Cost {
         let queue =
             self.records.require(slot).and_then(|record| self.charged_queue(record.profile));
-        queue.map(|queue| self.classes.usage.of(queue, self.meta.level)).unwrap_or_default()
+        queue
+            .map(|queue| self.classes.usage.of(queue, self.rules().discounts_further_queues()))
+            .unwrap_or_default()
     }
 
     /// The queue of a profile, if a quota applies to it. The queue determines the namespace, because

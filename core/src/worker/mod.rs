@@ -142,7 +142,6 @@ impl Worker {
             draining: self.drain.is_some(),
             lease: self.config.lease,
             durable: self.config.durable,
-            ignores_key_run: false,
         };
         let frame = WorkerFrame::Hello(hello);
         out.push(Effect::Send { connection, session: None, frame });

@@ -165,7 +165,6 @@ fn rejected(why: &Rejection) -> String {
         Rejection::UpstreamUnknown => "refused, it comes after an unknown task".to_owned(),
         Rejection::CalendarInUse(_) => "refused, the calendar is in use".to_owned(),
         Rejection::Backfilling => "refused, a backfill is under way".to_owned(),
-        Rejection::NeedsLevel { needed, .. } => format!("refused, needs level {needed}"),
         Rejection::RunInputUnknown { .. } => "refused, the run's input is unknown".to_owned(),
         Rejection::Running => "refused, it is running".to_owned(),
         Rejection::NotLeader { leader: Some((node, _)) } => format!("refused, node {node} leads"),

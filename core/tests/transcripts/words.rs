@@ -74,7 +74,6 @@ impl<'a> CommandLine<'a> {
             draining: false,
             lease: limits::LEASE_TTL_MIN,
             durable: false,
-            ignores_key_run: false,
         }
     }
 

@@ -301,7 +301,6 @@ fn frames() -> Vec<Seed> {
         draining: false,
         lease: limits::LEASE_TTL,
         durable: false,
-        ignores_key_run: false,
     };
     let report = AttemptReport {
         token: Token(4),

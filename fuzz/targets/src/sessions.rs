@@ -248,7 +248,6 @@ impl SessionHarness {
                 draining: u.ratio(1, 8)?,
                 lease: limits::LEASE_TTL_MIN,
                 durable: true,
-                ignores_key_run: false,
             }),
             3 | 4 => {
                 WorkerFrame::Heartbeat { seq: u.int_in_range(0..=9)?, tokens: self.tokens(u)? }

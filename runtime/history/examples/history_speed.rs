@@ -40,7 +40,6 @@ async fn main() {
                 audit_entries: Vec::new(),
                 waits: Vec::new(),
                 journal: Vec::new(),
-                level: 4,
             };
             let (start, cpu_start) = (Instant::now(), cpu_time());
             writer.store(&batch).await.expect("stored");

@@ -4,13 +4,12 @@
 //! so that they do not bury the other entries. All other entries are in `dtask_audit`.
 //!
 //! Users' queries expect every changed task in `dtask_audit`, so that table also gets a copy of each
-//! row of `dtask_bulk_tasks`. Our own queries leave the copies out. Nodes of 0.3.0 would not, so the
-//! copies are written only from feature level 4.
+//! row of `dtask_bulk_tasks`. Our own queries leave the copies out. A cleanup adds the copies
+//! of rows that were written below feature level 4.
 
 use std::collections::BTreeMap;
 use std::sync::Once;
 
-use dtask_core::member::LEVEL_4;
 use dtask_core::state::outbox::{AuditRow, HistoryBatch};
 use dtask_core::time::Timestamp;
 
@@ -93,7 +92,7 @@ pub(super) fn copy_batch(batch: &HistoryBatch) -> Vec<Sql> {
     static EXPLAINED: Once = Once::new();
     let rows = by_table(&batch.audit_entries).1;
     let first = rows.iter().map(|it| (it.entry.at, it.number)).min();
-    let Some((at, change)) = first.filter(|_| batch.level >= LEVEL_4) else { return Vec::new() };
+    let Some((at, change)) = first else { return Vec::new() };
     EXPLAINED.call_once(|| {
         tracing::info!(
             "the tasks of a bulk action are in both dtask_audit and dtask_bulk_tasks; a query that \

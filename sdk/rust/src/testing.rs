@@ -71,7 +71,7 @@ impl Scheduler {
         client.calendar = Some(calendar.clone());
         let mut kit = Self { client, calendar, worker: JoinSet::new(), node };
         kit.node.running = Some(running);
-        dtask_server::dev::wait_for_newest_level(&servers).await;
+        dtask_server::dev::wait_for_leader(&servers).await;
         let config = worker.config("test".to_owned(), servers, ClientConfig::default())?;
         kit.worker.spawn(dtask_worker::run(config, std::future::pending()));
         while !kit.has_worker().await? {

@@ -174,7 +174,6 @@ impl RestoredCluster {
             draining: false,
             lease: limits::LEASE_TTL,
             durable: true,
-            ignores_key_run: false,
         }));
         self.run(TURNS_PER_SECOND, promises)?;
         let opened = self.state().attempts_opened() - view.attempts_opened;

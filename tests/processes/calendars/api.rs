@@ -101,18 +101,6 @@ fn calendar_cannot_be_deleted_until_no_schedule_names_it() -> Result<()> {
 }
 
 #[test]
-fn cluster_below_level_3_refuses_calendars() -> Result<()> {
-    let mut cluster = Cluster::new(1)?;
-    cluster.options(1).args = vec!["--max-level".into(), "2".into()];
-    cluster.start_all()?;
-    let node = Http::new(cluster.http_port(cluster.leader()?), None);
-    assert_eq!(node.get("/v1/calendars")?["calendars"], json!([]));
-    node.refused(PUT, &json!({}), "FEATURE_LEVEL_TOO_LOW", "calendar")?;
-    let task = schedule("a", "0 9 * * *", NONE);
-    node.refused("POST /v1/tasks", &task, "FEATURE_LEVEL_TOO_LOW", "calendar")
-}
-
-#[test]
 fn every_node_keeps_tokens_to_their_namespace_and_scope() -> Result<()> {
     let mut cluster = Cluster::new(2)?;
     let key = cluster.folder().join("cluster.key").display().to_string();

@@ -128,9 +128,6 @@ fn describe(why: &Rejection) -> String {
         Rejection::IdConflict { .. } => "a different task has the same id".into(),
         Rejection::Begun => "the task has already started, so it cannot be changed".into(),
         Rejection::UpstreamUnknown => "its upstream task is not part of the forecast".into(),
-        Rejection::NeedsLevel { feature, needed, level } => {
-            format!("{feature} needs feature level {needed}, but the backup is at level {level}")
-        }
         other => format!("{other:?}"),
     }
 }

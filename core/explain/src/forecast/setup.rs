@@ -26,7 +26,8 @@ pub(super) fn load(engine: &mut Engine<'_>, model: &Model) -> Result<(), Forecas
         let why = Rejection::IdConflict { id: id.clone() };
         return Err(ForecastError::Refused { subject: id.clone(), why });
     }
-    // A backup keeps its feature level.
+    // A backup keeps its feature level, unless that is below the floor.
+    engine.state.raise_to_floor();
     let is_idle = engine.state.applied_index() == 0;
     if is_idle {
         let levels = FeatureLevels::SUPPORTED;
@@ -149,7 +150,6 @@ fn hellos(workers: &[ModelWorker], state: &State) -> Vec<Hello> {
             draining,
             lease,
             durable: true,
-            ignores_key_run: false,
         }
     };
     let mut known: Vec<_> = state.instances().filter(|it| it.0 != InstanceId::SCHEDULER).collect();

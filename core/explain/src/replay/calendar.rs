@@ -126,7 +126,6 @@ impl Recorded {
                 };
                 (it.target, it.revision, it.fire_time, it.is_backfill, decision)
             }
-            // Level 1 records the same decision as a skipped run.
             Command::Reschedule(it) => {
                 let decision = FireDecision {
                     skip: Some(ReasonCode::Moved.as_str()),

@@ -215,7 +215,9 @@ impl<'f> Replay<'f> {
             }
             return Ok(self.stop());
         }
-        let decisions = parsed.map(|it| calendar::recompute(&mut self.firing, state, &it));
+        // The leader's code cannot repeat the decisions of a leader below the floor.
+        let recent = parsed.filter(|_| !state.is_below_floor());
+        let decisions = recent.map(|it| calendar::recompute(&mut self.firing, state, &it));
         self.changes.clear();
         state
             .apply(entry.index, data, &mut self.changes)

@@ -6,9 +6,7 @@ use alloc::string::ToString as _;
 use crate::api::Rejection;
 use crate::id::RecordRef;
 use crate::leader::firing::{ScheduleEvaluator, unknown};
-use crate::leader::requests::replies::require_level;
 use crate::limits;
-use crate::member::{LEVEL_3, LEVEL_4};
 use crate::spec::calendars::{self, CalendarFires, Position};
 use crate::spec::{ReasonCode, Recurrence};
 use crate::state::{CalendarStep, DueSchedule, Fire, Reschedule, ResumePoint, SkippedFires, State};
@@ -37,14 +35,13 @@ impl ScheduleEvaluator {
         state: &State,
         place: impl FnOnce(CalendarFires) -> CalendarFires,
     ) -> Result<(Option<Timestamp>, Position), Rejection> {
-        require_level("a schedule with calendars", LEVEL_3, state)?;
         let invalid =
             |detail: &str| Rejection::Invalid { field: "calendars".into(), detail: detail.into() };
         let Some(fires) = self.calendar_fires(recurrence, state).map(place) else {
             return Err(invalid(&unknown(recurrence, state)));
         };
         fires.check_opens().map_err(invalid)?;
-        Ok((fires.peek(), fires.position().for_level(state.level())))
+        Ok((fires.peek(), fires.position().clone()))
     }
 
     /// The command that moves a schedule's planned times to where its calendars now put them
@@ -52,7 +49,7 @@ impl ScheduleEvaluator {
     pub fn replan(&mut self, task: RecordRef, state: &State, at: Timestamp) -> Option<Reschedule> {
         let (from, stored) = (state.due_time(task, Timestamp::MAX)?, state.position(task)?);
         let fires = self.stored_fires(task, state)?.replan(at, None);
-        let (to, position) = (fires.peek()?, fires.position().for_level(state.level()));
+        let (to, position) = (fires.peek()?, fires.position().clone());
         let revision = state.revision_of(task);
         (to != from || position != *stored).then_some(Reschedule {
             target: task,
@@ -78,7 +75,7 @@ impl ScheduleEvaluator {
         {
             (fire.skip, fire.also_missed) =
                 (decision.skip.map(ReasonCode::as_str), decision.also_missed);
-            fire.moved_from = decision.fire.moved_from.filter(|_| state.level() >= LEVEL_4);
+            fire.moved_from = decision.fire.moved_from;
             let closure =
                 decision.fire.closure.filter(|_| decision.skip == Some(ReasonCode::Closed));
             step.closure = closure.map(|it| it.to_string()).unwrap_or_default().into();
@@ -88,7 +85,7 @@ impl ScheduleEvaluator {
             // Only a restore leaves a fire time that the rule does not have.
             fire.skip = Some(ReasonCode::Misfire.as_str());
         }
-        step.position = fires.position().for_level(state.level());
+        step.position = fires.position().clone();
         Some(Fire { next: fires.peek(), calendar: Some(Box::new(step)), ..fire })
     }
 
@@ -99,7 +96,7 @@ impl ScheduleEvaluator {
         state: &State,
         fire_time: Timestamp,
     ) -> Option<Timestamp> {
-        recurrence.details.calendar.as_ref().filter(|it| it.moves() && state.level() >= LEVEL_4)?;
+        recurrence.details.calendar.as_ref().filter(|it| it.moves())?;
         let mut fires = self.calendar_fires(recurrence, state)?.after(fire_time.plus_micros(-1));
         fires.next().filter(|fire| fire.at == fire_time)?.moved_from
     }
@@ -114,7 +111,7 @@ impl ScheduleEvaluator {
         at: Timestamp,
     ) -> Option<ResumePoint> {
         let mut fires = self.stored_fires(task, state)?.replan(at, Some(at));
-        let first = fires.clone().next().filter(|fire| fire.at == due && state.level() >= LEVEL_4);
+        let first = fires.clone().next().filter(|fire| fire.at == due);
         let moved_from = first.and_then(|fire| fire.moved_from);
         // Only the count is limited. The last `skip_through` consumes any that remain.
         let mut passed = 0;
@@ -129,7 +126,7 @@ impl ScheduleEvaluator {
             revision: state.revision_of(task),
             next: fires.peek(),
             skipped: SkippedFires { due, moved_from, also_missed: passed.saturating_sub(1) },
-            position: fires.position().for_level(state.level()),
+            position: fires.position().clone(),
         })
     }
 

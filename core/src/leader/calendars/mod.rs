@@ -25,8 +25,7 @@
 //!
 //! # Invariants
 //!
-//! - Each command that sets a next fire time carries the position that belongs to it (P20.3). The
-//!   position first goes through `Position::for_level`, so that every node can decode it.
+//! - Each command that sets a next fire time carries the position that belongs to it (P20.3).
 //! - A stored fire time is only a plan. It is verified when it is due, so a pass that an election
 //!   interrupts cannot cause a run at a closed time (P20.2, P20.4).
 //! - A schedule whose calendar is missing waits. It never fires without that calendar (P20.1).

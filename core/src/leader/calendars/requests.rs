@@ -4,14 +4,11 @@ use alloc::boxed::Box;
 use alloc::format;
 
 use crate::api::{Rejection, Reply};
-use crate::effect::Effect;
 use crate::id::{RecordRef, Ticket};
 use crate::leader::Leader;
 use crate::leader::origin::Origin;
-use crate::leader::requests::replies::{refused, require_level};
+use crate::leader::requests::replies::refused;
 use crate::limits;
-use crate::machine::Outbox;
-use crate::member::LEVEL_3;
 use crate::spec::Recurrence;
 use crate::spec::calendars::{Position, ScheduleEdit};
 use crate::state::{Applied, Command, Refusal, SetCalendar, State};
@@ -24,12 +21,7 @@ impl Leader {
         at: Timestamp,
         ticket: Ticket,
         change: Box<SetCalendar>,
-        state: &State,
-        out: &mut Outbox<Effect>,
     ) {
-        if let Err(why) = require_level("a calendar", LEVEL_3, state) {
-            return out.push(Effect::reject(ticket, why));
-        }
         let origin = Origin::Calendar { ticket, name: change.name.clone() };
         self.drafts.push(at, &Command::SetCalendar(change), origin);
     }

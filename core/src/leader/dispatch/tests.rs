@@ -67,7 +67,6 @@ impl DispatchFixture {
             draining: false,
             lease: Duration::from_secs(15),
             durable: false,
-            ignores_key_run: false,
         };
         let session = SessionId(number);
         assert!(self.sessions.hello(NOW, session, hello, &mut Outbox::new()));

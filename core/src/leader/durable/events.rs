@@ -11,10 +11,9 @@ use crate::effect::Effect;
 use crate::id::{RecordRef, Ticket};
 use crate::leader::Leader;
 use crate::leader::origin::Origin;
-use crate::leader::requests::replies::{refused, require_level};
+use crate::leader::requests::replies::refused;
 use crate::limits;
 use crate::machine::Outbox;
-use crate::member::LEVEL_3;
 use crate::spec::durable;
 use crate::state::{Applied, Command, Refusal, RequestId, SendEvent, State};
 use crate::time::Timestamp;
@@ -26,11 +25,10 @@ impl Leader {
         ticket: Ticket,
         event: &Event,
         target: RecordRef,
-        state: &State,
         out: &mut Outbox<Effect>,
     ) {
         let Event { id, run, name, value, if_waiting, .. } = event;
-        if let Err(why) = check(event, state) {
+        if let Err(why) = check(event) {
             return out.push(Effect::reject(ticket, why));
         }
         let (run, if_waiting, key) = (*run, *if_waiting, idempotency_key(event));
@@ -39,8 +37,7 @@ impl Leader {
     }
 }
 
-fn check(event: &Event, state: &State) -> Result<(), Rejection> {
-    require_level("sending an event", LEVEL_3, state)?;
+fn check(event: &Event) -> Result<(), Rejection> {
     let invalid = |field: &str, detail| Rejection::Invalid { field: field.into(), detail };
     durable::check_name(&event.name).map_err(|detail| invalid("name", detail.into()))?;
     let (bytes, max) = (event.value.len(), limits::EVENT_BYTES_MAX);

@@ -14,9 +14,8 @@ use crate::leader::origin::{Origin, ProposedWrite};
 use crate::leader::workers::leases::Leases;
 use crate::leader::workers::sessions::Sessions;
 use crate::limits;
-use crate::member::{LEVEL_3, LEVEL_4};
 use crate::spec::durable::{
-    Committed, EntryKind, Identity, JournalError, JournalWrite, JournalWritten, StartedStep,
+    Committed, EntryKind, JournalError, JournalWrite, JournalWritten, StartedStep,
 };
 use crate::state::{Applied, Command, Refusal, State};
 use crate::time::Timestamp;
@@ -33,12 +32,7 @@ pub(in crate::leader) struct Writes {
 
 impl Writes {
     pub(in crate::leader) fn plan(&mut self, at: Timestamp, state: &State, drafts: &mut Drafts) {
-        for (token, (session, mut write)) in core::mem::take(&mut self.received) {
-            if state.level() < LEVEL_4 {
-                for entry in &mut write.changes.entries {
-                    (entry.error_class, entry.identity) = (Box::default(), Identity::default());
-                }
-            }
+        for (token, (session, write)) in core::mem::take(&mut self.received) {
             let JournalWrite { sequence, changes, .. } = &write;
             let pending = changes.entries.iter().filter(|it| it.is_wait());
             let waits = pending.map(|entry| entry.name.clone()).collect();
@@ -87,14 +81,6 @@ impl Writes {
             let lease = leases.lease(write.token);
             let checked = match lease.filter(|lease| lease.instance == session.hello.instance) {
                 None => Err(write_error(Refusal::StaleToken)),
-                // Upholds S24: no task is durable below this level.
-                Some(_) if state.level() < LEVEL_3 => Err(write_error(Refusal::NotDurable)),
-                Some(_)
-                    if state.level() < LEVEL_4
-                        && write.changes.entries.iter().any(|it| it.released_call().is_some()) =>
-                {
-                    Err(JournalError::release_needs_level())
-                }
                 Some(_) => write
                     .changes
                     .check()
@@ -129,7 +115,7 @@ impl Writes {
         };
         let result = result.map_err(write_error).map(|waits| Committed {
             waits,
-            should_yield: state.level() >= LEVEL_4 && should_yield(write, sessions, leases, state),
+            should_yield: should_yield(write, sessions, leases, state),
             child_number: child.as_ref().map_or(0, |name| state.child_number(*token, name)),
         });
         self.answer(*session, JournalWritten { token: *token, sequence: *sequence, result });

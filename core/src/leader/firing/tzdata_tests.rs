@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use crate::id::RecordRef;
 use crate::leader::fixture::LeaderFixture;
 use crate::leader::tests::{at, create, schedule_with};
-use crate::member::{LEVEL_1, LEVEL_2};
+use crate::member::LEVEL_1;
 use crate::rng::Rng;
 use crate::spec::schedule::ParsedRule;
 use crate::spec::{DstFold, DstGap, Misfire, Overlap, Recurrence, RecurrenceRule};
@@ -41,8 +41,8 @@ struct TzdataFixture {
 
 impl TzdataFixture {
     /// A leader with `tables` accepts the schedule shortly after midnight UTC of day 0.
-    fn new(level: u32, expr: &'static str, tables: &str, misfire: Misfire) -> Self {
-        let mut rig = LeaderFixture::at_level(level);
+    fn new(expr: &'static str, tables: &str, misfire: Misfire) -> Self {
+        let mut rig = LeaderFixture::new();
         let next = rig.leader.firing.first(&schedule_with(cron(expr, tables)), at(0).wall);
         let recurrence =
             Recurrence { misfire, overlap: Overlap::Allow, ..schedule_with(cron(expr, ZONE)) };
@@ -89,8 +89,8 @@ impl TzdataFixture {
 }
 
 /// The runs of 2 days when the tables change from `old` to `new` during an outage until `start`.
-fn upgrade(level: u32, expr: &'static str, [old, new]: [&str; 2], start: u64) -> Vec<u64> {
-    let mut cluster = TzdataFixture::new(level, expr, old, Misfire::FireOnce);
+fn upgrade(expr: &'static str, [old, new]: [&str; 2], start: u64) -> Vec<u64> {
+    let mut cluster = TzdataFixture::new(expr, old, Misfire::FireOnce);
     cluster.wait_until(start);
     cluster.elect(new);
     cluster.run_until(2 * DAY);
@@ -99,35 +99,30 @@ fn upgrade(level: u32, expr: &'static str, [old, new]: [&str; 2], start: u64) ->
 
 #[test]
 fn daily_task_runs_once_when_new_tables_move_it_later() {
-    for level in [LEVEL_1, LEVEL_2] {
-        for start in [HOUR, 7 * HOUR, 7 * HOUR + 1_800, 10 * HOUR] {
-            let runs = upgrade(level, "0 9 * * *", [SUMMER, WINTER], start);
-            assert_eq!(runs, [8, 32], "level {level}, start {start}");
-        }
+    for start in [HOUR, 7 * HOUR, 7 * HOUR + 1_800, 10 * HOUR] {
+        assert_eq!(upgrade("0 9 * * *", [SUMMER, WINTER], start), [8, 32], "{start}");
     }
 }
 
 #[test]
 fn daily_task_runs_once_when_new_tables_move_it_earlier() {
     for start in [HOUR, 7 * HOUR + 1_800, 8 * HOUR, 10 * HOUR] {
-        assert_eq!(upgrade(LEVEL_2, "0 9 * * *", [WINTER, SUMMER], start), [7, 31], "{start}");
-        // Level 1 cannot move a fire time earlier, so the first run keeps its stored time.
-        assert_eq!(upgrade(LEVEL_1, "0 9 * * *", [WINTER, SUMMER], start), [8, 31], "{start}");
+        assert_eq!(upgrade("0 9 * * *", [WINTER, SUMMER], start), [7, 31], "{start}");
     }
 }
 
 #[test]
 fn each_occurrence_of_a_day_survives_a_table_update() {
     for (expr, winter) in [("0 9,10 * * *", [8, 9, 32, 33]), ("0 9,11 * * *", [8, 10, 32, 34])] {
-        assert_eq!(upgrade(LEVEL_2, expr, [SUMMER, WINTER], HOUR), winter, "{expr}");
+        assert_eq!(upgrade(expr, [SUMMER, WINTER], HOUR), winter, "{expr}");
         let summer = winter.map(|hour| hour - 1);
-        assert_eq!(upgrade(LEVEL_2, expr, [WINTER, SUMMER], HOUR), summer, "{expr}");
+        assert_eq!(upgrade(expr, [WINTER, SUMMER], HOUR), summer, "{expr}");
     }
 }
 
 #[test]
 fn occurrence_that_already_ran_is_not_repeated_between_two_fire_times() {
-    let mut cluster = TzdataFixture::new(LEVEL_2, "0 9,11 * * *", SUMMER, Misfire::FireOnce);
+    let mut cluster = TzdataFixture::new("0 9,11 * * *", SUMMER, Misfire::FireOnce);
     cluster.run_until(7 * HOUR + 900);
     for _ in 0..2 {
         cluster.elect(WINTER);
@@ -139,7 +134,7 @@ fn occurrence_that_already_ran_is_not_repeated_between_two_fire_times() {
 
 #[test]
 fn fire_time_is_not_moved_to_a_time_that_the_misfire_policy_would_skip() {
-    let mut cluster = TzdataFixture::new(LEVEL_2, "0 9 * * *", WINTER, Misfire::Skip);
+    let mut cluster = TzdataFixture::new("0 9 * * *", WINTER, Misfire::Skip);
     cluster.run_until(7 * HOUR + 1_800);
     cluster.elect(SUMMER);
     cluster.run_until(2 * DAY);
@@ -148,7 +143,7 @@ fn fire_time_is_not_moved_to_a_time_that_the_misfire_policy_would_skip() {
 
 #[test]
 fn new_leader_corrects_next_run_at_before_it_is_due_and_keeps_the_revision() {
-    let mut cluster = TzdataFixture::new(LEVEL_2, "0 9 1 6 *", SUMMER, Misfire::FireOnce);
+    let mut cluster = TzdataFixture::new("0 9 1 6 *", SUMMER, Misfire::FireOnce);
     let stored = cluster.rig.state.next_fire().expect("it has a fire time");
     cluster.elect(WINTER);
     cluster.rig.turn();
@@ -161,9 +156,8 @@ fn new_leader_corrects_next_run_at_before_it_is_due_and_keeps_the_revision() {
 fn alternating_leaders_run_each_occurrence_exactly_once() {
     for seed in 0..60 {
         let mut rng = Rng::new(seed);
-        let level = [LEVEL_1, LEVEL_2][rng.below(2) as usize];
         let misfire = [Misfire::Skip, Misfire::FireOnce, Misfire::FireAll][rng.below(3) as usize];
-        let mut cluster = TzdataFixture::new(level, "0 9,21 * * *", SUMMER, misfire);
+        let mut cluster = TzdataFixture::new("0 9,21 * * *", SUMMER, misfire);
         let mut time = HOUR;
         while time < 3 * DAY {
             cluster.elect([SUMMER, WINTER][rng.below(2) as usize]);
@@ -178,7 +172,7 @@ fn alternating_leaders_run_each_occurrence_exactly_once() {
 
 #[test]
 fn backfill_runs_each_occurrence_once_across_a_table_update() {
-    let mut cluster = TzdataFixture::new(LEVEL_2, "0 9 * * *", SUMMER, Misfire::Skip);
+    let mut cluster = TzdataFixture::new("0 9 * * *", SUMMER, Misfire::Skip);
     cluster.wait_until(2 * DAY);
     cluster.rig.turn();
     let [next, end] = [7 * HOUR, 2 * DAY].map(|time| Timestamp::from_seconds(time as i64));
@@ -191,16 +185,27 @@ fn backfill_runs_each_occurrence_once_across_a_table_update() {
 }
 
 #[test]
-fn reschedule_is_refused_at_level_1_and_when_it_is_stale() {
+fn reschedule_is_refused_at_level_1() {
+    let mut rig = LeaderFixture::at_level(LEVEL_1);
+    let (from, to) = (at(60).wall, at(120).wall);
+    let recurrence = Box::new(schedule_with(cron("* * * * *", ZONE)));
+    let start = Start::Recurring { recurrence, next: Some(from), position: Default::default() };
+    rig.apply(&Command::Create(Create { start, ..create("daily", None) }));
+    let target = rig.state.find("daily").expect("it was just created");
+    let moved = Reschedule { target, revision: 1, from, to, position: Default::default() };
+    assert_eq!(rig.apply(&Command::Reschedule(moved)), Applied::Refused(Refusal::Malformed));
+}
+
+#[test]
+fn stale_reschedule_is_refused() {
     let hour = |hour: i64| Timestamp::from_seconds(hour * HOUR as i64);
-    for (level, revision, from, to, answer) in [
-        (LEVEL_1, 1, 31, 32, Applied::Refused(Refusal::Malformed)),
-        (LEVEL_2, 2, 31, 32, Applied::Refused(Refusal::Stale)),
-        (LEVEL_2, 1, 30, 32, Applied::Refused(Refusal::Stale)),
-        (LEVEL_2, 1, 31, 7, Applied::Refused(Refusal::Stale)),
-        (LEVEL_2, 1, 31, 32, Applied::Done),
+    for (revision, from, to, answer) in [
+        (2, 31, 32, Applied::Refused(Refusal::Stale)),
+        (1, 30, 32, Applied::Refused(Refusal::Stale)),
+        (1, 31, 7, Applied::Refused(Refusal::Stale)),
+        (1, 31, 32, Applied::Done),
     ] {
-        let mut cluster = TzdataFixture::new(level, "0 9 * * *", SUMMER, Misfire::Skip);
+        let mut cluster = TzdataFixture::new("0 9 * * *", SUMMER, Misfire::Skip);
         cluster.run_until(DAY);
         let moved = Reschedule {
             target: cluster.task,

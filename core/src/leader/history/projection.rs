@@ -33,7 +33,6 @@ use crate::id::ClusterId;
 use crate::leader::LeaderConfig;
 use crate::limits;
 use crate::machine::Outbox;
-use crate::member::LEVEL_2;
 use crate::seeded_bugs::Bug;
 use crate::state::outbox::{HistoryBatch, HistoryGap};
 use crate::state::{ClusterFault, FaultKind, State};
@@ -371,12 +370,11 @@ impl Projection {
     fn due(&mut self, now: Instant, sent: u64, state: &State) -> DueChanges {
         self.delay.set_sent(sent);
         self.delay.due(now, || {
-            // Below level 2, a node may be unable to ask for changes. Without a running attempt, no
-            // change is about to be superseded. Finished tasks count against quotas until stored.
-            // A reported fault ends only once the backlog is young, which a delay could prevent.
+            // Without a running attempt, no change is about to be superseded. Finished tasks count
+            // against quotas until stored. A reported fault ends only once the backlog is young,
+            // which a delay could prevent.
             let is_history = |fault: &ClusterFault| fault.kind == FaultKind::History;
-            state.level() >= LEVEL_2
-                && !state.settings().is_some_and(|row| row.faults.iter().any(is_history))
+            !state.settings().is_some_and(|row| row.faults.iter().any(is_history))
                 && state.attempts_running() > 0
                 && state.outbox_bytes() < self.held_bytes_max
                 && !self.has_half_full_namespace

@@ -9,13 +9,12 @@ use crate::leader::tests::{at, create, leading, one_attempt, profile, schedule_w
 use crate::leader::{HistoryCursor, HistoryPacing, Leader};
 use crate::limits;
 use crate::machine::Outbox;
-use crate::member::{FeatureLevels, LEVEL_2};
 use crate::spec::{AttemptOutcome, NotifyTargets, RecurrenceRule, SettingsUpdate};
 use crate::state::command::entry::{EntryBuilder, EntryRef};
 use crate::state::outbox::HistoryBatch;
 use crate::state::view::BackfillView;
 use crate::state::{
-    Backfill, Changes, Close, ClusterFault, Command, Create, FaultKind, RaiseLevel, Start, State,
+    Backfill, Changes, Close, ClusterFault, Command, Create, FaultKind, Start, State,
 };
 use crate::time::{Now, Timestamp};
 
@@ -247,7 +246,7 @@ fn backfill_waits_while_history_backlog_is_full() {
         (backfilled(&mut leader, &state), leader.next_due(&state)),
         (0, Some(second(1_060)))
     );
-    leader.config.outbox_bytes_max = limits::OUTBOX_BYTES_MAX;
+    let mut leader = leading(&state);
     assert_eq!(leader.next_due(&state), Some(state.at()));
     assert_eq!(backfilled(&mut leader, &state), 1);
 }
@@ -264,10 +263,6 @@ fn backfilled(leader: &mut Leader, state: &State) -> usize {
 /// The changes that a busy leader holds back, after the `faults` were reported as active or ended.
 fn changes_held_after(faults: &[(FaultKind, bool)]) -> u64 {
     let mut state = one_attempt();
-    let (node, levels) = (NodeId(1), FeatureLevels::SUPPORTED);
-    apply(&mut state, Command::SetAddresses { node, grpc: "n:1", http: "", levels });
-    let raise = RaiseLevel { to: LEVEL_2, release: "9.9.9", members: [node].into() };
-    apply(&mut state, Command::RaiseLevel(raise));
     let notify = Some(NotifyTargets { node: Some("secret:ops".into()), ..Default::default() });
     apply(&mut state, Command::Settings(Box::new(SettingsUpdate { notify, ..Default::default() })));
     for &(kind, active) in faults {

@@ -4,7 +4,6 @@
 use alloc::boxed::Box;
 
 use super::admission::PendingMutation;
-use super::replies::check_level;
 use super::revive::known_fire_time;
 use crate::api::{BackfillRange, ExpectedVersion, Mutation, Rejection, Reply};
 use crate::effect::Effect;
@@ -40,9 +39,6 @@ impl Leader {
         let is_other = expected.serial.is_some_and(|serial| serial != target.serial);
         if is_other || expected.revision.is_some_and(|revision| revision > is) {
             return out.push(Effect::reject(ticket, Rejection::Revision { is }));
-        }
-        if let Err(why) = check_level(&task.profile, &task.payload, state) {
-            return out.push(Effect::reject(ticket, why));
         }
         let current = state.recurrence(target);
         let recurs = matches!(task.schedule, Schedule::Recurring(_));

@@ -9,7 +9,6 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::admission::PendingMutation;
 use super::cost::{authorization_cost, recurrence_of};
 use super::edit::UpdateRequest;
-use super::replies::{check_grant_level, require_level};
 use super::retry::{inputs_to_keep, original};
 use super::revive::skips_occurrences;
 use crate::api::{ArchivedTask, Mutation, Rejection, Reply};
@@ -21,7 +20,6 @@ use crate::leader::Leader;
 use crate::leader::durable;
 use crate::leader::origin::Origin;
 use crate::machine::Outbox;
-use crate::member::{LEVEL_2, LEVEL_3, LEVEL_4};
 use crate::spec::schedule;
 use crate::spec::workflows::steps;
 use crate::spec::workflows::upstream::put_archived_upstreams;
@@ -55,58 +53,32 @@ impl Leader {
                     let origin = Origin::QueueSettings { ticket, queue: "".into() };
                     self.drafts.push(at, &Command::SkipAhead, origin);
                 }
-                Mutation::SetQueueLimits { queue, mut new } => {
-                    if let Err(why) = require_level("key_rate, burst or ordered", LEVEL_3, state) {
-                        if new.needs_level_3() {
-                            out.push(Effect::reject(ticket, why));
-                            continue;
-                        }
-                        new = new.below_level_3();
-                    }
+                Mutation::SetQueueLimits { queue, new } => {
                     let origin = Origin::QueueSettings { ticket, queue: queue.clone() };
                     self.drafts.push(at, &Command::Limit { queue: &queue, new }, origin);
                 }
                 Mutation::UpdateSettings(update) => {
-                    let (feature, level) = match update.needs_level_3() {
-                        true => ("trouble notifications, retain_failed or retain_audit", LEVEL_3),
-                        false => ("changing the cluster's settings", LEVEL_2),
-                    };
-                    match require_level(feature, level, state) {
-                        Ok(()) => self.drafts.push(
-                            at,
-                            &Command::Settings(update),
-                            Origin::Settings { ticket },
-                        ),
-                        Err(why) => out.push(Effect::reject(ticket, why)),
-                    }
+                    self.drafts.push(at, &Command::Settings(update), Origin::Settings { ticket });
                 }
                 Mutation::SetTokenGrant { name, pass: grant } => {
-                    if let Some(Err(why)) = grant.as_deref().map(|it| check_grant_level(it, state))
-                    {
-                        out.push(Effect::reject(ticket, why));
-                        continue;
-                    }
                     let grant =
                         grant.map(|grant| Box::new(TokenGrant { created_at: at, ..*grant }));
                     let is_session = grant.as_ref().is_some_and(|it| it.session.is_some());
                     let origin = Origin::Acknowledged { ticket, name: name.clone(), is_session };
                     self.drafts.push(at, &Command::SetGrant { name: &name, grant }, origin);
                 }
-                Mutation::Erase { id, serial } => match require_level("erasing", LEVEL_3, state) {
-                    Ok(()) => {
-                        let origin =
-                            Origin::Acknowledged { ticket, name: id.clone(), is_session: false };
-                        self.drafts.push(at, &Command::Erase { id: &id, serial }, origin);
-                    }
-                    Err(why) => out.push(Effect::reject(ticket, why)),
-                },
+                Mutation::Erase { id, serial } => {
+                    let origin =
+                        Origin::Acknowledged { ticket, name: id.clone(), is_session: false };
+                    self.drafts.push(at, &Command::Erase { id: &id, serial }, origin);
+                }
                 Mutation::Update { .. } | Mutation::SetCalendar(_) if !may_edit => {
                     self.admission.requeue(pending)
                 }
                 _ if !may_edit && skips_occurrences(&pending.mutation, state) => {
                     self.admission.requeue(pending)
                 }
-                Mutation::SetCalendar(change) => self.plan_calendar(at, ticket, change, state, out),
+                Mutation::SetCalendar(change) => self.plan_calendar(at, ticket, change),
                 Mutation::Cancel { .. }
                 | Mutation::Trigger { .. }
                 | Mutation::Delete { .. }
@@ -173,7 +145,7 @@ impl Leader {
     ) {
         let PendingMutation { ticket, mut mutation, .. } = pending;
         if let Mutation::SendEvent(event) = &mutation {
-            return self.plan_event(at, ticket, event, target, state, out);
+            return self.plan_event(at, ticket, event, target, out);
         }
         let has_hooks =
             state.profile_of(target).is_some_and(|it| it.conditions().hooks.kinds().count() > 0);
@@ -257,9 +229,8 @@ impl Leader {
             Mutation::Trigger { kind, ignore_overlap, payload, upstreams, .. } => {
                 let retried =
                     (*kind != RerunKind::Trigger).then(|| state.task_brief(target)).flatten();
-                let input = retried.as_ref().map(|task| {
-                    inputs_to_keep(&mutation, key, task, state, self.workers.sessions())
-                });
+                let input =
+                    retried.as_ref().map(|task| inputs_to_keep(&mutation, key, task, state));
                 let input = match input.transpose() {
                     Ok(input) => input.flatten(),
                     Err(why) => return out.push(Effect::reject(ticket, why)),
@@ -330,23 +301,16 @@ impl Leader {
             return out.push(Effect::reject(ticket, Rejection::Invalid { field, detail }));
         }
         let &ArchivedTask { ref view, as_of, before_gap } = stored;
-        // After a restore, the database may hold values that the cluster's level cannot store.
-        let trace = if state.level() >= LEVEL_2 { view.trace.as_stored() } else { "" };
-        let mut progress =
-            if state.level() >= LEVEL_3 { view.progress.clone() } else { Default::default() };
-        progress.position = progress.position.for_level(state.level());
+        let (trace, progress) = (view.trace.as_stored(), view.progress.clone());
         // Upholds S13: during the gap the task may have been rerun or deleted. The row is trusted
         // only if it matches what the state remembers of the task's end.
         let mut archived =
             Box::new(ArchivedTaskRef { id, trace, progress, ..ArchivedTaskRef::of(view, as_of) });
-        if let Some(run) = archived.last_run.as_mut().filter(|_| state.level() < LEVEL_4) {
-            run.moved_from = None;
-        }
         if before_gap && !state.has_finished_at(id, view.serial, archived.finished_at) {
             return out.push(Effect::reject(ticket, Rejection::InGap));
         }
-        let (key, sessions) = (idempotency_key(id, mutation), self.workers.sessions());
-        let input = match inputs_to_keep(mutation, key, view, state, sessions) {
+        let key = idempotency_key(id, mutation);
+        let input = match inputs_to_keep(mutation, key, view, state) {
             Ok(input) => input,
             Err(why) => return out.push(Effect::reject(ticket, why)),
         };

@@ -4,13 +4,9 @@ use alloc::boxed::Box;
 use alloc::format;
 
 use crate::api::{Accepted, Limit, Rejection, Reply};
-use crate::grant::{Role, TokenGrant};
 use crate::id::RecordRef;
 use crate::leader::Leader;
-use crate::member::{LEVEL_2, LEVEL_3};
-use crate::spec::Profile;
 use crate::spec::quotas::format_size;
-use crate::spec::workflows::steps;
 use crate::state::view::{TaskStatus, TaskView};
 use crate::state::{Applied, Refusal, State};
 use crate::time::Timestamp;
@@ -216,43 +212,6 @@ pub(in crate::leader) fn refused(
                 .into(),
         },
     })
-}
-
-/// Refuses a spec that a node at the cluster's level could not decode. Upholds S24.
-pub(in crate::leader) fn check_level(
-    profile: &Profile,
-    payload: &[u8],
-    state: &State,
-) -> Result<(), Rejection> {
-    let check = |it: &Profile| {
-        it.newest_feature()
-            .map_or(Ok(()), |(feature, needed)| require_level(feature, needed, state))
-    };
-    check(profile)?;
-    if state.level() >= LEVEL_3 || *profile.kind != *steps::KIND {
-        return Ok(());
-    }
-    steps::read(payload).unwrap_or_default().iter().try_for_each(|step| check(&step.work.profile))
-}
-
-pub(super) fn check_grant_level(grant: &TokenGrant, state: &State) -> Result<(), Rejection> {
-    let features = [
-        (!grant.former.is_empty(), "rotating a token", LEVEL_3),
-        (grant.children, "a token that allows children", LEVEL_3),
-        (grant.session.is_some(), "a session", LEVEL_3),
-        (grant.role == Role::Metrics, "the metrics role", LEVEL_2),
-    ];
-    let mut used = features.into_iter().filter(|(is_used, ..)| *is_used);
-    used.try_for_each(|(_, feature, level)| require_level(feature, level, state))
-}
-
-pub(in crate::leader) const fn require_level(
-    feature: &'static str,
-    needed: u32,
-    state: &State,
-) -> Result<(), Rejection> {
-    let level = state.level();
-    if level < needed { Err(Rejection::NeedsLevel { feature, needed, level }) } else { Ok(()) }
 }
 
 fn calendar_deleted() -> Rejection {

@@ -2,17 +2,13 @@
 
 use alloc::format;
 
-use super::replies::require_level;
 use crate::api::{Mutation, Rejection};
 use crate::id::RunNumber;
-use crate::leader::workers::sessions::Sessions;
 use crate::limits;
-use crate::member::{LEVEL_2, LEVEL_3, LEVEL_4};
 use crate::spec::role::Role;
 use crate::spec::workflows::steps;
 use crate::state::view::{TaskStatus, TaskView};
 use crate::state::{OriginalRun, OwnPayload, RequestId, RerunKind, RunInput, State};
-use crate::state::{copy_for_level_3, copy_without_keys};
 
 /// The inputs that the retry in `mutation` inherits. `None` for a trigger, and wherever `apply`
 /// makes no run. Fails if the retry could not do the same work as the run that it repeats.
@@ -21,7 +17,6 @@ pub(super) fn inputs_to_keep(
     key: Option<RequestId<'_>>,
     task: &TaskView,
     state: &State,
-    sessions: &Sessions,
 ) -> Result<Option<RunInput>, Rejection> {
     let Mutation::Trigger { kind: wish, payload, stored_run, .. } = mutation else {
         return Ok(None);
@@ -38,10 +33,6 @@ pub(super) fn inputs_to_keep(
     if payload.as_deref().is_some_and(steps::is_table) && *task.profile.kind != *steps::KIND {
         let reason = "the task was edited while its steps were read; try again".into();
         return Err(Rejection::Unavailable { reason });
-    }
-    // At level 1 a retry gets the current time. That is wrong only where the user has named the time.
-    if task.recurrence.is_some() || task.at.is_some() {
-        require_level("a retry that keeps the run's fire time", LEVEL_2, state)?;
     }
     if run.0 == 0 || run.0 > task.runs_count {
         return Ok(None);
@@ -84,7 +75,6 @@ pub(super) fn inputs_to_keep(
         )));
     };
     if let Some(stored) = stored_run.as_deref().filter(|it| it.journal.is_some()) {
-        require_level("a retry that reuses a journal", LEVEL_3, state)?;
         if (stored.serial, stored.run) != (task.serial, run) {
             return Err(unknown("the task ran again while its journal was read; try again".into()));
         } else if stored.revision.is_some_and(|revision| revision != task.revision) {
@@ -93,26 +83,14 @@ pub(super) fn inputs_to_keep(
             ));
         }
         input.journal.clone_from(&stored.journal);
-        let mut workers = sessions.serving(&task.profile.queue, &task.profile.kind);
-        if state.level() < LEVEL_4 {
-            input.journal = stored.journal.as_ref().and_then(copy_for_level_3);
-        } else if workers.any(|worker| worker.hello.ignores_key_run) {
-            input.journal = stored.journal.as_ref().map(copy_without_keys);
-        }
-        // History can have such entries after the restore of an older backup.
-        if input.journal.is_none() {
-            require_level("a retry that reuses entries of a higher level", LEVEL_4, state)?;
-        }
     }
-    // After the restore of an older backup, history can have rows of a higher level.
-    input.moved_from = input.moved_from.filter(|_| state.level() >= LEVEL_4);
     // The caller's payload takes precedence, and a workflow takes no payload.
     if payload.is_some() || *task.profile.kind == *steps::KIND {
         input.payload = OwnPayload::Absent;
     }
     match &input.payload {
         // `apply` refuses to retry an unfinished run, with a better reason.
-        OwnPayload::Unrecorded if is_unfinished && state.level() >= LEVEL_2 => return Ok(None),
+        OwnPayload::Unrecorded if is_unfinished => return Ok(None),
         OwnPayload::Unrecorded => {
             return Err(unknown(format!(
                 "run {run} was started manually before feature level 2 or a restore, so it is not \
@@ -139,7 +117,7 @@ pub(super) fn inputs_to_keep(
         }
         OwnPayload::Given { .. } | OwnPayload::Absent => {}
     }
-    Ok(Some(input).filter(|_| state.level() >= LEVEL_2))
+    Ok(Some(input))
 }
 
 pub(super) fn original<'a>(input: &'a RunInput, task: &TaskView) -> OriginalRun<'a> {

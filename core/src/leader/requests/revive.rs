@@ -2,13 +2,11 @@
 
 use alloc::boxed::Box;
 
-use super::replies::require_level;
 use crate::api::{Mutation, Rejection};
 use crate::id::RecordRef;
 use crate::leader::Leader;
 use crate::leader::firing::is_moved_by_calendars;
 use crate::leader::origin::Origin;
-use crate::member::{LEVEL_2, LEVEL_3};
 use crate::spec::calendars::{CalendarFires, Position};
 use crate::state::view::{RunCause, TaskStatus, TaskView};
 use crate::state::{ArchivedTaskRef, Command, MissedFires, State};
@@ -74,7 +72,7 @@ impl Leader {
     ) -> Result<Option<(Timestamp, Position)>, Rejection> {
         let Some(recurrence) = &task.recurrence else { return Ok(None) };
         if let Some(max) = recurrence.details.max_runs {
-            let counted = task.progress.counted_runs.filter(|_| state.level() >= LEVEL_3);
+            let counted = task.progress.counted_runs;
             if counted.is_none() && task.status == TaskStatus::Cancelled {
                 let detail = "this schedule has max_runs and was cancelled below feature level 3, \
                               which does not store its run count; submit it again with a new id";
@@ -96,9 +94,6 @@ impl Leader {
         } else {
             self.firing.first(recurrence, at.plus_micros(1))
         };
-        if next.is_some() {
-            require_level("reactivating a cancelled schedule", LEVEL_2, state)?;
-        }
         Ok(next.map(|next| (next, Position::default())))
     }
 }

@@ -37,7 +37,8 @@ struct MutationFixture {
 
 impl MutationFixture {
     fn new() -> Self {
-        let state = State::new(IndexKey([7; 16]));
+        let mut state = State::new(IndexKey([7; 16]));
+        state.raise_to_floor();
         let leader = leading(&state);
         Self { state, leader, index: 0, out: Outbox::new(), runs: BTreeMap::new() }
     }
@@ -56,7 +57,6 @@ impl MutationFixture {
             draining: false,
             lease: limits::LEASE_TTL,
             durable: false,
-            ignores_key_run: false,
         };
         let frame = WorkerFrame::Hello(hello);
         self.leader.workers.on_frame(at(0), session, frame, &self.state, &mut self.out);
@@ -392,12 +392,11 @@ fn pause_is_not_answered_with_a_later_task_that_has_the_same_id() {
 }
 
 #[test]
-fn level_1_accepts_a_traced_task_without_its_trace_context() {
+fn submit_stores_its_trace_context() {
     let mut rig = MutationFixture::new();
     let parent = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
     let trace = crate::spec::TraceContext::parse(parent, "").expect("valid");
-    rig.submit(NewTask { trace, ..task("a", "mail", 5, Schedule::Now) });
+    rig.submit(NewTask { trace: trace.clone(), ..task("a", "mail", 5, Schedule::Now) });
     rig.turn(at(1));
-    assert_eq!(rig.state.level(), 1);
-    assert!(rig.view("a").trace.is_empty());
+    assert_eq!(rig.view("a").trace, trace);
 }

@@ -11,10 +11,9 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use crate::api::{Rejection, Reply, Trouble, TroubleKind};
+use crate::api::{Reply, Trouble, TroubleKind};
 use crate::id::{RecordRef, Slot, Token};
 use crate::leader::fixture::{LeaderFixture, WORKER};
-use crate::leader::requests::replies::check_level;
 use crate::leader::tests::{at, create, leading, schedule_with};
 use crate::member::{LEVEL_1, LEVEL_2, LEVEL_3};
 use crate::spec::AttemptOutcome::{self, Failed, Interrupted, Succeeded};
@@ -134,7 +133,7 @@ impl LeaderFixture {
 
 #[test]
 fn failed_one_off_tasks_are_a_trouble_until_they_succeed_again() {
-    let mut rig = LeaderFixture::at_level(LEVEL_1);
+    let mut rig = LeaderFixture::new();
     rig.one_offs(300, Failed);
     let troubles = rig.troubles(TroubleKind::Failing);
     let [trouble] = &troubles[..] else { panic!("{troubles:?}") };
@@ -154,7 +153,7 @@ fn failed_one_off_tasks_are_a_trouble_until_they_succeed_again() {
 
 #[test]
 fn failures_expire_after_an_hour() {
-    let mut rig = LeaderFixture::at_level(LEVEL_1);
+    let mut rig = LeaderFixture::new();
     rig.one_offs(3, Failed);
     rig.now = at(2_999);
     assert_eq!(rig.failing(), [3]);
@@ -164,7 +163,7 @@ fn failures_expire_after_an_hour() {
 
 #[test]
 fn rare_failures_are_no_trouble_but_a_streak_is() {
-    let mut rig = LeaderFixture::at_level(LEVEL_1);
+    let mut rig = LeaderFixture::new();
     for _ in 0..5 {
         rig.one_offs(400, Succeeded);
         rig.one_offs(1, Failed);
@@ -176,7 +175,7 @@ fn rare_failures_are_no_trouble_but_a_streak_is() {
 
 #[test]
 fn successes_of_another_namespace_or_type_do_not_hide_failures() {
-    let mut rig = LeaderFixture::at_level(LEVEL_1);
+    let mut rig = LeaderFixture::new();
     rig.one_offs(3, Failed);
     rig.profile.kind = "mail".into();
     rig.one_offs(100, Succeeded);
@@ -193,7 +192,7 @@ fn successes_of_another_namespace_or_type_do_not_hide_failures() {
 
 #[test]
 fn tasks_that_are_being_retried_are_a_trouble_until_they_succeed() {
-    let mut rig = LeaderFixture::at_level(LEVEL_1);
+    let mut rig = LeaderFixture::new();
     rig.profile.retry.max_retries = 5;
     rig.one_offs(5, Interrupted);
     assert_eq!(rig.failing(), NONE, "a requeued attempt has not failed");
@@ -209,7 +208,7 @@ fn tasks_that_are_being_retried_are_a_trouble_until_they_succeed() {
 
 #[test]
 fn runs_of_a_schedule_are_not_counted_as_one_off_tasks() {
-    let mut rig = LeaderFixture::at_level(LEVEL_1);
+    let mut rig = LeaderFixture::new();
     let target = rig.schedule(Overlap::Skip);
     for _ in 0..3 {
         rig.apply(&Command::Trigger { target, rerun: Rerun::default() });
@@ -221,7 +220,7 @@ fn runs_of_a_schedule_are_not_counted_as_one_off_tasks() {
 
 #[test]
 fn missed_fire_time_is_a_trouble_until_the_next_run() {
-    let mut rig = LeaderFixture::at_level(LEVEL_1);
+    let mut rig = LeaderFixture::new();
     rig.schedule(Overlap::Skip);
     rig.turn_at(332);
     rig.turn_at(333);
@@ -241,7 +240,7 @@ fn missed_is_notified_once_per_streak() {
         (&[NotifyEvent::Late, NotifyEvent::Missed][..], "http://missed"),
         (&[NotifyEvent::Failure, NotifyEvent::Late], "http://late"),
     ] {
-        let mut rig = LeaderFixture::at_level(LEVEL_2);
+        let mut rig = LeaderFixture::new();
         rig.subscribe(events);
         rig.schedule(Overlap::Allow);
         let counts = [332, 632, 900, 1_232].map(|seconds| {
@@ -267,7 +266,7 @@ fn hanging_run_is_notified_once_per_streak() {
         (NotifyEvent::Late, Overlap::Skip, [0, 1, 1]),
         (NotifyEvent::Failure, Overlap::Skip, [0, 0, 0]),
     ] {
-        let mut rig = LeaderFixture::at_level(LEVEL_2);
+        let mut rig = LeaderFixture::new();
         rig.subscribe(&[event]);
         let task = rig.schedule(overlap);
         rig.turn_at(300);
@@ -287,7 +286,7 @@ fn hanging_run_is_notified_once_per_streak() {
 
 #[test]
 fn second_hanging_run_is_notified_again() {
-    let mut rig = LeaderFixture::at_level(LEVEL_2);
+    let mut rig = LeaderFixture::new();
     rig.subscribe(&[NotifyEvent::Overlap]);
     let task = rig.schedule(Overlap::Skip);
     for (begin, expected) in [(300, 1), (900, 2)] {
@@ -310,28 +309,6 @@ fn level_1_sends_no_notification_for_skipped_fire_times() {
     rig.turn_at(900);
     rig.turn_at(1_200);
     assert_eq!((rig.state.run_views(task).len(), rig.notifications().len()), (2, 0));
-}
-
-#[test]
-fn new_events_are_refused_at_level_1() {
-    let check = |level, events: &[NotifyEvent]| {
-        let mut rig = LeaderFixture::at_level(level);
-        rig.subscribe(events);
-        check_level(&rig.profile, &[], &rig.state)
-    };
-    assert_eq!(
-        check(LEVEL_1, &[NotifyEvent::Failure, NotifyEvent::Recovered, NotifyEvent::Late]),
-        Ok(())
-    );
-    assert_eq!(check(LEVEL_2, &NotifyEvent::ALL), Ok(()));
-    for event in [NotifyEvent::Missed, NotifyEvent::Overlap] {
-        let refusal = check(LEVEL_1, &[NotifyEvent::Late, event]);
-        let Err(Rejection::NeedsLevel { feature, needed: LEVEL_2, level: LEVEL_1 }) = refusal
-        else {
-            panic!("{refusal:?}")
-        };
-        assert!(feature.contains(event.name()), "{feature}");
-    }
 }
 
 #[test]
@@ -358,7 +335,7 @@ fn notification_text_is_escaped_from_level_2_and_the_reason_is_not() {
 
 #[test]
 fn failure_is_reported_if_its_task_is_triggered_in_the_same_entry() {
-    let mut rig = LeaderFixture::at_level(LEVEL_1);
+    let mut rig = LeaderFixture::new();
     rig.profile.retry.max_retries = 0;
     for id in ["a", "b", "c"] {
         rig.apply(&Command::Create(create(id, None)));

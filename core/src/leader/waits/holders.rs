@@ -7,7 +7,6 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 
-use crate::member::LEVEL_4;
 use crate::state::view::WaitCode;
 use crate::state::{LineDetail, LineReason, OpenAttempt, SlotHolder, State, key_line_name};
 use crate::time::Timestamp;
@@ -92,8 +91,7 @@ impl<'a> Holders<'a> {
         };
         let full =
             keys.into_iter().map(|((queue, key), it)| (key_line_name(queue, key), reason(it)));
-        let scanned = if self.state.level() >= LEVEL_4 { ATTEMPTS_MAX } else { 0 };
-        let paced = self.state.paced_keys(scanned).map(|it| {
+        let paced = self.state.paced_keys(ATTEMPTS_MAX).map(|it| {
             let detail = LineDetail { reserved_for: it.first.map(Box::from), ..Default::default() };
             let reason = LineReason::new(WaitCode::KeyLimit);
             (

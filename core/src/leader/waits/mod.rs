@@ -24,7 +24,6 @@ use self::reason::Survey;
 use super::Leader;
 use super::origin::Origin;
 use crate::limits;
-use crate::member::{LEVEL_2, LEVEL_3, LEVEL_4};
 use crate::seeded_bugs::Bug;
 use crate::state::{ClassId, Command, State, WaitEntry, WaitEvent, line_name};
 use crate::time::{Instant, Now, Timestamp};
@@ -69,10 +68,15 @@ impl WaitObserver {
     }
 }
 
+/// The time of the last applied entry, or `at` in a new cluster, whose entries have no time yet.
+fn last_entry_at(state: &State, at: Timestamp) -> Timestamp {
+    if state.at() == Timestamp::default() { at } else { state.at() }
+}
+
 impl Leader {
     /// Drafts the wait entries that are due. Call it after the dispatcher has planned.
     pub(super) fn plan_waits(&mut self, now: Now, at: Timestamp, state: &State) {
-        if !self.records_waits(state) {
+        if !self.records_waits() {
             // A later raise of the level is not a takeover.
             self.waits.planned_at = Some((now.mono, at));
             return;
@@ -86,7 +90,7 @@ impl Leader {
         self.record_backlog(at, state);
         self.record_takeover(now.mono, at, state);
         self.expire_waits(at, state);
-        self.announce_backlogs(at, state);
+        self.announce_backlogs(at);
         // A sample shows the state before the entries in flight.
         let sampled_at = self.pipeline.unapplied_since().unwrap_or(at);
         if now.mono < self.waits.next_round
@@ -111,11 +115,11 @@ impl Leader {
     pub(super) fn expire_waits(&mut self, at: Timestamp, state: &State) {
         let confirmed = self.waits.confirmed_at;
         let is_fresh = confirmed.is_some_and(|it| at.since(it) <= limits::WAIT_AGE_MAX);
-        if is_fresh && at >= self.waits.sampled_at || !self.records_waits(state) {
+        if is_fresh && at >= self.waits.sampled_at || !self.records_waits() {
             return;
         }
         if confirmed.is_none() || self.waits.lines.values().any(WatchedLine::is_recorded) {
-            let last_active_at = confirmed.unwrap_or(state.at()).min(at);
+            let last_active_at = confirmed.unwrap_or_else(|| last_entry_at(state, at)).min(at);
             let (node, is_stall) = (self.config.node, confirmed.is_some());
             let event = WaitEvent::Leader { node, overdue_since: None, last_active_at, is_stall };
             self.draft_leader(at, state, event);
@@ -123,8 +127,8 @@ impl Leader {
         self.waits.restart(at);
     }
 
-    fn records_waits(&self, state: &State) -> bool {
-        state.level() >= LEVEL_2 && !self.history.is_disabled()
+    fn records_waits(&self) -> bool {
+        !self.history.is_disabled()
     }
 
     /// Drafts a leader's entry in the first plan of a term, and after a stall.
@@ -133,7 +137,7 @@ impl Leader {
         if previous.is_some_and(|(then, _)| now.since(then) < STALL) {
             return;
         }
-        let last_active_at = previous.map_or(state.at(), |(_, then)| then);
+        let last_active_at = previous.map_or_else(|| last_entry_at(state, at), |(_, then)| then);
         // An idle leader writes no entries, so only overdue work proves that none was active.
         let due = self.next_due(state).map(|due| due.max(last_active_at));
         let (overdue_since, is_stall) = (due.filter(|due| *due < at), previous.is_some());
@@ -157,7 +161,7 @@ impl Leader {
 
     /// Drafts an entry if the leader has fallen behind with due times, or has caught up.
     fn record_backlog(&mut self, at: Timestamp, state: &State) {
-        if state.level() < LEVEL_4 || Bug::LateLeaderUnrecorded.is_on() {
+        if Bug::LateLeaderUnrecorded.is_on() {
             self.waits.backlog = self.waits.backlog.take().map(|_| Backlog::new(at));
             return;
         }
@@ -170,8 +174,8 @@ impl Leader {
 
     /// Drafts an entry that the leader is on time, unless it has written one about its backlog.
     /// History has no feature levels, so only such an entry shows that later backlogs are recorded.
-    fn announce_backlogs(&mut self, at: Timestamp, state: &State) {
-        if state.level() >= LEVEL_4 && !self.waits.has_backlog_entry {
+    fn announce_backlogs(&mut self, at: Timestamp) {
+        if !self.waits.has_backlog_entry {
             self.draft_wait(at, at, WaitEvent::Overdue { is_behind: false });
             (self.waits.backlog, self.waits.has_backlog_entry) = (Some(Backlog::new(at)), true);
         }
@@ -205,9 +209,8 @@ impl Leader {
         state: &State,
         lines: &mut BTreeMap<Box<str>, WatchedLine>,
     ) {
-        let is_detailed = state.level() >= LEVEL_3;
         let mut holders = Holders::new(state, self.waits.sampled_at);
-        let mut keys = if is_detailed { holders.of_keys() } else { BTreeMap::new() };
+        let mut keys = holders.of_keys();
         for name in keys.keys() {
             lines.entry(name.clone()).or_default();
         }
@@ -222,10 +225,7 @@ impl Leader {
                 Some((class, generation)) if state.class_generation(class) == generation => {
                     let is_sampled = left.checked_sub(1).map(|rest| left = rest).is_some();
                     let found = is_sampled.then(|| survey.reason(class)).flatten();
-                    found.map(|found| match is_detailed {
-                        true => survey.detailed(found, &rivals, &mut holders),
-                        false => found.reason,
-                    })
+                    found.map(|found| survey.detailed(found, &rivals, &mut holders))
                 }
                 Some(_) => None,
             };

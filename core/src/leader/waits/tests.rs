@@ -11,7 +11,6 @@ use crate::leader::fixture::{LeaderFixture, WORKER};
 use crate::leader::tests::{at, create};
 use crate::limits;
 use crate::machine::Outbox;
-use crate::member::{LEVEL_1, LEVEL_2, LEVEL_3, LEVEL_4};
 use crate::spec::{AttemptOutcome, Conditions, WorkerRequirements};
 use crate::state::{
     Applied, Close, Command, Create, LimitsPatch, LineDetail, Patch, Start, WaitEvent,
@@ -30,8 +29,13 @@ fn run_until(rig: &mut LeaderFixture, last: u64) {
     }
 }
 
-/// The wait entries so far, as text.
+/// The wait entries so far, without the one with which each leader says that it is on time.
 fn entries(rig: &LeaderFixture) -> Vec<String> {
+    all_entries(rig).into_iter().filter(|it| !it.ends_with("on time")).collect()
+}
+
+/// The wait entries so far, as text.
+fn all_entries(rig: &LeaderFixture) -> Vec<String> {
     let rows = rig.state.history_batch(0, 10_000).into_iter().flat_map(|batch| batch.waits);
     let text = |event| match event {
         WaitEvent::Leader { overdue_since, is_stall, .. } => {
@@ -63,7 +67,6 @@ fn connect(rig: &mut LeaderFixture, slots: u32) {
         draining: false,
         lease: limits::LEASE_TTL,
         durable: false,
-        ignores_key_run: false,
     };
     let frame = WorkerFrame::Hello(hello);
     rig.leader.on_confirmed_frame(rig.now, SessionId(2), frame, &rig.state, &mut Outbox::new());
@@ -113,7 +116,7 @@ fn trouble(rig: &LeaderFixture) -> String {
 
 #[test]
 fn line_is_recorded_when_its_reason_changes_and_when_it_empties() {
-    let mut rig = LeaderFixture::at_level(LEVEL_3);
+    let mut rig = LeaderFixture::new();
     let answers = ["a", "b", "c"].map(|id| rig.apply(&Command::Create(create(id, None))));
     run_until(&mut rig, 5);
     connect(&mut rig, 2);
@@ -133,7 +136,7 @@ fn line_is_recorded_when_its_reason_changes_and_when_it_empties() {
 
 #[test]
 fn holders_and_limits_are_recorded_only_for_the_time_in_which_they_held() {
-    let mut rig = LeaderFixture::at_level(LEVEL_3);
+    let mut rig = LeaderFixture::new();
     limit(&mut rig, 1);
     let a = submit(&mut rig, "a", Some(WORKER));
     submit(&mut rig, "waits", None);
@@ -158,7 +161,7 @@ fn holders_and_limits_are_recorded_only_for_the_time_in_which_they_held() {
 
 #[test]
 fn holders_that_keep_changing_are_rationed() {
-    let mut rig = LeaderFixture::at_level(LEVEL_3);
+    let mut rig = LeaderFixture::new();
     limit(&mut rig, 1);
     submit(&mut rig, "waits", None);
     for number in 1..=200 {
@@ -174,7 +177,7 @@ fn holders_that_keep_changing_are_rationed() {
 
 #[test]
 fn silent_and_lost_workers_are_named_and_their_slots_are_not_counted() {
-    let mut rig = LeaderFixture::at_level(LEVEL_3);
+    let mut rig = LeaderFixture::new();
     connect(&mut rig, 2);
     run_until(&mut rig, 10);
     submit(&mut rig, "a", None);
@@ -187,7 +190,7 @@ fn silent_and_lost_workers_are_named_and_their_slots_are_not_counted() {
 
 #[test]
 fn reserved_slots_and_higher_priorities_are_recorded() {
-    let mut rig = LeaderFixture::at_level(LEVEL_3);
+    let mut rig = LeaderFixture::new();
     connect(&mut rig, 4);
     submit(&mut rig, "a", None);
     rig.turn();
@@ -201,37 +204,33 @@ fn reserved_slots_and_higher_priorities_are_recorded() {
 }
 
 #[test]
-fn holder_of_a_concurrency_key_is_recorded_from_level_3() {
-    for (level, expected) in [(LEVEL_2, 0), (LEVEL_3, 1)] {
-        let mut rig = LeaderFixture::at_level(level);
-        rig.profile.key = "customer".into();
-        connect(&mut rig, 2);
-        submit(&mut rig, "a", None);
-        submit(&mut rig, "b", None);
-        run_until(&mut rig, 4);
-        let held = entries(&rig).into_iter().filter(|it| it.ends_with("KeyLimit 0/0 a=1"));
-        assert_eq!(held.count(), expected, "{:?}", entries(&rig));
-    }
+fn holder_of_a_concurrency_key_is_recorded() {
+    let mut rig = LeaderFixture::new();
+    rig.profile.key = "customer".into();
+    connect(&mut rig, 2);
+    submit(&mut rig, "a", None);
+    submit(&mut rig, "b", None);
+    run_until(&mut rig, 4);
+    let held = entries(&rig).into_iter().filter(|it| it.ends_with("KeyLimit 0/0 a=1"));
+    assert_eq!(held.count(), 1, "{:?}", entries(&rig));
 }
 
 #[test]
-fn first_task_of_an_ordered_key_is_recorded_from_level_4() {
-    for (level, expected) in [(LEVEL_3, 0), (LEVEL_4, 1)] {
-        let mut rig = LeaderFixture::at_level(level);
-        rig.profile.key = "customer".into();
-        let new = LimitsPatch { ordered: Some(true), ..LimitsPatch::default() };
-        rig.apply(&Command::Limit { queue: "default", new });
-        submit(&mut rig, "a", None);
-        submit(&mut rig, "b", None);
-        run_until(&mut rig, 4);
-        let first = entries(&rig).into_iter().filter(|it| it.ends_with("KeyLimit 0/0 for a"));
-        assert_eq!(first.count(), expected, "{:?}", entries(&rig));
-    }
+fn first_task_of_an_ordered_key_is_recorded() {
+    let mut rig = LeaderFixture::new();
+    rig.profile.key = "customer".into();
+    let new = LimitsPatch { ordered: Some(true), ..LimitsPatch::default() };
+    rig.apply(&Command::Limit { queue: "default", new });
+    submit(&mut rig, "a", None);
+    submit(&mut rig, "b", None);
+    run_until(&mut rig, 4);
+    let first = entries(&rig).into_iter().filter(|it| it.ends_with("KeyLimit 0/0 for a"));
+    assert_eq!(first.count(), 1, "{:?}", entries(&rig));
 }
 
 #[test]
 fn leader_that_has_not_sampled_for_seconds_ends_all_reasons() {
-    let mut rig = LeaderFixture::at_level(LEVEL_2);
+    let mut rig = LeaderFixture::new();
     submit(&mut rig, "a", None);
     run_until(&mut rig, 5);
     rig.now = at(60);
@@ -242,7 +241,7 @@ fn leader_that_has_not_sampled_for_seconds_ends_all_reasons() {
 #[test]
 fn queue_limit_is_the_trouble_also_between_two_attempts() {
     for slots in [2, 8] {
-        let mut rig = LeaderFixture::at_level(LEVEL_3);
+        let mut rig = LeaderFixture::new();
         limit(&mut rig, 1);
         for id in ["a", "b", "c"] {
             submit(&mut rig, id, None);
@@ -264,20 +263,17 @@ fn queue_limit_is_the_trouble_also_between_two_attempts() {
 }
 
 #[test]
-fn nothing_is_written_at_level_1_or_while_idle() {
-    let mut old = LeaderFixture::at_level(LEVEL_1);
-    old.apply(&Command::Create(create("a", None)));
-    for (mut rig, takeovers) in [(old, 0), (LeaderFixture::at_level(LEVEL_2), 1)] {
-        rig.turn();
-        let index = rig.state.applied_index();
-        run_until(&mut rig, 20);
-        assert_eq!((rig.state.applied_index(), entries(&rig).len()), (index, takeovers));
-    }
+fn nothing_is_written_while_idle() {
+    let mut rig = LeaderFixture::new();
+    rig.turn();
+    let index = rig.state.applied_index();
+    run_until(&mut rig, 20);
+    assert_eq!((rig.state.applied_index(), entries(&rig).len()), (index, 1));
 }
 
 #[test]
 fn leader_records_itself_again_in_a_new_database() {
-    let mut rig = LeaderFixture::at_level(LEVEL_2);
+    let mut rig = LeaderFixture::new();
     for (now, epoch) in [(0, 1), (1, 1), (2, 2), (3, 2)] {
         run_until(&mut rig, now);
         rig.apply(&Command::HistoryStored { epoch, through: 0 });
@@ -287,8 +283,8 @@ fn leader_records_itself_again_in_a_new_database() {
 }
 
 /// The entries of a leader whose timers are due at second 5. It plans at `times`, in milliseconds.
-fn entries_with_timers(level: u32, times: &[u64]) -> Vec<String> {
-    let mut rig = LeaderFixture::at_level(level);
+fn entries_with_timers(times: &[u64]) -> Vec<String> {
+    let mut rig = LeaderFixture::new();
     rig.apply(&Command::Create(Create { start: Start::At(at(5).wall), ..create("a", None) }));
     run_until(&mut rig, 4);
     for millis in times {
@@ -296,25 +292,24 @@ fn entries_with_timers(level: u32, times: &[u64]) -> Vec<String> {
         rig.now = crate::time::Now { mono: at(0).mono + passed, wall: at(0).wall + passed };
         rig.turn();
     }
-    entries(&rig).into_iter().filter(|it| !it.contains("default:exec")).collect()
+    all_entries(&rig).into_iter().filter(|it| !it.contains("default:exec")).collect()
 }
 
 #[test]
-fn leader_records_that_it_is_behind_from_level_4() {
-    assert_eq!(entries_with_timers(LEVEL_4, &[5_999]), ["0 leader None", "0 on time"]);
+fn leader_records_that_it_is_behind() {
+    assert_eq!(entries_with_timers(&[5_999]), ["0 leader None", "0 on time"]);
     assert_eq!(
-        entries_with_timers(LEVEL_4, &[6_000]),
+        entries_with_timers(&[6_000]),
         ["0 leader None", "0 on time", "5 overdue", "6 on time"]
     );
-    assert_eq!(entries_with_timers(LEVEL_3, &[6_000]), ["0 leader None"]);
     // The entry of a stall ends the period.
     let expected = ["0 leader None", "0 on time", "5 overdue", "20 stall Some(5)"];
-    assert_eq!(entries_with_timers(LEVEL_4, &[20_000, 21_000]), expected);
+    assert_eq!(entries_with_timers(&[20_000, 21_000]), expected);
 }
 
 #[test]
 fn burst_of_due_times_is_one_overdue_period() {
-    let mut rig = LeaderFixture::at_level(LEVEL_4);
+    let mut rig = LeaderFixture::new();
     let timers = 5 * limits::ROWS_PER_COMMAND_MAX;
     for id in (0..timers).map(|it| format!("t{it}")) {
         rig.apply(&Command::Create(Create { start: Start::At(at(5).wall), ..create(&id, None) }));
@@ -325,39 +320,22 @@ fn burst_of_due_times_is_one_overdue_period() {
         rig.now = at(now);
         rig.step();
     }
-    let all = entries(&rig).into_iter().filter(|it| !it.contains("default:exec"));
+    let all = all_entries(&rig).into_iter().filter(|it| !it.contains("default:exec"));
     assert_eq!(Vec::from_iter(all), ["0 leader None", "0 on time", "5 overdue", "10 on time"]);
 }
 
 #[test]
 fn due_time_in_the_past_does_not_make_the_leader_late() {
-    let mut rig = LeaderFixture::at_level(LEVEL_4);
+    let mut rig = LeaderFixture::new();
     run_until(&mut rig, 30);
     rig.apply(&Command::Create(Create { start: Start::At(at(5).wall), ..create("a", None) }));
     rig.turn();
-    assert_eq!(entries(&rig), ["0 leader None", "0 on time"]);
-}
-
-#[test]
-fn raise_of_the_level_is_no_time_without_a_leader() {
-    use crate::member::FeatureLevels;
-
-    let mut rig = LeaderFixture::at_level(LEVEL_1);
-    let (node, levels) = (rig.leader.config.node, FeatureLevels { min: LEVEL_1, max: LEVEL_2 });
-    rig.apply(&Command::Create(Create { start: Start::At(at(2).wall), ..create("a", None) }));
-    rig.now = at(1);
-    rig.turn();
-    rig.apply(&Command::SetAddresses { node, grpc: "a:1", http: "a:2", levels });
-    let raise = crate::state::RaiseLevel { to: LEVEL_2, release: "", members: [node].into() };
-    rig.apply(&Command::RaiseLevel(raise));
-    rig.now = at(3);
-    rig.turn();
-    assert_eq!(entries(&rig), ["3 leader None"]);
+    assert_eq!(all_entries(&rig), ["0 leader None", "0 on time"]);
 }
 
 #[test]
 fn leader_records_since_when_work_is_overdue() {
-    let mut rig = LeaderFixture::at_level(LEVEL_2);
+    let mut rig = LeaderFixture::new();
     for (id, due) in [("a", 50), ("b", 150)] {
         rig.apply(&Command::Create(Create { start: Start::At(at(due).wall), ..create(id, None) }));
     }
@@ -374,6 +352,7 @@ fn leader_records_since_when_work_is_overdue() {
         "0 leader None",
         "100 leader Some(50)",
         "101 default:exec NoWorkerForType 0/0",
+        "150 overdue",
         "200 stall Some(150)",
         "200 default:exec NoWorkerForType 0/0",
     ];
@@ -382,7 +361,7 @@ fn leader_records_since_when_work_is_overdue() {
 
 #[test]
 fn at_most_1000_lines_are_recorded_at_100_per_second() {
-    let mut rig = LeaderFixture::at_level(LEVEL_2);
+    let mut rig = LeaderFixture::new();
     for number in 0..1_050 {
         rig.profile.queue = format!("q{number}").into();
         rig.apply(&Command::Create(create(&format!("t{number}"), None)));

@@ -116,7 +116,7 @@ impl Workers {
                         again_after_ms: None,
                         retry_exactly: false,
                         error_class: "",
-                        progress: self.leases.final_progress(token, state),
+                        progress: self.leases.final_progress(token),
                         suspension: None,
                     };
                     drafts.push(at, &Command::Close(close), Origin::LeaseExpired { token });

@@ -56,11 +56,7 @@ impl Workers {
         self.deliveries.forget(instance, token);
         if !self.has_send_budget() {
             self.deliveries.unsent.insert(token);
-        } else if let Some(mut assignment) = state.assignment(target, token) {
-            // Such a worker builds a step's idempotency key from `run`, and all must agree (P19.8).
-            if session.hello.ignores_key_run {
-                assignment.run = assignment.key_run.unwrap_or(assignment.run);
-            }
+        } else if let Some(assignment) = state.assignment(target, token) {
             self.deliveries.bytes += assignment.size_bytes();
             self.sessions.send_open(id, assignment);
         }

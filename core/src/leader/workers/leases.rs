@@ -8,11 +8,10 @@ use core::time::Duration;
 
 use crate::id::{InstanceId, RecordRef, Token};
 use crate::limits;
-use crate::member::LEVEL_3;
 use crate::seeded_bugs::Bug;
 use crate::spec::StopReason;
+use crate::state::ProgressRef;
 use crate::state::view::ProgressView;
-use crate::state::{ProgressRef, State};
 use crate::time::Instant;
 
 /// How long a lease can still be extended after a stop: the worker's grace period, its report and a
@@ -183,9 +182,9 @@ impl Leases {
         }
     }
 
-    /// The progress for an attempt's `Close`, if the cluster's feature level allows it (S115).
-    pub fn final_progress(&self, token: Token, state: &State) -> Option<ProgressRef<'_>> {
-        self.progress.get(&token).filter(|_| state.level() >= LEVEL_3).map(ProgressRef::of)
+    /// The progress for an attempt's `Close` (S115).
+    pub fn final_progress(&self, token: Token) -> Option<ProgressRef<'_>> {
+        self.progress.get(&token).map(ProgressRef::of)
     }
 
     pub fn progress(&self, token: Token) -> Option<&ProgressView> {

@@ -10,7 +10,6 @@ use crate::frame::AttemptReport;
 use crate::id::{SessionId, Token};
 use crate::leader::draft::Drafts;
 use crate::leader::origin::Origin;
-use crate::member::{LEVEL_2, LEVEL_3, LEVEL_4};
 use crate::spec::AttemptOutcome;
 use crate::spec::durable::Suspension;
 use crate::state::{Close, Command, State};
@@ -48,8 +47,6 @@ impl Reports {
         for (session, report) in core::mem::take(&mut self.reports) {
             let token = report.token;
             let Some(lease) = leases.lease(token) else { continue };
-            let retry_after_ms = report.retry_after_ms.filter(|_| state.level() >= LEVEL_2);
-            let suspension = report.suspension.as_ref().filter(|_| state.level() >= LEVEL_3);
             let close = Close {
                 slot: lease.target.slot,
                 token,
@@ -60,12 +57,12 @@ impl Reports {
                 retryable: report.retryable,
                 output: &report.output,
                 error: &report.error,
-                error_class: if state.level() >= LEVEL_4 { &report.error_class } else { "" },
+                error_class: &report.error_class,
                 tail: &report.tail,
-                again_after_ms: report.again_after_ms.or(retry_after_ms),
-                retry_exactly: report.retry_exactly && state.level() >= LEVEL_3,
-                progress: leases.final_progress(token, state),
-                suspension: suspension.map(Suspension::as_ref),
+                again_after_ms: report.again_after_ms.or(report.retry_after_ms),
+                retry_exactly: report.retry_exactly,
+                progress: leases.final_progress(token),
+                suspension: report.suspension.as_ref().map(Suspension::as_ref),
             };
             drafts.reserve_records(
                 state.dependents_len(lease.target) + state.journal_records(lease.target),

@@ -14,7 +14,6 @@ fn hello(instance: u64) -> Hello {
         draining: false,
         lease: limits::LEASE_TTL,
         durable: false,
-        ignores_key_run: false,
     }
 }
 

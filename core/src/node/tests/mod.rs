@@ -1,6 +1,7 @@
 //! Tests of a single node, whose peers and host are played by the test.
 
 mod fairness;
+mod floor;
 mod samples;
 mod snapshots;
 mod turn;
@@ -159,6 +160,7 @@ fn halted_node_emits_nothing() {
 #[test]
 fn new_leader_refuses_writes_until_grants_are_current() {
     let mut follower = TestNode::new();
+    follower.node.state.raise_to_floor();
     follower.node.become_leader(follower.now, 2);
     let claim = Request::Mutate(Mutation::Claim { request: "r".into(), content: 1 });
     let ask =

@@ -51,7 +51,6 @@ fn start(sole: &mut TestNode) -> Vec<(Token, AttemptEvent)> {
         draining,
         lease,
         durable: false,
-        ignores_key_run: false,
     };
     tell(sole, WorkerFrame::Hello(hello));
     events(sole.turns(10))

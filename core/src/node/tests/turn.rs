@@ -144,7 +144,6 @@ fn large_attempts_are_delivered_over_consecutive_turns() {
         draining,
         lease,
         durable: false,
-        ignores_key_run: false,
     };
     sole.step(Input::Worker { session: SessionId(1), frame: WorkerFrame::Hello(hello) });
     let mut sent = Vec::new();

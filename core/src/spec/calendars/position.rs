@@ -17,7 +17,6 @@ use alloc::vec::Vec;
 use super::day::{DAY_SECONDS, NominalDay, TimeOfDay};
 use crate::cursor::{Cursor, DecodeError, Put};
 use crate::limits;
-use crate::member::LEVEL_4;
 use crate::time::Timestamp;
 
 /// A bit of a lane's encoded time of day: [`Lane::shared_after`] follows.
@@ -89,15 +88,6 @@ impl Position {
 
     pub fn needs_level_4(&self) -> bool {
         self.0.iter().any(|lane| lane.shared_after.is_some())
-    }
-
-    /// The part of the position that a cluster at this feature level can store.
-    pub fn for_level(&self, level: u32) -> Self {
-        let stored = |lane: &Lane| Lane {
-            shared_after: lane.shared_after.filter(|_| level >= LEVEL_4),
-            ..*lane
-        };
-        Self(self.0.iter().map(stored).collect())
     }
 
     pub(crate) const fn bytes(&self) -> usize {

@@ -14,12 +14,6 @@ impl JournalError {
         Self { message: message.into(), retryable: false }
     }
 
-    /// The level can still rise, so the attempt is retried.
-    pub fn release_needs_level() -> Self {
-        let message = "`release` needs feature level 4; upgrade all nodes";
-        Self { message: message.into(), retryable: true }
-    }
-
     /// The error for a write that no correct worker sends.
     pub fn malformed() -> Self {
         Self::permanent(

@@ -7,7 +7,6 @@ use alloc::string::String;
 use super::audit_diff::values_edited_by;
 use crate::grant::{BulkAction, NO_ACTOR};
 use crate::id::RecordRef;
-use crate::member::LEVEL_2;
 use crate::spec::workflows::steps;
 use crate::state::changes::Changes;
 use crate::state::entry_profiles::EntryProfiles;
@@ -139,13 +138,13 @@ pub(in crate::state) fn is_audited_without_caller(state: &State, command: &Comma
         | Command::OnBehalfOf(_)
         | Command::RaiseLevel(_) => false,
     };
-    is_audited && state.meta.level >= LEVEL_2
+    is_audited && state.rules().audits_without_caller()
 }
 
-/// The current fields of the schedule that a command updates or deletes. `None` at level 1.
+/// The current fields of the schedule that a command updates or deletes.
 fn schedule_changed_by(state: &State, command: &Command<'_>) -> Option<Box<ScheduleFields>> {
     let task = match command {
-        _ if state.meta.level < LEVEL_2 => return None,
+        _ if !state.rules().audits_earlier_schedule() => return None,
         Command::Update(update) => update.target,
         Command::Delete { target, .. } => *target,
         Command::DeleteArchived { archived, .. } => {

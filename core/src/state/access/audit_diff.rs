@@ -11,7 +11,6 @@ use core::fmt::Display;
 
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::member::LEVEL_2;
 use crate::spec::draft::keywords;
 use crate::spec::text::{JsonString, format_duration_ms};
 use crate::spec::{Conditions, Debounce, OnFailure, Profile, Recurrence, RecurrenceRule};
@@ -31,10 +30,10 @@ pub(super) struct FieldValues {
     fields: Vec<(&'static str, Option<String>)>,
 }
 
-/// The current values of the task or queue that a command edits, if any. `None` at level 1.
+/// The current values of the task or queue that a command edits, if any.
 pub(super) fn values_edited_by(state: &State, command: &Command<'_>) -> Option<FieldValues> {
     let mut values = FieldValues::default();
-    if state.meta.level < LEVEL_2 {
+    if !state.rules().audits_changed_fields() {
         return None;
     } else if let Command::Update(update) = command {
         let payload = xxh3_128(state.record(update.target)?.body.payload());

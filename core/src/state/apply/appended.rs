@@ -1,7 +1,6 @@
 //! Adds audit and wait entries.
 
 use crate::id::Slot;
-use crate::member::LEVEL_2;
 use crate::state::outbox::ChangeRef;
 use crate::state::rows::appended::AppendedRow;
 use crate::state::{Applied, AuditAction, AuditEntry, NO_ACTOR, State, WaitEntry, WaitEvent};
@@ -30,7 +29,9 @@ impl State {
         action: AuditAction,
         note: &str,
     ) {
-        let Some(task) = self.records.require(slot).filter(|_| self.meta.level >= LEVEL_2) else {
+        let Some(task) =
+            self.records.require(slot).filter(|_| self.rules().audits_automatic_actions())
+        else {
             return;
         };
         let entry = AuditEntry::new(self.meta.at, NO_ACTOR, action, task.body.id(), note);

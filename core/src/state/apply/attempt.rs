@@ -8,7 +8,6 @@ use super::alarms::deadline;
 use crate::id::{InstanceId, RecordRef, Slot, Token};
 use crate::invariant::Assume;
 use crate::limits;
-use crate::member::{LEVEL_2, LEVEL_4};
 use crate::rng::mix;
 use crate::seeded_bugs::Bug;
 use crate::spec::durable::Suspension;
@@ -161,7 +160,7 @@ impl State {
                 }
                 let until = self.meta.at.plus_micros(wait);
                 // A suspension has a row in the journal instead.
-                if self.meta.level >= LEVEL_4
+                if self.rules().records_backoff()
                     && self.records.suspension_hold(slot, bounded.suspension()).is_none()
                 {
                     self.record_backoff(token, &bounded, until);
@@ -354,7 +353,8 @@ impl State {
     /// The shortest wait that a failed attempt asked for, in microseconds, capped by `backoff_max`.
     fn requested_wait(&self, retry: &RetryPolicy, close: &Close<'_>) -> i64 {
         // Use the reported outcome, because an oversized result turns any outcome into `Failed`.
-        let applies = self.meta.level >= LEVEL_2 && close.outcome == AttemptOutcome::Failed;
+        let applies =
+            self.rules().honors_requested_wait() && close.outcome == AttemptOutcome::Failed;
         let millis = close.again_after_ms.filter(|_| applies).unwrap_or(0);
         millis.min(retry.backoff_max_ms).min(limits::DURATION_MS_MAX) as i64 * 1_000
     }

@@ -1,7 +1,6 @@
 //! Evicts entries from the dedup table, and decides what the absence of an id then proves (P8.2).
 
 use crate::invariant::Assume;
-use crate::member::{LEVEL_2, LEVEL_3};
 use crate::seeded_bugs::Bug;
 use crate::state::index::table::id_hash;
 use crate::state::rows::dedup::{EvictionMark, PartitionId};
@@ -21,7 +20,11 @@ impl State {
     }
 
     fn unless_shared(&self, partition: fn(&str) -> PartitionId, id: &str) -> PartitionId {
-        if self.meta.level >= LEVEL_2 { partition(namespace::of(id)) } else { PartitionId::SHARED }
+        if self.rules().partitions_ids() {
+            partition(namespace::of(id))
+        } else {
+            PartitionId::SHARED
+        }
     }
 
     /// Whether an id or key has been evicted whose window is still open, so that an unmarked repeat
@@ -66,7 +69,7 @@ impl State {
     }
 
     fn record_evictions(&mut self, partition: PartitionId, mark: EvictionMark) {
-        if self.meta.level < LEVEL_2 {
+        if !self.rules().marks_evictions_by_partition() {
             self.ids.raise_floor(mark.below);
             self.meta.evicted_through = self.meta.evicted_through.max(mark.early_through);
             return;
@@ -88,13 +91,13 @@ impl State {
     /// Records that a marked resend was the first to use the id or key with this hash. Upholds S9:
     /// the record outlives a flood that evicts the id itself.
     pub(super) fn remember_resend(&mut self, hash: u64) {
-        if self.meta.level >= LEVEL_3 && !Bug::DelayedFirstTryRunsAgain.is_on() {
+        if self.rules().remembers_resends() && !Bug::DelayedFirstTryRunsAgain.is_on() {
             self.remember_in(PartitionId::RESENT, !hash, 0);
         }
     }
 
     pub(super) fn was_resent(&self, hash: u64) -> bool {
-        self.meta.level >= LEVEL_3 && self.ids.finished(!hash).is_some()
+        self.rules().remembers_resends() && self.ids.finished(!hash).is_some()
     }
 
     /// Whether a resend of this unmarked submit has overtaken it, and may have been evicted since.

@@ -7,7 +7,6 @@ use alloc::vec::Vec;
 use super::rerun::check_not_step;
 use crate::id::Slot;
 use crate::limits;
-use crate::member::{LEVEL_2, LEVEL_4};
 use crate::seeded_bugs::Bug;
 use crate::spec::calendars::Position;
 use crate::spec::{ReasonCode, Recurrence};
@@ -166,7 +165,7 @@ impl State {
             slot,
             update.payload,
             profile,
-            self.meta.level >= LEVEL_4,
+            self.rules().retains_payload_of_reused_journal(),
         )?;
         self.edit(slot).touch();
         if let Some((payload, runs)) = kept {
@@ -230,7 +229,7 @@ impl State {
         self.edit(slot).replace_body(body);
         self.edit(slot).record(|record| record.priority = update.priority);
         self.edit(slot).set_profile(profile);
-        let edited_at = (self.meta.level >= LEVEL_2).then_some(self.meta.at);
+        let edited_at = self.rules().records_edit_time().then_some(self.meta.at);
         self.edit(slot).extras(|extras| {
             extras.first_spec.get_or_insert(first);
             extras.edited_at = edited_at;

@@ -5,7 +5,6 @@
 
 use crate::id::{InstanceId, RunNumber, Slot, Token};
 use crate::invariant::Assume;
-use crate::member::{LEVEL_2, LEVEL_4};
 use crate::seeded_bugs::Bug;
 use crate::state::changes::{Changes, Finished};
 use crate::state::index::table::id_hash;
@@ -75,7 +74,7 @@ impl State {
             }
         }
         let late = self.meta.at.plus_micros(-LATE_MICROS);
-        let is_recorded = self.meta.level >= LEVEL_2 || Bug::ReadyTimeStoredAtLevel1.is_on();
+        let is_recorded = self.rules().records_ready_time();
         self.edit(slot).record(|record| {
             record.attempts = record.attempts.saturating_add(1);
             number = record.attempts;
@@ -110,7 +109,7 @@ impl State {
     ) {
         if !durable::begin_ending(self, slot, status) {
             self.finish_now(slot, status, changes);
-        } else if self.meta.level >= LEVEL_4
+        } else if self.rules().admits_next_run_while_ending()
             && let Some(task) = self.records.parent_of(slot)
         {
             // If the run is paused or has had no attempt, it now blocks no other run.
@@ -165,7 +164,7 @@ impl State {
 
     /// Counts a finished run in its touched task, and finishes the task after its last run.
     fn record_finished_run(&mut self, parent: Slot, run: RunView, changes: &mut Changes) {
-        let (at, level) = (self.meta.at, self.meta.level);
+        let (at, rules) = (self.meta.at, self.rules());
         let Some(schedule) = self.edit(parent).series() else { return };
         let (number, status, cause) = (run.run.0, run.status, run.cause);
         schedule.remove_live(number, cause);
@@ -177,7 +176,7 @@ impl State {
                 (schedule.failures, schedule.streak_start) = (0, None);
             }
             TaskStatus::Failed => {
-                if schedule.failures == 1 && level >= LEVEL_2 {
+                if schedule.failures == 1 && rules.records_streak_start() {
                     schedule.streak_start = schedule.last_failure_at;
                 }
                 schedule.last_failure_at = Some(at);

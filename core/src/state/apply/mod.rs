@@ -37,7 +37,6 @@ mod create;
 mod dedup;
 mod edit;
 mod history;
-pub(super) mod legacy;
 mod lifecycle;
 mod pause;
 mod queue_limits;
@@ -50,9 +49,9 @@ mod stop;
 use super::{Applied, ApplyError, Changes, Command, Refusal, State};
 use crate::id::Slot;
 use crate::limits;
-use crate::member::LEVEL_2;
 use crate::state::command::entry::EntryRef;
 use crate::state::entry_profiles::EntryProfiles;
+use crate::state::replay::legacy;
 use crate::state::rows::record::Phase;
 use crate::state::{access, calendars, durable, keys, notifications, schedules, workflows};
 
@@ -84,7 +83,7 @@ impl State {
         }
         self.meta.applied = index;
         let newest = self.outbox.newest();
-        if self.meta.level >= LEVEL_2 {
+        if self.rules().tracks_change_ages() {
             self.meta.change_ages.advance(self.meta.at, newest);
         }
         notifications::close_notify_window(self, changes);
@@ -210,7 +209,7 @@ impl State {
     }
 
     /// Admits waiting runs that are due, ordered by due time and then by serial (P2.1).
-    fn wake(&mut self, changes: &mut Changes) {
+    pub(in crate::state) fn wake(&mut self, changes: &mut Changes) {
         for _ in 0..limits::ROWS_PER_COMMAND_MAX {
             let Some((due, slot)) = self.records.timers().first() else { return };
             if due > self.meta.at {

@@ -4,7 +4,6 @@
 use crate::id::{RecordRef, RunNumber, Slot};
 use crate::invariant::Assume;
 use crate::limits;
-use crate::member::{LEVEL_2, LEVEL_3, LEVEL_4};
 use crate::spec::role::Role;
 use crate::state::changes::Changes;
 use crate::state::command::durable::copy;
@@ -171,7 +170,7 @@ impl State {
         schedule.last_failure_at = archived.last_failure_at;
         schedule.failures = archived.failures;
         schedule.last_run = archived.last_run.clone();
-        if self.meta.level >= LEVEL_3 {
+        if self.rules().loads_schedule_progress() {
             schedule.set_progress(&archived.progress);
         }
         self.edit(slot).add_series(schedule);
@@ -265,13 +264,18 @@ impl State {
         }
         let same_run = rerun.original.map(|original| original.run) == retry_of;
         // An edit can move the first run of a one-off task.
-        let may_have_moved = self.meta.level >= LEVEL_3 && retry_of == Some(RunNumber(1));
+        let may_have_moved =
+            self.rules().checks_revision_of_first_run() && retry_of == Some(RunNumber(1));
         // The revision also decides which entries are reused, and whether a payload is left out.
-        let checks_always = self.meta.level >= LEVEL_4;
+        let checks_always = self.rules().checks_revision_of_every_retry();
         let edited = rerun.original.is_some_and(|it| {
             it.revision != revision && (checks_always || it.payload.is_some() || may_have_moved)
         });
-        if self.meta.level < LEVEL_2 || same_run && !edited { Ok(()) } else { Err(Refusal::Stale) }
+        if !self.rules().checks_retried_run() || same_run && !edited {
+            Ok(())
+        } else {
+            Err(Refusal::Stale)
+        }
     }
 
     /// A one-off task's record is also its first run. Before the second run, this moves the first
@@ -344,7 +348,7 @@ impl State {
     /// holds the outcome. Earlier attempts stay with the task, which gives them the same history
     /// rows. During a history outage there can be thousands of 1 MiB each, and rehashing them all
     /// in one command would stall every node (P1.5).
-    pub(super) fn move_attempt(&mut self, token: u64, to: RecordRef) {
+    pub(in crate::state) fn move_attempt(&mut self, token: u64, to: RecordRef) {
         self.attempts.edit(token, &mut self.walk, |attempt| {
             (attempt.slot, attempt.serial) = (to.slot, to.serial.0);
         });

@@ -47,15 +47,8 @@ pub struct LimitsPatch {
 impl LimitsPatch {
     /// The patch without the limits of feature level 3.
     #[must_use]
-    pub const fn below_level_3(self) -> Self {
+    pub(in crate::state) const fn below_level_3(self) -> Self {
         Self { key_rate: Patch::Keep, burst: Patch::Keep, ordered: None, ..self }
-    }
-
-    /// Whether the patch gives a limit of feature level 3 a value other than its default.
-    pub const fn needs_level_3(&self) -> bool {
-        matches!(self.key_rate, Patch::Set(_))
-            || matches!(self.burst, Patch::Set(2..))
-            || matches!(self.ordered, Some(true))
     }
 }
 

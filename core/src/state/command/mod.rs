@@ -9,7 +9,6 @@ mod decode;
 pub(super) mod durable;
 pub mod entry;
 mod fire;
-mod level;
 pub mod limits;
 mod rerun;
 #[cfg(test)]

@@ -28,7 +28,6 @@ use super::children::{NewChild, cancel_children, spawn_child};
 use super::history::{append_change, at_own_level, journal_change};
 use crate::id::{RecordRef, Slot};
 use crate::limits;
-use crate::member::LEVEL_4;
 use crate::seeded_bugs::Bug;
 use crate::spec::durable::{EntryKind, EntryState, JournalEntry, child};
 use crate::state::changes::Changes;
@@ -188,7 +187,7 @@ pub(in crate::state) fn end_compensation(state: &mut State, slot: Slot, entry: J
         // The names are for the run's reason, so they are kept outside the journal, which is
         // dropped when the run finishes.
         // In that reason, the first `; ` ends the names, and ` and more` can follow a name.
-        let name: Box<str> = match state.level() >= LEVEL_4 {
+        let name: Box<str> = match state.rules().escapes_compensation_names() {
             true => name.replace(';', "%3B").into(),
             false => name.clone(),
         };

@@ -7,7 +7,6 @@ use bytes::Bytes;
 use super::children::cancel_children;
 use super::history::{append_change, at_own_level, journal_change};
 use crate::id::{Slot, Token};
-use crate::member::LEVEL_4;
 use crate::seeded_bugs::Bug;
 use crate::spec::durable::{EntryKind, EntryState, JournalEntry, is_below};
 use crate::state::changes::Changes;
@@ -85,5 +84,5 @@ pub(super) fn forget_entries(state: &mut State, slot: Slot, scope: &str, token: 
 }
 
 pub(super) fn released_call<'a>(state: &State, entry: &'a JournalEntry) -> Option<&'a str> {
-    entry.released_call().filter(|_| state.meta.level >= LEVEL_4)
+    entry.released_call().filter(|_| state.rules().releases_compensations())
 }

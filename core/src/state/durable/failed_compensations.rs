@@ -7,7 +7,6 @@ use alloc::vec::Vec;
 
 use crate::id::RecordRef;
 use crate::limits;
-use crate::member::LEVEL_4;
 use crate::spec::Profile;
 use crate::spec::role::Role;
 use crate::state::State;
@@ -23,7 +22,7 @@ impl State {
 
     /// Whether the next compensation that fails is added to [`Self::failed_compensations`].
     pub(crate) fn can_list_compensation(&self) -> bool {
-        self.meta.level >= LEVEL_4
+        self.rules().lists_failed_compensations()
             && self.failed_compensations().len() < limits::FAILED_COMPENSATIONS_MAX
     }
 }

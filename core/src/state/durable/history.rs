@@ -6,7 +6,6 @@ use alloc::boxed::Box;
 use bytes::Bytes;
 
 use crate::id::{RunNumber, Slot, Token};
-use crate::member::LEVEL_4;
 use crate::spec::durable::{Identity, JournalEntry};
 use crate::state::rows::appended::AppendedRow;
 use crate::state::{JournalAction, JournalChange, State};
@@ -21,7 +20,7 @@ pub(in crate::state) fn journal_change(
     let parent = state.records.parent_of(slot);
     let task = parent.unwrap_or_else(|| state.records.reference(slot));
     let run = parent.and_then(|_| state.records.require(slot));
-    let is_first = state.meta.level >= LEVEL_4
+    let is_first = state.rules().hashes_journal_payload()
         && (action.state().is_some() || action == JournalAction::Started && token.is_some())
         && state.records.journal(slot).is_none_or(|it| it.len() == 0 && it.head.ending.is_none());
     JournalChange {
@@ -45,9 +44,9 @@ pub(in crate::state) fn append_change(state: &mut State, change: JournalChange) 
     state.append_row(AppendedRow::Journal(Box::new(change)));
 }
 
-/// A restore can take an entry from history that was written at a higher feature level.
-pub(in crate::state) fn at_own_level(state: &State, entry: JournalEntry) -> JournalEntry {
-    if state.meta.level >= LEVEL_4 {
+/// The part of an entry that the state's feature level stores.
+pub(super) fn at_own_level(state: &State, entry: JournalEntry) -> JournalEntry {
+    if state.rules().keeps_entry_details() {
         entry
     } else {
         entry.with_error_class("").with_identity(Identity::default())

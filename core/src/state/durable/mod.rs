@@ -81,7 +81,7 @@ pub(super) use self::events::send_event;
 pub(super) use self::failed_compensations::{
     erase_compensations, record_compensation, review_compensation,
 };
-pub(super) use self::history::{append_change, at_own_level, journal_change};
+pub(super) use self::history::{append_change, journal_change};
 pub use self::read::TroubledJournal;
 pub(super) use self::read::{is_aborting, wait_for_entry, wait_for_retry};
 pub use self::retry::{CopyError, CopyTarget, JournalCopy, Repeat, RepeatedWork};

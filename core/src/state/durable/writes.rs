@@ -10,7 +10,6 @@ use super::started::{self, report_used_key};
 use super::waits::{add_wait, end_due_waits};
 use crate::id::Slot;
 use crate::limits;
-use crate::member::LEVEL_4;
 use crate::spec::durable::{EntryKind, JournalEntry, JournalWrite, StartedStep, child};
 use crate::state::changes::Changes;
 use crate::state::rows::durable::Journal;
@@ -37,7 +36,8 @@ pub(in crate::state) fn write_journal(
     if sequence != written + 1 || new.check().is_err() {
         return Err(Refusal::Malformed);
     }
-    if let Some(step) = StartedStep::of_write(new).filter(|_| state.meta.level >= LEVEL_4) {
+    if let Some(step) = StartedStep::of_write(new).filter(|_| state.rules().records_started_step())
+    {
         if let Some(tried) = started::displaced(journal, new, journal.bytes()) {
             record_entry(state, slot, &tried, Some(token));
         }

@@ -6,7 +6,6 @@
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 
-use crate::member::LEVEL_2;
 use crate::spec::WorkerRequirements;
 use crate::spec::workflows::steps;
 use crate::{limits, namespace};
@@ -48,8 +47,8 @@ impl Cost {
 }
 
 impl Account {
-    const fn at(&self, level: u32) -> Cost {
-        let reduction = if level >= LEVEL_2 { limits::CLASS_COST - FURTHER_QUEUE_COST } else { 0 };
+    const fn at(&self, is_discounted: bool) -> Cost {
+        let reduction = if is_discounted { limits::CLASS_COST - FURTHER_QUEUE_COST } else { 0 };
         Cost { bytes: self.cost.bytes.saturating_sub(self.further_queues * reduction), ..self.cost }
     }
 }
@@ -59,13 +58,17 @@ impl NamespaceUsage {
         self.0.is_empty()
     }
 
-    /// The usage, at this feature level, of the namespace that contains the queue.
-    pub(crate) fn of(&self, queue: &str, level: u32) -> Cost {
-        self.0.get(namespace::of(queue)).map(|account| account.at(level)).unwrap_or_default()
+    /// The usage of the namespace that contains the queue. With `is_discounted`, the further queues
+    /// of a type count less than its first.
+    pub(crate) fn of(&self, queue: &str, is_discounted: bool) -> Cost {
+        self.0
+            .get(namespace::of(queue))
+            .map(|account| account.at(is_discounted))
+            .unwrap_or_default()
     }
 
-    pub(crate) fn all(&self, level: u32) -> impl Iterator<Item = (&str, Cost)> {
-        self.0.iter().map(move |(name, account)| (&**name, account.at(level)))
+    pub(crate) fn all(&self, is_discounted: bool) -> impl Iterator<Item = (&str, Cost)> {
+        self.0.iter().map(move |(name, account)| (&**name, account.at(is_discounted)))
     }
 
     pub(crate) fn add(&mut self, queue: &str, more: Cost) {
@@ -131,6 +134,6 @@ mod tests {
         for queue in ["shop/a", "shop/b"] {
             usage.add_class(queue, steps::KIND, &WorkerRequirements::default());
         }
-        assert_eq!(usage.of("shop/a", LEVEL_2).bytes, 2 * limits::CLASS_COST);
+        assert_eq!(usage.of("shop/a", true).bytes, 2 * limits::CLASS_COST);
     }
 }

@@ -12,7 +12,6 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::id::{RecordRef, Slot};
-use crate::member::LEVEL_3;
 use crate::seeded_bugs::Bug;
 use crate::spec::Debounce;
 use crate::state::State;
@@ -25,7 +24,7 @@ use crate::time::Timestamp;
 impl State {
     /// Whether no other run of a run's concurrency key can start while this one is running.
     pub fn runs_alone(&self, run: RecordRef) -> bool {
-        self.meta.level >= LEVEL_3 && self.records.debounce_of(run.slot).is_some()
+        self.rules().runs_debounced_alone() && self.records.debounce_of(run.slot).is_some()
     }
 }
 
@@ -61,7 +60,7 @@ pub(in crate::state) fn apply_debounce(
 /// Several are skipped at once only if tasks that reached `postpone_max` have piled up, and a
 /// newer one overtakes them with another type or priority.
 pub(in crate::state) fn replace_older_tasks(state: &mut State, slot: Slot, changes: &mut Changes) {
-    if state.classes.keys.debounced_len() < 2 || state.meta.level < LEVEL_3 {
+    if state.classes.keys.debounced_len() < 2 || !state.rules().replaces_older_debounced() {
         return;
     }
     let policy = |slot| state.records.debounce_of(slot).map(|(_, debounce)| debounce.overlap());

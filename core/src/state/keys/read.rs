@@ -6,7 +6,6 @@ use alloc::format;
 use xxhash_rust::xxh3::{xxh3_64_with_seed, xxh3_128_with_seed};
 
 use crate::id::Slot;
-use crate::member::LEVEL_3;
 use crate::seeded_bugs::Bug;
 use crate::spec::Rate;
 use crate::state::index::keys::KeyId;
@@ -97,7 +96,7 @@ impl State {
     /// How many runs of a key may execute now: the queue's limit, or 1 while a debounced task runs.
     pub fn key_limit(&self, key: KeyId) -> u32 {
         let Some(entry) = self.classes.keys.get(key) else { return 0 };
-        if entry.open_debounced > 0 && self.meta.level >= LEVEL_3 {
+        if entry.open_debounced > 0 && self.rules().runs_debounced_alone() {
             return 1;
         }
         self.classes.queues.get(entry.queue).map_or(1, |it| it.gate.limits.per_key)

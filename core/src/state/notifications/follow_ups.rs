@@ -7,7 +7,6 @@
 //! default one.
 
 use crate::id::RecordRef;
-use crate::member::LEVEL_4;
 use crate::spec::role::Role;
 use crate::spec::{NotifyEvent, Profile};
 use crate::state::State;
@@ -22,7 +21,7 @@ pub(in crate::state) fn inherit_notify(
     run: RecordRef,
     mut task: Profile,
 ) -> Profile {
-    if state.meta.level >= LEVEL_4
+    if state.rules().notifies_for_root()
         && !task.conditions().no_default_notify
         && let Some(root) = state.root_profile_of(run).map(Profile::conditions)
     {
@@ -50,5 +49,5 @@ pub(super) fn added_default_url(
 
 /// Whether a task is a hook or a compensation that notifies the receivers of its root (P17.7).
 pub(super) fn notifies_for_root(state: &State, id: &str) -> bool {
-    state.meta.level >= LEVEL_4 && Role::of(id).is_follow_up()
+    state.rules().notifies_for_root() && Role::of(id).is_follow_up()
 }

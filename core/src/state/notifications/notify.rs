@@ -11,7 +11,6 @@ use super::message::{self, Notice};
 use super::task::work;
 use crate::id::{RecordRef, Slot};
 use crate::invariant::Assume;
-use crate::member::{LEVEL_2, LEVEL_3};
 use crate::namespace;
 use crate::seeded_bugs::Bug;
 use crate::spec::workflows::steps::TaskNames;
@@ -86,10 +85,10 @@ pub(super) fn post_notice(
     }
     let found = state.profile_of(source).zip(state.id_of(source));
     let Some((own, task)) = found.assume("the source of a notice exists") else { return false };
-    let context = (state.meta.level >= LEVEL_2).then(|| message::MessageContext {
+    let context = state.rules().adds_notice_context().then(|| message::MessageContext {
         ui_url: state.settings().map_or("", |row| &row.values.ui_url),
         output: notice.run.token.map_or(&[], |token| state.tail_of(token)),
-        labels: (state.meta.level >= LEVEL_3).then(|| {
+        labels: state.rules().labels_notices().then(|| {
             let record = state.task_of(source).and_then(|task| state.record(task));
             let name = record.map(|it| it.body.name()).filter(|name| !name.is_empty());
             [name.unwrap_or(task), &own.kind, &own.queue]

@@ -11,7 +11,6 @@ use super::message::Notice;
 use super::notify::{notify_url, post_notice};
 use crate::id::{RecordRef, Serial};
 use crate::invariant::Assume;
-use crate::member::LEVEL_2;
 use crate::spec::{NotifyEvent, ReasonCode};
 use crate::state::changes::Changes;
 use crate::state::rows::schedules::{Notified, RunSeries};
@@ -38,7 +37,7 @@ enum SkipCause {
 
 /// Classifies a fire time before its run is created. Returns `None` if it affects no streak.
 pub(in crate::state) fn classify_skip(state: &State, fire: &Fire<'_>) -> Option<StreakEvent> {
-    if state.meta.level < LEVEL_2 {
+    if !state.rules().notifies_of_skips() {
         return None;
     }
     let schedule = state.records.series(fire.target.slot)?;

@@ -31,13 +31,8 @@ impl State {
         if after < self.stored() || after >= last {
             return None;
         }
-        let mut batch = HistoryBatch {
-            epoch: self.meta.epoch,
-            level: self.meta.level,
-            after,
-            through: after,
-            ..Default::default()
-        };
+        let mut batch =
+            HistoryBatch { epoch: self.meta.epoch, after, through: after, ..Default::default() };
         // Most changes are one-off tasks and their attempts, in equal numbers. Rows are large, and
         // growing these vectors would take half of this function's time.
         let expected = max.min((last - after) as usize) / 2 + 1;
@@ -120,7 +115,6 @@ impl State {
         });
         let last = next.is_none();
         let batch = HistoryBatch {
-            level: self.meta.level,
             epoch: self.meta.epoch,
             after,
             through: if last { to } else { after },

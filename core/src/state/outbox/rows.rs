@@ -19,8 +19,6 @@ pub struct HistoryBatch {
     pub cluster: ClusterId,
     /// The epoch that the database must have.
     pub epoch: u64,
-    /// The cluster's feature level.
-    pub level: u32,
     /// The cursor position that the database must have.
     pub after: u64,
     /// The cursor position after the batch.

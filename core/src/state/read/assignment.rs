@@ -4,7 +4,6 @@ use bytes::Bytes;
 
 use crate::frame::Assignment;
 use crate::id::{RecordRef, RunNumber, Token};
-use crate::member::{LEVEL_2, LEVEL_4};
 use crate::namespace;
 use crate::spec::role::{Role, Step};
 use crate::spec::task::defaults;
@@ -47,10 +46,8 @@ impl State {
             attempt: attempt.number,
             kind: profile.kind.clone(),
             payload: Bytes::copy_from_slice(payload),
-            // A step works on its run's fire time. That time is part of an `http` step's
-            // idempotency key, so it must not depend on the release of the leader.
+            // A step works on its run's fire time.
             scheduled_for: workflow
-                .filter(|_| self.meta.level >= LEVEL_2)
                 .and_then(|workflow| self.record(workflow))
                 .map_or(record.scheduled_for, |workflow| workflow.scheduled_for),
             moved_from: workflow.map_or(Some(record), |it| self.record(it))?.moved_from(),
@@ -68,7 +65,7 @@ impl State {
             trace: TraceContext::from_stored(traced.body.trace()),
             key_run: journal.as_ref().and_then(|_| self.records.journal(run.slot)?.head.key_run),
             journal,
-            stores_error_class: self.meta.level >= LEVEL_4,
+            stores_error_class: true,
         })
     }
 

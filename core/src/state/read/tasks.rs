@@ -192,7 +192,7 @@ impl State {
             last_failure_at: schedule.last_failure_at,
             consecutive_failures: schedule.failures,
             streak_start: schedule.streak_start,
-            progress: schedule.progress(self.meta.level),
+            progress: schedule.progress(),
             recurrence: schedule.recurrence.clone(),
             at: record.has(flag::HAS_AT).then_some(record.scheduled_for),
             status,

@@ -1,32 +1,14 @@
-//! Handles schedules from history whose calendars the backup lacks or cannot hold. History does not
-//! have a calendar's dates, so calendars always come from the backup.
+//! Handles schedules from history whose calendars the backup lacks. History does not have a
+//! calendar's dates, so calendars always come from the backup.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
 
-use super::{Reconciler, RestoreWarning, WarningKind};
-use crate::member::LEVEL_3;
+use super::{RestoreWarning, WarningKind};
 use crate::spec::ReasonCode;
 use crate::state::State;
 use crate::state::rows::schedules::{MissedFire, RunSeries};
-use crate::state::view::{RunView, TaskView};
-
-impl Reconciler {
-    /// Upholds S24: no schedule names calendars below level 3. Removes them from such a schedule,
-    /// which [`Self::finish`] cancels, because it would fire at closed times.
-    pub(super) fn check_calendar_level(&mut self, task: &mut TaskView) {
-        task.progress.position = task.progress.position.for_level(self.state.level());
-        if self.state.level() < LEVEL_3
-            && task.recurrence.as_mut().and_then(|it| it.details.calendar.take()).is_some()
-        {
-            self.unsupported.push(task.id.clone());
-            let what = "cancelled by a restore because it names calendars, and the backup's \
-                        feature level is below 3; do not resume it, because it would ignore them; \
-                        delete it and submit it again at level 3";
-            self.warn(WarningKind::Unsupported.about_task(&task.id, what));
-        }
-    }
-}
+use crate::state::view::RunView;
 
 /// The missed fire time after which all of a schedule's runs have been closed. `runs` are those that
 /// changed after the backup, which had the series `before`.

@@ -17,9 +17,8 @@
 //! 4. **Lookups.** Read the rows of upstream tasks and steps (`links`), find the tasks that have
 //!    lost their rows (`missing_rows`), and read the changes to journals (`durable`).
 //! 5. **Finish** (`reconcile`). Recreate the planned tasks, oldest first (`recreate`), and rebuild
-//!    the dependencies (`relink`). Pause the tasks without rows, cancel those that the backup's
-//!    feature level cannot run, and decide what becomes of durable runs. Then pause the cluster,
-//!    and check the state's consistency.
+//!    the dependencies (`relink`). Pause the tasks without rows, and decide what becomes of durable
+//!    runs. Then pause the cluster, and check the state's consistency.
 //!
 //! [`Reconciler::read`] (`source`) drives phases 1 to 4, and [`Reconciler::finish`] is phase 5. No
 //! task is created before phase 5, so a slot from the backup never names another task until then.
@@ -153,8 +152,6 @@ pub struct Reconciler {
     behind_keys: BTreeSet<Slot>,
     /// The runs that have children in the backup, or whose journals changed after it.
     journals: BTreeMap<DurableRun, LaterChanges>,
-    /// The tasks that the backup's feature level cannot run.
-    unsupported: Vec<Box<str>>,
     report: ReconcileReport,
 }
 

@@ -12,7 +12,6 @@ use super::identity::same_task;
 use super::{Reconciler, RestoreWarning, WarningKind};
 use crate::id::Token;
 use crate::limits;
-use crate::member::LEVEL_4;
 use crate::spec::schedule::{FireTimes, ParsedRule};
 use crate::spec::{AttemptOutcome, Recurrence};
 use crate::state::State;
@@ -99,9 +98,7 @@ impl Reconciler {
         let newer = rows.iter().filter(is_newer).map(|run| run.view.clone());
         // Later sources override earlier ones. A task's row is never older than its runs' rows.
         let all = held.chain(newer).chain(view.last_run.clone());
-        // The database may be newer than the backup, whose level cannot store this value.
-        let moved = |run: &RunView| run.moved_from.filter(|_| self.state.level() >= LEVEL_4);
-        all.map(|run| (run.run.0, RunView { moved_from: moved(&run), ..run })).collect()
+        all.map(|run| (run.run.0, run)).collect()
     }
 
     fn series_in_backup(&self, view: &TaskView) -> Option<&RunSeries> {
@@ -149,9 +146,7 @@ impl Reconciler {
         }
         self.warn_of_lost_progress(view, before, &runs, warnings);
         let mut schedule = schedule(view, before, &all, &runs)?;
-        if state.level() >= LEVEL_4 {
-            schedule.missed_before_closure = super::calendars::missed_before_closure(&all, before);
-        }
+        schedule.missed_before_closure = super::calendars::missed_before_closure(&all, before);
         let has_ended = schedule.next_run_at.is_none() && runs.is_empty();
         let note = if row.deleted { None } else { pause_note(view, has_ended, doubts, warnings) };
         let is_cancelled = !row.deleted && may_be_cancelled(view, &schedule, &runs);
@@ -324,7 +319,7 @@ impl UnfinishedRun {
         let before = held.copied().or(slot).and_then(|run| state.run_view(run));
         let ended_before =
             before.filter(|it| it.run == view.run).as_ref().map_or(0, ended_attempts);
-        let has_results = state.level() >= LEVEL_4 && journal.is_some_and(|it| it.len() > 0);
+        let has_results = journal.is_some_and(|it| it.len() > 0);
         let held = held.and_then(|&run| state.records.require(run));
         let kept = slot.and_then(|slot| state.records.extras(slot)?.retained_for(view.run.0));
         // Upholds S33: a started run keeps its payload, and so does a retry that reuses results.

@@ -44,7 +44,8 @@ impl State {
     }
 }
 
-/// Advances the time to `now`, and the counters past any number issued by then.
+/// Advances the time to `now`, the counters past any number issued by then, and the feature level
+/// to the floor, so that the state can hold whatever history has (P15.4).
 pub(super) fn advance_counters(state: &mut State, now: Timestamp) -> Result<(), RestoreError> {
     let then = state.at();
     if now < then {
@@ -56,6 +57,7 @@ pub(super) fn advance_counters(state: &mut State, now: Timestamp) -> Result<(), 
     state.meta.next_serial += ahead;
     state.meta.evicted_through = now;
     state.meta.at = now;
+    state.raise_to_floor();
     Ok(())
 }
 

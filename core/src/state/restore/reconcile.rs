@@ -24,7 +24,7 @@ use crate::spec::conditions::KEEP_FOREVER;
 use crate::state::outbox::{AttemptRow, ChangeRef, HistoryOutbox, RunRow, TaskRow};
 use crate::state::rows::record::Phase;
 use crate::state::view::TaskView;
-use crate::state::{Changes, State, durable, keys};
+use crate::state::{State, durable, keys};
 use crate::time::Timestamp;
 
 /// An upper limit for numbers that users see. Twice this value still fits in a JSON number, and an
@@ -68,7 +68,6 @@ impl Reconciler {
             backfilled: BTreeSet::new(),
             settings_changed: false,
             journals: LaterChanges::of_backup(&state),
-            unsupported: Vec::new(),
             state,
             recovery_point,
             through: position.through,
@@ -117,7 +116,7 @@ impl Reconciler {
     /// has values that no node writes.
     pub(crate) fn add_task(
         &mut self,
-        mut row: TaskRow,
+        row: TaskRow,
         runs: &[RunRow],
         attempts: &[AttemptRow],
     ) -> Result<(), RestoreError> {
@@ -158,8 +157,6 @@ impl Reconciler {
                     .map_err(|reason| invalid_row(&id, reason))?;
             }
         } else {
-            self.check_durable_level(&mut row.view);
-            self.check_calendar_level(&mut row.view);
             // The plan reads the backup's version of the task, so it comes before the eviction.
             let plan = self.plan(TaskRows { row, runs, attempts });
             let plan = plan.map_err(|reason| invalid_row(&id, reason))?;
@@ -223,7 +220,6 @@ impl Reconciler {
         for task in self.missing {
             hold_missing(&mut state, task, &mut self.report.warnings);
         }
-        cancel_unsupported(&mut state, &self.unsupported);
         // This needs the journals, which `relink` has put back.
         restore_durable_runs(&mut state, &journals, &self.links, &mut self.report.warnings);
         self.report.warnings.extend(calendars::missing(&state));
@@ -278,18 +274,6 @@ fn rewrite_unfinished(state: &mut State, passed: RangeInclusive<u64>) {
         let record = state.records.get(slot);
         if record.is_some_and(|it| !it.is_done() && passed.contains(&it.change)) {
             state.edit(slot).touch();
-        }
-    }
-}
-
-/// Cancels the tasks that the backup's feature level cannot run. They were recreated only so that
-/// their rows in history do not stay unfinished.
-fn cancel_unsupported(state: &mut State, ids: &[Box<str>]) {
-    for id in ids {
-        if let Some(task) = state.find(id) {
-            // It is refused only if the task has already finished.
-            state.cancel(task, &mut Changes::default()).ok();
-            keys::promote_touched_keys(state);
         }
     }
 }

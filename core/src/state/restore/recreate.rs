@@ -7,7 +7,6 @@ use super::evict::retain_profile_of;
 use super::plan::{TaskPlan, UnfinishedRun};
 use crate::id::{InstanceId, Slot};
 use crate::limits;
-use crate::member::{LEVEL_2, LEVEL_3};
 use crate::spec::StopReason;
 use crate::state::index::table::id_hash;
 use crate::state::rows::dedup::DedupEntry;
@@ -55,13 +54,10 @@ fn recreate_task(state: &mut State, plan: &TaskPlan) -> Result<Slot, &'static st
     state.check_record_limit().map_err(|_| FULL)?;
     let profile = retain_profile_of(state, view)?;
     let name = if view.name == view.id { "" } else { &view.name };
-    // The database may be newer than the backup, whose level cannot store these values.
-    let is_level_2 = state.meta.level >= LEVEL_2;
-    let trace = if is_level_2 { view.trace.as_stored() } else { "" };
     let own = plan.runs.first().filter(|_| plan.schedule.is_none());
     let due = view.at.or(own.map(|run| run.view.scheduled_for));
     let timed = if view.at.is_some() { flag::HAS_AT } else { 0 };
-    let body = PackedBody::task(&view.id, name, trace, &view.payload);
+    let body = PackedBody::task(&view.id, name, view.trace.as_stored(), &view.payload);
     let slot = state.insert_with_serial(Record {
         serial: view.serial,
         updated_at: state.meta.at,
@@ -77,9 +73,8 @@ fn recreate_task(state: &mut State, plan: &TaskPlan) -> Result<Slot, &'static st
     match &plan.schedule {
         Some(schedule) => {
             let mut schedule = (**schedule).clone();
-            schedule.streak_start = view.streak_start.filter(|_| is_level_2);
-            let keeps_phase = state.meta.level >= LEVEL_3 && schedule.next_run_at.is_none();
-            schedule.phase = view.progress.phase.filter(|_| keeps_phase);
+            schedule.streak_start = view.streak_start;
+            schedule.phase = view.progress.phase.filter(|_| schedule.next_run_at.is_none());
             state.edit(slot).add_series(schedule);
         }
         None => state.edit(slot).extras(|it| it.edits = view.revision.saturating_sub(1)),
@@ -95,7 +90,7 @@ fn recreate_task(state: &mut State, plan: &TaskPlan) -> Result<Slot, &'static st
         Some(_) | None => {}
     }
     state.edit(slot).extras(|extras| {
-        extras.edited_at = view.edited_at.filter(|_| is_level_2);
+        extras.edited_at = view.edited_at;
         extras.paused.clone_from(&view.paused);
     });
     // The task has already been debounced, and must not be replaced now.

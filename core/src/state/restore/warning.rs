@@ -29,8 +29,6 @@ pub enum WarningKind {
     CalendarMissing,
     /// A retention was turned off, because its period may be outdated.
     RetentionOff,
-    /// The task was cancelled, because the backup's feature level cannot run it.
-    Unsupported,
     /// The task was paused, because its rows are missing or contradict each other.
     Paused,
     /// The schedule has finished, so no pause can hold it. Each of its doubts gets a warning.

@@ -2,7 +2,6 @@
 //! and pausing after failures.
 
 use crate::id::{RecordRef, Slot};
-use crate::member::LEVEL_3;
 use crate::spec::{Recurrence, RecurrenceRule, ScheduleDetails};
 use crate::state::changes::Changes;
 use crate::state::rows::record::flag;
@@ -25,8 +24,8 @@ impl RunSeries {
         !same || more && self.is_used_up()
     }
 
-    pub(in crate::state) fn progress(&self, level: u32) -> ScheduleProgress {
-        let counts = level >= LEVEL_3 && self.details().is_some_and(|it| it.max_runs.is_some());
+    pub(in crate::state) fn progress(&self) -> ScheduleProgress {
+        let counts = self.details().is_some_and(|it| it.max_runs.is_some());
         let (phase, position) = (self.phase, self.position.clone());
         ScheduleProgress { counted_runs: counts.then_some(self.counted), phase, position }
     }
@@ -55,7 +54,7 @@ impl RunSeries {
 /// Sets the next fire time of a touched schedule. Upholds S39: an interval that stops firing
 /// keeps its phase.
 pub(in crate::state) fn set_next_fire(state: &mut State, slot: Slot, next: Option<Timestamp>) {
-    let keeps = next.is_none() && state.meta.level >= LEVEL_3;
+    let keeps = next.is_none() && state.rules().keeps_phase();
     let Some(schedule) = state.edit(slot).series() else { return };
     let keeps = keeps && schedule.needs_phase();
     schedule.phase = schedule.next_run_at.or(schedule.phase).filter(|_| keeps);

@@ -7,7 +7,6 @@ use super::jitter::jittered_time;
 use super::overlap::displace_earlier_runs;
 use crate::id::{InstanceId, RecordRef, RunNumber, Slot};
 use crate::limits;
-use crate::member::{LEVEL_2, LEVEL_4};
 use crate::spec::ReasonCode;
 use crate::spec::workflows::steps;
 use crate::state::changes::Changes;
@@ -154,7 +153,7 @@ pub(in crate::state) fn reschedule(
     reschedule: &Reschedule,
 ) -> Result<Applied, Refusal> {
     let Reschedule { target, revision, from, to, ref position } = *reschedule;
-    if state.meta.level < LEVEL_2 {
+    if !state.rules().reschedules() {
         return Err(Refusal::Malformed);
     }
     let (slot, ..) = state.locate(target)?;
@@ -250,7 +249,7 @@ pub(in crate::state) fn new_run(
     let parent = task.slot;
     let Some(record) = state.records.require(parent) else { return Err(Refusal::NotFound) };
     let (profile, priority) = (record.profile, record.priority);
-    let is_closed = state.meta.level >= LEVEL_4
+    let is_closed = state.rules().keeps_missed_across_closure()
         && new.skip.and_then(ReasonCode::of_skipped) == Some(ReasonCode::Closed);
     let Some(schedule) = state.edit(parent).series() else { return Err(Refusal::Malformed) };
     // Upholds S46: a closed fire time does not end the trouble of a missed one.
@@ -266,7 +265,7 @@ pub(in crate::state) fn new_run(
         new.skip.unwrap_or(""),
     );
     let is_manual = matches!(new.cause, RunCause::Trigger | RunCause::Retry);
-    let records = is_manual && state.meta.level >= LEVEL_2;
+    let records = is_manual && state.rules().records_manual_payload();
     // A table of steps is computed again for each retry.
     let own = new.payload.filter(|payload| !steps::is_table(payload)).unwrap_or_default();
     let body = if records { body.with_own_payload(own) } else { body };

@@ -7,7 +7,6 @@ use crate::cursor::Cursor;
 use crate::id::{Slot, Token};
 use crate::invariant::Assume;
 use crate::limits;
-use crate::member::LEVEL_3;
 use crate::spec::workflows::upstream::read_archived_upstreams;
 use crate::spec::{ArchivedUpstreams, UpstreamOutcome, UpstreamResult};
 use crate::state::changes::Changes;
@@ -187,7 +186,7 @@ fn outcome_for_dependents(state: &State, slot: Slot) -> Option<UpstreamResult> {
     };
     let ending = token.and_then(|token| state.attempts.get(token.0)?.result.as_deref());
     let mut result = UpstreamResult::new(fate, token, ending.map(|ending| ending.output()));
-    if fate == UpstreamOutcome::Failed && state.meta.level >= LEVEL_3 {
+    if fate == UpstreamOutcome::Failed && state.rules().passes_upstream_error() {
         let error = reason.map(FinishReason::code).or(ending.map(|ending| ending.error()));
         result.output = error.filter(|error| !error.is_empty()).map(Into::into);
         let class = ending.filter(|_| reason.is_none()).map(|it| it.details().error_class);

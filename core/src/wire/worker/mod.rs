@@ -257,7 +257,7 @@ fn encode_hello(hello: Hello) -> pb::WorkerHello {
         tokens: numbers(hello.tokens),
         draining: hello.draining,
         durable: hello.durable,
-        reads_key_run: hello.durable && !hello.ignores_key_run,
+        reads_key_run: hello.durable,
         lease_ms: u32::try_from(hello.lease.as_millis()).unwrap_or(u32::MAX),
     }
 }
@@ -275,8 +275,8 @@ fn decode_hello(hello: pb::WorkerHello) -> Result<Hello, FrameError> {
         labels: names("labels", hello.labels, limits::WORKER_LABELS_MAX)?,
         tokens: tokens("tokens", hello.tokens)?,
         draining: hello.draining,
-        durable: hello.durable,
-        ignores_key_run: hello.durable && !hello.reads_key_run,
+        // Without `key_run`, a retry would repeat a step under another idempotency key (P19.8).
+        durable: hello.durable && hello.reads_key_run,
         lease: match hello.lease_ms {
             0 => limits::LEASE_TTL,
             ms => Duration::from_millis(ms.into()),

@@ -20,7 +20,6 @@ fn worker_frames() -> Vec<WorkerFrame> {
             draining: true,
             lease: Duration::from_secs(30),
             durable: false,
-            ignores_key_run: false,
         }),
         WorkerFrame::Heartbeat { seq: 7, tokens: vec![Token(1)] },
         WorkerFrame::Started(vec![(Token(1), Timestamp::from_micros(-3))]),

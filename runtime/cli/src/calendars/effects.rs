@@ -1,7 +1,6 @@
 //! Predicts which runs a change of a calendar moves, because its author may not expect that.
 
-use dtask_core::member::LEVEL_3;
-use dtask_core::spec::calendars::{CalendarFires, Calendars, Position};
+use dtask_core::spec::calendars::{Calendars, Position};
 use dtask_core::time::Timestamp;
 use dtask_proto::v1;
 use dtask_server::convert::calendars::position;
@@ -51,7 +50,7 @@ pub(crate) async fn moved_runs(
             continue;
         };
         let next = Timestamp::from_micros(next);
-        let position = position_of(&task).unwrap_or_else(|| assumed_position(&old, next, now));
+        let position = position_of(&task).unwrap_or_default();
         let [old, new] =
             [old.resumed(next, &position), new.resumed(next, &position).replan(now, None)]
                 .map(|mut fires| fires.next_open(Timestamp::MAX).map(|fire| fire.at));
@@ -73,14 +72,7 @@ pub(crate) async fn moved_runs(
     Ok(lines)
 }
 
-/// The schedule's position, if its calendars move fire times and the node is newer than 0.3.0.
+/// The schedule's position, if its calendars move fire times.
 pub(super) fn position_of(task: &v1::Task) -> Option<Position> {
     position::read(task.calendar_position.as_deref()?)
-}
-
-/// The position that a schedule has at level 3 if its calendars have never changed.
-fn assumed_position(fires: &CalendarFires, next: Timestamp, now: Timestamp) -> Position {
-    let unchanged = Some(fires.clone().after(now)).filter(|it| it.peek() == Some(next));
-    let fires = unchanged.unwrap_or_else(|| fires.clone().resumed(next, &Position::default()));
-    fires.position().for_level(LEVEL_3)
 }

@@ -3,11 +3,8 @@
 use std::time::Duration;
 
 use clap::Args;
-use dtask_client::api::level::node_too_old;
 use dtask_core::client::ResendPolicy;
-use dtask_core::member::LEVEL_3;
 use dtask_core::spec::quotas::format_size;
-use dtask_core::spec::settings::TROUBLE_EVENT;
 use dtask_core::spec::text::format_duration_ms;
 use dtask_core::time::Timestamp;
 use dtask_proto::v1;
@@ -20,8 +17,8 @@ use crate::task::delivery::Delivery;
 use crate::task::parse::duration_ms;
 use crate::task::policies::{notify, retain};
 
-/// The events of a URL that lists none. From feature level 3, it also gets `trouble`.
-const ALL_EVENTS: &str = "failure,recovered,late,missed,overlap,node";
+/// The events of a URL that lists none.
+const ALL_EVENTS: &str = "failure,recovered,late,missed,overlap,node,trouble";
 /// How long a node may take for a preview.
 const PREVIEW_TIMEOUT: Duration = Duration::from_secs(40);
 
@@ -87,25 +84,9 @@ pub(crate) struct SettingsArgs {
 impl SettingsArgs {
     /// Applies the options, if there are any, and prints the settings.
     pub(crate) async fn run(&self, client: &Client, out: &Printer) -> Result<(), Failure> {
-        let mut request = self.request(ALL_EVENTS)?;
+        let request = self.request()?;
         if self.dry_run {
             return preview(client, out, &request).await;
-        }
-        let with_trouble = self.request(&format!("{ALL_EVENTS},{TROUBLE_EVENT}"))?;
-        // An older node would ignore these settings, and apply the others.
-        let is_new =
-            request.trouble_after.or(request.retain_failed).or(request.retain_audit).is_some();
-        if is_new || with_trouble != request {
-            match super::leader_status(client).await?.level {
-                LEVEL_3.. => request = with_trouble,
-                _ if is_new => {
-                    return Err(node_too_old(
-                        "--trouble-after, --retain-failed and --retain-audit",
-                    )
-                    .into());
-                }
-                _ => {}
-            }
         }
         let settings = if request == v1::UpdateSettingsRequest::default() {
             let read = client.call(ResendPolicy::Read, async |mut to| {
@@ -123,7 +104,7 @@ impl SettingsArgs {
         Ok(())
     }
 
-    fn request(&self, events: &str) -> Result<v1::UpdateSettingsRequest, Failure> {
+    fn request(&self) -> Result<v1::UpdateSettingsRequest, Failure> {
         if self.notify.iter().any(|text| text == "none") {
             return Err(Failure::usage("--notify: `none` applies only to tasks")
                 .hint("remove the default notifications with --reset notify"));
@@ -137,7 +118,7 @@ impl SettingsArgs {
             ));
         }
         let mut request = v1::UpdateSettingsRequest {
-            notify: notify(&self.notify, events)?,
+            notify: notify(&self.notify, ALL_EVENTS)?,
             late_after: duration_ms("late_after", self.late_after.as_ref())?,
             node_fault_after: duration_ms("node_fault_after", self.node_fault_after.as_ref())?,
             ui_url: self.ui_url.clone().unwrap_or_default(),

@@ -12,6 +12,7 @@ use dtask_client::credentials::node::CredentialSource;
 use dtask_core::id::NodeId;
 use dtask_core::leader::HistoryPacing;
 use dtask_core::limits;
+use dtask_core::member::LEVEL_FLOOR;
 use dtask_history::PostgresUrl;
 use dtask_server::serve::config::{
     DEFAULT_GRPC_PORT, DEFAULT_HTTP_PORT, KEEP_LOG_BYTES_DEFAULT, ThreadLayout,
@@ -183,13 +184,13 @@ pub(crate) struct ServeArgs {
         help_heading = "History database"
     )]
     history_delay: Duration,
-    /// Hold the cluster at this feature level during an upgrade, so that you can still roll back.
-    /// Restart without it to let the level rise
+    /// Hold the cluster at this feature level (at least 4) during an upgrade, so that you can still
+    /// roll back. Restart without it to let the level rise
     #[arg(
         long,
         env = "DTASK_MAX_LEVEL",
         value_name = "N",
-        value_parser = clap::value_parser!(u32).range(1..),
+        value_parser = parse_max_level,
         help_heading = "Cluster"
     )]
     max_level: Option<u32>,
@@ -292,6 +293,16 @@ impl ServeArgs {
             snapshot_log_bytes_min: self.snapshot_log_bytes_min,
         })
     }
+}
+
+fn parse_max_level(text: &str) -> Result<u32, String> {
+    text.parse().ok().filter(|level| *level >= LEVEL_FLOOR).ok_or_else(|| {
+        format!(
+            "must be a number of at least {LEVEL_FLOOR}, because this release does not run a \
+             cluster at a lower feature level; to upgrade such a cluster, stop all nodes and \
+             start them without --max-level"
+        )
+    })
 }
 
 fn parse_history_delay(text: &str) -> Result<Duration, String> {

@@ -113,7 +113,6 @@ impl<B: Backend> Database<B> {
             audit_entries: Vec::new(),
             waits: Vec::new(),
             journal: Vec::new(),
-            level: 4,
         }
     }
 

@@ -27,7 +27,6 @@ async fn store_next(writer: &mut PostgresWriter) -> u64 {
     let cursor = writer.open(CLUSTER).await.expect("the database opens");
     let through = cursor.through + 1;
     let batch = HistoryBatch {
-        level: 4,
         cluster: CLUSTER,
         epoch: cursor.epoch,
         after: cursor.through,

@@ -58,7 +58,6 @@ async fn latin1_database_of_an_earlier_release_is_migrated_written_and_searched(
     let (runs, attempts, audit_entries) = (Vec::new(), Vec::new(), Vec::new());
     let (cluster, gap) = (CLUSTER, None);
     let batch = HistoryBatch {
-        level: 4,
         cluster,
         epoch: 7,
         after: 0,

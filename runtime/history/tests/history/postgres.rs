@@ -121,7 +121,6 @@ async fn dedicated_server() -> (Postgres, PostgresUrl, PostgresWriter, HistoryBa
     let mut writer = PostgresWriter::new(url.clone());
     let epoch = writer.open(CLUSTER).await.expect("opens").epoch;
     let batch = HistoryBatch {
-        level: 4,
         cluster: CLUSTER,
         epoch,
         after: 0,

@@ -76,15 +76,6 @@ pub fn rejected(rejection: Rejection) -> ApiError {
                 used.tasks.join(", ")
             ),
         ),
-        Rejection::NeedsLevel { feature, needed, level } => ApiError::new(
-            Code::FailedPrecondition,
-            Reason::FeatureLevelTooLow,
-            format!(
-                "{feature} requires feature level {needed}, but the cluster is at level \
-                     {level}; upgrade every node and remove --max-level from any that has it. \
-                     `dtask cluster status` shows which nodes are holding the level back"
-            ),
-        ),
         Rejection::NotWaiting { detail } => {
             ApiError::new(Code::FailedPrecondition, Reason::NotWaiting, detail)
         }

@@ -163,42 +163,6 @@ mod tests {
     }
 
     #[test]
-    fn each_field_needs_the_feature_level_that_the_table_says() {
-        use dtask_client::api::fields::to_spec;
-        use dtask_core::member::LEVEL_3;
-        use dtask_core::spec::Schedule;
-        use dtask_proto::fields::{FIELDS, Field, Role};
-        // An older cluster ignores context fields instead of refusing them.
-        let gated = || FIELDS.iter().filter(|it| it.role != Role::Context && it.name != "steps");
-        for (every, cron) in [(false, false), (true, false), (false, true)] {
-            for field in gated().filter(|field| field.applies.to(every, cron)) {
-                let needed = match field.name {
-                    "unique_for" => "unique",
-                    "hook_queue" | "hook_retries" => "on_finish",
-                    "on_closed" | "business_day" => "calendars",
-                    name => name,
-                };
-                let is_set = |it: &&Field| {
-                    // `durable` excludes several older fields, and so does a fire time that moves.
-                    let excluded =
-                        field.name == "durable" || (needed, it.name) == ("calendars", "except");
-                    let is_older = it.level < field.level.max(2) && !excluded;
-                    is_older || [field.name, needed, "type"].contains(&it.name)
-                };
-                let set = gated().filter(is_set).filter(|it| it.applies.to(every, cron));
-                let json = |it: &Field| serde_json::from_str(it.example).expect(it.name);
-                let spec = to_spec(&set.map(|it| (it.name.to_owned(), json(it))).collect());
-                let task = new_task(spec.expect(field.name), no_id).expect(field.name);
-                let level = match &task.schedule {
-                    Schedule::Recurring(it) if it.details.calendar.is_some() => LEVEL_3,
-                    _ => task.profile.newest_feature().map_or(1, |(_, level)| level),
-                };
-                assert_eq!(level, field.level, "{}", field.name);
-            }
-        }
-    }
-
-    #[test]
     fn a_task_without_an_id_gets_a_fresh_one() {
         let task = new_task(v1::TaskSpec { id: String::new(), ..spec() }, no_id).expect("valid");
         assert_eq!(&*task.id, "fresh");

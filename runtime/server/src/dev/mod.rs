@@ -15,7 +15,6 @@ use std::time::Duration;
 use dtask_client::ClientConfig;
 use dtask_core::id::NodeId;
 use dtask_core::limits;
-use dtask_core::member::FeatureLevels;
 use dtask_core::time::Timestamp;
 use dtask_worker;
 use dtask_worker::{Handlers, WorkConfig};
@@ -91,7 +90,7 @@ pub async fn run(config: DevConfig, shutdown: impl Future<Output = ()>) -> Resul
         let life = async {
             // Programs start to submit as soon as they have read the addresses.
             if new {
-                wait_for_newest_level(&servers).await;
+                wait_for_leader(&servers).await;
             }
             print_line(&addresses);
             match &clock {
@@ -122,20 +121,19 @@ pub async fn run(config: DevConfig, shutdown: impl Future<Output = ()>) -> Resul
     }
 }
 
-/// Waits until a new cluster on this machine has risen to the newest feature level. It accepts
-/// requests slightly earlier, and then refuses those that use a newer feature.
-pub async fn wait_for_newest_level(servers: &[String]) {
-    let has_risen = async || {
+/// Waits until a cluster on this machine has a leader, and so serves requests.
+pub async fn wait_for_leader(servers: &[String]) {
+    let has_leader = async || {
         let answers = probe(&ClientConfig::default(), servers).await;
-        answers.iter().any(|(_, cluster)| cluster.level == FeatureLevels::SUPPORTED.max)
+        answers.iter().any(|(_, cluster)| cluster.leader.is_some())
     };
-    let risen = async {
-        while !has_risen().await {
+    let elected = async {
+        while !has_leader().await {
             tokio::time::sleep(welcome::RETRY).await;
         }
     };
-    if tokio::time::timeout(welcome::TIMEOUT, risen).await.is_err() {
-        tracing::warn!("the cluster has not reached the newest feature level yet");
+    if tokio::time::timeout(welcome::TIMEOUT, elected).await.is_err() {
+        tracing::warn!("the cluster has no leader yet");
     }
 }
 

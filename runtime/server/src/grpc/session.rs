@@ -77,6 +77,15 @@ async fn receive(
                 break;
             }
         };
+        if let Some(v1::worker_to_leader::Frame::Hello(hello)) = &message.frame
+            && hello.durable
+            && !hello.reads_key_run
+        {
+            tracing::warn!(
+                session = session.0,
+                "a worker's SDK is older than 0.4.0, so it gets no durable tasks; upgrade it"
+            );
+        }
         let mut frame = match codec::decode_worker_frame(message) {
             Ok((named, frame)) if is_in_order(session, greeted, named, &frame) => frame,
             Ok((named, _)) => {
@@ -281,7 +290,6 @@ mod tests {
             draining,
             lease,
             durable: false,
-            ignores_key_run: false,
         };
         resolve_queues(&mut hello, Some("shop"), Some(&grant)).ok().map(|()| hello)
     }

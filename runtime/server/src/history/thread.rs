@@ -8,7 +8,6 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use dtask_core::id::ClusterId;
-use dtask_core::member::LEVEL_4;
 use dtask_core::node::Input;
 use dtask_core::state::AuditAction;
 use dtask_core::state::outbox::HistoryBatch;
@@ -70,7 +69,6 @@ impl HistoryHandle {
             last_error: None,
             opened: None,
             passes: RetentionPasses::default(),
-            level: 0,
         };
         spawn(thread.run())?;
         Ok(Self { commands, report })
@@ -146,8 +144,6 @@ struct HistoryThread<W> {
     /// The epoch that was last logged as opened, so that reopening the same database logs nothing.
     opened: Option<u64>,
     passes: RetentionPasses,
-    /// The cluster's feature level, as of the latest batch.
-    level: u32,
 }
 
 impl<W: HistoryWriter> HistoryThread<W> {
@@ -223,7 +219,6 @@ impl<W: HistoryWriter> HistoryThread<W> {
                         Ok(through) => {
                             pause = Duration::ZERO;
                             self.last_error = None;
-                            self.level = self.level.max(batch.level);
                             is_erasing |= batch.audit_entries.iter().any(|row| {
                                 row.entry.bulk.is_some()
                                     && matches!(
@@ -264,7 +259,7 @@ impl<W: HistoryWriter> HistoryThread<W> {
         has_more(self.writer.clean(Cleanup::Erasures).await)
             || has_more(self.writer.sweep(dtask_client::api::when::now()).await)
             || has_more(sweep_audit(&mut self.writer, &self.node).await)
-            || self.level >= LEVEL_4 && has_more(self.writer.clean(Cleanup::AuditCopies).await)
+            || has_more(self.writer.clean(Cleanup::AuditCopies).await)
             || has_more(self.passes.step(&mut self.writer, &self.node).await)
     }
 
@@ -384,7 +379,6 @@ mod tests {
             audit_entries: Vec::new(),
             waits: Vec::new(),
             journal: Vec::new(),
-            level: 4,
         })
     }
 

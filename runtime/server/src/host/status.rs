@@ -22,7 +22,6 @@ pub struct NodeStatus {
     leader: AtomicU64,
     term: AtomicU64,
     applied: AtomicU64,
-    level_may_rise: AtomicBool,
     metrics: Metrics,
     troubles: Troubles,
     streams: Arc<IncomingStreams>,
@@ -45,7 +44,6 @@ impl NodeStatus {
             leader: AtomicU64::new(0),
             term: AtomicU64::new(0),
             applied: AtomicU64::new(0),
-            level_may_rise: AtomicBool::new(false),
             metrics: Metrics::new(),
             troubles: Troubles::default(),
             streams: Arc::default(),
@@ -70,15 +68,6 @@ impl NodeStatus {
 
     pub fn applied(&self) -> u64 {
         self.applied.load(Ordering::Relaxed)
-    }
-
-    /// True from the node's start until a write has waited for the cluster's feature level.
-    pub fn level_may_rise(&self) -> bool {
-        self.level_may_rise.load(Ordering::Relaxed)
-    }
-
-    pub fn set_level_may_rise(&self, may_rise: bool) {
-        self.level_may_rise.store(may_rise, Ordering::Relaxed);
     }
 
     pub const fn authenticator(&self) -> &Arc<Authenticator> {

@@ -70,8 +70,7 @@ pub(super) async fn log_in(
             return Err(ApiError::new(Code::PermissionDenied, Reason::Forbidden, detail).into());
         }
         Some(holder) => {
-            let replicated =
-                timeout(COMMIT_WAIT, replicated_cookie(&state, &api, holder, &headers));
+            let replicated = timeout(COMMIT_WAIT, replicated_cookie(&state, holder));
             let no_quorum = [Reason::NoLeader, Reason::OutcomeUnknown, Reason::Unavailable];
             let cookie = match replicated.await {
                 Ok(Ok(cookie)) => cookie,
@@ -84,21 +83,13 @@ pub(super) async fn log_in(
             end_replaced_session(&state, &headers);
             cookie
         }
-        None => token_cookie(&headers),
+        None => cookie("", COOKIE_LIFETIME),
     };
     Ok((StatusCode::NO_CONTENT, [(SET_COOKIE, cookie)]).into_response())
 }
 
 /// A cookie that every node accepts.
-async fn replicated_cookie(
-    state: &HttpState,
-    api: &Api,
-    holder: &TokenIdentity,
-    headers: &HeaderMap,
-) -> Result<String, ApiError> {
-    if !api.has_sessions().await? {
-        return Ok(token_cookie(headers));
-    }
+async fn replicated_cookie(state: &HttpState, holder: &TokenIdentity) -> Result<String, ApiError> {
     let v1::AccessToken { name, role, types, queues, .. } =
         view(&holder.principal.name, &holder.grant);
     let end = when::now() + COOKIE_LIFETIME;
@@ -116,13 +107,6 @@ fn local_cookie(state: &HttpState, holder: &TokenIdentity) -> Result<String, Api
     state.service.status().authenticator().start_local_session(sha256(&secret), holder.grant.hash);
     tracing::info!(token = holder.actor(), "no quorum, so a login is valid only on this node");
     Ok(cookie(&secret, local::LIFETIME))
-}
-
-/// Nodes below feature level 3 know no sessions, so the cookie holds the token itself.
-fn token_cookie(headers: &HeaderMap) -> String {
-    let header = headers.get(AUTHORIZATION).and_then(|header| header.to_str().ok());
-    let token = header.and_then(|it| it.split_once(' ')).map_or("", |it| it.1.trim());
-    cookie(token, COOKIE_LIFETIME)
 }
 
 /// Revokes the session in the cookie that a login replaces. The login does not depend on that.

@@ -5,8 +5,9 @@ use std::io::{ErrorKind, Read as _};
 use std::path::{Path, PathBuf};
 
 use dtask_client::credentials::node::CredentialSource;
-use dtask_client::{address, open_files};
+use dtask_client::{ClientConfig, address, open_files};
 use dtask_core::id::NodeId;
+use dtask_core::limits::ADDRESS_BYTES_MAX;
 
 use crate::edge::connections;
 use crate::edge::sso::Sso;
@@ -132,6 +133,16 @@ impl ServeConfig {
                 ));
             }
         }
+        for (name, own) in
+            [("--advertise-grpc", self.grpc_address()), ("--advertise-http", self.http_address())]
+        {
+            if own.len() > ADDRESS_BYTES_MAX {
+                return Err(option(
+                    name,
+                    format!("the address is longer than {ADDRESS_BYTES_MAX} bytes"),
+                ));
+            }
+        }
         if let Some(name) = self.http_names.iter().find(|name| !is_host(name)) {
             let detail = format!("`{name}` is not a host name; omit the scheme and the port");
             return Err(option("--http-name", detail));
@@ -196,6 +207,13 @@ impl ServeConfig {
             keep_bytes: self.keep_log_bytes,
             ..RaftLogOptions::new(self.id, others.collect())
         }
+    }
+
+    /// The credentials with which the node asks its peers.
+    pub(super) fn client(&self) -> Result<ClientConfig, ServeError> {
+        let Some(source) = &self.credentials else { return Ok(ClientConfig::default()) };
+        let client = ClientConfig::default().with_credentials_from(source);
+        client.map_err(|detail| option(source.option(), detail))
     }
 
     /// The gRPC address that others should use, as far as it is known before the port is bound.

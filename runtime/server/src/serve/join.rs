@@ -57,34 +57,30 @@ impl LostDirectory {
     }
 }
 
-/// Joins a cluster if necessary, and adds the members that it learns of to `config.peers`. Also
-/// returns the node's credentials. Fails if the directory is unusable or the cluster refuses.
+/// Joins a cluster if necessary, and adds the members that it learns of to `config.peers`. Fails
+/// if the directory is unusable or the cluster refuses.
 pub(super) async fn enter(
     config: &mut ServeConfig,
+    client: &ClientConfig,
     lost: LostDirectory,
-) -> Result<(StartRole, ClientConfig), ServeError> {
+) -> Result<StartRole, ServeError> {
     let options = lost.log(config)?;
     let begun = opened(storage::prepare_join(&config.data, &options))?;
-    let mut client = ClientConfig::default();
-    if let Some(proof) = &config.credentials {
-        let wrong = |detail| ServeError::Option { option: proof.option(), detail };
-        client = client.with_credentials_from(proof).map_err(wrong)?;
-    }
     let Some(incarnation) = begun else {
         // The node may have stopped before it learned the other members' addresses.
         if config.peers.iter().all(|(peer, _)| *peer == config.id) {
-            let met = probe(&client, &config.join).await.into_iter();
+            let met = probe(client, &config.join).await.into_iter();
             let met = met.map(|(address, found)| (NodeId(found.node_id), address));
             config.peers.extend(met.filter(|(peer, _)| *peer != config.id));
         }
-        return Ok((StartRole::Member, client));
+        return Ok(StartRole::Member);
     };
     if config.join.is_empty() {
-        config.join = formed(&client, &others(config)).await;
+        config.join = formed(client, &others(config)).await;
     }
     if config.join.is_empty() {
         // The directory has no id yet, so the options must provide one.
-        return config.check_founder().map(|()| (StartRole::Founder, client));
+        return config.check_founder().map(|()| StartRole::Founder);
     }
     // Check the ports first, so that the cluster does not gain a member that cannot start.
     config.grpc.check_free("--grpc")?;
@@ -104,7 +100,7 @@ pub(super) async fn enter(
         replace::claim_directory(&config.data, config.id)?;
     }
     let options = lost.log(config)?;
-    let joined = request_join(&client, &config.join, &request).await?;
+    let joined = request_join(client, &config.join, &request).await?;
     let founder = |it: v1::PeerFounder| (NodeId(it.id), Incarnation(it.incarnation));
     let founders = joined.founders.into_iter().map(founder).collect();
     let (id, cluster) = (NodeId(joined.id), ClusterId(joined.cluster_id));
@@ -113,7 +109,7 @@ pub(super) async fn enter(
     let met = joined.nodes.into_iter().map(|node| (NodeId(node.id), node.grpc));
     config.peers.retain(|(peer, _)| *peer == config.id);
     config.peers.extend(met.filter(|(peer, _)| *peer != config.id));
-    Ok((StartRole::Member, client))
+    Ok(StartRole::Member)
 }
 
 /// The addresses among `others` at which a cluster has already formed.

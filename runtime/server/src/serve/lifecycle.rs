@@ -76,7 +76,6 @@ where
         })
     }));
     let status = Arc::new(NodeStatus::with_authenticator(parts.authenticator, id));
-    status.set_level_may_rise(true);
     let reporter = status.clone();
     history.report_to(Box::new(move |trouble| reporter.troubles().report_now(trouble)));
     let streams = listener::proxy_permits(&parts.grpc);

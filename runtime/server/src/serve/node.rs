@@ -49,12 +49,13 @@ pub async fn run(
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), ServeError> {
     config.check()?;
-    upgrade::check_peers(&config).await?;
+    let client = config.client()?;
+    upgrade::check_peers(&config, &client).await?;
     tokio::pin!(shutdown);
-    let (entered, client) = tokio::select! {
+    let entered = tokio::select! {
         biased;
         () = &mut shutdown => return Ok(()),
-        entered = join::enter(&mut config, lost) => entered?,
+        entered = join::enter(&mut config, &client, lost) => entered?,
     };
     memory::fit_defaults(&mut config);
     let (others, configured, log) = (join::others(&config), config.id, lost.log(&config)?);
@@ -81,6 +82,7 @@ pub async fn run(
         biased;
         () = node.ended() => None,
         () = left_out => Some(Err(ServeError::LeftOut)),
+        error = upgrade::wait_for_old_peer(&client, handle.clone()) => Some(Err(error)),
         () = shutdown => Some(Ok(())),
         never = memory::watch(handle.clone()) => match never {},
         never = replace => match never {},

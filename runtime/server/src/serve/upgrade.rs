@@ -1,30 +1,123 @@
-//! Refuses to convert a data directory of release a33e213 while a peer still runs that release.
+//! Refuses to run beside a peer from which this release cannot take over node by node (P15.4).
 //!
-//! The two releases apply some log entries differently, so a mixed cluster would diverge.
+//! This gives the operator a clear error. Safety does not depend on it: a leader raises the feature
+//! level only with a majority, and an old node halts at a level that it does not support.
+
+use std::time::Duration;
+
+use dtask_client::ClientConfig;
+use dtask_core::api::{Reply, Request};
+use dtask_core::member::LEVEL_FLOOR;
+use dtask_proto::v1;
 
 use super::config::ServeConfig;
 use super::error::ServeError;
 use super::join;
 use super::probe::probe;
+use crate::host::inbox::NodeHandle;
 use crate::storage;
 
-/// Fails if the node's directory has not been converted yet and a peer answers as a33e213.
-pub(super) async fn check_peers(config: &ServeConfig) -> Result<(), ServeError> {
-    if !storage::is_legacy(&config.data) {
+/// How often a node below the floor asks again. Raising the level takes a few commits.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Checks the configured peers, before the data directory is opened or converted.
+pub(super) async fn check_peers(
+    config: &ServeConfig,
+    client: &ClientConfig,
+) -> Result<(), ServeError> {
+    // The release that wrote log format 1 has no TLS.
+    let plain = ClientConfig::default();
+    let client = if storage::is_legacy(&config.data) { &plain } else { client };
+    let mut addresses = [join::others(config), config.join.clone()].concat();
+    addresses.sort();
+    addresses.dedup();
+    check(&probe(client, &addresses).await)
+}
+
+/// Resolves if an old peer starts while this node is still below the floor.
+pub(super) async fn wait_for_old_peer(client: &ClientConfig, node: NodeHandle) -> ServeError {
+    loop {
+        tokio::time::sleep(CHECK_INTERVAL).await;
+        let view = match node.request(Request::Cluster).await {
+            Ok(Reply::Cluster(view)) if view.level < LEVEL_FLOOR => view,
+            Ok(Reply::Cluster(_)) => return std::future::pending().await,
+            Ok(_) | Err(_) => continue,
+        };
+        let others = view.nodes.iter().filter(|it| it.id != view.node && !it.grpc.is_empty());
+        let addresses: Vec<String> = others.map(|it| it.grpc.to_string()).collect();
+        if let Err(error) = check(&probe(client, &addresses).await) {
+            return error;
+        }
+    }
+}
+
+fn check(peers: &[(String, v1::Cluster)]) -> Result<(), ServeError> {
+    // Once the cluster has reached the floor, it is the old node that stops.
+    if peers.iter().any(|(_, peer)| peer.level >= LEVEL_FLOOR) {
         return Ok(());
     }
-    // That release has no TLS.
-    let answers = probe(&dtask_client::ClientConfig::default(), &join::others(config)).await;
-    // Only a33e213 reports a cluster without a feature level.
-    let old = answers.iter().filter(|(_, it)| !it.cluster_id.is_empty() && it.level == 0);
-    let old: Vec<&str> = old.map(|(address, _)| address.as_str()).collect();
+    let describe = |(address, peer): &(String, v1::Cluster)| {
+        Some(format!("the node at {address} runs {}", old_release(peer)?))
+    };
+    let old: Vec<String> = peers.iter().filter_map(describe).collect();
     if old.is_empty() {
         return Ok(());
     }
-    Err(ServeError::Data(format!(
-        "cannot convert {} while release a33e213 is running at {}: this upgrade cannot be done node \
-         by node. Stop all nodes, then start the new release on each. The directory was not changed",
-        config.data.display(),
-        old.join(", ")
+    Err(ServeError::Halted(format!(
+        "cannot upgrade node by node, which needs release 0.4.0 at feature level {LEVEL_FLOOR}: {}. \
+         Stop all nodes, copy their data directories, and then start the new release on each",
+        old.join(", and ")
     )))
+}
+
+/// Describes the release of a peer below the floor, if that peer would serve requests there.
+fn old_release(peer: &v1::Cluster) -> Option<String> {
+    let is_held = peer.nodes.iter().any(|it| it.level_to.is_some_and(|to| to < LEVEL_FLOOR));
+    match &*peer.version {
+        "" => Some("release 0.2.0 or older".to_owned()),
+        "0.3.0" => Some("release 0.3.0".to_owned()),
+        // A node without a leader may not have applied the newest level yet.
+        "0.4.0" if is_held && peer.leader.is_some() => {
+            Some(format!("release 0.4.0 at feature level {}", peer.level))
+        }
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn peer(version: &str, level: u32, announced: u32) -> (String, v1::Cluster) {
+        let nodes = vec![v1::Node { level_to: Some(announced), ..Default::default() }];
+        let (version, leader) = (version.to_owned(), Some(1));
+        ("a:1".to_owned(), v1::Cluster { version, level, leader, nodes, ..Default::default() })
+    }
+
+    #[test]
+    fn peer_that_serves_below_the_floor_is_refused() {
+        for (old, named) in [
+            (peer("", 0, 0), "0.2.0 or older"),
+            (peer("0.3.0", 3, 3), "release 0.3.0"),
+            (peer("0.4.0", 3, 3), "0.4.0 at feature level 3"),
+        ] {
+            let error = check(&[peer("0.5.0", 3, 3), old]).expect_err(named).to_string();
+            assert!(error.contains(named) && error.contains("Stop all nodes"), "{error}");
+        }
+    }
+
+    #[test]
+    fn peers_that_have_reached_the_floor_or_will_are_accepted() {
+        let mut restarting = peer("0.4.0", 1, 3);
+        restarting.1.leader = None;
+        for peers in [
+            vec![peer("0.4.0", 4, 4)],
+            vec![peer("0.4.0", 1, 4)],
+            vec![restarting],
+            vec![peer("0.5.0", 3, 3)],
+            vec![peer("0.5.0", 4, 3), peer("0.3.0", 3, 3)],
+        ] {
+            assert!(check(&peers).is_ok(), "{peers:?}");
+        }
+    }
 }

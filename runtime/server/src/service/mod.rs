@@ -276,9 +276,6 @@ impl Api {
         if !reads {
             self.wait_for_election().await;
         }
-        if !reads && self.status.level_may_rise() {
-            Box::pin(self.wait_for_first_rise()).await?;
-        }
         // The replies to these are small.
         let is_light = match &request {
             Request::Mutate(Mutation::Claim { .. }) | Request::Cluster => true,

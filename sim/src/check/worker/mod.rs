@@ -426,7 +426,6 @@ impl WorkerContract {
                     draining,
                     lease,
                     durable: self.config.durable,
-                    ignores_key_run: false,
                 };
                 hold!("S93", *hello == owed, "a worker sends {hello:?} instead of {owed:?}");
                 taken.push(Action::Hello);

@@ -82,7 +82,6 @@ pub(in crate::world) fn hello(number: u64, slots: u32) -> Hello {
         draining: false,
         lease: LEASE_TTL_MIN,
         durable: false,
-        ignores_key_run: false,
     }
 }
 

@@ -21,13 +21,7 @@ use crate::replay::{Replay, ReplayOptions};
 /// Records a schedule whose fire time on 1 January is closed, and the leader's first decision as
 /// `change` leaves it. Returns the trace and the findings.
 fn replayed(on_closed: OnClosed, change: fn(&mut Fire<'_>)) -> (String, Vec<String>) {
-    let (mut node, mut firing) = (Recorder::new(), ScheduleEvaluator::default());
-    let levels = FeatureLevels::SUPPORTED;
-    node.run(&[Command::SetAddresses { node: NodeId(1), grpc: "n1", http: "", levels }]);
-    for to in 2..=3 {
-        let raise = RaiseLevel { to, release: release(to), members: vec![NodeId(1)] };
-        node.run(&[Command::RaiseLevel(raise)]);
-    }
+    let (mut node, mut firing) = (Recorder::at_floor(), ScheduleEvaluator::default());
     let date =
         ClosedDate { date: ExcludedDate { year: 0, month: 1, day: 1 }, name: "MARKER".into() };
     let calendar = Some(Calendar::new(0x1f, vec![date], Vec::new()));

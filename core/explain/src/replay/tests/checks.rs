@@ -81,7 +81,7 @@ fn changed_apply_is_reported_once_with_the_entries_that_may_cause_it() {
 
 /// Replays a daily 02:30 schedule whose leader stored `first`, and then fired it with `next`.
 fn replay_fire(first: Timestamp, next: Timestamp) -> Report {
-    let mut node = Recorder::new();
+    let mut node = Recorder::at_floor();
     let task = created(&node.run(&[Command::Create(schedule("report", "30 2 * * *", first))]));
     node.second = first.as_micros() / 1_000_000;
     node.run(&[Command::Fire(fire(task, first, next))]);
@@ -94,12 +94,23 @@ fn replay_fire(first: Timestamp, next: Timestamp) -> Report {
 }
 
 #[test]
+fn below_the_floor_digests_are_compared_but_fire_times_are_not() {
+    let mut node = Recorder::new();
+    let task = created(&node.run(&[Command::Create(schedule("report", "30 2 * * *", FIRST))]));
+    node.second = FIRST.as_micros() / 1_000_000;
+    node.run(&[Command::Fire(fire(task, FIRST, SECOND.plus_micros(-HOUR)))]);
+    node.snapshot(LogMetadata::Compacted);
+    let report = node.verify().expect("the log is intact");
+    assert_eq!((report.digests_compared, report.fires_compared, report.findings), (1, 0, vec![]));
+}
+
+#[test]
 fn changed_calendar_is_reported_with_both_decisions() {
     assert_eq!(replay_fire(FIRST, SECOND).findings, []);
 
     let report = replay_fire(FIRST, SECOND.plus_micros(-HOUR));
     let texts: Vec<String> = report.findings.iter().map(|it| format!("{it}")).collect();
-    let expected = "entry 2, task report, fire time 2026-01-01T01:30:00Z: the log has \"run, next \
+    let expected = "entry 6, task report, fire time 2026-01-01T01:30:00Z: the log has \"run, next \
                     2026-01-02T00:30:00Z\", but this version decides \"run, next \
                     2026-01-02T01:30:00Z\"";
     assert_eq!(texts, [expected]);
@@ -115,7 +126,7 @@ fn changed_calendar_is_reported_with_both_decisions() {
 /// Replays a daily schedule that misses two fire times in one pause of the cluster, and two more in
 /// the next. The leader then skips the first with `also_missed` others, and continues at `next`.
 fn replay_skip_after_two_pauses(also_missed: u32, next: Timestamp) -> Report {
-    let mut node = Recorder::new();
+    let mut node = Recorder::at_floor();
     let task = created(&node.run(&[Command::Create(schedule("report", "30 2 * * *", FIRST))]));
     for days in [1, 3] {
         node.run(&[Command::SetQueuePause { queue: "", pause: Some("") }]);

@@ -14,11 +14,11 @@ use dtask_core::id::{ClusterId, GroupId, Incarnation, NodeId};
 use dtask_core::log::{
     DataFile, DiskOp, ExpectedOwner, LogIdentity, LogMetadata, LogWriter, Persist, recover,
 };
-use dtask_core::member::LEVEL_1;
+use dtask_core::member::{FeatureLevels, LEVEL_1, LEVEL_FLOOR, release};
 use dtask_core::node::index_key;
 use dtask_core::spec::{Profile, TaskDraft};
 use dtask_core::state::command::entry::EntryBuilder;
-use dtask_core::state::{Applied, Changes, Command, Create, Start, State};
+use dtask_core::state::{Applied, Changes, Command, Create, RaiseLevel, Start, State};
 use dtask_core::time::Timestamp;
 
 use super::{LogFiles, Replay, ReplayError, ReplayOptions, Report};
@@ -61,6 +61,17 @@ impl Recorder {
         let mut recorder = Self { files, writer, state, meta, second: EPOCH, profile, digests };
         let formed = LogMetadata::Formed { cluster: ClusterId(9), voters: FOUNDERS.into() };
         recorder.persist(Vec::new(), Some(formed));
+        recorder
+    }
+
+    /// A node whose first 4 entries raise the feature level to the floor.
+    fn at_floor() -> Self {
+        let (mut recorder, node, levels) = (Self::new(), NodeId(1), FeatureLevels::SUPPORTED);
+        recorder.run(&[Command::SetAddresses { node, grpc: "n1", http: "", levels }]);
+        for to in LEVEL_1 + 1..=LEVEL_FLOOR {
+            let raise = RaiseLevel { to, release: release(to), members: vec![node] };
+            recorder.run(&[Command::RaiseLevel(raise)]);
+        }
         recorder
     }
 

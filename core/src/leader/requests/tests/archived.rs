@@ -1,25 +1,10 @@
 //! Tests of schedules that return from history: they keep their run count and their phase.
 
 use super::*;
-use crate::id::NodeId;
-use crate::member::{FeatureLevels, LEVEL_2, LEVEL_3};
+use crate::state::Command;
 use crate::state::command::entry::EntryBuilder;
-use crate::state::{Command, RaiseLevel};
 
 impl MutationFixture {
-    pub(super) fn at_level(level: u32) -> Self {
-        let (mut rig, node) = (Self::new(), NodeId(1));
-        let levels = FeatureLevels { min: 1, max: level };
-        rig.commit(0, &Command::SetAddresses { node, grpc: "a:1", http: "", levels });
-        for to in LEVEL_2..=level {
-            rig.commit(
-                0,
-                &Command::RaiseLevel(RaiseLevel { to, release: "", members: [node].into() }),
-            );
-        }
-        rig
-    }
-
     fn commit(&mut self, seconds: u64, command: &Command<'_>) {
         let mut entry = EntryBuilder::new(self.state.level(), at(seconds as _).wall);
         entry.push(command);
@@ -70,24 +55,22 @@ fn limited(max_runs: u32) -> NewTask {
 }
 
 #[test]
-fn backfill_of_an_edited_interval_uses_its_phase_or_is_refused() {
-    for (level, expected) in [(LEVEL_2, None), (LEVEL_3, Some(second(17)))] {
-        let mut rig = MutationFixture::at_level(level);
-        rig.submit(every(60));
-        rig.turn(at(0));
-        rig.edit_schedule(every(50), at(17));
-        let past = rig.archive(20);
-        rig.trigger_archived(past, at(207));
-        let range = BackfillRange { from: second(1), to: second(200), parallel: 1, dry_run: false };
-        let target = rig.state.find("r").expect("the trigger has loaded it");
-        let cursor = rig.leader.backfill_cursor(range, target, second(207), &rig.state);
-        assert_eq!(cursor.ok().map(|cursor| cursor.next), expected);
-    }
+fn backfill_of_an_edited_interval_uses_its_phase() {
+    let mut rig = MutationFixture::new();
+    rig.submit(every(60));
+    rig.turn(at(0));
+    rig.edit_schedule(every(50), at(17));
+    let past = rig.archive(20);
+    rig.trigger_archived(past, at(207));
+    let range = BackfillRange { from: second(1), to: second(200), parallel: 1, dry_run: false };
+    let target = rig.state.find("r").expect("the trigger has loaded it");
+    let cursor = rig.leader.backfill_cursor(range, target, second(207), &rig.state);
+    assert_eq!(cursor.ok().map(|cursor| cursor.next), Some(second(17)));
 }
 
 #[test]
 fn triggered_schedule_keeps_its_count_toward_max_runs() {
-    let mut rig = MutationFixture::at_level(LEVEL_3);
+    let mut rig = MutationFixture::new();
     rig.submit(limited(1));
     rig.turn(at(0));
     rig.turn(at(60));
@@ -102,7 +85,7 @@ fn triggered_schedule_keeps_its_count_toward_max_runs() {
 #[test]
 fn cancelled_schedule_is_revived_with_its_remaining_runs() {
     for (max_runs, next) in [(1, None), (2, Some(second(120)))] {
-        let mut rig = MutationFixture::at_level(LEVEL_3);
+        let mut rig = MutationFixture::new();
         rig.submit(limited(max_runs));
         rig.turn(at(0));
         rig.turn(at(60));
@@ -116,7 +99,7 @@ fn cancelled_schedule_is_revived_with_its_remaining_runs() {
 
 #[test]
 fn retry_with_steps_is_refused_if_the_task_is_no_longer_a_workflow() {
-    let mut rig = MutationFixture::at_level(LEVEL_3);
+    let mut rig = MutationFixture::new();
     rig.submit(every(60));
     rig.turn(at(0));
     rig.turn(at(60));

@@ -8,7 +8,6 @@ use alloc::string::{String, ToString as _};
 
 use super::*;
 use crate::api::{RecentFailures, TroubleKind};
-use crate::member::{LEVEL_2, LEVEL_3, LEVEL_4};
 use crate::spec::calendars::{
     CalendarDraft, CalendarRuleDraft, ClosedWindow, DateDraft, Move, OnClosed,
 };
@@ -54,11 +53,7 @@ fn schedule(cron: &str, on_closed: OnClosed, business_day: Option<i32>) -> NewTa
 impl MutationFixture {
     /// A cluster at 01:00 on January 1 with the calendar and the schedule.
     fn with_calendar(calendar: Mutation, task: NewTask) -> Self {
-        Self::with_calendar_at(LEVEL_3, calendar, task)
-    }
-
-    fn with_calendar_at(level: u32, calendar: Mutation, task: NewTask) -> Self {
-        let mut rig = Self::at_level(level);
+        let mut rig = Self::new();
         rig.change(calendar, jan(1, 1));
         rig.submit(task);
         rig.turn(jan(1, 1));
@@ -184,7 +179,7 @@ fn edit_never_moves_a_run_into_the_past() {
 
 #[test]
 fn schedule_planned_with_the_old_calendar_follows_an_edit_that_is_in_flight() {
-    let mut rig = MutationFixture::at_level(LEVEL_3);
+    let mut rig = MutationFixture::new();
     rig.change(closing(&[]), jan(1, 1));
     rig.mutate(closing(&["1970-01-09"]));
     let edit = rig.plan(jan(1, 1));
@@ -299,18 +294,16 @@ fn fire_time_that_an_edit_records_as_skipped_does_not_run_later() {
 }
 
 #[test]
-fn run_that_a_resume_or_an_edit_skips_knows_its_original_time_from_level_4() {
+fn run_that_a_resume_or_an_edit_skips_knows_its_original_time() {
     let resume = || Mutation::Resume { id: "r".into(), missed: MissedFires::Skip, past: None };
     let edit = || update(schedule("0 9 4 * *", OnClosed::Next, None));
-    for (level, expected) in [(LEVEL_3, None), (LEVEL_4, Some(jan(3, 9).wall))] {
-        for skip in [resume(), edit()] {
-            let task = schedule("0 9 3 * *", OnClosed::Next, None);
-            let mut rig = MutationFixture::with_calendar_at(level, closing(&[]), task);
-            rig.change(Mutation::Pause { id: "r".into(), note: "".into() }, jan(1, 2));
-            rig.change(skip, jan(6, 12));
-            let runs = rig.runs.values().map(|run| (run.scheduled_for, run.moved_from));
-            assert_eq!(Vec::from_iter(runs), [(jan(5, 9).wall, expected)]);
-        }
+    for skip in [resume(), edit()] {
+        let task = schedule("0 9 3 * *", OnClosed::Next, None);
+        let mut rig = MutationFixture::with_calendar(closing(&[]), task);
+        rig.change(Mutation::Pause { id: "r".into(), note: "".into() }, jan(1, 2));
+        rig.change(skip, jan(6, 12));
+        let runs = rig.runs.values().map(|run| (run.scheduled_for, run.moved_from));
+        assert_eq!(Vec::from_iter(runs), [(jan(5, 9).wall, Some(jan(3, 9).wall))]);
     }
 }
 
@@ -331,7 +324,7 @@ fn lifted_freeze_returns_the_fire_times_that_only_shared_a_run() {
         ("0 9 7 * *", &["2/9"]),
     ] {
         let task = schedule(cron, OnClosed::Previous, None);
-        let mut rig = MutationFixture::with_calendar_at(LEVEL_4, freeze(3, 30), task);
+        let mut rig = MutationFixture::with_calendar(freeze(3, 30), task);
         rig.run_until(jan(5, 12));
         rig.change(always_open(), jan(5, 12));
         rig.turn(jan(5, 12));
@@ -344,7 +337,7 @@ fn lifted_freeze_returns_the_fire_times_that_only_shared_a_run() {
 #[test]
 fn freeze_can_be_lifted_in_parts_and_from_a_schedule_that_began_in_it() {
     let task = schedule("0 9 * * *", OnClosed::Previous, None);
-    let mut rig = MutationFixture::at_level(LEVEL_4);
+    let mut rig = MutationFixture::new();
     rig.change(freeze(3, 30), jan(1, 1));
     rig.submit(task);
     rig.turn(jan(4, 1));
@@ -363,7 +356,7 @@ fn edit_in_a_freeze_repeats_no_day_and_lets_the_schedule_return() {
         ("0 9 * * *", OnClosed::Next, ["1/9", "2/9", "5/9", "6/9"]),
     ] {
         let task = schedule("0 9 * * *", OnClosed::Previous, None);
-        let mut rig = MutationFixture::with_calendar_at(LEVEL_4, freeze(3, 30), task);
+        let mut rig = MutationFixture::with_calendar(freeze(3, 30), task);
         rig.run_until(jan(2, 10));
         rig.edit_schedule(schedule(cron, on_closed, None), jan(2, 10));
         rig.run_until(jan(4, 20));
@@ -372,18 +365,6 @@ fn edit_in_a_freeze_repeats_no_day_and_lets_the_schedule_return() {
         rig.run_until(jan(6, 20));
         assert_eq!(rig.runs(), runs);
     }
-}
-
-#[test]
-fn lifted_freeze_is_a_trouble_at_level_3() {
-    let window = ClosedWindow { from: jan(3, 0).wall, until: jan(40, 0).wall, name: "".into() };
-    let calendar = put(CalendarDraft { windows: [window].into(), ..Default::default() });
-    let mut rig =
-        MutationFixture::with_calendar(calendar, schedule("0 9 * * *", OnClosed::Previous, None));
-    rig.run_until(jan(2, 12));
-    assert_eq!(rig.calendar_troubles(jan(2, 12)), 0);
-    rig.change(closing(&[]), jan(2, 12));
-    assert_eq!(rig.calendar_troubles(jan(2, 12)), 1);
 }
 
 #[test]
@@ -432,9 +413,7 @@ fn calendar_in_use_is_not_deleted() {
 #[test]
 fn schedule_that_could_never_run_is_refused() {
     let saturdays = || schedule("0 9 * * SAT", OnClosed::Skip, None);
-    let old = MutationFixture::at_level(LEVEL_2).refusal_of(saturdays());
-    assert!(matches!(old, Rejection::NeedsLevel { needed: LEVEL_3, .. }), "{old:?}");
-    let mut rig = MutationFixture::at_level(LEVEL_3);
+    let mut rig = MutationFixture::new();
     assert!(format!("{:?}", rig.refusal_of(saturdays())).contains("calendar bank does not exist"));
     rig.change(closing(&[]), jan(1, 1));
     assert!(format!("{:?}", rig.refusal_of(saturdays())).contains("close every fire time"));
@@ -457,18 +436,16 @@ fn trouble_begins_60_days_before_the_dates_run_out() {
 }
 
 #[test]
-fn closed_fire_time_keeps_the_trouble_of_a_missed_one_from_level_4() {
-    for (level, expected) in [(LEVEL_3, [false; 3]), (LEVEL_4, [true, true, false])] {
-        let task = schedule("0 9 * * *", OnClosed::Skip, None);
-        let mut rig = MutationFixture::with_calendar_at(level, closing(&[]), task);
-        rig.run_until(jan(1, 12));
-        // The outage ends on Saturday, so Friday's run is missed.
-        rig.turn(jan(3, 1));
-        let found = [3, 4, 5].map(|day| {
-            rig.run_until(jan(day, 12));
-            let reply = rig.leader.troubles(jan(day, 12), &rig.state, &RecentFailures::default());
-            format!("{reply:?}").contains("1970-01-02T09:00:00Z was missed")
-        });
-        assert_eq!(found, expected, "{:?}", rig.runs());
-    }
+fn closed_fire_time_keeps_the_trouble_of_a_missed_one() {
+    let task = schedule("0 9 * * *", OnClosed::Skip, None);
+    let mut rig = MutationFixture::with_calendar(closing(&[]), task);
+    rig.run_until(jan(1, 12));
+    // The outage ends on Saturday, so Friday's run is missed.
+    rig.turn(jan(3, 1));
+    let found = [3, 4, 5].map(|day| {
+        rig.run_until(jan(day, 12));
+        let reply = rig.leader.troubles(jan(day, 12), &rig.state, &RecentFailures::default());
+        format!("{reply:?}").contains("1970-01-02T09:00:00Z was missed")
+    });
+    assert_eq!(found, [true, true, false], "{:?}", rig.runs());
 }

@@ -12,7 +12,6 @@ use crate::id::{RecordRef, Token};
 use crate::leader::fixture::LeaderFixture;
 use crate::leader::tests::{at, create};
 use crate::limits;
-use crate::member::LEVEL_3;
 use crate::spec::AttemptOutcome::{Failed, Interrupted};
 use crate::spec::Conditions;
 use crate::spec::durable::{
@@ -22,7 +21,7 @@ use crate::state::{Applied, Close, Command};
 
 impl LeaderFixture {
     fn durable() -> Self {
-        let (mut rig, mut conditions) = (Self::at_level(LEVEL_3), Conditions::default());
+        let (mut rig, mut conditions) = (Self::new(), Conditions::default());
         conditions.needs.durable = true;
         (rig.profile.conditions, rig.profile.retry.max_retries) = (conditions.boxed(), 3);
         rig

@@ -5,7 +5,6 @@ use crate::api::{ClusterView, NodeView};
 use crate::consensus::RaftRole;
 use crate::id::NodeId;
 use crate::spec::SettingsDraft;
-use crate::spec::conditions::KEEP_FOREVER;
 use crate::state::Refusal;
 
 fn update(draft: &SettingsDraft<'_>) -> Command<'static> {
@@ -55,28 +54,16 @@ impl LeaderFixture {
 }
 
 #[test]
-fn level_1_refuses_settings_and_the_task_options_that_depend_on_them() {
+fn level_1_refuses_settings() {
     let mut rig = LeaderFixture::at_level(LEVEL_1);
     let command = Command::Settings(Box::default());
     assert_eq!(rig.apply(&command), Applied::Refused(Refusal::Malformed));
     assert_eq!(rig.state.settings(), None);
-    for conditions in [
-        Conditions { no_default_notify: true, ..Conditions::default() },
-        Conditions { retain_ms: Some(KEEP_FOREVER), ..Conditions::default() },
-        Conditions {
-            notify: [(NotifyEvent::Failure, "secret:a".into())].into(),
-            ..Conditions::default()
-        },
-    ] {
-        rig.profile.conditions = conditions.boxed();
-        let refused = check_level(&rig.profile, &[], &rig.state);
-        assert!(matches!(refused, Err(Rejection::NeedsLevel { needed: LEVEL_2, .. })));
-    }
 }
 
 #[test]
 fn default_reports_an_existing_task_outside_its_namespace_with_link_and_log() {
-    let mut rig = LeaderFixture::at_level(LEVEL_2);
+    let mut rig = LeaderFixture::new();
     rig.profile.queue = "shop/default".into();
     rig.apply(&Command::Create(create("shop/a", None)));
     let token = rig.open(rig.state.find("shop/a").expect("it exists"), 1);
@@ -101,7 +88,7 @@ fn default_reports_an_existing_task_outside_its_namespace_with_link_and_log() {
     let [payload] = &rig.notifications()[..] else { panic!("{:?}", rig.notifications()) };
     let link = "https://ui/tasks/shop%2Fa/runs/1";
     let end = format!(
-        r#""log":"<!here> ```","link":"{link}","text":"shop/a: run 1 failed: exit code 1\n{link}\n```\n&lt;!here&gt; ` ` ` \n```"}}}}"#
+        r#""log":"<!here> ```","name":"shop/a","type":"exec","queue":"shop/default","link":"{link}","text":"shop/a: run 1 failed: exit code 1\ntype: exec\nqueue: shop/default\n{link}\n```\n&lt;!here&gt; ˋˋˋ\n```"}}}}"#
     );
     assert!(payload.starts_with(r#"{"url":"secret:ops","#) && payload.ends_with(&end), "{payload}");
 
@@ -118,7 +105,7 @@ fn default_reports_an_existing_task_outside_its_namespace_with_link_and_log() {
 
 #[test]
 fn own_notifications_and_the_opt_out_replace_the_defaults() {
-    let mut rig = LeaderFixture::at_level(LEVEL_2);
+    let mut rig = LeaderFixture::new();
     rig.set_defaults(&["failure"]);
     rig.profile.conditions = Conditions { no_default_notify: true, ..Default::default() }.boxed();
     rig.one_offs(1, Failed);
@@ -130,7 +117,7 @@ fn own_notifications_and_the_opt_out_replace_the_defaults() {
 
 #[test]
 fn flood_is_limited_and_summarized_and_does_not_hide_a_schedule() {
-    let mut rig = LeaderFixture::at_level(LEVEL_2);
+    let mut rig = LeaderFixture::new();
     rig.set_defaults(&["failure"]);
     rig.one_offs(500, Failed);
     assert_eq!(rig.count("failure"), 10);
@@ -152,7 +139,7 @@ fn flood_is_limited_and_summarized_and_does_not_hide_a_schedule() {
 
 #[test]
 fn default_late_applies_to_schedules_and_not_to_one_off_tasks() {
-    let mut rig = LeaderFixture::at_level(LEVEL_2);
+    let mut rig = LeaderFixture::new();
     rig.set_defaults(&["late"]);
     rig.apply(&Command::Create(create("once", None)));
     rig.schedule(Overlap::Skip);
@@ -166,7 +153,7 @@ fn default_late_applies_to_schedules_and_not_to_one_off_tasks() {
 
 #[test]
 fn node_fault_is_reported_once_across_leaders_and_short_ones_not_at_all() {
-    let mut rig = LeaderFixture::at_level(LEVEL_2);
+    let mut rig = LeaderFixture::new();
     rig.set_defaults(&["node"]);
     let counts = |rig: &LeaderFixture| (rig.count("node_fault"), rig.count("node_recovered"));
     rig.observe(0..50, Some(false));
@@ -189,7 +176,7 @@ fn node_fault_is_reported_once_across_leaders_and_short_ones_not_at_all() {
 
 #[test]
 fn default_retention_reaches_earlier_history_only_on_request() {
-    let mut rig = LeaderFixture::at_level(LEVEL_2);
+    let mut rig = LeaderFixture::new();
     let mut since = |second, retain_ms, retain_existing| {
         rig.turn_at(second);
         let retain_ms = Some(retain_ms);

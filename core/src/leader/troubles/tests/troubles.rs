@@ -9,7 +9,7 @@ const BUG: &str = "no tax rate for order 17";
 
 impl LeaderFixture {
     fn watching() -> Self {
-        let mut rig = Self::at_level(LEVEL_3);
+        let mut rig = Self::new();
         rig.set_defaults(&["trouble"]);
         rig
     }
@@ -216,8 +216,8 @@ fn pause_does_not_end_the_lack_of_a_worker() {
 }
 
 #[test]
-fn notification_of_a_run_names_its_task_from_level_3() {
-    let mut rig = LeaderFixture::at_level(LEVEL_3);
+fn notification_of_a_run_names_its_task() {
+    let mut rig = LeaderFixture::new();
     rig.set_defaults(&["failure"]);
     rig.apply(&Command::Create(Create { name: "@all invoice", ..create("t", None) }));
     let token = rig.open(rig.state.find("t").expect("it was just created"), 1);

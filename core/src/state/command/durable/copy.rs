@@ -104,20 +104,6 @@ pub fn copy_has_entries(copy: &[u8]) -> bool {
     read(copy).is_ok_and(|rows| rows.iter().any(|row| row.entry().is_some()))
 }
 
-/// A copy whose run gets idempotency keys of its own.
-pub fn copy_without_keys(copy: &Bytes) -> Bytes {
-    let Ok(mut rows) = read(copy) else { return copy.clone() };
-    rows.retain(|row| !row.belongs_to_keys());
-    encode(&rows)
-}
-
-/// A copy without its events and keys. `None` if one of its entries needs level 4.
-pub fn copy_for_level_3(copy: &Bytes) -> Option<Bytes> {
-    let Ok(mut rows) = read(copy) else { return Some(copy.clone()) };
-    rows.retain(|row| !row.belongs_to_keys() && !matches!(row, CopiedRow::Event { .. }));
-    (!rows.iter().any(CopiedRow::needs_level_4)).then(|| encode(&rows))
-}
-
 /// Decodes a copy, and checks that it is within the limits of a journal.
 pub(crate) fn read(copy: &[u8]) -> Result<Vec<CopiedRow>, DecodeError> {
     let (mut from, mut rows) = (Cursor::new(copy), Vec::new());

@@ -183,8 +183,7 @@ pub(super) fn restore_children(
         if entry.kind == EntryKind::First || journal.race_of(&entry.name).is_some() {
             durable::settle_entry(state, slot, entry, changes);
         } else {
-            let entry = durable::at_own_level(state, entry.clone());
-            state.edit(slot).journal(|journal| journal.settle(&entry));
+            state.edit(slot).journal(|journal| journal.settle(entry));
         }
     }
     // These come last, so that a lost outcome cannot win a race over a recorded one.

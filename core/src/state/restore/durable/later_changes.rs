@@ -65,8 +65,7 @@ impl Reconciler {
         // A run may have been durable before an edit.
         let recreated = self.plans.values().filter(|plan| {
             let task = &plan.row.view;
-            task.profile.conditions().needs.durable
-                || task.revision > 1 && !self.unsupported.contains(&task.id)
+            task.profile.conditions().needs.durable || task.revision > 1
         });
         recreated.flat_map(|TaskPlan { row, runs, finished, .. }| {
             let failed = finished.iter().filter(|run| run.view.status != TaskStatus::Succeeded);

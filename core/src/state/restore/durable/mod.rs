@@ -14,7 +14,6 @@
 mod families;
 mod hold;
 mod later_changes;
-mod level;
 mod names;
 mod runs;
 

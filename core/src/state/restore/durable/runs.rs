@@ -9,7 +9,6 @@ use super::families::{LiveRuns, cancel_orphans, restore_children, restore_ending
 use super::hold::hold_run;
 use super::later_changes::LaterChanges;
 use crate::id::{RecordRef, RunNumber};
-use crate::member::LEVEL_3;
 use crate::state::restore::identity::{DurableRun, RunIdentity};
 use crate::state::restore::links::DependencyLinks;
 use crate::state::restore::{RestoreWarning, WarningKind};
@@ -96,13 +95,8 @@ fn restore_run(
         }
     }
     if is_held {
-        // A state below level 3 cannot hold a journal's row.
-        if state.level() >= LEVEL_3 {
-            durable::append_change(
-                state,
-                durable::journal_change(state, slot, JournalAction::Restored, None),
-            );
-        }
+        let restored = durable::journal_change(state, slot, JournalAction::Restored, None);
+        durable::append_change(state, restored);
         let cause = format!("the journal of run {number} changed after the backup");
         let kind =
             WarningKind::JournalChanged { is_paused: !is_manual, has_lost_child: !lost.is_empty() };

@@ -5,9 +5,7 @@ use super::*;
 use crate::member::LEVEL_4;
 use crate::spec::durable::EntryKind::{Change, Child, Undo};
 use crate::spec::durable::{Fingerprint, Identity};
-use crate::state::{
-    CopyError, CopyTarget, JournalCopy, OriginalRun, Repeat, Rerun, RerunKind, copy_for_level_3,
-};
+use crate::state::{CopyError, CopyTarget, JournalCopy, OriginalRun, Repeat, Rerun, RerunKind};
 
 fn run() -> Run {
     let mut run = Run::new();
@@ -72,7 +70,6 @@ fn retries_keep_the_first_keys_unless_they_repeat_a_success() {
 fn retries_keep_the_events_that_no_wait_took() {
     let mut run = run();
     assert_eq!([run.send("go", "1"), run.send("go", "2")], [BUFFERED; 2]);
-    assert_eq!(run.copy(b"").map(|it| copy_for_level_3(&it)), Ok(Some(Bytes::new())));
     run.add(wait("go", Event, None));
     for _ in 0..2 {
         run.fail();

@@ -89,12 +89,12 @@ fn calendar_that_the_backup_lacks_is_reported_with_its_schedules() {
 }
 
 #[test]
-fn backup_below_level_3_cancels_a_schedule_with_calendars() {
+fn backup_of_level_2_is_raised_and_keeps_a_schedule_with_calendars() {
     let (state, warnings) = restored(StateFixture::new().at_level(2), payroll(false));
     let task = state.find("pay").and_then(|task| state.task_view(task)).expect("it is restored");
-    assert_eq!((task.status, task.progress.is_empty()), (TaskStatus::Cancelled, true));
-    assert_eq!(task.recurrence.map(|it| it.details.calendar), Some(None));
-    assert!(warnings.contains("because it names calendars"), "{warnings}");
+    assert_eq!((state.level(), task.status), (crate::member::LEVEL_FLOOR, TaskStatus::Waiting));
+    assert!(task.recurrence.is_some_and(|it| it.details.calendar.is_some()));
+    assert!(warnings.contains("is not in the backup; create it again"), "{warnings}");
 }
 
 #[test]

@@ -114,7 +114,7 @@ fn child_whose_outcome_is_lost_fails_and_its_parent_is_paused() {
 }
 
 #[test]
-fn backup_of_level_3_takes_no_error_class_from_history() {
+fn backup_of_level_3_takes_an_error_class_from_history() {
     let (mut lost, _, token) = started();
     write(&mut lost, (token, 1), vec![child("ship")]);
     suspend(&mut lost, token, "ship");
@@ -123,9 +123,9 @@ fn backup_of_level_3_takes_no_error_class_from_history() {
     let token = lost.start(find(&lost, "ship"), 1);
     lost.one(Command::Close(Close { error_class: "Declined", ..close(token, Failed) }));
     let (restored, _) = restore(backup, &lost);
-    for (rig, class) in [(&lost, "Declined"), (&restored, "")] {
+    for rig in [&lost, &restored] {
         let journal = rig.state.journal_of(view(rig).0).expect("it is durable");
-        assert_eq!((journal[0].state, &*journal[0].error_class), (EntryState::Failed, class));
+        assert_eq!((journal[0].state, &*journal[0].error_class), (EntryState::Failed, "Declined"));
     }
 }
 
@@ -159,8 +159,8 @@ fn later_children_are_cancelled_and_named() {
     assert!(view(&restored).1.paused.is_some() && names(&restored).is_empty());
 
     let (restored, warnings) = restore(StateFixture::new().at_level(LEVEL_2).state, &lost);
-    assert!(warnings.contains("its compensations do not run"), "{warnings}");
-    assert!(names(&restored).is_empty() && restored.state.records.all_conditions().is_empty());
+    assert!(expected.iter().all(|it| warnings.contains(it)), "{warnings}");
+    assert!(view(&restored).1.paused.is_some() && names(&restored).is_empty());
 }
 
 #[test]

@@ -230,14 +230,13 @@ fn schedule_is_paused_and_its_manual_run_is_cancelled() {
 }
 
 #[test]
-fn durable_task_is_cancelled_below_level_3() {
+fn backup_of_level_2_keeps_a_durable_task_from_history() {
     let mut lost = StateFixture::new().at_level(LEVEL_3);
     submit(&mut lost, Start::Ready);
     let (restored, warnings) = restore(StateFixture::new().at_level(LEVEL_2).state, &lost);
-    assert!(warnings.contains("feature level is below 3"), "{warnings}");
-    let rows = restored.state.history_batch(restored.state.stored(), 100).expect("it changed");
-    let task = &rows.tasks[0].view;
-    assert_eq!((task.status, task.profile.is_plain()), (TaskStatus::Cancelled, true));
+    let task = view(&restored).1;
+    assert_eq!((task.status, &*warnings), (TaskStatus::Ready, ""));
+    assert!(task.profile.conditions().needs.durable);
 }
 
 #[test]
@@ -251,9 +250,8 @@ fn run_that_got_an_event_and_became_plain_is_paused_at_every_level() {
         let (restored, warnings) = restore(StateFixture::new().at_level(level).state, &lost);
         assert!(warnings.contains("events that were lost: approval"), "{level:?}: {warnings}");
         assert!(view(&restored).1.paused.is_some());
-        // A cluster below level 3 has no journals, so it writes no row for one.
         let rows = restored.state.history_batch(restored.state.stored(), 100).expect("it changed");
-        assert_eq!(rows.journal.len(), usize::from(level == LEVEL_3));
+        assert_eq!(rows.journal.len(), 1);
     }
 }
 

@@ -86,15 +86,13 @@ pub(crate) async fn audit_table_has_each_task_of_a_bulk_action<B: Backend>() {
         "SELECT count(*), count(DISTINCT target) FROM dtask_audit WHERE act = 'pause'";
     let mut db = Database::<B>::fresh().await;
     let audit_entries = (1..=4_100).map(|n| in_bulk(n, Pause, &format!("t{n}"))).collect();
-    db.writer
-        .store(&HistoryBatch { level: 3, audit_entries, ..db.batch(0, 4_100) })
-        .await
-        .expect("stored");
-    assert_eq!(db.backend.numbers(PAUSED).await, [0, 0]);
+    db.writer.store(&HistoryBatch { audit_entries, ..db.batch(0, 4_100) }).await.expect("stored");
+    // Below feature level 4, no copies were written.
+    db.backend.execute("DELETE FROM dtask_audit").await;
     assert!(db.writer.clean(Cleanup::AuditCopies).await.expect("copied"));
     let audit_entries = vec![in_bulk(4_101, Pause, "a"), in_bulk(4_102, Pause, "nightly")];
     db.writer
-        .store(&HistoryBatch { level: 4, audit_entries, ..db.batch(4_100, 4_102) })
+        .store(&HistoryBatch { audit_entries, ..db.batch(4_100, 4_102) })
         .await
         .expect("stored");
     assert_eq!(db.backend.numbers(PAUSED).await, [2_002, 2_002]);
@@ -116,10 +114,16 @@ pub(crate) async fn audit_table_has_each_task_of_a_bulk_action<B: Backend>() {
 
 pub(crate) async fn audit_table_is_complete_after_a_return_to_level_3<B: Backend>() {
     let mut db = Database::<B>::fresh().await;
-    for (number, level) in (1..).zip([4, 3, 4, 3]) {
+    for number in 1..=4 {
         let audit_entries = vec![in_bulk(number, Pause, &format!("t{number}"))];
-        let batch = HistoryBatch { level, audit_entries, ..db.batch(number - 1, number) };
+        let batch = HistoryBatch { audit_entries, ..db.batch(number - 1, number) };
         db.writer.store(&batch).await.expect("stored");
+        if number % 2 == 0 {
+            // This batch was written at level 3.
+            let newest =
+                "DELETE FROM dtask_audit WHERE change = (SELECT max(change) FROM dtask_audit)";
+            db.backend.execute(newest).await;
+        }
     }
     while db.writer.clean(Cleanup::AuditCopies).await.expect("copied") {}
     assert_eq!(db.backend.numbers("SELECT count(*) FROM dtask_audit").await, [4]);

@@ -162,11 +162,6 @@ impl TestCluster {
         .await
     }
 
-    /// Waits until node `at` has applied the raise to feature level 3.
-    pub(super) async fn reach_level_3(&self, at: usize) {
-        self.until("level 3", async || (self.view(at).await.level >= 3).then_some(())).await;
-    }
-
     /// L5: every node has applied the same index with the same digest.
     pub(super) async fn converge(&self) {
         self.until("all nodes agree", async || {

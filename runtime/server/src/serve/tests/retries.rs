@@ -1,7 +1,7 @@
-//! Manual retries that keep their run's inputs, revived schedules, and both while the feature level is held.
+//! Manual retries that keep their run's inputs, revived schedules, and a held feature level.
 
 use dtask_client::net::Channel;
-use dtask_core::member::{FeatureLevels, LEVEL_1};
+use dtask_core::member::{FeatureLevels, LEVEL_FLOOR};
 use dtask_proto::v1;
 use dtask_proto::v1::task_service_client::TaskServiceClient;
 
@@ -188,39 +188,29 @@ async fn cancelled_schedule_is_revived_with_its_history() {
 }
 
 #[tokio::test]
-async fn held_level_refuses_new_features_until_it_is_released() {
-    let mut cluster = TestCluster::start_held(1, None, Some(LEVEL_1));
+async fn held_level_rises_once_it_is_released() {
+    let mut cluster = TestCluster::start_held(1, None, Some(LEVEL_FLOOR));
     let _worker = cluster.worker();
-    let mut client = at_level(&cluster, LEVEL_1).await;
+    let mut client = at_level(&cluster, LEVEL_FLOOR).await;
     submit(&mut client, yearly("report")).await;
     backfill_2020(&mut client, "report").await;
     let first = result(&cluster, &mut client, "report", 1).await;
-    trigger(&mut client, "report", "42").await;
-    result(&cluster, &mut client, "report", 2).await;
     cancel(&mut client, "report").await;
-    let refused = client.retry_task(retry("report", Some(1), "")).await.expect_err("level 1");
-    assert_eq!(reason(&refused), "FEATURE_LEVEL_TOO_LOW");
-    let refused = client.resume_task(resume("report")).await.expect_err("level 1");
-    assert_eq!(reason(&refused), "FEATURE_LEVEL_TOO_LOW");
-    // A task without a fire time is retried as before.
-    submit(&mut client, task("once", "noop")).await;
-    ended(&cluster, &mut client, "once").await;
-    client.retry_task(retry("once", None, "")).await.expect("it needs nothing new");
-    assert_eq!(cluster.view(0).await.level, LEVEL_1);
+    assert_eq!(cluster.view(0).await.level, LEVEL_FLOOR);
 
     cluster.stop(0).await;
     cluster.max_level = None;
     cluster.restart(0);
     let mut client = at_level(&cluster, NEWEST_LEVEL).await;
-    with_retries(async || client.resume_task(resume("report")).await).await.expect("level 2");
-    let refused = client.retry_task(retry("report", Some(2), "")).await.expect_err("not on record");
-    assert_eq!(reason(&refused), "RUN_INPUT_UNKNOWN");
-    client.retry_task(retry("report", Some(1), "")).await.expect("level 2");
-    assert_eq!(result(&cluster, &mut client, "report", 3).await, first);
+    with_retries(async || client.resume_task(resume("report")).await)
+        .await
+        .expect("it is accepted");
+    client.retry_task(retry("report", Some(1), "")).await.expect("it is accepted");
+    assert_eq!(result(&cluster, &mut client, "report", 2).await, first);
 
     // A hold that comes too late is harmless.
     cluster.stop(0).await;
-    cluster.max_level = Some(LEVEL_1);
+    cluster.max_level = Some(LEVEL_FLOOR);
     cluster.restart(0);
     submit(&mut at_level(&cluster, NEWEST_LEVEL).await, task("later", "noop")).await;
     cluster.stop_all().await;

@@ -57,7 +57,6 @@ async fn every_node_reports_the_progress_of_a_running_attempt() {
         let alone = async || (get(node, &path).await["progress"]["note"] == "rows").then_some(());
         cluster.until("it is told alone", alone).await;
     }
-    cluster.reach_level_3(0).await;
     let cancel = v1::CancelTaskRequest { id: "long".into(), ..Default::default() };
     client.cancel_task(cancel).await.expect("it runs");
     let ended = async || Some(listed(0).await).filter(|it| it["status"] == "cancelled");
@@ -69,7 +68,6 @@ async fn every_node_reports_the_progress_of_a_running_attempt() {
 async fn each_attempt_keeps_its_last_progress_and_an_exact_delay_shortens_the_backoff() {
     let cluster = TestCluster::start(1, None);
     let _worker = cluster.worker();
-    cluster.reach_level_3(0).await;
     let slow = v1::TaskSpec { backoff_base: Some(3_600_000), ..task("a", "reports") };
     submit(&mut cluster.tasks(0).await, slow).await;
     let get = async |path: &str| call(&cluster, 0, &format!("GET {path}"), "", "").await.body;
@@ -86,20 +84,6 @@ async fn each_attempt_keeps_its_last_progress_and_an_exact_delay_shortens_the_ba
         get("/v1/tasks/a/wait?include_execution=true").await["execution"]["progress"]["data"],
         json!([2])
     );
-    cluster.stop_all().await;
-}
-
-#[tokio::test]
-async fn below_level_3_progress_ends_with_its_attempt_and_the_backoff_applies() {
-    let cluster = TestCluster::start_held(1, None, Some(2));
-    let _worker = cluster.worker();
-    let slow = v1::TaskSpec { backoff_base: Some(3_600_000), ..task("a", "reports") };
-    submit(&mut cluster.tasks(0).await, slow).await;
-    let get = async |path: &str| call(&cluster, 0, &format!("GET {path}"), "", "").await.body;
-    let first = async || get("/v1/tasks/a/executions").await["executions"][0].clone();
-    let failed = async || Some(first().await).filter(|it| it["status"] == "failed");
-    assert!(cluster.until("it fails", failed).await["progress"].is_null());
-    assert_eq!(get("/v1/tasks/a").await["wait"]["code"], "backoff");
     cluster.stop_all().await;
 }
 

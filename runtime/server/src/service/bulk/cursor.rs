@@ -1,13 +1,11 @@
 //! The position of a bulk action between its requests, and the count of a request whose first reply
 //! was lost.
 
-use dtask_core::member::LEVEL_4;
 use dtask_proto::v1::{self, Act};
 
 use crate::service::Api;
 
-/// The page token is `pageDONE.STAGE.POSITION`. Below level 4, it is only the position, because an
-/// older node may get the next request.
+/// The page token is `pageDONE.STAGE.POSITION`.
 #[derive(Debug, Default)]
 pub(super) struct BulkCursor {
     /// The page token of a list, or an index into the ids. It is empty at the start of a stage.
@@ -16,12 +14,12 @@ pub(super) struct BulkCursor {
     pub(super) has_only_dependents: bool,
     /// A first stage has handled the dependent tasks.
     pub(super) skips_dependents: bool,
-    /// How many tasks the earlier requests have changed, if that is known.
-    done: Option<u32>,
+    /// How many tasks the earlier requests have changed.
+    done: u32,
 }
 
 impl BulkCursor {
-    pub(super) fn read(token: String, level: u32, cancels_dependents: bool) -> Self {
+    pub(super) fn read(token: String, cancels_dependents: bool) -> Self {
         let parts = token.strip_prefix("page").and_then(|rest| {
             let (done, rest) = rest.split_once('.')?;
             Some((done.parse().ok()?, rest.split_once('.')?))
@@ -31,12 +29,11 @@ impl BulkCursor {
                 position: position.to_owned(),
                 has_only_dependents: stage == "1",
                 skips_dependents: stage == "2",
-                done: Some(done),
+                done,
             },
-            None if token.is_empty() && level >= LEVEL_4 => {
-                Self { has_only_dependents: cancels_dependents, done: Some(0), ..Self::default() }
+            None => {
+                Self { position: token, has_only_dependents: cancels_dependents, ..Self::default() }
             }
-            None => Self { position: token, ..Self::default() },
         }
     }
 
@@ -58,12 +55,7 @@ impl BulkCursor {
     /// The token for the next request, after this one has changed `done` tasks.
     pub(super) fn token(self, done: u32) -> String {
         let stage = u8::from(self.has_only_dependents) + 2 * u8::from(self.skips_dependents);
-        match self.done {
-            Some(before) => {
-                format!("page{}.{stage}.{}", before.saturating_add(done), self.position)
-            }
-            None => self.position,
-        }
+        format!("page{}.{stage}.{}", self.done.saturating_add(done), self.position)
     }
 }
 
@@ -85,10 +77,10 @@ impl Api {
             // Its audit record also counts steps and hooks.
             Act::Erase | Act::Unspecified => return,
         };
-        let (Some(before), Some(bulk)) = (cursor.done, self.context.bulk()) else { return };
+        let Some(bulk) = self.context.bulk() else { return };
         let Ok((Some(history), _)) = self.synced_history(false).await else { return };
         let Ok(Some(total)) = history.bulk_count(bulk.id, act).await else { return };
-        let counted = before.saturating_add(response.done);
+        let counted = cursor.done.saturating_add(response.done);
         let missing = u32::try_from(total).unwrap_or(u32::MAX).saturating_sub(counted);
         (response.done, response.count) = (response.done + missing, response.count + missing);
     }
@@ -99,16 +91,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn token_carries_the_stage_and_the_count_only_from_level_4() {
-        let mut cursor = BulkCursor::read(String::new(), LEVEL_4, true);
+    fn token_carries_the_stage_and_the_count() {
+        let mut cursor = BulkCursor::read(String::new(), true);
         assert!(!cursor.advance(String::new()));
-        let mut cursor = BulkCursor::read(cursor.token(3), LEVEL_4, true);
+        let mut cursor = BulkCursor::read(cursor.token(3), true);
         assert!(cursor.skips_dependents && !cursor.advance("a.b".into()));
         assert_eq!(cursor.token(4), "page7.2.a.b");
-
-        let mut cursor = BulkCursor::read(String::new(), LEVEL_4 - 1, true);
-        assert!(!cursor.has_only_dependents && !cursor.advance("500".into()));
-        let mut cursor = BulkCursor::read(cursor.token(4), LEVEL_4, true);
-        assert!(cursor.position == "500" && cursor.advance(String::new()));
     }
 }

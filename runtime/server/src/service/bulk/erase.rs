@@ -58,7 +58,6 @@ impl Api {
             return Err(out_of_scope(token, "erasing needs a token without such limits"));
         }
         self.history_reader().ok_or_else(ApiError::no_history)?;
-        self.require_level_3("erasing").await?;
         if self.sync_point().await?.1 { Ok(()) } else { Err(ApiError::history_unavailable()) }
     }
 

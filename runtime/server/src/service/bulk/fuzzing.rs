@@ -2,14 +2,13 @@
 //! again, for the fuzz targets.
 
 use dtask_client::api::ApiError;
-use dtask_core::member::LEVEL_4;
 
 use super::cursor::BulkCursor;
 use super::seen::SeenRevisions;
 
 /// The position in a page token, and the token after a request that has changed no task.
 pub fn reread_bulk_token(token: &str) -> (String, String) {
-    let cursor = BulkCursor::read(token.to_owned(), LEVEL_4, true);
+    let cursor = BulkCursor::read(token.to_owned(), true);
     (cursor.position.clone(), cursor.token(0))
 }
 

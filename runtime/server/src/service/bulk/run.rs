@@ -65,7 +65,6 @@ impl<'a> BulkRun<'a> {
         let (now, history_is_current) = api.sync_point().await?;
         let cursor = BulkCursor::read(
             take(&mut request.page_token),
-            api.cluster().await?.level,
             may_cancel_dependents(&request, &which),
         );
         let as_of = request.as_of.unwrap_or(now);

@@ -3,7 +3,6 @@
 use dtask_client::api::{ApiError, Reason};
 use dtask_core::grant::BulkAction;
 use dtask_core::limits;
-use dtask_core::member::LEVEL_3;
 use dtask_proto::v1::{self, Act};
 use serde_json::Value;
 use xxhash_rust::xxh3::xxh3_64;
@@ -69,14 +68,14 @@ impl Api {
     }
 
     /// The leader's address, if it should do the whole request, which is many times faster than
-    /// forwarding each task. Older leaders lack filters, and a forwarded request has no namespace.
+    /// forwarding each task. A forwarded request has no namespace.
     async fn leader_for_bulk(&self) -> Result<Option<String>, ApiError> {
         if self.context.forwarded || self.context.namespace.is_some() {
             return Ok(None);
         }
-        let v1::Cluster { level, leader, node_id, nodes, .. } = self.cluster().await?;
+        let v1::Cluster { leader, node_id, nodes, .. } = self.cluster().await?;
         let leader = nodes.into_iter().find(|it| Some(it.id) == leader && it.id != node_id);
-        Ok(leader.map(|it| it.grpc).filter(|address| level >= LEVEL_3 && !address.is_empty()))
+        Ok(leader.map(|it| it.grpc).filter(|address| !address.is_empty()))
     }
 
     fn bulk_action(&self, request: &v1::ActOnTasksRequest, which: &Selection) -> BulkAction {

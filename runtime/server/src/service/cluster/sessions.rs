@@ -5,7 +5,6 @@ use dtask_client::api::{ApiError, Reason, when};
 use dtask_core::api::{Mutation, Request};
 use dtask_core::grant::{Session, SessionKind, TokenGrant};
 use dtask_core::limits::SESSIONS_MAX;
-use dtask_core::member::{LEVEL_3, LEVEL_4};
 use dtask_proto::v1;
 use futures_util::future::try_join_all;
 use tokio::sync::MutexGuard;
@@ -31,14 +30,10 @@ impl Service {
         proof: Proof,
     ) -> Result<v1::CreateTokenResponse, ApiError> {
         let api = self.api(RequestContext::new(Caller::ClusterKey));
-        api.require_level_3("logging in").await?;
         let parent = match proof {
             Proof::Token(hash) => hash,
             Proof::User(user) => {
-                // A leader of 0.3.0 would take the user's hash for a part of the subject.
-                if api.cluster().await?.level >= LEVEL_4 {
-                    grant.name = format!("{}#{user}", grant.name);
-                }
+                grant.name = format!("{}#{user}", grant.name);
                 None
             }
         };
@@ -76,14 +71,6 @@ impl Service {
 }
 
 impl Api {
-    pub(crate) async fn has_sessions(&self) -> Result<bool, ApiError> {
-        // This node may not have applied the newest level yet.
-        if self.cluster().await?.level < LEVEL_3 {
-            self.read_barrier().await?;
-        }
-        Ok(self.cluster().await?.level >= LEVEL_3)
-    }
-
     pub(in crate::service) async fn create_session(
         &self,
         request: &v1::CreateSessionRequest,

@@ -32,10 +32,6 @@ impl Api {
         request: v1::UpdateSettingsRequest,
     ) -> Result<v1::Settings, ApiError> {
         let update = checked(&request)?;
-        // An older leader would ignore these settings, and apply the others.
-        if update.needs_level_3() {
-            self.require_level_3("trouble notifications, retain_failed or retain_audit").await?;
-        }
         let updated = self.ask(Request::Mutate(Mutation::UpdateSettings(Box::new(update)))).await;
         self.or_forward::<op::UpdateSettings>(updated.map(view), request).await
     }

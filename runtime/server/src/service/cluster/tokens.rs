@@ -42,10 +42,6 @@ impl Api {
             let detail = "starts like the subjects of a single sign-on provider";
             return Err(ApiError::invalid("name", detail, "choose another name").into());
         }
-        // An older leader would ignore the field.
-        if request.children {
-            self.require_level_3("a token that allows children").await?;
-        }
         let grant = |hash| Ok(TokenGrant { hash, ..requested_grant(request)? });
         let exists = || {
             let hint = "revoke the existing token first, give it a new secret with `dtask token rotate`, \
@@ -70,7 +66,6 @@ impl Api {
         }
         let renewed = old.expires_at.map(|end| now + end.since(old.created_at));
         let expires_at = check_expiry(request.expires_at)?.or(renewed);
-        self.require_level_3("rotating a token").await?;
         let grant = |hash| {
             let grant =
                 TokenGrant { created_at: now, expires_at, ..old.rotated(hash, now, now + overlap) };

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use dtask_client::api::ApiError;
 use dtask_core::limits;
-use dtask_core::member::LEVEL_4;
 use dtask_core::spec::{ArchivedUpstreams, NewTask, Profile, UpstreamOutcome, UpstreamResult};
 
 use crate::service::Api;
@@ -55,7 +54,7 @@ impl Api {
         let attempt = self.latest_attempt(id, run).await?;
         let (token, output) = attempt.as_ref().map(|it| (it.token, &*it.output)).unzip();
         let outcome = UpstreamResult::new(fate, token, output);
-        if fate != UpstreamOutcome::Failed || self.cluster().await?.level < LEVEL_4 {
+        if fate != UpstreamOutcome::Failed {
             return Ok(Some(outcome));
         }
         let error = attempt.as_ref().map(|it| (&*it.error, &*it.error_class));

@@ -47,7 +47,7 @@ fn resume_waits_for_the_plan_even_if_a_restore_left_no_position() {
     let (target, next) = (rig.state.find("r").expect("it exists"), jan(1, 9).wall);
     let position = Position::default();
     let forget = Reschedule { target, revision: 1, from: next, to: next, position };
-    let mut entry = EntryBuilder::new(LEVEL_3, jan(1, 2).wall);
+    let mut entry = EntryBuilder::new(rig.state.level(), jan(1, 2).wall);
     entry.push(&Command::Reschedule(forget));
     rig.index += 1;
     rig.state.apply(rig.index, &entry.finish(), &mut Changes::default()).expect("a known level");
@@ -79,7 +79,7 @@ fn edit_before_the_start_keeps_the_first_run() {
         let [old, new] = [old, new].map(|(cron, business_day)| {
             bounded(schedule(cron, on_closed, business_day), Some(jan(start, 12)), None)
         });
-        let mut rig = MutationFixture::with_calendar_at(LEVEL_4, closing(&[]), old);
+        let mut rig = MutationFixture::with_calendar(closing(&[]), old);
         rig.change(update(new), edit);
         rig.run_until(jan(start + 1, 12));
         assert_eq!(rig.runs()[0], first);
@@ -89,7 +89,7 @@ fn edit_before_the_start_keeps_the_first_run() {
 #[test]
 fn holiday_that_moves_a_business_day_past_the_start_gives_it_a_run() {
     let task = bounded(schedule("0 9 * * *", OnClosed::Next, Some(4)), Some(jan(36, 12)), None);
-    let mut rig = MutationFixture::with_calendar_at(LEVEL_4, closing(&[]), task);
+    let mut rig = MutationFixture::with_calendar(closing(&[]), task);
     rig.change(closing(&["1970-02-04"]), jan(2, 0));
     rig.turn(jan(2, 0));
     rig.run_until(jan(50, 0));
@@ -99,7 +99,7 @@ fn holiday_that_moves_a_business_day_past_the_start_gives_it_a_run() {
 #[test]
 fn shared_run_does_not_repeat_with_a_later_start() {
     let task = schedule("0 9 * * *", OnClosed::Previous, None);
-    let mut rig = MutationFixture::with_calendar_at(LEVEL_4, closing(&[]), task);
+    let mut rig = MutationFixture::with_calendar(closing(&[]), task);
     rig.run_until(jan(2, 10));
     let later = bounded(schedule("0 17 * * *", OnClosed::Previous, None), Some(jan(3, 0)), None);
     rig.change(update(later), jan(2, 10));
@@ -111,7 +111,7 @@ fn shared_run_does_not_repeat_with_a_later_start() {
 fn month_that_has_run_does_not_return_with_a_later_start() {
     let monthly =
         |day, start| bounded(schedule("0 9 * * *", OnClosed::Next, Some(day)), start, None);
-    let mut rig = MutationFixture::with_calendar_at(LEVEL_4, closing(&[]), monthly(2, None));
+    let mut rig = MutationFixture::with_calendar(closing(&[]), monthly(2, None));
     rig.run_until(jan(5, 0));
     rig.change(update(monthly(10, Some(jan(20, 0)))), jan(5, 0));
     rig.change(update(monthly(15, Some(jan(20, 0)))), jan(6, 0));

@@ -29,7 +29,7 @@ use crate::state::{Applied, Close, Command, Refusal, State};
 /// they do not know, so none of them can apply a converted entry by the wrong rules.
 const MARKER: u32 = 0x0a33_e213;
 
-pub(super) fn is_converted(entry: &[u8]) -> bool {
+pub(in crate::state) fn is_converted(entry: &[u8]) -> bool {
     EntryHeader::of(entry) == Some(EntryHeader { version: EntryHeader::VERSION, level: MARKER })
 }
 
@@ -43,7 +43,7 @@ impl State {
 }
 
 /// Applies a converted entry. The steps are those of `apply` in a33e213.
-pub(super) fn apply(state: &mut State, index: u64, data: &[u8], changes: &mut Changes) {
+pub(in crate::state) fn apply(state: &mut State, index: u64, data: &[u8], changes: &mut Changes) {
     let entry = EntryRef::parse(data).ok();
     state.meta.at = state.meta.at.max(entry.as_ref().map_or(state.meta.at, EntryRef::at));
     state.meta.applied = index;

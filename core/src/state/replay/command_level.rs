@@ -1,14 +1,13 @@
 //! The feature level that each command needs.
 
-use super::{ArchivedTaskRef, Command, Create, Rerun, Start};
 use crate::cursor::Cursor;
 use crate::member::{LEVEL_1, LEVEL_2, LEVEL_3, LEVEL_4};
 use crate::spec::calendars::Position;
 use crate::spec::durable::JournalEntry;
 use crate::spec::workflows::upstream::read_archived_upstreams;
 use crate::spec::{ArchivedUpstreams, Recurrence};
-use crate::state::WaitEvent;
 use crate::state::command::durable::copy;
+use crate::state::{ArchivedTaskRef, Command, Create, Rerun, Start, WaitEvent};
 
 impl Command<'_> {
     /// The lowest feature level at which every node can decode this command.
