@@ -189,11 +189,17 @@ impl RaftGroup {
     /// Upholds S4: an append response from an older term is dropped. Within one turn, the next
     /// leader may have truncated the acknowledged entries, which then never reached the disk
     /// (decision 11).
+    ///
+    /// Upholds S68: a transfer ends with the leadership. raft-rs queues an order to campaign even if
+    /// a later input of that turn deposes the leader, and a slow fsync can then hold it for seconds.
     fn release_held(&mut self, outgoing: &mut Vec<(NodeId, RaftMessage)>) {
         let (durable, term) = (self.durable, self.raw.raft.term);
+        let leads = self.raw.raft.state == StateRole::Leader;
         let released = self.held.extract_if(.., |held| held.until <= durable);
-        let still_valid = released.filter(|HeldMessage { message, .. }| {
-            message.kind != MessageType::MsgAppendResponse as u8 || message.term >= term
+        let still_valid = released.filter(|HeldMessage { message, .. }| match message.kind {
+            kind if kind == MessageType::MsgAppendResponse as u8 => message.term >= term,
+            kind if kind == MessageType::MsgTimeoutNow as u8 => leads && message.term == term,
+            _ => true,
         });
         outgoing.extend(still_valid.map(|HeldMessage { to, message, .. }| (to, message)));
     }

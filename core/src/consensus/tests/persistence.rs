@@ -174,6 +174,28 @@ fn leadership_transfer_waits_for_fsync() {
 }
 
 #[test]
+fn deposed_leader_tells_nobody_to_campaign_after_its_fsync() {
+    let (mut cluster, leader) = RaftCluster::with_leader(49, &[1, 2, 3]);
+    cluster.run(200);
+    cluster.keep_sent = true;
+    cluster.run(200);
+    let mut deposing =
+        cluster.sent.iter().rfind(|it| it.to == leader).cloned().expect("a response");
+    let (now, term) = (cluster.clock(), cluster.machine(leader).term() + 1);
+    let kind = Kind::MsgHeartbeat as u8;
+    deposing.body =
+        EnvelopeBody::Raft([RaftMessage { kind, term, ..RaftMessage::default() }].into());
+    assert!(cluster.machine(leader).transfer_leader(None));
+    cluster.machine(leader).step_peer(now, deposing);
+    let turn = drain(&mut cluster, leader);
+    assert_eq!(messages(&turn.sends), []);
+    cluster.machine(leader).persisted(now, turn.persists.last().expect("the term is written").n);
+    let sent = messages(&drain(&mut cluster, leader).sends);
+    let kinds: Vec<u8> = sent.iter().map(|(_, message)| message.kind).collect();
+    assert_eq!(kinds, [Kind::MsgHeartbeatResponse as u8]);
+}
+
+#[test]
 fn election_timeout_is_deterministic_after_every_call() {
     let (mut cluster, first) = RaftCluster::with_leader(45, &[1, 2, 3]);
     for round in 0..20 {
