@@ -1,7 +1,9 @@
 //! The `dtask-sim` command line: runs seeds, explores small scopes, prints trace hashes and checks
 //! that the simulator detects deliberate bugs.
 
-use anyhow::{Result, ensure};
+use std::path::PathBuf;
+
+use anyhow::{Context as _, Result, anyhow, ensure};
 use clap::{Parser, Subcommand};
 use dtask_core::seeded_bugs::Bug;
 
@@ -13,6 +15,7 @@ use crate::run::{
 use crate::scopes::{self, Scope};
 use crate::world::Sabotage;
 use crate::world::config::{Config, FaultProfile};
+use crate::world::record::record;
 use crate::{check, mutants};
 
 /// Runs DTask in deterministic simulations and prints the seed of each failure.
@@ -105,6 +108,19 @@ enum Command {
     Canary,
     /// Run the seeds in sim/seeds/regressions.txt. Exit with status 1 if one fails.
     Regressions,
+    /// Record the disks and digests of a run that loses power under load, for sim/recordings.
+    Record {
+        /// The seed of the run, which has the durable profile.
+        seed: u64,
+        /// The file to write.
+        file: PathBuf,
+        /// Crash soon after this many entries are committed.
+        #[arg(long, default_value_t = 800)]
+        entries: u64,
+        /// Let the nodes take snapshots.
+        #[arg(long)]
+        snapshots: bool,
+    },
     /// Switch on each seeded bug in turn and find a seed or scope that catches it. Exit with status
     /// 1 if a bug survives. Requires the `seeded-bugs` feature.
     Mutants {
@@ -165,6 +181,13 @@ impl Cli {
             }
             Command::Hashes { first, seeds } => hashes(first, seeds),
             Command::Canary => canary(),
+            Command::Record { seed, file, entries, snapshots } => {
+                let bytes = record(seed, entries, snapshots)
+                    .map_err(|it| anyhow!("seed {seed} fails with {it}"))?;
+                std::fs::write(&file, bytes)
+                    .with_context(|| format!("cannot write {}", file.display()))?;
+                0
+            }
             Command::Regressions => {
                 let failure = failing_regression();
                 println!("{}", failure.as_deref().unwrap_or("all regression seeds pass"));

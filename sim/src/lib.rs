@@ -20,6 +20,8 @@ pub mod cli;
 #[cfg(not(madsim))]
 pub mod mutants;
 #[cfg(not(madsim))]
+pub mod recording;
+#[cfg(not(madsim))]
 pub mod run;
 #[cfg(not(madsim))]
 pub mod scopes;

@@ -58,6 +58,8 @@ pub mod profile;
 mod quota;
 mod reads;
 mod reasons;
+#[cfg(not(madsim))]
+pub mod record;
 mod recovery;
 pub mod releases;
 mod replay;
@@ -311,9 +313,8 @@ impl World {
         self.trace.verbose = true;
     }
 
-    /// Runs all phases, or until an invariant is violated.
-    pub fn run(mut self) -> RunOutcome {
-        self.failure = inputs::run(self.config.seed).err();
+    /// Schedules the first event of each process.
+    fn start(&mut self) {
         for node in 0..self.config.nodes {
             let at = self.rng.operator.below(500_000);
             self.agenda.push(at, SimEvent::Fault(event::OperatorAction::Restart(node)));
@@ -329,6 +330,12 @@ impl World {
         self.start_changes();
         self.start_sampling();
         self.agenda.push(0, SimEvent::Service);
+    }
+
+    /// Runs all phases, or until an invariant is violated.
+    pub fn run(mut self) -> RunOutcome {
+        self.failure = inputs::run(self.config.seed).err();
+        self.start();
         self.run_until(|world| world.over);
         if self.failure.is_none()
             && let Err(violation) = self
